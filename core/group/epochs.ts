@@ -107,7 +107,8 @@ export class Epochs {
     this.#begun = [...this.#begun, epochOf(entry)].slice(-begunMax);
     this.#group.adopt(this.spec);
     const isCut = log.last > log.decided;
-    log.endBallot();
+    // A restart may come past this entry with the log of a later epoch, for which this node has voted.
+    if (hasStarted || this.isOver(log.base)) log.endBallot();
     if (isCut && hasStarted) this.#recordCut();
     acceptor.endBallot(entry.instance);
     frontier.enterEpoch();

@@ -55,6 +55,11 @@ export class Restart {
     this.#restOn(foundation, landmarks, repeated);
     log.restoreTrimmed(trimmed);
     log.install(ballot, base, start, foundation.instance, entries);
+    // A foundation before unsettled joint commands may lie in an epoch that this node had left. It must not go back there.
+    const decided = ballot === 0 ? log.last : base;
+    if (entries.some(({ kind, instance }) => kind === "epoch" && instance <= decided)) {
+      this.#restoreDecided(decided);
+    }
   }
 
   /** Everything up to the foundation is decided, and the log holds nothing else. */

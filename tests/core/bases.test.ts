@@ -56,3 +56,33 @@ test("what became of commands is known from bases, though others before them hav
   env.tick(1_000);
   expect(env.take().filter((line) => line.includes("delivers"))).toEqual(['n1 delivers g1 "to both"']);
 });
+
+test("a base that begins in an earlier epoch keeps the later one, and what was voted for in it", () => {
+  const founded = parseTopology({ nodes, groups: [{ name: "g1", acceptors: ["n2"] }] });
+  const env = new CoreEnv({ ...founded, changes: true }, "sync");
+  for (const id of [1, 2]) env.start(id);
+  env.tick(1_000);
+  const early = env.nodes.get(1)!.core!.bases().find((record) => record.kind === "base")!;
+  const quorums = { acceptors: [2, 1], q1: 2, q2: 2 };
+  const founders = { acceptors: [2], q1: 1, q2: 1 };
+  const groups = [{ ...founded.groups[0]!, ...quorums, founders, epoch: { number: 1, ...quorums } }];
+  for (const id of [1, 2]) env.input(id, { kind: "configure", topology: { ...env.topology, groups } });
+  env.tick(1_000);
+  env.propose(2, 1, "acknowledged");
+  env.tick(100);
+
+  const node = env.nodes.get(1)!;
+  const { last, logBallot, suffix } = env.view(1, 1)!;
+  // As if a joint command from before the change were not settled yet.
+  const entries = suffix.filter(({ instance }) => instance > early.foundation.instance);
+  const bases = node.core!.bases().map((record) =>
+    record.kind === "base" ? { ...record, foundation: early.foundation, entries } : record
+  );
+  env.crash(2);
+  for (const hints of [[{ kind: "decided" as const, group: 1, upTo: last - 1 }], []]) {
+    env.crash(1);
+    node.journal = [...bases, ...hints];
+    env.start(1);
+    expect(env.view(1, 1)).toMatchObject({ epoch: 1, last, logBallot });
+  }
+});
