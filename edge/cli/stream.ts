@@ -42,7 +42,11 @@ export function printStream<T>(call: Call, { open, show, counts }: Stream<T>): P
  * A stream waits half a minute for its node, which may be starting. Whoever mistyped the address should know
  * at once.
  */
-export async function sayIfUnreachable({ output }: Call, carillon: Carillon, signal: AbortSignal): Promise<void> {
+export async function sayIfUnreachable(
+  { output }: Call,
+  carillon: Carillon,
+  signal: AbortSignal,
+): Promise<void> {
   try {
     await (await carillon.fetch(new Request("http://node/livez", { signal }))).body?.cancel();
   } catch (error) {

@@ -3,7 +3,7 @@
  * directory that the commit of this name has written: a node alone with two groups, a checkpoint, and writes after it. Of
  * each file there is what comes before its last zeros, deflated.
  */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { truncateSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -20,6 +20,10 @@ const topology = {
 
 test("transactions, times to live, deleted logs and consumers are as they were", async () => {
   const data = await mkdtemp(join(tmpdir(), "carillon-transactions-"));
+  // Idempotency keys are kept for a day, so the directory is opened on the day on which it was written.
+  const realNow = Date.now;
+  const backMs = realNow() - Date.parse("2026-12-20T12:00Z");
+  using _ = spyOn(Date, "now").mockImplementation(() => realNow() - backMs);
   try {
     for (const [name, { bytes, deflated }] of Object.entries(written.directories.alone)) {
       writeFileSync(join(data, name), inflateRawSync(Buffer.from(deflated, "base64")), { mode: 0o600 });
