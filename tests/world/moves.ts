@@ -4,6 +4,7 @@ import type { Millis } from "../../core/ids.ts";
 import { type Change, setGroup } from "../../edge/cluster/changes.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
 import { startMove } from "../../edge/cluster/keys.ts";
+import { canVote } from "../../edge/cluster/refusals.ts";
 import type { KeyJourney, Lesson } from "./plan.ts";
 import type { World } from "./world.ts";
 
@@ -46,13 +47,13 @@ function teachEverybody(world: World): void {
 }
 
 /** Gives the order to one node after another, until one takes it or the world has healed. */
-async function order(
+export async function order(
   world: World,
   what: string,
   give: (control: ClusterControl) => Promise<readonly string[]>,
 ): Promise<void> {
   const { queue } = world.loop;
-  const members = [...world.machines.values()].flatMap(({ life }) =>
+  const members = world.reachable().map((node) => world.machines.get(node)!).flatMap(({ life }) =>
     life?.up && life.member ? [life.member] : []
   );
   const member = members[Math.floor(queue.now) % Math.max(1, members.length)];
@@ -82,7 +83,10 @@ async function teach(control: ClusterControl, { group, learners }: Lesson): Prom
     const { acceptors } = document.groups.find(({ name }) => name === group) ??
       { acceptors: [] as readonly number[] };
     const voters = document.nodes.filter(({ id }) => acceptors.includes(id)).map(({ name }) => name);
-    return voters.length === 0 ? document : setGroup(group, { learners: [...voters, ...learners] })(document);
+    const members = learners.filter((name) =>
+      document.nodes.some((node) => node.name === name && canVote(node))
+    );
+    return voters.length === 0 ? document : setGroup(group, { learners: [...voters, ...members] })(document);
   };
   return (await control.change(made, false)).pending;
 }

@@ -15,6 +15,7 @@ import { Prng } from "../sim/prng.ts";
 import type { DatagramFaults } from "./datagrams.ts";
 import type { DiskFaults } from "./disk.ts";
 import { drawFaults, type Fault } from "./fault.ts";
+import type { Membership } from "./members.ts";
 import { addressOf, type NetworkFaults } from "./network.ts";
 import { type Burst, stretched } from "./stretch.ts";
 
@@ -29,6 +30,8 @@ export interface Work {
   readonly roamers?: number;
   /** Users of transactions over several groups; default none. */
   readonly transferrers?: number;
+  /** Users who read what those write, one key after the other; default none. */
+  readonly glancers?: number;
   /** Users who count by transactions with idempotency keys; default none. */
   readonly counters?: number;
   /** Some of their sums are read by scans over the groups; default none. */
@@ -84,6 +87,8 @@ export interface Plan {
   readonly moves?: readonly KeyJourney[];
   /** Replicas that an operator makes and removes meanwhile. In the end every node learns every group. */
   readonly lessons?: readonly Lesson[];
+  /** Machines that come and go meanwhile, and votes that move. */
+  readonly membership?: Membership;
   readonly safetyMs: Millis;
   readonly scar: Scar;
   /**

@@ -55,6 +55,7 @@ function countsOf(world: World): Record<string, number> {
   return {
     events: world.loop.events,
     ...counts,
+    ...world.members?.counts,
     acknowledged: world.acknowledged.checked,
     records: work.logs.appended,
     changes: work.watches.seen,

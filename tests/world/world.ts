@@ -13,6 +13,7 @@ import type { Runtime } from "../../edge/runtime.ts";
 import { readSaved } from "../../edge/cluster/saved.ts";
 import { endInTime } from "../../edge/node/expiry.ts";
 import { Member } from "../../edge/node/member.ts";
+import { removed } from "../../edge/node/settle.ts";
 import { type RunningNode, startNode } from "../../edge/node/start_node.ts";
 import { createServices } from "../../services/services.ts";
 import { NodeClock } from "../sim/clocks.ts";
@@ -28,6 +29,7 @@ import { Faults } from "./faults.ts";
 import { Loop } from "./loop.ts";
 import { beginMoves } from "./moves.ts";
 import { type Life, Machine } from "./machine.ts";
+import { Members } from "./members.ts";
 import { Network } from "./network.ts";
 import type { Plan } from "./plan.ts";
 import { simulatedRuntime } from "./runtime.ts";
@@ -61,6 +63,7 @@ export class World {
   readonly samples: Samples;
   readonly promises = new Promises();
   readonly work: Workload;
+  readonly members: Members | null;
   readonly counts = { moves: 0, calls: 0, failedCalls: 0, starts: 0, messages: 0, bytes: 0 };
   closing = false;
   /** Virtual time from healing until nothing was owed. */
@@ -98,6 +101,7 @@ export class World {
     this.faults = new Faults(this, prng.split("faults"));
     this.samples = new Samples(this, prng.split("samples"));
     this.work = new Workload(this, prng.split("work"));
+    this.members = plan.membership === undefined ? null : new Members(this, plan.membership);
     this.loop.forgives = (error) => this.#forgives(error);
   }
 
@@ -126,6 +130,7 @@ export class World {
     this.samples.begin();
     this.faults.begin();
     beginMoves(this);
+    this.members?.begin();
     await this.#until(this.plan.safetyMs);
     this.say(() => "the world heals");
     this.#healed = true;
@@ -139,6 +144,7 @@ export class World {
     );
     await this.#until(queue.now + afterMs);
     this.closing = true;
+    if (this.members !== null) await this.#completeChanges(this.members);
     const deadline = queue.now + convergeMsMax + convergeSkips * this.plan.topology.skipIntervalMs;
     this.work.finish();
     await this.#until(deadline, () => this.work.finished);
@@ -154,11 +160,24 @@ export class World {
     this.work.check();
   }
 
+  async #completeChanges(members: Members): Promise<void> {
+    const { queue } = this.loop;
+    const deadline = queue.now + convergeMsMax;
+    while (members.owed().length > 0) {
+      if (queue.now > deadline) {
+        throw new Violation("changes", `it still waits for ${members.owed().join("; ")}`);
+      }
+      await this.#until(queue.now + 100);
+    }
+  }
+
   // ── For faults, users and checks ─────────────────────────────────────────────────────────────────────────
 
   reachable(): readonly NodeId[] {
     const all = [...this.machines.keys()];
-    return this.#healed ? all.filter((node) => !this.faults.scarred.has(node)) : all;
+    return this.#healed
+      ? all.filter((node) => !this.faults.scarred.has(node) && !this.members?.departs(node))
+      : all;
   }
 
   /** Time until the next burst; 0 within one, and once the world has healed. */
@@ -170,6 +189,7 @@ export class World {
   }
 
   start(machine: Machine): void {
+    if (this.members?.isAbsent(machine.id)) return;
     const life = machine.begin();
     const { plan } = this;
     this.counts.starts++;
@@ -182,6 +202,7 @@ export class World {
         topology,
         self: machine.id,
         durability: plan.durability,
+        isGoverned: this.members !== null && "version" in topology,
         data: "disk",
         limits: plan.limits,
         segmentBytes: plan.segmentBytes,
@@ -203,23 +224,27 @@ export class World {
     runtime: Runtime,
     begin: (topology: Topology) => Promise<RunningNode>,
   ): Promise<void> {
+    const { id } = life.machine;
+    const invitation = this.members?.invitationOf(id) ?? null;
+    const told = invitation === null ? {} : { keys: ["ck1_simulated"] };
     const saved = await readSaved(await runtime.openDisk("disk"), runtime.crc32);
-    const document = saved?.document ?? null;
-    const topology = { ...document ?? this.plan.topology };
+    const document = saved?.document ?? invitation;
+    if (document?.nodes.every((node) => node.id !== id)) throw removed(`n${id}`);
+    const topology = { ...document ?? this.plan.membership?.founding ?? this.plan.topology };
     const node = await begin(topology);
     await this.#serve(life, node, runtime, topology);
     if (!life.up) return;
     const { durability } = this.plan;
     life.member = new Member({
       runtime,
-      settled: { topology, document, self: life.machine.id, told: {}, durability, origins: [] },
+      settled: { topology, document, self: id, told, durability, origins: [] },
       identity: null,
       node,
       services: life.services!,
       checkpoints: life.checkpoints!,
       keys: {},
       log: (sentence) => this.say(() => `n${life.machine.id} says: ${sentence}`),
-      onRemoved: (error) => this.loop.fail(error),
+      onRemoved: (error) => this.#fatal(life, error),
     });
     life.services!.onNewReplica((replica) => life.checkpoints!.add(replica));
     life.member.start();
@@ -337,6 +362,9 @@ export class World {
     if (!life.alive) return;
     const { machine } = life;
     this.say(() => `n${machine.id} ends: ${error.message}`);
+    if (this.members?.departs(machine.id) && error.message.includes("the cluster has removed it")) {
+      return void this.loop.queue.after(0, () => this.members!.switchOff());
+    }
     const refused = error instanceof CarillonError && error.code === "corrupt" &&
       this.faults.injuries.refused(machine);
     if (!refused && !explained(error)) {

@@ -47,7 +47,9 @@ export class Acknowledged {
     if (this.#plan.durability !== "sync") return;
     const mark = Number(text.slice(1, digits + 1));
     const { acceptors, q2, name } = groupById(this.#plan.topology, group);
-    const holders = acceptors.filter((node) => this.#safe.get(node)!.has(mark));
+    // Where votes move, any machine may be an acceptor just now. No quorum gets smaller than the first one there.
+    const voters = this.#plan.membership === undefined ? acceptors : [...this.#safe.keys()];
+    const holders = voters.filter((node) => this.#safe.get(node)!.has(mark));
     this.checked++;
     demand(
       holders.length >= q2,

@@ -96,9 +96,11 @@ export class Samples {
       const names = merges.length > 1
         ? ["log", "log-sessions"]
         : ["kv", "catalog", "sessions", ...(digests[`${group}/log-sessions`] === undefined ? ["log"] : [])];
+      // A new group may have the name of one that was removed.
+      const id = life.node!.orderer.topology.groups.find(({ name }) => name === group)?.id ?? 0;
       for (const name of names) {
         const digest = digests[`${group}/${name}`];
-        if (digest !== undefined) this.#note(`${group}/${name}`, position, digest, who);
+        if (digest !== undefined) this.#note(`${group} (${id})/${name}`, position, digest, who);
       }
     }
     demand(

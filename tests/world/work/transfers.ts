@@ -4,7 +4,7 @@
  * one order must explain what they saw, and it must respect the times of calls and answers.
  */
 import { demand } from "../../sim/oracle/violation.ts";
-import { demandAcyclic, type Transaction } from "../check/cycles.ts";
+import { ListOrder } from "../check/list_order.ts";
 import type { Client } from "../client.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import type { Services } from "../../../services/services.ts";
@@ -16,26 +16,20 @@ const lists = ["a", "n", "z"].map((letter) => `${letter}-order`);
 /** Longer ones would only cost time. */
 const lengthMax = 60;
 
-interface Append extends Omit<Transaction, "appends"> {
-  readonly element: string;
-  readonly keys: readonly string[];
-}
-
 export class Transfers implements Users {
   readonly #kit: Kit;
-  readonly #appends: Append[] = [];
-  readonly #reads: Transaction[] = [];
+  readonly #order = new ListOrder();
   #sums = 0;
-  readonly #longest = new Map<string, readonly string[]>(lists.map((key) => [key, []]));
 
   constructor(kit: Kit) {
     this.#kit = kit;
   }
 
   begin(): Promise<void>[] {
-    const { transferrers = 0 } = this.#kit.world.plan.work;
-    return Array.from({ length: transferrers }, (_, index) => {
+    const { transferrers = 0, glancers = 0 } = this.#kit.world.plan.work;
+    return Array.from({ length: transferrers + glancers }, (_, index) => {
       const client = this.#kit.client(`transferrer ${index + 1}`);
+      if (index >= transferrers) return this.#glance(client);
       return index % 2 === 0 ? this.#move(client) : this.#write(client);
     });
   }
@@ -46,20 +40,7 @@ export class Transfers implements Users {
   }
 
   check(): void {
-    const places = new Map(
-      [...this.#longest].map(([key, all]) => [key, new Map(all.map((element, at) => [element, at]))]),
-    );
-    const appends = this.#appends.flatMap(({ element, keys, ...times }): Transaction[] => {
-      const found = keys.map((list) => ({ list, at: places.get(list)!.get(element) }));
-      const there = found.filter((one): one is { list: string; at: number } => one.at !== undefined);
-      demand(
-        there.length === keys.length || there.length === 0 && times.answeredAt === Infinity,
-        "transfers",
-        () => `${times.who} appended ${element} to ${keys}, and it is in ${there.map(({ list }) => list)}`,
-      );
-      return there.length === 0 ? [] : [{ ...times, appends: there }];
-    });
-    demandAcyclic([...appends, ...this.#reads], "transactions over several groups");
+    this.#order.check();
   }
 
   async #move(client: Client): Promise<void> {
@@ -96,7 +77,7 @@ export class Transfers implements Users {
     const { work } = this.#kit.world.plan;
     while (!client.closing) {
       await client.pause(work.thinkMs);
-      const isFull = [...this.#longest.values()].some(({ length }) => length >= lengthMax);
+      const isFull = this.#order.length >= lengthMax;
       if (isFull || client.prng.chance(0.4)) await this.#read(client);
       else await this.#append(client);
     }
@@ -129,14 +110,8 @@ export class Transfers implements Users {
       return txn.commit(once);
     });
     if (reply.ok && !reply.value.ok || !reply.ok && reply.outcome === "none") return;
-    this.#appends.push({
-      who: client.name,
-      element,
-      keys,
-      reads: [],
-      calledAt: before.calledAt,
-      answeredAt: reply.ok ? reply.answeredAt : Infinity,
-    });
+    const answeredAt = reply.ok ? reply.answeredAt : Infinity;
+    this.#order.appended({ who: client.name, calledAt: before.calledAt, answeredAt }, element, keys);
   }
 
   async #read(client: Client): Promise<boolean> {
@@ -146,28 +121,29 @@ export class Transfers implements Users {
       return txn.commit({ timeoutMs: client.patienceMs });
     });
     if (!reply.ok || !reply.value.ok) return false;
-    const lengths = reply.value.results.map((result, index) => {
-      const list = lists[index]!;
-      const found = result.kind === "get" && result.entry !== null ? result.entry.text().split(",") : [];
-      const known = this.#longest.get(list)!;
-      const [long, short] = found.length > known.length ? [found, known] : [known, found];
-      demand(
-        short.every((element, at) => long[at] === element),
-        "transfers",
-        () => `${client.name} saw ${list} as ${found}, and somebody else as ${known}`,
-      );
-      this.#longest.set(list, long);
-      return { list, length: found.length };
-    });
+    const texts = reply.value.results.map((result) =>
+      result.kind === "get" ? result.entry?.text() : undefined
+    );
     const { node, calledAt, answeredAt } = reply;
-    this.#reads.push({
-      who: `${client.name} at n${node}`,
-      appends: [],
-      reads: lengths,
-      calledAt,
-      answeredAt,
-    });
+    this.#order.saw({ who: `${client.name} at n${node}`, calledAt, answeredAt }, lists, texts);
     return true;
+  }
+
+  /** Who has seen a transaction in one group must see it in the others, at whatever node. */
+  async #glance(client: Client): Promise<void> {
+    while (!client.closing) {
+      await client.pause(this.#kit.world.plan.work.thinkMs);
+      for (const key of client.prng.sample(lists, 2)) {
+        const reply = await client.ask(({ kv }) => kv.get(key, { timeoutMs: client.patienceMs }));
+        const { node, calledAt, answeredAt } = reply;
+        if (reply.ok) {
+          this.#order.saw({ who: `${client.name} at n${node}`, calledAt, answeredAt }, [key], [
+            reply.value?.text(),
+          ]);
+        }
+        client.moveOn();
+      }
+    }
   }
 }
 

@@ -1,0 +1,183 @@
+/**
+ * An operator who changes who the members are and who votes: a machine joins, votes move, nodes are drained, a group goes,
+ * and a node leaves or is lost for good. In the end every change has to be complete.
+ */
+import type { Millis, NodeId } from "../../core/ids.ts";
+import type { Shape, Topology } from "../../core/topology.ts";
+import {
+  type Change,
+  drainNode,
+  invite,
+  removeNode,
+  replaceNode,
+  setGroup,
+} from "../../edge/cluster/changes.ts";
+import type { ClusterControl } from "../../edge/cluster/control.ts";
+import type { ClusterDocument } from "../../edge/cluster/document.ts";
+import { startMove } from "../../edge/cluster/keys.ts";
+import { canVote } from "../../edge/cluster/refusals.ts";
+import { order } from "./moves.ts";
+import type { World } from "./world.ts";
+
+export interface Membership {
+  /** What the files say: the plan's topology without its last node, the newcomer. */
+  readonly founding: Topology;
+  readonly invitedAt: Millis;
+  readonly orders: readonly (Order & { readonly at: Millis })[];
+  /** Begins once the newcomer has joined. `lost`: the machine dies first, and is then replaced. */
+  readonly departure: {
+    readonly at: Millis;
+    readonly node: NodeId;
+    readonly how: "removed" | "replaced" | "lost";
+  } | null;
+}
+
+export type Order =
+  /** The first `count` of `candidates` that are members then get the votes. */
+  | {
+    readonly kind: "votes";
+    readonly group: string;
+    readonly candidates: readonly string[];
+    readonly count: number;
+    readonly shape: Shape;
+  }
+  | { readonly kind: "drain"; readonly node: string; readonly isDrained: boolean }
+  /** Removes the group, or moves some of its keys away while it has any. */
+  | { readonly kind: "retire"; readonly group: string };
+
+const lookMs: Millis = 100;
+
+export class Members {
+  readonly counts = {
+    joined: 0,
+    votesMoved: 0,
+    drained: 0,
+    groupsRemoved: 0,
+    removed: 0,
+    replaced: 0,
+    lost: 0,
+  };
+  readonly #world: World;
+  readonly #plan: Membership;
+  readonly #newcomer: Topology["nodes"][number];
+  /** What the newcomer starts with; null until it has been invited. */
+  #invitation: ClusterDocument | null = null;
+  #hasDeparted = false;
+
+  constructor(world: World, plan: Membership) {
+    this.#world = world;
+    this.#plan = plan;
+    this.#newcomer = world.plan.topology.nodes.at(-1)!;
+  }
+
+  begin(): void {
+    const { loop } = this.#world;
+    loop.queue.at(this.#plan.invitedAt, () => this.#comeAndGo().catch((error) => loop.fail(error)));
+    for (const { at, ...wish } of this.#plan.orders) {
+      loop.queue.at(
+        at,
+        () => void order(this.#world, JSON.stringify(wish), (control) => this.#give(control, wish)),
+      );
+    }
+  }
+
+  /** Whether the machine has yet to be invited, or is gone for good. */
+  isAbsent(node: NodeId): boolean {
+    return node === this.#newcomer.id && this.#invitation === null || this.#hasDeparted && this.departs(node);
+  }
+
+  departs(node: NodeId): boolean {
+    return node === this.#plan.departure?.node;
+  }
+
+  invitationOf(node: NodeId): ClusterDocument | null {
+    return node === this.#newcomer.id ? this.#invitation : null;
+  }
+
+  /** The machine that departs is switched off for good. */
+  switchOff(): void {
+    this.#hasDeparted = true;
+    this.#world.crash(this.#world.machines.get(this.#plan.departure!.node)!, "power");
+  }
+
+  /** What is not complete, as the nodes that stay see it. */
+  owed(): string[] {
+    const staying = this.#world.reachable();
+    return staying.flatMap((node) => {
+      const picture = this.#world.machines.get(node)!.life?.member?.control.picture();
+      if (picture === undefined) return [`n${node} to start`];
+      const members = picture.nodes.filter(({ state }) => state !== "invited").map(({ id }) => id);
+      const others = members.join() === staying.join() ? [] : [`the members are ${members}`];
+      return [...picture.pending, ...others].map((sentence) => `n${node}, where ${sentence}`);
+    });
+  }
+
+  async #comeAndGo(): Promise<void> {
+    const { loop, machines } = this.#world;
+    const { id, name, link } = this.#newcomer;
+    await this.#insist(`invite ${name}`, invite({ name, link, listing: "cj1_simulated" }));
+    this.#invitation = await this.#insist("show the cluster", (document) => document);
+    this.#world.start(machines.get(id)!);
+    while (!(await this.#insist("show the cluster", (document) => document)).nodes.every(canVote)) {
+      await loop.sleep(lookMs);
+    }
+    this.counts.joined++;
+    if (this.#plan.departure === null) return;
+    const { at, node, how } = this.#plan.departure;
+    await loop.sleep(Math.max(0, at - loop.queue.now));
+    if (how === "lost") this.switchOff();
+    await this.#insist(
+      `n${node} is ${how}`,
+      how === "removed" ? removeNode(`n${node}`) : replaceNode(`n${node}`, name),
+    );
+    this.counts[how]++;
+  }
+
+  /** Repeats the change until a node says that it is made. A node that dies meanwhile never answers. */
+  async #insist(what: string, change: Change): Promise<ClusterDocument> {
+    let made: ClusterDocument | null = null;
+    while (made === null) {
+      const given = order(this.#world, what, async (control) => {
+        if (made !== null) return [];
+        let next: ClusterDocument;
+        const { pending } = await control.change((document) => next = change(document), false);
+        made = next!;
+        return pending;
+      });
+      await Promise.race([given, this.#world.loop.sleep(10 * lookMs)]);
+      if (made === null) await this.#world.loop.sleep(lookMs + 1);
+    }
+    return made;
+  }
+
+  async #give(control: ClusterControl, wish: Order): Promise<readonly string[]> {
+    switch (wish.kind) {
+      case "votes": {
+        const { pending } = await control.change((document) => {
+          const able = document.nodes.filter(canVote).map(({ name }) => name);
+          const acceptors = wish.candidates.filter((name) => able.includes(name)).slice(0, wish.count);
+          return setGroup(wish.group, { acceptors, shape: wish.shape })(document);
+        }, false);
+        this.counts.votesMoved++;
+        return pending;
+      }
+      case "drain": {
+        const { pending } = await control.change(drainNode(wish.node, wish.isDrained), false);
+        if (wish.isDrained) this.counts.drained++;
+        return pending;
+      }
+      case "retire": {
+        const { groups } = control.picture();
+        const group = groups.find(({ name }) => name === wish.group);
+        if (group === undefined) return [];
+        const [range] = group.keys;
+        if (range !== undefined) {
+          return (await control.change(startMove(range.from, range.to, groups[0]!.name), false)).pending;
+        }
+        const { pending } = await control.removeGroup(wish.group, false);
+        this.counts.groupsRemoved++;
+        return pending;
+      }
+    }
+  }
+}

@@ -1,0 +1,75 @@
+/** The plan in which everything changes at once: members, votes, groups, replicas and keys. */
+import { parseTopology, type Topology } from "../../core/topology.ts";
+import { withMeta } from "../../edge/cluster/document.ts";
+import type { Prng } from "../sim/prng.ts";
+import { drawFaults } from "./fault.ts";
+import type { Membership, Order } from "./members.ts";
+import { addressOf } from "./network.ts";
+import type { KeyJourney, Lesson, Plan } from "./plan.ts";
+
+const founders = ["n1", "n2", "n3"];
+const names = [...founders, "n4"];
+/** The operator adds the last one, and removes it again. */
+const groups = ["g1", "g2", "g3"];
+
+export function operators(plan: Plan, prng: Prng): Plan {
+  const { safetyMs } = plan;
+  const first = [{ name: "g1", keys: [{ to: "m" }] }, { name: "g2", keys: [{ from: "m" }] }]
+    .map((group) => ({ ...group, acceptors: prng.shuffle([...founders]) }));
+  const topologyOf = (some: readonly string[]): Topology =>
+    withMeta(parseTopology({
+      cluster: "world",
+      nodes: some.map((name, index) => ({ name, link: addressOf(index + 1) })),
+      groups: first,
+    }));
+  const times = (most: number): number[] =>
+    Array.from({ length: prng.between(1, most) }, () => prng.range(100, safetyMs));
+  // Keys that users scan together stay together.
+  const ranges = [{ from: "a-", to: "b" }, { from: "n", to: "o" }, { from: "z-", to: null }];
+  const moves = times(8).map((at): KeyJourney => ({ at, ...prng.pick(ranges), group: prng.pick(groups) }));
+  const lessons = times(4).map((at): Lesson => ({
+    at,
+    group: prng.pick(groups),
+    learners: prng.sample(names, prng.between(0, 2)),
+  }));
+  const membership: Membership = {
+    founding: topologyOf(founders),
+    invitedAt: prng.range(100, safetyMs / 3),
+    orders: times(14).map((at) => ({ at, ...drawOrder(prng) })),
+    departure: prng.chance(0.25) ? null : {
+      at: prng.range(safetyMs / 3, safetyMs),
+      node: prng.between(1, founders.length),
+      how: prng.pick(["removed", "replaced", "lost"] as const),
+    },
+  };
+  const topology = topologyOf(names);
+  // A machine whose disk is gone does not come back under its name here: it is `lost`, and another takes its place.
+  const faults = drawFaults(prng, topology, "sync", safetyMs).filter(({ kind }) =>
+    kind !== "wipe" && kind !== "flip"
+  );
+  const work = {
+    ...plan.work,
+    registers: 2,
+    appenders: 1,
+    listers: 1,
+    watchers: 1,
+    callers: 1,
+    counters: 1,
+    transferrers: 2,
+    glancers: 1,
+    thinkMs: prng.pick([30, 80]),
+  };
+  return { ...plan, topology, durability: "sync", scar: "none", faults, work, moves, lessons, membership };
+}
+
+function drawOrder(prng: Prng): Order {
+  if (prng.chance(0.3)) return { kind: "retire", group: "g3" };
+  if (prng.chance(0.2)) return { kind: "drain", node: prng.pick(names), isDrained: prng.chance(0.6) };
+  return {
+    kind: "votes",
+    group: prng.pick(groups),
+    candidates: prng.shuffle([...names]),
+    count: prng.pick([3, 3, 4]),
+    shape: prng.pick(["star", "star", "ring"] as const),
+  };
+}
