@@ -1,4 +1,4 @@
-/** carillon nodes …, carillon groups … and carillon keys …: what the cluster is made of, and the commands that change it. */
+/** carillon nodes … and carillon groups …: what the cluster is made of, and the commands that change it. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Carillon } from "../../services/api.ts";
 import { asDocument } from "../client/items.ts";
@@ -58,7 +58,7 @@ function whoOf({ nodes }: Picture, names: readonly string[]): string {
 export function invite(call: Call): Promise<number> {
   const [name] = call.operands as [string];
   return withNode(call, async (carillon) => {
-    const query = queryOf(call, { name, region: "region", link: "link", http: "http" });
+    const query = queryOf(call, { name: 0, region: "region", link: "link", http: "http" });
     const picture = await ask(carillon, "POST", `/v1/nodes${query}`);
     const { invitation = null } = picture;
     if (call.output.format !== "text") await call.output.json(picture);
@@ -175,7 +175,7 @@ export function addGroup(call: Call): Promise<number> {
     "/v1/groups",
     `there is a group ${name}; it gets keys with: carillon keys move --help`,
     {
-      name,
+      name: 0,
       acceptors: "acceptors",
       learners: "learners",
     },
@@ -200,43 +200,14 @@ export async function removeGroup(call: Call): Promise<number> {
   );
 }
 
-export function keys(call: Call): Promise<number> {
-  return withNode(call, async (carillon) => {
-    const picture = await ask(carillon, "GET", "/v1/config");
-    const ranges = picture.groups.flatMap(({ name, keys }) =>
-      keys.map((range) => ({ ...range, group: name }))
-    )
-      .toSorted((a, b) => a.from < b.from ? -1 : 1);
-    if (call.output.format !== "text") await call.output.json(ranges);
-    else {
-      await call.output.table(
-        ["FROM", "BEFORE", "GROUP"],
-        ranges.map(({ from, to, group }) => [from === "" ? null : from, to, group]),
-      );
-      for (const sentence of picture.pending) await call.output.note(`… ${sentence}`);
-    }
-    return exits.fine;
-  });
-}
-
-export function moveKeys(call: Call): Promise<number> {
-  const [group] = call.operands as [string];
-  return change(
-    call,
-    "PUT",
-    `/v1/groups/${encodeURIComponent(group)}/keys`,
-    `the keys are of group ${group}`,
-    { from: "from", to: "before" },
-  );
-}
-
 /** Makes a change, and waits until it is complete. If this is interrupted, the cluster goes on with it. */
-function change(
+export function change(
   call: Call,
   method: string,
   path: string,
   done: string | ((picture: Picture, asked: Picture) => string),
-  flags: Readonly<Record<string, string>> = {},
+  flags: Flags = {},
+  show: (call: Call, picture: Picture) => Promise<void> = showRoles,
 ): Promise<number> {
   return withNode(call, async (carillon) => {
     const { output } = call;
@@ -303,7 +274,7 @@ async function askOthers(call: Call, { nodes }: Picture): Promise<Picture> {
   }
 }
 
-async function show({ output }: Call, picture: Picture): Promise<void> {
+async function showRoles({ output }: Call, picture: Picture): Promise<void> {
   const { nodes, groups } = picture;
   await output.table(["NODE", "STATE"], nodes.map(({ name, state }) => [name, state]));
   await output.table(
@@ -312,11 +283,13 @@ async function show({ output }: Call, picture: Picture): Promise<void> {
   );
 }
 
-/** `flags`: query parameters by the flags that give them; an operand stands for itself. */
-function queryOf(call: Call, flags: Readonly<Record<string, string>>): string {
+/** Query parameters, each by the name of the flag or the index of the operand that gives it. */
+type Flags = Readonly<Record<string, string | number>>;
+
+function queryOf(call: Call, flags: Flags): string {
   const query = new URLSearchParams();
   for (const [parameter, flag] of Object.entries(flags)) {
-    const text = parameter === "name" ? flag : call.text(flag);
+    const text = typeof flag === "number" ? call.operands[flag] : call.text(flag);
     if (text !== undefined) query.set(parameter, text);
   }
   if (call.on("dry-run")) query.set("dry-run", "true");

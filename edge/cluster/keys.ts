@@ -8,6 +8,7 @@ import { isSame, learnersNamed, learnersOf } from "./learners.ts";
 import { groupNamed, mayVote, namesOf, nodeNamed, refuse, say } from "./refusals.ts";
 
 const nameRule = /^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$/;
+const underWay = "other keys are still on their way; repeat this when they have arrived";
 
 export interface NewGroup {
   readonly acceptors: readonly string[];
@@ -94,12 +95,40 @@ export function startMove(from: string, to: string | null, targetName: string): 
     if (document.move !== undefined) {
       const same = document.move.from === from && document.move.to === to &&
         document.move.target === target.id;
-      if (same) return document;
-      refuse("other keys are still on their way; repeat this when they have arrived", "keys ls");
+      // Keys that have arrived may be part of a wider range by now.
+      if (same || document.move.isOver && source.id === target.id) return document;
+      refuse(underWay, "keys ls");
     }
     if (source.id === target.id) return document;
     const number = (document.moves ?? 0) + 1;
     return { ...document, moves: number, move: { number, from, to, source: source.id, target: target.id } };
+  };
+}
+
+/** Splits the range that has `key`: the keys from there to its end move to another group. */
+export function splitKeys(key: string, targetName: string): Change {
+  return (document) => {
+    const range = document.groups.flatMap(({ keys }) => keys).find((one) =>
+      contains(one, { from: key, to: `${key}\0` })
+    );
+    if (range === undefined) refuse(`no group has the key ${say(key)}`, "keys ls");
+    return startMove(key, range.to, targetName)(document);
+  };
+}
+
+/** Undoes a split: the range that begins at `key` moves to the group that has the keys before it. */
+export function mergeKeys(key: string): Change {
+  return (document) => {
+    const { groups, move } = document;
+    if (move !== undefined && !move.isOver && (move.from === key || move.to === key)) {
+      // A boundary that this move makes is not listed yet.
+      if (groups.every(({ keys }) => keys.every(({ from }) => from !== key))) refuse(underWay, "keys ls");
+    }
+    const range = groups.flatMap(({ keys }) => keys).find(({ from }) => from === key);
+    if (range === undefined) return document;
+    const before = groups.find(({ keys }) => keys.some(({ to }) => to === key));
+    if (before === undefined) refuse(`no group has the keys just before ${say(key)}`, "keys ls");
+    return startMove(key, range.to, before.name)(document);
   };
 }
 

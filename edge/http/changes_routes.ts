@@ -4,7 +4,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Shape } from "../../core/topology.ts";
 import { type Change, drainNode, removeNode, replaceNode, setGroup } from "../cluster/changes.ts";
 import type { ClusterControl, ClusterPicture } from "../cluster/control.ts";
-import { startMove } from "../cluster/keys.ts";
+import { mergeKeys, splitKeys, startMove } from "../cluster/keys.ts";
 import type { Front } from "./endpoint.ts";
 import { envelope } from "./negotiate.ts";
 import { flagParameter, numberParameter, type Query, quote } from "./params.ts";
@@ -90,6 +90,13 @@ export function addChangesRoutes(app: Hono, front: Front): void {
     (c, query) =>
       change(query, startMove(query.get("from") ?? "", query.get("to") ?? null, named(c.req.raw.url))),
   );
+  front.add(
+    app,
+    "PUT",
+    "/v1/splits",
+    (_, query) => change(query, splitKeys(needed(query, "key"), needed(query, "group"))),
+  );
+  front.add(app, "DELETE", "/v1/splits", (_, query) => change(query, mergeKeys(needed(query, "key"))));
   front.add(app, "PUT", "/v1/groups/:group", (c, query) => {
     const acceptors = optionalNames(query, "acceptors");
     const learners = optionalNames(query, "learners");

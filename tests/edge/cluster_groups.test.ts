@@ -10,7 +10,7 @@ import {
   setGroup,
 } from "../../edge/cluster/changes.ts";
 import { type ClusterDocument, foundDocument, withMeta } from "../../edge/cluster/document.ts";
-import { addGroup, startMove, switchKeys } from "../../edge/cluster/keys.ts";
+import { addGroup, endMove, mergeKeys, splitKeys, startMove, switchKeys } from "../../edge/cluster/keys.ts";
 import { getReady } from "../../edge/cluster/learners.ts";
 import { closeGroup, endRemoval, removeGroup } from "../../edge/cluster/removal.ts";
 
@@ -165,4 +165,20 @@ test("a group remembers which keys came last, and takes the oldest ones together
   const back = moved(document, "d", "d5", "main");
   expect(arrivalsOf(back, "side")!.map(({ from }) => from).join("")).toBe("aefghijklmnopqr");
   expect(arrivalsOf(back, "main")).toEqual([{ from: "d", to: "d5", move: 19 }]);
+});
+
+test("a range is split and merged at a key, and both can be repeated at every step", () => {
+  const completed = (change: Change): Change => (document) => {
+    const begun = change(document);
+    const switched = switchKeys(begun.move!)(begun);
+    const ended = endMove(begun.move!)(switched);
+    for (const step of [begun, switched, ended]) expect(change(step)).toBe(step);
+    return ended;
+  };
+  const ranges = ({ groups }: ClusterDocument) => groups.map(({ keys }) => keys);
+  const split = after(side, completed(splitKeys("t", "side")), completed(splitKeys("m", "side")));
+  expect(ranges(split)).toEqual([[{ from: "", to: "m" }], [{ from: "m", to: null }]]);
+  expect(ranges(completed(mergeKeys("m"))(split))).toEqual([[{ from: "", to: null }], []]);
+  expect(() => mergeKeys("")(split)).toThrow("no group has the keys just before");
+  expect(() => after(side, splitKeys("m", "side"), mergeKeys("m"))).toThrow("still on their way");
 });

@@ -142,6 +142,32 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     errors,
     curl: 'curl -X PUT "localhost:4100/v1/groups/eu/keys?from=asia/&to=asia0&dry-run"',
   },
+  "PUT /v1/splits": {
+    id: "splitKeys",
+    summary: "Split a range of keys between two groups",
+    details: "The keys from `key` to the end of their range move to the group.",
+    query: {
+      key: { ...parameter.text("The first key of the second part.", "user/n"), required: true },
+      group: { ...parameter.text("The group that gets it.", "eu"), required: true },
+      ...trial,
+    },
+    answers: changed,
+    errors,
+    curl: 'curl -X PUT "localhost:4100/v1/splits?key=user/n&group=eu&dry-run"',
+  },
+  "DELETE /v1/splits": {
+    id: "mergeKeys",
+    summary: "Merge two ranges of keys",
+    details:
+      "The range that begins at `key` moves to the group of the range before it. If none begins there, nothing changes.",
+    query: {
+      key: { ...parameter.text("Where the second range begins.", "user/n"), required: true },
+      ...trial,
+    },
+    answers: changed,
+    errors,
+    curl: 'curl -X DELETE "localhost:4100/v1/splits?key=user/n&dry-run"',
+  },
   "DELETE /v1/groups/{group}": {
     id: "removeGroup",
     summary: "Remove a group that has no keys and no logs",

@@ -78,6 +78,8 @@ const table: readonly Row[] = [
   [400, "bad-request", "PUT", "/v1/nodes/n1/successor?by=n1"],
   [400, "bad-request", "PUT", "/v1/nodes/n1/successor?by=n2"],
   [400, "bad-request", "GET", "/v1/recovery?lost=n2"],
+  [400, "bad-request", "PUT", "/v1/splits?key=a&group=none"],
+  [400, "bad-request", "DELETE", "/v1/splits"],
   [400, "bad-request", "POST", "/v1/recovery"],
   [400, "bad-request", "DELETE", "/v1/recovery"],
   [400, "bad-request", "DELETE", "/v1/recovery?lost=n1"],
