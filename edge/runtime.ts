@@ -199,8 +199,10 @@ export interface Runtime {
     address: { readonly host: string; readonly port: number },
     events: DatagramEvents,
   ): Promise<DatagramSocket>;
-  /** The IP address of a name, as a socket reports it, or null if there is none now. */
-  resolve(host: string): Promise<string | null>;
+  /** The IP address of a name, as a socket reports it, or null if there is none now. Attempts take several in turn. */
+  resolve(host: string, attempt?: number): Promise<string | null>;
+  /** Only where `fetch` cannot have any number of requests open. */
+  readonly lasting?: LastingRequests;
   readonly cryptography: Cryptography;
   /** 32 random bits, good enough for keys. */
   entropy(): number;
@@ -222,4 +224,16 @@ export function wallMicros(unixMs: number): Micros {
 /** Milliseconds since 1970, from microseconds since 2024-01-01T00:00Z. */
 export function unixMillis(wall: Micros): number {
   return wallBeginsAtMs + wall / 1_000;
+}
+
+/** Sends requests that may stay open for long, never through a proxy. */
+export interface LastingRequests {
+  /** Whether the environment names a proxy. */
+  readonly hasProxy: boolean;
+  send(url: string, request: {
+    readonly method: string;
+    readonly headers: Readonly<Record<string, string>>;
+    readonly body?: Uint8Array | string;
+    readonly signal: AbortSignal;
+  }): Promise<Response>;
 }

@@ -1,6 +1,6 @@
 /** Chooses what sends requests from this process to nodes. */
 import { directly, runtime } from "#runtime";
-import { type Carrier, passByFetch, sendBy } from "./send.ts";
+import { type Carrier, mayLast, type Pass, passByFetch, sendBy } from "./send.ts";
 
 /**
  * `proxied`: whether requests to a URL may use the proxy that the environment names. On Node all requests
@@ -8,6 +8,11 @@ import { type Carrier, passByFetch, sendBy } from "./send.ts";
  */
 export async function newCarrier(proxied: (url: string) => boolean): Promise<Carrier> {
   if (runtime.name === "node") return (await import("./undici.ts")).newUndiciCarrier();
-  const pass = passByFetch((url) => proxied(url) ? {} : directly());
+  const byFetch = passByFetch((url) => proxied(url) ? {} : directly());
+  const { lasting } = runtime;
+  const pass: Pass = (url, outgoing) =>
+    lasting === undefined || !mayLast(url, outgoing) || proxied(url) && lasting.hasProxy
+      ? byFetch(url, outgoing)
+      : lasting.send(url, outgoing);
   return { pass, send: sendBy(pass), close: () => Promise.resolve() };
 }

@@ -34,6 +34,12 @@ export interface Carrier {
   close(): Promise<void>;
 }
 
+/** Whether the answer is a stream, or comes only when there is news. */
+export function mayLast(url: string, { headers }: Outgoing): boolean {
+  return /event-stream|ndjson/.test(headers["accept"] ?? "") ||
+    /[?&]wait=|\/v1\/(watch|deliveries|order)(\?|$)/.test(url);
+}
+
 /** `init`: further options for `fetch`, which may depend on the URL. */
 export function passByFetch(init: (url: string) => RequestInit = () => ({})): Pass {
   return async (url, { method, headers, body, signal }) => {

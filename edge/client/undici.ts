@@ -3,7 +3,7 @@
  * global `fetch`, which also reports some complete answers as broken connections.
  */
 import { Agent, type Dispatcher, request } from "undici";
-import type { Carrier, Outgoing } from "./send.ts";
+import { type Carrier, mayLast, type Outgoing } from "./send.ts";
 
 /** Of one request. As long as it has no connection, nothing of it has been sent. */
 interface Progress {
@@ -89,11 +89,6 @@ export function newUndiciCarrier(): Carrier {
       await Promise.all([short.destroy(), lasting.destroy()]);
     },
   };
-}
-
-/** Whether the answer is a stream, or comes only when there is news. */
-function mayLast(url: string, { headers }: Outgoing): boolean {
-  return headers["accept"] === "text/event-stream" || /[?&]wait=/.test(url);
 }
 
 /**

@@ -31,9 +31,13 @@ export function hostAsHeard(host: string): string {
   );
 }
 
-/** The address of a name, as a socket reports it. Null if the name cannot be resolved now. */
-export async function resolve(host: string): Promise<string | null> {
-  return await lookup(host).then(({ address }) => hostAsHeard(address), () => null);
+/** See `Runtime.resolve`. */
+export async function resolve(host: string, attempt: number = 0): Promise<string | null> {
+  const addresses = (await lookup(host, { all: true }).catch(() => [])).map(({ address }) =>
+    hostAsHeard(address)
+  );
+  // First the system's choice. Then in a fixed order, because a name server may rotate them in step with the attempts.
+  return (attempt === 0 ? addresses[0] : addresses.sort()[attempt % addresses.length]) ?? null;
 }
 
 /** The IP address to listen on. Throws CarillonError `config` for a name that cannot be resolved. */

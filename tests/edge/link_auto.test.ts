@@ -346,6 +346,18 @@ describe("over UDP", () => {
     expect(toC).toMatchObject({ sent: 20, dropped: 0 });
   }, 30_000);
 
+  test("the addresses of a name are tried in turn", async () => {
+    const b = await node(2, { driver: "udp", listen: { host: "127.0.0.2", port: 0 } });
+    const several: Runtime = {
+      ...runtime,
+      resolve: (name, attempt = 0) =>
+        Promise.resolve(name === "b.example" ? `127.0.0.${3 - attempt % 2}` : name),
+    };
+    const a = await node(1, { driver: "udp", runtime: several, listen: { host: "0.0.0.0", port: 0 } });
+    a.link.open(2, `b.example:${b.link.address.split(":")[1]}`);
+    await until("it is found", () => a.link.stats()[0]!.connectedSince !== null, 15_000);
+  }, 30_000);
+
   test("a name is looked up again when its host does not answer any more", async () => {
     const [b, c] = [
       await node(2, { driver: "udp" }),

@@ -127,7 +127,7 @@ export class UdpLink implements Driver {
       address,
       clock: runtime.clock,
       backoff: new Backoff(() => runtime.entropy(), retryMsMax),
-      resolve: (host) => runtime.resolve(host),
+      resolve: (host, attempt) => runtime.resolve(host, attempt),
       connect: (to) => {
         this.#place(peer, to);
         this.#endpoint.connect(peer, to, this.#now());

@@ -24,7 +24,7 @@ export interface UdpPeerOptions {
   readonly address: string;
   readonly clock: Clock;
   readonly backoff: Backoff;
-  resolve(host: string): Promise<string | null>;
+  resolve(host: string, attempt: number): Promise<string | null>;
   /** Begins a handshake; `opened` or `broken` is to be called when it is over. */
   connect(to: Address): void;
   disconnect(): void;
@@ -57,6 +57,8 @@ export class UdpPeer {
   #pulse: Pulse | null = null;
   #openSince: Millis | null = null;
   #failure = "";
+  /** Since the last connection. */
+  #attempts = 0;
   #cancelAlarm: () => void = () => {};
 
   constructor(options: UdpPeerOptions) {
@@ -175,6 +177,7 @@ export class UdpPeer {
     this.#pulse = new Pulse(this.#now());
     this.#openSince = this.#now();
     this.#failure = "";
+    this.#attempts = 0;
     this.#standing.works();
     for (const waiting of this.#lanes.values()) {
       waiting.full = false;
@@ -242,7 +245,7 @@ export class UdpPeer {
     };
   }
 
-  /** Looks the name up each time: a peer that does not answer may have moved. */
+  /** Looks the name up each time: a peer that does not answer may have moved, or be at another of its addresses. */
   #connect(): void {
     this.#state = "connecting";
     this.#cancelAlarm = this.#options.clock.wakeAt(this.#now() + answerMs, () => {
@@ -250,7 +253,7 @@ export class UdpPeer {
       this.#options.disconnect();
     });
     const { host, port } = parted(this.address);
-    void this.#options.resolve(host).then((found) => {
+    void this.#options.resolve(host, this.#attempts++).then((found) => {
       if (this.#state !== "connecting") return;
       if (found === null) this.broken(`no host "${host}" is known`);
       else this.#options.connect({ host: found, port });

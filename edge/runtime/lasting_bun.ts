@@ -1,0 +1,43 @@
+/**
+ * Requests that may stay open for long, on Bun. Its `fetch` has 256 requests under way in a process, and lets all others
+ * wait: with as many watches, no put would leave and no lock be renewed. node:http has no such limit.
+ */
+import type { IncomingMessage } from "node:http";
+import process from "node:process";
+import type { LastingRequests } from "../runtime.ts";
+
+const proxyVariables = ["http_proxy", "https_proxy", "all_proxy"];
+
+export const lasting: LastingRequests = {
+  get hasProxy(): boolean {
+    return proxyVariables.some((name) => process.env[name] || process.env[name.toUpperCase()]);
+  },
+
+  async send(url, { method, headers, body, signal }): Promise<Response> {
+    const { request } = url.startsWith("https:") ? await import("node:https") : await import("node:http");
+    const answer = await new Promise<IncomingMessage>((resolve, reject) => {
+      request(url, { method, headers, signal }, resolve).on("error", reject).end(body);
+    });
+    // Whoever reads the body gets the error. If nobody does, it must not end the process.
+    answer.on("error", () => {});
+    const status = answer.statusCode!;
+    const pairs = Object.entries(answer.headers).map((
+      [name, value],
+    ): [string, string] => [name, String(value)]);
+    const isBodiless = method === "HEAD" || [204, 205, 304].includes(status);
+    if (isBodiless) answer.resume();
+    return new Response(isBodiless ? null : streamOf(answer), { status, headers: pairs });
+  },
+};
+
+function streamOf(answer: IncomingMessage): ReadableStream<Uint8Array> {
+  const chunks: AsyncIterator<Uint8Array> = answer[Symbol.asyncIterator]();
+  return new ReadableStream({
+    async pull(controller) {
+      const { done, value } = await chunks.next();
+      if (done) controller.close();
+      else controller.enqueue(value);
+    },
+    cancel: () => void answer.destroy(),
+  }, { highWaterMark: 0 });
+}
