@@ -97,6 +97,8 @@ export class DataDirectory {
         const kept = this.#kept.get(id);
         // It may have got a use since.
         if (kept === undefined || this.#holds.has(id) || needed().has(id)) return;
+        // Checkpoints wait for this, and a read may be slow. The next sweep takes the file.
+        if (kept.users > 0) return;
         this.#kept.delete(id);
         await this.#shut(kept);
         await this.#options.files.remove(fileOf(id)).catch((error) =>
