@@ -111,6 +111,8 @@ export type Input =
   | {
     readonly kind: "hold";
     readonly holder: number;
+    /** With it, nothing is kept that this peer says it has in checkpoints of its own. */
+    readonly peer?: NodeId;
     readonly groups: readonly { readonly group: GroupId; readonly instance: Instance }[];
   }
   /**

@@ -189,15 +189,14 @@ export class Joints {
   }
 
   /**
-   * Somebody has trimmed the log up to here, and can no longer tell what has taken effect. If most nodes have checkpoints of
-   * that, this node trims as much, and its replicas go on from one. It does so even if it keeps the entries for another
-   * node, which could not get past these commands either. But the other node may only have taken over a checkpoint
+   * Somebody has trimmed the log up to here, and can no longer tell what has taken effect. If that was by agreement, this
+   * node trims as much, and its replicas go on from a checkpoint. But the other node may only have taken over a checkpoint
    * that few have. Then the entries here are still needed, and a replica that waits takes over that checkpoint too, unless
    * somebody else may know more.
    */
   #forget(group: Group, instance: Instance, since: Millis): void {
     const { trimmer, learner, catchUp, log, id } = group;
-    if (instance > trimmer.covered) {
+    if (instance > trimmer.agreed) {
       if (learner.isAwaited(instance) && catchUp.isHopeless(instance, since)) this.#context.out.behind(id);
       return;
     }

@@ -232,7 +232,7 @@ export class CoreNode {
         for (const from of input.from) this.#groups.get(from.group)?.restart.resume(from);
         return;
       case "hold":
-        return this.#hold(input.holder, input.groups);
+        return this.#hold(input);
       case "configure":
         this.#context.topology = input.topology;
         this.#context.limits = sharedLimits(this.#limits, input.topology.groups.length);
@@ -367,9 +367,9 @@ export class CoreNode {
     for (const group of this.#groups.values()) group.persisted(upTo);
   }
 
-  #hold(holder: number, groups: readonly { readonly group: GroupId; readonly instance: Instance }[]): void {
+  #hold({ holder, peer = 0, groups }: Input & { kind: "hold" }): void {
     for (const group of this.#groups.values()) {
-      group.trimmer.hold(holder, groups.find(({ group: id }) => id === group.id)?.instance ?? null);
+      group.trimmer.hold(holder, peer, groups.find(({ group: id }) => id === group.id)?.instance ?? null);
     }
   }
 

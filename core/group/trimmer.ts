@@ -20,7 +20,7 @@ export class Trimmer {
   /** Entries were lost by damage, and not trimmed by agreement. */
   isDamaged = false;
   /** Nodes that are taking over a checkpoint, by number, with the instance after which each will go on. */
-  readonly #holds = new Map<number, Instance>();
+  readonly #holds = new Map<number, { readonly peer: NodeId; readonly instance: Instance }>();
 
   constructor(group: Group) {
     this.#group = group;
@@ -53,9 +53,9 @@ export class Trimmer {
   }
 
   /** `instance` is null once this holder has what it needs. */
-  hold(holder: number, instance: Instance | null): void {
+  hold(holder: number, peer: NodeId, instance: Instance | null): void {
     if (instance === null) this.#holds.delete(holder);
-    else this.#holds.set(holder, instance);
+    else this.#holds.set(holder, { peer, instance });
   }
 
   /**
@@ -92,20 +92,18 @@ export class Trimmer {
     context.out.trim({ group: id, upTo: log.trimmed });
   }
 
-  /** Replicas that lack entries up to here can go on from checkpoints, which most nodes have. */
-  get covered(): Instance {
-    return Math.min(this.#group.learner.learned, ...this.#sets.map((nodes) => this.#safeIn(nodes)));
-  }
-
   /** No replica will ask for entries up to here again, by what the nodes have said. */
   get agreed(): Instance {
-    const { log, context } = this.#group;
-    let upTo = this.covered;
+    const { log, context, learner } = this.#group;
+    let upTo = Math.min(learner.learned, ...this.#sets.map((nodes) => this.#safeIn(nodes)));
     // The next learners take over once they have everything, and then the others forget it.
     const awaited = this.#next === undefined ? [] : [this.#safeIn(this.#next.learners)];
+    for (const { peer, instance } of this.#holds.values()) {
+      awaited.push(Math.max(instance, this.#group.beatOf(peer)?.safe ?? 0));
+    }
     // If a node takes so long that the log grows beyond the bound, it has to begin
     // again with a newer checkpoint.
-    for (const instance of [...this.#holds.values(), ...awaited]) {
+    for (const instance of awaited) {
       if (log.bytesAbove(instance) < context.limits.holdBytes) upTo = Math.min(upTo, instance);
     }
     return upTo;

@@ -140,6 +140,7 @@ export class Giver {
       this.#options.node.submit({
         kind: "hold",
         holder: held.holder,
+        peer: from,
         groups: groups.map(({ group, foundation }) => placeOf(group, foundation)),
       });
     }

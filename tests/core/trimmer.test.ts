@@ -95,3 +95,11 @@ test("a command for several groups is kept until all of them have recorded what 
   story.needed = Infinity;
   expect(story.learn({})).toBe(70);
 });
+
+test("what follows a checkpoint is kept for a peer only until it has later ones of its own", () => {
+  const { trimmer, learn } = trimming();
+  learn({});
+  trimmer.hold(1, 3, 20);
+  trimmer.checkpointed(60);
+  expect(learn({})).toBe(60);
+});

@@ -117,6 +117,10 @@ suite("regressions", () => {
       [732_216_434, "the same, while messages were lost"],
       [301_251, "a subscription took entries that it had read back for later ones, once the log was trimmed"],
       [302_444, "a node that had started again needed entries that its last life had trimmed"],
+      [
+        500_186,
+        "a node gave up entries that it kept for a peer, because of a command that others had forgotten",
+      ],
     ] as const
   ) {
     test(`seed ${seed} of joint: ${what}`, () => expectClean(runSeed(seed, { aim: "joint" })), 240_000);
