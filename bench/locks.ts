@@ -45,6 +45,8 @@ async function run(carillon: Carillon, clients: number, locks: number): Promise<
       });
       if (++holders[lock]! > 1) throw new Error(`lock ${lock} has two holders`);
       held.push({ lock, token: taken.token, atMs: performance.now() });
+      // Another holder could not show without this.
+      await new Promise(setImmediate);
       holders[lock]!--;
       await taken.release();
     } catch (error) {

@@ -5,7 +5,7 @@
  *   --clients 10000   how many take a lock, once each
  *   --at-once 400     how many of them hold one or wait for it at any time, four for each lock
  *   --ttl 3           seconds
- *   --all-troubles    links are cut as well, and all nodes killed at once
+ *   --troubles kills  `none`: only holders die; `all`: links are cut as well, and all nodes killed at once
  */
 import { CarillonError, type Kv, type Lock, open } from "../../mod.ts";
 import { takeLock } from "../../services/kv/lock.ts";
@@ -100,19 +100,23 @@ export async function contend(
   });
   let isOver = false;
   const [count] = await Promise.all([
-    unrest(cluster, troubles, () => isOver),
+    unrest(cluster, troubles, () => isOver || troubles.length === 0),
     Promise.all(places).finally(() => isOver = true),
   ]);
   return { ...all.counts, troubles: count };
 }
 
 if (import.meta.main) {
-  const wishes = new Wishes("take locks", { values: ["clients", "at-once", "ttl"], flags: ["all-troubles"] });
+  const wishes = new Wishes("take locks", { values: ["clients", "at-once", "ttl", "troubles"], flags: [] });
   const counts = await contend({
     clients: wishes.whole("clients") ?? 10_000,
     atOnce: wishes.whole("at-once") ?? 400,
     ttlMs: (wishes.whole("ttl") ?? 3) * 1_000,
-    troubles: wishes.has("all-troubles") ? allTroubles : [killOne],
+    troubles: {
+      none: [],
+      kills: [killOne],
+      all: allTroubles,
+    }[wishes.oneOf("troubles", ["none", "kills", "all"]) ?? "kills"],
   });
   console.log(`no violation: ${tellCounts(counts)}`);
 }

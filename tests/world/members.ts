@@ -16,7 +16,8 @@ import type { ClusterControl } from "../../edge/cluster/control.ts";
 import type { ClusterDocument } from "../../edge/cluster/document.ts";
 import { startMove } from "../../edge/cluster/keys.ts";
 import { canVote } from "../../edge/cluster/refusals.ts";
-import { order } from "./moves.ts";
+import { demand } from "../sim/oracle/violation.ts";
+import { order, teachEverybody } from "./moves.ts";
 import type { World } from "./world.ts";
 
 export interface Membership {
@@ -100,8 +101,19 @@ export class Members {
     this.#world.crash(this.#world.machines.get(this.#plan.departure!.node)!, "power");
   }
 
+  /** Runs the healed world until all changes are complete. */
+  async complete(withinMs: Millis): Promise<void> {
+    const { loop } = this.#world;
+    const deadline = loop.queue.now + withinMs;
+    while (this.#owed().length > 0) {
+      demand(loop.queue.now < deadline, "changes", () => `it still waits for ${this.#owed().join("; ")}`);
+      await loop.run(loop.queue.now + lookMs);
+    }
+    loop.queue.after(0, () => teachEverybody(this.#world));
+  }
+
   /** What is not complete, as the nodes that stay see it. */
-  owed(): string[] {
+  #owed(): string[] {
     const staying = this.#world.reachable();
     return staying.flatMap((node) => {
       const picture = this.#world.machines.get(node)!.life?.member?.control.picture();

@@ -30,11 +30,12 @@ export function beginMoves(world: World): void {
       () => void order(world, `let ${learners} learn ${group}`, (control) => teach(control, lesson)),
     );
   }
-  if (lessons.length > 0) queue.at(safetyMs, () => teachEverybody(world));
+  // Where members change, that would hide changes which never end. So it comes after them.
+  if (lessons.length > 0 && world.members === null) queue.at(safetyMs, () => teachEverybody(world));
 }
 
 /** Every node must be able to do everything in the end. Orders from before may still be on their way meanwhile. */
-function teachEverybody(world: World): void {
+export function teachEverybody(world: World): void {
   const learners = world.plan.topology.nodes.map(({ name }) => name);
   for (const group of ["g1", "g2", "g3"]) {
     void order(

@@ -144,7 +144,7 @@ export class World {
     );
     await this.#until(queue.now + afterMs);
     this.closing = true;
-    if (this.members !== null) await this.#completeChanges(this.members);
+    if (this.members !== null) await this.members.complete(convergeMsMax);
     const deadline = queue.now + convergeMsMax + convergeSkips * this.plan.topology.skipIntervalMs;
     this.work.finish();
     await this.#until(deadline, () => this.work.finished);
@@ -158,17 +158,6 @@ export class World {
     if (this.faults.injuries.areForgiven) return;
     this.samples.compare();
     this.work.check();
-  }
-
-  async #completeChanges(members: Members): Promise<void> {
-    const { queue } = this.loop;
-    const deadline = queue.now + convergeMsMax;
-    while (members.owed().length > 0) {
-      if (queue.now > deadline) {
-        throw new Violation("changes", `it still waits for ${members.owed().join("; ")}`);
-      }
-      await this.#until(queue.now + 100);
-    }
   }
 
   // ── For faults, users and checks ─────────────────────────────────────────────────────────────────────────
