@@ -9,9 +9,11 @@ import type { GroupSpec, Shape } from "../../core/topology.ts";
 import { type ClusterDocument, type ClusterNode, metaAcceptorsMax } from "./document.ts";
 import {
   checkFree,
+  checkOthersLearnAll,
   learnersNamed,
   learnersOf,
   mergedBy,
+  withHeir,
   withLearners,
   withoutLearners,
   withoutNext,
@@ -177,15 +179,17 @@ export function removeNode(name: string): Change {
       }
       return withVoters(group, quorumsOf(group, left, {}));
     };
+    const groups = document.groups.map(without);
+    checkOthersLearnAll(document, node);
     return withMetaVoters({
       ...document,
       nodes: document.nodes.map((one) => one === node ? { ...one, isLeaving: true } : one),
-      groups: document.groups.map(without),
+      groups,
     });
   };
 }
 
-/** Another node takes over all votes of one that is gone, and that one leaves. */
+/** Another node takes over all votes and replicas of one that is gone, and that one leaves. */
 export function replaceNode(name: string, by: string): Change {
   return (document) => {
     const old = document.nodes.find((one) => one.name === name);
@@ -194,14 +198,11 @@ export function replaceNode(name: string, by: string): Change {
     if (heir === old) refuse("a node cannot take its own place", `nodes invite ${freeName(document.nodes)}`);
     mayVote(document, heir);
     const taken = (group: GroupSpec): GroupSpec => {
-      if (!group.acceptors.includes(old.id)) return group;
       const acceptors = group.acceptors.includes(heir.id)
         ? group.acceptors.filter((id) => id !== old.id)
         : group.acceptors.map((id) => id === old.id ? heir.id : id);
-      return withVoters(
-        withVotersAmongLearners(document, group, acceptors),
-        quorumsOf(group, acceptors, {}),
-      );
+      const taught = withHeir(document, withVotersAmongLearners(document, group, acceptors), old, heir);
+      return withVoters(taught, quorumsOf(group, acceptors, {}));
     };
     return withMetaVoters({
       ...document,

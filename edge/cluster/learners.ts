@@ -9,6 +9,9 @@ import type { Change } from "./changes.ts";
 import type { ClusterDocument, ClusterNode } from "./document.ts";
 import { canVote, freeName, mayVote, namesOf, nodeNamed, refuse, say } from "./refusals.ts";
 
+const nobodyLearnsAll =
+  "no node would learn all groups any more, and logs, backups and moving keys need one that does";
+
 /** Who learns the group once all changes are complete. */
 export function learnersOf({ learners, next }: GroupSpec): readonly NodeId[] {
   return next?.learners ?? learners;
@@ -49,22 +52,48 @@ export function withLearners(
 ): GroupSpec {
   if (isSame(learners, learnersOf(group))) return group;
   const { name } = group;
-  const changed = { ...group, learners };
-  const [before, after] = [document.groups, document.groups.map((one) => one === group ? changed : one)].map((
-    groups,
-  ) => document.nodes.filter(({ id }) => groups.every((one) => learnersOf(one).includes(id))));
-  if (before!.length > 0 && after!.length === 0) {
+  const { next: _, ...rest } = group;
+  const changed = { ...rest, learners };
+  const [whole] = learningAll(document.nodes, document.groups);
+  const after = document.groups.map((one) => one.id === group.id ? changed : one);
+  if (whole !== undefined && learningAll(document.nodes, after).length === 0) {
     refuse(
-      `no node would learn all groups any more, and logs, backups and moving keys need one that does`,
-      `groups set ${name} --learners ${namesOf(document, [...learners, before![0]!.id]).join()}`,
+      nobodyLearnsAll,
+      `groups set ${name} --learners ${namesOf(document, [...learners, whole.id]).join()}`,
     );
   }
-  const { next: _, ...rest } = group;
   if (isSame(learners, group.learners)) return rest;
   const [proposers, members] = [group.proposers, group.members].map((
     role,
   ) => [...new Set([...role, ...learners])]);
   return { ...rest, proposers: proposers!, members: members!, next: { learners, ready: [] } };
+}
+
+/** Those that have yet to come, or are leaving, do not count. */
+function learningAll(nodes: readonly ClusterNode[], groups: readonly GroupSpec[]): readonly ClusterNode[] {
+  return nodes.filter((node) =>
+    canVote(node) && groups.every((group) => learnersOf(group).includes(node.id))
+  );
+}
+
+/** Throws if this node is the only one that learns all groups. */
+export function checkOthersLearnAll({ nodes, groups }: ClusterDocument, node: ClusterNode): void {
+  const [whole, another] = learningAll(nodes, groups);
+  const heir = nodes.find((other) => other !== node && canVote(other));
+  if (whole !== node || another !== undefined || heir === undefined) return;
+  refuse(nobodyLearnsAll, `nodes replace ${node.name} --by ${heir.name}`);
+}
+
+/** The heir learns the group if the old node does. Nobody waits for the old one, which may be gone. */
+export function withHeir(
+  document: ClusterDocument,
+  group: GroupSpec,
+  old: ClusterNode,
+  heir: ClusterNode,
+): GroupSpec {
+  const learners = learnersOf(group);
+  if (!learners.includes(old.id) || mergedBy(document, group) !== null) return group;
+  return withoutNext(document, withLearners(document, group, [...new Set([...learners, heir.id])]), old);
 }
 
 /** Which other group is merged with this one, as a reason; null for a group by itself. */

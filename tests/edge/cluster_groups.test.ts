@@ -61,7 +61,7 @@ test("asking again changes nothing, and asking for the present learners takes it
 
 test("whoever gets votes learns the group, and a newcomer that leaves is not waited for", () => {
   expect(sideOf(after(side, setGroup("side", { acceptors: ["n3"] }))).next?.learners).toEqual([1, 2, 3]);
-  expect(sideOf(after(side, replaceNode("n1", "n4"))).next?.learners).toEqual([1, 2, 4]);
+  expect(sideOf(after(side, replaceNode("n1", "n4"))).next?.learners).toEqual([2, 4]);
   const asked = after(side, setGroup("side", { learners: ["n1", "n2", "n3"] }));
   expect(sideOf(removeNode("n3")(asked)).next?.learners).toEqual([1, 2]);
   expect(sideOf(dismiss([3])(asked)).next?.learners).toEqual([1, 2]);
@@ -181,4 +181,18 @@ test("a range is split and merged at a key, and both can be repeated at every st
   expect(ranges(completed(mergeKeys("m"))(split))).toEqual([[{ from: "", to: null }], []]);
   expect(() => mergeKeys("")(split)).toThrow("no group has the keys just before");
   expect(() => after(side, splitKeys("m", "side"), mergeKeys("m"))).toThrow("still on their way");
+});
+
+test("nobody waits for a lost node that was to get a replica: its heir gets one", () => {
+  const replaced = after(side, setGroup("side", { learners: ["n1", "n3"] }), replaceNode("n3", "n4"));
+  expect(sideOf(replaced).next).toEqual({ learners: [1, 4], ready: [] });
+});
+
+test("some node that stays learns all groups, whatever is under way", () => {
+  const far = addGroup("far", { acceptors: ["n3"], learners: ["n2", "n3"] }, lives);
+  const refusal = "no node would learn all groups";
+  expect(() => after(side, far, removeNode("n2"))).toThrow("try: carillon nodes replace n2 --by n1");
+  const replaced = after(side, far, replaceNode("n2", "n1"));
+  expect(replaced.groups.at(-1)!.next!.learners).toEqual([3, 1]);
+  expect(() => setGroup("far", { learners: ["n3"] })(replaced)).toThrow(refusal);
 });

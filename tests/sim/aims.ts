@@ -16,6 +16,7 @@ export type Aim =
   | "hasty"
   | "voters"
   | "joint"
+  | "joint-voters"
   | "amnesiacs"
   | "novices";
 
@@ -298,6 +299,17 @@ function voters(plan: Plan, prng: Prng): Plan {
   };
 }
 
+/** Commands for several groups, while the acceptors of these change. */
+function jointVoters(plan: Plan, prng: Prng): Plan {
+  const { topology, trouble, ...rest } = joint(plan, prng);
+  return {
+    ...rest,
+    topology: { ...topology, changes: true },
+    durability: "sync",
+    trouble: { ...trouble, changeEveryMs: prng.range(50, 600) },
+  };
+}
+
 /** Acceptors forget while the acceptors change. */
 function amnesiacs(plan: Plan, prng: Prng): Plan {
   const { topology, trouble, ...rest } = usurpers(plan, prng);
@@ -339,6 +351,7 @@ export const aims: Readonly<Record<Aim, (plan: Plan, prng: Prng) => Plan>> = {
   hasty,
   voters,
   joint,
+  "joint-voters": jointVoters,
   amnesiacs,
   novices,
 };

@@ -140,7 +140,7 @@ export class Members {
     if (how === "lost") this.switchOff();
     await this.#insist(
       `n${node} is ${how}`,
-      how === "removed" ? removeNode(`n${node}`) : replaceNode(`n${node}`, name),
+      how === "removed" ? removeOrReplace(`n${node}`, name) : replaceNode(`n${node}`, name),
     );
     this.counts[how]++;
   }
@@ -192,4 +192,16 @@ export class Members {
       }
     }
   }
+}
+
+/** Takes the advice if the cluster cannot do without the node's replicas. */
+function removeOrReplace(name: string, heir: string): Change {
+  return (document) => {
+    try {
+      return removeNode(name)(document);
+    } catch (error) {
+      if (!String(error).includes("try: carillon nodes replace")) throw error;
+      return replaceNode(name, heir)(document);
+    }
+  };
 }

@@ -30,7 +30,7 @@ export function operators(plan: Plan, prng: Prng): Plan {
   const lessons = times(4).map((at): Lesson => ({
     at,
     group: prng.pick(groups),
-    learners: prng.sample(names, prng.between(0, 2)),
+    learners: prng.sample(names, prng.between(0, 1)),
   }));
   const membership: Membership = {
     founding: topologyOf(founders),
@@ -57,9 +57,25 @@ export function operators(plan: Plan, prng: Prng): Plan {
     counters: 1,
     transferrers: 2,
     glancers: 1,
+    consumers: prng.pick([0, 0, 0, 1]),
     thinkMs: prng.pick([30, 80]),
   };
-  return { ...plan, topology, durability: "sync", scar: "none", faults, work, moves, lessons, membership };
+  // With fewer heartbeats, more of a run's time goes to the changes.
+  const limits = prng.chance(0.2)
+    ? plan.limits
+    : { ...plan.limits, heartbeatMs: 50, heartbeatIdleMs: 100, leaseMs: 400 };
+  return {
+    ...plan,
+    topology,
+    limits,
+    durability: "sync",
+    scar: "none",
+    faults,
+    work,
+    moves,
+    lessons,
+    membership,
+  };
 }
 
 function drawOrder(prng: Prng): Order {
