@@ -1,7 +1,8 @@
 /**
  * Planted bugs: `RULE.patch` removes a rule from the source. The patch begins with a sentence that says what
  * the rule is, and a line `seeds:` that says where its loss shows: the simulator (`sim` for bare cores,
- * `world` for whole nodes), and an aim, if it needs one.
+ * `world` for whole nodes), and an aim, if it needs one. Where only one seed in thousands shows it, the line is
+ * `seeds: test FILE`, and that file tells the story step by step.
  */
 import { readdirSync, readFileSync } from "node:fs";
 import { type Change, parseChanges } from "./patch.ts";
@@ -16,8 +17,8 @@ export interface Bug {
 
 /** The runs that may notice the bug. */
 export interface Seeds {
-  readonly simulator: "sim" | "world";
-  /** Null for the general swarm. */
+  readonly simulator: "sim" | "world" | "test";
+  /** Null for the general swarm; of a test, its file. */
   readonly aim: string | null;
 }
 
@@ -33,10 +34,11 @@ export function readBug(rule: string): Bug {
 }
 
 export function parseBug(rule: string, text: string): Bug {
-  const [, sentence, simulator, aim = null] = /^((?:.+\n)+?)seeds: (sim|world)(?: (\S+))?\n/.exec(text) ?? [];
+  const [, sentence, simulator, aim = null] =
+    /^((?:.+\n)+?)seeds: (sim|world|test)(?: (\S+))?\n/.exec(text) ?? [];
   if (sentence === undefined) {
     throw new Error(
-      `Cannot read ${rule}${suffix}: it begins with a sentence and a line "seeds: sim|world [AIM]"`,
+      `Cannot read ${rule}${suffix}: it begins with a sentence and a line "seeds: sim|world [AIM]" or "seeds: test FILE"`,
     );
   }
   return {

@@ -2,11 +2,15 @@
  * `first.ts SIMULATOR AIM FROM TO`: prints the first of these seeds that violates something in the tree it
  * runs in, as JSON, or null.
  */
+import { spawnSync } from "node:child_process";
+import { existsSync } from "node:fs";
+import { join } from "node:path";
 import { type Aim as CoreAim, aims as coreAims } from "../sim/aims.ts";
 import { runSeed as runCoreSeed } from "../sim/run.ts";
 import { type Aim, aims } from "../world/aims.ts";
 import { runSeed } from "../world/run.ts";
 import type { Seeds } from "./bugs.ts";
+import { root } from "./copy.ts";
 
 /** A seed that violates something. */
 export interface Found {
@@ -16,10 +20,22 @@ export interface Found {
 }
 
 export function knowsAim({ simulator, aim }: Seeds): boolean {
+  if (simulator === "test") return aim !== null && existsSync(join(root, aim));
   return aim === null || aim in (simulator === "sim" ? coreAims : aims);
 }
 
+/** A test is the same in each run, so it counts as seed 1. */
+function failedIn(file: string): Found | null {
+  const { stderr } = spawnSync(process.execPath, ["test", "--bail", "--timeout", "60000", `./${file}`], {
+    cwd: root,
+    encoding: "utf8",
+  });
+  const message = /^\(fail\) (.*)/m.exec(stderr)?.[1];
+  return message === undefined ? null : { seed: 1, check: "test", message };
+}
+
 async function first({ simulator, aim }: Seeds, from: number, to: number): Promise<Found | null> {
+  if (simulator === "test") return from === 1 ? failedIn(aim!) : null;
   for (let seed = from; seed <= to; seed++) {
     if (simulator === "sim") {
       const { failure } = runCoreSeed(seed, aim === null ? {} : { aim: aim as CoreAim });

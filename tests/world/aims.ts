@@ -1,4 +1,5 @@
 /** Plans that look for one kind of trouble, where the general swarm would take too many seeds to find it. */
+import { defaultLimits } from "../../core/limits.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 import type { Prng } from "../sim/prng.ts";
@@ -209,6 +210,24 @@ export const aims = {
       ];
     });
     return { ...dark, faults };
+  },
+  /** Many users append to logs of two groups and read them, while one group hears everything late and its clock is behind. */
+  gossips: (plan: Plan, prng: Prng): Plan => {
+    const apart = spanned(plan, 3, (names) => [[names[0]!], [names[1]!], [names[2]!]]);
+    const work = { ...plan.work, registers: 1, appenders: 24, thinkMs: 40, patienceMs: 4_000 };
+    const byMs = prng.pick([150, 400]);
+    const faults: Fault[] = [
+      { at: 0, kind: "clock-step", target: 2, byMs: -10_000 },
+      ...[1, 3].map((from): Fault => ({
+        at: 400,
+        kind: "slow-path",
+        from,
+        to: 2,
+        byMs,
+        lastsMs: plan.safetyMs,
+      })),
+    ];
+    return { ...apart, work, faults, limits: defaultLimits, durability: "sync" };
   },
   /** Syncs fail on some disks, while others are so slow that nobody waits for them. */
   failing: (plan: Plan, prng: Prng): Plan =>
