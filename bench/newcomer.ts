@@ -1,15 +1,17 @@
 /**
- * A third, empty node joins two that hold much: how long until it is ready, and what users of the others notice.
+ * One of three nodes that hold much is lost, and a new machine replaces it: how long from the first command until three
+ * nodes have everything and vote, and what users of the others notice.
  *
  *     bun bench/newcomer.ts [--gigabytes 5] [--size 65536] [--seconds 10] [--dir DIR]
  *
  * Each node is a process. Users put and get values of 1 KB at the other two, for `--seconds` before and then until the
  * new node is ready.
  */
-import { readdirSync, rmSync, statSync } from "node:fs";
+import { readdirSync, statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
+import { join as joinCluster, newMachine, picture, states, until } from "../tests/harness/operator.ts";
 import { fastestCommand, RealCluster } from "../tests/harness/real_cluster.ts";
 import { askAll } from "./requests.ts";
 import { decimal, table } from "./table.ts";
@@ -61,35 +63,46 @@ function row(when: string, calls: readonly Call[]): string[] {
     const times = calls.filter((call) => call.verb === verb).map(({ ms }) => ms).sort((a, b) => a - b);
     return decimal(times[Math.floor(times.length * part)] ?? 0);
   };
-  return [when, at("put", 0.5), at("put", 0.99), at("get", 0.5), at("get", 0.99)];
+  const longest = calls.reduce((most, { ms }) => Math.max(most, ms), 0);
+  return [when, at("put", 0.5), at("put", 0.99), at("get", 0.5), at("get", 0.99), decimal(longest)];
+}
+
+async function replace(): Promise<void> {
+  await joinCluster(one!, heir);
+  await until("it has joined", async () => (await states(one!))[heir.name] === "member", withinMs);
+  const answer = await fetch(`${one!.url}/v1/nodes/${third!.name}/successor?by=${heir.name}`, {
+    method: "PUT",
+  });
+  if (!answer.ok) throw new Error(`Cannot replace ${third!.name}: ${await answer.text()}`);
+  await heir.ready(withinMs);
+  await until("the lost node has left", async () => (await picture(one!)).nodes.length === 3, withinMs);
 }
 
 await using cluster = await RealCluster.start({ parent: options.dir, command: fastestCommand() });
 const [one, two, third] = cluster.nodes;
 const urls = [one!.url, two!.url];
-// It keeps its key, by which the others know it.
-await third!.kill();
-for (const file of readdirSync(third!.directory)) {
-  if (join(third!.directory, file) !== third!.keyFile) {
-    rmSync(join(third!.directory, file), { recursive: true });
-  }
-}
 
 const size = Number(options.size);
 const value = crypto.getRandomValues(new Uint8Array(Math.min(size, 65_536)));
 const body = Buffer.alloc(size, value);
 const count = Math.ceil(Number(options.gigabytes) * 1e9 / size);
 const rate = await askAll(count, (n) => fetch(`${urls[n % 2]}/v1/kv/item/${n}`, { method: "PUT", body }));
-console.log(`two nodes have ${count} values of ${size} bytes, written at ${decimal(rate * size / 1e6)} MB/s`);
+console.log(
+  `three nodes have ${count} values of ${size} bytes, written at ${decimal(rate * size / 1e6)} MB/s`,
+);
 
 const before = await use(urls, Bun.sleep(Number(options.seconds) * 1_000));
+await third!.kill();
+const heir = await newMachine(cluster, "n4", { command: fastestCommand() });
 const startedAt = performance.now();
-third!.start();
-const during = await use(urls, third!.ready(withinMs));
+const during = await use(urls, replace());
 const seconds = (performance.now() - startedAt) / 1_000;
-const bytes = readdirSync(third!.directory).filter((file) => file.startsWith("data-"))
-  .reduce((sum, file) => sum + statSync(join(third!.directory, file)).size, 0);
-console.log(`the third is ready after ${decimal(seconds)} s: ${decimal(bytes / seconds / 1e6)} MB/s`);
+const bytes = readdirSync(heir.directory).filter((file) => file.startsWith("data-"))
+  .reduce((sum, file) => sum + statSync(join(heir.directory, file)).size, 0);
+console.log(`the lost node is replaced after ${decimal(seconds)} s: ${decimal(bytes / seconds / 1e6)} MB/s`);
 console.log(
-  table(["users, ms", "put p50", "p99", "get p50", "p99"], [row("before", before), row("meanwhile", during)]),
+  table(["users, ms", "put p50", "p99", "get p50", "p99", "longest"], [
+    row("before", before),
+    row("meanwhile", during),
+  ]),
 );
