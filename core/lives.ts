@@ -3,11 +3,19 @@
  * proposed. A node that remembers that life has forgotten none of its votes in the epoch.
  */
 import type { JournalRecord } from "./effects.ts";
-import type { Lsn } from "./ids.ts";
+import type { GroupId, Lsn } from "./ids.ts";
 import type { Outbox } from "./outbox.ts";
 
 /** More are never needed: one is kept for each epoch as long as that lasts. */
 const recentMax = 16;
+
+/**
+ * Stands for a life in one group alone. A node that has learned again what it had forgotten in one group remembers this, and
+ * not the life itself: other groups may name that too, and of those it has learned nothing.
+ */
+export function lifeIn(group: GroupId, life: number): number {
+  return (life ^ Math.imul(group, 0x9e3779b1)) >>> 0;
+}
 
 export class Lives {
   readonly #own: number;

@@ -2,6 +2,7 @@
  * Decides whether this node may vote, and how a node that has forgotten its promises gets that right back.
  */
 import type { Ballot, Instance, NodeId } from "../ids.ts";
+import { lifeIn } from "../lives.ts";
 import type { Beat } from "../message.ts";
 import type { Group } from "./group.ts";
 
@@ -85,9 +86,15 @@ export class Rejoining {
     this.isNew = false;
   }
 
+  /** One of these must be remembered to vote in the present epoch; none if that names no life of this node. */
+  get namedLives(): readonly number[] {
+    const { epochs: { ownLife }, id } = this.#group;
+    return ownLife === null ? [] : [ownLife, lifeIn(id, ownLife)];
+  }
+
   get #remembersEpoch(): boolean {
-    const { epochs: { ownLife }, context: { lives } } = this.#group;
-    return ownLife === null || lives.has(ownLife);
+    const { namedLives } = this;
+    return namedLives.length === 0 || namedLives.some((life) => this.#group.context.lives.has(life));
   }
 
   /** The journal now says that the next life need not hear the others first. */
@@ -149,14 +156,14 @@ export class Rejoining {
   }
 
   #regainVote(promised: Ballot): void {
-    const { context, acceptor } = this.#group;
+    const { context, acceptor, epochs, id } = this.#group;
     acceptor.remember(Math.max(promised, this.#group.history.missingBallot));
     this.#mayVote = true;
     this.isNew = false;
-    const { ownLife } = this.#group.epochs;
-    if (ownLife === null || context.lives.has(ownLife)) return;
-    context.lives.remember(ownLife);
-    context.out.record({ kind: "life", incarnation: ownLife });
+    if (this.#remembersEpoch) return;
+    const incarnation = lifeIn(id, epochs.ownLife!);
+    context.lives.remember(incarnation);
+    context.out.record({ kind: "life", incarnation });
   }
 
   /**

@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
+import { JournalState } from "../sim/journal_state.ts";
 
 const names = ["n1", "n2", "n3", "n4"];
 const everybody = [1, 2, 3, 4];
@@ -83,4 +84,32 @@ test("a node that is left alone goes on with all that it holds, when it is told 
   env.propose(4, 1, "alone");
   env.tick(1_000);
   expect(env.take().filter((line) => line.includes('"alone"') && line.includes("delivers"))).toHaveLength(2);
+});
+
+test("a node that has lost its journal gets its vote back in each group by itself", () => {
+  const topology = parseTopology({
+    nodes: names.map((name) => ({ name })),
+    groups: [["n1", "n2", "n3"], ["n1", "n2", "n4"]].map((acceptors, index) => ({
+      name: `g${index + 1}`,
+      acceptors,
+    })),
+  });
+  // Both groups name the same life of n2.
+  const groups = topology.groups.map((group) => ({ ...group, founders: { ...group, lives: [1, 1, 1] } }));
+  const env = new CoreEnv({ ...topology, groups, changes: true }, "sync");
+  for (const id of everybody) env.start(id);
+  env.tick(1_000);
+  // It may have promised something to n4, which cannot tell it.
+  env.crash(4);
+  env.crash(2);
+  Object.assign(env.nodes.get(2)!, { journal: [], state: new JournalState() });
+  for (let life = 2; life <= 3; life++) {
+    env.start(2);
+    expect(env.view(2, 2)!.voting).toBe(false);
+    env.tick(2_000);
+    expect([1, 2].map((group) => env.view(2, group)!.voting)).toEqual([true, false]);
+    env.crash(2);
+  }
+  env.start(2);
+  expect(env.view(2, 1)!.voting).toBe(true);
 });
