@@ -34,10 +34,14 @@ export class Steward {
   readonly #options: StewardOptions;
   readonly #closing = new AbortController();
   #document: ClusterDocument | null;
+  /** The version that the node has followed to the end. That can fail, as on a full disk, and is then tried again. */
+  #adopted: number;
+  #trouble = "";
 
   constructor(options: StewardOptions) {
     this.#options = options;
     this.#document = options.saved;
+    this.#adopted = options.saved?.version ?? 0;
   }
 
   /** The newest that this node knows; null until the cluster has one. */
@@ -103,7 +107,10 @@ export class Steward {
         }
       } catch (error) {
         if (signal.aborted || error instanceof CarillonError && error.code === "closed") return;
-        if (!(error instanceof CarillonError)) log(`Cannot follow the cluster's changes: ${String(error)}`);
+        if (!(error instanceof CarillonError) && String(error) !== this.#trouble) {
+          this.#trouble = String(error);
+          log(`Cannot follow the cluster's changes: ${this.#trouble}; it is tried again`);
+        }
         await new Promise<void>((resolve) => this.#options.after(retryMs, resolve));
       }
     }
@@ -114,9 +121,11 @@ export class Steward {
       this.#options.log("The cluster is described in a newer format: upgrade this node to see its changes");
       return;
     }
-    if (document.version <= (this.#document?.version ?? 0)) return;
+    if (document.version <= this.#adopted || document.version < (this.#document?.version ?? 0)) return;
     this.#document = document;
     await this.#options.adopt(document);
+    this.#adopted = document.version;
+    this.#trouble = "";
   }
 
   /**
