@@ -9,7 +9,7 @@ import type { Group } from "./group/group.ts";
 import type { GroupId, Micros, Millis, Stamp } from "./ids.ts";
 import { type JointPart, packJoint } from "./joint.ts";
 import type { Inquirer, Joints } from "./joints.ts";
-import { groupName } from "./topology.ts";
+import { groupName, isOpen } from "./topology.ts";
 
 interface Command {
   readonly ticket: number;
@@ -101,6 +101,8 @@ export class Appointments implements Inquirer {
     // Those that have least under way come first.
     for (const [name, route] of [...this.#routes].sort(([, a], [, b]) => a.flying - b.flying)) {
       const before = route.flying;
+      const closed = route.groups.find(({ id }) => !isOpen(this.#context.topology, id));
+      if (closed !== undefined) this.#refuse(route, "joining", `group ${closed.spec.name} is being removed`);
       while (
         route.commands.length > 0 && this.#isManned(route) && route.flying < flyingMax &&
         this.#flying() < this.#allowed
@@ -129,15 +131,19 @@ export class Appointments implements Inquirer {
       route.vacantSince = Infinity;
       return true;
     }
-    const { now, out } = this.#context;
+    const { now } = this.#context;
     route.vacantSince = Math.min(route.vacantSince, now);
     if (now < route.vacantSince + vacantMs) return false;
-    route.vacantSince = Infinity;
     const reason = `group ${vacant.spec.name} has no coordinator: too few of its acceptors can be reached`;
-    for (const { ticket } of route.commands) out.refuse({ ticket, code: "no-quorum", reason });
+    this.#refuse(route, "no-quorum", reason);
+    return false;
+  }
+
+  #refuse(route: Route, code: Refusal["code"], reason: string): void {
+    for (const { ticket } of route.commands) this.#context.out.refuse({ ticket, code, reason });
     release(route, route.commands);
     route.commands = [];
-    return false;
+    route.vacantSince = Infinity;
   }
 
   #make(route: Route): void {

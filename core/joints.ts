@@ -117,6 +117,16 @@ export class Joints {
     this.inquirer?.rested(id);
   }
 
+  /** Other groups have been removed. What this node had not seen of their logs, it has to ask others for. */
+  keepOnly(groups: ReadonlySet<GroupId>): void {
+    this.#outcomes.keepOnly(groups);
+    for (const [name, open] of this.#open) {
+      for (const group of open.places.keys()) if (!groups.has(group)) open.places.delete(group);
+      if (open.places.size === 0) this.#open.delete(name);
+      else this.#close(name, open);
+    }
+  }
+
   /** Whether this node will learn what became of its own joint commands, as far as they have been ordered. */
   knows(first: JointPart): boolean {
     return this.#open.has(`${this.#origin} ${first.group} ${first.sequence}`);

@@ -116,6 +116,7 @@ export class CoreNode {
     for (const { id: group, log } of this.#groups.values()) {
       if (!there.has(group) && this.#groups.delete(group)) out.trim({ group, upTo: log.last });
     }
+    this.#joints.keepOnly(there);
     for (const spec of groupsOf(topology, self)) {
       const known = this.#groups.get(spec.id);
       if (known) {
@@ -295,7 +296,7 @@ export class CoreNode {
     const bases = [...this.#groups.values()].flatMap(({ restart }) => restart.bases());
     if (!this.#durable) return bases;
     bases.push(...this.#strays.all);
-    const named = [...this.#groups.values()].flatMap(({ epochs }) => epochs.ownLife ?? []);
+    const named = [...this.#groups.values()].flatMap(({ rejoining }) => rejoining.namedLives);
     return [...bases, { kind: "ceiling", stamp: this.#ceiling.stamp }, ...this.#context.lives.records(named)];
   }
 
@@ -346,9 +347,8 @@ export class CoreNode {
   #propose({ ticket, group: id, payload, dueAt = Infinity }: Input & { kind: "propose" }): void {
     const { out, now } = this.#context;
     const group = this.#groups.get(id);
-    if (now > dueAt) {
-      out.refuse({ ticket, ...tooLate });
-    } else if (group) group.proposer.propose(ticket, payload);
+    if (now > dueAt) out.refuse({ ticket, ...tooLate });
+    else if (group) group.proposer.propose(ticket, payload);
     else out.refuse({ ticket, code: "internal", reason: `this node is no member of group ${id}` });
   }
 

@@ -48,6 +48,12 @@ export class Outcomes {
     if (this.#isDurable) this.#left.push(places);
   }
 
+  /** Other groups have been removed, and record nothing any more. */
+  keepOnly(groups: ReadonlySet<GroupId>): void {
+    this.#left = this.#left.map((places) => new Map([...places].filter(([group]) => groups.has(group))))
+      .filter(({ size }) => size > 0);
+  }
+
   /** The first place from `from` on that is still needed. */
   firstNeeded(group: GroupId, from: Instance): Instance {
     let first = Infinity;

@@ -350,6 +350,12 @@ export function groupName(topology: Topology, id: GroupId): string {
   return indexOf(topology).byId.get(id)?.name ?? String(id);
 }
 
+/** False for a group that is being removed, or is gone. */
+export function isOpen(topology: Topology, id: GroupId): boolean {
+  const group = indexOf(topology).byId.get(id);
+  return group === undefined ? id >= nextGroupOf(topology) : group.closed === undefined;
+}
+
 /** The ordinary group itself and every group that spans it: what a replica of its partition must hear. */
 export function groupsReaching(topology: Topology, id: GroupId): GroupId[] {
   return [...indexOf(topology).reaching.get(id) ?? []];

@@ -8,6 +8,7 @@ import { formatPosition } from "../core/position.ts";
 import type { CallOptions, Carillon, Kv, Version } from "./api.ts";
 import { type Backup, takeBackup } from "./backup/backup.ts";
 import { type CommandEvent, type CommandOptions, commands } from "./commands.ts";
+import { barrier } from "./barrier.ts";
 import type { Context } from "./context.ts";
 import type { Endable } from "./feed.ts";
 import { Expiry } from "./kv/expiry.ts";
@@ -73,6 +74,8 @@ export interface Services
   moveKeys(move: Journey, signal: AbortSignal): Promise<void>;
   /** Deletes what a group still has of keys that it has given away. */
   clearKeys(group: GroupId, move: Move): Promise<void>;
+  /** Resolves when the replicas here have applied what was under way in their groups. */
+  barrier(): Promise<void>;
   /** What the cluster says of itself, as keys and values of its own group; null if it has no such group. */
   readonly cluster: Kv | null;
   /** All keys and logs as they are at one position from now; see `Backup`. */
@@ -165,6 +168,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     },
     moveKeys: (move, signal) => moveKeys(context, move, signal),
     clearKeys: (group, move) => clearKeys(context, group, move),
+    barrier: () => barrier(context),
     cluster,
     kv: new KvStore(context, partitions),
     txn: () => new Transaction(context, partitions),

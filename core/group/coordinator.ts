@@ -6,13 +6,12 @@ import { assert } from "../assert.ts";
 import { type Batch, batchOverheadBytes, type Entry, entryBytes, type EntryKind } from "../entry.ts";
 import { packEpoch } from "../epoch.ts";
 import type { Ballot, Instance, Micros, Millis, NodeId, Origin, Stamp } from "../ids.ts";
-import { readJoint } from "../joint.ts";
-import { metaId } from "../topology.ts";
+import { type Joint, readJoint } from "../joint.ts";
+import { isOpen, metaId } from "../topology.ts";
 import type { Group } from "./group.ts";
 
-interface Appointed {
+interface Appointed extends Joint {
   readonly batch: Batch;
-  readonly at: Stamp;
 }
 
 const nearMicros: Micros = 500;
@@ -111,7 +110,7 @@ export class Coordinator {
       if (this.#queueBytes > 4 * context.limits.pendingBytes) return;
       this.#take(batch);
       if (batch.isJoint) {
-        this.#appointed.push({ batch, at: readJoint(batch.bytes)!.at });
+        this.#appointed.push({ batch, ...readJoint(batch.bytes)! });
         this.#appointed.sort((a, b) => a.at - b.at);
         continue;
       }
@@ -207,9 +206,9 @@ export class Coordinator {
    * for a stamp that is near.
    */
   #keepAppointments(count: number): void {
-    const { clock, context: { now, limits } } = this.#group;
+    const { clock, context: { now, limits, topology } } = this.#group;
     while (this.#appointed.length > 0 && this.#flightEntries < limits.windowEntries) {
-      const { batch, at } = this.#appointed[0]!;
+      const { batch, at, parts } = this.#appointed[0]!;
       const ahead = at - clock.ahead - count;
       const isIdle = this.#flightBatches === 0 && this.#queue.length === 0;
       if (ahead > (isIdle ? nearMicros : 0) && ahead < farMicros) {
@@ -217,6 +216,8 @@ export class Coordinator {
         return;
       }
       this.#appointed.shift();
+      // A group that is being removed might never tell whether it has kept the appointment, so this one misses it.
+      if (!parts.every(({ group }) => isOpen(topology, group))) clock.see(at);
       this.#propose("batch", [batch], batch.count, batch.count, at);
     }
   }

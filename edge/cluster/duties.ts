@@ -28,7 +28,7 @@ export interface DutiesOptions {
   /** With the cluster's own group. */
   readonly view: () => NodeView;
   readonly handOver: (group: GroupId) => void;
-  readonly services: Pick<Services, "moveKeys" | "clearKeys" | "replicas">;
+  readonly services: Pick<Services, "moveKeys" | "clearKeys" | "barrier" | "replicas">;
   /** Writes every replica to the disk that has got anything since it was last written. */
   readonly makeCheckpoints: () => Promise<void>;
   /** The names of the logs in a group. Throws CarillonError `unreachable` if this node cannot tell. */
@@ -142,13 +142,17 @@ export class Duties {
 
   /** Says that this node makes no more logs in the group. Once all nodes have, looks whether it has any. */
   async #close(document: ClusterDocument, { id, name, closed = [] }: GroupSpec): Promise<void> {
-    const { steward, self, view, logsIn } = this.#options;
+    const { steward, self, view, logsIn, services } = this.#options;
     if (!closed.includes(self)) {
-      // One may be on its way to the group that has the list of logs.
+      // One may be on its way to the group that has the list of logs. And commands for the group need their answers.
       const catalog = document.groups.find(({ spans }) => spans.length === 0)!.id;
-      const pending = view().groups.find(({ group }) => group === catalog)?.pendingCommands ?? 0;
-      if (pending === 0) await steward.change(closeGroup(id, self));
+      const both = view().groups.filter(({ group }) => group === catalog || group === id);
+      if (both.every(({ pendingCommands }) => pendingCommands === 0)) {
+        await steward.change(closeGroup(id, self));
+      }
     } else if (unheardOf(document, closed).length === 0 && this.#isChosen(document, document.groups)) {
+      // Only its log can tell what became of commands that it shares with other groups, and these wait until they know.
+      if (document.order.merge === "ts") await services.barrier();
       const isEmpty = await logsIn(name).then(({ length }) => length === 0, (error: CarillonError) => {
         // Logs of a group that is being removed cannot be used, so there is one.
         if (error.code === "joining") return false;

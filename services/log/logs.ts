@@ -126,10 +126,10 @@ export class Logs {
       const listed = machine.all(after, limit - logs.length);
       if (listed.length === 0) break;
       after = listed.at(-1)!.name;
-      for (const { home } of listed) {
-        if (!hosts.has(home)) {
-          hosts.set(home, ready(this.context, this.context.replicas.log(home).replica, options, what));
-        }
+      // This throws for a group that is not here. If others had been asked by then, nobody would hear of their errors.
+      const homes = listed.map(({ home }) => this.context.replicas.log(home).replica);
+      for (const one of homes) {
+        if (!hosts.has(one.home)) hosts.set(one.home, ready(this.context, one, options, what));
       }
       await Promise.all(hosts.values());
       for (const { name } of listed) {

@@ -5,7 +5,7 @@ import { withMeta } from "../../edge/cluster/document.ts";
 import type { Prng } from "../sim/prng.ts";
 import { drawFaults, type Fault, type FaultKind } from "./fault.ts";
 import { addressOf } from "./network.ts";
-import { operators } from "./operators.ts";
+import { convalescents, liquidators, operators } from "./operators.ts";
 import type { Lesson, Plan } from "./plan.ts";
 
 export type Aim = keyof typeof aims;
@@ -311,6 +311,8 @@ export const aims = {
   },
   /** Members, votes, groups, replicas and keys change, beside faults of all kinds and transactions over several groups. */
   operators,
+  liquidators,
+  convalescents,
   /** Two partitions on three nodes, of which each lags behind the others in one of them. */
   laggards: (plan: Plan, prng: Prng): Plan => {
     const work = { ...plan.work, registers: 4, watchers: 2, keys: 2, thinkMs: 5 };

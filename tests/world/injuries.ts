@@ -4,7 +4,6 @@
  * again.
  */
 import type { Ballot, GroupId, Instance, Millis, NodeId } from "../../core/ids.ts";
-import { groupById } from "../../core/topology.ts";
 import type { GroupView } from "../../core/view.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Fault } from "./fault.ts";
@@ -221,13 +220,25 @@ export class Injuries {
     return [...this.#world.machines.values()].every((other) => other === machine || this.#isWell(other));
   }
 
+  /** Whether the node knows of all groups and epochs that others do, and votes where it should. */
+  #followsChanges({ id, life }: Machine): boolean {
+    const own = life?.node?.wholeView().groups ?? [];
+    return [...this.#world.machines.values()].every((other) =>
+      other.life?.node?.wholeView().groups.every(({ group, epoch }) =>
+        own.some((view) =>
+          view.group === group && view.epoch >= epoch && (view.voting || !view.acceptors.includes(id))
+        )
+      )
+    );
+  }
+
   #isWell(machine: Machine): boolean {
     const { plan } = this.#world;
     const { life, disk, id } = machine;
     const votes = (): boolean =>
-      life?.up === true && !life.leaving && life.node!.view().groups.every(({ group, voting }) => {
-        return voting || !groupById(plan.topology, group).acceptors.includes(id);
-      });
+      life?.up === true && !life.leaving &&
+      life.node!.view().groups.every(({ acceptors, voting }) => voting || !acceptors.includes(id));
+    if (this.#hurtIn.has(id) && plan.membership !== undefined && !this.#followsChanges(machine)) return false;
     if (plan.durability === "memory") return votes();
     const ends = this.#lost.get(id);
     if (ends !== undefined) {

@@ -1,4 +1,4 @@
-/** The plan in which everything changes at once: members, votes, groups, replicas and keys. */
+/** Plans in which everything changes at once: members, votes, groups, replicas and keys. */
 import { parseTopology, type Topology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 import type { Prng } from "../sim/prng.ts";
@@ -75,6 +75,37 @@ export function operators(plan: Plan, prng: Prng): Plan {
     moves,
     lessons,
     membership,
+  };
+}
+
+/** A group gets keys, gives them back and is removed, again and again, while nodes fall behind. */
+export function liquidators(plan: Plan, prng: Prng): Plan {
+  const safetyMs = 8_000;
+  const changing = operators({ ...plan, safetyMs }, prng);
+  const every = (ms: number): number[] =>
+    Array.from({ length: safetyMs / ms }, (_, turn) => prng.range(turn, turn + 1) * ms);
+  return {
+    ...changing,
+    moves: every(1_000).map((at) => ({ at, from: "n", to: "o", group: "g3" })),
+    membership: {
+      ...changing.membership!,
+      orders: every(250).map((at) => ({ at, kind: "retire", group: "g3" })),
+    },
+    faults: drawFaults(prng, changing.topology, "sync", safetyMs, ["crash", "cut", "slow-path"]).filter(() =>
+      prng.chance(0.15)
+    ),
+  };
+}
+
+/** Nobody leaves, but disks rot or are emptied: then a node comes back with nothing but its first configuration. */
+export function convalescents(plan: Plan, prng: Prng): Plan {
+  const changing = operators(plan, prng);
+  return {
+    ...changing,
+    membership: { ...changing.membership!, departure: null },
+    faults: drawFaults(prng, changing.topology, "sync", plan.safetyMs, ["wipe", "flip", "crash"]).filter((
+      { at },
+    ) => at > 1_000 && prng.chance(0.3)),
   };
 }
 

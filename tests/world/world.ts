@@ -354,7 +354,8 @@ export class World {
     if (this.members?.departs(machine.id) && error.message.includes("the cluster has removed it")) {
       return void this.loop.queue.after(0, () => this.members!.switchOff());
     }
-    const refused = error instanceof CarillonError && error.code === "corrupt" &&
+    const refused = error instanceof CarillonError &&
+      (error.code === "corrupt" || error.message.includes("is damaged; let an empty")) &&
       this.faults.injuries.refused(machine);
     if (!refused && !explained(error)) {
       return this.loop.fail(error instanceof CarillonError ? new Violation("fatal", error.message) : error);

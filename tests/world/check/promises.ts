@@ -13,6 +13,9 @@ export class Promises {
   /** Nodes whose directory was wiped and that have not started since. */
   readonly #emptied = new Set<NodeId>();
 
+  /** Nodes that have put a damaged journal aside. */
+  readonly #damaged = new Set<NodeId>();
+
   /** The node has handed this message to its links, so it may reach others. */
   said(node: NodeId, message: Message): void {
     if (message.kind !== "promise" || !message.granted || message.trial) return;
@@ -42,8 +45,11 @@ export class Promises {
     );
     this.#emptied.delete(node);
     // A node that has lost its journal votes again only once it has heard the others.
+    if (recovery.lost) this.#damaged.add(node);
     if (recovery.rejoining) return;
-    for (const { group, promised } of view().groups) {
+    for (const { group, promised, voting } of view().groups) {
+      // Where it got its vote after the founding, the epoch keeps it from voting until then, and not the journal's note.
+      if (!voting && this.#damaged.has(node)) continue;
       const least = this.#granted.get(`${node} ${group}`) ?? 0;
       this.compared++;
       demand(
