@@ -13,7 +13,7 @@ import { etcd } from "./systems/etcd.ts";
 import { nats } from "./systems/nats.ts";
 import { redis } from "./systems/redis.ts";
 import { Figures, notes } from "./systems/report.ts";
-import { idle, type Running, warmUp, workloadNames, workloads } from "./systems/workloads.ts";
+import { cold, idle, type Running, warmUp, workloadNames, workloads } from "./systems/workloads.ts";
 import { zookeeper } from "./systems/zookeeper.ts";
 
 const all = [carillon, etcd, nats, zookeeper, redis];
@@ -63,6 +63,7 @@ async function main(): Promise<void> {
     }
     for (const one of running) {
       say(`warming up ${one.contender.name}`);
+      await cold(one, figures, plan.measureMs);
       await warmUp(one, plan.warmUpMs);
     }
     for (let round = 0; round < plan.rounds; round++) {

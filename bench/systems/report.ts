@@ -8,6 +8,7 @@ import { sameRate } from "./workloads.ts";
 const rows = {
   put64: ["puts of new keys a second, 64 clients", count],
   put256: ["puts of new keys a second, 256 clients", count],
+  cold: ["puts of new keys a second, 64 clients, new processes", count],
   cpu1: ["processor time of a put, 1 client, µs", count],
   cpu64: ["processor time of a put, 64 clients, µs", count],
   cpu256: ["processor time of a put, 256 clients, µs", count],

@@ -44,11 +44,18 @@ export const workloads = {
 
 export const workloadNames = [...Object.keys(workloads) as (keyof typeof workloads)[], "idle"] as const;
 
+/** To be called first: a runtime that compiles while it runs is slowest then. */
+export async function cold(running: Running, figures: Figures, measureMs: number): Promise<void> {
+  running.nextKey = oldKeys;
+  const sample = await run(running, "insert", { clients: 64, warmUpMs: 0, measureMs });
+  figures.note("cold", running.contender.name, sample.operationsPerSecond);
+  figures.note("failed", running.contender.name, failures(sample));
+}
+
 /** Writes the keys that exist from then on, and does for a while what is measured later. */
 export async function warmUp(running: Running, forMs: number): Promise<void> {
   const { contender: { dialect, transport }, system } = running;
   await fill(system, { dialect, transport, operation: "insert", valueBytes }, oldKeys, 64);
-  running.nextKey = oldKeys;
   const parts = [["insert", 0.5], ["append", 0.15], ["appendMany", 0.1], ["ycsb-a", 0.25]] as const;
   for (const [operation, share] of parts) {
     await run(running, operation, { clients: 64, warmUpMs: 0, measureMs: Math.ceil(forMs * share) });

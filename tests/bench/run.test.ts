@@ -81,7 +81,7 @@ test("the comparison of systems has a figure in every row, and nothing fails", a
     ]),
   );
   expect(figures.get("requests that failed")).toBe(0);
-  expect(figures.size).toBe(17);
+  expect(figures.size).toBe(18);
   for (const [title, figure] of figures) {
     if (!/idle|failed/.test(title)) expect(figure, title).toBeGreaterThan(0);
   }
