@@ -5,9 +5,10 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Millis } from "../../core/ids.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
-import { groupById, type Topology } from "../../core/topology.ts";
+import { allGroups, groupById, type Topology } from "../../core/topology.ts";
 import type { ReplicaRestore, Table } from "../../services/replica/checkpoint.ts";
 import type { Needed } from "../../services/store/snapshot.ts";
+import type { Replica } from "../../services/replica/replica.ts";
 import type { DataStore } from "../data/store.ts";
 import type { Clock } from "../runtime.ts";
 import { troubleOf } from "../runtime/trouble.ts";
@@ -27,6 +28,8 @@ export interface RestorerOptions {
   readonly data: DataStore;
   readonly exchange: Exchange;
   readonly kept: readonly Kept[];
+  /** Those that the node has now. */
+  readonly replicas: readonly Replica[];
   readonly log: (sentence: string) => void;
 }
 
@@ -110,7 +113,7 @@ export class Restorer {
 
   /** Gets a checkpoint with which the replica can go on, however long that takes. */
   take(kept: Kept): void {
-    if (kept.busy || this.#closed) return;
+    if (kept.busy || this.#isOver(kept)) return;
     kept.busy = true;
     const { clock, limits, log } = this.#options;
     const { replica, members } = kept;
@@ -122,7 +125,7 @@ export class Restorer {
       );
       return false;
     }).then((taken) => {
-      if (taken || this.#closed) kept.busy = false;
+      if (taken || this.#isOver(kept)) kept.busy = false;
       else if (members.length === 1) this.#crash(kept);
       else {
         clock.wakeAt(clock.now().mono + limits.retryMs, () => {
@@ -131,6 +134,11 @@ export class Restorer {
         });
       }
     });
+  }
+
+  /** The node may have given the replica up meanwhile, and its group may be gone. */
+  #isOver({ replica }: Kept): boolean {
+    return this.#closed || !this.#options.replicas.includes(replica);
   }
 
   async #tryToTake(kept: Kept): Promise<boolean> {
@@ -150,7 +158,7 @@ export class Restorer {
     ) return this.#goOn(kept);
     if (found.best === null) return false;
     const part = await exchange.download(replica.name, found.best);
-    if (part === null || this.#closed) return false;
+    if (part === null || this.#isOver(kept)) return false;
     const head = await store.headOfFile(part.name);
     const stored = await store.adopt(part, head);
     if (!await this.#restore(kept, stored, false)) {
@@ -213,7 +221,7 @@ export class Restorer {
         for (const _ of read.restore.take(tables)) await this.#pause();
       }
       for (const _ of read.restore.takeOwn()) await this.#pause();
-      if (own && kept.disowned !== disowned) return false;
+      if (own && kept.disowned !== disowned || !this.#options.replicas.includes(replica)) return false;
       // The core comes first: everything in the checkpoint is
       // decided, and the core's log has to go on after it.
       const { head, before } = kept;
@@ -224,7 +232,7 @@ export class Restorer {
         return false;
       }
     } catch (error) {
-      if (this.#closed) return false;
+      if (this.#isOver(kept)) return false;
       if (lacksFile && kept.members.length === 1) throw error;
       if (lacksFile) this.#options.log(troubleOf(error));
       else await store.giveUp(stored, error);
@@ -317,7 +325,9 @@ export class Restorer {
   #takeFoundation(group: GroupId): void {
     const { topology, node, exchange, log } = this.#options;
     // The core repeats that it is behind, so this makes only one attempt at a time.
-    if (this.#closed || this.#asking.has(group)) return;
+    if (this.#closed || this.#asking.has(group) || allGroups(topology).every(({ id }) => id !== group)) {
+      return;
+    }
     this.#asking.add(group);
     const { name, learners } = groupById(topology, group);
     void exchange.head(name, learners).then((head) => {

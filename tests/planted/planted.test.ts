@@ -54,7 +54,7 @@ seeds: world power
 });
 
 suite("seeds notice", () => {
-  // Three in bare cores and three in whole nodes; `bun tests/planted/search.ts` looks for all of them.
+  // Some of each kind; `bun tests/planted/search.ts` looks for all of them.
   const quick = [
     "pending-returned",
     "holds",
@@ -62,6 +62,8 @@ suite("seeds notice", () => {
     "read-confirmed",
     "watch-once",
     "sync-before-done",
+    "signals",
+    "life-by-group",
   ];
   for (const rule of quick) {
     test(`that "${rule}" is gone`, async () => expect(await findPlanted(rule, 30)).not.toBeNull(), 240_000);

@@ -73,7 +73,16 @@ suite("regressions", () => {
   }
 
   for (
-    const aim of ["usurpers", "strangers", "laggards", "voters", "amnesiacs", "novices", "joint"] as const
+    const aim of [
+      "usurpers",
+      "strangers",
+      "laggards",
+      "voters",
+      "amnesiacs",
+      "novices",
+      "joint",
+      "joint-voters",
+    ] as const
   ) {
     test(`five seeds of ${aim} violate nothing`, () => {
       for (let seed = 1; seed <= 5; seed++) expectClean(runSeed(seed, { aim }));

@@ -151,6 +151,28 @@ test("scans of several groups see all of a transfer or nothing", async () => {
   for (let seed = 6; seed <= 8; seed++) expectClean(await runSeed(seed, { aim: aims.pictures }));
 }, 240_000);
 
+test(
+  "a node looks neither for joint commands nor for checkpoints of a group that has been removed",
+  async () => {
+    for (const seed of [6, 149]) expectClean(await runSeed(seed, { aim: aims.liquidators, link: "h2" }));
+  },
+  120_000,
+);
+
+test("members, votes, groups and keys change together, and every change comes to its end", async () => {
+  const made = new Set<string>();
+  for (const aim of [aims.operators, aims.liquidators, aims.convalescents]) {
+    for (let seed = 1; seed <= 4; seed++) {
+      const outcome = await runSeed(seed, { aim });
+      expectClean(outcome);
+      for (const [what, count] of Object.entries(outcome.counts)) if (count > 0) made.add(what);
+    }
+  }
+  expect([...made]).toEqual(
+    expect.arrayContaining(["joined", "votesMoved", "groupsRemoved", "lost", "fault wipe"]),
+  );
+}, 240_000);
+
 suite("journals lose their ends", () => {
   test("one at a time, and nothing acknowledged is lost", async () => {
     expectClean(await runSeed(1, { aim: aims.hasty }));
