@@ -63,7 +63,7 @@ async function main(wishes: Wishes): Promise<number> {
       if (found === null) missed++;
       const cells = [
         `\`${rule}\``,
-        aim === null ? simulator : `${simulator}, ${aim}`,
+        aim === null || simulator === "test" ? simulator : `${simulator}, ${aim}`,
         found?.seed ?? "—",
         found?.check ?? "**nothing**",
       ];
