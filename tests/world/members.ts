@@ -137,7 +137,11 @@ export class Members {
     if (this.#plan.departure === null) return;
     const { at, node, how } = this.#plan.departure;
     await loop.sleep(Math.max(0, at - loop.queue.now));
-    if (how === "lost") this.switchOff();
+    if (how === "lost") {
+      // A founder that has yet to get its vote needs all others for that. Two would be missing then, as with a scar.
+      while (!this.#world.faults.injuries.nobodyHurt) await loop.sleep(lookMs);
+      this.switchOff();
+    }
     await this.#insist(
       `n${node} is ${how}`,
       how === "removed" ? removeOrReplace(`n${node}`, name) : replaceNode(`n${node}`, name),

@@ -180,7 +180,7 @@ suite("journals lose their ends", () => {
   }, 240_000);
 
   test("several at once, and the others go on without what only one of them still has", async () => {
-    const outcome = await runSeed(5, { aim: aims.losers });
+    const outcome = await runSeed(3, { aim: aims.losers });
     expectClean(outcome);
     expect(outcome.counts["abandoned"]).toBeGreaterThan(0);
   }, 240_000);

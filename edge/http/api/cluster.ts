@@ -148,12 +148,12 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     details: "The keys from `key` to the end of their range move to the group.",
     query: {
       key: { ...parameter.text("The first key of the second part.", "user/n"), required: true },
-      group: { ...parameter.text("The group that gets it.", "eu"), required: true },
+      group: { ...parameter.text("The group that gets it.", "main"), required: true },
       ...trial,
     },
     answers: changed,
     errors,
-    curl: 'curl -X PUT "localhost:4100/v1/splits?key=user/n&group=eu&dry-run"',
+    curl: 'curl -X PUT "localhost:4100/v1/splits?key=user/n&group=main&dry-run"',
   },
   "DELETE /v1/splits": {
     id: "mergeKeys",
