@@ -54,9 +54,18 @@ function frontierOf({ id, frontier, context: { topology: { order } } }: Group): 
   return frontier.slots === 0 ? start : slotPosition(order.turn, id, frontier.slots - 1);
 }
 
-function missingIn({ spec: { acceptors, q1, q2 }, context: { peers, now } }: Group): readonly NodeId[] {
+function missingIn(group: Group): readonly NodeId[] {
+  const { spec: { acceptors, q1, q2 }, epochs, context: { self, peers, now } } = group;
   const missing = acceptors.filter((node) => peers.suspected(node, now));
-  return acceptors.length - missing.length < Math.max(q1, q2) ? missing : [];
+  // An acceptor without its vote gets it back only when it hears all others, so it is no help against their loss.
+  const helps = (node: NodeId): boolean => {
+    if (node === self) return group.voting;
+    const beat = group.beatOf(node);
+    // One that has yet to enter this epoch may have a vote there.
+    return beat === null || beat.voting || epochs.isOver(beat.decided);
+  };
+  const left = acceptors.filter((node) => !missing.includes(node) && helps(node));
+  return left.length < Math.max(q1, q2) ? missing : [];
 }
 
 function fullestOf(group: Group): NodeId {

@@ -113,3 +113,22 @@ test("a node that has lost its journal gets its vote back in each group by itsel
   env.start(2);
   expect(env.view(2, 1)!.voting).toBe(true);
 });
+
+test("a group can be recovered if one acceptor is lost while another waits for its vote", () => {
+  const env = started(3);
+  vote(env, 1, [2, 1, 3]);
+  env.crash(1);
+  env.tick(3_000);
+  expect(env.view(2, 1)!.missing).toEqual([]);
+  env.crash(3);
+  // Its memory no longer goes back to the life that the epoch names.
+  const node = env.nodes.get(3)!;
+  node.journal = node.journal.filter(({ kind }) => kind !== "life");
+  env.start(3);
+  env.tick(5_000);
+  expect([2, 3].map((id) => env.view(id, 1)!.missing)).toEqual([[1], [1]]);
+  env.input(2, { kind: "seize", group: 1 });
+  env.tick(1_000);
+  vote(env, 3, [2, 3]);
+  expect(env.view(3, 1)).toMatchObject({ epoch: 3, voting: true });
+});
