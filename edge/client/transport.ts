@@ -275,8 +275,14 @@ export class Transport {
     const url = this.#urls[index]!;
     const share = new Share(deadline, length);
     try {
-      await (await this.#send(`${url}/livez`, { method: "GET", headers: {}, signal: share.signal }))
-        .discard();
+      const answer = await this.#send(`${url}/livez`, { method: "GET", headers: {}, signal: share.signal });
+      await answer.discard();
+      // It would refuse the write, or be gone by then. If its address goes with it, nobody would say that nothing was written.
+      if (answer.header("carillon-draining") !== null) {
+        const message =
+          `Cannot write at ${url}: the node is stopping; nothing was written, so send it to another node`;
+        throw new CarillonError("draining", message, { retryable: true });
+      }
     } catch (error) {
       throw share.over ? new Silence(url, share.ms, "none") : error;
     } finally {

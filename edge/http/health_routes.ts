@@ -25,7 +25,15 @@ export function addHealthRoutes(app: Hono, front: Front): void {
   const { context, limits } = front;
   front.add(app, "GET", "/livez", (_, query) => {
     // Peers are not checked, or an orchestrator would kill healthy nodes during a network partition.
-    return checked("live", [journalCheck(context)], flagParameter(query, "verbose") ? {} : null, "internal");
+    const reply = checked(
+      "live",
+      [journalCheck(context)],
+      flagParameter(query, "verbose") ? {} : null,
+      "internal",
+    );
+    return reply.status === 200 && context.draining?.() === true
+      ? { ...reply, headers: { ...reply.headers, "carillon-draining": "true" } }
+      : reply;
   }, { always: true });
   front.add(app, "GET", "/readyz", async (_, query) => {
     const excluded = (query.get("exclude") ?? "").split(",").filter((name) => name !== "");

@@ -153,7 +153,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     },
     answers: changed,
     errors,
-    curl: 'curl -X PUT "localhost:4100/v1/splits?key=user/n&group=main&dry-run"',
+    curl: 'curl -X PUT "localhost:4100/v1/splits?key=user/n&group=eu&dry-run"',
   },
   "DELETE /v1/splits": {
     id: "mergeKeys",

@@ -63,7 +63,7 @@ export const nodeOperations: Readonly<Record<string, Operation>> = {
     id: "isLive",
     summary: "Ask whether the process works",
     query: { verbose: parameter.flag("List what was checked.") },
-    answers: { 200: { description: "It does.", body: { json: "Live" } } },
+    answers: { 200: { description: "It does.", headers: ["Carillon-Draining"], body: { json: "Live" } } },
     errors: [...open, [503, "internal"]],
     curl: "curl localhost:4100/livez",
   },

@@ -26,6 +26,7 @@ export const commonHeaders = {
 
 export const responseHeaders = {
   ETag: text("The version of the entry, or the position of the record, in double quotes."),
+  "Carillon-Draining": text("`true` while the node is stopping. Send writes to another one."),
   "Carillon-Expires-At": text("When the entry ends by itself, such as 2026-01-31T12:00:00.000Z.", {
     format: "date-time",
   }),
