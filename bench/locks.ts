@@ -45,7 +45,7 @@ async function run(carillon: Carillon, clients: number, locks: number): Promise<
       });
       if (++holders[lock]! > 1) throw new Error(`lock ${lock} has two holders`);
       held.push({ lock, token: taken.token, atMs: performance.now() });
-      // Another holder could not show without this.
+      // Holds the lock for a turn, so that a second holder would be noticed.
       await new Promise(setImmediate);
       holders[lock]!--;
       await taken.release();

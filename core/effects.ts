@@ -111,7 +111,7 @@ export type Input =
   | {
     readonly kind: "hold";
     readonly holder: number;
-    /** With it, nothing is kept that this peer says it has in checkpoints of its own. */
+    /** Who gets the checkpoint. Entries are not kept once its own checkpoints cover them. */
     readonly peer?: NodeId;
     readonly groups: readonly { readonly group: GroupId; readonly instance: Instance }[];
   }

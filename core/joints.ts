@@ -117,7 +117,7 @@ export class Joints {
     this.inquirer?.rested(id);
   }
 
-  /** Other groups have been removed. What this node had not seen of their logs, it has to ask others for. */
+  /** Forgets places in groups that have been removed. If an outcome is still unknown, this node asks others for it. */
   keepOnly(groups: ReadonlySet<GroupId>): void {
     this.#outcomes.keepOnly(groups);
     for (const [name, open] of this.#open) {

@@ -10,8 +10,8 @@ import type { Outbox } from "./outbox.ts";
 const recentMax = 16;
 
 /**
- * Stands for a life in one group alone. A node that has learned again what it had forgotten in one group remembers this, and
- * not the life itself: other groups may name that too, and of those it has learned nothing.
+ * A name for a life that counts in one group only. A node that has rejoined a group remembers this name. If it remembered the
+ * life itself, it would also vote in other groups that name that life, without having rejoined them.
  */
 export function lifeIn(group: GroupId, life: number): number {
   return (life ^ Math.imul(group, 0x9e3779b1)) >>> 0;

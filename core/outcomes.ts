@@ -48,7 +48,7 @@ export class Outcomes {
     if (this.#isDurable) this.#left.push(places);
   }
 
-  /** Other groups have been removed, and record nothing any more. */
+  /** Forgets places in groups that have been removed: these record nothing any more. */
   keepOnly(groups: ReadonlySet<GroupId>): void {
     this.#left = this.#left.map((places) => new Map([...places].filter(([group]) => groups.has(group))))
       .filter(({ size }) => size > 0);

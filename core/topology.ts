@@ -350,6 +350,10 @@ export function groupName(topology: Topology, id: GroupId): string {
   return indexOf(topology).byId.get(id)?.name ?? String(id);
 }
 
+export function hasGroup(topology: Topology, id: GroupId): boolean {
+  return indexOf(topology).byId.has(id);
+}
+
 /** False for a group that is being removed, or is gone. */
 export function isOpen(topology: Topology, id: GroupId): boolean {
   const group = indexOf(topology).byId.get(id);

@@ -5,7 +5,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Millis } from "../../core/ids.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
-import { allGroups, groupById, type Topology } from "../../core/topology.ts";
+import { groupById, hasGroup, type Topology } from "../../core/topology.ts";
 import type { ReplicaRestore, Table } from "../../services/replica/checkpoint.ts";
 import type { Needed } from "../../services/store/snapshot.ts";
 import type { Replica } from "../../services/replica/replica.ts";
@@ -325,9 +325,7 @@ export class Restorer {
   #takeFoundation(group: GroupId): void {
     const { topology, node, exchange, log } = this.#options;
     // The core repeats that it is behind, so this makes only one attempt at a time.
-    if (this.#closed || this.#asking.has(group) || allGroups(topology).every(({ id }) => id !== group)) {
-      return;
-    }
+    if (this.#closed || this.#asking.has(group) || !hasGroup(topology, group)) return;
     this.#asking.add(group);
     const { name, learners } = groupById(topology, group);
     void exchange.head(name, learners).then((head) => {

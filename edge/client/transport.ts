@@ -277,7 +277,7 @@ export class Transport {
     try {
       const answer = await this.#send(`${url}/livez`, { method: "GET", headers: {}, signal: share.signal });
       await answer.discard();
-      // It would refuse the write, or be gone by then. If its address goes with it, nobody would say that nothing was written.
+      // A container's address goes when its node has stopped. A write sent there would time out, with outcome `unknown`.
       if (answer.header("carillon-draining") !== null) {
         const message =
           `Cannot write at ${url}: the node is stopping; nothing was written, so send it to another node`;

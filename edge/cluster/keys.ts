@@ -120,12 +120,14 @@ export function splitKeys(key: string, targetName: string): Change {
 export function mergeKeys(key: string): Change {
   return (document) => {
     const { groups, move } = document;
-    if (move !== undefined && !move.isOver && (move.from === key || move.to === key)) {
-      // A boundary that this move makes is not listed yet.
-      if (groups.every(({ keys }) => keys.every(({ from }) => from !== key))) refuse(underWay, "keys ls");
-    }
     const range = groups.flatMap(({ keys }) => keys).find(({ from }) => from === key);
-    if (range === undefined) return document;
+    if (range === undefined) {
+      // A boundary that a move is about to make is not listed yet.
+      if (move !== undefined && !move.isOver && (move.from === key || move.to === key)) {
+        refuse(underWay, "keys ls");
+      }
+      return document;
+    }
     const before = groups.find(({ keys }) => keys.some(({ to }) => to === key));
     if (before === undefined) refuse(`no group has the keys just before ${say(key)}`, "keys ls");
     return startMove(key, range.to, before.name)(document);

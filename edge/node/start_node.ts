@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import { type GroupId, type Millis, type NodeId, origin } from "../../core/ids.ts";
-import { allGroups, groupById, metaId, type Topology } from "../../core/topology.ts";
+import { groupById, hasGroup, metaId, type Topology } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { CheckpointEvents, Checkpointing } from "../checkpoints/checkpointing.ts";
 import type { JournalEvents, Recovery } from "../journal/journal.ts";
@@ -283,7 +283,7 @@ export class RunningNode {
 
 /** A group may have been removed a moment ago, and the core have yet to hear of it. */
 function withoutGone(view: NodeView, topology: Topology): NodeView {
-  const isThere = (id: GroupId): boolean => allGroups(topology).some((group) => group.id === id);
+  const isThere = (id: GroupId): boolean => hasGroup(topology, id);
   if (view.groups.every(({ group }) => isThere(group))) return view;
   return {
     ...view,

@@ -2,11 +2,15 @@
  * Requests that may stay open for long, on Bun. Its `fetch` has 256 requests under way in a process, and lets all others
  * wait: with as many watches, no put would leave and no lock be renewed. node:http has no such limit.
  */
-import type { IncomingMessage } from "node:http";
+import type { Agent, IncomingMessage } from "node:http";
 import process from "node:process";
 import type { LastingRequests } from "../runtime.ts";
 
 const proxyVariables = ["http_proxy", "https_proxy", "all_proxy"];
+/** By scheme. The global agents would use the environment's proxy if `NODE_USE_ENV_PROXY` is set. */
+const agents: { http?: Agent; https?: Agent } = {};
+/** Unused connections are closed long before a node or a proxy would do it. */
+const idleMs = 5_000;
 
 export const lasting: LastingRequests = {
   get hasProxy(): boolean {
@@ -14,9 +18,11 @@ export const lasting: LastingRequests = {
   },
 
   async send(url, { method, headers, body, signal }): Promise<Response> {
-    const { request } = url.startsWith("https:") ? await import("node:https") : await import("node:http");
+    const scheme = url.startsWith("https:") ? "https" : "http";
+    const { request, Agent } = scheme === "https" ? await import("node:https") : await import("node:http");
+    const agent = agents[scheme] ??= new Agent({ keepAlive: true, timeout: idleMs });
     const answer = await new Promise<IncomingMessage>((resolve, reject) => {
-      request(url, { method, headers, signal }, resolve).on("error", reject).end(body);
+      request(url, { method, headers, signal, agent }, resolve).on("error", reject).end(body);
     });
     // Whoever reads the body gets the error. If nobody does, it must not end the process.
     answer.on("error", () => {});

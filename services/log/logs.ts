@@ -126,8 +126,11 @@ export class Logs {
       const listed = machine.all(after, limit - logs.length);
       if (listed.length === 0) break;
       after = listed.at(-1)!.name;
-      // This throws for a group that is not here. If others had been asked by then, nobody would hear of their errors.
-      const homes = listed.map(({ home }) => this.context.replicas.log(home).replica);
+      // A lookup may throw, so all come before the first `ready`: its promise must not be left without a handler.
+      const homes = Array.from(
+        new Set(listed.map(({ home }) => home)),
+        (home) => this.context.replicas.log(home).replica,
+      );
       for (const one of homes) {
         if (!hosts.has(one.home)) hosts.set(one.home, ready(this.context, one, options, what));
       }

@@ -25,7 +25,7 @@ function trimming(): {
       return hears(this.spec, 1);
     },
     history: { isAstray: false },
-    beatOf: () => ({ safe: 80 }),
+    beatOf: (node: number) => node <= 3 ? { safe: 80 } : null,
     node: { joints: { firstNeeded: () => state.needed }, forgetting: () => {} },
     learner: { learned: 100, delivered: 100 },
     repeats: { trim: () => {} },
@@ -99,7 +99,11 @@ test("a command for several groups is kept until all of them have recorded what 
 test("what follows a checkpoint is kept for a peer only until it has later ones of its own", () => {
   const { trimmer, learn } = trimming();
   learn({});
-  trimmer.hold(1, 3, 20);
+  // Peer 4 has not said how far it is.
+  trimmer.hold(1, 4, 30);
+  trimmer.hold(2, 3, 20);
   trimmer.checkpointed(60);
+  expect(learn({})).toBe(30);
+  trimmer.hold(1, 4, null);
   expect(learn({})).toBe(60);
 });

@@ -18,3 +18,19 @@ test("a put leaves beside 300 watches, and all of them hear it", async () => {
   await client.kv.put("key", "after");
   expect(await heard()).toEqual(new Set(["after"]));
 }, 30_000);
+
+test("a stream that must go directly passes no proxy, whatever the environment says", async () => {
+  const serve = (text: string) =>
+    Bun.serve({ hostname: "127.0.0.1", port: 0, fetch: () => new Response(text) });
+  using proxy = serve("proxy");
+  using node = serve("node");
+  const program = `
+    import { newCarrier } from ${JSON.stringify(import.meta.resolve("../../edge/client/carrier.ts"))};
+    const { pass } = await newCarrier(() => false);
+    const answer = await pass("${node.url}v1/watch", { method: "GET", headers: {}, signal: new AbortController().signal });
+    console.log(await answer.text());`;
+  const { stdout } = Bun.spawn([process.execPath, "-e", program], {
+    env: { http_proxy: proxy.url.origin, NODE_USE_ENV_PROXY: "1" },
+  });
+  expect(await new Response(stdout).text()).toBe("node\n");
+});

@@ -61,7 +61,7 @@ export class World {
   readonly faults: Faults;
   readonly acknowledged: Acknowledged;
   readonly samples: Samples;
-  readonly promises = new Promises();
+  readonly promises: Promises;
   readonly work: Workload;
   readonly members: Members | null;
   readonly counts = { moves: 0, calls: 0, failedCalls: 0, starts: 0, messages: 0, bytes: 0 };
@@ -80,6 +80,7 @@ export class World {
     this.#trace = trace;
     const prng = new Prng(plan.seed);
     this.#buggify = new Buggify(prng.split("buggify"));
+    this.promises = new Promises(plan.membership !== undefined);
     this.acknowledged = new Acknowledged(plan);
     for (const { id } of plan.topology.nodes) {
       this.machines.set(id, this.#machine(id, prng.split(`node ${id}`)));

@@ -8,13 +8,16 @@ import { demandAcyclic, type Transaction } from "./cycles.ts";
 type Call = Pick<Transaction, "who" | "calledAt" | "answeredAt">;
 
 export class ListOrder {
-  /** The length of the longest list that anybody has seen. */
-  length = 0;
   readonly #appends: (Call & { readonly element: string; readonly keys: readonly string[] })[] = [];
   readonly #reads: Transaction[] = [];
   readonly #longest = new Map<string, readonly string[]>();
 
-  /** One that has happened, or may have: then `answeredAt` is Infinity. */
+  /** The length of the longest list that anybody has seen. */
+  get length(): number {
+    return Math.max(0, ...Array.from(this.#longest.values(), ({ length }) => length));
+  }
+
+  /** An append that has happened, or may have: then `answeredAt` is Infinity. */
   appended(call: Call, element: string, keys: readonly string[]): void {
     this.#appends.push({ ...call, element, keys });
   }
@@ -31,7 +34,6 @@ export class ListOrder {
         () => `${call.who} saw ${list} as ${found}, and somebody else as ${known}`,
       );
       this.#longest.set(list, long);
-      this.length = Math.max(this.length, long.length);
       return { list, length: found.length };
     });
     this.#reads.push({ ...call, appends: [], reads });

@@ -12,14 +12,19 @@ export class Promises {
   readonly #granted = new Map<string, Ballot>();
   /** Nodes whose directory was wiped and that have not started since. */
   readonly #emptied = new Set<NodeId>();
+  /** Promises that went with a damaged journal, and that the node has not got back yet; by "node group". */
+  readonly #owed = new Set<string>();
+  readonly #votesMove: boolean;
 
-  /** Nodes that have put a damaged journal aside. */
-  readonly #damaged = new Set<NodeId>();
+  constructor(votesMove: boolean) {
+    this.#votesMove = votesMove;
+  }
 
   /** The node has handed this message to its links, so it may reach others. */
   said(node: NodeId, message: Message): void {
     if (message.kind !== "promise" || !message.granted || message.trial) return;
     const key = `${node} ${message.group}`;
+    this.#owed.delete(key);
     this.#granted.set(key, Math.max(this.#granted.get(key) ?? 0, message.ballot));
   }
 
@@ -44,13 +49,17 @@ export class Promises {
       () => `n${node} takes itself for one that knows what it promised, with a directory that was wiped`,
     );
     this.#emptied.delete(node);
+    if (recovery.lost && this.#votesMove) {
+      for (const key of this.#granted.keys()) if (key.startsWith(`${node} `)) this.#owed.add(key);
+    }
     // A node that has lost its journal votes again only once it has heard the others.
-    if (recovery.lost) this.#damaged.add(node);
     if (recovery.rejoining) return;
     for (const { group, promised, voting } of view().groups) {
-      // Where it got its vote after the founding, the epoch keeps it from voting until then, and not the journal's note.
-      if (!voting && this.#damaged.has(node)) continue;
-      const least = this.#granted.get(`${node} ${group}`) ?? 0;
+      const key = `${node} ${group}`;
+      // The journal says `rejoining` only for groups in which the node knew of its vote. In the others it must not vote yet.
+      if (!voting && this.#owed.has(key)) continue;
+      this.#owed.delete(key);
+      const least = this.#granted.get(key) ?? 0;
       this.compared++;
       demand(
         promised >= least,
