@@ -238,7 +238,9 @@ export class Coordinator {
   }
 
   #isLevel(node: NodeId): boolean {
-    const { election: { succession }, log, context: { limits } } = this.#group;
+    const { election: { succession }, catchUp, log, context: { limits } } = this.#group;
+    // A few entries may be all that it lacks of the log, but if they are trimmed, it lacks the whole state.
+    if (catchUp.needsCheckpoint(node)) return false;
     const beat = this.#group.beatOf(node);
     return beat !== null && succession.wouldHear(node) && beat.decided + limits.windowEntries >= log.decided;
   }

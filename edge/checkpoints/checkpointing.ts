@@ -15,6 +15,8 @@ export interface Checkpointing {
   crash(error: Error): void;
   /** Sends to one peer; the message is lost if there is no connection. */
   send(to: NodeId, message: CheckpointMessage): void;
+  /** Whether this peer is a member whose heartbeats come in time. */
+  hears(peer: NodeId): boolean;
   journalStats(): JournalStats;
   /** Since the process started. Cheap enough to be asked in every turn, which `journalStats` is not. */
   journalBytesWritten(): number;

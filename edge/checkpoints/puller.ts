@@ -120,7 +120,11 @@ export class Puller {
     const piece = new Uint8Array(length);
     let at = 0;
     for (let failures = 0; failures < failuresMax && !this.#closed;) {
-      const node = found.sources[(turn + failures) % found.sources.length]!;
+      const heard = found.sources.filter((node) => this.#options.node.hears(node));
+      // Heartbeats are late at times, so a silent peer gets one question. After that, others may have a file as good.
+      if (heard.length === 0 && failures > 0) return null;
+      const sources = heard.length > 0 ? heard : found.sources;
+      const node = sources[(turn + failures) % sources.length]!;
       const bytes = await this.#part(
         node,
         found.name,

@@ -269,6 +269,7 @@ export class RunningNode {
       rebase: () => host.rebase(),
       crash: (error) => host.crash(error),
       send: (to, message) => this.#link?.send({ to: [to], message }),
+      hears: (peer) => host.view().peers.some(({ node, suspected }) => node === peer && !suspected),
       journalStats: () => this.journalStats(),
       journalBytesWritten: () => this.#parts.journal.bytesWritten,
       crowd: (reason) => {

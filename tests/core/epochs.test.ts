@@ -1,5 +1,6 @@
 /** Who votes changes at one place of the log. The simulator (aim `voters`) has the hard cases; here are the plain ones. */
 import { expect, test } from "bun:test";
+import type { Limits } from "../../core/limits.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
 import { JournalState } from "../sim/journal_state.ts";
@@ -8,12 +9,12 @@ const names = ["n1", "n2", "n3", "n4"];
 const everybody = [1, 2, 3, 4];
 
 /** Nodes of which the first few vote. */
-function started(voters: number): CoreEnv {
+function started(voters: number, limits: Partial<Limits> = {}): CoreEnv {
   const topology = parseTopology({
     nodes: names.map((name) => ({ name })),
     groups: [{ name: "g", acceptors: names.slice(0, voters) }],
   });
-  const env = new CoreEnv({ ...topology, changes: true }, "sync");
+  const env = new CoreEnv({ ...topology, changes: true }, "sync", limits);
   for (const id of everybody) env.start(id);
   env.tick(1_000);
   env.propose(1, 1, "before");
@@ -68,6 +69,24 @@ test("a change waits until all who are to vote are there", () => {
   expect(epochs(env).slice(0, 3)).toEqual([0, 0, 0]);
   env.start(4);
   env.tick(3_000);
+  expect(epochs(env)).toEqual([1, 1, 1, 1]);
+});
+
+test("a node that needs a checkpoint gets its vote only when it has one, however short the log is", () => {
+  const env = started(3, { landmarkEvery: 2, retainBytes: 0, suffixBytes: 0 });
+  env.crash(4);
+  for (const text of ["one", "two", "three"]) {
+    env.propose(1, 1, text);
+    env.tick(500);
+  }
+  for (const id of [1, 2, 3]) env.checkpoint(id);
+  env.tick(1_000);
+  env.start(4);
+  env.tick(1_000);
+  vote(env, 1, [1, 2, 4]);
+  expect(epochs(env)).toEqual([0, 0, 0, 0]);
+  env.takeOver(4, 1);
+  env.tick(2_000);
   expect(epochs(env)).toEqual([1, 1, 1, 1]);
 });
 

@@ -47,6 +47,7 @@ class Way {
 function exchange(
   self: NodeId,
   send: (message: CheckpointMessage, to: NodeId) => void,
+  hears: (peer: NodeId) => boolean = () => true,
 ): {
   readonly files: Files;
   readonly store: CheckpointStore;
@@ -58,6 +59,7 @@ function exchange(
   const data = storeOn(files);
   const node = {
     submit: () => {},
+    hears,
     send: (to: NodeId, message: CheckpointMessage) => send(message, to),
   } as unknown as Checkpointing;
   return {
@@ -189,6 +191,32 @@ test("a data file is fetched from the peer that still has it, though another has
   expect(await wants.obtain(id!, [1, 2, 3])).toBe(true);
   expect([await files.list(), data.ids]).toEqual([[`data-${id}`], [id!]]);
 });
+
+// Seeds 105039, 109559 and 208753 of `operators`: a node that had left was asked eight times, for 16 s.
+test.each([[[1], false, 1], [[1, 2], true, 0]])(
+  "of the peers %j that offer a checkpoint, one that is gone is not waited for again and again",
+  async (having, isFetched, questions) => {
+    let isGone = false;
+    const lost: number[] = [];
+    const nodes = [1, 2, 3].map((self) =>
+      exchange(self, (message, to) => {
+        if (isGone && to === 1 && message.kind === "pull") lost.push(message.offset);
+        else setTimeout(() => nodes[to - 1]!.exchange.onMessage(self, message));
+      }, (peer) => !isGone || peer !== 1)
+    );
+    for (const node of having) {
+      let left = 40;
+      await nodes[node - 1]!.store.write(head, contents((room) => left-- > 0 ? room.byteLength : null));
+    }
+    const wants = nodes[2]!.exchange;
+    const found = (await wants.find("main", [1, 2, 3], start))!.best!;
+    expect(found.sources).toEqual(having);
+    isGone = true;
+    expect(await wants.download("main", found) !== null).toBe(isFetched);
+    expect(lost.filter((offset) => offset === 0)).toHaveLength(questions);
+    await Promise.all(nodes.map(({ exchange }) => exchange.close()));
+  },
+);
 
 // Nodes rewrite their data files at different times, so the lists of them may differ where the states are the same.
 test("two checkpoints of one position and size that differ are not mixed again and again", async () => {
