@@ -5,7 +5,7 @@ import { setGroup } from "../../edge/cluster/changes.ts";
 import { foundDocument, withMeta } from "../../edge/cluster/document.ts";
 import { carillon, picture, succeed, until } from "../harness/operator.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
-import { fromSource } from "./program.ts";
+import { type Ended, fromSource } from "./program.ts";
 
 let cluster: RealCluster;
 let n1: RealNode, n2: RealNode;
@@ -31,18 +31,27 @@ async function refused(command: string, reason: string): Promise<void> {
   expect(await carillon(n1, trial)).toMatchObject({ code: 0 });
 }
 
-/** Presses Ctrl-C when the command says what it waits for. Resolves to its exit code and what it said. */
-async function interrupted(command: string): Promise<[number, string]> {
+/** Starts a command, and resolves when it says what it waits for. By then it has the node's answer. */
+async function waiting(
+  node: RealNode,
+  command: string,
+): Promise<{ interrupt(): void; ended: Promise<Ended> }> {
   const child = Bun.spawn([...fromSource, ...command.split(" ")], {
-    env: { ...process.env, CARILLON_URL: n1.url },
+    env: { ...process.env, CARILLON_URL: node.url },
     stderr: "pipe",
   });
-  let said = "";
-  for await (const chunk of child.stderr) {
-    if (said === "") child.kill("SIGINT");
-    said += new TextDecoder().decode(chunk);
-  }
-  return [await child.exited, said];
+  const waits = Promise.withResolvers<void>();
+  const end = async (): Promise<Ended> => {
+    let stderr = "";
+    for await (const chunk of child.stderr) {
+      stderr += new TextDecoder().decode(chunk);
+      waits.resolve();
+    }
+    return { code: await child.exited, stdout: await new Response(child.stdout).text(), stderr };
+  };
+  const ended = end();
+  await Promise.race([waits.promise, ended]);
+  return { interrupt: () => child.kill("SIGINT"), ended };
 }
 
 const mistakes = [
@@ -125,12 +134,11 @@ test(
   async () => {
     const n3 = cluster.nodes[2]!;
     await n2.kill();
-    const waiting = succeed(n3, "groups set main --acceptors n3,n2,n1");
-    await until("it waits for n2", async () => (await picture(n1)).pending.length > 0);
+    const { ended } = await waiting(n3, "groups set main --acceptors n3,n2,n1");
     await n3.kill();
     await Bun.sleep(1_000);
     for (const node of [n2, n3]) node.start();
-    expect(await waiting).toBe("group main is as you wanted\n");
+    expect(await ended).toMatchObject({ code: 0, stdout: "group main is as you wanted\n" });
     await Promise.all([n2, n3].map((node) => node.ready()));
     await succeed(n1, "groups set main --acceptors n1,n2,n3");
   },
@@ -142,12 +150,14 @@ test("a node that leaves gets no votes, and the last acceptor of a group cannot 
   await n2.kill();
   expect((await fetch(`${n1.url}/v1/nodes/n3`, { method: "DELETE" })).status).toBe(200);
   await refused("groups set main --acceptors n1,n3", "n3 is leaving the cluster");
-  expect(await interrupted("nodes remove n3")).toEqual([
-    130,
-    expect.stringContaining(
+  const { interrupt, ended } = await waiting(n1, "nodes remove n3");
+  interrupt();
+  expect(await ended).toMatchObject({
+    code: 130,
+    stderr: expect.stringContaining(
       "✗ Cannot finish waiting: it was interrupted. The change is ordered, and goes on by itself\n  try: carillon nodes ls\n",
     ),
-  ]);
+  });
   n2.start();
   await until("n3 has left", async () => (await picture(n1)).nodes.every(({ name }) => name !== "n3"));
   await succeed(n1, "groups set main --acceptors n1");
