@@ -53,7 +53,8 @@ export class Machine implements AsyncDisposable {
         mount -o remount,bind,ro "root${checkout}"
       fi
       ip link set lo up
-      ip link add br0 type bridge
+      # Like Docker's, it has an address of its own. Otherwise it takes that of a port, and answers get lost when that goes.
+      ip link add br0 address 02:00:0a:63:00:01 type bridge
       ip addr add 10.99.0.1/24 dev br0
       ip link set br0 up
       mount -t proc proc root/proc
