@@ -51,6 +51,7 @@ import {
   parseDocument,
   textOf,
 } from "./items.ts";
+import { newIdempotencyKey } from "./platform.ts";
 import type { FullAnswer, Transport } from "./transport.ts";
 
 const { keyBytesMax } = defaultServiceLimits;
@@ -158,7 +159,7 @@ export class RemoteKv implements Kv {
   }
 
   async lock(name: string, options?: LockOptions): Promise<Lock> {
-    return await takeLock(this, later, name, options);
+    return await takeLock(this, later, name, options, newIdempotencyKey);
   }
 
   async delete(key: Key, options: WriteOptions = {}): Promise<DeleteResult> {

@@ -17,18 +17,24 @@ const ttlMsMin = 500;
 const renewals = 3;
 /** When renewing has failed, it is tried again after this part of the time to live. */
 const retries = 20;
+/** Whoever waits for a lock asks again after the same time, but after this at the latest: others wait behind it. */
+const againMsMax = 500;
 
 /** What the keys of a lock begin with. */
 export function lockPrefix(name: string): string {
   return `${name}.lock/`;
 }
 
-/** `after`: see `ServiceOptions`. */
+/**
+ * `after`: see `ServiceOptions`. `newKey` makes idempotency keys, for a store whose answers can get lost. Without one, such a
+ * request would leave an entry that nobody knows of, and everybody behind it would wait until that ends.
+ */
 export async function takeLock(
   kv: Kv,
   after: After,
   name: string,
   { ttlMs = ttlMsDefault, waitMs = Infinity, signal, note = "" }: LockOptions = {},
+  newKey?: () => string,
 ): Promise<Lock> {
   if (typeof name !== "string" || name === "") {
     throw new CarillonError("bad-key", "Cannot lock this: a lock has a name, which is text");
@@ -52,13 +58,13 @@ export async function takeLock(
     for (;;) {
       const ticket = new Ticket(kv, after, name, ttlMs);
       try {
-        await ticket.queue(note, waiting.signal);
+        await ticket.queue(note, waiting.signal, newKey?.());
         if (await ticket.comesFirst(waitMs === 0, waiting.signal)) return ticket;
         // The entry has ended, because the store could not be reached for long. A new one has to queue again.
       } catch (error) {
         await ticket.release();
         if (!mayPass(error) || waitMs === 0 || waiting.signal.aborted) throw error;
-        await new Promise<void>((resolve) => after(error.retryAfterMs ?? ttlMs / retries, resolve));
+        await new Promise<void>((resolve) => after(error.retryAfterMs ?? againMs(ttlMs), resolve));
       }
     }
   } catch (error) {
@@ -71,12 +77,16 @@ export async function takeLock(
 }
 
 /**
- * Whoever waits anyway can also wait for a node that has too much to do. If a node has died while it was asked, there may
- * be an entry that nobody renews; another one comes after it.
+ * Whoever waits anyway can also wait for a node that has too much to do. If no node has said what became of a request, there
+ * may be an entry that nobody renews; another one comes after it.
  */
 function mayPass(error: unknown): error is CarillonError {
   return error instanceof CarillonError &&
     (error.code === "overloaded" || error.code === "unreachable" && error.outcome === "unknown");
+}
+
+function againMs(ttlMs: number): number {
+  return Math.min(ttlMs / retries, againMsMax);
 }
 
 function taken(name: string, within: string): CarillonError {
@@ -116,8 +126,12 @@ class Ticket implements Lock {
     return this.#lost.signal;
   }
 
-  async queue(note: string, signal: AbortSignal): Promise<void> {
-    const options = { ttlMs: this.#ttlMs, signal };
+  async queue(note: string, signal: AbortSignal, idempotencyKey: string | undefined): Promise<void> {
+    const options = {
+      ttlMs: this.#ttlMs,
+      signal,
+      ...(idempotencyKey === undefined ? {} : { idempotencyKey }),
+    };
     const { key, version } = await this.#living(() => this.#kv.add(lockPrefix(this.name), note, options));
     this.#key = key;
     this.token = version;
@@ -150,7 +164,7 @@ class Ticket implements Lock {
         if (this.signal.aborted && !signal.aborted) return false;
         // The place in the queue is kept as long as the entry can be renewed.
         if (now || signal.aborted || !(error instanceof CarillonError) || !error.retryable) throw error;
-        await new Promise<void>((resolve) => this.#after(this.#ttlMs / retries, resolve));
+        await new Promise<void>((resolve) => this.#after(againMs(this.#ttlMs), resolve));
       }
     }
   }
@@ -159,7 +173,9 @@ class Ticket implements Lock {
     this.#stop();
     if (this.#key === "") return;
     const options = { ifVersion: this.token, timeoutMs: this.#ttlMs };
-    await this.#kv.delete(this.#key, options).catch(() => {});
+    const remove = (): Promise<unknown> => this.#kv.delete(this.#key, options);
+    // If the node has died meanwhile, the second request goes to another one. Should that fail too, the entry ends by itself.
+    await remove().catch((error: CarillonError) => error.code === "unreachable" && remove()).catch(() => {});
     this.#leave();
   }
 

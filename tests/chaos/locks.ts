@@ -7,6 +7,7 @@
  *   --ttl 3           seconds
  *   --troubles kills  `none`: only holders die; `all`: links are cut as well, and all nodes killed at once
  */
+import { newIdempotencyKey } from "../../edge/client/platform.ts";
 import { CarillonError, type Kv, type Lock, open } from "../../mod.ts";
 import { takeLock } from "../../services/kv/lock.ts";
 import { builtCommand, RealCluster } from "../harness/real_cluster.ts";
@@ -46,7 +47,8 @@ class Clients {
     };
     while (holder === undefined) {
       try {
-        holder = { lock: await takeLock(kv, after, name, { ttlMs }), isDone: false, diedAt: null };
+        const lock = await takeLock(kv, after, name, { ttlMs }, newIdempotencyKey);
+        holder = { lock, isDone: false, diedAt: null };
       } catch (error) {
         if (!(error instanceof CarillonError) || error.code === "internal") throw error;
         this.counts.failed++;

@@ -123,8 +123,10 @@ test("a lock survives the node that was asked for it", async () => {
   await using node = await open(anyNode);
   await using relay = await cutting(node.url!, 1);
   await using client = await open([relay.url, node.url!]);
-  await using lock = await client.kv.lock("x", { ttlMs: 500 });
+  // An entry that nobody knows of would stand in the way for an hour.
+  await using lock = await client.kv.lock("x", { ttlMs: 3_600_000, waitMs: 10_000 });
   expect([relay.cuts, lock.signal.aborted]).toEqual([1, false]);
+  expect((await node.kv.scan()).entries.map(({ version }) => version)).toEqual([lock.token]);
 });
 
 test("the next node is asked first, and the deadline ends it", async () => {

@@ -1,7 +1,9 @@
 /** Locks: one holder at a time, in the order of asking, with tokens that only grow, whatever becomes of the holders. */
 import { afterEach, expect, test } from "bun:test";
+import { CarillonError } from "../../core/errors.ts";
 import { Prng } from "../../core/prng.ts";
-import type { Lock } from "../../services/api.ts";
+import type { Kv, Lock } from "../../services/api.ts";
+import { takeLock } from "../../services/kv/lock.ts";
 import type { Services } from "../../services/services.ts";
 import { failure } from "../harness/failure.ts";
 import { settled } from "../harness/sequencer.ts";
@@ -115,6 +117,35 @@ test("a lock that somebody deletes is lost at the next renewal, and whoever wait
   const last = await waiting;
   expect([last.signal.aborted, last.token > next.token]).toEqual([false, true]);
 });
+
+/** The store of a node that dies during the first call of this method, before it has done anything. */
+function losingFirst(kv: Kv, lost: keyof Kv): Kv {
+  let calls = 0;
+  const error = new CarillonError("unreachable", "Cannot reach it", { outcome: "unknown", retryable: true });
+  return new Proxy(kv, {
+    get: (_, method) => (...given: unknown[]) =>
+      method === lost && calls++ === 0 ? Promise.reject(error) : Reflect.get(kv, method).call(kv, ...given),
+  });
+}
+
+test("a lock is released although the first request for that is lost", async () => {
+  const all = cluster();
+  const [a] = all.services as [Services];
+  const lock = await takeLock(losingFirst(a.kv, "delete"), all.timers.after, "x");
+  await lock.release();
+  expect(await keys(a)).toBe(0);
+});
+
+test.each(["add", "scan"] as const)(
+  "after a lost %s, a long time to live does not make anybody wait long",
+  async (lost) => {
+    const all = cluster();
+    const [a] = all.services as [Services];
+    const lock = takeLock(losingFirst(a.kv, lost), all.timers.after, "x", { ttlMs: 3_600_000 });
+    await pass(all, 600);
+    expect(await now(lock)).toMatchObject({ name: "x" });
+  },
+);
 
 test("locks are taken by name, for a time that can be kept", async () => {
   const [a] = cluster().services as [Services];
