@@ -9,7 +9,7 @@ export interface Checkpointing {
   /** Where the checkpoints are kept; null for a node without a disk. */
   readonly disk: Disk | null;
   submit(input: Input & { readonly kind: "checkpointed" | "resume" | "hold" }): void;
-  /** Writes the node's present state to the journal, so that a restart begins there. */
+  /** Soon writes the node's state to the journal, so that a restart begins there. */
   rebase(): void;
   /** Ends the node, because it cannot keep what it promised. */
   crash(error: Error): void;

@@ -20,6 +20,7 @@ import { Pipeline } from "./pipeline.ts";
 import { offsetOf, type Place, unitOf } from "./places.ts";
 import { putAside, quarantineName } from "./quarantine.ts";
 import { ReadBack } from "./read_back.ts";
+import { RebaseTime } from "./rebase_time.ts";
 import { recover } from "./recovery.ts";
 import { Scrub } from "./scrub.ts";
 import { segmentName, segmentNumbers, Segments } from "./segments.ts";
@@ -56,6 +57,8 @@ export class DiskJournal implements Journal {
   #segments: Segments;
   #pipeline: Pipeline;
   #tidy: Tidy;
+  /** Made when it is first needed: until recovery is over, the parts above may be replaced. */
+  #rebaseTime: RebaseTime | null = null;
   readonly #scrub: Scrub;
   readonly #damaged = new Set<Place>();
   #damages = 0;
@@ -200,6 +203,11 @@ export class DiskJournal implements Journal {
     this.#pipeline.append(records, done);
   }
 
+  whenRebaseFits(rebase: () => void): void {
+    this.#rebaseTime ??= new RebaseTime(this.#options.clock, this.#segments, this.#pipeline);
+    this.#rebaseTime.ask(rebase);
+  }
+
   rebase(records: readonly JournalRecord[], done: Done): void {
     assert(
       this.#recovered && records.length > 0,
@@ -286,6 +294,7 @@ export class DiskJournal implements Journal {
 
   async close(): Promise<void> {
     this.#scrub.close();
+    this.#rebaseTime?.close();
     this.#space.giveUp();
     await this.#pipeline.close();
     if (this.#cancelReached !== null && !this.#failed) await this.#noteReached().catch(() => {});

@@ -58,6 +58,8 @@ export interface Journal {
    * next recovery begins here. After a crash before that, it begins where it did before.
    */
   rebase(records: readonly JournalRecord[], done: (error: Error | null) => void): void;
+  /** Calls `rebase` when that holds up no write. Of several calls that wait at once, only the first counts. */
+  whenRebaseFits(rebase: () => void): void;
   /**
    * Entries of the group up to `upTo` are no longer needed:
    * they cannot be read back, and their space is freed later.

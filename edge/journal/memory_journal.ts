@@ -66,6 +66,10 @@ export class MemoryJournal implements Journal {
     done(null);
   }
 
+  whenRebaseFits(rebase: () => void): void {
+    rebase();
+  }
+
   /** Keeps nothing: a restart finds nothing anyway, and the entries in the bases are in the slabs already. */
   rebase(records: readonly JournalRecord[], done: (error: Error | null) => void): void {
     this.#records += records.length;

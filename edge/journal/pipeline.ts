@@ -113,6 +113,12 @@ export class Pipeline {
     return { segment: this.#reached, sequence: this.#written };
   }
 
+  /** Where the next batch would begin. */
+  get end(): { readonly segment: number; readonly offset: number } {
+    const last = this.#queue.at(-1);
+    return last === undefined ? this.#next : { segment: last.segment, offset: last.end };
+  }
+
   append(payloads: readonly Payload[], done: Done): void {
     if (this.#failure !== null) return this.#options.clock.soon(() => done(this.#failure));
     this.#append(payloads, done);
@@ -120,8 +126,7 @@ export class Pipeline {
 
   /** Like `append`, but puts the records at the beginning of a segment. Returns its number. */
   appendInNew(payloads: readonly Payload[], done: Done): number {
-    const last = this.#queue.at(-1);
-    const { segment, offset } = last === undefined ? this.#next : { segment: last.segment, offset: last.end };
+    const { segment, offset } = this.end;
     const begins = { segment: offset === 0 ? segment : segment + 1, offset: 0 };
     if (this.#failure === null) this.#newBatch(begins);
     this.append(payloads, done);
@@ -200,7 +205,7 @@ export class Pipeline {
     if (last !== undefined && !(this.#writing && this.#queue.length === 1) && last.bytes < batchBytesMax) {
       return last;
     }
-    return this.#newBatch(last === undefined ? this.#next : { segment: last.segment, offset: last.end });
+    return this.#newBatch(this.end);
   }
 
   #newBatch({ segment, offset }: { readonly segment: number; readonly offset: number }): Batch {

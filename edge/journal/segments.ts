@@ -117,6 +117,12 @@ export class Segments {
     this.#make(number, bytes);
   }
 
+  /** Makes a segment unless it is there, and resolves when that is over. If it has failed, `open` says so. */
+  async made(number: number): Promise<void> {
+    this.prepare(number);
+    await this.#making.get(number)?.catch(() => {});
+  }
+
   /**
    * Opens a segment for writing once it is made, however long
    * that takes. Throws CarillonError if it cannot be made.

@@ -266,7 +266,7 @@ export class RunningNode {
     return {
       disk: this.#parts.disk,
       submit: (input) => host.submit(input),
-      rebase: () => host.rebase(),
+      rebase: () => this.#parts.journal.whenRebaseFits(() => host.rebase()),
       crash: (error) => host.crash(error),
       send: (to, message) => this.#link?.send({ to: [to], message }),
       hears: (peer) => host.view().peers.some(({ node, suspected }) => node === peer && !suspected),

@@ -46,6 +46,48 @@ test("recovery begins at the newest bases, and what lies below them can still be
   await second.journal.close();
 });
 
+test("a rebase waits for its segment, and for a busy journal to fill the one before", async () => {
+  const disk = new FaultyDisk();
+  const clock = new HandClock();
+  const { journal } = await open(disk, { segmentBytes: 16 * 4_096, clock });
+  let appended = 0;
+  const sector = (): Promise<void> => append(journal, accept(1, ++appended));
+  const fitted: { readonly appended: number; readonly segments: Promise<number[]> }[] = [];
+  const ask = (): void => journal.whenRebaseFits(() => fitted.push({ appended, segments: segmentsOf(disk) }));
+  await sector();
+  ask();
+  ask();
+  while (fitted.length === 0) {
+    await sector();
+    await clock.pass(20);
+  }
+  await rebase(journal, base(1, appended), ceiling);
+  // Nothing is written now, so there is nothing to wait for but the file.
+  ask();
+  await clock.pass(20);
+  expect(fitted.map(({ appended }) => appended)).toEqual([14, 14]);
+  expect(await Promise.all(fitted.map(({ segments }) => segments))).toEqual([[1, 2], [1, 2, 3]]);
+  await rebase(journal, base(1, appended), ceiling);
+  ask();
+  await journal.close();
+  await clock.pass(5_000);
+  expect([fitted.length, (await segmentsOf(disk)).at(-1)]).toEqual([2, 3]);
+});
+
+test("a rebase does not wait long for a journal that fills slowly", async () => {
+  const clock = new HandClock();
+  const { journal } = await open(new FaultyDisk(), { segmentBytes: 1 << 20, clock });
+  let fits = false;
+  await append(journal, accept(1, 1));
+  journal.whenRebaseFits(() => fits = true);
+  for (let instance = 2; !fits; instance++) {
+    await append(journal, accept(1, instance));
+    await clock.pass(20);
+  }
+  expect(clock.now().mono).toBe(2_000);
+  await journal.close();
+});
+
 test("a crash at any point of a rebase falls back to where recovery began before", async () => {
   const before = new FaultyDisk();
   const { journal } = await open(before, how);
