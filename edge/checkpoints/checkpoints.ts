@@ -84,7 +84,7 @@ export class Checkpoints {
       pause: () => new Promise((resolve) => clock.soon(resolve)),
       retry: () => new Promise((resolve) => clock.wakeAt(clock.now().mono + this.#limits.retryMs, resolve)),
       mend: (id) => this.#mend(id),
-      onWritten: () => this.#lookNow(),
+      onKeptUp: () => clock.soon(() => this.#lookNow()),
     });
     for (const replica of replicas) this.add(replica);
     this.#upkeep = new Upkeep({
@@ -243,8 +243,8 @@ export class Checkpoints {
     const restedMs = clock.now().mono - kept.madeAt;
     if (restedMs >= everyMs || kept.wanted && restedMs >= wantedMs) return true;
     if (kept.isStale && restedMs >= restMs) return true;
-    // Right after a file is full, there is little else to write.
-    if (kept.replica.files.filled > kept.filled && this.#data.unwrittenBytes === 0) return true;
+    // Right after a file is full, the next one has next to nothing that the checkpoint would have to copy.
+    if (kept.replica.files.filled > kept.filled && this.#data.keepsUp) return true;
     const bytes = node.journalBytesWritten() - kept.bytesBefore;
     const rested = restedMs >= restMs;
     return bytes >= dueBytes(this.#limits, kept.fileBytes, rested) ||

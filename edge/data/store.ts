@@ -19,8 +19,8 @@ export interface DataStoreOptions extends DirectoryOptions {
   readonly retry: () => Promise<void>;
   /** Gets a damaged file from other nodes; false if none has it. */
   readonly mend: (id: string) => Promise<boolean>;
-  /** All full files are on the disk. */
-  readonly onWritten: () => void;
+  /** A file is full and the only one to be written, or all full files are on the disk. */
+  readonly onKeptUp: () => void;
   readonly collectGarbage?: (() => void) | undefined;
 }
 
@@ -68,6 +68,11 @@ export class DataStore extends DataDirectory implements Storage {
     return this.#unwritten;
   }
 
+  /** No full file waits for another one to be written. */
+  get keepsUp(): boolean {
+    return this.#writing.size <= 1;
+  }
+
   stats(): DataHealth {
     const { hits, misses, bytes } = this.#cache;
     return { files: this.ids.length, bytes: this.bytes, cachedBytes: bytes + this.#memory, hits, misses };
@@ -85,10 +90,11 @@ export class DataStore extends DataDirectory implements Storage {
     const written = this.#written.then(() => this.#write(file)).then(() => {
       this.#unwritten -= bytes;
       this.#writing.delete(file);
-      if (this.#writing.size === 0) this.#options.onWritten();
+      if (this.#writing.size === 0) this.#options.onKeptUp();
     });
     this.#writing.set(file, written);
     this.#written = written;
+    if (this.keepsUp) this.#options.onKeptUp();
   }
 
   /** Resolves once these files are on the disk. Throws `closed`, and what the disk says if one cannot be written. */
