@@ -68,7 +68,10 @@ export interface Limits {
   readonly electionMs: number;
   /** A proposer sends undecided batches again after this long. Fetches and asks are repeated likewise. */
   readonly resendMs: number;
-  /** The clock ceiling is written this far ahead of the wall clock, and renewed when half of that is left. */
+  /**
+   * The clock ceiling is written this far ahead of the wall clock, a quarter as far while the node is in use. It is renewed
+   * when half of that is left.
+   */
   readonly clockAheadMicros: number;
 }
 

@@ -4,6 +4,7 @@ import type { JournalRecord } from "../../core/effects.ts";
 import { defaultLimits } from "../../core/limits.ts";
 import { CoreNode } from "../../core/node.ts";
 import { parseTopology } from "../../core/topology.ts";
+import { CoreEnv } from "../harness/core_env.ts";
 
 test("crashes in a row do not take the clock further and further from the wall clock", () => {
   const topology = parseTopology({ nodes: ["n1", "n2", "n3"].map((name) => ({ name })) });
@@ -29,4 +30,23 @@ test("crashes in a row do not take the clock further and further from the wall c
   const ceilings = journal.flatMap((record) => record.kind === "ceiling" ? [record.stamp] : []);
   expect(ceilings.length).toBeGreaterThanOrEqual(20);
   expect(Math.max(...ceilings) - wall).toBeLessThan(3 * defaultLimits.clockAheadMicros);
+});
+
+// Times to live count from stamps, so a lock that was taken after a crash outlived its holder by this much.
+test("a node in use keeps its ceiling within a second, and an idle one seldom writes it", () => {
+  const env = new CoreEnv(parseTopology({ nodes: ["n1", "n2", "n3"].map((name) => ({ name })) }), "sync");
+  for (const id of [1, 2, 3]) env.start(id);
+  /** How far each ceiling that n3 writes within this time is above the one before. */
+  const steps = (ms: number): number[] => {
+    const { journal } = env.nodes.get(3)!;
+    const from = journal.length;
+    env.tick(ms);
+    const stamps = journal.slice(from).flatMap((record) => record.kind === "ceiling" ? [record.stamp] : []);
+    expect(stamps.length).toBeGreaterThan(2);
+    return stamps.slice(1).map((stamp, index) => stamp - stamps[index]!);
+  };
+  env.tick(40_000);
+  expect(Math.min(...steps(10_000))).toBeGreaterThanOrEqual(2_000_000);
+  env.propose(1, 1, "in use");
+  expect(Math.max(...steps(20_000))).toBeLessThan(1_000_000);
 });
