@@ -8,6 +8,8 @@ import { openNode } from "./open.ts";
 import type { LocalCarillon, NodeOptions } from "./options.ts";
 
 const withinMs = 60_000;
+/** How long a machine whose token is refused waits whether it is let in by its key. */
+const keyMs = 2_000;
 
 /**
  * First the node learns from the cluster's own group what else there is, and shows its key. Then it starts as any
@@ -29,18 +31,25 @@ async function learn(options: NodeOptions, invited: Saved): Promise<ClusterDocum
   const waiting = new Set(invited.document.nodes.map(({ name }) => name));
   waiting.delete(options.self!);
   const names = [...waiting].join(", ");
-  let refuse: (error: Error) => void;
-  const refused = new Promise<never>((_, reject) => refuse = reject);
+  let refuse: () => void;
+  const refused = new Promise<null>((resolve) => refuse = () => resolve(null));
   const onEvent = (event: NodeEvent): void => {
     // This machine is no node yet, and so neither ready nor stopping.
     if (event.kind !== "ready" && event.kind !== "draining") options.onEvent?.(event);
     if (event.kind !== "join-refused" || event.by !== event.peer) return;
     waiting.delete(event.peer);
-    if (waiting.size === 0) refuse(uninvited(options.self!, names));
+    if (waiting.size === 0) refuse();
   };
   const node = await openNode({ ...options, onEvent, http: false, readyWithinMs: 0 }, invited);
   try {
-    return await Promise.race([node.joined(withinMs), refused]);
+    const joined = node.joined(withinMs);
+    const known = await Promise.race([joined, refused]);
+    if (known !== null) return known;
+    // The cluster lists the key in place of the token once it has it. An interrupted join may not have heard of that.
+    await Promise.race([joined, new Promise((resolve) => setTimeout(resolve, keyMs))]);
+    const { nodes } = await node.status();
+    if (nodes.some(({ name, connected }) => connected && name !== options.self)) return await joined;
+    throw uninvited(options.self!, names);
   } finally {
     await node.close();
   }
