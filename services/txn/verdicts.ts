@@ -98,8 +98,8 @@ export class Verdicts {
     let objection: Objection | null = null;
     for (const group of groups) {
       const { machine, replica } = this.#parties.get(group)!;
-      const isRepeated = keyed !== null && replica.sessions.find(keyed, position).length > 0;
-      if (isRepeated) objection ??= { kind: "repeated" };
+      // This comes before failed checks: had that replica been first, it would not have looked at them.
+      if (keyed !== null && replica.sessions.find(keyed, position).length > 0) return { kind: "repeated" };
       const own = machine.judge(operations.filter((operation) => operation.group === group));
       if (own?.kind === "refused") failed.push(...own.failed);
       else if (own !== null) objection ??= own;
@@ -166,11 +166,14 @@ function recall(party: Party, position: Position, keyed: Replica["keyed"]): Verd
   const { machine, replica } = party;
   const was = machine.recall(position);
   if (was !== "refused") return was === "done" ? null : "unknown";
-  const session = keyed === null ? undefined : replica.sessions.find(keyed, position)[0];
-  if (session !== undefined && comparePositions(session.position, position) !== 0) {
-    return { kind: "repeated" };
-  }
-  return objectionOf(party, session?.outcome ?? "");
+  if (keyed === null) return { kind: "stale" };
+  const { sessions, applied } = replica;
+  const outcome = sessions.ofHome.outcomeAt(position, applied);
+  // Replicas keep a failed check under its key, and no other objection. So a guess could make this one differ from them.
+  if (outcome === null) return "unknown";
+  const isRepeated = outcome === "" &&
+    sessions.find(keyed, position).some((one) => comparePositions(one.position, position) < 0);
+  return isRepeated ? { kind: "repeated" } : objectionOf(party, outcome);
 }
 
 function objectionOf({ machine }: Party, outcome: string): Objection {

@@ -54,3 +54,19 @@ test("a transaction needs one node with all of its groups, and says so if there 
   const both = made.services[0]!.txn().put("anna", "1").put("zoe", "1").commit();
   await expect(both).rejects.toMatchObject({ code: "no-spanning-group", facts: { groups: ["eu", "us"] } });
 });
+
+// Replicas of one node apply a transaction in the order in which the node got them, and that differs from node to node.
+test.each(["bob", "tom"])(
+  "a repetition is not taken for a failed check when only the group of %s has forgotten its key",
+  async (busy) => {
+    const groups = [{ name: "eu", keys: [{ to: "m" }] }, { name: "us", keys: [{ from: "m" }] }];
+    const made = servicesCluster({ topology: { groups }, limits: { idempotencyKeys: 2 } });
+    open.push(made);
+    const [a] = made.services;
+    const insert = () =>
+      a!.txn().check("anna", null).put("anna", "1").put("zoe", "1").commit({ idempotencyKey: "once" });
+    expect(await insert()).toMatchObject({ ok: true });
+    for (const idempotencyKey of ["1", "2"]) await a!.kv.put(busy, "x", { idempotencyKey });
+    await expect(insert()).rejects.toMatchObject({ code: "key-reused" });
+  },
+);

@@ -159,6 +159,14 @@ test(
   120_000,
 );
 
+test(
+  "a new replica does not guess why a transaction was refused when the other group has forgotten it",
+  async () => {
+    expectClean(await runSeed(316_450, { aim: aims.operators, link: "h2", seconds: 3 }));
+  },
+  120_000,
+);
+
 test("members, votes, groups and keys change together, and every change comes to its end", async () => {
   const made = new Set<string>();
   for (const aim of [aims.operators, aims.liquidators, aims.convalescents]) {
