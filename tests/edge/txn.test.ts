@@ -72,7 +72,11 @@ describe.each(["embedded", "remote"])("%s", (flavour) => {
         carillon.txn().check(key, position).put("anna", `${index}`).put("zoe", `${index}`).commit()
       ),
     );
-    expect(all.map(({ ok }) => ok)).toEqual([true, false, false, false]);
+    // Requests over connections of their own arrive in any order.
+    const winner = isRemote ? all.findIndex(({ ok }) => ok) : 0;
+    expect(all.map(({ ok }) => ok)).toEqual(all.map((_, index) => index === winner));
+    const seen = await carillon.txn().get("anna").get("zoe").commit();
+    expect(results(seen).map(found)).toEqual([winner, winner]);
   });
 
   test("numbers are added to without conflicts, whoever does it", async () => {
