@@ -17,7 +17,7 @@ const ttlMsMin = 500;
 const renewals = 3;
 /** When renewing has failed, it is tried again after this part of the time to live. */
 const retries = 20;
-/** Whoever waits for a lock asks again after the same time, but after this at the latest: others wait behind it. */
+/** The longest pause of a waiter after a failed request. Others wait behind it. */
 const againMsMax = 500;
 
 /** What the keys of a lock begin with. */
