@@ -69,7 +69,8 @@ function append(bytes: Uint8Array): void {
 }
 
 function number(value: number): void {
-  if (Number.isSafeInteger(value) && !Object.is(value, -0)) {
+  // Zero has one sign, as in JSON. `decodeCbor` takes 2^53 - 1 only as a float.
+  if (Number.isInteger(value) && Math.abs(value) < Number.MAX_SAFE_INTEGER) {
     return value < 0 ? head(1, -1 - value) : head(0, value);
   }
   room(9);

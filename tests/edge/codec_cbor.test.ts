@@ -151,3 +151,14 @@ test("answers have the same bytes from the quick encoder", () => {
     );
   }));
 });
+
+test("the quick encoder writes the same numbers around every power of two, and they can be read", () => {
+  const numbers = [-0, NaN, Infinity, -Infinity];
+  for (let power = 0; power <= 64; power++) {
+    for (const step of [-2, -1, 0, 0.5, 1, 2]) numbers.push(2 ** power + step, step - 2 ** power);
+  }
+  for (const number of numbers) {
+    expect([number, encodeAnswer(number)]).toEqual([number, encodeCbor(number)]);
+    expect(decodeCbor(encodeAnswer(number))).toBe(number + 0);
+  }
+});
