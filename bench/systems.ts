@@ -1,12 +1,14 @@
 /**
  * Compares three nodes with other systems of three nodes or replicas on loopback: etcd, NATS JetStream, ZooKeeper
- * and Redis, as Debian has them. They take turns, round by round. See docs/measurements.md.
+ * and Redis, as Debian has them, and with the least that a put needs on Bun. They take turns, round by round. See
+ * docs/measurements.md.
  *
  *     bun bench/systems.ts [--quick] [--systems carillon,etcd] [--only put,tail,append,batch,ycsb,idle]
  */
 import { tmpdir } from "node:os";
 import { parseArgs } from "node:util";
 import { machine, save } from "./results.ts";
+import { bare } from "./systems/bare.ts";
 import { carillon } from "./systems/carillon.ts";
 import type { Contender } from "./systems/contender.ts";
 import { etcd } from "./systems/etcd.ts";
@@ -16,7 +18,7 @@ import { Figures, notes } from "./systems/report.ts";
 import { cold, idle, type Running, warmUp, workloadNames, workloads } from "./systems/workloads.ts";
 import { zookeeper } from "./systems/zookeeper.ts";
 
-const all = [carillon, etcd, nats, zookeeper, redis];
+const all = [carillon, etcd, nats, zookeeper, redis, bare];
 
 const { values: options } = parseArgs({
   options: {
@@ -66,11 +68,12 @@ async function main(): Promise<void> {
       await cold(one, figures, plan.measureMs);
       await warmUp(one, plan.warmUpMs);
     }
+    const whole = running.filter(({ contender }) => !contender.onlyPuts);
     for (let round = 0; round < plan.rounds; round++) {
       for (const name of plan.workloads) {
         if (name === "idle") continue;
         for (const measure of workloads[name]) {
-          for (const one of running) {
+          for (const one of name === "put" ? running : whole) {
             // What one system has written and not synced would slow down the syncs of the next.
             await Bun.spawn(["sync", "--file-system", options.dir]).exited;
             say(`round ${round + 1}, ${await measure(one, { figures, round, measureMs: plan.measureMs })}`);
@@ -78,7 +81,7 @@ async function main(): Promise<void> {
         }
       }
     }
-    if (plan.workloads.includes("idle")) await idle(running, figures, quick);
+    if (plan.workloads.includes("idle")) await idle(whole, figures, quick);
   } finally {
     for (const { system } of running) await system.stop();
   }

@@ -12,6 +12,8 @@ export interface Contender {
   /** How `connectClients` reaches it. */
   readonly dialect: Dialect;
   readonly transport: Transport;
+  /** It takes part only in the measurements of puts from clients that wait for their answers. */
+  readonly onlyPuts?: true;
   readonly notes: {
     /** What has happened to a write when it is answered. */
     readonly durability: string;

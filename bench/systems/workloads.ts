@@ -54,10 +54,10 @@ export async function cold(running: Running, figures: Figures, measureMs: number
 
 /** Writes the keys that exist from then on, and does for a while what is measured later. */
 export async function warmUp(running: Running, forMs: number): Promise<void> {
-  const { contender: { dialect, transport }, system } = running;
+  const { contender: { dialect, transport, onlyPuts }, system } = running;
   await fill(system, { dialect, transport, operation: "insert", valueBytes }, oldKeys, 64);
   const parts = [["insert", 0.5], ["append", 0.15], ["appendMany", 0.1], ["ycsb-a", 0.25]] as const;
-  for (const [operation, share] of parts) {
+  for (const [operation, share] of onlyPuts ? parts.slice(0, 1) : parts) {
     await run(running, operation, { clients: 64, warmUpMs: 0, measureMs: Math.ceil(forMs * share) });
   }
 }

@@ -1,0 +1,36 @@
+/** Three processes that do no more for a put than any system on this runtime must. */
+import { settings } from "../../edge/runtime/freed_memory.ts";
+import { freePorts, scratchDirectory, startServers, type System } from "../processes.ts";
+import type { Contender } from "./contender.ts";
+
+export const bare: Contender = {
+  name: "bare",
+  debian: null,
+  installed: () => true,
+  start: startBare,
+  dialect: "carillon",
+  transport: "h2",
+  onlyPuts: true,
+  notes: {
+    durability: "a majority has synced it to disk. This is a yardstick for the runtime: it stores nothing, " +
+      "elects nobody and survives no fault",
+    reads: "none",
+    appends: "none",
+  },
+};
+
+async function startBare(parent: string): Promise<System> {
+  const directory = await scratchDirectory(parent);
+  const ports = await freePorts(3);
+  // The allocator gets the settings of our own nodes.
+  const program = ["env", ...Object.entries(settings).map((pair) => pair.join("=")), process.execPath];
+  return await startServers({
+    name: "bare",
+    directory,
+    commands: ports.map((_, self) =>
+      [...program, `${import.meta.dir}/bare_node.ts`, directory, self, ...ports].map(String)
+    ),
+    endpoints: ports.map((port) => ({ host: "127.0.0.1", port })),
+    ready: async ({ host, port }) => (await fetch(`http://${host}:${port}/`)).ok,
+  });
+}
