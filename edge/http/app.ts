@@ -1,8 +1,7 @@
 /**
  * The HTTP API of a node as one `fetch` function. The server, the embedded node and the tests all use this
- * app. It needs the types of `fetch` and Hono, and no particular runtime. docs/http.md describes the API.
+ * app. It needs the types of `fetch`, and no particular runtime. docs/http.md describes the API.
  */
-import { type Context, Hono } from "hono";
 import { CarillonError } from "../../core/errors.ts";
 import { addChangesRoutes } from "./changes_routes.ts";
 import { addBackupRoutes } from "./backup_routes.ts";
@@ -25,55 +24,52 @@ import { addOrderRoutes } from "./order_routes.ts";
 import { quote } from "./params.ts";
 import { isAmbiguous, pathOf } from "./path.ts";
 import { problemReply } from "./problems.ts";
+import type { Route, Router } from "./router.ts";
 import { addTxnRoutes } from "./txn_routes.ts";
 import { addWatchRoutes } from "./watch_routes.ts";
 
-export type App = Hono;
-
-/** `app.fetch` answers every request; it never rejects. */
-export function createApp(context: AppContext): App {
-  const front = new Front(context);
-  const app = new Hono({ getPath: routedPath });
-  addKvRoutes(app, front);
-  addImportRoutes(app, front);
-  addWatchRoutes(app, front);
-  addLogRoutes(app, front);
-  addRetentionRoutes(app, front);
-  addQueueRoutes(app, front);
-  // Which groups a transaction needs is found out on the way, so this route forwards requests itself.
-  addTxnRoutes(app, front, context.carillon);
-  addMulticastRoutes(app, front);
-  addOrderRoutes(app, front);
-  addBackupRoutes(app, front);
-  addClusterRoutes(app, front);
-  addChangesRoutes(app, front);
-  addEventRoutes(app, front);
-  addHealthRoutes(app, front);
-  addDocsRoutes(app, front);
-  addConsoleRoutes(app, front);
-  const routed = app.fetch;
-  app.fetch = (request, ...rest) => {
-    const refusal = front.admission.full ? front.turnedAway(request, pathOf(request.url)) : null;
-    return refusal ?? routed(request, ...rest);
-  };
-  if (context.origins !== undefined && context.origins.length > 0) {
-    app.fetch = sharedWith(context.origins, app.fetch);
-  }
-  app.notFound(front.endpoint("unmatched", (c) => unmatched(front, c), { always: true }));
-  return app;
+export interface App {
+  /** Answers every request; it never rejects. */
+  readonly fetch: (request: Request) => Response | Promise<Response>;
+  readonly routes: readonly Route[];
 }
 
-/**
- * The path that Hono sees: empty, which matches no route, if a URL parser could change the one that was sent.
- */
-function routedPath({ url }: Request): string {
-  const path = pathOf(url);
-  return isAmbiguous(path) ? "" : path;
+export function createApp(context: AppContext): App {
+  const front = new Front(context);
+  addKvRoutes(front);
+  addImportRoutes(front);
+  addWatchRoutes(front);
+  addLogRoutes(front);
+  addRetentionRoutes(front);
+  addQueueRoutes(front);
+  // Which groups a transaction needs is found out on the way, so this route forwards requests itself.
+  addTxnRoutes(front, context.carillon);
+  addMulticastRoutes(front);
+  addOrderRoutes(front);
+  addBackupRoutes(front);
+  addClusterRoutes(front);
+  addChangesRoutes(front);
+  addEventRoutes(front);
+  addHealthRoutes(front);
+  addDocsRoutes(front);
+  addConsoleRoutes(front);
+  const { router, admission } = front;
+  const notFound = front.endpoint("unmatched", (request) => unmatched(router, request), { always: true });
+  const fetch: App["fetch"] = (request) => {
+    const { method } = request;
+    const path = pathOf(request.url);
+    const refusal = admission.full ? front.turnedAway(request, path) : null;
+    if (refusal !== null) return refusal;
+    const endpoint = (isAmbiguous(path) ? undefined : router.find(method, path)) ?? notFound;
+    return method === "HEAD" ? endpoint(request).then((head) => new Response(null, head)) : endpoint(request);
+  };
+  const { origins = [] } = context;
+  return { fetch: origins.length > 0 ? sharedWith(origins, fetch) : fetch, routes: router.routes };
 }
 
 /** The answer when no route fits: the path is ambiguous or unknown, or has no such method. */
-function unmatched(front: Front, c: Context): Reply {
-  const path = pathOf(c.req.raw.url);
+function unmatched(router: Router, request: Request): Reply {
+  const path = pathOf(request.url);
   if (isAmbiguous(path)) {
     throw new CarillonError(
       "bad-key",
@@ -82,21 +78,18 @@ function unmatched(front: Front, c: Context): Reply {
       }: a URL parser on the way may change it into another; send the key as ?key64= on /v1/kv, or a "\\" as %5C`,
     );
   }
-  const routes = front.routes.filter(({ pattern }) => pattern.test(path));
-  if (routes.length === 0) {
+  const known = router.methodsOf(path);
+  if (known.length === 0) {
     return problemReply(
       new CarillonError("not-found", `Cannot answer ${quote(path)}: there is no such path`),
     );
   }
-  const methods = [
-    ...new Set(routes.flatMap(({ method }) => method === "GET" ? ["GET", "HEAD"] : [method])),
-    "OPTIONS",
-  ];
+  const methods = [...known.flatMap((method) => method === "GET" ? ["GET", "HEAD"] : [method]), "OPTIONS"];
   const allow = { allow: methods.join(", ") };
-  if (c.req.method === "OPTIONS") return { status: 204, headers: allow };
+  if (request.method === "OPTIONS") return { status: 204, headers: allow };
   const error = new CarillonError(
     "bad-request",
-    `Cannot ${quote(c.req.method)} here: this path answers ${methods.join(", ")}`,
+    `Cannot ${quote(request.method)} here: this path answers ${methods.join(", ")}`,
     { facts: { allowed: methods } },
   );
   return problemReply(error, allow, { status: 405, title: "Method not allowed" });

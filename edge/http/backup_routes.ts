@@ -1,5 +1,4 @@
 /** /v1/backup: all keys and logs as they are at one position. */
-import type { Hono } from "hono";
 import { CarillonError } from "../../core/errors.ts";
 import { backupType } from "../backup/blocks.ts";
 import { writeBackup } from "../backup/content.ts";
@@ -12,9 +11,9 @@ import { streamFor, streamReply } from "./streams.ts";
 /** Each keeps old data files on the disk, and up to 16 MiB of each group in memory. */
 const backupsMax = 4;
 
-export function addBackupRoutes(app: Hono, front: Front): void {
+export function addBackupRoutes(front: Front): void {
   const underWay = new Set<Request>();
-  front.addForwarded(app, "GET", "/v1/backup", (c, query) => backup(front, c.req.raw, query, underWay));
+  front.addForwarded("GET", "/v1/backup", (request, query) => backup(front, request, query, underWay));
 }
 
 function backup(front: Front, request: Request, query: Query, underWay: Set<Request>): Prepared {

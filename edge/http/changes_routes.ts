@@ -1,5 +1,4 @@
 /** /v1/config and the routes that change what the cluster is made of. Any node answers them. */
-import type { Hono } from "hono";
 import { CarillonError } from "../../core/errors.ts";
 import type { Shape } from "../../core/topology.ts";
 import { type Change, drainNode, removeNode, replaceNode, setGroup } from "../cluster/changes.ts";
@@ -15,7 +14,7 @@ import type { Reply } from "./reply.ts";
 /** Nodes are numbered with 16 bits. */
 const acceptorsMax = 65_535;
 
-export function addChangesRoutes(app: Hono, front: Front): void {
+export function addChangesRoutes(front: Front): void {
   const control = (): ClusterControl => {
     const { cluster } = front.context;
     if (cluster !== undefined) return cluster;
@@ -24,8 +23,8 @@ export function addChangesRoutes(app: Hono, front: Front): void {
   const change = async (query: Query, made: Change): Promise<Reply> =>
     reply(200, await control().change(made, isTrial(query)));
 
-  front.add(app, "GET", "/v1/config", () => reply(200, control().picture()), { always: true });
-  front.add(app, "POST", "/v1/nodes", async (_, query) => {
+  front.add("GET", "/v1/config", () => reply(200, control().picture()), { always: true });
+  front.add("POST", "/v1/nodes", async (_, query) => {
     const name = needed(query, "name");
     const region = query.get("region");
     const link = query.get("link");
@@ -38,73 +37,65 @@ export function addChangesRoutes(app: Hono, front: Front): void {
     }, isTrial(query));
     return reply(201, { ...picture, invitation });
   });
-  front.add(app, "DELETE", "/v1/nodes/:node", (c, query) => change(query, removeNode(named(c.req.raw.url))));
+  front.add("DELETE", "/v1/nodes/:node", (request, query) => change(query, removeNode(named(request.url))));
   front.add(
-    app,
     "PUT",
     "/v1/nodes/:node/drain",
-    (c, query) => change(query, drainNode(named(c.req.raw.url), true)),
+    (request, query) => change(query, drainNode(named(request.url), true)),
   );
   front.add(
-    app,
     "DELETE",
     "/v1/nodes/:node/drain",
-    (c, query) => change(query, drainNode(named(c.req.raw.url), false)),
+    (request, query) => change(query, drainNode(named(request.url), false)),
   );
   front.add(
-    app,
     "PUT",
     "/v1/nodes/:node/successor",
-    (c, query) => change(query, replaceNode(named(c.req.raw.url), needed(query, "by"))),
+    (request, query) => change(query, replaceNode(named(request.url), needed(query, "by"))),
   );
-  front.add(app, "GET", "/v1/recovery", () => envelope("json", 200, { losses: control().losses() }), {
+  front.add("GET", "/v1/recovery", () => envelope("json", 200, { losses: control().losses() }), {
     always: true,
   });
   front.add(
-    app,
     "POST",
     "/v1/recovery",
     (_, query) => envelope("json", 200, { groups: control().recover(namesIn(query, "lost")) }),
   );
   front.add(
-    app,
     "DELETE",
     "/v1/recovery",
     async (_, query) => reply(200, await control().bury(namesIn(query, "lost"))),
   );
-  front.add(app, "POST", "/v1/groups", async (_, query) => {
+  front.add("POST", "/v1/groups", async (_, query) => {
     const name = needed(query, "name");
     const roles = { acceptors: namesIn(query, "acceptors"), learners: optionalNames(query, "learners") };
     return reply(201, await control().addGroup(name, roles, isTrial(query)));
   });
   front.add(
-    app,
     "DELETE",
     "/v1/groups/:group",
-    async (c, query) => reply(200, await control().removeGroup(named(c.req.raw.url), isTrial(query))),
+    async (request, query) => reply(200, await control().removeGroup(named(request.url), isTrial(query))),
   );
   front.add(
-    app,
     "PUT",
     "/v1/groups/:group/keys",
-    (c, query) =>
-      change(query, startMove(query.get("from") ?? "", query.get("to") ?? null, named(c.req.raw.url))),
+    (request, query) =>
+      change(query, startMove(query.get("from") ?? "", query.get("to") ?? null, named(request.url))),
   );
   front.add(
-    app,
     "PUT",
     "/v1/splits",
     (_, query) => change(query, splitKeys(needed(query, "key"), needed(query, "group"))),
   );
-  front.add(app, "DELETE", "/v1/splits", (_, query) => change(query, mergeKeys(needed(query, "key"))));
-  front.add(app, "PUT", "/v1/groups/:group", (c, query) => {
+  front.add("DELETE", "/v1/splits", (_, query) => change(query, mergeKeys(needed(query, "key"))));
+  front.add("PUT", "/v1/groups/:group", (request, query) => {
     const acceptors = optionalNames(query, "acceptors");
     const learners = optionalNames(query, "learners");
     const shape = matching(query, "shape", /^(star|ring)$/, "star or ring") as Shape | undefined;
     const [q1, q2] = ["q1", "q2"].map((name) => numberParameter(query, name, 1, acceptorsMax));
     return change(
       query,
-      setGroup(named(c.req.raw.url), {
+      setGroup(named(request.url), {
         ...(acceptors === undefined ? {} : { acceptors }),
         ...(learners === undefined ? {} : { learners }),
         ...(q1 === undefined ? {} : { q1 }),

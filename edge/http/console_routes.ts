@@ -1,5 +1,4 @@
 /** `/`: the console, a page that shows the cluster and its data. */
-import type { Hono } from "hono";
 import { fromBase64 } from "../../services/memory/text.ts";
 import { version } from "../version.ts";
 import { gzipBase64, policy, tag } from "./console_page.ts";
@@ -8,10 +7,10 @@ import { queryOf } from "./params.ts";
 
 const etag = `"${tag}"`;
 
-export function addConsoleRoutes(app: Hono, front: Front): void {
-  front.add(app, "GET", "/", (c) => {
-    queryOf(c.req.raw.url, []);
-    return consoleAnswer(c.req.raw);
+export function addConsoleRoutes(front: Front): void {
+  front.add("GET", "/", (request) => {
+    queryOf(request.url, []);
+    return consoleAnswer(request);
   }, { always: true });
 }
 

@@ -1,14 +1,13 @@
 /** /openapi.json describes the HTTP API to programs, and /docs to people. */
-import type { Hono } from "hono";
 import { openApiDocument } from "./api/document.ts";
 import { contentSecurityPolicy, page } from "./docs_page.ts";
 import type { Front } from "./endpoint.ts";
 
-export function addDocsRoutes(app: Hono, front: Front): void {
+export function addDocsRoutes(front: Front): void {
   const { context } = front;
   /** By whether the node has tokens, which can change. */
   const documents = new Map<boolean, string>();
-  front.add(app, "GET", "/openapi.json", async () => {
+  front.add("GET", "/openapi.json", async () => {
     const needsToken = context.tokens?.none === false;
     let document = documents.get(needsToken);
     if (document === undefined) {
@@ -20,7 +19,7 @@ export function addDocsRoutes(app: Hono, front: Front): void {
     return { status: 200, headers: { "content-type": "application/json" }, body: document };
   }, { always: true });
   let policy: string | null = null;
-  front.add(app, "GET", "/docs", async () => {
+  front.add("GET", "/docs", async () => {
     policy ??= await contentSecurityPolicy();
     return {
       status: 200,

@@ -3,12 +3,11 @@
  * into problem documents, and adds the headers that all answers have. One wrapper instead of a chain of
  * middleware.
  */
-import type { Context, Hono } from "hono";
 import { bodyOf } from "#runtime";
 import { CarillonError } from "../../core/errors.ts";
 import type { Key } from "../../services/api.ts";
 import { Events } from "../health/events.ts";
-import { AbandonedBody, Admission, admittedOf } from "./admission.ts";
+import { AbandonedBody, Admission, type Admitted, admittedOf } from "./admission.ts";
 import { type Check, checkOf } from "./api/check.ts";
 import { isGuarded } from "./api/operations.ts";
 import { announcedBytes } from "./body.ts";
@@ -24,14 +23,13 @@ import { none, type Query } from "./params.ts";
 import { asOwnStream, isStream } from "./passed_streams.ts";
 import { asCarillonError, problemReply } from "./problems.ts";
 import type { Reply } from "./reply.ts";
+import { type Endpoint, type Method, Router } from "./router.ts";
 
 /**
  * `query`: checked against the description of the route in `api/`. A Response comes from another node and is
  * passed on as it is.
  */
-type Handler = (c: Context, query: Query) => Reply | Response | Promise<Reply | Response>;
-
-type Method = "GET" | "PUT" | "POST" | "DELETE";
+type Handler = (request: Request, query: Query) => Reply | Response | Promise<Reply | Response>;
 
 /** A request whose parameters have been checked, about data that not every node holds. */
 export interface Prepared {
@@ -42,12 +40,6 @@ export interface Prepared {
   readonly body?: Uint8Array;
   /** Called if this node can answer. */
   readonly answer: (carillon: Service) => Reply | Promise<Reply>;
-}
-
-interface Route {
-  readonly method: Method;
-  readonly path: string;
-  readonly pattern: RegExp;
 }
 
 interface RouteOptions {
@@ -85,7 +77,7 @@ export class Front {
   readonly limits: HttpLimits;
   readonly admission: Admission;
   readonly events: Events;
-  readonly routes: Route[] = [];
+  readonly router: Router = new Router();
   readonly #carillon: Service;
   readonly #locate: AppContext["locate"];
   /** Paths of the routes that answer even when the node is overloaded. */
@@ -105,12 +97,15 @@ export class Front {
   }
 
   /** A route that this node answers itself: about the node, or about what every node knows. */
-  add(app: Hono, method: Method, path: string, handler: Handler, options: RouteOptions = {}): void {
+  add(method: Method, path: string, handler: Handler, options: RouteOptions = {}): void {
     // Documentation and metrics say {key} for :key{.+}.
     const route = path.replace(/:(\w+)(\{[^}]*\})?/g, "{$1}");
-    this.routes.push({ method, path: route, pattern: patternOf(path) });
     if (options.always === true) this.#always.add(path);
-    app.on(method, path, this.endpoint(route, handler, { ...options, check: checkOf(method, route) }));
+    this.router.add(
+      method,
+      path,
+      this.endpoint(route, handler, { ...options, check: checkOf(method, route) }),
+    );
   }
 
   /**
@@ -118,17 +113,16 @@ export class Front {
    * node does not hold that data, the request is forwarded to a node that does.
    */
   addForwarded(
-    app: Hono,
     method: Method,
     path: string,
-    prepare: (c: Context, query: Query) => Prepared | Promise<Prepared>,
+    prepare: (request: Request, query: Query) => Prepared | Promise<Prepared>,
   ): void {
-    this.add(app, method, path, (c, query) => {
+    this.add(method, path, (request, query) => {
       const answered = ({ place, name, body, answer }: Prepared): ReturnType<Handler> => {
         const urls = this.#locate?.(place, name) ?? null;
-        return urls === null ? answer(this.#carillon) : forward(this, c.req.raw, urls, body);
+        return urls === null ? answer(this.#carillon) : forward(this, request, urls, body);
       };
-      const prepared = prepare(c, query);
+      const prepared = prepare(request, query);
       // Most requests are prepared at once, and then the work begins in this turn of the event loop.
       return prepared instanceof Promise ? prepared.then(answered) : answered(prepared);
     });
@@ -144,7 +138,7 @@ export class Front {
     if (this.#refusal === null || now > this.#refusal.until) this.#refusal = this.#newRefusal(now);
     this.admission.count();
     if (isEventSource(request)) {
-      return this.#respond("GET", toldAsEvent(request, this.admission.refusal())!, 0, () => {});
+      return this.#respond("GET", toldAsEvent(request, this.admission.refusal())!, 0);
     }
     const { body, head } = this.#refusal;
     return new Response(request.method === "HEAD" ? null : body, head);
@@ -155,11 +149,10 @@ export class Front {
     route: string,
     handler: Handler,
     { always = false, check = null }: RouteOptions = {},
-  ): (c: Context) => Promise<Response> {
+  ): Endpoint {
     const open = !isGuarded(route);
-    return async (c: Context): Promise<Response> => {
+    return async (request): Promise<Response> => {
       const started = performance.now();
-      let request = c.req.raw;
       const method = request.method;
       const reads = method === "GET" || method === "HEAD";
       const { tokens } = this.context;
@@ -172,7 +165,7 @@ export class Front {
         const query = check === null ? none : check(request);
         const name = query.get("node");
         const isOther = name !== undefined && name !== this.context.nodeName;
-        if (name !== undefined && !isOther) c.req.raw = request = withoutName(request);
+        if (name !== undefined && !isOther) request = withoutName(request);
         // Passing a request on is work like any other, and may take as long as the other node likes.
         if (!always || isOther) {
           if (!reads && this.context.draining?.() === true) throw draining(this.context.nodeName);
@@ -182,7 +175,7 @@ export class Front {
             this.limits.timeoutMs,
           );
         }
-        reply = await (isOther ? askNode(this, request, name) : handler(c, query));
+        reply = await (isOther ? askNode(this, request, name) : handler(request, query));
         // A read may have waited for long, and its token may have been removed meanwhile. A write still gets
         // its result.
         if (!open && changes !== tokens?.changes && reads) guard(this.context, request);
@@ -204,9 +197,15 @@ export class Front {
       this.#observe(method, route, reply.status, seconds);
       const admitted = admittedOf(request);
       if (!lasts) admitted?.leave();
-      return reply instanceof Response
-        ? reply
-        : this.#respond(method, reply, seconds, () => admitted?.leave());
+      if (reply instanceof Response) return reply;
+      try {
+        return this.#respond(method, reply, seconds, admitted);
+      } catch (thrown) {
+        // The runtime has refused a header, or a stream could not begin.
+        admitted?.leave();
+        this.context.report?.(thrown, `${method} ${route}`);
+        return this.#respond(method, problemReply(asCarillonError(thrown, !reads)), seconds);
+      }
     };
   }
 
@@ -229,7 +228,7 @@ export class Front {
     return { body: body as string, head, until: now + refusalMs };
   }
 
-  #respond(method: string, reply: Reply, seconds: number, ended: () => void): Response {
+  #respond(method: string, reply: Reply, seconds: number, admitted?: Admitted): Response {
     const headers = reply.headers ?? {};
     headers["carillon-position"] = reply.position ?? this.context.position();
     headers["carillon-served-by"] = this.context.nodeName;
@@ -240,7 +239,7 @@ export class Front {
     if (this.context.draining?.() === true) headers["connection"] = "close";
     let body: BodyInit | null = null;
     if (typeof reply.body === "function") {
-      if (method !== "HEAD") body = reply.body(ended);
+      if (method !== "HEAD") body = reply.body(() => admitted?.leave());
     } else if (reply.body !== undefined && reply.body !== null) {
       const bytes = typeof reply.body === "string" ? utf8.encode(reply.body) : reply.body;
       // HEAD gets it too. An answer without it counts as a stream, whose connection may be silent for long.
@@ -252,7 +251,6 @@ export class Front {
             method,
             problemReply(this.admission.noRoomFor(bytes.byteLength)),
             seconds,
-            ended,
           );
         }
       } else if (method !== "HEAD") body = bodyOf(bytes as Uint8Array<ArrayBuffer>);
@@ -292,11 +290,4 @@ function draining(nodeName: string): CarillonError {
     `Cannot write here: node ${nodeName} is stopping; nothing was written, so send it to another node`,
     { retryable: true, retryAfterMs: drainedMs },
   );
-}
-
-function patternOf(path: string): RegExp {
-  const source = path.split("/").map((part) =>
-    part.startsWith(":") ? (part.includes("{") ? ".+" : "[^/]+") : part
-  ).join("/");
-  return new RegExp(`^${source}$`);
 }

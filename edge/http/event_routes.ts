@@ -1,5 +1,4 @@
 /** /v1/events: what has happened in this node, as a page or a stream. */
-import type { Hono } from "hono";
 import { CarillonError } from "../../core/errors.ts";
 import { describe, type NodeEvent } from "../health/event.ts";
 import type { Front } from "./endpoint.ts";
@@ -15,8 +14,8 @@ import { streamFor, streamReply } from "./streams.ts";
  */
 const followersMax = 256;
 
-export function addEventRoutes(app: Hono, front: Front): void {
-  front.add(app, "GET", "/v1/events", (c, query) => events(front, c.req.raw, query), { always: true });
+export function addEventRoutes(front: Front): void {
+  front.add("GET", "/v1/events", (request, query) => events(front, request, query), { always: true });
 }
 
 /** The kept events, and with `follow` or as server-sent events also the ones that happen from then on. */

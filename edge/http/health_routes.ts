@@ -1,5 +1,4 @@
 /** /livez, /readyz, /version, /metrics, and the page behind a problem's `type`. */
-import type { Hono } from "hono";
 import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import type { ClusterStatus } from "../../services/api.ts";
 import { didYouMean } from "../suggest.ts";
@@ -10,6 +9,7 @@ import type { Reply } from "./reply.ts";
 import { metricsText } from "./metrics.ts";
 import { envelope } from "./negotiate.ts";
 import { flagParameter, quote } from "./params.ts";
+import { partOf } from "./path.ts";
 import { badRequest, problemReply, problems } from "./problems.ts";
 
 interface Check {
@@ -21,9 +21,9 @@ interface Check {
 
 const readyChecks = ["joined", "quorum", "lag", "journal", "disk", "draining"];
 
-export function addHealthRoutes(app: Hono, front: Front): void {
+export function addHealthRoutes(front: Front): void {
   const { context, limits } = front;
-  front.add(app, "GET", "/livez", (_, query) => {
+  front.add("GET", "/livez", (_, query) => {
     // Peers are not checked, or an orchestrator would kill healthy nodes during a network partition.
     const reply = checked(
       "live",
@@ -35,7 +35,7 @@ export function addHealthRoutes(app: Hono, front: Front): void {
       ? { ...reply, headers: { ...reply.headers, "carillon-draining": "true" } }
       : reply;
   }, { always: true });
-  front.add(app, "GET", "/readyz", async (_, query) => {
+  front.add("GET", "/readyz", async (_, query) => {
     const excluded = (query.get("exclude") ?? "").split(",").filter((name) => name !== "");
     for (const name of excluded) {
       if (!readyChecks.includes(name)) {
@@ -56,17 +56,17 @@ export function addHealthRoutes(app: Hono, front: Front): void {
       context.draining?.() ? "draining" : "joining",
     );
   }, { always: true });
-  front.add(app, "GET", "/version", () => {
+  front.add("GET", "/version", () => {
     const { version, nodeName: node, runtime = "" } = context;
     return envelope("json", 200, { name: "carillon", version, api: "v1", node, runtime });
   }, { always: true });
-  front.add(app, "GET", "/metrics", () => ({
+  front.add("GET", "/metrics", () => ({
     status: 200,
     headers: { "content-type": "text/plain; version=0.0.4; charset=utf-8" },
     body: metricsText(front),
   }), { always: true });
-  front.add(app, "GET", "/problems/:code", (c) => {
-    const code = c.req.param("code") ?? "";
+  front.add("GET", "/problems/:code", (request) => {
+    const code = partOf(request.url, 1);
     if (!Object.hasOwn(problems, code)) {
       throw new CarillonError("not-found", `Cannot explain ${quote(code)}: there is no such problem`);
     }

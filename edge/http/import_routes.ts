@@ -1,5 +1,4 @@
 /** POST /v1/kv writes many entries: those that a scan of this or another cluster has returned as a stream. */
-import type { Hono } from "hono";
 import { CarillonError } from "../../core/errors.ts";
 import { formatPosition, start } from "../../core/position.ts";
 import type { Kv, WriteResult } from "../../services/api.ts";
@@ -18,8 +17,8 @@ import { type Query, quote, writeOptions } from "./params.ts";
 import { asCarillonError, badRequest } from "./problems.ts";
 import { linesOf } from "./records.ts";
 
-export function addImportRoutes(app: Hono, front: Front): void {
-  front.addForwarded(app, "POST", "/v1/kv", (c, query) => writeEntries(front, c.req.raw, query));
+export function addImportRoutes(front: Front): void {
+  front.addForwarded("POST", "/v1/kv", (request, query) => writeEntries(front, request, query));
 }
 
 async function writeEntries({ limits, context }: Front, request: Request, query: Query): Promise<Prepared> {

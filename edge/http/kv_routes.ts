@@ -1,5 +1,4 @@
 /** /v1/kv: one entry, and scans. */
-import type { Context, Hono } from "hono";
 import { CarillonError } from "../../core/errors.ts";
 import type {
   Entry,
@@ -54,30 +53,37 @@ const rangeParameters = [
 /** Entries that a stream reads at a time. */
 const streamPageEntries = 500;
 
-export function addKvRoutes(app: Hono, front: Front): void {
+export function addKvRoutes(front: Front): void {
   const path = "/v1/kv/:key{.+}";
-  front.addForwarded(app, "GET", path, (c, query) => getEntry(front, ...keyInPath(c), query));
-  front.addForwarded(app, "PUT", path, (c, query) => putEntry(front, ...keyInPath(c), query));
-  front.addForwarded(app, "DELETE", path, (c, query) => deleteEntry(front, ...keyInPath(c), query));
-  front.addForwarded(app, "GET", "/v1/kv", (c, query) => getEntryOrScan(front, c.req.raw, query));
   front.addForwarded(
-    app,
+    "GET",
+    path,
+    (request, query) => getEntry(front, request, keyOfPath(request.url), query),
+  );
+  front.addForwarded(
+    "PUT",
+    path,
+    (request, query) => putEntry(front, request, keyOfPath(request.url), query),
+  );
+  front.addForwarded(
+    "DELETE",
+    path,
+    (request, query) => deleteEntry(front, request, keyOfPath(request.url), query),
+  );
+  front.addForwarded("GET", "/v1/kv", (request, query) => getEntryOrScan(front, request, query));
+  front.addForwarded(
     "PUT",
     "/v1/kv",
-    (c, query) => putEntry(front, c.req.raw, keyInQuery(query), query),
+    (request, query) => putEntry(front, request, keyInQuery(query), query),
   );
-  front.addForwarded(app, "DELETE", "/v1/kv", (c, query) => deleteEntryOrRange(front, c.req.raw, query));
-  addMoreKvRoutes(app, front);
+  front.addForwarded("DELETE", "/v1/kv", (request, query) => deleteEntryOrRange(front, request, query));
+  addMoreKvRoutes(front);
   // So that an empty key gets an error of its own, not that of an unknown path.
   for (const method of ["GET", "PUT", "DELETE"] as const) {
-    front.add(app, method, "/v1/kv/", () => {
+    front.add(method, "/v1/kv/", () => {
       throw new CarillonError("bad-key", "Cannot use an empty key: keys have 1 to 2048 bytes");
     });
   }
-}
-
-function keyInPath({ req }: Context): [Request, Key] {
-  return [req.raw, keyOfPath(req.raw.url)];
 }
 
 function keyInQuery(query: Query): Key {

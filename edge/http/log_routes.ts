@@ -1,5 +1,4 @@
 /** /v1/logs and /v1/append: create, append, read, trim, delete. */
-import type { Context, Hono } from "hono";
 import { CarillonError } from "../../core/errors.ts";
 import type { Appended, AppendResult, LogInfo, LogSettings, LogsOptions } from "../../services/api.ts";
 import { pastTail } from "../../services/log/offsets.ts";
@@ -24,33 +23,49 @@ import {
   wholeNumber,
   writeOptions,
 } from "./params.ts";
+import { partOf } from "./path.ts";
 import { badRequest, problemReply, replayedHeaders } from "./problems.ts";
 import { readRecords, recordsField, recordsType, type Typed } from "./records.ts";
 import type { Reply } from "./reply.ts";
 import { retentionIn } from "./retention_routes.ts";
 import { valueHeaders } from "./value_headers.ts";
 
-export function addLogRoutes(app: Hono, front: Front): void {
+export function addLogRoutes(front: Front): void {
   const log = "/v1/logs/:log";
   const records = `${log}/records`;
-  front.addForwarded(app, "GET", "/v1/logs", (c, query) => listLogs(front, c.req.raw, query));
-  front.addForwarded(app, "PUT", log, (c, query) => createLog(front, ...logIn(c), query));
-  front.addForwarded(app, "GET", log, (c, query) => logInfo(front, ...logIn(c), query));
-  front.addForwarded(app, "DELETE", log, (c, query) => deleteLog(front, ...logIn(c), query));
-  front.addForwarded(app, "POST", records, (c, query) => append(front, ...logIn(c), query));
-  front.addForwarded(app, "GET", records, (c, query) => readLog(front, ...logIn(c), query));
+  front.addForwarded("GET", "/v1/logs", (request, query) => listLogs(front, request, query));
   front.addForwarded(
-    app,
+    "PUT",
+    log,
+    (request, query) => createLog(front, request, nameOfPath(request.url), query),
+  );
+  front.addForwarded("GET", log, (request, query) => logInfo(front, request, nameOfPath(request.url), query));
+  front.addForwarded(
+    "DELETE",
+    log,
+    (request, query) => deleteLog(front, request, nameOfPath(request.url), query),
+  );
+  front.addForwarded(
+    "POST",
+    records,
+    (request, query) => append(front, request, nameOfPath(request.url), query),
+  );
+  front.addForwarded(
+    "GET",
+    records,
+    (request, query) => readLog(front, request, nameOfPath(request.url), query),
+  );
+  front.addForwarded(
     "GET",
     `${records}/:offset`,
-    (c, query) => oneRecord(front, ...logIn(c), query, c.req.param("offset") ?? ""),
+    (request, query) => oneRecord(front, request, nameOfPath(request.url), query, partOf(request.url, 4)),
   );
-  front.addForwarded(app, "POST", `${log}/trim`, (c, query) => trim(front, ...logIn(c), query));
-  front.addForwarded(app, "POST", "/v1/append", (c, query) => appendToSeveral(front, c.req.raw, query));
-}
-
-function logIn(c: Context): [Request, string] {
-  return [c.req.raw, nameOfPath(c.req.raw.url)];
+  front.addForwarded(
+    "POST",
+    `${log}/trim`,
+    (request, query) => trim(front, request, nameOfPath(request.url), query),
+  );
+  front.addForwarded("POST", "/v1/append", (request, query) => appendToSeveral(front, request, query));
 }
 
 /** All logs. A page of them if the client asks for one, or if CBOR could not hold all. */

@@ -1,5 +1,4 @@
 /** Writes to the key-value store beside those of one entry: adding, renewing, and deleting a range. */
-import type { Hono } from "hono";
 import { CarillonError } from "../../core/errors.ts";
 import type { DeletedRange } from "../../services/api.ts";
 import { contentType, readBody } from "./body.ts";
@@ -12,9 +11,9 @@ import { envelope, keyData } from "./negotiate.ts";
 import { bytesParameter, flagParameter, type Mutable, type Query, writeOptions } from "./params.ts";
 import { badRequest, replayedHeaders } from "./problems.ts";
 
-export function addMoreKvRoutes(app: Hono, front: Front): void {
-  front.addForwarded(app, "POST", "/v1/add", (c, query) => addEntry(front, c.req.raw, query));
-  front.addForwarded(app, "POST", "/v1/renew", (c, query) => renewEntry(front, c.req.raw, query));
+export function addMoreKvRoutes(front: Front): void {
+  front.addForwarded("POST", "/v1/add", (request, query) => addEntry(front, request, query));
+  front.addForwarded("POST", "/v1/renew", (request, query) => renewEntry(front, request, query));
 }
 
 function addEntry({ limits }: Front, request: Request, query: Query): Prepared {

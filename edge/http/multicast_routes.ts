@@ -1,5 +1,4 @@
 /** /v1/multicast sends messages to groups, and /v1/deliveries delivers them in order. */
-import type { Hono } from "hono";
 import type { DeliveryEvent } from "../../services/api.ts";
 import { contentType, readBody } from "./body.ts";
 import { withinDeadline } from "./deadline.ts";
@@ -10,9 +9,9 @@ import { namesParameter, type Query, writeOptions } from "./params.ts";
 import { replayedHeaders } from "./problems.ts";
 import type { Reply } from "./reply.ts";
 
-export function addMulticastRoutes(app: Hono, front: Front): void {
-  front.addForwarded(app, "POST", "/v1/multicast", (c, query) => multicast(front, c.req.raw, query));
-  front.addForwarded(app, "GET", "/v1/deliveries", (c, query) => deliveries(front, c.req.raw, query));
+export function addMulticastRoutes(front: Front): void {
+  front.addForwarded("POST", "/v1/multicast", (request, query) => multicast(front, request, query));
+  front.addForwarded("GET", "/v1/deliveries", (request, query) => deliveries(front, request, query));
 }
 
 function multicast({ limits }: Front, request: Request, query: Query): Prepared {

@@ -1,5 +1,4 @@
 /** /v1/order: every command, in the order in which this node delivers them. */
-import type { Hono } from "hono";
 import type { CommandEvent } from "../../services/commands.ts";
 import type { Front, Prepared } from "./endpoint.ts";
 import { orderedStream } from "./ordered_streams.ts";
@@ -8,8 +7,8 @@ import { duration, namesParameter, type Query } from "./params.ts";
 /** The longest period of `every`. */
 const everyMsMax = 60_000;
 
-export function addOrderRoutes(app: Hono, front: Front): void {
-  front.addForwarded(app, "GET", "/v1/order", (c, query) => order(front, c.req.raw, query));
+export function addOrderRoutes(front: Front): void {
+  front.addForwarded("GET", "/v1/order", (request, query) => order(front, request, query));
 }
 
 function order(front: Front, request: Request, query: Query): Prepared {

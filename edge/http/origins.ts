@@ -2,10 +2,9 @@
  * Lets web pages of other origins use a node, if its configuration lists them. A browser first asks whether it may
  * send a page's request (a "preflight"), and hides the answer from the page unless the answer says otherwise.
  */
-import type { Hono } from "hono";
 import { commonHeaders, responseHeaders } from "./api/response_headers.ts";
 
-type Answer = Hono["fetch"];
+type Answer = (request: Request) => Response | Promise<Response>;
 
 const exposed = Object.keys({ ...responseHeaders, ...commonHeaders }).join(", ");
 const methods = "GET, HEAD, PUT, POST, DELETE";
@@ -14,7 +13,7 @@ const rememberSeconds = 600;
 
 /** The same answers with the headers that pages of these origins need, on errors too. */
 export function sharedWith(origins: readonly string[], answer: Answer): Answer {
-  return async (request, ...rest) => {
+  return async (request) => {
     const origin = request.headers.get("origin");
     const isListed = origin !== null && origins.includes(origin);
     // Every preflight is answered with yes: a page can read why the request itself is refused, but not why its
@@ -22,7 +21,7 @@ export function sharedWith(origins: readonly string[], answer: Answer): Answer {
     if (isListed && request.method === "OPTIONS" && request.headers.has("access-control-request-method")) {
       return new Response(null, { status: 204, headers: preflightHeaders(request, origin) });
     }
-    const response = await answer(request, ...rest);
+    const response = await answer(request);
     // Caches must not give the answer for one origin to another, nor the answer for none.
     response.headers.append("vary", "origin");
     if (isListed) {

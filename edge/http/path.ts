@@ -3,6 +3,7 @@
  * steps between folders. A proxy that parses such a path would let another key be written, so no route
  * answers them. The servers in `edge/runtime` leave paths unparsed, so that they can be recognised here.
  */
+import { tryDecodeURIComponent } from "hono/utils/url";
 
 /** Not decoded, because a key may hold an encoded slash, which does not separate parts of the route. */
 export function pathOf(url: string): string {
@@ -11,6 +12,11 @@ export function pathOf(url: string): string {
   const query = url.indexOf("?", from);
   const to = query === -1 ? url.indexOf("#", from) : query;
   return to === -1 ? url.slice(from) : url.slice(from, to);
+}
+
+/** A part of the path between two slashes, counted from 0. It is decoded as far as that is possible. */
+export function partOf(url: string, index: number): string {
+  return tryDecodeURIComponent(pathOf(url).split("/")[index + 1] ?? "");
 }
 
 /** Whether a URL parser would change this path into another one. */

@@ -1,5 +1,4 @@
 /** /v1/logs/{log}/consumers: logs as work queues. */
-import type { Context, Hono } from "hono";
 import { CarillonError } from "../../core/errors.ts";
 import type { Job, Settlement, TakeOptions } from "../../services/api.ts";
 import { whyLost } from "../../services/queue/times.ts";
@@ -18,6 +17,7 @@ import {
   readOptions,
   writeOptions,
 } from "./params.ts";
+import { partOf } from "./path.ts";
 import { badRequest, problemReply } from "./problems.ts";
 import type { Reply } from "./reply.ts";
 
@@ -26,24 +26,24 @@ const longestMs = 7 * 24 * 60 * 60 * 1_000;
 /** Enough for the offsets of all records that a consumer may have open. */
 const offsetsBytesMax = 256 << 10;
 
-export function addQueueRoutes(app: Hono, front: Front): void {
+export function addQueueRoutes(front: Front): void {
   const consumers = "/v1/logs/:log/consumers";
   const consumer = `${consumers}/:consumer`;
-  front.addForwarded(app, "GET", consumers, (c, query) => listConsumers(front, c, query));
-  front.addForwarded(app, "GET", consumer, (c, query) => consumerInfo(front, c, query));
-  front.addForwarded(app, "DELETE", consumer, (c, query) => forget(front, c, query));
-  front.addForwarded(app, "POST", `${consumer}/take`, (c, query) => take(front, c, query));
-  front.addForwarded(app, "POST", `${consumer}/settle`, (c, query) => settle(front, c, query));
-  front.addForwarded(app, "POST", `${consumer}/seek`, (c, query) => seek(front, c, query));
+  front.addForwarded("GET", consumers, (request, query) => listConsumers(front, request, query));
+  front.addForwarded("GET", consumer, (request, query) => consumerInfo(front, request, query));
+  front.addForwarded("DELETE", consumer, (request, query) => forget(front, request, query));
+  front.addForwarded("POST", `${consumer}/take`, (request, query) => take(front, request, query));
+  front.addForwarded("POST", `${consumer}/settle`, (request, query) => settle(front, request, query));
+  front.addForwarded("POST", `${consumer}/seek`, (request, query) => seek(front, request, query));
 }
 
-function namesIn(c: Context): { readonly log: string; readonly name: string } {
-  return { log: nameOfPath(c.req.raw.url), name: c.req.param("consumer") ?? "" };
+function namesIn(request: Request): { readonly log: string; readonly name: string } {
+  return { log: nameOfPath(request.url), name: partOf(request.url, 4) };
 }
 
-function listConsumers({ limits }: Front, c: Context, query: Query): Prepared {
-  const { log } = namesIn(c);
-  const options = readOptions(c.req.raw, query, limits);
+function listConsumers({ limits }: Front, request: Request, query: Query): Prepared {
+  const { log } = namesIn(request);
+  const options = readOptions(request, query, limits);
   return {
     place: "log",
     name: log,
@@ -52,9 +52,9 @@ function listConsumers({ limits }: Front, c: Context, query: Query): Prepared {
   };
 }
 
-function consumerInfo({ limits }: Front, c: Context, query: Query): Prepared {
-  const { log, name } = namesIn(c);
-  const options = readOptions(c.req.raw, query, limits);
+function consumerInfo({ limits }: Front, request: Request, query: Query): Prepared {
+  const { log, name } = namesIn(request);
+  const options = readOptions(request, query, limits);
   return {
     place: "log",
     name: log,
@@ -63,9 +63,9 @@ function consumerInfo({ limits }: Front, c: Context, query: Query): Prepared {
   };
 }
 
-function forget({ limits }: Front, c: Context, query: Query): Prepared {
-  const { log, name } = namesIn(c);
-  const options = writeOptions(c.req.raw, query, limits);
+function forget({ limits }: Front, request: Request, query: Query): Prepared {
+  const { log, name } = namesIn(request);
+  const options = writeOptions(request, query, limits);
   return {
     place: "log",
     name: log,
@@ -74,9 +74,8 @@ function forget({ limits }: Front, c: Context, query: Query): Prepared {
   };
 }
 
-function take({ limits }: Front, c: Context, query: Query): Prepared {
-  const request = c.req.raw;
-  const { log, name } = namesIn(c);
+function take({ limits }: Front, request: Request, query: Query): Prepared {
+  const { log, name } = namesIn(request);
   const options: Mutable<TakeOptions> = writeOptions(request, query, limits);
   const format = accepted(request.headers.get("accept"), ["json", "cbor"]);
   const limit = numberParameter(query, "limit", 1, 1_000);
@@ -113,9 +112,9 @@ const jobsMax = 1_000;
 /** Enough for as many ids, or for a long reason. */
 const settlementBytesMax = 256 << 10;
 
-function settle({ limits }: Front, c: Context, query: Query): Prepared {
-  const { log, name } = namesIn(c);
-  const settlement: Mutable<Settlement> = writeOptions(c.req.raw, query, limits);
+function settle({ limits }: Front, request: Request, query: Query): Prepared {
+  const { log, name } = namesIn(request);
+  const settlement: Mutable<Settlement> = writeOptions(request, query, limits);
   for (const fate of fates) {
     const ids = query.get(fate)?.split(",");
     if (ids !== undefined) settlement[fate] = ids;
@@ -132,7 +131,7 @@ function settle({ limits }: Front, c: Context, query: Query): Prepared {
     name: log,
     async answer(carillon): Promise<Reply> {
       // The body counts only if the URL names no job.
-      if (countIn(settlement) === 0) Object.assign(settlement, await settlementIn(c.req.raw));
+      if (countIn(settlement) === 0) Object.assign(settlement, await settlementIn(request));
       const { lost, position } = await carillon.log(log).consumer(name).settle(settlement);
       if (lost.length < countIn(settlement)) return envelope("json", 200, { lost, position });
       // Nothing was done, so a script that looks only at the status has to see that.
@@ -161,9 +160,8 @@ async function settlementIn(request: Request): Promise<Settlement> {
   return settlement;
 }
 
-function seek({ limits }: Front, c: Context, query: Query): Prepared {
-  const request = c.req.raw;
-  const { log, name } = namesIn(c);
+function seek({ limits }: Front, request: Request, query: Query): Prepared {
+  const { log, name } = namesIn(request);
   const options = writeOptions(request, query, limits);
   const from = fromParameter(query);
   if (from === undefined) {

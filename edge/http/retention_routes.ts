@@ -1,5 +1,4 @@
 /** What a log keeps, in URLs; and /v1/logs/{log}/retention, which changes it. */
-import type { Context, Hono } from "hono";
 import type { Retention } from "../../services/api.ts";
 import { limitNames, limits } from "../../services/log/amounts.ts";
 import type { Front, Prepared } from "./endpoint.ts";
@@ -8,22 +7,21 @@ import { envelope } from "./negotiate.ts";
 import { type Mutable, nameOfPath, type Query, quote, writeOptions } from "./params.ts";
 import { badRequest } from "./problems.ts";
 
-export function addRetentionRoutes(app: Hono, front: Front): void {
+export function addRetentionRoutes(front: Front): void {
   const path = "/v1/logs/:log/retention";
-  front.addForwarded(app, "PUT", path, (c, query) => {
+  front.addForwarded("PUT", path, (request, query) => {
     const retention = retentionIn(query);
-    if (retention !== undefined) return retain(front, c, query, retention);
+    if (retention !== undefined) return retain(front, request, query, retention);
     throw badRequest(
       `Cannot change what the log keeps: give ${
         limitNames.join(", ")
       } or several of them; DELETE keeps everything`,
     );
   });
-  front.addForwarded(app, "DELETE", path, (c, query) => retain(front, c, query, null));
+  front.addForwarded("DELETE", path, (request, query) => retain(front, request, query, null));
 }
 
-function retain({ limits }: Front, c: Context, query: Query, retention: Retention | null): Prepared {
-  const request = c.req.raw;
+function retain({ limits }: Front, request: Request, query: Query, retention: Retention | null): Prepared {
   const name = nameOfPath(request.url);
   const options = writeOptions(request, query, limits);
   return {

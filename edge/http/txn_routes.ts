@@ -1,5 +1,4 @@
 /** POST /v1/txn commits a transaction. */
-import type { Hono } from "hono";
 import { CarillonError } from "../../core/errors.ts";
 import type { Carillon, TxnResult } from "../../services/api.ts";
 import { contentType, mediaType, readBody } from "./body.ts";
@@ -12,8 +11,8 @@ import { problemReply, replayedHeaders } from "./problems.ts";
 import type { Reply } from "./reply.ts";
 import { type Filling, txnOfCbor, txnOfJson } from "./txn_body.ts";
 
-export function addTxnRoutes(app: Hono, front: Front, carillon: Pick<Carillon, "txn">): void {
-  front.add(app, "POST", "/v1/txn", (c, query) => commit(front, carillon, c.req.raw, query));
+export function addTxnRoutes(front: Front, carillon: Pick<Carillon, "txn">): void {
+  front.add("POST", "/v1/txn", (request, query) => commit(front, carillon, request, query));
 }
 
 async function commit(

@@ -1,5 +1,4 @@
 /** /v1/watch: the changes of keys as a stream. Waiting for one change of one key uses the same watch. */
-import type { Hono } from "hono";
 import { CarillonError } from "../../core/errors.ts";
 import type { Change, Kv, WatchRange } from "../../services/api.ts";
 import type { Front, Prepared } from "./endpoint.ts";
@@ -7,8 +6,8 @@ import { accepted, changeData, lastEventId, streamItem } from "./negotiate.ts";
 import { bytesParameter, checkedPosition, type Mutable, numberParameter, type Query } from "./params.ts";
 import { streamFor, streamReply } from "./streams.ts";
 
-export function addWatchRoutes(app: Hono, front: Front): void {
-  front.addForwarded(app, "GET", "/v1/watch", (c, query) => watch(front, c.req.raw, query));
+export function addWatchRoutes(front: Front): void {
+  front.addForwarded("GET", "/v1/watch", (request, query) => watch(front, request, query));
 }
 
 /** Without end, unless `limit` says after how many changes it ends. */

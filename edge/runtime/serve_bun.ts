@@ -56,6 +56,6 @@ export function listen(
 }
 
 /** Streams may be silent for long. Every other answer has a length, another status, or no body. */
-function isStream({ method }: Request, { status, headers }: Response): boolean {
-  return status === 200 && method !== "HEAD" && !headers.has("content-length");
+function isStream(request: Request, response: Response): boolean {
+  return response.status === 200 && request.method !== "HEAD" && !response.headers.has("content-length");
 }

@@ -137,7 +137,7 @@ function nodeOf(name: string, member: Member, topology: Topology, extra: Partial
     draining: () => false,
     refused: () => 0,
   }, (happening) => events.tell(happening));
-  const app = createApp({
+  const { fetch, routes } = createApp({
     carillon: { ...services, status: () => Promise.resolve(status()) },
     nodeName: name,
     version: "0.0.0-test",
@@ -151,12 +151,14 @@ function nodeOf(name: string, member: Member, topology: Topology, extra: Partial
     metrics: { services: () => services.stats() },
     ...extra,
   });
-  const { fetch } = app;
-  app.fetch = async (request, ...rest) => {
-    const response = await fetch(request, ...rest);
-    const missing = await undescribed(request, response);
-    if (missing !== null) strangers.push(missing);
-    return response;
+  const app: App = {
+    routes,
+    async fetch(request) {
+      const response = await fetch(request);
+      const missing = await undescribed(request, response);
+      if (missing !== null) strangers.push(missing);
+      return response;
+    },
   };
   return {
     name,
@@ -165,7 +167,8 @@ function nodeOf(name: string, member: Member, topology: Topology, extra: Partial
     observer,
     orderer: member.orderer,
     halt: () => member.stop(),
-    request: async (path, init) => await app.request(path, init),
+    request: async (path, init) =>
+      await app.fetch(new Request(path.startsWith("/") ? `http://localhost${path}` : path, init)),
   };
 }
 
