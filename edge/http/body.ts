@@ -50,15 +50,15 @@ export function announcedBytes(request: Request, limit: number): number {
 }
 
 /** Waits for the body, but no longer than the request's time-out if the request went through `Admission`. */
-async function arriving<T>(request: Request, read: Promise<T>): Promise<T> {
-  try {
-    return await (admittedOf(request)?.body(read) ?? read);
-  } catch (cause) {
-    if (cause instanceof CarillonError) throw cause;
-    throw new CarillonError("cancelled", "Cannot read the body: the connection broke before its end", {
-      cause,
-    });
-  }
+function arriving<T>(request: Request, read: Promise<T>): Promise<T> {
+  return (admittedOf(request)?.body(read) ?? read).catch(broken);
+}
+
+function broken(cause: unknown): never {
+  if (cause instanceof CarillonError) throw cause;
+  throw new CarillonError("cancelled", "Cannot read the body: the connection broke before its end", {
+    cause,
+  });
 }
 
 async function gather(

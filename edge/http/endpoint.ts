@@ -84,7 +84,7 @@ export class Front {
   readonly #always = new Set<string>();
   /** Kept for a moment, because putting its headers together is most of the work of refusing a request. */
   #refusal: Refusal | null = null;
-  /** By method and route, then by status. */
+  /** By route. */
   readonly #series: Map<string, RequestSeries[]> = new Map();
 
   constructor(context: AppContext) {
@@ -261,11 +261,10 @@ export class Front {
   #observe(sent: string, route: string, code: number, seconds: number): void {
     // Clients can invent methods, and each would add a series that stays for ever.
     const method = methods.includes(sent) ? sent : "other";
-    const key = method + route;
-    let codes = this.#series.get(key);
-    if (codes === undefined) this.#series.set(key, codes = []);
-    // A list, because a route has only a handful of statuses.
-    let series = codes.find((known) => known.code === code);
+    let codes = this.#series.get(route);
+    if (codes === undefined) this.#series.set(route, codes = []);
+    // A list, because a route has only a handful of methods and statuses.
+    let series = codes.find((known) => known.code === code && known.method === method);
     if (series === undefined) codes.push(series = { route, method, code, duration: new Histogram() });
     series.duration.observe(seconds);
   }

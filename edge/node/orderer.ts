@@ -92,7 +92,9 @@ export class HostOrderer implements Orderer {
     refused: (error: CarillonError) => void,
     withinMs = Infinity,
   ): void {
-    this.#submit({ kind: "propose", group, payload }, refused, withinMs);
+    const ticket = this.#admit(refused);
+    if (ticket === null) return;
+    this.#host!.submit({ kind: "propose", group, payload, ticket, dueAt: this.#now() + withinMs });
   }
 
   multicast(
@@ -101,24 +103,22 @@ export class HostOrderer implements Orderer {
     refused: (error: CarillonError) => void,
     withinMs = Infinity,
   ): void {
-    this.#submit({ kind: "multicast", groups, payload }, refused, withinMs);
+    const ticket = this.#admit(refused);
+    if (ticket === null) return;
+    this.#host!.submit({ kind: "multicast", groups, payload, ticket, dueAt: this.#now() + withinMs });
   }
 
-  #submit(
-    command:
-      | { readonly kind: "propose"; readonly group: GroupId; readonly payload: Uint8Array }
-      | { readonly kind: "multicast"; readonly groups: readonly GroupId[]; readonly payload: Uint8Array },
-    refused: (error: CarillonError) => void,
-    withinMs: number,
-  ): void {
+  /** The ticket of a new command; null if it has been refused. */
+  #admit(refused: (error: CarillonError) => void): number | null {
     if (this.#host === null) {
-      return refused(new CarillonError("closed", `Cannot order a command: this node is closed`));
+      refused(new CarillonError("closed", `Cannot order a command: this node is closed`));
+    } else if (this.full) refused(diskFull());
+    else if (this.crowded !== null) refused(overloaded(this.crowded));
+    else {
+      this.#proposals.push({ ticket: ++this.#lastTicket, refused });
+      return this.#lastTicket;
     }
-    if (this.full) return refused(diskFull());
-    if (this.crowded !== null) return refused(overloaded(this.crowded));
-    const ticket = ++this.#lastTicket;
-    this.#proposals.push({ ticket, refused });
-    this.#host.submit({ ...command, ticket, dueAt: this.#now() + withinMs });
+    return null;
   }
 
   subscribe(

@@ -91,16 +91,16 @@ export class KvStore implements Kv {
     return { entry, position: formatPosition(position) };
   }
 
-  async put(key: Key, value: Value, options?: WriteOptions & LastingOptions): Promise<WriteResult> {
-    return await this.#put("put", key, value, condition(options), options);
+  put(key: Key, value: Value, options?: WriteOptions & LastingOptions): Promise<WriteResult> {
+    return this.#put("put", key, value, options);
   }
 
-  async insert(key: Key, value: Value, options?: LastingOptions): Promise<WriteResult> {
-    return await this.#put("insert", key, value, "absent", options);
+  insert(key: Key, value: Value, options?: LastingOptions): Promise<WriteResult> {
+    return this.#put("insert", key, value, options);
   }
 
-  async update(key: Key, value: Value, options?: LastingOptions): Promise<WriteResult> {
-    return await this.#put("update", key, value, "present", options);
+  update(key: Key, value: Value, options?: LastingOptions): Promise<WriteResult> {
+    return this.#put("update", key, value, options);
   }
 
   async add(prefix: Key, value: Value, options?: LastingOptions): Promise<Added> {
@@ -196,20 +196,20 @@ export class KvStore implements Kv {
   }
 
   async #put(
-    verb: string,
+    verb: "put" | "insert" | "update",
     key: Key,
     value: Value,
-    condition: Condition,
-    options: LastingOptions | undefined,
+    options: WriteOptions & LastingOptions | undefined,
   ): Promise<WriteResult> {
+    const wanted = verb === "put" ? condition(options) : verb === "insert" ? "absent" : "present";
     const binary = this.#key(key);
     const { type, bytes } = parseValue(value, this.#context.cbor, this.#context.limits);
     const ttl = options?.ttlMs === undefined
       ? null
       : await parseTtl(this.#context, options.ttlMs, () => `${verb} ${quoted(binary)}`, options);
     const command = ttl === null
-      ? encodePut(binary, type, bytes, condition)
-      : encodePutFor(binary, type, bytes, condition, ttl);
+      ? encodePut(binary, type, bytes, wanted)
+      : encodePutFor(binary, type, bytes, wanted, ttl);
     const reply = await this.#order(binary, verb, command, options);
     const { result, position } = reply;
     if (result.kind === "refused" || result.kind === "lost") {
