@@ -13,10 +13,11 @@ import { DataStore } from "../data/store.ts";
 import type { Crc32 } from "../data/table.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import type { Hash, Head } from "./blocks.ts";
+import { isDue, isDueAgain } from "./due.ts";
 import { Exchange } from "./exchange.ts";
-import { type CheckpointLimits, defaultCheckpointLimits, dueBytes } from "./limits.ts";
+import { type CheckpointLimits, defaultCheckpointLimits } from "./limits.ts";
 import { JournalWatch } from "./journal_watch.ts";
-import { holdsBack, type Kept, newKept, type ReplicaCheckpoint, safeEnds, sameEnds } from "./kept.ts";
+import { type Kept, newKept, type ReplicaCheckpoint, safeEnds, sameEnds } from "./kept.ts";
 import { memoryFiles } from "./memory_files.ts";
 import { Restorer } from "./restorer.ts";
 import { CheckpointStore, type Stored } from "./store.ts";
@@ -239,32 +240,20 @@ export class Checkpoints {
 
   #isDue(kept: Kept): boolean {
     const { clock, node } = this.#options;
-    const { everyMs, restMs, wantedMs } = this.#limits;
-    const restedMs = clock.now().mono - kept.madeAt;
-    if (restedMs >= everyMs || kept.wanted && restedMs >= wantedMs) return true;
-    if (kept.isStale && restedMs >= restMs) return true;
-    // Right after a file is full, the next one has next to nothing that the checkpoint would have to copy.
-    if (kept.replica.files.filled > kept.filled && this.#data.keepsUp) return true;
-    const bytes = node.journalBytesWritten() - kept.bytesBefore;
-    const rested = restedMs >= restMs;
-    return bytes >= dueBytes(this.#limits, kept.fileBytes, rested) ||
-      (rested || this.#journal.isCrowded) && this.#isDueAgain(kept);
-  }
-
-  /**
-   * Whether a checkpoint is due only so that the log between the two newest can be trimmed. Without new
-   * commands that log would be kept for ever; and if it is too long, new commands are refused.
-   */
-  #isDueAgain(kept: Kept): boolean {
-    return kept.spanBytes > dueBytes(this.#limits, kept.fileBytes, false) && holdsBack(kept);
+    return isDue(kept, this.#limits, {
+      now: clock.now().mono,
+      journalBytes: node.journalBytesWritten(),
+      isCrowded: this.#journal.isCrowded,
+      keepsUp: this.#data.keepsUp,
+    });
   }
 
   /** Makes checkpoints one after another, because they share a disk with the journal. */
-  async #make(isDue: (kept: Kept) => boolean): Promise<void> {
+  async #make(wants: (kept: Kept) => boolean): Promise<void> {
     for (const kept of this.#kept) {
       if (
         this.#closed || kept.busy || kept.isVoid || this.#options.clock.now().mono < kept.notBefore ||
-        !isDue(kept)
+        !wants(kept)
       ) {
         continue;
       }
@@ -345,7 +334,7 @@ export class Checkpoints {
     const { filled } = replica.files;
     if (
       kept.head !== null && !kept.isStale && sameEnds(kept.head.groups, cursor.groups) &&
-      !this.#isDueAgain(kept)
+      !isDueAgain(kept, this.#limits)
     ) {
       snapshot.close();
       return;

@@ -26,7 +26,9 @@ export class JournalWatch {
    * present checkpoint was begun; null if none is being written.
    */
   #begunAt: number | null = null;
-  /** The same number at the last look, and at the last rebase. */
+  /** How much of that checkpoint has been written. */
+  #checkpointBytes = 0;
+  /** The journal's bytes at the last look, and at the last rebase. */
   #lookedAt = 0;
   #rebasedAt = 0;
 
@@ -45,6 +47,7 @@ export class JournalWatch {
   begin(): number {
     const { node, limits } = this.#options;
     this.#begunAt = node.journalBytesWritten();
+    this.#checkpointBytes = 0;
     // Recovery will begin here as well, so that older segments can go as soon as the checkpoint is written.
     this.#rebaseAfter(Math.max(limits.everyBytes / 2, rebaseBytesMin));
     return this.#begunAt;
@@ -57,6 +60,7 @@ export class JournalWatch {
 
   /** Whether the checkpoint, of which `fileBytes` are written, grows too slowly compared with the journal. */
   isLate(fileBytes: number): boolean {
+    this.#checkpointBytes = fileBytes;
     return fileBytes < 2 * (this.#look() - this.#begunAt!);
   }
 
@@ -87,7 +91,8 @@ export class JournalWatch {
     const part = this.#crowded ? 0.9 : 1;
     const crowded = bytes > part * journalBytesMax(limits, fileBytes()) ||
       unwrittenBytes() > part * limits.unwrittenBytes;
-    const late = this.#begunAt !== null &&
+    // A small checkpoint only waits for a few syncs, which is no reason to refuse anybody.
+    const late = this.#begunAt !== null && this.#checkpointBytes > limits.everyBytes / 8 &&
       bytesWritten - this.#begunAt > dueBytes(limits, fileBytes(), false) / 4;
     const size = `the journal of this node takes ${Math.round(bytes / 1e6)} MB`;
     if (crowded !== this.#crowded) {

@@ -1,0 +1,41 @@
+/** When a replica's next checkpoint is due. */
+import type { Millis } from "../../core/ids.ts";
+import { holdsBack, type Kept } from "./kept.ts";
+import { type CheckpointLimits, dueBytes } from "./limits.ts";
+
+/** A checkpoint copies the data file that is not full yet. Up to this size, that costs little. */
+const cheapBytes = 2 << 20;
+
+export interface Circumstances {
+  readonly now: Millis;
+  /** Written to the journal since the process started. */
+  readonly journalBytes: number;
+  /** The journal is longer than it gets while checkpoints keep up. */
+  readonly isCrowded: boolean;
+  /** No full data file waits for another one to be written. */
+  readonly keepsUp: boolean;
+}
+
+export function isDue(kept: Kept, limits: CheckpointLimits, circumstances: Circumstances): boolean {
+  const { now, journalBytes, isCrowded, keepsUp } = circumstances;
+  const restedMs = now - kept.madeAt;
+  const rested = restedMs >= limits.restMs;
+  if (restedMs >= limits.everyMs || kept.wanted && restedMs >= limits.wantedMs) return true;
+  if (kept.isStale && rested) return true;
+  const { filled, newest } = kept.replica.files;
+  const isFilling = filled > kept.filled;
+  const isCheap = newest.liveBytes <= cheapBytes;
+  if (isFilling && isCheap && keepsUp) return true;
+  // Where files are being filled, the next cheap moment is worth waiting for: otherwise most values are written twice.
+  const patienceBytes = isFilling && !isCheap ? limits.everyBytes : 0;
+  return journalBytes - kept.bytesBefore >= dueBytes(limits, kept.fileBytes, rested) + patienceBytes ||
+    (rested || isCrowded) && isDueAgain(kept, limits);
+}
+
+/**
+ * Whether a checkpoint is due only so that the log between the two newest can be trimmed. Without new
+ * commands that log would be kept for ever; and if it is too long, new commands are refused.
+ */
+export function isDueAgain(kept: Kept, limits: CheckpointLimits): boolean {
+  return kept.spanBytes > dueBytes(limits, kept.fileBytes, false) && holdsBack(kept);
+}
