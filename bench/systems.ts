@@ -39,7 +39,7 @@ const plan = {
   rounds: Number(options.rounds ?? (quick ? 1 : 3)),
   measureMs: Number(options.seconds ?? (quick ? 1 : 3)) * 1_000,
   /** How long each system is loaded before anything is measured, so that its runtime has compiled what it runs. */
-  warmUpMs: Number(options["warm-up"] ?? (quick ? 1 : 20)) * 1_000,
+  warmUpMs: Number(options["warm-up"] ?? (quick ? 1 : 60)) * 1_000,
 };
 const say = (line: string) => process.stderr.write(`${line}\n`);
 

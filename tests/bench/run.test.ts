@@ -62,6 +62,24 @@ test("the experiment with locks gives each client its lock", async () => {
   ]);
 });
 
+test("the bare yardstick answers puts, and is measured for nothing else", async () => {
+  const rows = await run(
+    "systems.ts",
+    "--quick",
+    "--systems",
+    "bare",
+    "--seconds",
+    "0.2",
+    "--warm-up",
+    "0.2",
+  );
+  const figure = (title: string) => rows.find((row) => row[0] === title)?.[1]?.replaceAll(" ", "");
+  expect(Number(figure("puts of new keys a second, 256 clients"))).toBeGreaterThan(0);
+  expect(Number(figure("median latency of a put, 1 client, ms"))).toBeGreaterThan(0);
+  expect(figure("requests that failed")).toBe("0");
+  expect(figure("records appended a second, one each")).toBeUndefined();
+}, 60_000);
+
 test("the comparison of systems has a figure in every row, and nothing fails", async () => {
   const rows = await run(
     "systems.ts",
