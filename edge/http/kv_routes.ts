@@ -54,22 +54,13 @@ const rangeParameters = [
 const streamPageEntries = 500;
 
 export function addKvRoutes(front: Front): void {
-  const path = "/v1/kv/:key{.+}";
-  front.addForwarded(
-    "GET",
-    path,
-    (request, query) => getEntry(front, request, keyOfPath(request.url), query),
-  );
-  front.addForwarded(
-    "PUT",
-    path,
-    (request, query) => putEntry(front, request, keyOfPath(request.url), query),
-  );
-  front.addForwarded(
-    "DELETE",
-    path,
-    (request, query) => deleteEntry(front, request, keyOfPath(request.url), query),
-  );
+  for (const [method, prepare] of [["GET", getEntry], ["PUT", putEntry], ["DELETE", deleteEntry]] as const) {
+    front.addForwarded(
+      method,
+      "/v1/kv/:key{.+}",
+      (request, query) => prepare(front, request, keyOfPath(request.url), query),
+    );
+  }
   front.addForwarded("GET", "/v1/kv", (request, query) => getEntryOrScan(front, request, query));
   front.addForwarded(
     "PUT",

@@ -27,44 +27,29 @@ import { partOf } from "./path.ts";
 import { badRequest, problemReply, replayedHeaders } from "./problems.ts";
 import { readRecords, recordsField, recordsType, type Typed } from "./records.ts";
 import type { Reply } from "./reply.ts";
+import type { Method } from "./router.ts";
 import { retentionIn } from "./retention_routes.ts";
 import { valueHeaders } from "./value_headers.ts";
 
 export function addLogRoutes(front: Front): void {
-  const log = "/v1/logs/:log";
-  const records = `${log}/records`;
+  const ofLog = (method: Method, rest: string, prepare: typeof append): void =>
+    front.addForwarded(
+      method,
+      `/v1/logs/:log${rest}`,
+      (request, query) => prepare(front, request, nameOfPath(request.url), query),
+    );
   front.addForwarded("GET", "/v1/logs", (request, query) => listLogs(front, request, query));
-  front.addForwarded(
-    "PUT",
-    log,
-    (request, query) => createLog(front, request, nameOfPath(request.url), query),
-  );
-  front.addForwarded("GET", log, (request, query) => logInfo(front, request, nameOfPath(request.url), query));
-  front.addForwarded(
-    "DELETE",
-    log,
-    (request, query) => deleteLog(front, request, nameOfPath(request.url), query),
-  );
-  front.addForwarded(
-    "POST",
-    records,
-    (request, query) => append(front, request, nameOfPath(request.url), query),
-  );
-  front.addForwarded(
+  ofLog("PUT", "", createLog);
+  ofLog("GET", "", logInfo);
+  ofLog("DELETE", "", deleteLog);
+  ofLog("POST", "/records", append);
+  ofLog("GET", "/records", readLog);
+  ofLog(
     "GET",
-    records,
-    (request, query) => readLog(front, request, nameOfPath(request.url), query),
+    "/records/:offset",
+    (front, request, name, query) => oneRecord(front, request, name, query, partOf(request.url, 4)),
   );
-  front.addForwarded(
-    "GET",
-    `${records}/:offset`,
-    (request, query) => oneRecord(front, request, nameOfPath(request.url), query, partOf(request.url, 4)),
-  );
-  front.addForwarded(
-    "POST",
-    `${log}/trim`,
-    (request, query) => trim(front, request, nameOfPath(request.url), query),
-  );
+  ofLog("POST", "/trim", trim);
   front.addForwarded("POST", "/v1/append", (request, query) => appendToSeveral(front, request, query));
 }
 
