@@ -252,6 +252,8 @@ export class DiskJournal implements Journal {
       try {
         const waiting = this.#pipeline.waiting(unitOf(at), offsetOf(at));
         const entry = await back.entry(at, instance, waiting);
+        // The file may have become another segment meanwhile, with another group's entry at that place.
+        if (this.#segments.before(unitOf(at)) === null && waiting === null) throw new Error("it is gone");
         bytes += entryBytes(entry);
         if (entries.length > 0 && bytes > bytesMax) break;
         entries.push(entry);
@@ -332,7 +334,7 @@ export class DiskJournal implements Journal {
       onFailure,
       onReached,
     });
-    const tidy = new Tidy({ disk, superblock, segments, index, pipeline });
+    const tidy = new Tidy({ superblock, segments, index, pipeline });
     return { segments, pipeline, tidy };
   }
 

@@ -12,7 +12,7 @@ export const headerBytes = 32;
 export const sectorBytes = 4_096;
 export const payloadBytesMax: number = 1 << 27;
 
-const magic = 0x314a4c43;
+export const magic = 0x314a4c43;
 
 export interface FrameHeader {
   readonly length: number;

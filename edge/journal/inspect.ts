@@ -100,10 +100,7 @@ export async function inspect(disk: Disk, crc32: Crc32): Promise<Inspection> {
       const record = recordOf(payload);
       if (record !== null) groups.note(record);
     };
-    const { segment, end, dirtyEnd } = await readAll({ disk, life, numbers: main, crc32, each, begin });
-    if (segment > 0 && dirtyEnd > end) {
-      torn = { file: segmentName(segment), offset: end, bytes: dirtyEnd - end };
-    }
+    ({ torn } = await readAll({ disk, life, numbers: main, crc32, each, begin }));
   } catch (error) {
     if (!(error instanceof CarillonError) || error.facts.file === undefined) throw error;
     damage.push(...await everyDamage(error, past, life, main));

@@ -7,10 +7,11 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Disk } from "../runtime.ts";
 import { damageAt, missing, refusal } from "./damage.ts";
-import { alignSector, type Crc32, sectorBytes } from "./frame.ts";
+import { alignSector, type Crc32, headerBytes, sectorBytes } from "./frame.ts";
 import { decodePayload, type Payload } from "./payload.ts";
 import { type Place, place } from "./places.ts";
 import { segmentName } from "./segments.ts";
+import { wasSpare } from "./spares.ts";
 import { syncAll, writeAll } from "./superblock.ts";
 import type { Life } from "./superblock_codec.ts";
 import { type Chain, nextFrame, walk, Window, windowBytes } from "./window.ts";
@@ -48,8 +49,15 @@ interface End {
   readonly unsure: number;
 }
 
+/** What comes after the last readable record in its segment. */
+interface Rest {
+  /** Where the last byte ends that is not zero. */
+  readonly dirtyEnd: number;
+  readonly torn: Tail["torn"];
+}
+
 /** Reads every record and changes nothing. Throws CarillonError `corrupt`, naming file and byte. */
-export async function readAll(recovering: Recovering): Promise<End & { readonly dirtyEnd: number }> {
+export async function readAll(recovering: Recovering): Promise<End & Rest> {
   const { disk, life, numbers, crc32, each, begin } = recovering;
   numbers.forEach((number, index) => {
     if (number !== life.base + index) throw refusal(disk, missing(segmentName(life.base + index)));
@@ -93,7 +101,7 @@ export async function readAll(recovering: Recovering): Promise<End & { readonly 
       await file.close();
     }
   }
-  return { ...last, dirtyEnd: await refuseDamage(recovering, last) };
+  return { ...last, ...await refuseDamage(recovering, last) };
 }
 
 /**
@@ -102,13 +110,12 @@ export async function readAll(recovering: Recovering): Promise<End & { readonly 
  */
 export async function recover(recovering: Recovering): Promise<Tail | null> {
   const { disk, numbers, life, crc32 } = recovering;
-  const { segment, end, chain, marked, unsure, dirtyEnd } = await readAll(recovering);
+  const { segment, end, chain, marked, unsure, dirtyEnd, torn } = await readAll(recovering);
   for (const number of numbers) if (number > segment) await disk.remove(segmentName(number));
   if (segment === 0) return null;
   const name = segmentName(segment);
   const offset = alignSector(end);
   await settle(disk, name, wholeSectors(unsure), end, dirtyEnd, life.seed, crc32);
-  const torn = dirtyEnd > end ? { file: name, offset: end, bytes: dirtyEnd - end } : null;
   return { segment, offset, chain, marked, torn };
 }
 
@@ -135,11 +142,8 @@ function decode(bytes: Uint8Array, at: number): Payload {
   }
 }
 
-/**
- * Checks everything after the last readable record, and throws if it proves damage. Returns where in its
- * segment the last byte that is not zero ends.
- */
-async function refuseDamage({ disk, life, numbers, crc32 }: Recovering, last: End): Promise<number> {
+/** Checks everything after the last readable record, and throws if it proves damage. */
+async function refuseDamage({ disk, life, numbers, crc32 }: Recovering, last: End): Promise<Rest> {
   const { sequence } = last.chain;
   const first = segmentName(last.segment === 0 ? life.base : last.segment);
   if (last.segment < life.reached && !numbers.includes(life.reached)) {
@@ -152,6 +156,9 @@ async function refuseDamage({ disk, life, numbers, crc32 }: Recovering, last: En
       "after",
     );
   let dirtyEnd = 0;
+  /** Where the last frame ends that is newer than all that were read. */
+  let newerEnd = 0;
+  let isReused = false;
   for (const number of numbers) {
     if (number < last.segment) continue;
     const size = await disk.size(segmentName(number));
@@ -163,22 +170,31 @@ async function refuseDamage({ disk, life, numbers, crc32 }: Recovering, last: En
         from,
         life.seed,
         crc32,
-        (header) => header.durable > sequence,
-        (at) => {
-          if (number === last.segment) dirtyEnd = Math.min(at + 8, size);
+        (header, at) => {
+          if (number === last.segment && header.sequence > sequence) {
+            newerEnd = at + headerBytes + header.length;
+          }
+          return header.durable > sequence;
+        },
+        (end) => {
+          if (number === last.segment) dirtyEnd = end;
         },
       );
       if (proof !== null) throw damaged();
+      if (number === last.segment) isReused = await wasSpare(file, size);
     } finally {
       await file.close();
     }
   }
   if (last.segment < life.reached) throw damaged();
-  return dirtyEnd;
+  // In a segment that is used again, only its headers tell a torn write from what was there before.
+  const bytes = (isReused ? Math.min(newerEnd, dirtyEnd) : dirtyEnd) -
+    last.end;
+  return { dirtyEnd, torn: bytes > 0 ? { file: first, offset: last.end, bytes } : null };
 }
 
 /**
- * Makes the records that were read durable, and replaces the torn tail after them with zeros. What a killed
+ * Makes the records that were read durable, and replaces what comes after them with zeros. What a killed
  * process wrote may be in the system's memory only. After a failed sync the system takes it for written, and
  * another sync would do nothing, so it has to be written again.
  */

@@ -1,5 +1,5 @@
 /**
- * The files of a journal: zero-filled before use, so that a sync has no metadata to write. The next one
+ * The files of a journal: written in full before use, so that a sync has no metadata to write. The next one
  * is made while the current one still has room, in the background.
  */
 import { CarillonError } from "../../core/errors.ts";
@@ -141,9 +141,12 @@ export class Segments {
     return await this.#disk.open(segmentName(number));
   }
 
-  /** Stops counting a segment that is about to be removed. */
-  forget(number: number): void {
+  /** Stops counting a segment. The returned function gives up its file, once the superblock no longer lists it. */
+  forget(number: number): () => Promise<void> {
+    const isUsual = this.capacity(number) === this.#bytes;
     this.#all.delete(number);
+    const file = segmentName(number);
+    return () => isUsual ? this.#space.recycle(file) : this.#disk.remove(file);
   }
 
   /** Waits for the segments that are being made. */
@@ -153,7 +156,10 @@ export class Segments {
 
   #make(number: number, bytes: number): Promise<void> {
     const before = this.#making.get(number) ?? Promise.resolve();
-    const made = before.catch(() => {}).then(() => this.#space.make(segmentName(number), bytes));
+    const file = segmentName(number);
+    const made = before.catch(() => {}).then(() =>
+      bytes === this.#bytes ? this.#space.makeOrReuse(file, bytes) : this.#space.make(file, bytes)
+    );
     // `open` reports the error. Until the segment is needed, it is no failure.
     made.catch(() => {});
     this.#making.set(number, made);

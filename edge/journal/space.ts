@@ -7,6 +7,7 @@
 import type { Millis } from "../../core/ids.ts";
 import type { Clock, Disk } from "../runtime.ts";
 import { isDiskFull } from "../runtime/trouble.ts";
+import { reuse, Spares } from "./spares.ts";
 
 export const reserveFile = "reserve";
 
@@ -30,6 +31,7 @@ export class Space {
   /** The disk has no room for another segment, except in place of the reserve. */
   full = false;
   readonly #options: SpaceOptions;
+  readonly #spares: Spares;
   #reserved = false;
   /** Files are made one at a time: two at once would take the room from each other. */
   #last: Promise<void> = Promise.resolve();
@@ -40,6 +42,7 @@ export class Space {
 
   constructor(options: SpaceOptions) {
     this.#options = options;
+    this.#spares = new Spares(options.disk, options.clock, options.onFailure);
   }
 
   /** `reserved`: the directory has its reserve already. */
@@ -66,6 +69,18 @@ export class Space {
     });
   }
 
+  /** As `make`, for a segment of the usual size. It may have the frames of one that was given up, instead of zeros. */
+  makeOrReuse(file: string, bytes: number): Promise<void> {
+    const spare = this.#spares.take();
+    if (spare === null) return this.make(file, bytes);
+    return this.#inTurn(() => reuse(this.#options.disk, spare, file, bytes));
+  }
+
+  /** Gives up a segment of the usual size. */
+  async recycle(file: string): Promise<void> {
+    if (this.full || this.#closed || !this.#spares.keep(file)) await this.#options.disk.remove(file);
+  }
+
   /** Ends all waiting for room: files that have none now are not made. */
   giveUp(): void {
     this.#givenUp = true;
@@ -77,6 +92,7 @@ export class Space {
     this.giveUp();
     this.#cancel();
     await this.#last.catch(() => {});
+    await this.#spares.clear();
   }
 
   #inTurn(act: () => Promise<void>): Promise<void> {
@@ -110,6 +126,7 @@ export class Space {
   #turn(full: boolean): void {
     if (this.full === full) return;
     this.full = full;
+    if (full) void this.#spares.clear();
     this.#options.onSpace(full);
   }
 

@@ -2,15 +2,13 @@
  * Removes segments that are no longer needed, in the background. The superblock stops listing them first,
  * then the files are removed.
  */
-import type { Disk } from "../runtime.ts";
 import type { LogIndex } from "./log_index.ts";
 import type { Pipeline } from "./pipeline.ts";
-import { segmentName, type Segments } from "./segments.ts";
+import type { Segments } from "./segments.ts";
 import type { Superblock } from "./superblock.ts";
 import { runsMax } from "./superblock_codec.ts";
 
 export interface TidyOptions {
-  readonly disk: Disk;
   readonly superblock: Superblock;
   readonly segments: Segments;
   readonly index: LogIndex;
@@ -75,19 +73,18 @@ export class Tidy {
 
   async #remove(numbers: ReadonlySet<number>): Promise<void> {
     if (numbers.size === 0) return;
-    const { disk, superblock, segments, index, pipeline } = this.#options;
+    const { superblock, segments, index, pipeline } = this.#options;
     // The trims have to be durable as well: otherwise stale
     // entries in other segments could come back instead.
     await pipeline.sync();
+    const removals: (() => Promise<void>)[] = [];
     await superblock.update((life) => {
       const kept = segments.runs(life.base, numbers, life.kept);
       // Forgotten together with this change, not after it, so that the next change does not list them again.
-      for (const number of numbers) segments.forget(number);
+      for (const number of numbers) removals.push(segments.forget(number));
       return { kept };
     });
-    for (const number of numbers) {
-      index.coverage.forget(number);
-      await disk.remove(segmentName(number));
-    }
+    for (const number of numbers) index.coverage.forget(number);
+    for (const remove of removals) await remove();
   }
 }

@@ -4,7 +4,16 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { DiskFile } from "../runtime.ts";
-import { alignFrame, alignSector, type Crc32, headerBytes, readHeader, sectorBytes } from "./frame.ts";
+import {
+  alignFrame,
+  alignSector,
+  type Crc32,
+  type FrameHeader,
+  headerBytes,
+  magic,
+  readHeader,
+  sectorBytes,
+} from "./frame.ts";
 
 export const windowBytes: number = 1 << 20;
 
@@ -107,46 +116,53 @@ export async function walk(
 }
 
 /**
- * Finds the first frame of this journal from `at` on (a multiple of 8) that
- * `accept` takes, or null. `onDirty` is called for each place on the way
- * that is not zero. Reads to the end of the file if there is no such frame.
+ * Finds the first frame of this journal from `at` on (a multiple of 8) that `accept` takes, or null. Reads to the end of the
+ * file if there is no such frame. `onDirty` is told where the last byte ends that is not zero, for each part that is read.
  */
 export async function nextFrame(
   window: Window,
   at: number,
   seed: number,
   crc32: Crc32,
-  accept: (header: NonNullable<ReturnType<typeof readHeader>>) => boolean,
-  onDirty: (at: number) => void = () => {},
-): Promise<{ readonly at: number; readonly header: NonNullable<ReturnType<typeof readHeader>> } | null> {
+  accept: (header: FrameHeader, at: number) => boolean,
+  onDirty: (end: number) => void = () => {},
+): Promise<{ readonly at: number; readonly header: FrameHeader } | null> {
   while (at < window.size) {
     if (!window.has(at, headerBytes)) await window.load(at, headerBytes);
-    at = window.from + skipZeros(window.bytes, at - window.from);
-    if (at >= window.end) continue;
-    if (!window.has(at, headerBytes)) await window.load(at, headerBytes);
-    onDirty(at);
-    const header = readHeader(window.bytes, at - window.from, crc32, seed);
-    if (header !== null && accept(header)) return { at, header };
-    at += 8;
+    const { bytes, from, end } = window;
+    const dirty = from + dirtyEnd(bytes, at - from);
+    if (dirty > at) onDirty(dirty);
+    for (; at < dirty; at += 8) {
+      at = from + nextMagic(bytes, at - from, dirty - from);
+      // A header that the window cuts in two is read with the next part.
+      if (at >= dirty || !window.has(at, headerBytes)) break;
+      const header = readHeader(bytes, at - from, crc32, seed);
+      if (header !== null && accept(header, at)) return { at, header };
+    }
+    if (at >= dirty) at = alignFrame(end);
   }
   return null;
 }
 
-/** Where the next eight bytes begin that are not all zero, or the end. `at` is a multiple of 8. */
-function skipZeros(bytes: Uint8Array, at: number): number {
-  const end = bytes.byteLength;
-  const words = new Uint32Array(bytes.buffer, bytes.byteOffset, end >>> 2);
-  let word = at >>> 2;
+/** The first place in steps of 8 that has the first byte of a header, or one at or after `end`. */
+function nextMagic(bytes: Uint8Array, at: number, end: number): number {
+  while (at < end && bytes[at] !== (magic & 0xff)) at += 8;
+  return at;
+}
+
+/** Where the last eight bytes end that are not all zero; `from` if there are none after it. It is a multiple of 8. */
+function dirtyEnd(bytes: Uint8Array, from: number): number {
+  const words = new Uint32Array(bytes.buffer, bytes.byteOffset, bytes.byteLength >>> 3 << 1);
+  if (bytes.subarray(Math.max(from, words.byteLength)).some((byte) => byte !== 0)) return bytes.byteLength;
+  const first = from >>> 2;
+  let word = words.length;
   // This takes eight words at a time, because most of a
   // segment may be empty, and the node's start waits for it.
   while (
-    word + 8 <= words.length &&
-    (words[word]! | words[word + 1]! | words[word + 2]! | words[word + 3]! | words[word + 4]! |
-        words[word + 5]! | words[word + 6]! |
-        words[word + 7]!) === 0
-  ) word += 8;
-  while (word < words.length && words[word] === 0) word++;
-  if (word < words.length) return word * 4 - word * 4 % 8;
-  for (let rest = words.length * 4; rest < end; rest++) if (bytes[rest] !== 0) return rest - rest % 8;
-  return end;
+    word - 8 >= first &&
+    (words[word - 1]! | words[word - 2]! | words[word - 3]! | words[word - 4]! | words[word - 5]! |
+        words[word - 6]! | words[word - 7]! | words[word - 8]!) === 0
+  ) word -= 8;
+  while (word > first && words[word - 1] === 0) word--;
+  return Math.max(from, alignFrame(word * 4));
 }

@@ -3,7 +3,9 @@ import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import type { JournalRecord } from "../../core/effects.ts";
 import type { Entry } from "../../core/entry.ts";
+import { inspect } from "../../edge/journal/inspect.ts";
 import { openJournal } from "../../edge/journal/open.ts";
+import { spareMs } from "../../edge/journal/spares.ts";
 import { FaultyDisk } from "./faulty_disk.ts";
 import {
   accept,
@@ -29,6 +31,9 @@ const segmentsOf = async (disk: FaultyDisk): Promise<number[]> =>
   (await disk.list()).filter((name) => name.startsWith("journal-")).map((name) => Number(name.slice(8))).sort(
     (a, b) => a - b,
   );
+/** Without the spares, which a start removes unread. */
+const listedOf = async (disk: FaultyDisk): Promise<number[]> =>
+  (await inspect(disk.clone(), runtime.crc32)).segments.map(({ file }) => Number(file.slice(8)));
 
 test("recovery begins at the newest bases, and what lies below them can still be read back", async () => {
   const disk = new FaultyDisk();
@@ -123,7 +128,8 @@ test("a crash at any point of a rebase falls back to where recovery began before
 
 test("segments go once they are older than the bases and below every trim, and what is left is still whole", async () => {
   const disk = new FaultyDisk();
-  const first = await open(disk, how);
+  const clock = new HandClock();
+  const first = await open(disk, { ...how, clock });
   for (const instance of span(1, 100)) {
     await append(first.journal, accept(1, instance, 1, 2_000), accept(2, instance, 1, 10));
   }
@@ -132,16 +138,16 @@ test("segments go once they are older than the bases and below every trim, and w
   expect(all.length).toBeGreaterThan(8);
   // Trimmed, and not yet older than any bases.
   first.journal.trim(1, 90);
-  await settled();
+  await clock.pass(spareMs);
   expect((await segmentsOf(disk)).slice(0, all.length)).toEqual(all);
   expect(await first.journal.read(1, 90, 95, 1 << 20)).toEqual([]);
   expect(instances(await first.journal.read(1, 91, 95, 1 << 20))).toEqual(span(91, 95));
   await rebase(first.journal, base(1, 100), base(2, 100), ceiling);
-  await settled();
+  await clock.pass(spareMs);
   // Group 2 still wants all of its own.
   expect((await segmentsOf(disk)).slice(0, 8)).toEqual(all.slice(0, 8));
   first.journal.trim(2, 60);
-  await settled();
+  await clock.pass(spareMs);
   const left = await segmentsOf(disk);
   expect(left[0]).toBeGreaterThan(all[0]! + 4);
   expect(first.journal.stats()).toMatchObject({ oldestSegment: left[0], trims: 2, entries: 50 });
@@ -181,7 +187,8 @@ test("entries that the bases hold again hold back no older segment, before and a
   for (const instance of span(1, 12)) await append(journal, accept(1, instance, 1, 2_000));
   await rebase(journal, base(1, 10, 12), ceiling);
   const restarted = disk.kill();
-  const same = await open(restarted, how);
+  const clock = new HandClock();
+  const same = await open(restarted, { ...how, clock });
   same.journal.trim(1, 10);
   await settled();
   const written = async (): Promise<number[]> =>
@@ -192,7 +199,7 @@ test("entries that the bases hold again hold back no older segment, before and a
   for (const instance of span(13, 24)) await append(same.journal, accept(1, instance, 1, 2_000));
   await rebase(same.journal, base(1, 20, 24), ceiling);
   same.journal.trim(1, 20);
-  await settled();
+  await clock.pass(spareMs);
   expect((await written()).length).toBe(1);
   expect(await same.journal.read(1, 20, 24, 1 << 20)).toEqual([]);
   expect(await same.journal.read(1, 21, 24, 1 << 20)).toEqual(
@@ -245,8 +252,8 @@ async function replaced(disk: FaultyDisk, durability: "sync" | "async"): Promise
   journal.trim(1, 10);
   journal.trim(8, 30);
   await settled();
-  expect((await segmentsOf(disk))[0]).toBe(1);
-  expect((await segmentsOf(disk))[1]).toBeGreaterThan(2);
+  expect((await listedOf(disk))[0]).toBe(1);
+  expect((await listedOf(disk))[1]).toBeGreaterThan(2);
   return opened;
 }
 
@@ -268,10 +275,10 @@ test("entries that were replaced do not come back when the segment that replaced
 test("nor when the notes of the trims have gone as well, with the segment they were in", async () => {
   const disk = new FaultyDisk();
   const { journal } = await replaced(disk, "sync");
-  const withNotes = (await segmentsOf(disk)).at(-1)!;
+  const withNotes = (await listedOf(disk)).at(-1)!;
   await rebase(journal, base(1, 14), base(8, 30), base(9, 1), ceiling);
   await settled();
-  expect(await segmentsOf(disk)).not.toContain(withNotes);
+  expect(await listedOf(disk)).not.toContain(withNotes);
   await nothingCameBack(await open(disk.kill(), how));
 });
 
