@@ -78,10 +78,10 @@ export interface Limits {
 export const defaultLimits: Limits = {
   windowEntries: 256,
   windowBytes: 8 << 20,
-  entryBytes: 64 << 10,
+  entryBytes: 256 << 10,
   entryCommands: 1_024,
   gatherMs: 4,
-  batchBytes: 64 << 10,
+  batchBytes: 256 << 10,
   batchCommands: 1_024,
   payloadBytesMax: 2 << 20,
   pendingBytes: 32 << 20,

@@ -138,7 +138,7 @@ export interface DatagramSocket {
 }
 
 export interface DatagramEvents {
-  /** The receiver may keep the bytes. */
+  /** The bytes belong to the receiver, which may keep or free them. */
   onDatagram(datagram: Datagram): void;
   /** The system reports something about the socket. It goes on; datagrams may have been lost. */
   onTrouble(reason: string): void;

@@ -12,6 +12,7 @@ import {
   type KeyObject,
 } from "node:crypto";
 import type { Aead, Cryptography } from "../runtime.ts";
+import { free } from "./free.ts";
 import { hmacSha256, sameBytes } from "./hmac.ts";
 import { unfilled } from "./unfilled.ts";
 
@@ -73,7 +74,9 @@ function aead(key: Uint8Array): Aead {
       // that are a few bytes apart within their pages takes a processor twenty times as long. Moving the
       // bytes afterwards does not.
       const at = sealed.byteOffset === 0 ? 0 : room;
-      sealed.set(cipher.update(plain), at);
+      const encrypted = cipher.update(plain);
+      sealed.set(encrypted, at);
+      free(encrypted);
       if (at < room) sealed.copyWithin(room, 0, plain.byteLength);
       cipher.final();
       sealed.set(cipher.getAuthTag(), room + plain.byteLength);

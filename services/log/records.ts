@@ -17,6 +17,7 @@ import {
   pass,
   readRecord,
   recordHeaderBytes,
+  runBytes,
   type StoredRecord,
   TailRun,
 } from "./tail_run.ts";
@@ -35,8 +36,6 @@ export interface LogExtract {
   readonly tail: { readonly first: number; readonly count: number; readonly data: Uint8Array };
 }
 
-/** A run is complete with this many bytes. */
-export const runBytes: number = 64 << 10;
 const headBytes = 2 + 1 + 7 + 4 + 4 + 7 + 7;
 const writer = new Writer(0);
 
@@ -136,7 +135,7 @@ export class Records {
     const tail = this.#tail;
     const from = Math.max(this.#first, tail.first);
     const count = tail.next - from;
-    this.#tail = new TailRun(tail.next);
+    this.#tail = tail.successor();
     if (count === 0) return;
     const start = tail.start(from);
     const trimmed = tail.payloadBefore(from);
@@ -154,7 +153,6 @@ export class Records {
       .u32(count).u32(run.payload).u53(run.begin).u53(run.major).binary(this.#name).bytes(
         tail.data.subarray(start, tail.used),
       );
-    tail.release();
     this.#runs.push({ ...run, place });
     if (trimmed > 0) {
       this.#payload -= trimmed;

@@ -17,14 +17,12 @@ export interface StoredRecord {
   readonly bytes: Uint8Array;
 }
 
+/** A run is complete with this many bytes. */
+export const runBytes: number = 64 << 10;
 export const recordHeaderBytes: number = 4 + positionBytes;
 const smallestBytes = 256;
 const fewStarts = 4;
-/** Runs that are smaller use no memory of another: those of many logs would hold more than they need. */
-const reusedBytesMin = 32 << 10;
-const reusedBytesMax = 128 << 10;
-/** Memory of a run that is in a data file now. */
-let spare: Uint8Array | null = null;
+const reusedBytesMax = 2 * runBytes;
 
 export class TailRun {
   /** Offset of its first record. */
@@ -58,7 +56,7 @@ export class TailRun {
   append(position: Position, content: Reader, size: number, payloadBytes: number): void {
     const needed = this.used + recordHeaderBytes + size;
     if (needed > this.data.byteLength) {
-      const data = roomFor(Math.max(needed, smallestBytes, this.data.byteLength * 2));
+      const data = new Uint8Array(Math.max(needed, smallestBytes, this.data.byteLength * 2));
       data.set(this.data.subarray(0, this.used));
       this.data = data;
     }
@@ -80,10 +78,17 @@ export class TailRun {
     this.last = position;
   }
 
-  /** To be called when nobody needs the run any more, but those that it was lent to. */
-  release(): void {
-    const { byteLength } = this.data;
-    if (!this.isLent && byteLength >= reusedBytesMin && byteLength <= reusedBytesMax) spare = this.data;
+  /**
+   * The run after this one. After a complete run it may overwrite these records, so that a busy log need not grow each run
+   * from nothing. A log that rests gives the memory back with the next data file.
+   */
+  successor(): TailRun {
+    const next = new TailRun(this.next);
+    if (!this.isLent && this.used >= runBytes && this.data.byteLength <= reusedBytesMax) {
+      next.data = this.data;
+      next.#starts = this.#starts;
+    }
+    return next;
   }
 
   /** Where the record with this offset starts, or where the next one will. */
@@ -107,13 +112,6 @@ export class TailRun {
       yield { first, count: 1, payload: readU32(this.data, this.start(first)), major: this.major(first) };
     }
   }
-}
-
-function roomFor(bytes: number): Uint8Array {
-  if (bytes < reusedBytesMin || spare === null || spare.byteLength < bytes) return new Uint8Array(bytes);
-  const again = spare;
-  spare = null;
-  return again;
 }
 
 /** Payload bytes of `count` records that begin at `at`, and where the next one begins. */

@@ -11,6 +11,7 @@ import type { StoredRecord } from "../../services/log/tail_run.ts";
 import { Reader } from "../../services/memory/bytes.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { headerBytes } from "../../services/replica/command.ts";
+import { DataFiles } from "../../services/store/data_files.ts";
 
 const utf8 = new TextEncoder();
 const reader = new Reader();
@@ -236,4 +237,27 @@ test("no bytes make the machine throw", () => {
     { numRuns: 2_000 },
   );
   expect(logs.digest()).toBe(twin.digest());
+});
+
+test("a run that takes over the memory of the one before changes no picture, and gives it back with the next file", () => {
+  const files = new DataFiles({ fileBytes: 256 << 10 });
+  const logs = new LogMachine(1, files);
+  let major = 0;
+  const add = (name: string, kibibytes: number, byte: number): void => {
+    const records = Array(kibibytes).fill({ type: "", bytes: new Uint8Array(1_024).fill(byte) });
+    apply(logs, at(++major), encodeAppend([here(name)], records, null), false);
+    files.settle();
+  };
+  add("a", 80, 1);
+  const { data } = logs.picture()[0]!.tail;
+  const before = data.slice();
+  add("a", 48, 2);
+  add("a", 62, 3);
+  expect(data).toEqual(before);
+  expect(read(logs, "a", 0, 1_000, Infinity).map(({ bytes }) => bytes[0]).join("")).toBe(
+    "1".repeat(80) + "2".repeat(48) + "3".repeat(62),
+  );
+  expect(logs.stats().heldBytes).toBeGreaterThan(64 << 10);
+  add("b", 80, 4);
+  expect([files.filled, logs.stats().heldBytes < 1_024]).toEqual([1, true]);
 });

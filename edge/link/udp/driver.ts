@@ -7,6 +7,7 @@ import type { Envelope } from "../../../core/effects.ts";
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { Message } from "../../../core/message.ts";
 import type { Datagram, DatagramSocket } from "../../runtime.ts";
+import { free } from "../../runtime/free.ts";
 import { Backoff } from "../backoff.ts";
 import { Distance } from "../distance.ts";
 import { frameBytesMax, frameHeaderBytes, FrameWriter } from "../frames.ts";
@@ -25,6 +26,7 @@ import type { Connection } from "./connection.ts";
 import { Endpoint } from "./endpoint.ts";
 import type { ConnectionListener } from "./held.ts";
 import { Incoming } from "./incoming.ts";
+import { handshakeFlag } from "./packet.ts";
 import { UdpPeer } from "./peer.ts";
 import type { Pulse } from "./pulse.ts";
 import { RepeatedWords, wordOf } from "./words.ts";
@@ -210,6 +212,8 @@ export class UdpLink implements Driver {
   receive(datagram: Datagram): void {
     if (this.#closed) return;
     this.#endpoint.receive(datagram, this.#now());
+    // Parts of a handshake are kept. Of a packet, only what has been decrypted is.
+    if (((datagram.bytes[0] ?? 0) & handshakeFlag) === 0) free(datagram.bytes);
     this.#pumpSoon();
   }
 
