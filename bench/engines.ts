@@ -92,7 +92,7 @@ async function own(directory: string): Promise<Engine> {
     pause: () => new Promise((resolve) => clock.soon(resolve)),
     retry: () => Promise.reject(new Error("Cannot write")),
     mend: () => Promise.resolve(false),
-    onKeptUp: () => {},
+    onProgress: () => {},
     log: console.error,
   });
   let files = new DataFiles({ fileBytes: 32 << 20, checksum: crc32 });

@@ -85,7 +85,7 @@ export class Checkpoints {
       pause: () => new Promise((resolve) => clock.soon(resolve)),
       retry: () => new Promise((resolve) => clock.wakeAt(clock.now().mono + this.#limits.retryMs, resolve)),
       mend: (id) => this.#mend(id),
-      onKeptUp: () => clock.soon(() => this.#lookNow()),
+      onProgress: () => clock.soon(() => this.#lookNow()),
     });
     for (const replica of replicas) this.add(replica);
     this.#upkeep = new Upkeep({

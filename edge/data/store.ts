@@ -19,8 +19,8 @@ export interface DataStoreOptions extends DirectoryOptions {
   readonly retry: () => Promise<void>;
   /** Gets a damaged file from other nodes; false if none has it. */
   readonly mend: (id: string) => Promise<boolean>;
-  /** A file is full and the only one to be written, or all full files are on the disk. */
-  readonly onKeptUp: () => void;
+  /** A file is full, or all full files are on the disk. */
+  readonly onProgress: () => void;
   readonly collectGarbage?: (() => void) | undefined;
 }
 
@@ -90,11 +90,11 @@ export class DataStore extends DataDirectory implements Storage {
     const written = this.#written.then(() => this.#write(file)).then(() => {
       this.#unwritten -= bytes;
       this.#writing.delete(file);
-      if (this.#writing.size === 0) this.#options.onKeptUp();
+      if (this.#writing.size === 0) this.#options.onProgress();
     });
     this.#writing.set(file, written);
     this.#written = written;
-    if (this.keepsUp) this.#options.onKeptUp();
+    this.#options.onProgress();
   }
 
   /** Resolves once these files are on the disk. Throws `closed`, and what the disk says if one cannot be written. */

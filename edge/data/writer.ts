@@ -12,8 +12,11 @@ export interface Tools {
   readonly pause: () => Promise<void>;
 }
 
-/** Items are gathered to this many bytes, so that few writes are needed. */
-const gatheredBytes = 512 << 10;
+/**
+ * Items are gathered to this many bytes. Each write waits for a turn of the event loop, and in one turn a busy node takes in a
+ * megabyte: with smaller writes the files would fall behind, however fast the disk is.
+ */
+const gatheredBytes = 2 << 20;
 /** With room for the item that makes it enough, if that is of usual size. */
 const smallestBytes = gatheredBytes + (128 << 10);
 /** The buffer of a writer that is done, for the next one. */

@@ -29,7 +29,7 @@ export function storeOn(files: Files = memoryFiles(), more: Partial<DataStoreOpt
     pause,
     retry: pause,
     mend: () => Promise.resolve(false),
-    onKeptUp: () => {},
+    onProgress: () => {},
     log: () => {},
     ...more,
   });

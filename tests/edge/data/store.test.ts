@@ -238,3 +238,29 @@ test("a file is removed once neither a replica nor a checkpoint nor a reader nee
   expect(await stays()).toBe(false);
   expect(written.ids).not.toContain(id);
 });
+
+test("files keep up with a node that takes in half a megabyte in each turn of the event loop", async () => {
+  const files = memoryFiles();
+  const store = storeOn({
+    ...files,
+    async open(name) {
+      const file = await files.open(name);
+      return {
+        ...file,
+        write: (offset, bytes, done) => void setImmediate(() => file.write(offset, bytes, done)),
+        sync: (done) => void setImmediate(() => file.sync(done)),
+      };
+    },
+  });
+  const fileBytes = 16 << 20;
+  const written = new Written(store, fileBytes);
+  const large = new Uint8Array(512 << 10);
+  let most = 0;
+  for (let key = 0; key < 200; key++) {
+    written.apply(kvService, encodePut(`${key}`, "", large, "always"));
+    await pause();
+    most = Math.max(most, store.unwrittenBytes);
+  }
+  expect(most).toBeWithin(fileBytes, 2 * fileBytes);
+  await store.close();
+});
