@@ -57,6 +57,11 @@ export interface DiskFile {
    * one. This need not make earlier writes durable.
    */
   commit(offset: number, bytes: Uint8Array, done: (error: Error | null) => void): void;
+  /**
+   * As `write`, but past the system's cache if that is possible. For that, offset and length have to be multiples of 4 096.
+   * Nobody may read or write that part of the file meanwhile.
+   */
+  writeUncached?(offset: number, bytes: Uint8Array, done: (error: Error | null) => void): void;
   /** fdatasync, off the event loop. */
   sync(done: (error: Error | null) => void): void;
   /**

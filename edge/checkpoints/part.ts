@@ -35,9 +35,11 @@ export class Part {
     return new Part(files, name, await files.open(name), bytes);
   }
 
-  async append(bytes: Uint8Array): Promise<void> {
+  /** `uncached`: see `DiskFile.writeUncached`. */
+  async append(bytes: Uint8Array, uncached = false): Promise<void> {
+    const write = (uncached ? this.#file.writeUncached : undefined) ?? this.#file.write;
     await new Promise<void>((resolve, reject) =>
-      this.#file.write(this.bytes, bytes, (error) => error === null ? resolve() : reject(error))
+      write.call(this.#file, this.bytes, bytes, (error) => error === null ? resolve() : reject(error))
     );
     this.bytes += bytes.byteLength;
     this.#unsynced += bytes.byteLength;

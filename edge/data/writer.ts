@@ -19,6 +19,12 @@ export interface Tools {
 const gatheredBytes = 2 << 20;
 /** With room for the item that makes it enough, if that is of usual size. */
 const smallestBytes = gatheredBytes + (128 << 10);
+const pageBytes = 4_096;
+/**
+ * Items of this mean size, such as the runs of a log, are written past the system's cache: that halves the processor time
+ * of writing them, and the disk gives them back in few reads. Small values would take a read each.
+ */
+const largeItemBytes = 32 << 10;
 /** The buffer of a writer that is done, for the next one. */
 let spare: Uint8Array | null = null;
 
@@ -28,6 +34,8 @@ export class DataWriter {
   readonly #table = new TableWriter();
   #buffer: Uint8Array = spare ?? new Uint8Array(smallestBytes);
   #used = 0;
+  /** Number of items with bytes. */
+  #written = 0;
 
   private constructor(tools: Tools, part: Part) {
     this.#tools = tools;
@@ -48,6 +56,7 @@ export class DataWriter {
   add(item: Uint8Array | null): void {
     this.#table.add(item, this.#tools.crc32);
     if (item === null) return;
+    this.#written++;
     if (this.#used + item.byteLength > this.#buffer.byteLength) {
       const longer = new Uint8Array(Math.max(this.#buffer.byteLength * 2, this.#used + item.byteLength));
       longer.set(this.#buffer.subarray(0, this.#used));
@@ -57,15 +66,20 @@ export class DataWriter {
     this.#used += item.byteLength;
   }
 
+  /** Writes whole pages, and keeps the rest for the next time. */
   async flush(): Promise<void> {
-    if (this.#used > 0) await this.#part.append(this.#buffer.subarray(0, this.#used));
-    this.#used = 0;
+    const end = this.#used - this.#used % pageBytes;
+    const uncached = this.#table.size >= this.#written * largeItemBytes;
+    if (end > 0) await this.#part.append(this.#buffer.subarray(0, end), uncached);
+    this.#buffer.copyWithin(0, end, this.#used);
+    this.#used -= end;
   }
 
   /** Makes the file durable, under the name of its content. */
   async finish(): Promise<{ readonly table: Table; readonly bytes: number }> {
     const { crc32, files } = this.#tools;
     await this.flush();
+    if (this.#used > 0) await this.#part.append(this.#buffer.subarray(0, this.#used));
     this.#letGo();
     const end = this.#table.finish(crc32);
     await this.#part.append(end);

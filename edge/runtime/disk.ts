@@ -26,6 +26,9 @@ const stepBytes = 1 << 20;
  */
 const durableFlags = platform === "linux" ? constants.O_RDWR | constants.O_DSYNC : null;
 
+/** With these, a write goes past the system's cache. */
+const uncachedFlags = platform === "linux" ? constants.O_RDWR | constants.O_DIRECT : null;
+
 /**
  * Creates the directory if it is not there. Throws CarillonError `config` if it cannot. `flags`: whether the
  * runtime passes the flags for opening a file on to the system.
@@ -43,7 +46,7 @@ export async function openDisk(directory: string, { flags }: { readonly flags: b
     }
     return join(root, file);
   };
-  const open = (file: string): Promise<DiskFile> => openFor(path(file), flags ? durableFlags : null);
+  const open = (file: string): Promise<DiskFile> => openFor(path(file), flags);
   let { fileMode } = ownerAlone;
   return {
     root,
@@ -112,8 +115,8 @@ export async function openDisk(directory: string, { flags }: { readonly flags: b
   };
 }
 
-async function openFor(path: string, durably: number | null): Promise<DiskFile> {
-  return newFile(await descriptorOf(path, "r+"), path, durably);
+async function openFor(path: string, flags: boolean): Promise<DiskFile> {
+  return newFile(await descriptorOf(path, "r+"), path, flags);
 }
 
 function descriptorOf(path: string, flags: string | number): Promise<number> {
@@ -128,7 +131,10 @@ function openHandle(path: string, flags: string, mode: number): Promise<FileHand
   return withKeptFiles(() => openNow(path, flags, mode));
 }
 
-function newFile(descriptor: number, path: string, durably: number | null): DiskFile {
+function newFile(descriptor: number, path: string, flags: boolean): DiskFile {
+  const durably = flags ? durableFlags : null;
+  /** Opened when first needed as well. Null where that is not possible. */
+  let uncached: Promise<number | null> | null = null;
   /** Opened when first needed: most files are never committed to. */
   let durable: Promise<number> | number | null = null;
   /** Once it is closed, the system gives the descriptor's number to the next file that is opened. */
@@ -155,6 +161,22 @@ function newFile(descriptor: number, path: string, durably: number | null): Disk
     durable ??= descriptorOf(path, durably);
     durable.then((opened) => write(durable = opened, bytes, 0, offset, done), done);
   };
+  const writeUncached = (offset: number, bytes: Uint8Array, done: Done): void => {
+    const cached = (): void => write(descriptor, bytes, 0, offset, done);
+    if (!flags || uncachedFlags === null) return cached();
+    uncached ??= descriptorOf(path, uncachedFlags).catch(() => null);
+    void uncached.then((opened) => {
+      if (opened === null) return cached();
+      // File systems differ in how the memory has to be aligned, and a program cannot choose that.
+      write(
+        opened,
+        bytes,
+        0,
+        offset,
+        (error) => (error as { code?: string } | null)?.code === "EINVAL" ? cached() : done(error),
+      );
+    });
+  };
   const read = (
     into: Uint8Array,
     filled: number,
@@ -170,6 +192,7 @@ function newFile(descriptor: number, path: string, durably: number | null): Disk
   return {
     write: (offset, bytes, done) => closed ? done(refuse()) : write(descriptor, bytes, 0, offset, done),
     commit: (offset, bytes, done) => closed ? done(refuse()) : commit(offset, bytes, done),
+    writeUncached: (offset, bytes, done) => closed ? done(refuse()) : writeUncached(offset, bytes, done),
     sync: (done) => closed ? done(refuse()) : sync(done),
     read: (offset, length, buffer) =>
       new Promise((resolve, reject) => {
@@ -183,6 +206,8 @@ function newFile(descriptor: number, path: string, durably: number | null): Disk
       if (closed) throw refuse();
       closed = true;
       if (durable !== null) await closeOne(await durable);
+      const other = await uncached;
+      if (other !== null) await closeOne(other);
       await closeOne(descriptor);
     },
   };

@@ -20,6 +20,7 @@ export function disk(runtime: Runtime): void {
     };
   test("disk: what is written is where it was put, and nothing beside it", inFreshDirectory(reads));
   test("disk: what is committed is there, and durable by itself", inFreshDirectory(commits));
+  test("disk: what is written past the cache is there, however it was aligned", inFreshDirectory(uncached));
   test("disk: replace and remove leave nothing behind", inFreshDirectory(replaces));
   test(
     "disk: a renamed file keeps its bytes and its place, a copy has another place",
@@ -96,6 +97,25 @@ async function reads(make: () => Promise<Disk>): Promise<void> {
     equal(await file.read(i * 100_000, 100_000), filled(100_000, i), "one of four writes side by side");
   }
   await file.close();
+}
+
+async function uncached(make: () => Promise<Disk>): Promise<void> {
+  const disk = await make();
+  await disk.preallocate("data", 0);
+  const file = await disk.open("data");
+  // This memory begins on a page.
+  const memory = new Uint8Array(new WebAssembly.Memory({ initial: 1 }).buffer);
+  let offset = 0;
+  for (const [from, length] of [[0, 8_192], [1, 8_192], [0, 4_096], [0, 100], [0, 4_096]] as const) {
+    const bytes = memory.subarray(from, from + length).fill(offset % 251 + 1);
+    await new Promise<void>((resolve, reject) =>
+      file.writeUncached!(offset, bytes, (error) => error ? reject(error) : resolve())
+    );
+    equal(await file.read(offset, length + 1), bytes.slice(), `${length} bytes at ${offset}`);
+    offset += length;
+  }
+  await file.close();
+  if (oneStep) equal(await openFlags(join(disk.root, "data")), [], "what is still open");
 }
 
 async function commits(make: () => Promise<Disk>): Promise<void> {

@@ -264,3 +264,34 @@ test("files keep up with a node that takes in half a megabyte in each turn of th
   expect(most).toBeWithin(fileBytes, 2 * fileBytes);
   await store.close();
 });
+
+test("large items are written past the system's cache, in whole pages; small ones are not", async () => {
+  for (const [size, isUncached] of [[100_001, true], [1_001, false]] as const) {
+    const files = memoryFiles();
+    const pieces: number[] = [];
+    const store = storeOn({
+      ...files,
+      async open(name) {
+        const file = await files.open(name);
+        return {
+          ...file,
+          writeUncached(offset, bytes, done) {
+            pieces.push(offset, bytes.byteLength);
+            file.write(offset, bytes, done);
+          },
+        };
+      },
+    });
+    const written = new Written(store, 5 << 20);
+    for (let key = 0; written.replica.files.full.length === 0; key++) {
+      written.apply(kvService, encodePut(`${key}`, "", new Uint8Array(size).fill(key), "always"));
+    }
+    await store.written(written.replica.files.full);
+    expect([size, pieces.length > 2, pieces.filter((bytes) => bytes % 4_096 !== 0)]).toEqual([
+      size,
+      isUncached,
+      [],
+    ]);
+    expect(await codeOf(store.check(written.ids[0]!))).toBe("none");
+  }
+});
