@@ -44,7 +44,8 @@ interface Round {
   readonly microsEach: number;
 }
 
-async function run(storage: string, shape: "star" | "ring", messageBytes: number): Promise<Round> {
+/** Null if a node fell so far behind that it delivered nothing: in a star, a majority does not wait for it. */
+async function run(storage: string, shape: "star" | "ring", messageBytes: number): Promise<Round | null> {
   const directory = await scratchDirectory(options.dir);
   const ports = await freePorts(3);
   // Enough messages to fill batches and links, but not so many that they only wait: about 2 MB a node, at
@@ -92,6 +93,7 @@ async function run(storage: string, shape: "star" | "ring", messageBytes: number
     for (const outcome of outcomes) latency.add(Histogram.from(outcome.latency));
     // All deliver the same messages; the slowest is the one that counts.
     const slowest = outcomes.reduce((a, b) => a.delivered / a.seconds < b.delivered / b.seconds ? a : b);
+    if (slowest.delivered === 0) return null;
     return {
       perSecond: slowest.delivered / slowest.seconds,
       meanMs: latency.mean / 1_000,
@@ -112,22 +114,21 @@ for (const storage of storages) {
     for (let round = 0; round < rounds; round++) {
       for (const shape of shapes) {
         const result = await run(storage, shape, bytes);
-        results.get(shape)!.push(result);
-        process.stderr.write(`${storage} ${shape} ${bytes} B: ${count(result.perSecond)}/s\n`);
+        if (result !== null) results.get(shape)!.push(result);
+        const outcome = result === null ? "a node was left behind" : `${count(result.perSecond)}/s`;
+        process.stderr.write(`${storage} ${shape} ${bytes} B: ${outcome}\n`);
       }
     }
     for (const [shape, all] of results) {
       const rates = all.map((result) => result.perSecond);
-      rows.push([
-        storage,
-        shape,
-        String(bytes),
+      const figures = all.length === 0 ? ["", "", "", "", ""] : [
         spread(rates, count),
         decimal(median(rates) * bytes / 1e6),
         decimal(median(all.map((result) => result.meanMs))),
         decimal(median(all.map((result) => result.p99Ms))),
         decimal(median(all.map((result) => result.microsEach))),
-      ]);
+      ];
+      rows.push([storage, shape, String(bytes), ...figures, `${rounds - all.length} of ${rounds}`]);
     }
   }
 }
@@ -141,6 +142,7 @@ console.log(
     "mean ms",
     "p99 ms",
     "CPU us/message, 3 nodes",
+    "rounds that left a node behind",
   ], rows),
 );
 console.log(

@@ -158,11 +158,11 @@ async function run(
   load: Pick<Load, "clients" | "measureMs"> & Partial<Load>,
   first = 0,
 ): Promise<Sample> {
-  const { contender: { dialect, transport }, system } = running;
+  const { contender: { name, dialect, transport }, system } = running;
   const keys = operation in mixes
     ? { firstKey: 0, keys: oldKeys, order: "zipfian" as const }
     : { firstKey: newKeys(running), keys: keysMax, order: "ascending" as const };
-  return await measure(system, {
+  const sample = await measure(system, {
     work: { dialect, transport, operation, valueBytes },
     // A server may let no more than two batches be on the way on a connection.
     connections: operation === "appendMany" ? 4 : 1,
@@ -170,6 +170,12 @@ async function run(
     ...keys,
     ...load,
   }, first);
+  if (failures(sample) > 0) {
+    console.error(
+      `${name}: requests that failed in ${operation}, by cause: ${JSON.stringify(sample.failures)}`,
+    );
+  }
+  return sample;
 }
 
 function newKeys(running: Running): number {
