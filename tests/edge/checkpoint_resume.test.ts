@@ -39,8 +39,8 @@ async function behind(body: (story: Story) => Promise<void>): Promise<void> {
     await three!.services.kv.get("key/1");
     await three!.stop();
     // Values lie in data files. Idempotency keys are in the checkpoint itself, and make it large.
-    for (let from = 0; from < 8_000; from += 500) {
-      const keys = Array.from({ length: 500 }, (_, n) => `${from + n}`.padStart(250, "k"));
+    for (let from = 0; from < 8_000; from += 200) {
+      const keys = Array.from({ length: 200 }, (_, n) => `${from + n}`.padStart(250, "k"));
       await Promise.all(keys.map((idempotencyKey) => one!.services.kv.put("once", "y", { idempotencyKey })));
     }
     // The one before the newest says what may be forgotten.
