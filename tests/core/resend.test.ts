@@ -60,9 +60,10 @@ test("what is proposed or sent again at once travels in pieces", () => {
   const proposals = (): Propose[] =>
     core.drain().send.map(({ message }) => message).filter((message) => message.kind === "propose");
   core.step({ kind: "receive", from: 1, message: coordinates(1, 1) }, now);
-  const commands = 400;
+  // Each fills a batch.
+  const [commands, size] = [100, defaultLimits.batchBytes];
   for (let ticket = 1; ticket <= commands; ticket++) {
-    core.step({ kind: "propose", ticket, group: 1, payload: new Uint8Array(70_000) }, now);
+    core.step({ kind: "propose", ticket, group: 1, payload: new Uint8Array(size) }, now);
   }
   const first = proposals();
   core.step({ kind: "receive", from: 3, message: coordinates(3, 2) }, now);
@@ -72,7 +73,7 @@ test("what is proposed or sent again at once travels in pieces", () => {
     expect(numbers).toEqual(Array.from({ length: commands }, (_, index) => index + 1));
     for (const { batches } of sent) {
       const bytes = batches.reduce((sum, batch) => sum + batch.bytes.byteLength, 0);
-      expect(bytes).toBeLessThanOrEqual(defaultLimits.fetchBytes + 70_004);
+      expect(bytes).toBeLessThanOrEqual(defaultLimits.fetchBytes + size + 4);
     }
   }
 });
