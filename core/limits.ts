@@ -8,7 +8,10 @@ export interface Limits {
   /** Entries in flight per group, and their bytes. */
   readonly windowEntries: number;
   readonly windowBytes: number;
-  /** Size of a full entry: no more batches are added to it. A larger batch gets an entry of its own. */
+  /**
+   * Size of a full entry: no more batches are added to it. A larger batch gets an entry of its own. Larger entries need fewer
+   * votes and records, but under load their first command waits until the last has crossed each link.
+   */
   readonly entryBytes: number;
   readonly entryCommands: number;
   /** While other entries are in flight, commands gather for the next one, for at most this long. */

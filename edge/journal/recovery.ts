@@ -188,8 +188,7 @@ async function refuseDamage({ disk, life, numbers, crc32 }: Recovering, last: En
   }
   if (last.segment < life.reached) throw damaged();
   // In a segment that is used again, only its headers tell a torn write from what was there before.
-  const bytes = (isReused ? Math.min(newerEnd, dirtyEnd) : dirtyEnd) -
-    last.end;
+  const bytes = (isReused ? Math.min(newerEnd, dirtyEnd) : dirtyEnd) - last.end;
   return { dirtyEnd, torn: bytes > 0 ? { file: first, offset: last.end, bytes } : null };
 }
 

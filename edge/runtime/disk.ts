@@ -168,13 +168,7 @@ function newFile(descriptor: number, path: string, flags: boolean): DiskFile {
     void uncached.then((opened) => {
       if (opened === null) return cached();
       // File systems differ in how the memory has to be aligned, and a program cannot choose that.
-      write(
-        opened,
-        bytes,
-        0,
-        offset,
-        (error) => (error as { code?: string } | null)?.code === "EINVAL" ? cached() : done(error),
-      );
+      write(opened, bytes, 0, offset, (error) => isUnaligned(error) ? cached() : done(error));
     });
   };
   const read = (
@@ -211,6 +205,10 @@ function newFile(descriptor: number, path: string, flags: boolean): DiskFile {
       await closeOne(descriptor);
     },
   };
+}
+
+function isUnaligned(error: Error | null): boolean {
+  return (error as { readonly code?: string } | null)?.code === "EINVAL";
 }
 
 function closeOne(descriptor: number): Promise<void> {
