@@ -1,6 +1,6 @@
 /** A cluster of real processes that changes while it runs, by the commands that an operator would paste. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import {
   allServe,
   carillon,
@@ -95,6 +95,10 @@ test("a drained node coordinates nothing and is not ready for users, until it is
 test("restarted with and without their files, the nodes are the cluster that the commands made", async () => {
   const before = await picture(n1);
   expect(before.nodes.map(({ name }) => name)).toEqual(["n1", "n4", "n5"]);
+  // A node that is killed before it has saved the last change starts with the one before, until it hears of it again.
+  const hasSaved = ({ directory }: RealNode): boolean =>
+    readFileSync(`${directory}/cluster`, "utf8").includes(`"version":${before.version},`);
+  await until("all have saved the last change", () => Promise.resolve([n1, n4, n5].every(hasSaved)));
   const after = async () => {
     await Promise.all([n1, n4, n5].map((node) => node.kill()));
     for (const node of [n1, n4, n5]) node.start();
