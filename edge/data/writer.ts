@@ -2,6 +2,7 @@
 import type { Table } from "../../services/replica/checkpoint.ts";
 import type { Hash } from "../checkpoints/blocks.ts";
 import { type Files, Part } from "../checkpoints/part.ts";
+import { sectorBytes } from "../journal/frame.ts";
 import { type Crc32, readTableInTurns, TableWriter } from "./table.ts";
 
 export interface Tools {
@@ -19,7 +20,6 @@ export interface Tools {
 const gatheredBytes = 2 << 20;
 /** With room for the item that makes it enough, if that is of usual size. */
 const smallestBytes = gatheredBytes + (128 << 10);
-const pageBytes = 4_096;
 /**
  * Items of this mean size, such as the runs of a log, are written past the system's cache: that halves the processor time
  * of writing them, and the disk gives them back in few reads. Small values would take a read each.
@@ -66,9 +66,9 @@ export class DataWriter {
     this.#used += item.byteLength;
   }
 
-  /** Writes whole pages, and keeps the rest for the next time. */
+  /** Writes whole sectors, and keeps the rest for the next time. */
   async flush(): Promise<void> {
-    const end = this.#used - this.#used % pageBytes;
+    const end = this.#used - this.#used % sectorBytes;
     const uncached = this.#table.size >= this.#written * largeItemBytes;
     if (end > 0) await this.#part.append(this.#buffer.subarray(0, end), uncached);
     this.#buffer.copyWithin(0, end, this.#used);

@@ -17,7 +17,7 @@ export const spareMs: Millis = 5_000;
 /** The last sector of a segment that is used again is filled with this, until records reach it. */
 const sign = 0xff;
 
-/** Gives a spare the name of a new segment. The sign needs no sync: without it, only the size of a torn tail is told wrong. */
+/** Gives a spare the name of a new segment. The sign needs no sync: if it is lost, a start only reports the old frames as a torn tail. */
 export async function reuse(disk: Disk, spare: string, name: string, bytes: number): Promise<void> {
   await disk.rename(spare, name);
   const file = await disk.open(name);

@@ -117,7 +117,7 @@ export async function walk(
 
 /**
  * Finds the first frame of this journal from `at` on (a multiple of 8) that `accept` takes, or null. Reads to the end of the
- * file if there is no such frame. `onDirty` is told where the last byte ends that is not zero, for each part that is read.
+ * file if there is no such frame. For each part that is not all zeros, `onDirty` is told where its trailing zeros begin.
  */
 export async function nextFrame(
   window: Window,
@@ -150,7 +150,7 @@ function nextMagic(bytes: Uint8Array, at: number, end: number): number {
   return at;
 }
 
-/** Where the last eight bytes end that are not all zero; `from` if there are none after it. It is a multiple of 8. */
+/** Where the trailing zeros begin, in steps of 8, but not before `from`. `from` is a multiple of 8. */
 function dirtyEnd(bytes: Uint8Array, from: number): number {
   const words = new Uint32Array(bytes.buffer, bytes.byteOffset, bytes.byteLength >>> 3 << 1);
   if (bytes.subarray(Math.max(from, words.byteLength)).some((byte) => byte !== 0)) return bytes.byteLength;

@@ -7,6 +7,7 @@ import { runtime } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import { memoryFiles } from "../../../edge/checkpoints/memory_files.ts";
 import { type Files, Part } from "../../../edge/checkpoints/part.ts";
+import type { DiskFile } from "../../../edge/runtime.ts";
 import { encodeDelete, encodePut } from "../../../services/kv/command.ts";
 import { kvService } from "../../../services/replica/command.ts";
 import { pause, storeOn, Written } from "./kit.ts";
@@ -239,19 +240,20 @@ test("a file is removed once neither a replica nor a checkpoint nor a reader nee
   expect(written.ids).not.toContain(id);
 });
 
-test("files keep up with a node that takes in half a megabyte in each turn of the event loop", async () => {
+/** A store in memory whose open files do some things differently. */
+function storeWith(change: (file: DiskFile) => Partial<DiskFile>) {
   const files = memoryFiles();
-  const store = storeOn({
+  return storeOn({
     ...files,
-    async open(name) {
-      const file = await files.open(name);
-      return {
-        ...file,
-        write: (offset, bytes, done) => void setImmediate(() => file.write(offset, bytes, done)),
-        sync: (done) => void setImmediate(() => file.sync(done)),
-      };
-    },
+    open: (name) => files.open(name).then((file) => ({ ...file, ...change(file) })),
   });
+}
+
+test("files keep up with a node that takes in half a megabyte in each turn of the event loop", async () => {
+  const store = storeWith((file) => ({
+    write: (offset, bytes, done) => void setImmediate(() => file.write(offset, bytes, done)),
+    sync: (done) => void setImmediate(() => file.sync(done)),
+  }));
   const fileBytes = 16 << 20;
   const written = new Written(store, fileBytes);
   const large = new Uint8Array(512 << 10);
@@ -265,23 +267,15 @@ test("files keep up with a node that takes in half a megabyte in each turn of th
   await store.close();
 });
 
-test("large items are written past the system's cache, in whole pages; small ones are not", async () => {
+test("large items are written past the system's cache, in whole sectors; small ones are not", async () => {
   for (const [size, isUncached] of [[100_001, true], [1_001, false]] as const) {
-    const files = memoryFiles();
     const pieces: number[] = [];
-    const store = storeOn({
-      ...files,
-      async open(name) {
-        const file = await files.open(name);
-        return {
-          ...file,
-          writeUncached(offset, bytes, done) {
-            pieces.push(offset, bytes.byteLength);
-            file.write(offset, bytes, done);
-          },
-        };
+    const store = storeWith((file) => ({
+      writeUncached(offset, bytes, done) {
+        pieces.push(offset, bytes.byteLength);
+        file.write(offset, bytes, done);
       },
-    });
+    }));
     const written = new Written(store, 5 << 20);
     for (let key = 0; written.replica.files.full.length === 0; key++) {
       written.apply(kvService, encodePut(`${key}`, "", new Uint8Array(size).fill(key), "always"));
