@@ -86,7 +86,7 @@ export class ClusterControl {
   /** What this node knows. */
   picture(): ClusterPicture {
     const { steward, topology, keys } = this.#options;
-    const document = steward?.document ?? null;
+    const document = steward?.newest ?? null;
     return document === null
       ? { ...pictureOf(foundDocument(topology, keys())), pending: [] }
       : { ...pictureOf(document), pending: this.#pending(document) };

@@ -36,6 +36,8 @@ export class Steward {
   #document: ClusterDocument | null;
   /** The version that the node has followed to the end. That can fail, as on a full disk, and is then tried again. */
   #adopted: number;
+  /** The last that this node has written itself. Its watch may bring that later, when it is between two tries. */
+  #written: ClusterDocument | null = null;
   #trouble = "";
 
   constructor(options: StewardOptions) {
@@ -44,9 +46,14 @@ export class Steward {
     this.#adopted = options.saved?.version ?? 0;
   }
 
-  /** The newest that this node knows; null until the cluster has one. */
+  /** The one that this node follows; null until the cluster has one. */
   get document(): ClusterDocument | null {
     return this.#document;
+  }
+
+  /** The newest that this node knows. Whoever has changed the cluster here sees that change in it. */
+  get newest(): ClusterDocument | null {
+    return (this.#written?.version ?? 0) > (this.#document?.version ?? 0) ? this.#written : this.#document;
   }
 
   start(): void {
@@ -82,7 +89,9 @@ export class Steward {
       if (next === document || isTrial) return next;
       const changed = { ...next, version: document.version + 1 };
       const result = await kv.put(documentKey, { json: changed }, { ifVersion: entry?.version ?? null });
-      if (result.ok) return changed;
+      if (!result.ok) continue;
+      if (changed.version > (this.#written?.version ?? 0)) this.#written = changed;
+      return changed;
     }
     throw new CarillonError(
       "overloaded",
