@@ -29,7 +29,7 @@ export async function readBody(request: Request, limit: number): Promise<Uint8Ar
   }
   if (request.body === null) return empty;
   const bytes = await arriving(request, gather(request.body, limit, admittedOf(request)));
-  // Bun mistakes trailer fields for a malformed next request, and answers that with 400. The client takes
+  // Bun before 1.5 mistakes trailer fields for a malformed next request, and answers that with 400. The client takes
   // this for the answer to its request, so nothing may be done for it.
   await new Promise((resolve) => setImmediate(resolve));
   if (request.signal.aborted) {

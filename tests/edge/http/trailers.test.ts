@@ -4,7 +4,7 @@ import { runtime } from "#runtime";
 import { Connection } from "../../contract/connection.ts";
 import { startNodes } from "./nodes.ts";
 
-test("a request with trailer fields is refused, and not carried out", async () => {
+test("trailer fields are ignored, and a request that is refused for what follows its body is not carried out", async () => {
   await using cluster = await startNodes({ nodes: [{ name: "n1" }] });
   const server = await runtime.serveHttp({ host: "127.0.0.1", port: 0 }, cluster.nodes[0]!.app.fetch);
   const put = async (key: string, trailers: string): Promise<string> => {
@@ -18,9 +18,11 @@ test("a request with trailer fields is refused, and not carried out", async () =
   };
   try {
     expect(await put("plain", "")).toBe("HTTP/1.1 201 Created");
-    expect(await put("trailed", "x-sum: 5\r\n")).toBe("HTTP/1.1 400 Bad Request");
+    expect(await put("trailed", "x-sum: 5\r\n")).toBe("HTTP/1.1 201 Created");
+    expect(await put("garbled", "no field\r\n")).toBe("HTTP/1.1 400 Bad Request");
     const { kv } = cluster.nodes[0]!.services;
-    expect([(await kv.get("plain"))?.text(), await kv.get("trailed")]).toEqual(["a", null]);
+    const entries = await Promise.all(["plain", "trailed", "garbled"].map((key) => kv.get(key)));
+    expect(entries.map((entry) => entry?.text())).toEqual(["a", "a", undefined]);
   } finally {
     await server.close();
   }
