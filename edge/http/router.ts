@@ -13,37 +13,41 @@ export interface Route {
   readonly method: Method;
   /** `:name` stands for one part of the path, and `:name{.+}` for all the rest. */
   readonly path: string;
-  readonly pattern: RegExp;
+  readonly endpoint: Endpoint;
 }
 
 export class Router {
   readonly routes: Route[] = [];
   readonly #matcher = new RegExpRouter<Endpoint>();
+  /** Routes for all that follows a prefix, such as a key. The binary has to interpret Hono's regular expression, which is slower. */
+  readonly #prefixed: { readonly prefix: string; readonly route: Route }[] = [];
 
   add(method: Method, path: string, endpoint: Endpoint): void {
-    this.routes.push({ method, path, pattern: patternOf(path) });
-    this.#matcher.add(method, path, endpoint);
+    const route = { method, path, endpoint };
+    this.routes.push(route);
+    const prefix = /^([^:]+):\w+\{\.\+\}$/.exec(path)?.[1];
+    if (prefix === undefined) this.#matcher.add(method, path, endpoint);
+    else this.#prefixed.push({ prefix, route });
   }
 
   /** HEAD has the routes of GET. */
   find(method: string, path: string): Endpoint | undefined {
     if (!isMethod(method)) return method === "HEAD" ? this.find("GET", path) : undefined;
+    for (const { prefix, route } of this.#prefixed) {
+      if (route.method === method && path.length > prefix.length && path.startsWith(prefix)) {
+        return route.endpoint;
+      }
+    }
     return this.#matcher.match(method, path)[0][0]?.[0];
   }
 
   /** The methods for which this path has a route. */
   methodsOf(path: string): Method[] {
-    return [...new Set(this.routes.filter(({ pattern }) => pattern.test(path)).map(({ method }) => method))];
+    const found = this.routes.filter(({ method, endpoint }) => this.find(method, path) === endpoint);
+    return found.map(({ method }) => method);
   }
 }
 
 function isMethod(method: string): method is Method {
   return method === "GET" || method === "PUT" || method === "POST" || method === "DELETE";
-}
-
-function patternOf(path: string): RegExp {
-  const source = path.split("/").map((part) =>
-    part.startsWith(":") ? (part.includes("{") ? ".+" : "[^/]+") : part
-  ).join("/");
-  return new RegExp(`^${source}$`);
 }
