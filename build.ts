@@ -2,7 +2,7 @@
  * `npm run build`: the single binary (Bun), the command as one file for Node, the library as one file for Node,
  * and the folder that `npm pack` packs. Run by Bun, whose bundler it calls; nothing here is in what it makes.
  *
- *     bun build.ts [--out DIR] [--only binary|command|library|package] [--target bun-linux-arm64]
+ *     bun build.ts [--out DIR] [--only binary|command|library|package] [--target bun-linux-arm64] [--jit]
  */
 import { resolve } from "node:path";
 import {
@@ -17,6 +17,7 @@ import {
   writeText,
 } from "./edge/runtime/system.ts";
 import { version } from "./edge/version.ts";
+import { compilerFlags } from "./tools/compiler.ts";
 import { buildPackage } from "./tools/package.ts";
 
 interface Product {
@@ -37,17 +38,7 @@ const forNode = [
 ];
 
 function products(target: string | undefined): Product[] {
-  const forBinary = [
-    "--compile",
-    "--minify",
-    // A third of the start-up time; its default format would not take the top-level await.
-    "--bytecode",
-    "--format=esm",
-    // Otherwise a stray .env or bunfig.toml where the binary is started would be executed.
-    "--no-compile-autoload-dotenv",
-    "--no-compile-autoload-bunfig",
-    ...(target === undefined ? [] : [`--target=${target}`]),
-  ];
+  const forBinary = compilerFlags({ target, jit: commandArguments().includes("--jit") });
   return [
     {
       name: "binary",

@@ -12,7 +12,7 @@ import { basename, join, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { version } from "../edge/version.ts";
 import { type Packed, tarGz, zip } from "./release/archives.ts";
-import { type Platform, platformOf, platforms } from "./release/platforms.ts";
+import { type Platform, platformOf, platforms, thisPlatform } from "./release/platforms.ts";
 import { run } from "./release/run.ts";
 import { fetchRuntime } from "./release/runtimes.ts";
 import { isSigned, sign } from "./release/signature.ts";
@@ -35,8 +35,7 @@ async function build(platform: Platform, folder: string): Promise<string> {
   return file;
 }
 
-/** The platform of this machine: that of the Bun that runs this. */
-const here = platformOf(readFileSync(process.execPath));
+const here = thisPlatform();
 
 /** What starts executables of other platforms: an emulator, and the folder of the libraries that they need. */
 const emulators: Partial<Record<Platform, readonly [program: string, libraries: string]>> = {

@@ -7,6 +7,7 @@ import { mkdir, mkdtemp, readdir, rm, stat, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { version } from "../../edge/version.ts";
+import { isAheadOfTime } from "../../tools/compiler.ts";
 import { Running, runProgram } from "./program.ts";
 
 const root = join(import.meta.dir, "../..");
@@ -55,6 +56,25 @@ async function smoke(name: string, command: readonly string[], runtime: string):
 
 test("the binary runs alone", async () => {
   await smoke("binary", [join(out, "carillon")], "bun");
+}, 60_000);
+
+test("the binary that compiles while it runs opens what the usual one has stored", async () => {
+  const cwd = await empty("jit");
+  const build = await runProgram(["--only", "binary", "--jit", "--out", cwd], {
+    command: [process.execPath, join(root, "build.ts")],
+  });
+  expect(build.code, build.stderr).toBe(0);
+  const dev = ["dev", "--port", "0", "--data", "data"];
+  const usual = await Running.start(dev, { command: [join(out, "carillon")], cwd });
+  await fetch(`${usual.url}/v1/kv/hello`, { method: "PUT", body: "world" });
+  expect(await usual.stop("SIGTERM")).toBe(0);
+  await using other = await Running.start(dev, { command: [join(cwd, "carillon")], cwd });
+  expect(await (await fetch(`${other.url}/v1/kv/hello`)).text()).toBe("world");
+  const [usualBytes, otherBytes] = await Promise.all(
+    [out, cwd].map(async (folder) => (await stat(join(folder, "carillon"))).size),
+  );
+  // Machine code needs no compiler beside it.
+  expect(usualBytes! < otherBytes!).toBe(isAheadOfTime());
 }, 60_000);
 
 test("the binary heeds no .env and no bunfig.toml where it is started", async () => {

@@ -1,4 +1,5 @@
 /** The machines that a release is for, and how to recognise an executable for each. */
+import { readFileSync } from "node:fs";
 
 export const platforms = [
   "linux-x64",
@@ -23,6 +24,11 @@ export function platformOf(file: Buffer): Platform | null {
     ? `windows-${{ 0x8664: "x64", 0xaa64: "arm64" }[file.readUInt16LE(file.readUInt32LE(60) + 4)]}`
     : "";
   return platforms.find((platform) => platform === name) ?? null;
+}
+
+/** The platform of this machine: that of the Bun that runs this. */
+export function thisPlatform(): Platform | null {
+  return platformOf(readFileSync(process.execPath));
 }
 
 /** The name of its loader tells for which C library a Linux executable is. */

@@ -1,0 +1,41 @@
+/**
+ * Checks the compiler that makes the binary's machine code. It compiles the simulator of whole nodes, and runs the same
+ * seeds with that and from the source. A digest covers every event of a run, so both must print the same.
+ *
+ *     bun tests/world/compiled.ts [--seeds N] [--from N]
+ *
+ * Exit code: 0 if they do, 1 if not, 2 for a wrong call.
+ */
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { compilerFlags, isAheadOfTime } from "../../tools/compiler.ts";
+import { run } from "../../tools/release/run.ts";
+import { anySeed, exit, Wishes } from "../harness/wishes.ts";
+
+const program = join(import.meta.dir, "digests.ts");
+
+const wishes = new Wishes("compare", { values: ["seeds", "from"], flags: [] });
+const seeds = wishes.whole("seeds") ?? 60;
+const from = wishes.whole("from") ?? anySeed();
+
+async function linesOf(command: readonly string[]): Promise<string[]> {
+  return (await run([...command, String(from), String(seeds)])).trimEnd().split("\n");
+}
+
+async function compare(folder: string): Promise<number> {
+  const executable = join(folder, "digests");
+  await run([process.execPath, "build", program, ...compilerFlags(), `--outfile=${executable}`]);
+  const [compiled, source] = await Promise.all([linesOf([executable]), linesOf([process.execPath, program])]);
+  const different = source.flatMap((line, index) => line === compiled[index] ? [] : [index]);
+  for (const index of different) console.log(`source:   ${source[index]}\ncompiled: ${compiled[index]}`);
+  console.log(`${source.length} seeds from ${from}, of which ${different.length} differ`);
+  return different.length === 0 && source.length === seeds ? 0 : 1;
+}
+
+if (!isAheadOfTime()) {
+  console.log("Nothing to compare: on this platform, the binary is not compiled ahead of time");
+  exit(0);
+}
+const folder = mkdtempSync(join(tmpdir(), "carillon-compiled-"));
+exit(await compare(folder).finally(() => rmSync(folder, { recursive: true })));

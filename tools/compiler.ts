@@ -1,0 +1,32 @@
+/** How Bun makes an executable of this project. See docs/decisions/0045-machine-code-for-linux-on-x64.md. */
+import { thisPlatform } from "./release/platforms.ts";
+
+export interface Wanted {
+  /** As Bun names it, such as `bun-linux-arm64`. Default: this machine. */
+  readonly target?: string | undefined;
+  /** Compile while the program runs, also where it could be done ahead of time. */
+  readonly jit?: boolean;
+}
+
+/** Bun compiles ahead of time only for the platform that it runs on, and our tests run only on this one. */
+export function isAheadOfTime({ target = "bun-linux-x64", jit = false }: Wanted = {}): boolean {
+  return !jit && target === "bun-linux-x64" && thisPlatform() === "linux-x64";
+}
+
+/** The flags of `bun build`. */
+export function compilerFlags(wanted: Wanted = {}): string[] {
+  const code = isAheadOfTime(wanted)
+    ? ["--aot", "--disallow-code-generation-from-strings"]
+    // Bytecode takes a third of the start-up time.
+    : ["--minify", "--bytecode"];
+  return [
+    "--compile",
+    ...code,
+    // The default format of bytecode would not take the top-level await.
+    "--format=esm",
+    // Otherwise a stray .env or bunfig.toml where the binary is started would be executed.
+    "--no-compile-autoload-dotenv",
+    "--no-compile-autoload-bunfig",
+    ...(wanted.target === undefined ? [] : [`--target=${wanted.target}`]),
+  ];
+}
