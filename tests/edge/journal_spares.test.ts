@@ -3,6 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
 import { inspect } from "../../edge/journal/inspect.ts";
 import { segmentName, segmentNumbers } from "../../edge/journal/segments.ts";
+import { Space } from "../../edge/journal/space.ts";
 import { spareMs } from "../../edge/journal/spares.ts";
 import { FaultyDisk } from "./faulty_disk.ts";
 import { accept, append, base, HandClock, open, rebase, settled } from "./journal_kit.ts";
@@ -54,6 +55,23 @@ test("spares go when the journal rests, when it is closed, and at a start", asyn
     expect(segmentNumbers(await running.disk.list())[0]).toBeLessThan(oldestSegment);
     expect([name, segmentNumbers(await (await end(running)).list())[0]]).toEqual([name, oldestSegment]);
   }
+});
+
+test("spares go when the disk is full, and none is kept while it is", async () => {
+  const disk = new FaultyDisk();
+  const clock = new HandClock();
+  const reserveBytes = 4 * segmentBytes;
+  const space = new Space({ disk, clock, reserveBytes, onSpace: () => {}, onFailure: expect.unreachable });
+  space.start(false);
+  for (const file of ["first", "second"]) await space.makeOrReuse(file, segmentBytes);
+  await space.recycle("first");
+  expect((await disk.list()).sort()).toEqual(["first", "second"]);
+  // The reserve is due before the spare's time is over, and finds no room.
+  disk.room = disk.used;
+  await clock.pass(spareMs / 2);
+  expect([space.full, await disk.list()]).toEqual([true, ["second"]]);
+  await space.recycle("second");
+  expect(await disk.list()).toEqual([]);
 });
 
 test("old frames are neither records nor a torn tail, even if no header of theirs is left", async () => {
