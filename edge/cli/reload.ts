@@ -14,7 +14,8 @@ import { sourcesOf } from "./settings.ts";
 import { runtime } from "#runtime";
 
 const lookMs = 1_000;
-const lookGraceMs = 250;
+/** Longer than the time between two heartbeats of an idle node, so that the look comes with one of them. */
+const lookGraceMs = 300;
 
 /** What the node was started with. */
 export interface Started {

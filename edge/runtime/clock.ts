@@ -14,7 +14,7 @@ const timeoutMsMax = 2 ** 31 - 1;
  */
 const wallSlackMs = 3;
 /**
- * The platform timer is set to a later time at most this often. Until then it may ring for nobody, which costs a busy process
+ * A cancelled alarm sets the platform timer to a later time at most this often. Until then it may ring for nobody, which costs a busy process
  * less than a new timer for each turn.
  */
 const restMs = 20;
@@ -30,7 +30,7 @@ export function newClock(): Clock {
   const alarms = new Set<Alarm>();
   let timer: ReturnType<typeof setTimeout> | null = null;
   let armedFor: Millis = Infinity;
-  let armedAt: Millis = 0;
+  let putOffAt: Millis = -Infinity;
   /** When the first of the alarms is due that wait until something else happens. */
   let waitingFrom: Millis = Infinity;
   let wallOffset = performance.timeOrigin;
@@ -38,17 +38,17 @@ export function newClock(): Clock {
   const arm = (at: Millis): void => {
     if (timer !== null) clearTimeout(timer);
     armedFor = at;
-    armedAt = performance.now();
     timer = at === Infinity
       ? null
-      : setTimeout(ring, Math.min(Math.max(Math.ceil(at - armedAt), 0), timeoutMsMax));
+      : setTimeout(ring, Math.min(Math.max(Math.ceil(at - performance.now()), 0), timeoutMsMax));
   };
 
   /** Timers sometimes fire early, because the platform counts whole milliseconds. Then nothing may be due. */
   const ring = (): void => {
     const now = performance.now();
-    // No alarm that is set meanwhile needs a timer of its own.
+    // No alarm that is set meanwhile needs a timer of its own, and none that is due needs another ring.
     armedFor = -Infinity;
+    waitingFrom = Infinity;
     const due: Alarm[] = [];
     for (const alarm of alarms) if (alarm.at <= now) due.push(alarm);
     // After a pause many alarms are due at once. They ring in the order in which they should have rung.
@@ -68,6 +68,13 @@ export function newClock(): Clock {
       if (latestAt > at) waitingFrom = Math.min(waitingFrom, at);
     }
     arm(next);
+  };
+
+  const putOff = (): void => {
+    const now = performance.now();
+    if (now - putOffAt <= restMs) return;
+    putOffAt = now;
+    plan();
   };
 
   return {
@@ -93,7 +100,7 @@ export function newClock(): Clock {
       return () => {
         alarms.delete(alarm);
         if (alarms.size === 0) arm(Infinity);
-        else if (alarm.latestAt === armedFor && performance.now() - armedAt > restMs) plan();
+        else if (alarm.latestAt === armedFor) putOff();
       };
     },
     soon(callback: () => void): void {
