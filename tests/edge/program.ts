@@ -1,6 +1,7 @@
 /** The program as users start it: a command that ends, or a node that goes on until it is told to stop. */
 import { join } from "node:path";
 import { type Ended, runToEnd } from "../../tools/release/run.ts";
+import { testedBinary } from "../harness/tested_binary.ts";
 
 export type { Ended } from "../../tools/release/run.ts";
 
@@ -25,7 +26,7 @@ function environment(extra: Readonly<Record<string, string>> = {}): Record<strin
 }
 
 export function runProgram(args: readonly string[], options: RunOptions = {}): Promise<Ended> {
-  return runToEnd([...(options.command ?? fromSource), ...args], {
+  return runToEnd([...(options.command ?? testedBinary ?? fromSource), ...args], {
     cwd: options.cwd ?? root,
     environment: environment(options.env),
     input: typeof options.input === "string" ? new TextEncoder().encode(options.input) : options.input,
@@ -49,7 +50,7 @@ export class Running implements AsyncDisposable {
   }
 
   static async start(args: readonly string[], options: Omit<RunOptions, "input"> = {}): Promise<Running> {
-    const child = Bun.spawn([...(options.command ?? fromSource), ...args, "--json"], {
+    const child = Bun.spawn([...(options.command ?? testedBinary ?? fromSource), ...args, "--json"], {
       stdin: "ignore",
       stdout: "pipe",
       stderr: "inherit",

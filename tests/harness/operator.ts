@@ -2,6 +2,7 @@
 import type { ClusterPicture } from "../../edge/cluster/control.ts";
 import { type Ended, runProgram } from "../edge/program.ts";
 import { freePorts, type RealCluster, RealNode, sourceCommand } from "./real_cluster.ts";
+import { testedBinary } from "./tested_binary.ts";
 
 export interface Machine {
   readonly region?: string;
@@ -25,7 +26,7 @@ export async function succeed(node: RealNode, words: string): Promise<string> {
 export async function newMachine(
   cluster: RealCluster,
   name: string,
-  { command = sourceCommand }: Machine = {},
+  { command = testedBinary ?? sourceCommand }: Machine = {},
 ): Promise<RealNode> {
   const [http, link] = await freePorts(2) as [number, number];
   const node = new RealNode(name, [http, link], cluster.directory, command);

@@ -9,6 +9,7 @@ import { newNodeKey } from "../../mod.ts";
 import { Relay } from "./relay.ts";
 
 export { freePorts } from "../../edge/runtime/system.ts";
+import { testedBinary } from "./tested_binary.ts";
 
 const root = join(import.meta.dir, "../..");
 
@@ -206,7 +207,7 @@ export class RealCluster implements AsyncDisposable {
     const directory = await mkdtemp(join(options.parent ?? tmpdir(), "carillon-cluster-"));
     const count = options.nodes ?? 3;
     const ports = await freePorts(2 * count);
-    const commands = options.commands ?? [options.command ?? sourceCommand];
+    const commands = options.commands ?? [options.command ?? testedBinary ?? sourceCommand];
     const nodes = Array.from(
       { length: count },
       (_, index) =>
