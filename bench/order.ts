@@ -2,16 +2,19 @@
  * Measures how many messages a group of three nodes orders per second when the proposers are inside the
  * nodes: no HTTP and no key-value store, only proposing, ordering, and delivering at all three.
  *
- *     bun bench/order.ts [--quick] [--sizes 100,1024] [--storage memory,sync] [--shape star,ring] [--warm-up 10]
+ *     bun bench/order.ts [--quick] [--sizes 100,1024] [--storage memory,sync] [--shape star,ring] [--warm-up 10] [--jit]
  */
+import { rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { parseArgs } from "node:util";
 import { settings } from "../edge/runtime/freed_memory.ts";
 import { freePorts } from "../tests/harness/real_cluster.ts";
+import { compilerFlags } from "../tools/compiler.ts";
+import { run as runProgram } from "../tools/release/run.ts";
 import { Histogram } from "./load/histogram.ts";
 import { lines } from "./measure.ts";
 import type { OrderOutcome, OrderPlan } from "./order_node.ts";
-import { cpuSeconds, removeDirectory, scratchDirectory } from "./processes.ts";
+import { cpuSeconds, ifEnded, removeDirectory, scratchDirectory } from "./processes.ts";
 import { count, decimal, median, spread, table } from "./table.ts";
 
 const { values: options } = parseArgs({
@@ -24,6 +27,7 @@ const { values: options } = parseArgs({
     rounds: { type: "string" },
     seconds: { type: "string" },
     "warm-up": { type: "string" },
+    jit: { type: "boolean", default: false },
     dir: { type: "string", default: tmpdir() },
   },
 });
@@ -33,9 +37,16 @@ const sizes = list(options.sizes, "100,512,1024,8192,32768", "100").map(Number);
 const storages = list(options.storage, "memory,sync", "memory");
 const shapes = list(options.shape, "star,ring", "star,ring") as ("star" | "ring")[];
 const rounds = Number(options.rounds ?? (options.quick ? 1 : 3));
-// A new process first has to get its memory from the system, page by page, and to compile.
+// A new process first has to get its memory from the system, page by page, and perhaps to compile.
 const warmUpMs = Number(options["warm-up"] ?? (options.quick ? 0.5 : 10)) * 1_000;
 const measureMs = Number(options.seconds ?? (options.quick ? 1 : 3)) * 1_000;
+
+/** The nodes are compiled as the binary is. */
+const built = await scratchDirectory(options.dir);
+ifEnded(() => rmSync(built, { recursive: true, force: true }));
+const program = `${built}/order_node`;
+const flags = [...compilerFlags({ jit: options.jit }), `--outfile=${program}`];
+await runProgram([process.execPath, "build", `${import.meta.dir}/order_node.ts`, ...flags]);
 
 interface Round {
   readonly perSecond: number;
@@ -68,7 +79,7 @@ async function run(storage: string, shape: "star" | "ring", messageBytes: number
       warmUpMs,
       measureMs,
     };
-    return Bun.spawn([process.execPath, `${import.meta.dir}/order_node.ts`, JSON.stringify(plan)], {
+    return Bun.spawn([program, JSON.stringify(plan)], {
       // As nodes of the binary have it.
       env: { ...settings, ...process.env },
       stdin: "pipe",

@@ -51,7 +51,7 @@ test("raw ordering is measured in both shapes", async () => {
   const measured = rows.filter(([storage]) => storage === "memory");
   expect(measured.map((row) => row[1])).toEqual(["star", "ring"]);
   for (const row of measured) expect(Number(row[3]!.replaceAll(" ", ""))).toBeGreaterThan(1_000);
-}, 60_000);
+}, 120_000);
 
 test("the experiment with locks gives each client its lock", async () => {
   const rows = await run("locks.ts", "--clients", "40", "--locks", "1,4");

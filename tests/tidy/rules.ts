@@ -28,7 +28,7 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
   ["edge/console/", ["edge/console/", "edge/client", "edge/text.ts", "services/", "core/"]],
   ["edge/", ["edge/", "services/", "core/", "#runtime"]],
   ["tests/", ["tests/", "tools/", "bench/", "edge/", "services/", "core/", "mod.ts", "#runtime"]],
-  ["bench/", ["bench/", "tests/harness/", "edge/", "services/", "core/", "mod.ts", "#runtime"]],
+  ["bench/", ["bench/", "tests/harness/", "tools/", "edge/", "services/", "core/", "mod.ts", "#runtime"]],
   ["compat/", ["compat/"]],
 ];
 
