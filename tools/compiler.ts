@@ -10,7 +10,8 @@ export interface Wanted {
 
 /** Bun compiles ahead of time only for the platform that it runs on, and our tests run only on this one. */
 export function isAheadOfTime({ target = "bun-linux-x64", jit = false }: Wanted = {}): boolean {
-  return !jit && target === "bun-linux-x64" && thisPlatform() === "linux-x64";
+  return !jit && target === "bun-linux-x64" && thisPlatform() === "linux-x64" &&
+    Bun.semver.satisfies(Bun.version, ">=1.5");
 }
 
 /** The flags of `bun build`. */
