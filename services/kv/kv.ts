@@ -86,12 +86,8 @@ export class KvStore implements Kv {
     const at = parseAt(options);
     const hosted = await this.#ready(binary, waitingFor(options, at));
     const position = at ?? hosted.replica.applied;
-    const stored = this.#within(binary, options, readAt(hosted, at, binary));
-    // Most reads have nothing more to wait for, and each `await` takes time even then.
-    const entry = this.#entry(stored instanceof Promise ? await stored : stored);
-    if (options?.strict === true) {
-      await passedByAll(this.#context, position, "none", () => `read ${quoted(binary)}`, options);
-    }
+    const entry = this.#entry(await this.#within(binary, options, readAt(hosted, at, binary)));
+    await passedByAll(this.#context, position, "none", () => `read ${quoted(binary)}`, options);
     return { entry, position: formatPosition(position) };
   }
 

@@ -19,11 +19,8 @@ export class Questions {
   }
 
   /** `subscription`: null if there is none just now. Returns a function that takes the question back. */
-  add(
-    { groups, confirmed, atLeast }: Omit<Question, "cancel">,
-    subscription: Subscription | null,
-  ): () => void {
-    const added = { groups, confirmed, atLeast, cancel: () => {} };
+  add(question: Omit<Question, "cancel">, subscription: Subscription | null): () => void {
+    const added = { ...question, cancel: () => {} };
     this.#open.add(added);
     if (subscription !== null) this.#ask(added, subscription);
     return () => {
