@@ -7,9 +7,9 @@ import type { LinkDriver } from "../../edge/link/open.ts";
 import { freePorts } from "../../edge/runtime/system.ts";
 import { newNodeKey } from "../../mod.ts";
 import { Relay } from "./relay.ts";
+import { testedBinary } from "./tested_binary.ts";
 
 export { freePorts } from "../../edge/runtime/system.ts";
-import { testedBinary } from "./tested_binary.ts";
 
 const root = join(import.meta.dir, "../..");
 
