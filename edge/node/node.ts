@@ -145,7 +145,7 @@ export class LocalNode implements LocalCarillon {
   watch(): void {
     this.#look = () => this.#observer.look();
     let due = performance.now();
-    let before = -1;
+    let written = -1;
     const look = (): void => {
       const now = performance.now();
       const lateBy = Math.max(0, now - due);
@@ -153,9 +153,9 @@ export class LocalNode implements LocalCarillon {
       // The worst recent delay. It fades slowly, because metrics are seldom read.
       this.#lateMs = Math.max(lateBy, this.#lateMs * 0.98);
       this.#observer.look();
-      const entries = this.#node.wholeView().groups.reduce((sum, { last }) => sum + last, 0);
-      const [waitMs, graceMs] = entries === before ? [idleLookMs, idleGraceMs] : [lookMs, 0];
-      before = entries;
+      const { records } = this.#node.journalStats();
+      const [waitMs, graceMs] = records === written ? [idleLookMs, idleGraceMs] : [lookMs, 0];
+      written = records;
       due = now + waitMs + graceMs;
       this.#cancelLook = runtime.clock.wakeAt(now + waitMs, look, graceMs);
     };
