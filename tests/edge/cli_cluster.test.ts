@@ -3,6 +3,7 @@
  * what each node writes down.
  */
 import { expect, test } from "bun:test";
+import { until } from "../harness/operator.ts";
 import { RealCluster } from "../harness/real_cluster.ts";
 import { runProgram } from "./program.ts";
 
@@ -45,6 +46,8 @@ test(
       coordinator.name,
     ]);
 
+    // A node reports what has happened a moment later, and the binary's commands are faster than that.
+    await until("its start is reported", () => other.output.includes('"kind":"ready"'));
     const before: string = JSON.parse((await carillon(["events", "--json"])).stdout).next;
     const following = carillon(["events", "--follow", "--after", before, "-n", "2"]);
     await coordinator.kill();

@@ -107,6 +107,8 @@ test(
       bytes[100]! ^= 1;
       await writeFile(join(folder, newest!), bytes);
       const safe = (): number => node.running.view().groups[0]!.safe;
+      // The core hears of the last checkpoint in its next turn, which a read has to wait for.
+      await node.services.kv.get("none");
       const needed = safe();
       const failures = (): number =>
         node.notices.filter((notice) => notice.includes("Cannot write a")).length;

@@ -7,6 +7,7 @@ import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { Running, runProgram } from "../edge/program.ts";
+import { until as eventually } from "../harness/operator.ts";
 import { freePorts } from "../harness/real_cluster.ts";
 import { pathWith } from "../readme/commands.ts";
 import { type Example, examplesOf, Reader, runInShell } from "../readme/console.ts";
@@ -86,7 +87,12 @@ test("the recipes for machines and groups work, one after the other", async () =
   await kill("sin-1");
   await type("carillon nodes replace");
   await type("carillon nodes drain iad-1");
-  expect((await fetch(`${urlOf("iad-1")}/readyz`)).status).toBe(503);
+  // The command has asked another node, and this one hears of it a moment later.
+  await eventually(
+    "iad-1 is not ready",
+    async () => (await fetch(`${urlOf("iad-1")}/readyz`)).status === 503,
+    5_000,
+  );
   await type("carillon nodes remove");
   await running.get("iad-1")!.ended();
   running.delete("iad-1");
