@@ -4,6 +4,7 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { version } from "../../edge/version.ts";
+import { until } from "../harness/operator.ts";
 import { type Ended, fromSource, Running, runProgram } from "./program.ts";
 
 let node: Running;
@@ -58,7 +59,7 @@ describe("kv", () => {
     expect([renewed.code, Math.round(left / 600_000)]).toEqual([0, 6]);
     const [listed] = JSON.parse((await carillon(["kv", "ls", "long", "--json"])).stdout);
     expect(listed).toEqual({ ...before, expiresAtMs: Date.parse(renewed.stdout.trim()) });
-    expect((await carillon(["kv", "get", "short"])).code).toBe(3);
+    await until("its time is over", async () => (await carillon(["kv", "get", "short"])).code === 3, 5_000);
     expect((await carillon(["kv", "renew", "short", "--ttl", "1s"])).code).toBe(3);
     expect((await carillon(["kv", "renew", "long"])).code).toBe(2);
     expect((await carillon(["kv", "renew", "long", "--ttl", "1s", "--if-version", "0".repeat(20)])).code)

@@ -54,6 +54,7 @@ test(
     await change;
     coordinator.start();
     expect(await succeed(other, command)).toBe("group main is as you wanted\n");
+    await coordinator.ready();
     expect(await voters(cluster)).toBe("n1,n2,n4");
     const { version } = await picture(other);
     expect(await succeed(other, command)).toBe("group main is as you wanted\n");
