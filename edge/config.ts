@@ -22,6 +22,7 @@ import {
   type Table,
 } from "./config/read.ts";
 import { settings } from "./config/settings.ts";
+import { storeLimits, type StoreSettings } from "./config/store.ts";
 import { checkDelays, type NodeInput, readDelays, readGroups, readNodes } from "./config/tables.ts";
 import { checkRootToken, readTokens } from "./config/tokens.ts";
 import { parseToml } from "./config/toml.ts";
@@ -77,6 +78,8 @@ export interface Config {
   readonly links: LinkSettings;
   /** Size of the cache for values and records. */
   readonly cacheBytes: number;
+  /** Absent if none of them is set. */
+  readonly store?: StoreSettings;
   /** How often replicas are compared with those of other nodes; 0: never. */
   readonly stateCheckMs: number;
   readonly durability: Durability;
@@ -148,6 +151,7 @@ export function loadConfig(sources: ConfigSources): Config {
       trace: values.optional("link.trace"),
     },
     cacheBytes: cacheOf(values),
+    ...storeOf(values),
     stateCheckMs: stateCheckOf(values),
     durability: values.text("durability.ack") as Durability,
     topology,
@@ -328,6 +332,13 @@ function cacheOf(values: Values): number {
   const megabytes = values.number("node.cacheMb");
   if (megabytes >= 0 && Number.isFinite(megabytes)) return Math.round(megabytes * 2 ** 20);
   refuse(`${values.place("node.cacheMb")}: it must be a number of megabytes from 0, not ${megabytes}`);
+}
+
+function storeOf(values: Values): Pick<Config, "store"> {
+  if (!values.isGiven("store.valueKb") && !values.isGiven("store.historyMb")) return {};
+  const store = { valueKb: values.number("store.valueKb"), historyMb: values.number("store.historyMb") };
+  storeLimits(store, (key) => values.place(key));
+  return { store };
 }
 
 function stateCheckOf(values: Values): number {

@@ -4,7 +4,7 @@
 import { assert } from "../core/assert.ts";
 
 export interface ServiceLimits {
-  /** UTF-8 bytes of a key. */
+  /** UTF-8 bytes of a key: 2 KiB, and room for the prefix that a protocol adapter adds. */
   readonly keyBytesMax: number;
   /** Bytes of one value, record or message. */
   readonly valueBytesMax: number;
@@ -68,7 +68,7 @@ export interface ServiceLimits {
 }
 
 export const defaultServiceLimits: ServiceLimits = {
-  keyBytesMax: 2_048,
+  keyBytesMax: 2_176,
   valueBytesMax: 1 << 20,
   typeBytesMax: 255,
   batchRecordsMax: 1_000,
@@ -93,6 +93,16 @@ export const defaultServiceLimits: ServiceLimits = {
   parkedBytes: 64 << 20,
   commitsKept: 256,
   stalledMs: 1_000,
+};
+
+/** The highest setting of `valueBytesMax`. With its keys, the command must fit the 2 MiB that all releases order. */
+export const valueBytesCeiling: number = 1_792 << 10;
+
+/** For code that does not know the settings of the node, which makes the exact check. */
+export const widestServiceLimits: ServiceLimits = {
+  ...defaultServiceLimits,
+  valueBytesMax: valueBytesCeiling,
+  batchBytesMax: valueBytesCeiling,
 };
 
 /** Throws an AssertionError naming the relation that does not hold. */

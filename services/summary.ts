@@ -243,7 +243,9 @@ function transaction(reader: Reader): Summary | null {
 
 function operationOf(operation: Operation): OperationSummary {
   if (operation.kind === "append") return { op: "append", log: log.plainName(operation.key) };
-  return { op: "how" in operation ? operation.how : operation.kind, ...namedKey(operation.key) };
+  const names: Readonly<Record<string, string>> = { unchanged: "check-range", erase: "delete-range" };
+  const op = "how" in operation ? operation.how : "suffix" in operation ? "add" : operation.kind;
+  return { op: names[op] ?? op, ...namedKey(operation.key) };
 }
 
 /** Whether a command may use the reserve of a full disk: it frees space, or none is freed without it. */
@@ -282,7 +284,7 @@ const endingMoves: ReadonlySet<number> = new Set([
   moves.opReclaim,
   moves.opDiscard,
 ]);
-const storesNothing: ReadonlySet<string> = new Set(["check", "delete", "get", "list"]);
+const storesNothing: ReadonlySet<string> = new Set(["check", "unchanged", "delete", "erase", "get", "list"]);
 
 /** Whether the command may use the reserve of a full disk. `command` includes its header. */
 export function freesSpace(command: Uint8Array): boolean {

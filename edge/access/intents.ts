@@ -1,7 +1,7 @@
 /** An intent describes a call before it runs. Authorization, admission and routing see nothing else of it. */
 import type { CallOptions, Key, ReadOptions, WatchRange } from "../../services/api.ts";
 import { type KeyRange, parseBound, parseRange, prefixEnd } from "../../services/machines/keys.ts";
-import type { Step } from "../../services/txn/steps.ts";
+import { rangeOf, type Step } from "../../services/txn/steps.ts";
 import type { LogRight, Need } from "./needs.ts";
 
 export interface Intent {
@@ -133,22 +133,25 @@ export function toCommit(steps: readonly Step[], options?: CallOptions): Intent 
   const needs = steps.map(stepNeed);
   const ranges = needs.filter((need) => need.resource === "keys");
   const logs = [...new Set(needs.flatMap((need) => need.resource === "log" ? [need.name] : []))];
-  const stores = steps.some(({ kind }) => kind === "put" || kind === "number" || kind === "append");
+  const stores = steps.some(({ kind }) => ["put", "add", "number", "append"].includes(kind));
   return { needs, scope: { kind: "transaction", ranges, logs, options }, kind: stores ? "write" : "cleanup" };
 }
 
-function stepNeed({ kind, key }: Step): Need {
+function stepNeed(step: Step): Need {
+  const { kind, key } = step;
   switch (kind) {
     case "check":
     case "value":
     case "get":
-      return keysNeed(oneKey(key), false);
     case "list":
-      return keysNeed(withPrefix(key), false);
+    case "unchanged":
+      return keysNeed(rangeOf(step), false);
     case "put":
     case "delete":
     case "number":
-      return keysNeed(oneKey(key), true);
+    case "add":
+    case "erase":
+      return keysNeed(rangeOf(step), true);
     case "append":
       return { resource: "log", right: "append", name: key };
   }

@@ -1,5 +1,6 @@
 /** The steps between an authenticated caller and the services: authorize, admit, route. */
 import { CarillonError } from "../../core/errors.ts";
+import type { Watch } from "../../services/api.ts";
 import { withOutcome } from "../../services/call/effects.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import type { Admission, Admitted } from "./admission.ts";
@@ -286,6 +287,7 @@ function supervised<T>(
     leave();
   };
   return {
+    ..."requestProgress" in source && { requestProgress: () => (source as Watch).requestProgress() },
     [Symbol.asyncIterator]() {
       return this;
     },

@@ -57,6 +57,7 @@ export const kvRules: Rules<Kv> = {
   lock: (name) => ({ ...onRange({ prefix: lockPrefix(name) }, "write"), waits: true }),
   scan: toScan,
   list: { stream: toScan },
+  count: toScan,
   watch: { stream: (range) => onRange(range, "read") },
 };
 

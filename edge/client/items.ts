@@ -1,7 +1,7 @@
 /** Turns entries, records and messages that come over HTTP into the objects of the embedded API. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Change, Delivered, Entry, Incremented, LogRecord, Value } from "../../services/api.ts";
-import { defaultServiceLimits } from "../../services/limits.ts";
+import { widestServiceLimits } from "../../services/limits.ts";
 import { parseValue, Reading } from "../../services/call/values.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
@@ -15,7 +15,7 @@ const utf8 = new TextEncoder();
 
 /** The bytes and type of a value. Throws the same errors as the embedded API, before anything is sent. */
 export function contentOf(value: Value): Content {
-  return parseValue(value, cbor, defaultServiceLimits);
+  return parseValue(value, cbor, widestServiceLimits);
 }
 
 /** Builds an entry from a response's body and headers. */

@@ -2,7 +2,8 @@
 import type {
   Added,
   CallOptions,
-  Change,
+  Counted,
+  CountOptions,
   DeletedRange,
   DeleteResult,
   Entry,
@@ -20,6 +21,7 @@ import type {
   ScanOptions,
   Value,
   Version,
+  Watch,
   WatchOptions,
   WatchRange,
   WriteOptions,
@@ -43,12 +45,10 @@ import { defaultServiceLimits } from "../../services/limits.ts";
 import { later } from "../timer.ts";
 import { parseOperand } from "../../services/machines/txn/numbers.ts";
 import { foundEntry, replayedIn, writeOf } from "./idempotency.ts";
-import { follow } from "./follow.ts";
 import { expiryOf, ttlHeader } from "./ttl.ts";
-import { WatchDeduplicator } from "./watch_dedup.ts";
+import { remoteWatch } from "./watch.ts";
 import {
   asDocument,
-  changeOf,
   contentOf,
   countedIn,
   documentsOf,
@@ -237,29 +237,22 @@ export class RemoteKv implements Kv {
     } while (cursor !== null);
   }
 
-  async *watch(range: WatchRange, { after, signal }: WatchOptions = {}): AsyncGenerator<Change> {
-    parseRange(range, { keyBytesMax });
-    const query = rangeQuery(range, ["key", "prefix", "start", "end"]);
-    let told = false;
-    const pathAfter = (last: string | null): string | null => {
-      const from = last ?? after;
-      // The connection broke during the initial snapshot. A new one would repeat its entries.
-      if (from === undefined && told) return null;
-      if (from !== undefined) query.set("after", from);
-      return `/v1/watch?${query}`;
-    };
-    // A new connection repeats a position whose changes arrived only in part.
-    const once = new WatchDeduplicator();
-    const path = (last: string | null): string | null => {
-      once.begin();
-      return pathAfter(last);
-    };
-    for await (const { event, data } of follow(this.#transport, { path, signal })) {
-      if (event !== "put" && event !== "delete" && event !== "caught-up") continue;
-      told = true;
-      const change = changeOf(event, parseDocument(data));
-      if (once.isNew(change)) yield change;
-    }
+  async count(options: CountOptions = {}): Promise<Counted> {
+    const { path, headers } = readRequest(
+      `/v1/count?${rangeQuery(options, ["prefix", "start", "end"])}`,
+      options,
+    );
+    const document = documentIn(
+      await this.#transport.call({ method: "GET", path, headers, ...callOf(options) }),
+    );
+    return { count: numberOf(document, "count"), position: textOf(document, "position") };
+  }
+
+  watch(range: WatchRange, options: WatchOptions = {}): Watch {
+    return remoteWatch(this.#transport, () => {
+      parseRange(range, { keyBytesMax });
+      return rangeQuery(range, ["key", "prefix", "start", "end"]);
+    }, options);
   }
 
   async #put(

@@ -1,7 +1,7 @@
 /** Transactions over HTTP. They are validated like embedded ones, before anything is sent. */
 import { formatPosition } from "../../core/position.ts";
 import type { IdempotentOptions, TxnOutcome, TxnResult } from "../../services/api.ts";
-import { defaultServiceLimits } from "../../services/limits.ts";
+import { widestServiceLimits } from "../../services/limits.ts";
 import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
 import { binaryText, toBase64Url } from "../../services/memory/text.ts";
 import { isCheck, reads, type Step, Steps } from "../../services/txn/steps.ts";
@@ -14,6 +14,7 @@ import {
   documentOf,
   documentsOf,
   entryOfDocument,
+  keyIn,
   malformed,
   numberOf,
   textOf,
@@ -25,7 +26,7 @@ export class RemoteTransaction extends Steps {
   readonly #transport: Transport;
 
   constructor(transport: Transport) {
-    super({ cbor: { encodeCbor, decodeCbor }, limits: defaultServiceLimits });
+    super({ cbor: { encodeCbor, decodeCbor }, limits: widestServiceLimits });
     this.#transport = transport;
   }
 
@@ -76,6 +77,17 @@ function stepData(step: Step): Document {
         ...documentOf(step.content),
         ...ttlData(step),
       };
+    case "unchanged":
+      return { range: boundsData(step), since: formatPosition(step.since) };
+    case "erase":
+      return { deleteRange: step.key === "" && step.to === null ? { everything: true } : boundsData(step) };
+    case "add":
+      return {
+        ...keyed("add", step.key),
+        ...keyed("suffix", step.suffix),
+        ...documentOf(step.content),
+        ...ttlData(step),
+      };
     case "number":
       return {
         ...keyed(step.how, step.key),
@@ -90,6 +102,10 @@ function stepData(step: Step): Document {
     case "delete":
       return keyed(step.kind, step.key);
   }
+}
+
+function boundsData({ key, to }: { readonly key: string; readonly to: string | null }): Document {
+  return { ...keyed("start", key), ...to !== null && keyed("end", to) };
 }
 
 function ttlData({ micros }: { readonly micros: number }): Document {
@@ -112,6 +128,10 @@ function outcomeOf({ kind }: Step, result: Document): TxnOutcome {
   switch (kind) {
     case "delete":
       return { kind, existed: result.existed === true };
+    case "erase":
+      return { kind: "deleteRange", deleted: numberOf(result, "deleted") };
+    case "add":
+      return { kind, ...keyIn(result) };
     case "number":
       return { kind, ...countedIn(result) };
     case "append":

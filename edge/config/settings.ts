@@ -61,6 +61,18 @@ export const settings: readonly Setting[] = [
     help: "interval for comparing changed replicas with other nodes; 0s: never (default: 5m)",
   },
   {
+    key: "store.valueKb",
+    kind: "number",
+    fallback: 1_024,
+    help: "largest value, record or message that this node accepts, in KiB, up to 1792 (default: 1024)",
+  },
+  {
+    key: "store.historyMb",
+    kind: "number",
+    fallback: 8,
+    help: "megabytes of history for watches and snapshot reads, per partition (default: 8)",
+  },
+  {
     key: "listen.http",
     kind: "address",
     fallback: "127.0.0.1:4100",

@@ -45,6 +45,8 @@ export function outcomeData(format: Format, outcome: TxnOutcome): Record<string,
       return { entry: outcome.entry === null ? null : entryData(format, outcome.entry, false) };
     case "list":
       return { entries: outcome.entries.map((entry) => entryData(format, entry, false)) };
+    case "add":
+      return keyData(outcome);
     default: {
       const { kind: _, ...data } = outcome;
       return data;

@@ -22,7 +22,7 @@ export const problems: Readonly<Record<ErrorCode, Problem>> = {
   "bad-key": problem(
     400,
     "Bad key",
-    "A key in the path is 1 to 2048 bytes of UTF-8. Send other bytes, and keys with a part . or .., as ?key64= (base64url) on /v1/kv.",
+    "A key in the path is 1 to 2176 bytes of UTF-8. Send other bytes, and keys with a part . or .., as ?key64= (base64url) on /v1/kv.",
   ),
   "bad-cursor": problem(
     400,

@@ -3,7 +3,7 @@
  * operation, and the fields that it accepts.
  */
 import { CarillonError } from "../../core/errors.ts";
-import type { Key, Txn } from "../../services/api.ts";
+import type { Key, KeyBounds, Txn } from "../../services/api.ts";
 import { parseDuration } from "../../services/call/duration.ts";
 import { parseOperandText } from "../../services/machines/txn/numbers.ts";
 import { fromBase64 } from "../../services/memory/text.ts";
@@ -24,7 +24,10 @@ export function txnOfJson(body: Uint8Array): TxnSteps {
     const part = object.part(field);
     if (part === undefined) return [];
     if (!isArray(object.json, part)) return refuseField(field, "a list");
-    return Array.from(partsOf(object.json, part), (one, index) => jsonItem(object.json, one, what, index));
+    return Array.from(
+      partsOf(object.json, part),
+      (one, index) => jsonItem(object.json, one, `${what} ${index}`, ranges),
+    );
   };
   return stepsOf(listOf("checks", "check"), listOf("ops", "operation"));
 }
@@ -77,6 +80,15 @@ const verbs: Readonly<Record<string, Verb>> = {
     add: (txn, key, item) => txn.put(key, item.value(), item.ttl()),
   },
   delete: { fields: [], add: (txn, key) => txn.delete(key) },
+  deleteRange: {
+    fields: [],
+    add: (txn, _, item) => txn.deleteRange(item.range("deleteRange", ["everything"])),
+  },
+  add: {
+    fields: ["ttl", "suffix", "suffix64"],
+    hasValue: true,
+    add: (txn, prefix, item) => txn.add(prefix, item.value(), { ...item.ttl(), ...item.keys(["suffix"]) }),
+  },
   sum: {
     fields: ["by", "ttl"],
     add: (txn, key, item) => txn.sum(key, item.has("by") ? item.operand("by") : 1, item.ttl()),
@@ -102,11 +114,17 @@ function addOperation(txn: Txn, item: Item): void {
   }
   const { fields, hasValue, add } = verbs[verb]!;
   item.refuseOthers(verb, [...hasValue ? [...item.valueFields, "type"] : [], ...fields]);
-  add(txn, item.key(verb), item);
+  add(txn, verb === "deleteRange" ? "" : item.key(verb), item);
 }
 
-/** A check has the version of its key, or a value. */
+/** A check has the version of its key, or a value; or a range and a position. */
 function addCheck(txn: Txn, item: Item): void {
+  if (item.has("range")) {
+    item.refuseOthers("range", ["since"]);
+    const since = item.get("since");
+    if (typeof since !== "string") throw badRequest(`Cannot read ${item.what}: "since" must be a position`);
+    return void txn.checkRange(item.range("range"), since);
+  }
   item.refuseOthers("key", ["version", ...item.valueFields, "type"]);
   const key = item.key("key");
   const hasValue = item.valueFields.some((field) => item.has(field));
@@ -187,6 +205,30 @@ class Item {
     throw badRequest(`Cannot read ${this.what}: ${form}`);
   }
 
+  /** Those of these keys that are given. */
+  keys<Name extends string>(names: readonly Name[]): { readonly [name in Name]?: Key } {
+    const given = names.filter((name) => this.has(name) || this.has(`${name}64`));
+    return Object.fromEntries(given.map((name) => [name, this.key(name)])) as { [name in Name]?: Key };
+  }
+
+  /** An object with bounds, or with one of `flags` set to true. */
+  range(name: string, flags: readonly string[] = []): KeyBounds {
+    const given = this.get(name);
+    if (!isPlain(given) || given instanceof JsonNumber) {
+      return this.#refuse(name, 'a range such as {"prefix":"a/"}');
+    }
+    const range = given instanceof Item ? given : new Item(this.what, new Map(Object.entries(given)), []);
+    const bounds = ["prefix", "start", "end"] as const;
+    const flag = flags.find((flag) => range.get(flag) === true);
+    const known = flag === undefined ? bounds.flatMap((bound) => [bound, `${bound}64`]) : [flag];
+    const unknown = range.names.find((field) => !known.includes(field));
+    if (unknown === undefined) return flag === undefined ? range.keys(bounds) : { [flag]: true };
+    throw badRequest(
+      `Cannot use field ${quote(unknown)} in the range of ${this.what}: it may have ${known.join(", ")}`,
+      { field: unknown },
+    );
+  }
+
   number(name: string): number | undefined {
     const value = this.get(name);
     if (value === undefined && !this.has(name)) return undefined;
@@ -243,15 +285,18 @@ const defaultTypes: Readonly<Record<string, string>> = {
 };
 const utf8 = new TextEncoder();
 
-function jsonItem(json: Uint8Array, part: Part, kind: string, index: number): Item {
-  const what = `${kind} ${index}`;
+const ranges: readonly string[] = ["range", "deleteRange"];
+
+/** `nested`: the fields that may hold an object. */
+function jsonItem(json: Uint8Array, part: Part, what: string, nested: readonly string[] = []): Item {
   if (!isObject(json, part)) throw badRequest(`Cannot read ${what}: not a JSON object`);
   const fields = new Map<string, unknown>();
   for (const field of partsOf(json, part)) {
     const { key, from, to } = field;
     if (fields.has(key)) throw badRequest(`Cannot use field ${quote(key)} of ${what}: it is given twice`);
+    if (nested.includes(key) && isObject(json, field)) fields.set(key, jsonItem(json, field, what));
     // Stored as it was sent, so numbers keep all digits.
-    fields.set(key, key === "json" ? json.subarray(from, to) : scalarAt(json, field));
+    else fields.set(key, key === "json" ? json.subarray(from, to) : scalarAt(json, field));
   }
   return new Item(what, fields, jsonValue);
 }
@@ -265,12 +310,13 @@ class JsonNumber {
   }
 }
 
-/** Text, a number or null. Any other value is undefined, since only the field `json` accepts it. */
+/** Text, a number, true or null. Any other value is undefined, since only the field `json` accepts it. */
 function scalarAt(json: Uint8Array, part: Part): unknown {
   const text = textAt(json, part);
   // No valid number is longer.
   if (text !== null || part.to - part.from > 64) return text ?? undefined;
   const word = String.fromCharCode(...json.subarray(part.from, part.to));
+  if (word === "true") return true;
   return word === "null" ? null : /^[-0-9]/.test(word) ? new JsonNumber(word) : undefined;
 }
 

@@ -98,7 +98,10 @@ export class ServerContext {
   constructor(access: Access, options: HttpOptions = {}) {
     this.access = access;
     this.options = options;
-    this.limits = { ...defaultHttpLimits, ...access.limits, ...options.limits };
+    // The body of a batch grows with the largest value.
+    const growth = Math.max(1, access.limits.batchBytesMax / defaultHttpLimits.batchBytesMax);
+    const batchBodyBytesMax = growth * defaultHttpLimits.batchBodyBytesMax;
+    this.limits = { ...defaultHttpLimits, ...access.limits, batchBodyBytesMax, ...options.limits };
     this.responses = options.responses ?? new LargeResponses();
   }
 

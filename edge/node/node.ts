@@ -131,7 +131,7 @@ export class LocalNode implements LocalCarillon {
     this.#ownToken = [options.token ?? []].flat()[0];
     this.#resolved = resolved;
     this.#node = node;
-    this.#services = servicesOf(node, (message) => options.onNotice?.(message));
+    this.#services = servicesOf(node, (message) => options.onNotice?.(message), resolved.serviceLimits);
     this.#credentials = new CredentialStore({
       kv: this.#services.cluster,
       isUpgraded: () => this.#services.supports(2),
@@ -502,6 +502,7 @@ export class LocalNode implements LocalCarillon {
       get nodes() {
         return topology.nodes;
       },
+      limits: this.#resolved.serviceLimits,
       admission: this.#admission,
       events: this.#events,
       health: this.#health,

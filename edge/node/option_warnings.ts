@@ -63,6 +63,7 @@ const known: Known<NodeOptions> = {
   delays: true,
   readyWithinMs: true,
   checkpoints: nested<typeof checkpoints>("checkpoints", checkpoints),
+  store: nested<NonNullable<NodeOptions["store"]>>("store", { valueKb: true, historyMb: true }),
   onEvent: true,
   onNotice: true,
   onCrash: true,

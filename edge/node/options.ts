@@ -5,6 +5,7 @@ import type { CarillonWithAdmin } from "../admin/api.ts";
 import type { CheckpointLimits } from "../checkpoints/limits.ts";
 import type { PublicKeys } from "../cluster/document.ts";
 import type { Address } from "../config/read.ts";
+import type { StoreSettings } from "../config/store.ts";
 import type { LinkSettings, TlsSettings } from "../config.ts";
 import type { TokenCredential } from "../credentials/record.ts";
 import type { Happening, NodeEvent } from "../health/event.ts";
@@ -59,6 +60,8 @@ export interface NodeOptions {
    * edge/checkpoints/limits.ts.
    */
   readonly checkpoints?: Partial<CheckpointLimits>;
+  /** The largest value, and the length of the history. */
+  readonly store?: StoreSettings;
   /** Receives every node event, the same as `/v1/events`. */
   readonly onEvent?: (event: NodeEvent) => void;
   /** Receives log messages for the operator. By default they are discarded. */

@@ -36,6 +36,8 @@ export class PeerReads {
     kv.read = (key, options) =>
       this.#peer(options)?.then(({ kv }) => kv.read(key, options)) ?? read(key, options);
     kv.scan = (options) => this.#peer(options)?.then(({ kv }) => kv.scan(options)) ?? scan(options);
+    const count = kv.count.bind(kv);
+    kv.count = (options) => this.#peer(options)?.then(({ kv }) => kv.count(options)) ?? count(options);
   }
 
   /** Like `coverKv`, for a log. Returns the log. */

@@ -3,8 +3,10 @@ import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { Durability } from "../../core/node.ts";
 import { type NodeSpec, parseTopology, type Topology } from "../../core/topology.ts";
+import type { ServiceLimits } from "../../services/limits.ts";
 import { asOrigin } from "../config/origins.ts";
 import { type Address, asAddress, isLoopback } from "../config/read.ts";
+import { storeLimits } from "../config/store.ts";
 import { delayBetween } from "../config/tables.ts";
 import type { NodeInfo } from "../cluster/changes.ts";
 import { type ClusterDocument, withMeta } from "../cluster/document.ts";
@@ -21,6 +23,7 @@ export interface ResolvedOptions {
   readonly durability: Durability;
   /** Origins allowed to use the HTTP API, besides the node's own. */
   readonly origins: readonly string[];
+  readonly serviceLimits: Partial<ServiceLimits>;
 }
 
 /**
@@ -64,6 +67,7 @@ export function resolveOptions(options: NodeOptions, saved: Saved | null): Resol
     self: own.id,
     advertised: advertisedOf(configured, own),
     origins,
+    serviceLimits: storeLimits(options.store),
   };
 }
 

@@ -1,4 +1,5 @@
 /** Creates the services of a node in this process, and runs their timers for expiry and log retention. */
+import type { ServiceLimits } from "../../services/limits.ts";
 import { createServices, type Services } from "../../services/services.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { later } from "../timer.ts";
@@ -14,13 +15,18 @@ const trimEveryMs = 3_000;
 const graceMs = 1_000;
 
 /** The services receive no deliveries before `start` is called. `log` receives unexpected errors. */
-export function servicesOf(node: RunningNode, log: (message: string) => void): Services {
+export function servicesOf(
+  node: RunningNode,
+  log: (message: string) => void,
+  limits: Partial<ServiceLimits>,
+): Services {
   const services = createServices(node.orderer, {
     after: later,
     now: () => runtime.clock.now().wall,
     encodeCbor,
     decodeCbor,
     checksum: runtime.crc32,
+    limits,
     held: true,
     warn: warnOnce,
   });

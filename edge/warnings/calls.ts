@@ -51,6 +51,7 @@ const checkedKv = checking<api.Kv>("kv.", {
   lock: { takes: [null, lock] },
   scan: { takes: [scan] },
   list: { takes: [scan] },
+  count: { takes: [{ ...kvRead, ...bounds }] },
   watch: { takes: [range, watch] },
 });
 
@@ -82,6 +83,9 @@ const ttl: OptionsOf<api.Txn["put"], 2> = { ttlMs: true };
 const checkedTxn = checking<api.Txn>("txn.", {
   check: { takes: [] },
   checkValue: { takes: [] },
+  checkRange: { takes: [bounds] },
+  deleteRange: { takes: [deleted, {}] },
+  add: { takes: [null, null, { ...ttl, suffix: true }] },
   put: { takes: [null, null, ttl] },
   delete: { takes: [null, {}] },
   increment: { takes: [null, null, ttl] },

@@ -160,12 +160,7 @@ export interface KvReadOptions extends ReadOptions {
   readonly at?: Version;
 }
 
-export interface ScanOptions extends KvReadOptions {
-  readonly prefix?: Key;
-  /** The lower bound, inclusive. */
-  readonly start?: Key;
-  /** The upper bound, exclusive. */
-  readonly end?: Key;
+export interface ScanOptions extends KvReadOptions, KeyBounds {
   /** Entries per page: default 1 000, at most 10 000. */
   readonly limit?: number;
   /** The `cursor` of the previous page. */
@@ -186,14 +181,26 @@ export interface Page {
   readonly position: Version;
 }
 
-/** The keys to watch: either one `key`, or those matching all other fields. `{}` watches every key. */
-export interface WatchRange {
-  readonly key?: Key;
+/** The keys that match all given fields. */
+export interface KeyBounds {
   readonly prefix?: Key;
   /** The lower bound, inclusive. */
   readonly start?: Key;
   /** The upper bound, exclusive. */
   readonly end?: Key;
+}
+
+export interface CountOptions extends KvReadOptions, KeyBounds {}
+
+export interface Counted {
+  readonly count: number;
+  /** The position of the snapshot that was counted. */
+  readonly position: Version;
+}
+
+/** The keys to watch: either one `key`, or those matching all other fields. `{}` watches every key. */
+export interface WatchRange extends KeyBounds {
+  readonly key?: Key;
 }
 
 export interface WatchOptions {
@@ -225,6 +232,14 @@ export type Change =
    * from.
    */
   | { readonly kind: "caught-up"; readonly position: Version };
+
+export interface Watch extends AsyncIterable<Change> {
+  /**
+   * Asks how far the watch has got: it will yield a `caught-up` that covers every write completed before this
+   * call. Several requests may share one.
+   */
+  requestProgress(): void;
+}
 
 /** A key-value store with ordered keys. Reads and writes are linearizable by default. */
 export interface Kv {
@@ -263,7 +278,7 @@ export interface Kv {
   /**
    * Deletes all entries in a range, atomically within each group. More than 10 000 entries in one group are
    * deleted in several steps, so that other requests are not delayed; readers can see the intermediate
-   * states.
+   * states. In a transaction, `deleteRange` is atomic at any size.
    */
   deleteRange(range: DeletedRange, options?: CallOptions): Promise<RangeDeleted>;
   /**
@@ -278,6 +293,8 @@ export interface Kv {
    * snapshot only if `at` is given.
    */
   list(options?: ScanOptions): AsyncIterable<Entry>;
+  /** Counts the entries of a range at one position, without reading their values. */
+  count(options?: CountOptions): Promise<Counted>;
   /**
    * Streams every change to the keys exactly once, in position order, including across groups.
    *
@@ -285,5 +302,5 @@ export interface Kv {
    * change only after the first `caught-up`, and only if the change has no `more`. If the next changes are no
    * longer in the history, the iteration throws `compacted`, with the `oldest` position to resume from.
    */
-  watch(range: WatchRange, options?: WatchOptions): AsyncIterable<Change>;
+  watch(range: WatchRange, options?: WatchOptions): Watch;
 }

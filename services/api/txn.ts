@@ -1,5 +1,5 @@
 /** The interface of transactions. */
-import type { Entry } from "./kv.ts";
+import type { DeletedRange, Entry, KeyBounds } from "./kv.ts";
 import type { IdempotentOptions, Key, Value, Version } from "./common.ts";
 
 /**
@@ -15,10 +15,22 @@ export interface Txn<Results extends Outcomes = Outcomes> {
   check(key: Key, expected: Pick<Entry, "version"> | Version | null): this;
   /** Requires that the entry has this value and content type, whatever its version. */
   checkValue(key: Key, value: Value): this;
+  /**
+   * Requires that the range has the same entries as at `since`, usually the `position` of a scan: none was
+   * written, inserted or deleted. It also fails if the node's history no longer reaches back that far.
+   */
+  checkRange(range: KeyBounds, since: Version): this;
   /** Creates or overwrites an entry. */
   put: Adds<this, [key: Key, value: Value, options?: Expiring], "put">;
   /** Deletes an entry, if it exists. */
   delete: Adds<this, [key: Key], "delete">;
+  /**
+   * Deletes all entries of a range, however many. Later operations may write into the range, but not read or
+   * count in it, and earlier ones may not write into it.
+   */
+  deleteRange: Adds<this, [range: DeletedRange], "deleteRange">;
+  /** Creates an entry whose key is `prefix`, the position of the transaction, and `suffix`, like `kv.add`. */
+  add: Adds<this, [prefix: Key, value: Value, options?: Expiring & { readonly suffix?: Key }], "add">;
   /** Adds to the number in an entry, like `kv.increment`. */
   increment: Adds<this, [key: Key, by?: number | bigint, options?: Expiring], "number">;
   /** An alias of `increment`. */
@@ -85,7 +97,7 @@ export type TxnResult<Results extends Outcomes = Outcomes> =
   | {
     readonly ok: false;
     readonly position: Version;
-    /** The failed checks, numbered from 0 in call order, each with the version that it found. */
+    /** The failed checks, numbered from 0 in call order, each with the version that it found (in a range: a newest one). */
     readonly failed: readonly { readonly check: number; readonly version: Version | null }[];
     /** Set if this is the stored result of an earlier request with the same idempotency key. */
     readonly replayed?: true;
@@ -94,6 +106,8 @@ export type TxnResult<Results extends Outcomes = Outcomes> =
 export type TxnOutcome =
   | { readonly kind: "put" }
   | { readonly kind: "delete"; readonly existed: boolean }
+  | { readonly kind: "deleteRange"; readonly deleted: number }
+  | { readonly kind: "add"; readonly key: string; readonly keyBytes: Uint8Array }
   /** The entry's new value, and its expiry time if it has a TTL. */
   | { readonly kind: "number"; readonly value: number; readonly expiresAtMs?: number }
   | { readonly kind: "append"; readonly offset: number }

@@ -17,6 +17,7 @@ export const kvWrites: Writes<Kv> = {
   read: null,
   scan: null,
   list: null,
+  count: null,
   watch: null,
 };
 

@@ -51,6 +51,14 @@ export function scanAt(
   return pastOf(hosted, at, range)?.scan(range) ?? hosted.machine.scan(range);
 }
 
+export function countAt(hosted: Hosted<KvMachine>, at: Position | null, range: KeyRange): number {
+  const past = pastOf(hosted, at, range);
+  // Commands that changed no key have often been applied since, and the index alone is much faster.
+  return past === null || comparePositions(hosted.machine.history.newest, at!) <= 0
+    ? hosted.machine.count(range)
+    : past.count(range);
+}
+
 /** Returns null if the current state is the requested one. */
 function pastOf(
   { replica, machine }: Hosted<KvMachine>,

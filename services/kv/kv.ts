@@ -2,12 +2,12 @@
  * The implementation of `Kv`: validates arguments, picks the partition, orders writes, and waits before
  * reads.
  */
-import { CarillonError } from "../../core/errors.ts";
 import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
 import type {
   Added,
   CallOptions,
-  Change,
+  Counted,
+  CountOptions,
   DeletedRange,
   DeleteResult,
   Entry,
@@ -28,6 +28,7 @@ import type {
   Txn,
   Value,
   Version,
+  Watch,
   WatchOptions,
   WatchRange,
   WriteOptions,
@@ -47,6 +48,9 @@ import { kvService } from "../machines/command.ts";
 import type { Hosted } from "../replica/replicas.ts";
 import { passedByAll } from "../call/strict.ts";
 import { parseValue } from "../call/values.ts";
+import { addedRange, positionDigits } from "../machines/txn/ranges.ts";
+import { groupOfAdded } from "./added.ts";
+import { count } from "./count.ts";
 import { arrived } from "./arrived.ts";
 import { parseAt, readAt, waitingFor } from "./at.ts";
 import {
@@ -61,7 +65,7 @@ import { requiredVersion } from "./condition.ts";
 import { KvEntry } from "./entry.ts";
 import { deleteRange } from "./delete_range.ts";
 import { OverwrittenEntry } from "./overwritten.ts";
-import { parseKey } from "../machines/keys.ts";
+import { parseBounds, parseKey } from "../machines/keys.ts";
 import { takeLock } from "./lock.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import type { MoveResult } from "../machines/kv/moves.ts";
@@ -124,18 +128,17 @@ export class KvStore implements Kv {
   async add(prefix: Key, value: Value, options?: LastingOptions): Promise<Added> {
     const { limits, cbor, upgraded } = this.#context;
     const binary = parseKey(prefix, limits.keyBytesMax - positionDigits);
-    const [first, last] = [`${binary}0`, `${binary}g`];
-    // Every key that the position could produce must belong to the group that orders the command.
-    const [part, ...others] = this.#partitions.within(first, last, false);
-    if (part?.from !== first || part.to !== last || others.length > 0) {
-      const why = "the keys with this prefix do not all belong to one group";
-      throw new CarillonError("no-partition", `Cannot add to ${quoted(binary)}: ${why}; use another prefix`);
-    }
+    groupOfAdded(this.#partitions, binary);
     const { type, bytes } = parseValue(value, cbor, limits);
     const what = (): string => `add to ${quoted(binary)}`;
     const ttl = await parseTtl(this.#context, options?.ttlMs, what, options);
     await upgraded.check(what, options);
-    const reply = await this.#order(first, "add to", encodeAdd(binary, type, bytes, ttl), options);
+    const reply = await this.#order(
+      addedRange(binary).from,
+      "add to",
+      encodeAdd(binary, type, bytes, ttl),
+      options,
+    );
     const version = formatPosition(reply.position);
     const added = binary + version;
     return {
@@ -213,7 +216,14 @@ export class KvStore implements Kv {
     } while (cursor !== undefined);
   }
 
-  watch(range: WatchRange, options?: WatchOptions): AsyncIterable<Change> {
+  async count(options?: CountOptions): Promise<Counted> {
+    const range = parseBounds(options ?? {}, this.#context.limits);
+    const counted = await count(this.#context, this.#partitions, range, options);
+    await passedByAll(this.#context, counted.position, "none", () => "count keys", options);
+    return { count: counted.count, position: formatPosition(counted.position) };
+  }
+
+  watch(range: WatchRange, options?: WatchOptions): Watch {
     return watch(this.#context, this.#partitions, range, options);
   }
 
@@ -320,9 +330,6 @@ export class KvStore implements Kv {
     return stored === null ? null : new KvEntry(stored, this.#context.cbor);
   }
 }
-
-/** The length of a formatted position. */
-const positionDigits = 20;
 
 type OrderedResult = Exclude<KvResult, { kind: "bad-request" | "moved" | MoveResult["kind"] }>;
 type RefusedResult = Extract<KvResult, { kind: "refused" | "lost" }>;

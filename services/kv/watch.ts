@@ -10,7 +10,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { before, comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
 import { metaId } from "../../core/topology.ts";
-import type { Change, WatchOptions, WatchRange } from "../api.ts";
+import type { Change, Watch, WatchOptions, WatchRange } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { Feed } from "../stream/feed.ts";
 import { followHistory } from "../call/history_check.ts";
@@ -38,7 +38,7 @@ export function watch(
   partitions: Partitions,
   range: WatchRange,
   options: WatchOptions | undefined,
-): Feed<Change> {
+): Feed<Change> & Watch {
   if (context.requests.closed) throw new CarillonError("closed", "Cannot watch: this node is closed");
   const keys = parseRange(range, context.limits);
   const after = options?.after === undefined ? null : parseAfter(options.after);
@@ -50,7 +50,7 @@ export function watch(
   }
   const parts = Array.from(groups, (group) => new WatchedPartition(context.replicas.kv(group)));
   const watcher = new Watcher(context, parts, keys, after, options?.signal);
-  return watcher.open({
+  const feed = watcher.open({
     areKnown: () =>
       owned.every(({ from, to, group }) =>
         partitions.within(from, to, false).every((now) => now.group === group)
@@ -61,6 +61,7 @@ export function watch(
         return !moves.isEmpty && moves.leftOf(part) !== null;
       }),
   });
+  return Object.assign(feed, { requestProgress: () => watcher.requestProgress() });
 }
 
 /**
@@ -155,6 +156,12 @@ class Watcher {
   #waiting = false;
   /** The position at which to emit `caught-up`; null if none is due. */
   #caughtUpAt: Position | null = null;
+  /** Cancels the confirmations for a progress request; null if none is pending. */
+  #cancelProgress: (() => void)[] | null = null;
+  /** Another request arrived meanwhile, which those confirmations may not cover. */
+  #isProgressQueued = false;
+  /** A request is confirmed, and its `caught-up` is not scheduled yet. */
+  #isProgressDue = false;
   #stopped = false;
   #haveLeft = (): boolean => false;
 
@@ -205,6 +212,21 @@ class Watcher {
       );
     }
     return this.#feed;
+  }
+
+  requestProgress(): void {
+    this.#isProgressQueued = this.#cancelProgress !== null;
+    if (this.#isProgressQueued || this.#stopped) return;
+    let left = this.#parts.length;
+    const confirmed = this.#feed.guard(() => {
+      if (--left > 0) return;
+      this.#cancelProgress = null;
+      this.#isProgressDue = true;
+      if (this.#isProgressQueued) this.requestProgress();
+      this.#feed.wake();
+    });
+    const cancels: (() => void)[] = this.#cancelProgress = [];
+    for (const { replica } of this.#parts) cancels.push(replica.confirm(replica.groups, confirmed));
   }
 
   /**
@@ -259,6 +281,7 @@ class Watcher {
     this.#unlisten = [];
     this.#cancelHistoryCheck();
     this.#cancelParked();
+    for (const cancel of this.#cancelProgress ?? []) cancel();
     for (const part of this.#parts) part.cancel?.();
   }
 
@@ -335,7 +358,9 @@ class Watcher {
     for (const part of this.#parts) {
       if (part.head !== null && (best === null || comparePositions(part.head, best.head!) < 0)) best = part;
     }
-    if (best === null && this.#caughtUpAt === null && this.#unconfirmed === 0 && this.#isStale()) {
+    const isFree = this.#caughtUpAt === null && this.#unconfirmed === 0;
+    if (isFree && (this.#isProgressDue || best === null && this.#isStale())) {
+      this.#isProgressDue = false;
       this.#caughtUpAt = this.#furthest();
     }
     const caughtUpAt = this.#caughtUpAt;

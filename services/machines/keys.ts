@@ -1,6 +1,6 @@
 /** Validates callers' keys and key ranges, and converts them to binary strings. */
 import { CarillonError } from "../../core/errors.ts";
-import type { DeletedRange, Key, WatchRange } from "../api.ts";
+import type { DeletedRange, Key, KeyBounds, WatchRange } from "../api.ts";
 import type { ServiceLimits } from "../limits.ts";
 import { binaryString } from "../memory/bytes.ts";
 import { textBinary } from "../memory/text.ts";
@@ -84,6 +84,18 @@ export function parseRange(range: WatchRange, { keyBytesMax }: Pick<ServiceLimit
     if (to === null || behind !== null && behind < to) to = behind;
   }
   return { from, to };
+}
+
+/** Like `parseRange`, for a range that has no field `key`. */
+export function parseBounds(bounds: KeyBounds, limits: Pick<ServiceLimits, "keyBytesMax">): KeyRange {
+  if (typeof bounds !== "object" || bounds === null) {
+    throw new CarillonError(
+      "bad-request",
+      "Cannot use this as a range: specify { prefix } or { start, end }",
+    );
+  }
+  const { prefix, start, end } = bounds;
+  return parseRange({ prefix, start, end } as WatchRange, limits);
 }
 
 /** Throws `bad-request` for a range without any bound, unless `everything` is asked for. */

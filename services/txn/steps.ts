@@ -4,10 +4,28 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Position } from "../../core/position.ts";
-import type { Entry, IdempotentOptions, Key, Txn, TxnResult, Value, Version } from "../api.ts";
+import type {
+  DeletedRange,
+  Entry,
+  IdempotentOptions,
+  Key,
+  KeyBounds,
+  Txn,
+  TxnResult,
+  Value,
+  Version,
+} from "../api.ts";
 import { refuseIdempotencyKey } from "../call/idempotency.ts";
 import { versionOf } from "../kv/condition.ts";
-import { parseBound, parseKey } from "../machines/keys.ts";
+import {
+  type KeyRange,
+  overlap,
+  parseBound,
+  parseBounds,
+  parseErased,
+  parseKey,
+  prefixEnd,
+} from "../machines/keys.ts";
 import { checkTtl } from "../kv/ttl.ts";
 import type { ServiceLimits } from "../limits.ts";
 import { parseLogName } from "../log/names.ts";
@@ -17,6 +35,7 @@ import { parseAfter, parseCount } from "../call/parse.ts";
 import { type Cbor, parseValue } from "../call/values.ts";
 import type { How } from "../machines/txn/command.ts";
 import { parseOperand } from "../machines/txn/numbers.ts";
+import { addedRange, positionDigits } from "../machines/txn/ranges.ts";
 import { isRead } from "../machines/txn/reads.ts";
 
 /**
@@ -29,6 +48,9 @@ export type Step =
     | { readonly kind: "check"; readonly version: Position | null }
     | { readonly kind: "value"; readonly content: Content }
     | { readonly kind: "put"; readonly micros: number; readonly content: Content }
+    | { readonly kind: "unchanged"; readonly to: string | null; readonly since: Position }
+    | { readonly kind: "add"; readonly micros: number; readonly content: Content; readonly suffix: string }
+    | { readonly kind: "erase"; readonly to: string | null }
     | { readonly kind: "delete" | "get" }
     | { readonly kind: "number"; readonly how: How; readonly value: number; readonly micros: number }
     | { readonly kind: "append"; readonly content: Content }
@@ -68,6 +90,11 @@ export abstract class Steps implements Txn<never> {
     return this.#check({ kind: "value", key: this.#key(key), content: this.#content(value) });
   }
 
+  checkRange(range: KeyBounds, since: Version): this {
+    const { from, to } = parseBounds(range, this.#limits);
+    return this.#check({ kind: "unchanged", key: from, to, since: parseAfter(since) });
+  }
+
   put(key: Key, value: Value, options?: { readonly ttlMs?: number }): this {
     const micros = microsOf(options);
     return this.#add({ kind: "put", key: this.#key(key), content: this.#content(value), micros });
@@ -75,6 +102,17 @@ export abstract class Steps implements Txn<never> {
 
   delete(key: Key): this {
     return this.#add({ kind: "delete", key: this.#key(key) });
+  }
+
+  deleteRange(range: DeletedRange): this {
+    const { from, to } = parseErased(range, this.#limits);
+    return this.#add({ kind: "erase", key: from, to });
+  }
+
+  add(prefix: Key, value: Value, options?: { readonly ttlMs?: number; readonly suffix?: Key }): this {
+    const key = parseKey(prefix, this.#limits.keyBytesMax - positionDigits);
+    const suffix = parseBound(options?.suffix ?? "", this.#limits.keyBytesMax - positionDigits - key.length);
+    return this.#add({ kind: "add", key, suffix, content: this.#content(value), micros: microsOf(options) });
   }
 
   increment(key: Key, by: number | bigint = 1, options?: { readonly ttlMs?: number }): this {
@@ -137,6 +175,7 @@ export abstract class Steps implements Txn<never> {
     if (steps.length === 0) throw new CarillonError("bad-request", `Cannot ${what()}: it has no operations`);
     if (reads(steps)) refuseIdempotencyKey(options, what(), whyNotRead);
     refuseTwice(steps);
+    refuseDependent(steps);
     return steps;
   }
 
@@ -186,7 +225,14 @@ export function reads(steps: readonly Step[]): boolean {
 }
 
 export function isCheck({ kind }: Step): boolean {
-  return kind === "check" || kind === "value";
+  return kind === "check" || kind === "value" || kind === "unchanged";
+}
+
+/** The keys that a step may touch. Not for an append. */
+export function rangeOf(step: Step): KeyRange {
+  const { kind, key } = step;
+  if (kind === "add") return addedRange(key);
+  return { from: key, to: "to" in step ? step.to : kind === "list" ? prefixEnd(key) : `${key}\0` };
 }
 
 export function writes(steps: readonly Step[]): boolean {
@@ -208,8 +254,10 @@ function tooMany(things: string): CarillonError {
 /** A second write to a key would hide the first, and a number would have two values at one version. */
 function refuseTwice(steps: readonly Step[]): void {
   const written = new Set<string>();
-  for (const { kind, key } of steps) {
-    if (kind !== "put" && kind !== "delete" && kind !== "number") continue;
+  for (const step of steps) {
+    const { kind } = step;
+    if (kind !== "put" && kind !== "delete" && kind !== "number" && kind !== "add") continue;
+    const key = kind === "add" ? `${step.key}<position>${step.suffix}` : step.key;
     if (written.has(key)) {
       throw new CarillonError(
         "bad-request",
@@ -217,5 +265,26 @@ function refuseTwice(steps: readonly Step[]): void {
       );
     }
     written.add(key);
+  }
+}
+
+/** Replicas compute numbers, and the size of reads, before they apply anything. A range must not change these. */
+function refuseDependent(steps: readonly Step[]): void {
+  for (const step of steps) {
+    if (step.kind !== "erase" && step.kind !== "add") continue;
+    const range = rangeOf(step);
+    const depends = (other: Step): boolean => {
+      const { kind, number, key } = other;
+      if (step.kind === "add") {
+        return kind === "number" && key.length === step.key.length + positionDigits + step.suffix.length;
+      }
+      return kind === "number" || (number < step.number ? kind === "put" || kind === "add" : isRead(other));
+    };
+    const other = steps.find((other) => depends(other) && overlap(range, rangeOf(other)));
+    if (other === undefined) continue;
+    const why = step.kind === "add"
+      ? `may write the key that operation ${step.number} adds`
+      : `uses keys that operation ${step.number} deletes; read them before the deletion, and put them after it`;
+    throw new CarillonError("bad-request", `Cannot ${what()}: operation ${other.number} ${why}`);
   }
 }

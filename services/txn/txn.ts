@@ -7,24 +7,27 @@ import type { Entry, IdempotentOptions, TxnOutcome, TxnResult, Version } from ".
 import type { Context } from "../call/context.ts";
 import { replayed } from "../call/idempotency.ts";
 import { KvEntry } from "../kv/entry.ts";
-import { prefixEnd } from "../machines/keys.ts";
+import { groupOfAdded } from "../kv/added.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import { remapped } from "../kv/remapped.ts";
 import { find, findAgain, withoutConsistency } from "../log/find.ts";
 import type { Homed } from "../machines/log/command.ts";
-import { binaryString } from "../memory/bytes.ts";
+import { binaryBytes, binaryString } from "../memory/bytes.ts";
+import { binaryText } from "../memory/text.ts";
+import { movedKey } from "../machines/txn/ranges.ts";
+import { countSince, partsOf } from "./ranges.ts";
 import type { Content } from "../memory/content.ts";
 import { orderParts } from "../call/order.ts";
 import { readable } from "../call/blocked.ts";
 import { keyClaim } from "../machines/parking/claims.ts";
-import type { Partition, Partitions } from "../call/partitions.ts";
+import type { Partitions } from "../call/partitions.ts";
 import { ready, within } from "../call/ready.ts";
 import { txnService } from "../machines/command.ts";
 import { encodeTxn, type Known, type Operation } from "../machines/txn/command.ts";
 import { committed, forgotten, inexact, noNumber, readsTooMuch, rounded } from "./errors.ts";
 import type { Done, TxnResult as Applied } from "../machines/txn/machine.ts";
 import { combine, isSafe, parseExact } from "../machines/txn/numbers.ts";
-import { isCheck, reads, type Step, Steps, what, writes } from "./steps.ts";
+import { isCheck, rangeOf, reads, type Step, Steps, what, writes } from "./steps.ts";
 import { checkColocated } from "./colocation.ts";
 import type { Reply } from "../machines/machine.ts";
 import type { Failed } from "../machines/txn/decision.ts";
@@ -99,7 +102,7 @@ export class Transaction extends Steps {
       }
       case "list": {
         const { kind, limit } = step;
-        return this.#partsOf(key).map(({ from, to, group }) => ({
+        return partsOf(this.#partitions, rangeOf(step)).map(({ from, to, group }) => ({
           kind,
           number,
           group,
@@ -109,6 +112,27 @@ export class Transaction extends Steps {
           ...limited,
         }));
       }
+      case "erase":
+        return partsOf(this.#partitions, rangeOf(step)).map(({ from, ...part }) => ({
+          ...step,
+          ...part,
+          key: from,
+        }));
+      case "unchanged":
+        return await Promise.all(
+          partsOf(this.#partitions, rangeOf(step)).map(async ({ from, to, group }) => {
+            const count = await countSince(
+              this.#context,
+              this.#partitions,
+              { from, to },
+              step.since,
+              options,
+            );
+            return { ...step, key: from, to, group, count };
+          }),
+        );
+      case "add":
+        return { ...step, kind: "put", group: groupOfAdded(this.#partitions, key) };
       case "get":
         return { kind: "get", number, group: this.#partitions.groupOf(key), key, ...limited };
       case "value": {
@@ -133,20 +157,9 @@ export class Transaction extends Steps {
 
   /** The groups that are known before the logs have been looked up. */
   #groupsOf(steps: readonly Step[]): GroupId[] {
-    return steps.flatMap(({ kind, key }) =>
-      kind === "append"
-        ? []
-        : kind === "list"
-        ? this.#partsOf(key).map(({ group }) => group)
-        : [this.#partitions.groupOf(key)]
+    return steps.flatMap((step) =>
+      step.kind === "append" ? [] : partsOf(this.#partitions, rangeOf(step)).map(({ group }) => group)
     );
-  }
-
-  /** The parts of a prefix that belong to a group. Throws `no-partition` if there is none. */
-  #partsOf(prefix: string): Partition[] {
-    const parts = this.#partitions.within(prefix, prefixEnd(prefix), false);
-    if (parts.length === 0) this.#partitions.groupOf(prefix);
-    return parts;
   }
 
   /** `groups`: the other groups of the transaction. */
@@ -255,9 +268,10 @@ export class Transaction extends Steps {
     }
     const isDone = first!.replayed === true;
     if (isDone || replies.some(({ result }) => result.kind === "moved")) {
-      const left = operations.find(({ kind, group, key }) =>
-        kind !== "append" && context.replicas.kv(group).machine.moves.hasLeft(key)
-      );
+      const [left] = operations.flatMap((one) => {
+        const key = movedKey(context.replicas.kv(one.group).machine, one);
+        return key === null ? [] : [{ key, group: one.group }];
+      });
       if (left !== undefined) {
         // The result for keys that have moved since is stored in their new group.
         const rest = withoutConsistency(options);
@@ -280,7 +294,12 @@ export class Transaction extends Steps {
     }
     if (done.some((one) => one.kind === "number" && !isSafe(one.value))) throw rounded(position);
     try {
-      return { ok: true, position, results: await this.#outcomes(steps, done, options), ...replayed(first!) };
+      return {
+        ok: true,
+        position,
+        results: await this.#outcomes(steps, done, position, options),
+        ...replayed(first!),
+      };
     } catch (error) {
       throw writes(steps) ? committed(error, position) : error;
     }
@@ -289,6 +308,7 @@ export class Transaction extends Steps {
   async #outcomes(
     steps: readonly Step[],
     all: readonly Done[],
+    position: Version,
     options: IdempotentOptions | undefined,
   ): Promise<TxnOutcome[]> {
     const entry = (stored: Stored): Entry => new KvEntry(stored, this.#context.cbor);
@@ -308,7 +328,16 @@ export class Transaction extends Steps {
       } else if (outcome.kind === "number") {
         const { deadline, ...counted } = outcome;
         outcomes[number] = deadline === undefined ? counted : { ...counted, expiresAtMs: unixMs(deadline) };
+      } else if (outcome.kind === "erase") {
+        const before = outcomes[number];
+        const deleted = (before?.kind === "deleteRange" ? before.deleted : 0) + outcome.deleted;
+        outcomes[number] = { kind: "deleteRange", deleted };
       } else outcomes[number] = outcome;
+    }
+    for (const step of steps) {
+      if (step.kind !== "add") continue;
+      const key = step.key + position + step.suffix;
+      outcomes[step.number] = { kind: "add", key: binaryText(key), keyBytes: binaryBytes(key) };
     }
     const limits = steps.flatMap((step) => step.kind === "list" ? [[step.number, step.limit] as const] : []);
     for (const [number, limit] of limits) {
@@ -344,6 +373,10 @@ function asked(step: Step): Operation {
       };
     case "list":
       return { ...step, group: 0, to: null };
+    case "unchanged":
+      return { ...step, group: 0, count: 0 };
+    case "add":
+      return { ...step, group: 0, kind: "put" };
     default:
       return { ...step, group: 0 } as Operation;
   }

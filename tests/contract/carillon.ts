@@ -7,6 +7,7 @@ import { type Carillon, type CarillonError, open } from "../../mod.ts";
 import { elapse, until } from "../harness/until.ts";
 import { equal, ok, rejects, test } from "./check.ts";
 import { expiring } from "./expiring.ts";
+import { ranges } from "./ranges.ts";
 import { transactions } from "./txn.ts";
 import { watches } from "./watches.ts";
 
@@ -58,6 +59,7 @@ export function carillon(runtime: Runtime): void {
     watches(fact);
     expiring(fact);
     transactions(fact);
+    ranges(fact);
     edges(fact);
   }
 }
@@ -383,7 +385,7 @@ function streams(fact: Fact): void {
 function edges(fact: Fact): void {
   fact("invalid requests are refused with their error codes", async (carillon) => {
     await rejects(carillon.kv.put("", "x"), "bad-key");
-    await rejects(carillon.kv.put("k".repeat(2_049), "x"), "too-large");
+    await rejects(carillon.kv.put("k".repeat(2_177), "x"), "too-large");
     await rejects(carillon.kv.put("k", "x", { ifVersion: "not a version" }), "bad-position");
     await rejects(carillon.kv.put("k", new Uint8Array((1 << 20) + 1)), "too-large");
     await rejects(carillon.kv.scan({ cursor: "nonsense" }), "bad-cursor");

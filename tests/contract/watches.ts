@@ -113,7 +113,7 @@ export function watches(fact: Fact): void {
   fact("invalid watches are refused with their error codes", async (carillon) => {
     await rejects(() => heard(carillon, { key: "" }), "bad-key");
     await rejects(() => heard(carillon, { key: "k", prefix: "k" }), "bad-request");
-    await rejects(() => heard(carillon, { prefix: "k".repeat(2_049) }), "too-large");
+    await rejects(() => heard(carillon, { prefix: "k".repeat(2_177) }), "too-large");
     await rejects(() => heard(carillon, { start: "b", end: "a" }), "no-partition");
     await rejects(() => heard(carillon, {}, { after: "now" }), "bad-position");
   });

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { defaultLimits as core } from "../../core/limits.ts";
-import { defaultServiceLimits as services } from "../../services/limits.ts";
+import { defaultServiceLimits as services, valueBytesCeiling } from "../../services/limits.ts";
 import { readTree } from "../tidy/sources.ts";
 
 const root = join(import.meta.dir, "../..");
@@ -46,7 +46,7 @@ const history = (): number[] => [services.historyBytes, services.historiesBytes]
 /** The numbers of each row, in bytes and milliseconds, by the start of its first cell. */
 const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Key": () => [services.keyBytesMax],
-  "Value, record or message": () => [services.valueBytesMax],
+  "Value, record or message": () => [services.valueBytesMax, valueBytesCeiling],
   "Content type": () => [services.typeBytesMax],
   "Log or consumer name": () => [find("services/", /const logName = .*\{1,(\d+)\}/)],
   "TTL and other durations": () => [constant("services/", "durationMsMax")],

@@ -233,7 +233,15 @@ export class World {
     const { durability } = this.plan;
     incarnation.member = new ClusterAgent({
       runtime,
-      resolved: { topology, document, self: id, advertised: told, durability, origins: [] },
+      resolved: {
+        topology,
+        document,
+        self: id,
+        advertised: told,
+        durability,
+        origins: [],
+        serviceLimits: {},
+      },
       identity: null,
       node,
       services: incarnation.services!,

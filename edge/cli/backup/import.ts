@@ -1,7 +1,7 @@
 /** carillon kv import and log import: read the output of `kv ls --ndjson` and `log read --ndjson`. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Log, LogInfo } from "../../../services/api.ts";
-import { defaultServiceLimits } from "../../../services/limits.ts";
+import { widestServiceLimits } from "../../../services/limits.ts";
 import { withRetries } from "../../backup/retry.ts";
 import { isOverfull, writeEntries } from "../../backup/write_entries.ts";
 import { LogWriter, noRecords } from "../../backup/write_log.ts";
@@ -232,7 +232,7 @@ async function inBatches<T extends NewEntry | NumberedRecord>(
         number++;
         if (line.every((byte) => byte === 0x20 || byte === 0x09)) continue;
         item = readLine(line, place(number), source, read);
-        checkItem(item, place(number), defaultServiceLimits, Date.now());
+        checkItem(item, place(number), widestServiceLimits, Date.now());
       } catch (error) {
         await flush();
         throw after(error, "correct the line, ");

@@ -177,6 +177,15 @@ const kv: readonly Command[] = [
     run: async (call) => (await import("../data/kv.ts")).ls(call),
   },
   {
+    words: ["kv", "count"],
+    summary: "count keys without reading their values",
+    operands: [prefix],
+    flags: [start, end, at, consistency, after],
+    client: true,
+    examples: ["kv count user/", "kv count user/ --json  # with the position"],
+    run: async (call) => (await import("../data/kv.ts")).count(call),
+  },
+  {
     words: ["kv", "import"],
     summary: "import keys from the output of `kv ls --ndjson`",
     operands: [lines],

@@ -70,7 +70,7 @@ function ofLines(bytes: Uint8Array, name: string): Uint8Array | null {
       );
     }
     if (typeof item !== "object" || item === null || "ops" in item || "checks" in item) return null;
-    ("key" in item || "key64" in item ? checks : operations).push(text);
+    ("key" in item || "key64" in item || "range" in item ? checks : operations).push(text);
   }
   return new TextEncoder().encode(`{"checks":[${checks}],"ops":[${operations}]}`);
 }
@@ -85,7 +85,7 @@ interface Typed {
 function typedIn(call: Call): Typed[] {
   const all = (flag: string, add: (txn: Txn, text: string) => void): Typed[] =>
     call.all(flag).map((text) => ({
-      operation: flag === "check" ? null : `${flag} ${text.split("=")[0]}`,
+      operation: flag.startsWith("check") ? null : `${flag} ${text.split("=")[0]}`,
       add: (txn) => add(txn, text),
     }));
   /** Splits at the first `=`; the value may contain more. */
@@ -95,8 +95,8 @@ function typedIn(call: Call): Typed[] {
     return [text.slice(0, at), text.slice(at + 1)];
   };
   const ttlMs = call.duration("ttl");
-  if (ttlMs !== undefined && call.all("put").length + call.all("sum").length === 0) {
-    call.fail("--ttl applies only to --put and --sum");
+  if (ttlMs !== undefined && ["put", "add", "sum"].every((flag) => call.all(flag).length === 0)) {
+    call.fail("--ttl applies only to --put, --add and --sum");
   }
   const expiring = ttlMs === undefined ? {} : { ttlMs };
   return [
@@ -104,6 +104,12 @@ function typedIn(call: Call): Typed[] {
       const [key, version] = pair("check", text, "KEY=VERSION");
       txn.check(key, version === "none" ? null : version);
     }),
+    ...all("check-prefix", (txn, text) => {
+      const [prefix, since] = pair("check-prefix", text, "PREFIX=POSITION");
+      txn.checkRange({ prefix }, since);
+    }),
+    ...all("delete-prefix", (txn, prefix) => txn.deleteRange({ prefix })),
+    ...all("add", (txn, text) => txn.add(...pair("add", text, "PREFIX=VALUE"), expiring)),
     ...all("put", (txn, text) => txn.put(...pair("put", text, "KEY=VALUE"), expiring)),
     ...all("delete", (txn, key) => txn.delete(key)),
     ...all("sum", (txn, text) => {
@@ -122,6 +128,10 @@ function rowsOf(name: string, result: TxnOutcome): (string | number)[][] {
       return [[name, "written"]];
     case "delete":
       return [[name, result.existed ? "deleted" : "not there"]];
+    case "deleteRange":
+      return [[name, "deleted", result.deleted]];
+    case "add":
+      return [[name, "written", result.key]];
     case "number":
       return [[name, "is now", result.value]];
     case "append":

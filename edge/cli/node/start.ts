@@ -58,6 +58,7 @@ async function run(call: Call): Promise<number> {
     joinFile: config.joinFile,
     links: config.links,
     checkpoints: { cacheBytes: config.cacheBytes, stateCheckMs: config.stateCheckMs },
+    ...config.store && { store: config.store },
     token: config.tokens,
     credentials: config.credentials ?? [],
     delays: config.delays,

@@ -195,6 +195,16 @@ export const kvOperations: Readonly<Record<string, Operation>> = {
     errors: [...deleting.errors, "joining"],
     curl: "curl -X DELETE 'localhost:4100/v1/kv?prefix=session/'",
   },
+  "GET /v1/count": {
+    id: "countEntries",
+    summary: "Count the entries of a range",
+    details: "All groups of the range are counted at one position. No value is read.",
+    query: { ...parameter.range, ...parameter.reading, at: parameter.at },
+    headers: parameter.readHeaders,
+    answers: { 200: { description: "The number of entries.", body: { json: "CountedEntries" } } },
+    errors: [...reading, "too-large"],
+    curl: "curl 'localhost:4100/v1/count?prefix=user/'",
+  },
   "POST /v1/add": {
     id: "addEntry",
     summary: "Write an entry under a generated key",
@@ -281,7 +291,16 @@ export const kvOperations: Readonly<Record<string, Operation>> = {
     summary: "Watch a key, a prefix or a range",
     details: "Without `after`, every existing entry comes first, then `caught-up`, then every change. " +
       "To resume, send the position of the last event as `after`.",
-    query: { ...parameter.watched, after: parameter.after, limit: parameter.limitOf("changes") },
+    query: {
+      ...parameter.watched,
+      after: parameter.after,
+      limit: parameter.limitOf("changes"),
+      progress: parameter.duration(
+        "Send `caught-up` at this interval, covering every write completed by then. At least 100 ms.",
+        "5s",
+        "10m",
+      ),
+    },
     headers: { "last-event-id": parameter.lastEventId("00000000000000010000") },
     answers: {
       200: {

@@ -284,6 +284,7 @@ export const schemas = {
     ...expiry,
     position,
   }),
+  CountedEntries: object({ count: count("Number of entries."), position }),
   DeletedEntries: object({ deleted: count("Number of entries."), position }),
   WrittenEntries: object({
     written: count(),
@@ -349,6 +350,9 @@ export const schemas = {
         "existed?": { ...boolean, description: "For `delete`." },
         "value?": number("For `sum`, `min` and `max`: the new value."),
         ...expiry,
+        "deleted?": count("For `deleteRange`."),
+        "key?": text("For `add`."),
+        "key64?": text("For `add`, if the key is not UTF-8: its bytes in base64url."),
         "offset?": count("For `append`."),
         "entry?": { anyOf: [ref("Entry"), { type: "null" }], description: "For `get`." },
         "entries?": { ...list("Entry"), description: "For `list`." },

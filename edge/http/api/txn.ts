@@ -13,6 +13,9 @@ const value = {
   "base64?": { type: "string", contentEncoding: "base64" },
   "type?": { type: "string", description: "A content type." },
 };
+const bounds = Object.fromEntries(
+  ["prefix", "start", "end"].flatMap((name) => [[`${name}?`, key], [`${name}64?`, key64]]),
+);
 const number: Schema = { type: "number" };
 
 export const txnOperations: Readonly<Record<string, Operation>> = {
@@ -20,9 +23,10 @@ export const txnOperations: Readonly<Record<string, Operation>> = {
     id: "commitTransaction",
     summary: "Commit a transaction over keys and logs",
     details: "If all `checks` pass, all `ops` are applied atomically at one position; otherwise none is. " +
-      "A check specifies the entry's expected version (null: it must not exist) or value. " +
-      "Each operation has one of the fields `put`, `delete`, `sum`, `min`, `max`, `append`, `get` and `list`, " +
-      "with a key, a log or a prefix. Binary keys go into `key64`, `put64` and so on, as base64url. " +
+      "A check specifies the entry's expected version (null: it must not exist) or value, " +
+      "or a `range` that must be unchanged `since` a position. " +
+      "Each operation has one of the fields `put`, `add`, `delete`, `deleteRange`, `sum`, `min`, `max`, `append`, `get` and `list`, " +
+      "with a key, a prefix, a range or a log. Binary keys go into `key64`, `put64` and so on, as base64url. " +
       "All reads together may return 16 MiB and 100 000 entries; beyond that, nothing is written. " +
       "A transaction that reads takes no idempotency key. The same in CBOR has `bytes` in place of `json` and `base64`.",
     query: parameter.writing,
@@ -36,6 +40,8 @@ export const txnOperations: Readonly<Record<string, Operation>> = {
             items: object({
               "key?": key,
               "key64?": key64,
+              "range?": object(bounds),
+              "since?": { type: "string", pattern: parameter.positionPattern },
               "version?": { type: ["string", "null"] },
               ...value,
             }),
@@ -44,17 +50,18 @@ export const txnOperations: Readonly<Record<string, Operation>> = {
             type: "array",
             items: object({
               ...Object.fromEntries(
-                ["put", "delete", "sum", "min", "max", "get", "list"].flatMap((verb) => [
+                ["put", "add", "suffix", "delete", "sum", "min", "max", "get", "list"].flatMap((verb) => [
                   [`${verb}?`, key],
                   [`${verb}64?`, key64],
                 ]),
               ),
+              "deleteRange?": object({ ...bounds, "everything?": { const: true } }),
               "append?": { type: "string", description: "The name of a log, which must exist." },
               ...value,
               "ttl?": {
                 ...number,
                 description:
-                  "With `put`: the TTL in seconds. With `sum`: the same, unless the entry already has a TTL. " +
+                  "With `put` and `add`: the TTL in seconds. With `sum`: the same, unless the entry already has a TTL. " +
                   "A duration such as `10m` is also accepted.",
               },
               "by?": { ...number, description: "With `sum`: 1 by default." },

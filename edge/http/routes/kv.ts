@@ -1,9 +1,9 @@
-/** The key-value routes: single entries, scans, range deletion, /v1/add, /v1/increment and /v1/renew. */
+/** The key-value routes: single entries, scans, range deletion, /v1/count, /v1/add, /v1/increment and /v1/renew. */
 import { CarillonError } from "../../../core/errors.ts";
 import type {
-  DeletedRange,
   Entry,
   Key,
+  KeyBounds,
   Kv,
   LastingOptions,
   Refused,
@@ -74,13 +74,17 @@ export function addKvRoutes(server: ServerContext): void {
     (request, query) => putEntry(server, request, keyInQuery(query), query),
   );
   server.addForwarded("DELETE", "/v1/kv", (request, query) => deleteEntryOrRange(server, request, query));
+  server.addForwarded("GET", "/v1/count", (request, query) => countEntries(server, request, query));
   server.addForwarded("POST", "/v1/add", (request, query) => addEntry(server, request, query));
   server.addForwarded("POST", "/v1/increment", (request, query) => incrementEntry(server, request, query));
   server.addForwarded("POST", "/v1/renew", (request, query) => renewEntry(server, request, query));
   // So that an empty key gets an error of its own, not that of an unknown path.
   for (const method of ["GET", "PUT", "DELETE"] as const) {
     server.add(method, "/v1/kv/", () => {
-      throw new CarillonError("bad-key", "Cannot use an empty key: keys have 1 to 2048 bytes");
+      throw new CarillonError(
+        "bad-key",
+        `Cannot use an empty key: keys have 1 to ${server.limits.keyBytesMax} bytes`,
+      );
     });
   }
 }
@@ -288,14 +292,27 @@ function conditionFailed(
   return problemReply(error, headers);
 }
 
+function boundsIn(query: Query): KeyBounds {
+  const bounds: Mutable<KeyBounds> = {};
+  for (const name of ["prefix", "start", "end"] as const) {
+    const bound = bytesParameter(query, name);
+    if (bound !== undefined) bounds[name] = bound;
+  }
+  return bounds;
+}
+
+function countEntries({ limits }: ServerContext, request: Request, query: Query): Prepared {
+  const options = Object.assign(kvReadOptions(request, query, limits), boundsIn(query));
+  return {
+    intent: toScan(options),
+    serve: async ({ kv }) => envelope("json", 200, { ...await kv.count(options) }),
+  };
+}
+
 function scan(server: ServerContext, request: Request, query: Query): Prepared {
   const { limits } = server;
   const format = accepted(request.headers.get("accept"), ["json", "cbor", "ndjson", "cbor-seq"]);
-  const options: Mutable<ScanOptions> = kvReadOptions(request, query, limits);
-  for (const name of ["prefix", "start", "end"] as const) {
-    const bound = bytesParameter(query, name);
-    if (bound !== undefined) options[name] = bound;
-  }
+  const options: Mutable<ScanOptions> = Object.assign(kvReadOptions(request, query, limits), boundsIn(query));
   const cursor = query.get("cursor");
   if (cursor !== undefined) options.cursor = cursor;
   if (flagParameter(query, "reverse")) options.reverse = true;
@@ -452,11 +469,7 @@ function deleteRange({ limits }: ServerContext, request: Request, query: Query):
   if (writeCondition(request.headers).kind !== "always") {
     throw badRequest("Cannot delete a range under a condition: If-Match is for one entry");
   }
-  const range: Mutable<Exclude<DeletedRange, { everything: true }> & { prefix?: string | Uint8Array }> = {};
-  for (const name of ["prefix", "start", "end"] as const) {
-    const bound = bytesParameter(query, name);
-    if (bound !== undefined) range[name] = bound;
-  }
+  const range = boundsIn(query);
   const everything = flagParameter(query, "everything");
   if (everything && Object.keys(range).length > 0) {
     throw badRequest('Cannot delete "everything" and a range together: specify only one', {

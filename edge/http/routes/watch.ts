@@ -1,12 +1,22 @@
 /** /v1/watch: the changes of keys as a stream. Waiting for one change of one key uses the same watch. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Change, Kv, WatchRange } from "../../../services/api.ts";
+import type { Change, Kv, Watch, WatchRange } from "../../../services/api.ts";
 import { onRange } from "../../access/intents.ts";
 import { changeData } from "../../formats/documents.ts";
 import type { Prepared, ServerContext } from "../context.ts";
 import { accepted, lastEventId, streamItem } from "../negotiate.ts";
-import { bytesParameter, checkedPosition, type Mutable, numberParameter, type Query } from "../params.ts";
+import {
+  bytesParameter,
+  checkedPosition,
+  duration,
+  type Mutable,
+  numberParameter,
+  type Query,
+} from "../params.ts";
 import { streamFor, streamReply } from "../streams/streams.ts";
+
+/** Each report of progress needs a quorum. */
+const progressMsMin = 100;
 
 export function addWatchRoutes(server: ServerContext): void {
   server.addForwarded("GET", "/v1/watch", (request, query) => watch(server, request, query));
@@ -20,6 +30,10 @@ function watch(server: ServerContext, request: Request, query: Query): Prepared 
   const after = seen ?? query.get("after");
   if (after !== undefined) checkedPosition(after, seen === null ? "after" : "Last-Event-ID");
   const limit = numberParameter(query, "limit", 1, Number.MAX_SAFE_INTEGER) ?? Infinity;
+  const progress = query.get("progress");
+  const progressMs = progress === undefined
+    ? null
+    : duration(progress, "progress", progressMsMin, server.limits.timeoutMsMax);
   // The initial entries arrive in no order. A client that resumed after one of them would miss others, so it gets no
   // position to resume from until it has caught up.
   let isResumable = after !== undefined;
@@ -33,7 +47,8 @@ function watch(server: ServerContext, request: Request, query: Query): Prepared 
         resume: () => last === undefined ? undefined : { after: last },
         open: async function* (signal) {
           let left = limit;
-          for await (const change of kv.watch(range, after === undefined ? { signal } : { after, signal })) {
+          const changes = kv.watch(range, after === undefined ? { signal } : { after, signal });
+          for await (const change of progressMs === null ? changes : withProgress(changes, progressMs)) {
             if (change.kind === "caught-up") isResumable = true;
             // A client that resumed after the first of several changes at one position would miss the others.
             const isLast = change.kind === "caught-up" || change.more === undefined;
@@ -46,6 +61,15 @@ function watch(server: ServerContext, request: Request, query: Query): Prepared 
         },
       }),
   };
+}
+
+async function* withProgress(changes: Watch, everyMs: number): AsyncGenerator<Change> {
+  const timer = setInterval(() => changes.requestProgress(), everyMs);
+  try {
+    yield* changes;
+  } finally {
+    clearInterval(timer);
+  }
 }
 
 function rangeOf(query: Query): WatchRange {

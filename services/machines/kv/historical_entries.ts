@@ -69,6 +69,20 @@ export class HistoricalEntries {
       : { entries: entries as Stored[], ...page };
   }
 
+  /** Each entry of that time is either still current, or was replaced exactly once since. */
+  count(range: KeyRange): number {
+    const { index } = this.#entries;
+    let count = 0;
+    index.walk(range.from, range.to, false, () => {
+      if (comparePositions(index.version, this.#at) <= 0) count++;
+      return true;
+    });
+    this.#oldVersions.each(this.#at, range, ({ version, value }) => {
+      if (value.kind !== "kept" && comparePositions(version, this.#at) <= 0) count++;
+    });
+    return count;
+  }
+
   /** Returns entries in order. Shrinks `range` if it has more than enough entries, or too many keys to examine. */
   #find(range: Bounds, reverse: boolean, enough: number): readonly Found[] {
     const present = this.#present(range, reverse, enough);

@@ -104,9 +104,9 @@ export class History {
   /** Set while a parked command is being executed. */
   #late: Late | null = null;
 
-  /** `bytesMax`: limit for all chunks together. The newest two are kept in any case. */
+  /** `bytesMax`: limit for all chunks together. The newest two, and the largest command, are kept in any case. */
   constructor(bytesMax: number) {
-    this.#ring = new Ring(bytesMax);
+    this.#ring = new Ring(bytesMax, true);
   }
 
   /** All changes after this position are retained. */

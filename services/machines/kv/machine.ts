@@ -302,6 +302,27 @@ export class KvMachine implements Machine {
     return this.#entries.scan(range);
   }
 
+  count({ from, to }: KeyRange): number {
+    return this.#entries.index.count(from, to);
+  }
+
+  /** The keys of a range, in order. */
+  keys(range: KeyRange): readonly string[] {
+    return this.#entries.keys(range, Infinity);
+  }
+
+  /** The latest version in a range; null if it is empty. */
+  newestIn({ from, to }: KeyRange): Position | null {
+    const { index } = this.#entries;
+    let newest: Position | null = null;
+    index.walk(from, to, false, () => {
+      const { version } = index;
+      if (newest === null || comparePositions(version, newest) > 0) newest = version;
+      return true;
+    });
+    return newest;
+  }
+
   /** See `Entries.sizes`. */
   sizes(range: KeyRange, limit: number): readonly (readonly [string, number])[] {
     return this.#entries.sizes(range, limit);

@@ -2,13 +2,19 @@
  * A ring of memory chunks for a KV machine's recent history. When it exceeds its limit, the oldest chunk is evicted,
  * whether or not it has been read.
  */
-import { type Position, start } from "../../../core/position.ts";
+import { comparePositions, type Position, start } from "../../../core/position.ts";
 
 export interface Chunk {
   readonly bytes: Uint8Array;
   used: number;
   /** Position of what was written last. */
   last: Position;
+}
+
+interface Run {
+  readonly last: Position;
+  /** Of its chunks after the first. */
+  bytes: number;
 }
 
 /** The ring is full with this many chunks of normal size. */
@@ -30,8 +36,17 @@ export class Ring {
   /** The memory of a dropped chunk, for the next one. */
   #spare: Uint8Array | null = null;
 
-  /** `bytesMax`: limit for all chunks together. The newest two are kept in any case. */
-  constructor(bytesMax: number) {
+  readonly #keepsCommands: boolean;
+  /** The newest and the longest run of chunks that end at one position. */
+  #newestRun: Run = { last: start, bytes: 0 };
+  #longestRun: Run = this.#newestRun;
+
+  /**
+   * `bytesMax`: limit for all chunks together. The newest two are kept in any case. `keepsCommands`: the largest
+   * command does not count, since no reader can start on it before it is complete.
+   */
+  constructor(bytesMax: number, keepsCommands: boolean = false) {
+    this.#keepsCommands = keepsCommands;
     this.#bytesMax = bytesMax;
     this.#chunkBytes = Math.ceil(bytesMax / chunks);
   }
@@ -45,6 +60,7 @@ export class Ring {
   room(size: number): Chunk {
     const newest = this.chunks.at(-1);
     if (newest !== undefined && size <= newest.bytes.byteLength - newest.used) return newest;
+    if (newest !== undefined && this.#keepsCommands) this.#extendRun(newest);
     // Large chunks are multiples of the normal size, so that the next one can reuse the memory.
     const wanted = Math.ceil(size / this.#chunkBytes) * this.#chunkBytes;
     // The newest chunk stays, because a reader at its end has missed nothing yet.
@@ -65,10 +81,18 @@ export class Ring {
     this.chunks.length = 0;
     this.#held = 0;
     this.oldest = oldest;
+    this.#newestRun = this.#longestRun = { last: start, bytes: 0 };
+  }
+
+  #extendRun({ last, bytes }: Chunk): void {
+    if (comparePositions(last, this.#newestRun.last) === 0) this.#newestRun.bytes += bytes.byteLength;
+    else this.#newestRun = { last, bytes: 0 };
+    if (this.#newestRun.bytes > this.#longestRun.bytes) this.#longestRun = this.#newestRun;
   }
 
   #isFull(wanted: number): boolean {
-    const over = this.#held + wanted - this.#bytesMax;
+    const over = this.#held - Math.max(this.#longestRun.bytes, this.#newestRun.bytes) + wanted -
+      this.#bytesMax;
     return over > 0 && (over > (stretch - 1) * this.#bytesMax || !this.isNeeded(this.chunks[0]!.last));
   }
 
@@ -77,6 +101,8 @@ export class Ring {
     this.first++;
     this.#held -= bytes.byteLength;
     this.oldest = last;
+    const run = this.#longestRun;
+    if (comparePositions(last, run.last) === 0) run.bytes = Math.max(run.bytes - bytes.byteLength, 0);
     this.#spare = bytes;
   }
 }

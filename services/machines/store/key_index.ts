@@ -187,6 +187,11 @@ export class KeyIndex {
     this.#walk(this.#root, binaryBytes(from), to === null ? null : binaryBytes(to), reverse, visit);
   }
 
+  /** The number of entries `from ≤ key < to`. It visits pages, not entries. */
+  count(from: string, to: string | null): number {
+    return countIn(this.#root, binaryBytes(from), to === null ? null : binaryBytes(to));
+  }
+
   /** Returns whether to continue after this page. */
   #walk(
     page: Page,
@@ -256,6 +261,22 @@ export class KeyIndex {
       page = parent;
     }
   }
+}
+
+/** A null bound is known to exclude nothing in this page. */
+function countIn(page: Page, from: Uint8Array | null, to: Uint8Array | null): number {
+  const { children } = page;
+  const indexOf = (found: number): number => found < 0 ? ~found : found;
+  const first = from === null
+    ? 0
+    : indexOf((children === null ? search : childFor)(page, from, 0, from.byteLength));
+  const last = to === null ? page.count : indexOf(search(page, to, 0, to.byteLength));
+  if (children === null) return Math.max(last - first, 0);
+  let count = 0;
+  for (let at = first; at <= last; at++) {
+    count += countIn(children[at]!, at === first ? from : null, at === last ? to : null);
+  }
+  return count;
 }
 
 function newPage(bytes: number, entries: number): Page {

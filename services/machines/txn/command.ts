@@ -16,9 +16,15 @@
  *
  *   exact number 8: ttl 7 bytes (0: none)
  *   limited get 9, limited list 10: most bytes that the whole transaction may read u32
+ *   add 11 (a put, whose key is the prefix): suffix length u16 · text
+ *
+ * These are new at that level:
+ *
+ *   unchanged 12: end u8 · (to) · since 10 bytes · count 7 bytes
+ *   erase 13:     end u8 · (to)
  */
 import type { GroupId, Micros } from "../../../core/ids.ts";
-import type { Position } from "../../../core/position.ts";
+import { formatPosition, type Position } from "../../../core/position.ts";
 import { positionBytes, type Reader, Writer } from "../../memory/bytes.ts";
 import { type Content, readType, typeBytes, writeType } from "../../memory/content.ts";
 import { headerBytes } from "../command.ts";
@@ -37,7 +43,16 @@ export type Operation =
   & { readonly number: number; readonly group: GroupId; readonly key: string }
   & (
     | { readonly kind: "check"; readonly version: Position | null }
-    | { readonly kind: "put"; readonly micros: Micros; readonly content: Content }
+    /** The range had `count` entries at `since`, and must still have the same ones. */
+    | {
+      readonly kind: "unchanged";
+      readonly to: string | null;
+      readonly since: Position;
+      readonly count: number;
+    }
+    /** With `suffix`, the key is only the prefix: the position and the suffix follow. */
+    | { readonly kind: "put"; readonly micros: Micros; readonly content: Content; readonly suffix?: string }
+    | { readonly kind: "erase"; readonly to: string | null }
     | { readonly kind: "delete" }
     | {
       readonly kind: "number";
@@ -59,8 +74,23 @@ export type Operation =
   );
 
 /** By their numbers, from 1. */
-const kinds = ["check", "put", "delete", "number", "append", "get", "list", "number", "get", "list"] as const;
+const kinds = [
+  "check",
+  "put",
+  "delete",
+  "number",
+  "append",
+  "get",
+  "list",
+  "number",
+  "get",
+  "list",
+  "put",
+  "unchanged",
+  "erase",
+] as const;
 const firstExtended = 8;
+const lastExtended = 11;
 const float = new DataView(new ArrayBuffer(8));
 
 export function encodeTxn(operations: readonly Operation[]): Uint8Array {
@@ -73,11 +103,13 @@ export function encodeTxn(operations: readonly Operation[]): Uint8Array {
     write(writer, operation);
     if ("exact" in operation) writer.u53(operation.exact!.micros);
     if ("bytesMax" in operation) writer.u32(operation.bytesMax!);
+    if ("suffix" in operation) writer.u16(operation.suffix!.length).binary(operation.suffix!);
   }
   return writer.out;
 }
 
 function extensionBytes(operation: Operation): number {
+  if ("suffix" in operation) return 2 + operation.suffix!.length;
   return "exact" in operation ? 7 : "bytesMax" in operation ? 4 : 0;
 }
 
@@ -93,11 +125,19 @@ function sizeOf(operation: Operation): number {
     case "number":
       return head + 10 + (operation.known === null ? 0 : positionBytes + 8);
     case "list":
-      return head + 3 + (operation.to === null ? 0 : 2 + operation.to.length);
+      return head + endBytes(operation.to) + 2;
+    case "unchanged":
+      return head + endBytes(operation.to) + positionBytes + 7;
+    case "erase":
+      return head + endBytes(operation.to);
     case "get":
     case "delete":
       return head;
   }
+}
+
+function endBytes(to: string | null): number {
+  return to === null ? 1 : 3 + to.length;
 }
 
 function contentBytes({ type, bytes }: Content): number {
@@ -126,10 +166,20 @@ function write(writer: Writer, operation: Operation): void {
       return;
     }
     case "list":
-      writer.u8(operation.to === null ? 0 : 1);
-      if (operation.to !== null) writer.u16(operation.to.length).binary(operation.to);
-      writer.u16(operation.limit);
+      return void writeEnd(writer, operation.to).u16(operation.limit);
+    case "unchanged":
+      return void writeEnd(writer, operation.to).position(operation.since).u53(operation.count);
+    case "erase":
+      writeEnd(writer, operation.to);
   }
+}
+
+function writeEnd(writer: Writer, to: string | null): Writer {
+  return to === null ? writer.u8(0) : writer.u8(1).u16(to.length).binary(to);
+}
+
+function readEnd(reader: Reader): string | null {
+  return reader.u8() === 0 ? null : reader.binary(reader.u16());
 }
 
 function writeContent(writer: Writer, { type, bytes }: Content): void {
@@ -149,20 +199,28 @@ export function readNumber(reader: Reader): number {
   return float.getFloat64(0, true);
 }
 
-/** Null if the command is malformed. */
-export function readTxn(reader: Reader): readonly Operation[] | null {
+/** Null if the command is malformed. Given the command's position, each add becomes a put of its final key. */
+export function readTxn(reader: Reader, position?: Position): readonly Operation[] | null {
   const count = reader.u16();
   const operations: Operation[] = [];
   for (let i = 0; i < count && reader.ok; i++) {
     const code = reader.u8();
     const operation = read(reader, kinds[code - 1]);
     if (operation === null) return null;
-    operations.push(code < firstExtended ? operation : extended(reader, operation));
+    operations.push(
+      code < firstExtended || code > lastExtended ? operation : extended(reader, operation, position),
+    );
   }
   return reader.done && count > 0 ? operations : null;
 }
 
-function extended(reader: Reader, operation: Operation): Operation {
+function extended(reader: Reader, operation: Operation, position: Position | undefined): Operation {
+  if (operation.kind === "put") {
+    const suffix = reader.binary(reader.u16());
+    return position === undefined
+      ? { ...operation, suffix }
+      : { ...operation, key: operation.key + formatPosition(position) + suffix };
+  }
   if (operation.kind === "number") return { ...operation, exact: { micros: reader.u53() } };
   return { ...operation as Operation & { kind: "get" | "list" }, bytesMax: reader.u32() };
 }
@@ -183,12 +241,11 @@ function read(reader: Reader, kind: Operation["kind"] | undefined): Operation | 
       return how === undefined || !Number.isFinite(value) ? null : { ...common, kind, how, value, known };
     }
     case "list":
-      return {
-        ...common,
-        kind,
-        to: reader.u8() === 0 ? null : reader.binary(reader.u16()),
-        limit: reader.u16(),
-      };
+      return { ...common, kind, to: readEnd(reader), limit: reader.u16() };
+    case "unchanged":
+      return { ...common, kind, to: readEnd(reader), since: reader.position(), count: reader.u53() };
+    case "erase":
+      return { ...common, kind, to: readEnd(reader) };
     case "get":
     case "delete":
       return { ...common, kind };

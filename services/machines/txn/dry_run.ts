@@ -26,7 +26,7 @@ export function claimsOf(operations: readonly Operation[]): readonly Claim[] {
   return operations.map((operation) => {
     const { kind, key } = operation;
     if (kind === "append") return logClaim(key, true);
-    if (kind === "list") return rangeClaim({ from: key, to: operation.to });
+    if ("to" in operation) return rangeClaim({ from: key, to: operation.to }, kind === "erase");
     return keyClaim(key, kind !== "check" && kind !== "get");
   });
 }
@@ -52,7 +52,7 @@ export interface DryRunContext {
   nextOf(log: string): number;
 }
 
-/** Requires operations that have passed validation. A transaction writes each key at most once. */
+/** Requires operations that have passed validation. `Steps` has refused those that depend on each other in other ways. */
 export function dryRun(
   version: Position,
   operations: readonly Operation[],
@@ -69,16 +69,26 @@ export function dryRun(
     const { kind, number, key } = operation;
     switch (kind) {
       case "check":
+      case "unchanged":
         return [];
+      case "erase": {
+        const keys = kv.keys({ from: key, to: operation.to }).filter((one) =>
+          !changes.has(keyClaim(one).from)
+        );
+        for (const one of keys) changes.set(keyClaim(one).from, { version: null });
+        return { kind, number, deleted: keys.length };
+      }
       case "put":
         write(key, operation.content, {
           deadline: operation.micros === 0 ? null : deadlineAfter(version, operation.micros),
         });
         return { kind, number };
-      case "delete":
+      case "delete": {
+        const existed = !changes.has(keyClaim(key).from) && draftedIn(kv, draft, key).version !== null;
         changes.set(keyClaim(key).from, { version: null });
         written.set(key, null);
-        return { kind, number, existed: draftedIn(kv, draft, key).version !== null };
+        return { kind, number, existed };
+      }
       case "number": {
         const { value, deadline } = countedBy(operation);
         const bytes = new TextEncoder().encode(JSON.stringify(value));

@@ -19,6 +19,7 @@ import type { Items } from "../snapshot.ts";
 import { type Operation, readTxn } from "./command.ts";
 import { Counters } from "./counters.ts";
 import { combine, combineRounding } from "./numbers.ts";
+import { coversRange, failedRange, movedKey } from "./ranges.ts";
 import { isRead, ReadBudget, readLimitOf } from "./reads.ts";
 import { claimsOf, type Counted, countedDone, draftedIn, dryRun, handled } from "./dry_run.ts";
 import { TxnItems, TxnLoader } from "./snapshot.ts";
@@ -30,6 +31,7 @@ export type Done =
   & (
     | { readonly kind: "put" }
     | { readonly kind: "delete"; readonly existed: boolean }
+    | { readonly kind: "erase"; readonly deleted: number }
     | { readonly kind: "number"; readonly value: number; readonly deadline?: Micros }
     | { readonly kind: "append"; readonly offset: number }
     | { readonly kind: "get"; readonly entry: Stored | Promise<Stored> | null }
@@ -77,7 +79,7 @@ export class TxnMachine implements Machine {
   }
 
   apply(position: Position, reader: Reader, reply: boolean, isOurs: boolean = reply): TxnResult {
-    const operations = readTxn(reader);
+    const operations = readTxn(reader, position);
     if (operations === null) return badRequest;
     this.#isBlank = false;
     const decision = this.#decider.of(position, operations, this.#home);
@@ -105,15 +107,17 @@ export class TxnMachine implements Machine {
     this.refused.add(position);
   }
 
-  claims(_position: Position, reader: Reader): readonly Claim[] {
-    return claimsOf(this.#own(readTxn(reader)));
+  claims(position: Position, reader: Reader): readonly Claim[] {
+    return claimsOf(this.#own(readTxn(reader, position)));
   }
 
   vote(position: Position, reader: Reader, draft: Draft | null, loadsValues: boolean): Vote | null {
-    const operations = readTxn(reader);
+    const operations = readTxn(reader, position);
     const own = this.#own(operations);
-    // A draft has no values.
-    if (operations === null || draft !== null && own.some(isRead)) return null;
+    // A draft has neither values nor ranges.
+    if (operations === null || draft !== null && own.some((one) => isRead(one) || coversRange(one))) {
+      return null;
+    }
     const rejection = this.validate(position, own, draft);
     if (rejection !== null) return { isYes: false, result: rejection };
     const bytesMax = readLimitOf(operations);
@@ -133,7 +137,7 @@ export class TxnMachine implements Machine {
 
   commit(position: Position, reader: Reader): TxnResult {
     this.#isBlank = false;
-    const own = this.#own(readTxn(reader));
+    const own = this.#own(readTxn(reader, position));
     return { kind: "done", done: own.flatMap((one) => isRead(one) ? [] : this.#do(position, one) ?? []) };
   }
 
@@ -161,11 +165,9 @@ export class TxnMachine implements Machine {
         if (this.#logs === null || this.#logs.isDeleted(key)) return { kind: "gone" };
         continue;
       }
-      const { moves } = this.kv;
-      if (
-        !moves.isEmpty &&
-        (kind === "list" ? moves.leftOf({ from: key, to: operation.to }) !== null : moves.hasLeft(key))
-      ) return { kind: "moved" };
+      if (movedKey(this.kv, operation) !== null) return { kind: "moved" };
+      const changed = kind === "unchanged" ? failedRange(this.kv, operation) : null;
+      if (changed !== null) failed.push(changed);
       if (kind === "number") {
         const counted = this.#number(position, operation, draft);
         if (counted === "stale") rejection ??= { kind: counted };
@@ -211,7 +213,10 @@ export class TxnMachine implements Machine {
     const kv = this.kv;
     switch (kind) {
       case "check":
+      case "unchanged":
         return null;
+      case "erase":
+        return { kind, number, deleted: kv.eraseRange(position, key, operation.to) };
       case "put": {
         const { content: { type, bytes }, micros } = operation;
         kv.write(position, key, type, bytes, micros === 0 ? null : deadlineAfter(position, micros));

@@ -154,8 +154,9 @@ test("every step of a transaction refuses a caller without rights", async () => 
   expect(steps).toEqual(expect.arrayContaining(["check", "put", "append", "list"]));
   for (const name of steps) {
     const txn = serviceOf("powerless").txn();
-    const second = name === "check" ? null : /^(put|checkValue|append)$/.test(name) ? "x" : 1;
-    Reflect.get(txn, name).call(txn, "audit", second);
+    const second = name === "check" ? null : /^(put|add|checkValue|append)$/.test(name) ? "x" : 1;
+    const given = name.endsWith("Range") ? [{ prefix: "audit" }, "0".repeat(20)] : ["audit", second];
+    Reflect.get(txn, name).apply(txn, given);
     expect([name, await txn.commit().catch(({ code }) => code)]).toEqual([name, "forbidden"]);
   }
   expect(await state()).toEqual(before);

@@ -248,7 +248,7 @@ describe("a line becomes a command", () => {
       "carillon status --help",
     ]);
     expect(refused("kv got a")).toEqual([
-      'Cannot run "carillon kv got": "kv" has get, put, insert, update, cas, add, increment, renew, del, ls, import, watch; did you mean "get"?',
+      'Cannot run "carillon kv got": "kv" has get, put, insert, update, cas, add, increment, renew, del, ls, count, import, watch; did you mean "get"?',
       "carillon kv get --help",
     ]);
     expect(refused("kv")).toEqual([

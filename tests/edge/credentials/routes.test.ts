@@ -11,7 +11,7 @@ import { grants, root } from "./callers.ts";
 /** The right that a route needs, by the first pattern that matches. It is independent of the product's own tables. */
 const table: readonly (readonly [RegExp, string])[] = [
   [/^GET \/v1\/whoami$/, ""],
-  [/^GET \/v1\/(kv|watch)/, "keys read"],
+  [/^GET \/v1\/(kv|count|watch)/, "keys read"],
   [/^\w+ \/v1\/(kv|add|increment|renew|txn)/, "keys write"],
   [/^GET \/v1\/logs/, "logs read"],
   [/^POST \/v1\/(append|logs\/\{log\}\/records)$/, "logs append"],
@@ -60,7 +60,7 @@ function tokenWith(...texts: readonly string[]): string {
 }
 
 async function send(route: Described, token: string): Promise<{ status: number; problem: unknown }> {
-  const isRange = route.method === "GET" && ["/v1/kv", "/v1/watch"].includes(route.path);
+  const isRange = route.method === "GET" && ["/v1/kv", "/v1/count", "/v1/watch"].includes(route.path);
   const [url, init] = requestFor(route, {
     headers: { authorization: `Bearer ${token}` },
     query: isRange ? { prefix: "user/" } : {},

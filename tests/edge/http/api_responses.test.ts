@@ -76,10 +76,11 @@ test("keys", async () => {
   await askAll(node, called("scanEntries"), { headers: { "if-none-match": "*" }, query: ada.query });
   await ways({ headers: { "if-match": '"7"' } }, ada);
   await ways({}, { path: { key: "%ff" }, query: { key64: "***" } });
-  await ways({}, { path: { key: "k".repeat(2_049) }, query: { key64: "k".repeat(4_000) } });
+  await ways({}, { path: { key: "k".repeat(2_177) }, query: { key64: "k".repeat(4_000) } });
   await askAll(node, called("watchEntries"), { query: { key64: "***" } });
   await askAll(node, called("putEntries"), { headers: { "content-type": "text/plain" } });
-  await askAll(node, called("watchEntries"), { query: { key: "k".repeat(2_049) } });
+  await askAll(node, called("watchEntries"), { query: { key: "k".repeat(2_177) } });
+  await askAll(node, called("countEntries"), { query: { prefix: "k".repeat(2_177) } });
   await askAll(node, called("scanEntries"), { query: { cursor: "made-up" } });
   await ways({}, { path: { key: "user/eve" }, query: { key64: btoa("user/eve") } });
   await ask(node, called("putBinaryEntry")[0]!);

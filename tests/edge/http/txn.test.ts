@@ -116,7 +116,7 @@ describe("errors name the number of the check or the operation", () => {
     [
       ops({ putt: "a", text: "x" }),
       400,
-      'Cannot read operation 1: it needs exactly one of put, delete, sum, min, max, append, get, list; did you mean "put"?',
+      'Cannot read operation 1: it needs exactly one of put, delete, deleteRange, add, sum, min, max, append, get, list; did you mean "put"?',
     ],
     [ops({ put: "a", get: "a" }), 400, "Cannot read operation 1: it needs exactly one of put"],
     [ops({ min: "a", ttl: 1 }), 400, 'Cannot use field "ttl" of operation 1: with "min" it may have "value"'],
@@ -133,7 +133,7 @@ describe("errors name the number of the check or the operation", () => {
     [ops({ put: "a", put64: "YQ", text: "x" }), 400, 'it has both "put" and "put64"'],
     [ops({ sum: "a", by: "1" }), 400, 'Cannot read operation 1: "by" must be a number'],
     [ops({ min: "a" }), 400, 'Cannot read operation 1: "value" must be a number'],
-    [ops({ put: "k".repeat(2_049), text: "x" }), 413, "this is operation 1"],
+    [ops({ put: "k".repeat(2_177), text: "x" }), 413, "this is operation 1"],
     [ops({ append: "no/log", text: "x" }), 400, "this is operation 1"],
     [ops({ list: "a", limit: 1_001 }), 413, "this is operation 1"],
     [ops({ put: "a", text: "x", ttl: 0 }), 400, "this is operation 1"],

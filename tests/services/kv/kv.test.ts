@@ -209,7 +209,7 @@ test("what cannot be a key, a value, a version or a bound is refused before it i
   loop.push(loop);
   const codes = await Promise.all([
     kv.put("", "v"),
-    kv.put("k".repeat(2_049), "v"),
+    kv.put("k".repeat(2_177), "v"),
     kv.get("\udc00"),
     kv.put("k", "v".repeat(1_001)),
     kv.put("k", { bytes: new Uint8Array(1), type: "a\nb" }),

@@ -379,7 +379,7 @@ test("what cannot be watched is refused by name", () => {
   expect([
     code({ key: "" }),
     code({ key: "k", prefix: "k" }),
-    code({ prefix: "k".repeat(2_049) }),
+    code({ prefix: "k".repeat(2_177) }),
     code({ prefix: 7 as unknown as string }),
     code(undefined as unknown as WatchRange),
     code({ key: "b" }, "soon"),

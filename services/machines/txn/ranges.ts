@@ -1,0 +1,41 @@
+/** The operations of a transaction that cover a key range. */
+import { comparePositions, type Position } from "../../../core/position.ts";
+import type { KeyRange } from "../keys.ts";
+import type { KvMachine } from "../kv/machine.ts";
+import type { Operation } from "./command.ts";
+import type { Failed } from "./decision.ts";
+
+/** The length of a formatted position. */
+export const positionDigits = 20;
+
+/** Covers every key that consists of the prefix, a position and any suffix. */
+export function addedRange(prefix: string): KeyRange {
+  return { from: `${prefix}0`, to: `${prefix}g` };
+}
+
+/** The first of an operation's keys that has moved to another group; null if none has. */
+export function movedKey({ moves }: KvMachine, operation: Operation): string | null {
+  const { kind, key } = operation;
+  if (kind === "append" || moves.isEmpty) return null;
+  if ("suffix" in operation) return moves.leftOf(addedRange(key));
+  if ("to" in operation) return moves.leftOf({ from: key, to: operation.to });
+  return moves.hasLeft(key) ? key : null;
+}
+
+/** Such an operation cannot be evaluated on a draft, which is looked up by key. */
+export function coversRange(operation: Operation): boolean {
+  return "to" in operation;
+}
+
+/**
+ * Null if the range is unchanged. A write leaves an entry with a later version, and a deletion lowers the count, so
+ * the current entries suffice and no replica needs its history.
+ */
+export function failedRange(
+  kv: KvMachine,
+  { number, key: from, to, since, count }: Operation & { readonly kind: "unchanged" },
+): Failed | null {
+  const newest: Position | null = kv.newestIn({ from, to });
+  const isWritten = newest !== null && comparePositions(newest, since) > 0;
+  return isWritten || kv.count({ from, to }) !== count ? { check: number, version: newest } : null;
+}
