@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { connect as dial, createServer, type Socket } from "node:net";
 import { type Carillon, CarillonError, open } from "../../../mod.ts";
+import { until } from "../../harness/until.ts";
 
 interface Relay extends AsyncDisposable {
   readonly url: string;
@@ -142,11 +143,16 @@ test("the next node is asked first, and the deadline ends it", async () => {
   expect([error.code, error.outcome]).toEqual(["timeout", "unknown"]);
   expect(error.message).toContain("no response in 1500 ms");
   expect(relay.cuts).toBeGreaterThan(2);
-  expect(await node.kv.put("k", "v", { idempotencyKey: "2" })).toMatchObject({
-    ok: true,
-    created: false,
-    replayed: true,
-  });
+  // The client's last attempt may still be running at the node.
+  const again = await until(
+    "the last attempt has ended",
+    () =>
+      node.kv.put("k", "v", { idempotencyKey: "2" }).catch((error) => {
+        if (error.code !== "in-progress") throw error;
+        return null;
+      }),
+  );
+  expect(again).toMatchObject({ ok: true, created: false, replayed: true });
 });
 
 test("a refusal by the last node does not make an unknown outcome certain", async () => {
