@@ -55,14 +55,20 @@ export type {
   ListOptions,
   MoveRange,
   MoveStatus,
+  NewRegion,
   NodeConfig,
+  PrefixWrites,
   PublicKey,
   QuorumLoss,
   Readiness,
   RecoveryStatus,
+  RegionConfig,
+  RegionRemoval,
+  RegionUpdate,
   RevokeOptions,
   TokenCredential,
   TokenTerms,
+  WriteReport,
 } from "./edge/admin/api.ts";
 export type { ConnectOptions } from "./edge/client.ts";
 export { CarillonError, type ErrorCode, type ErrorDetails, type Outcome } from "./core/errors.ts";

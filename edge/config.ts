@@ -3,12 +3,12 @@
  * with the origin of every value kept. Pure: the caller reads the file and passes in the environment.
  *
  *     const config = loadConfig({ file: { path: "carillon.toml", text }, environment, flags, hostName, readSecret });
- *     parseTopology(config.topology);
+ *     parseCluster(config.topology);
  */
 import type { Durability } from "../core/node.ts";
-import { parseTopology, type TopologyInput } from "../core/topology.ts";
 import { parseDuration, readDuration } from "../services/call/duration.ts";
 import { Partitions } from "../services/call/partitions.ts";
+import { type ClusterInput, parseCluster } from "./cluster/regions/input.ts";
 import { checkJoins, type NodeKeys, readKeys, withoutKeys } from "./config/keys.ts";
 import { asOrigin } from "./config/origins.ts";
 import {
@@ -23,7 +23,14 @@ import {
 } from "./config/read.ts";
 import { settings } from "./config/settings.ts";
 import { storeLimits, type StoreSettings } from "./config/store.ts";
-import { checkDelays, type NodeInput, readDelays, readGroups, readNodes } from "./config/tables.ts";
+import {
+  checkDelays,
+  type NodeInput,
+  readDelays,
+  readGroups,
+  readNodes,
+  readRegions,
+} from "./config/tables.ts";
 import { checkRootToken, readTokens } from "./config/tokens.ts";
 import { parseToml } from "./config/toml.ts";
 import { type ConfigSources, type Origin, unknownVariables, Values } from "./config/values.ts";
@@ -83,7 +90,7 @@ export interface Config {
   /** How often replicas are compared with those of other nodes; 0: never. */
   readonly stateCheckMs: number;
   readonly durability: Durability;
-  readonly topology: TopologyInput;
+  readonly topology: ClusterInput;
   /** Simulated one-way milliseconds by pair of regions; empty outside experiments. */
   readonly delays: ReadonlyMap<string, number>;
   /** Every single-valued setting and where it came from; secrets are masked. */
@@ -106,7 +113,7 @@ export function loadConfig(sources: ConfigSources): Config {
   deriveHttp(values, listed);
   const members = nodes.length > 0 ? nodes : [{ name: self, region: String(values.text("node.region")) }];
   const merge = values.text("cluster.merge") as "ts" | "rr";
-  const topology: TopologyInput = {
+  const topology: ClusterInput = {
     cluster: values.text("cluster.name"),
     merge,
     ...(merge === "rr"
@@ -118,8 +125,9 @@ export function loadConfig(sources: ConfigSources): Config {
       : {}),
     nodes: members,
     ...(groups === undefined ? {} : { groups }),
+    ...(file.regions === undefined ? {} : { regions: readRegions(file.regions) }),
   };
-  new Partitions(parseTopology(topology)); // Throws for mistakes now, before anything has started.
+  new Partitions(parseCluster(topology)); // Throws for mistakes now, before anything has started.
   checkDelays(delays, [...new Set(members.map((node) => node.region ?? "local"))]);
   const own = members.find((node) => node.name === self)!;
   // A standalone node can be joined if it has a link address and a key.
@@ -215,7 +223,7 @@ export function riskWarnings(config: Config): string[] {
 function ofCluster(file: Table, own: ConfigSources["own"]): Table {
   if (own === undefined || file.nodes === undefined) return file;
   if (readNodes(file.nodes).some(({ name }) => name === own.name)) return file;
-  const { nodes: _nodes, groups: _groups, dev: _dev, ...rest } = file;
+  const { nodes: _nodes, groups: _groups, regions: _regions, dev: _dev, ...rest } = file;
   return rest;
 }
 
@@ -225,7 +233,7 @@ const sections = [...new Set(settings.map((setting) => setting.key.split(".")[0]
 function readFile(file: ConfigSources["file"]): Table {
   if (file === undefined) return {};
   const table = parseToml(file);
-  onlyKeys(table, [...sections, "nodes", "groups", "tokens", "dev"], file.path);
+  onlyKeys(table, [...sections, "nodes", "groups", "regions", "tokens", "dev"], file.path);
   for (const section of sections) {
     if (table[section] === undefined) continue;
     const written = asTable(table[section], `${file.path}, [${section}]`);

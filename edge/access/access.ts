@@ -30,6 +30,7 @@ import type { Locate } from "./routing.ts";
 import { Session } from "./session.ts";
 import type { NodeFigures, Telemetry } from "./telemetry.ts";
 import { Tokens } from "./tokens.ts";
+import { WriteSamples } from "./write_samples.ts";
 
 export interface AccessLimits extends ServiceLimits {
   /** The node is not ready while more entries than this are known but not delivered. */
@@ -61,6 +62,8 @@ export interface AccessOptions extends NodeFigures {
   readonly policy?: Policy;
   /** Shared by everything that serves this node. */
   readonly admission?: Admission;
+  /** Default: writes are not sampled. */
+  readonly writes?: WriteSamples;
   /** True once the node is shutting down. */
   readonly draining?: () => boolean;
   /** Default: this node serves everything. */
@@ -119,7 +122,8 @@ export class Access {
     this.pass = node.passToNode ?? passToAddress(node.pass ?? passByFetch());
     this.lostWith = node.lostWith;
     const quotas = new Quotas(credentials);
-    const local = localBackends(node, { admission, quotas, tokens, credentials, policy });
+    const { writes = new WriteSamples(() => node.now().mono, () => false) } = node;
+    const local = localBackends(node, { admission, quotas, tokens, credentials, policy, writes });
     this.#remotes = new Remotes(
       local,
       this,
@@ -139,6 +143,7 @@ export class Access {
       admission,
       isDraining: this.isDraining,
       locate: node.locate ?? (() => null),
+      writes,
       local,
       remote: (urls, caller) => this.#remotes.backend(urls, caller),
     };
@@ -201,12 +206,12 @@ export class Access {
 }
 
 type Shared =
-  & Pick<Stages, "admission" | "quotas" | "policy">
+  & Pick<Stages, "admission" | "quotas" | "policy" | "writes">
   & Required<Pick<AccessOptions, "tokens" | "credentials">>;
 
 function localBackends(
   node: AccessOptions,
-  { admission, quotas, policy, tokens, credentials }: Shared,
+  { admission, quotas, policy, tokens, credentials, writes }: Shared,
 ): Stages["local"] {
   const { carillon, nodeName, version, runtime = "", view, now, names, metrics = {}, health = {} } = node;
   const { cluster, events = new Events(nodeName), audit = new AuditTrail({ kv: null, nodeName }) } = node;
@@ -231,6 +236,7 @@ function localBackends(
     tokens,
     credentials,
     audit,
+    writes,
     ...cluster && { cluster },
   };
   return callerBackends(data, sources, policy);

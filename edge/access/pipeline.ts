@@ -13,6 +13,7 @@ import type { Policy } from "./policy.ts";
 import type { Quotas } from "./quotas.ts";
 import type { Locate, Target } from "./routing.ts";
 import type { Backend } from "./service.ts";
+import type { WriteSamples } from "./write_samples.ts";
 
 /** What the pipelines of all callers share. */
 export interface Stages {
@@ -24,6 +25,7 @@ export interface Stages {
   readonly admission: Admission;
   readonly isDraining: () => boolean;
   readonly locate: Locate;
+  readonly writes: WriteSamples;
   readonly local: (caller: Caller) => Backend;
   readonly remote: (urls: readonly string[], caller: Caller) => Backend;
 }
@@ -239,6 +241,7 @@ export class Pipeline {
 
   #locate({ scope, kind }: Intent): Target | Promise<Target> {
     if (scope.kind === "node") return null;
+    if (kind === "write" && !this.#isForwarded) this.#stages.writes.note(scope);
     // A full node refuses what has been forwarded to it, and the forwarding node then tries the next one.
     return this.#stages.locate(scope, !this.#isForwarded && (kind === "read" || kind === "cleanup"));
   }

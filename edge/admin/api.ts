@@ -1,10 +1,11 @@
 /**
- * The administration interface: membership, groups, key ranges, recovery and diagnostics. It is the same for an embedded
+ * The administration interface: membership, regions, groups, key ranges, recovery and diagnostics. It is the same for an embedded
  * node and over HTTP, and knows no protocol.
  */
 import type { Shape } from "../../core/topology.ts";
 import type { Carillon, Version } from "../../services/api.ts";
 import type { ClusterConfig, QuorumLoss } from "../cluster/config_view.ts";
+import type { NewRegion, RegionRemoval, RegionUpdate } from "../cluster/regions/changes.ts";
 import type { AuditRecord } from "../credentials/audit_record.ts";
 import type {
   Credential,
@@ -21,7 +22,9 @@ export type {
   MoveStatus,
   NodeConfig,
   QuorumLoss,
+  RegionConfig,
 } from "../cluster/config_view.ts";
+export type { NewRegion, RegionRemoval, RegionUpdate };
 export type { AuditRecord } from "../credentials/audit_record.ts";
 export type { Issuer } from "../credentials/issuer.ts";
 export type { PublicKey } from "../credentials/public_key.ts";
@@ -80,6 +83,24 @@ export interface GroupUpdate {
 export interface MoveRange {
   readonly from?: string | undefined;
   readonly to?: string | null | undefined;
+  /** Instead of the bounds: the keys that begin with it. */
+  readonly prefix?: string | undefined;
+}
+
+/** An estimate of the writes of the last ten minutes to some keys of one group. */
+export interface PrefixWrites {
+  /** The keys up to their last `/` or `:`, at most the fourth. Empty for keys without one. */
+  readonly prefix: string;
+  readonly group: string;
+  readonly writes: number;
+  /** The number of sampled writes on which the estimate rests. */
+  readonly samples: number;
+}
+
+export interface WriteReport {
+  readonly node: string;
+  /** The most written first. */
+  readonly prefixes: readonly PrefixWrites[];
 }
 
 export interface RecoveryStatus {
@@ -186,12 +207,20 @@ export interface AdminChanges {
   /** The node hands over the groups that it coordinates, and reports itself as not ready. */
   drainNode(name: string, options?: ChangeOptions): Promise<ClusterConfig>;
   undrainNode(name: string, options?: ChangeOptions): Promise<ClusterConfig>;
+  /**
+   * Gives a region, whose nodes have joined, a group and a key prefix. From then on the cluster chooses the group's acceptors
+   * and learners. Needs all nodes upgraded.
+   */
+  addRegion(name: string, region: NewRegion, options?: ChangeOptions): Promise<ClusterConfig>;
+  setRegion(name: string, update: RegionUpdate, options?: ChangeOptions): Promise<ClusterConfig>;
+  /** Removes the region's policy and group, but not its nodes. An unknown name is not an error. */
+  removeRegion(name: string, removal: RegionRemoval, options?: ChangeOptions): Promise<ClusterConfig>;
   /** The new group owns no keys. */
   addGroup(name: string, roles: GroupRoles, options?: ChangeOptions): Promise<ClusterConfig>;
   setGroup(name: string, update: GroupUpdate, options?: ChangeOptions): Promise<ClusterConfig>;
   /** The group must have no keys and no logs. An unknown name is not an error. */
   removeGroup(name: string, options?: ChangeOptions): Promise<ClusterConfig>;
-  /** Moves a range, which must belong to one group, to `group`. */
+  /** Moves a range, which must belong to one group, to `group` or to the region of that name. */
   moveKeys(group: string, range: MoveRange, options?: ChangeOptions): Promise<ClusterConfig>;
   /** Cancels every move to `group` that overlaps the range. Refused once the group may have accepted writes. */
   cancelMoves(group: string, range: MoveRange, options?: ChangeOptions): Promise<ClusterConfig>;
@@ -218,6 +247,9 @@ export const adminChanges: Readonly<Record<keyof AdminChanges, true>> = {
   replaceNode: true,
   drainNode: true,
   undrainNode: true,
+  addRegion: true,
+  setRegion: true,
+  removeRegion: true,
   addGroup: true,
   setGroup: true,
   removeGroup: true,
@@ -317,6 +349,8 @@ export interface AdminService extends AdminChanges, CredentialChanges {
   config(options?: AdminOptions): Promise<ClusterConfig>;
   recoveryStatus(options?: AdminOptions): Promise<RecoveryStatus>;
   links(options?: AdminOptions): Promise<LinkReport>;
+  /** Which keys clients write through this node, from a sample. Empty while all nodes are in one region. */
+  writes(options?: AdminOptions): Promise<WriteReport>;
   events(options?: EventsOptions): Promise<EventPage>;
   /** The retained events, then new ones as they happen. Throws `cancelled` when the signal aborts. */
   followEvents(options?: Pick<EventsOptions, "after" | "signal">): AsyncIterable<DescribedEvent>;

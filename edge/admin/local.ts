@@ -1,12 +1,15 @@
 /** The administration interface of the node in this process. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Now } from "../../core/ids.ts";
+import type { KeyRange } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { Carillon } from "../../services/api.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { type Change, drainNode, removeNode, replaceNode, setGroup } from "../cluster/changes.ts";
 import type { ClusterControl } from "../cluster/control.ts";
 import { cancelMoves, mergeKeys, splitKeys, startMove } from "../cluster/keys.ts";
+import { prefixRange } from "../cluster/prefixes.ts";
+import { removeRegion, setRegion } from "../cluster/regions/changes.ts";
 import type { AuditTrail } from "../credentials/audit.ts";
 import { describe, type NodeEvent } from "../health/event.ts";
 import type { Events } from "../health/events.ts";
@@ -34,11 +37,16 @@ import type {
   LinkStatus,
   ListOptions,
   MoveRange,
+  NewRegion,
   RecoveryStatus,
+  RegionRemoval,
+  RegionUpdate,
   RevokeOptions,
   TokenTerms,
+  WriteReport,
 } from "./api.ts";
 import { createToken, type CredentialSources, importCredentials, revokeCredential } from "./credentials.ts";
+import { byPrefix, type WriteSample } from "./writes.ts";
 
 /** Admission control does not limit followers, because events must stay readable on an overloaded node. */
 const followersMax = 256;
@@ -52,6 +60,7 @@ export interface AdminSources extends CredentialSources {
   readonly view: () => NodeView;
   readonly now: () => Now;
   readonly events: Events;
+  readonly writes?: { recent(): readonly WriteSample[] };
   readonly metrics?: {
     readonly links?: () => readonly (Partial<LinkStatus> & Pick<LinkStatus, "peer">)[];
     readonly linkCounts?: () => LinkReport["counts"];
@@ -123,6 +132,18 @@ export class LocalAdmin implements AdminService {
     return this.#change(drainNode(name, false), options);
   }
 
+  async addRegion(name: string, region: NewRegion, options: ChangeOptions = {}): Promise<ClusterConfig> {
+    return await this.#control(options).addRegion(name, region, options.dryRun ?? false);
+  }
+
+  setRegion(name: string, update: RegionUpdate, options?: ChangeOptions): Promise<ClusterConfig> {
+    return this.#change(setRegion(name, update), options);
+  }
+
+  removeRegion(name: string, removal: RegionRemoval, options?: ChangeOptions): Promise<ClusterConfig> {
+    return this.#change(removeRegion(name, removal), options);
+  }
+
   async addGroup(name: string, roles: GroupRoles, options: ChangeOptions = {}): Promise<ClusterConfig> {
     return await this.#control(options).addGroup(name, roles, options.dryRun ?? false);
   }
@@ -135,20 +156,14 @@ export class LocalAdmin implements AdminService {
     return await this.#control(options).removeGroup(name, options.dryRun ?? false);
   }
 
-  moveKeys(
-    group: string,
-    { from = "", to = null }: MoveRange,
-    options?: ChangeOptions,
-  ): Promise<ClusterConfig> {
-    return this.#move((isConcurrent) => startMove(from, to, group, isConcurrent), options);
+  async moveKeys(group: string, range: MoveRange, options?: ChangeOptions): Promise<ClusterConfig> {
+    const { from, to } = boundsOf(range);
+    return await this.#move((isConcurrent) => startMove(from, to, group, isConcurrent), options);
   }
 
-  cancelMoves(
-    group: string,
-    { from = "", to = null }: MoveRange,
-    options?: ChangeOptions,
-  ): Promise<ClusterConfig> {
-    return this.#change(cancelMoves(from, to, group), options);
+  async cancelMoves(group: string, range: MoveRange, options?: ChangeOptions): Promise<ClusterConfig> {
+    const { from, to } = boundsOf(range);
+    return await this.#change(cancelMoves(from, to, group), options);
   }
 
   splitKeys(key: string, group: string, options?: ChangeOptions): Promise<ClusterConfig> {
@@ -201,6 +216,12 @@ export class LocalAdmin implements AdminService {
     return { node, at: new Date().toISOString(), links, counts: metrics?.linkCounts?.() ?? null, position };
   }
 
+  async writes(): Promise<WriteReport> {
+    const { carillon, cluster, writes } = this.#sources;
+    const { node } = await carillon.status();
+    return { node, prefixes: cluster && writes ? byPrefix(writes.recent(), cluster.groupsOfKeys()) : [] };
+  }
+
   events({ after, limit }: EventsOptions = {}): Promise<EventPage> {
     const { events } = this.#sources;
     const page = events.after(after ?? null).slice(0, limit);
@@ -238,6 +259,18 @@ export class LocalAdmin implements AdminService {
     if (cluster !== undefined) return cluster.recording(effectsOf(options), options?.signal);
     throw new CarillonError("config", "Cannot change the cluster: this node is not part of one");
   }
+}
+
+function boundsOf({ from, to, prefix }: MoveRange): KeyRange {
+  if (prefix === undefined) return { from: from ?? "", to: to ?? null };
+  if (!from && (to ?? null) === null) return prefixRange(prefix);
+  throw new CarillonError(
+    "bad-request",
+    "Cannot use a prefix together with from or to: give one or the other",
+    {
+      facts: { parameter: "prefix" },
+    },
+  );
 }
 
 async function* follow(

@@ -56,14 +56,15 @@ const object = rule(
 const text = rule("a string", isText);
 const nonEmpty = rule("a non-empty string", (value) => isText(value) && value !== "");
 // URL parsers resolve "." and ".." in a path, so the request would reach another route.
-const name = rule("the name of a node or group", (value) => isText(value) && !/^\.{0,2}$/.test(value));
-// Over HTTP, a list is separated by commas and its items are trimmed.
-const names = rule(
-  "a list of one or more node names",
-  (value) =>
-    Array.isArray(value) && value.length > 0 &&
-    value.every((item) => isText(item) && item !== "" && item === item.trim() && !item.includes(",")),
+const name = rule(
+  "the name of a node, group or region",
+  (value) => isText(value) && !/^\.{0,2}$/.test(value),
 );
+// Over HTTP, a list is separated by commas and its items are trimmed.
+const isList = (value: unknown): value is string[] =>
+  Array.isArray(value) && value.length > 0 &&
+  value.every((item) => isText(item) && item !== "" && item === item.trim() && !item.includes(","));
+const names = rule("a list of one or more node names", isList);
 const count = optional(
   rule("a positive integer", (value) => Number.isSafeInteger(value) && Number(value) > 0),
 );
@@ -95,7 +96,17 @@ const change = { options: options({ dryRun: flag }) };
 const range = fields({
   from: optional(text),
   to: optional(rule("a string or null", (value) => value === null || isText(value))),
+  prefix: optional(nonEmpty),
 });
+const policy = {
+  survive: optional(rule("node or region", (value) => value === "node" || value === "region")),
+  // Over HTTP, a list of one of these words would be taken for the word.
+  replicas: optional(rule(
+    "home, all or a list of one or more regions",
+    (value) =>
+      value === "home" || value === "all" || isList(value) && !["home", "all"].includes(value.join()),
+  )),
+};
 const update = fields({
   acceptors: optional(names),
   learners: optional(names),
@@ -115,6 +126,13 @@ const signatures: Readonly<Record<keyof Admin, Readonly<Record<string, Rule>>>> 
   replaceNode: { name, by: nonEmpty, ...change },
   drainNode: { name, ...change },
   undrainNode: { name, ...change },
+  addRegion: {
+    name,
+    region: fields({ ...policy, prefix: optional(nonEmpty), group: optional(nonEmpty) }),
+    ...change,
+  },
+  setRegion: { name, update: fields(policy), ...change },
+  removeRegion: { name, removal: fields({ to: optional(nonEmpty), keepGroup: flag }), ...change },
   addGroup: { name: nonEmpty, roles: fields({ acceptors: names, learners: optional(names) }), ...change },
   setGroup: { name, update, ...change },
   removeGroup: { name, ...change },
@@ -137,6 +155,7 @@ const signatures: Readonly<Record<keyof Admin, Readonly<Record<string, Rule>>>> 
   },
   revokeCredential: { name: parseName, options: options({ dryRun: flag, subject: optional(nonEmpty) }) },
   links: call,
+  writes: call,
   events: { options: options({ after: eventId, limit: count }) },
   followEvents: { options: optional(fields({ after: eventId, signal })) },
   readiness: call,

@@ -1,6 +1,6 @@
 /** carillon doctor: queries every reachable node, and reports problems with their remedies. */
 import { CarillonError } from "../../core/errors.ts";
-import type { Admin, AdminOptions, CarillonWithAdmin, ClusterConfig } from "../admin/api.ts";
+import type { Admin, AdminOptions, CarillonWithAdmin, ClusterConfig, WriteReport } from "../admin/api.ts";
 import { linksSeen } from "../client/links.ts";
 import { type Call, exits } from "./command.ts";
 import { peerUrl, timeoutOf, urlsOf, withNode } from "./connect.ts";
@@ -9,8 +9,10 @@ import { configurationFindings } from "./doctor/configuration.ts";
 import { exposureFindings, listenerIn } from "./doctor/exposure.ts";
 import { type Finding, findingsOf, type Report } from "./doctor/findings.ts";
 import { invitedIn, membershipFindings, withoutExpected } from "./doctor/membership.ts";
+import { regionFindings } from "./doctor/regions.ts";
 import { certificateExpiryIn, isDiskFullIn, syncsIn } from "./doctor/samples.ts";
 import { statesIn } from "./doctor/states.ts";
+import { writerFindings } from "./doctor/writers.ts";
 import { nextForTls } from "./failure.ts";
 
 /** Timeout for all requests to one node, so that an unresponsive node does not delay the others. */
@@ -35,7 +37,12 @@ export async function doctor(call: Call): Promise<number> {
     ...findingsOf(reports.map((report) => withoutExpected(report, cluster))),
     ...exposureFindings(reports),
     ...certificateFindings(reports, Date.now()),
-    ...(cluster === null ? [] : [...membershipFindings(cluster), ...configurationFindings(cluster, status)]),
+    ...(cluster === null ? [] : [
+      ...membershipFindings(cluster),
+      ...configurationFindings(cluster, status),
+      ...regionFindings(cluster, status),
+      ...writerFindings(cluster, reports.flatMap(({ writes }) => writes ?? [])),
+    ]),
   ];
   const { output } = call;
   if (output.format !== "text") await output.json({ findings });
@@ -90,8 +97,21 @@ async function ask(carillon: CarillonWithAdmin, name: string, url: string): Prom
     certificateExpiresAtMs: certificateExpiryIn(metrics),
     blocked,
     states: statesIn(metrics),
+    writes: await writesOf(admin, timeLeft()),
     refusalsHaveStopped: await haveRefusalsStopped(admin, links.handshakesRefused ?? 0),
   };
+}
+
+/** Null for an earlier release, a token that may not see keys, or a node that sheds load. */
+async function writesOf(admin: Admin, options: AdminOptions): Promise<WriteReport | null> {
+  try {
+    return await admin.writes(options);
+  } catch (error) {
+    if (error instanceof CarillonError && ["not-found", "forbidden", "overloaded"].includes(error.code)) {
+      return null;
+    }
+    throw error;
+  }
 }
 
 /** The count never falls, and every join adds to it: a new node connects before the others have learned its key. */

@@ -9,7 +9,7 @@ const families: readonly (readonly [title: string, names: readonly string[]])[] 
   ["Start", ["dev", "demo", "init", "cert", "start", "deploy"]],
   ["Data", ["kv", "lock", "log", "queue", "txn", "multicast", "backup"]],
   ["Inspect", ["status", "links", "doctor", "events", "config", "journal", "version"]],
-  ["Operate", ["nodes", "groups", "keys", "recover"]],
+  ["Operate", ["nodes", "regions", "groups", "keys", "recover"]],
   ["Access", ["token", "audit"]],
   ["Shell", ["completion"]],
 ];

@@ -28,10 +28,14 @@ import {
   type LinkReport,
   type ListOptions,
   type MoveRange,
+  type NewRegion,
   type Readiness,
   type RecoveryStatus,
+  type RegionRemoval,
+  type RegionUpdate,
   type RevokeOptions,
   type TokenTerms,
+  type WriteReport,
 } from "../admin/api.ts";
 import { createIssuer } from "../admin/issuers.ts";
 import { backupChunks } from "./backup.ts";
@@ -82,6 +86,27 @@ export class RemoteAdmin implements Admin {
     return this.#change("DELETE", `${nodePath(name)}/drain`, {}, options);
   }
 
+  addRegion(name: string, region: NewRegion, options?: ChangeOptions): Promise<ClusterConfig> {
+    const { survive, replicas, prefix, group } = region;
+    return this.#change("POST", "/v1/regions", { name, survive, replicas, prefix, group }, options);
+  }
+
+  setRegion(
+    name: string,
+    { survive, replicas }: RegionUpdate,
+    options?: ChangeOptions,
+  ): Promise<ClusterConfig> {
+    return this.#change("PUT", regionPath(name), { survive, replicas }, options);
+  }
+
+  removeRegion(
+    name: string,
+    { to, keepGroup }: RegionRemoval,
+    options?: ChangeOptions,
+  ): Promise<ClusterConfig> {
+    return this.#change("DELETE", regionPath(name), { to, "keep-group": keepGroup || null }, options);
+  }
+
   addGroup(
     name: string,
     { acceptors, learners }: GroupRoles,
@@ -99,12 +124,16 @@ export class RemoteAdmin implements Admin {
     return this.#change("DELETE", groupPath(name), {}, options);
   }
 
-  moveKeys(group: string, { from, to }: MoveRange, options?: ChangeOptions): Promise<ClusterConfig> {
-    return this.#change("PUT", `${groupPath(group)}/keys`, { from: from || null, to }, options);
+  moveKeys(group: string, { from, to, prefix }: MoveRange, options?: ChangeOptions): Promise<ClusterConfig> {
+    return this.#change("PUT", `${groupPath(group)}/keys`, { from: from || null, to, prefix }, options);
   }
 
-  cancelMoves(group: string, { from, to }: MoveRange, options?: ChangeOptions): Promise<ClusterConfig> {
-    return this.#change("DELETE", `${groupPath(group)}/keys`, { from: from || null, to }, options);
+  cancelMoves(
+    group: string,
+    { from, to, prefix }: MoveRange,
+    options?: ChangeOptions,
+  ): Promise<ClusterConfig> {
+    return this.#change("DELETE", `${groupPath(group)}/keys`, { from: from || null, to, prefix }, options);
   }
 
   splitKeys(key: string, group: string, options?: ChangeOptions): Promise<ClusterConfig> {
@@ -188,6 +217,12 @@ export class RemoteAdmin implements Admin {
     const document = documentIn(await this.#get("/v1/links", options));
     documentsOf(document, "links");
     return document as unknown as LinkReport;
+  }
+
+  async writes(options?: AdminOptions): Promise<WriteReport> {
+    const document = documentIn(await this.#get("/v1/writes", options));
+    documentsOf(document, "prefixes");
+    return document as unknown as WriteReport;
   }
 
   async events(options: EventsOptions = {}): Promise<EventPage> {
@@ -283,6 +318,10 @@ export function inProcessAdmin(
 
 function nodePath(name: string): string {
   return `/v1/nodes/${encodeURIComponent(name)}`;
+}
+
+function regionPath(name: string): string {
+  return `/v1/regions/${encodeURIComponent(name)}`;
 }
 
 function groupPath(name: string): string {

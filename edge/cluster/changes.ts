@@ -3,13 +3,12 @@
  * data or a quorum throws, and names a remedy. A change that is already in effect returns the same document, so
  * commands are idempotent.
  */
-import type { Epoch, Quorums } from "../../core/epoch.ts";
+import type { Quorums } from "../../core/epoch.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { GroupSpec, Shape } from "../../core/topology.ts";
 import type { ClusterDocument, ClusterNode, Departure } from "./document.ts";
 import {
   checkLearnersMutable,
-  checkOtherFullReplica,
   learnersNamed,
   learnersOf,
   mergedBy,
@@ -21,15 +20,20 @@ import {
 import {
   canVote,
   checkCanVote,
+  checkNotPlaced,
   freeName,
   groupNamed,
   isInvited,
   namesOf,
   nodeNamed,
   quote,
+  quoted,
   refuse,
 } from "./refusals.ts";
 import { votersAfterChange } from "./placement.ts";
+import { policyOf } from "./regions/policy.ts";
+import { placedAround } from "./regions/roles.ts";
+import { quorumsOf, withVoters } from "./voters.ts";
 
 /** `down`: the unreachable nodes. */
 export type Change = (document: ClusterDocument, down?: readonly NodeId[]) => ClusterDocument;
@@ -47,8 +51,8 @@ export interface Invited {
 }
 
 /**
- * Adds a node that has yet to join. It replicates the groups that all other nodes replicate. A repeated invitation
- * keeps the earlier region and addresses unless they are given.
+ * Adds a node that has yet to join. It replicates the groups that all other nodes replicate, except those of regions,
+ * whose policies apply once it has joined. A repeated invitation keeps the earlier region and addresses unless they are given.
  */
 export function invite({ name, listing, ...given }: Invited): Change {
   return (document) => {
@@ -95,7 +99,10 @@ export function invite({ name, listing, ...given }: Invited): Change {
       };
     }
     const everybody = document.nodes.map((node) => node.id);
-    const joined = (group: GroupSpec): GroupSpec => withMember(group, id, everybody);
+    const joined = (group: GroupSpec): GroupSpec => {
+      const grown = withMember(group, id, everybody);
+      return policyOf(document, group.id) === undefined ? grown : { ...grown, learners: group.learners };
+    };
     return {
       ...document,
       nextNode: id + 1,
@@ -144,6 +151,9 @@ export interface GroupChange {
 export function setGroup(name: string, { acceptors, learners, q1, q2, shape }: GroupChange): Change {
   return (document) => {
     const group = groupNamed(document, name);
+    if ([acceptors, learners, q1, q2].some((given) => given !== undefined)) {
+      checkNotPlaced(document, group, "set");
+    }
     const voters = acceptors?.map((one) => nodeNamed(document, one));
     for (const voter of voters ?? []) checkCanVote(document, voter);
     const ids = voters?.map(({ id }) => id) ?? group.acceptors;
@@ -161,7 +171,7 @@ export function setGroup(name: string, { acceptors, learners, q1, q2, shape }: G
     if (learners !== undefined) checkLearnersMutable(document, group);
     const withReplicas = learners === undefined
       ? withVotersAmongLearners(document, group, ids)
-      : withLearners(document, group, learnersNamed(document, learners, { name, acceptors: ids }));
+      : withLearners(group, learnersNamed(document, learners, { name, acceptors: ids }));
     const changed = withVoters(withReplicas, quorums);
     const next = shape === undefined || shape === changed.shape ? changed : { ...changed, shape };
     return next === group ? document : replaced(document, next);
@@ -177,6 +187,12 @@ export function removeNode(name: string): Change {
     if (document.nodes.length === 1) {
       refuse(`${name} is the only node, and has all data`, `nodes invite ${freeName(document.nodes)}`);
     }
+    checkNotLastAtHome(document, node);
+    const leaving = {
+      ...document,
+      nodes: document.nodes.map((one) => one === node ? { ...one, isLeaving: true as const } : one),
+      departures: withDepartures(document, [node], null),
+    };
     const without = (given: GroupSpec): GroupSpec => {
       const group = withoutNext(document, given, node);
       const left = group.acceptors.filter((id) => id !== node.id);
@@ -192,15 +208,23 @@ export function removeNode(name: string): Change {
       }
       return withVoters(group, quorumsOf(group, left, {}));
     };
-    const groups = document.groups.map(without);
-    checkOtherFullReplica(document, node);
-    return withMetaVoters({
-      ...document,
-      nodes: document.nodes.map((one) => one === node ? { ...one, isLeaving: true } : one),
-      departures: withDepartures(document, [node], null),
-      groups,
-    }, down);
+    return withMetaVoters(
+      { ...leaving, groups: placedAround(leaving, node, down).groups.map(without) },
+      down,
+    );
   };
+}
+
+/** Throws if the node's region has a policy, and would have no other node that can vote. */
+function checkNotLastAtHome({ nodes, groups, regions = [] }: ClusterDocument, node: ClusterNode): void {
+  const policy = regions.find(({ name }) => name === node.region);
+  const acceptors = groups.find(({ id }) => id === policy?.group)?.acceptors ?? [];
+  if (!acceptors.includes(node.id)) return;
+  if (nodes.some((other) => other !== node && other.region === node.region && canVote(other))) return;
+  refuse(
+    `${node.name} is the last node of region ${quote(node.region)}, which has a group`,
+    `regions remove ${quoted(node.region)}`,
+  );
 }
 
 /** Transfers all votes and replicas of a node to its successor, and removes the node. */
@@ -216,7 +240,19 @@ export function replaceNode(name: string, by: string): Change {
       refuse("a node cannot replace itself", `nodes invite ${freeName(document.nodes)}`);
     }
     checkCanVote(document, successor);
+    if (successor.region !== old.region) checkNotLastAtHome(document, old);
+    const leaving = placedAround(
+      {
+        ...document,
+        nodes: document.nodes.map((one) => one === old ? { ...one, isLeaving: true } : one),
+        departures: withDepartures(document, [old], by),
+      },
+      old,
+      down,
+    );
     const taken = (group: GroupSpec): GroupSpec => {
+      // A policy chooses the successor only if it is in the right region. It has no choice if no other node can vote.
+      if (policyOf(document, group.id) !== undefined && !group.acceptors.includes(old.id)) return group;
       const acceptors = group.acceptors.includes(successor.id)
         ? group.acceptors.filter((id) => id !== old.id)
         : group.acceptors.map((id) => id === old.id ? successor.id : id);
@@ -228,12 +264,7 @@ export function replaceNode(name: string, by: string): Change {
       );
       return withVoters(withReplicas, quorumsOf(group, acceptors, {}));
     };
-    return withMetaVoters({
-      ...document,
-      nodes: document.nodes.map((one) => one === old ? { ...one, isLeaving: true } : one),
-      departures: withDepartures(document, [old], by),
-      groups: document.groups.map(taken),
-    }, down);
+    return withMetaVoters({ ...leaving, groups: leaving.groups.map(taken) }, down);
   };
 }
 
@@ -285,36 +316,25 @@ export function dismiss(gone: readonly NodeId[]): Change {
 
 /**
  * A drained node coordinates no group and reports itself as not ready. It also becomes the least preferred
- * coordinator of its groups, and stays so after the drain until `groups set` reorders the acceptors.
+ * coordinator of its groups, and stays so after the drain until `groups set` reorders the acceptors. In the
+ * group of a region, the policy decides instead.
  */
 export function drainNode(name: string, isDrained: boolean): Change {
-  return (document) => {
+  return (document, down) => {
     const node = nodeNamed(document, name);
     if ((node.isDrained ?? false) === isDrained) return document;
     const { isDrained: _, ...rest } = node;
     const nodes = document.nodes.map((one) => one === node ? isDrained ? { ...rest, isDrained } : rest : one);
-    if (!isDrained) return { ...document, nodes };
+    const placed = placedAround({ ...document, nodes }, node, down);
+    if (!isDrained) return placed;
     const last = (group: GroupSpec): GroupSpec => {
+      if (policyOf(document, group.id) !== undefined) return group;
       if (group.acceptors[0] !== node.id || group.acceptors.length === 1) return group;
       const acceptors = [...group.acceptors.slice(1), node.id];
       return withVoters(group, quorumsOf(group, acceptors, {}));
     };
-    return { ...document, nodes, groups: document.groups.map(last), meta: last(document.meta) };
+    return { ...placed, groups: placed.groups.map(last), meta: last(document.meta) };
   };
-}
-
-/** Returns the requested quorums. The default is the group's current sizes if they still fit, otherwise majorities. */
-function quorumsOf(
-  group: GroupSpec,
-  acceptors: readonly NodeId[],
-  { q1, q2 }: { readonly q1?: number | undefined; readonly q2?: number | undefined },
-): Quorums {
-  const count = acceptors.length;
-  const keeps = q1 === undefined && q2 === undefined && count === group.acceptors.length;
-  const majority = Math.floor(count / 2) + 1;
-  const second = keeps ? group.q2 : q2 ?? (q1 === undefined ? majority : Math.max(1, count - q1 + 1));
-  const first = keeps ? group.q1 : q1 ?? (q2 === undefined ? majority : Math.max(1, count - second + 1));
-  return { acceptors, q1: first, q2: second };
 }
 
 /** `command`: the change without quorum sizes. Majorities are always valid, so the remedy adds them. */
@@ -343,15 +363,7 @@ function withVotersAmongLearners(
   const lacking = voters.filter((id) => !group.acceptors.includes(id) && !learners.includes(id));
   // Merged groups keep the learners from the configuration file.
   if (lacking.length === 0 || mergedBy(document, group) !== null) return group;
-  return withLearners(document, group, [...learners, ...lacking]);
-}
-
-/** Returns the same object if nothing changes. */
-function withVoters(group: GroupSpec, quorums: Quorums): GroupSpec {
-  const { acceptors, q1, q2, epoch, founders = { acceptors, q1, q2 } } = group;
-  if (JSON.stringify({ acceptors, q1, q2 }) === JSON.stringify(quorums)) return group;
-  const next: Epoch = { number: (epoch?.number ?? 0) + 1, ...quorums };
-  return { ...group, ...quorums, founders, epoch: next, members: together(group.members, quorums.acceptors) };
+  return withLearners(group, [...learners, ...lacking]);
 }
 
 function withMetaVoters(document: ClusterDocument, down: readonly NodeId[] = []): ClusterDocument {

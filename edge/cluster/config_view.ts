@@ -1,5 +1,6 @@
 /** The cluster's configuration as `GET /v1/config` reports it: nodes and groups by name, and changes in progress. */
 import type { KeyRange, Shape } from "../../core/topology.ts";
+import type { Replicas, Survive } from "./regions/policy.ts";
 
 export interface ClusterConfig {
   /** Incremented by every change. 0 while the configuration files apply. */
@@ -16,6 +17,8 @@ export interface ClusterConfig {
   readonly configurationGroup?: GroupConfig;
   /** Key moves that have steps left, oldest first. */
   readonly moves?: readonly MoveStatus[];
+  /** Every region that has a node or a policy. Absent in responses of earlier releases. */
+  readonly regions?: readonly RegionConfig[];
   /** One sentence for each change that is committed but not complete. */
   readonly pending: readonly string[];
 }
@@ -46,6 +49,32 @@ export interface GroupConfig {
   readonly spans: readonly string[];
   /** `from` is inclusive, `to` exclusive; null means no upper bound. */
   readonly keys: readonly KeyRange[];
+}
+
+/** For several groups, `write` and `survives` describe the worst. They are null for a region without a group. */
+export interface RegionConfig {
+  readonly name: string;
+  readonly nodes: readonly string[];
+  /** Null unless the region has been added. */
+  readonly policy: {
+    readonly group: string;
+    readonly survive: Survive;
+    readonly replicas: Replicas;
+    readonly state: "active" | "leaving";
+  } | null;
+  /** The group of its policy. Without one, the groups whose preferred coordinator is in the region. */
+  readonly groups: readonly string[];
+  /** The key ranges of these groups. */
+  readonly keys: readonly KeyRange[];
+  /**
+   * The farthest region that a write waits for, and the round trip to it: 0 within the region, otherwise measured or
+   * estimated, and null if unknown.
+   */
+  readonly write: { readonly region: string; readonly roundTripMs: number | null } | null;
+  /** How many acceptors may fail, and whether any one region may. */
+  readonly survives: { readonly nodes: number; readonly region: boolean } | null;
+  /** The regions of the acceptors and learners. */
+  readonly storedIn: readonly string[];
 }
 
 export interface MoveStatus extends KeyRange {

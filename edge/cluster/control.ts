@@ -1,9 +1,10 @@
 /** Cluster administration on one node: reports the configuration and pending changes, and submits new changes. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
-import { allGroups, type GroupSpec, metaId, type Topology } from "../../core/topology.ts";
+import { allGroups, groupName, type GroupSpec, metaId, type Topology } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { Effects } from "../../services/call/effects.ts";
+import { Partitions } from "../../services/call/partitions.ts";
 import { type Change, invite, type Invited } from "./changes.ts";
 import type { ClusterConfig, GroupConfig, QuorumLoss } from "./config_view.ts";
 import { type ClusterDocument, initialDocument, type PublicKeys } from "./document.ts";
@@ -12,7 +13,12 @@ import { learnersOf, newcomersOf } from "./learners.ts";
 import { isPending, moveStatuses } from "./move_status.ts";
 import { removeGroup, unacknowledgedBy } from "./removal.ts";
 import { formatInvitation } from "./invitation.ts";
-import { isInvited, refuse } from "./refusals.ts";
+import { checkNotPlaced, isInvited, refuse } from "./refusals.ts";
+import { silentIn } from "./placement.ts";
+import { addRegion, type NewRegion } from "./regions/changes.ts";
+import { placed } from "./regions/roles.ts";
+import { regionConfigs } from "./regions/view.ts";
+import { hasBegun } from "./voters.ts";
 import {
   checkSilent,
   confirmedGroupsToForce,
@@ -100,20 +106,32 @@ export class ClusterControl {
 
   /** Adds a group. It has no keys yet. */
   addGroup(name: string, roles: NewGroup, dryRun: boolean): Promise<ClusterConfig> {
-    const { view, self } = this.#options;
-    const { peers, incarnation } = view();
-    const reachable = peers.filter((peer) => !peer.suspected && peer.incarnation !== 0);
-    const incarnations = new Map([...reachable.map((peer) => [peer.node, peer.incarnation] as const), [
-      self,
-      incarnation,
-    ]]);
-    return this.change(addGroup(name, roles, incarnations), dryRun);
+    return this.change(addGroup(name, roles, this.#incarnations), dryRun);
+  }
+
+  /** Gives a region a policy, a group and a key prefix. */
+  addRegion(name: string, region: NewRegion, dryRun: boolean): Promise<ClusterConfig> {
+    return this.change(addRegion(name, region, this.#incarnations), dryRun);
+  }
+
+  /** Returns a function from a key, as a binary string, to the name of its group; null if it has none. */
+  groupsOfKeys(): (key: string) => string | null {
+    const { topology } = this.#options;
+    const partitions = new Partitions(topology);
+    return (key) => {
+      const [part] = partitions.within(key, `${key}\0`, false);
+      return part === undefined ? null : groupName(topology, part.group);
+    };
   }
 
   /** Removes a group without keys and logs. */
   async removeGroup(name: string, dryRun: boolean): Promise<ClusterConfig> {
     const logs = await this.#options.logsIn(name);
-    return await this.change(removeGroup(name, logs), dryRun);
+    return await this.change((document) => {
+      const group = document.groups.find((one) => one.name === name);
+      if (group !== undefined) checkNotPlaced(document, group, "remove");
+      return removeGroup(name, logs)(document);
+    }, dryRun);
   }
 
   /** The invitation is null for a dry run. */
@@ -195,6 +213,14 @@ export class ClusterControl {
     return this.#configOf(document);
   }
 
+  /** Of the nodes that can be reached. */
+  get #incarnations(): ReadonlyMap<NodeId, number> {
+    const { view, self } = this.#options;
+    const { peers, incarnation } = view();
+    const reachable = peers.filter((peer) => !peer.suspected && peer.incarnation !== 0);
+    return new Map([...reachable.map((peer) => [peer.node, peer.incarnation] as const), [self, incarnation]]);
+  }
+
   get #situation(): Situation {
     const { topology, view, configStore } = this.#options;
     const invited = configStore?.newest?.nodes.filter(isInvited).map(({ id }) => id) ?? [];
@@ -222,11 +248,13 @@ export class ClusterControl {
   }
 
   #pending(document: ClusterDocument): string[] {
-    const seen = new Map(this.#options.view().groups.map((group) => [group.group, group]));
+    const view = this.#options.view();
+    const seen = new Map(view.groups.map((group) => [group.group, group]));
     const names = new Map(document.nodes.map(({ id, name }) => [id, name]));
-    const groups = allGroups(document).flatMap(({ id, name, epoch, acceptors }) => {
-      const { epoch: present = 0, missing = [] } = seen.get(id) ?? {};
-      if (epoch === undefined || present >= epoch.number) return [];
+    const groups = allGroups(document).flatMap((group) => {
+      if (hasBegun(group, view)) return [];
+      const { id, name, acceptors } = group;
+      const { missing = [] } = seen.get(id) ?? {};
       const whose = id === metaId ? `the configuration group ${name}` : `group ${name}`;
       const list = (some: readonly NodeId[]): string =>
         some.map((node) => names.get(node) ?? node).join(", ");
@@ -263,7 +291,15 @@ export class ClusterControl {
         }`,
       ];
     });
-    return [...groups, ...learning, ...closing, ...leaving, ...this.#draining(document)];
+    const down = silentIn(view);
+    const regions = (document.regions ?? []).flatMap((policy) => {
+      if (policy.successor !== undefined) {
+        return [`region ${policy.name} is removed as soon as its keys have moved`];
+      }
+      const isPlaced = document.groups.includes(placed(document, policy, down));
+      return isPlaced ? [] : [`region ${policy.name} is adapting its group to the nodes that have changed`];
+    });
+    return [...regions, ...groups, ...learning, ...closing, ...leaving, ...this.#draining(document)];
   }
 
   /** Drained nodes that still coordinate a group which another acceptor could take over. */
@@ -303,7 +339,7 @@ function configOf(document: ClusterDocument): Omit<ClusterConfig, "moves" | "pen
     spans: group.spans.map((id) => groupNames.get(id) ?? String(id)),
     keys: group.keys,
   });
-  return {
+  const config: Omit<ClusterConfig, "moves" | "pending"> = {
     version,
     cluster,
     ...order,
@@ -321,4 +357,5 @@ function configOf(document: ClusterDocument): Omit<ClusterConfig, "moves" | "pen
     // A cluster has no configuration group if a data group uses its id.
     ...document.meta !== undefined && { configurationGroup: { ...groupConfig(document.meta), keys: [] } },
   };
+  return { ...config, regions: regionConfigs(config, document.regions ?? []) };
 }

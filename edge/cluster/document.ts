@@ -11,6 +11,7 @@ import {
   type Topology,
 } from "../../core/topology.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
+import type { RegionalTopology } from "./regions/policy.ts";
 
 /**
  * Each node's public keys as `ck1_…`, several during a rotation; or, instead of keys, the `cj1_…` listing of a join token.
@@ -52,7 +53,7 @@ export interface Departure {
   readonly successor: string | null;
 }
 
-export interface ClusterDocument extends Topology {
+export interface ClusterDocument extends RegionalTopology {
   readonly format: typeof format;
   /** Incremented by every change; 0 before the first. */
   readonly version: number;

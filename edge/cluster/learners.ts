@@ -9,9 +9,6 @@ import type { Change } from "./changes.ts";
 import type { ClusterDocument, ClusterNode } from "./document.ts";
 import { canVote, checkCanVote, freeName, namesOf, nodeNamed, quote, refuse } from "./refusals.ts";
 
-const noFullReplica =
-  "no node would replicate all groups any more, and logs, backups and key moves need one that does";
-
 /** Returns the learners that the group has once all changes are complete. */
 export function learnersOf({ learners, next }: GroupSpec): readonly NodeId[] {
   return next?.learners ?? learners;
@@ -47,43 +44,14 @@ export function learnersNamed(
 }
 
 /** Returns the group with `learners` as its next set, or the same object if nothing changes. */
-export function withLearners(
-  document: ClusterDocument,
-  group: GroupSpec,
-  learners: readonly NodeId[],
-): GroupSpec {
+export function withLearners(group: GroupSpec, learners: readonly NodeId[]): GroupSpec {
   if (isSame(learners, learnersOf(group))) return group;
-  const { name } = group;
   const { next: _, ...rest } = group;
-  const changed = { ...rest, learners };
-  const [whole] = fullReplicas(document.nodes, document.groups);
-  const after = document.groups.map((one) => one.id === group.id ? changed : one);
-  if (whole !== undefined && fullReplicas(document.nodes, after).length === 0) {
-    refuse(
-      noFullReplica,
-      `groups set ${name} --learners ${namesOf(document, [...learners, whole.id]).join()}`,
-    );
-  }
   if (isSame(learners, group.learners)) return rest;
   const [proposers, members] = [group.proposers, group.members].map((
     role,
   ) => [...new Set([...role, ...learners])]);
   return { ...rest, proposers: proposers!, members: members!, next: { learners, ready: [] } };
-}
-
-/** Returns the nodes that replicate all groups, excluding invited and leaving ones. */
-function fullReplicas(nodes: readonly ClusterNode[], groups: readonly GroupSpec[]): readonly ClusterNode[] {
-  return nodes.filter((node) =>
-    canVote(node) && groups.every((group) => learnersOf(group).includes(node.id))
-  );
-}
-
-/** Throws if this node is the only one that replicates all groups. */
-export function checkOtherFullReplica({ nodes, groups }: ClusterDocument, node: ClusterNode): void {
-  const [whole, another] = fullReplicas(nodes, groups);
-  const successor = nodes.find((other) => other !== node && canVote(other));
-  if (whole !== node || another !== undefined || successor === undefined) return;
-  refuse(noFullReplica, `nodes replace ${node.name} --by ${successor.name}`);
 }
 
 /**
@@ -98,7 +66,7 @@ export function withSuccessor(
 ): GroupSpec {
   const learners = learnersOf(group);
   if (!learners.includes(old.id) || mergedBy(document, group) !== null) return group;
-  return withoutNext(document, withLearners(document, group, [...new Set([...learners, successor.id])]), old);
+  return withoutNext(document, withLearners(group, [...new Set([...learners, successor.id])]), old);
 }
 
 /** Returns why the group is merged with another, or null for an independent group. */

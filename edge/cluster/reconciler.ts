@@ -1,7 +1,7 @@
 /**
  * Carries out committed configuration changes in the background. It announces this node's keys and addresses, hands
  * over groups while the node is drained, reports when a new replica has caught up, removes leaving nodes, moves keys,
- * finishes group removals, and places the acceptors of the configuration group.
+ * finishes group removals, and places the configuration group and the groups of regions.
  */
 import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
@@ -19,6 +19,8 @@ import { forcedGroups } from "./recovery.ts";
 import { closeGroup, endRemoval, unacknowledgedBy } from "./removal.ts";
 import { betterVoters, silentIn } from "./placement.ts";
 import type { ConfigStore } from "./config_store.ts";
+import { RegionKeeper, sampleMs } from "./regions/keeper.ts";
+import { hasBegun } from "./voters.ts";
 
 /** The poll interval while there is work. */
 const pollMs = 250;
@@ -50,7 +52,9 @@ export interface ReconcilerOptions {
 
 export class Reconciler {
   readonly #options: ReconcilerOptions;
+  readonly #keeper: RegionKeeper;
   #cancel: (() => void) | null = null;
+  #cancelSample: (() => void) | null = null;
   readonly #closing = new AbortController();
   /** Tasks that outlast a poll. */
   readonly #inProgress = new Set<Replica | string>();
@@ -65,12 +69,14 @@ export class Reconciler {
 
   constructor(options: ReconcilerOptions) {
     this.#options = options;
+    this.#keeper = new RegionKeeper(options);
   }
 
   close(): void {
     this.#closing.abort();
     for (const copying of this.#copying.values()) copying.abort();
     this.#cancel?.();
+    this.#cancelSample?.();
   }
 
   /** Call this when the configuration or the node's own keys have changed. */
@@ -81,15 +87,29 @@ export class Reconciler {
       const move = moveIn(document, number);
       if (move === undefined || !isActive(move)) copying.abort();
     }
+    this.#sampleLater(document);
     const own = document.nodes.find(({ id }) => id === self);
     const isBusy = document.nodes.some(({ isLeaving }) => isLeaving) || movesOf(document).length > 0 ||
       document.groups.some(({ next, closed }) => next !== undefined || closed !== undefined) ||
-      own?.isDrained || this.#hasNewInfo(document) || this.#maySpread(document);
+      own?.isDrained || this.#hasNewInfo(document) || this.#maySpread(document) ||
+      this.#keeper.isBusy(document);
     if (!isBusy || this.#cancel !== null || this.#closing.signal.aborted) return;
     this.#cancel = after(pollMs, () => {
       this.#cancel = null;
       // The next poll retries whatever fails.
       void this.#act().catch(this.#onFailure).finally(() => this.wake());
+    });
+  }
+
+  #sampleLater(document: ClusterDocument): void {
+    if (this.#cancelSample !== null || this.#closing.signal.aborted || !this.#keeper.measures(document)) {
+      return;
+    }
+    const { configStore, after } = this.#options;
+    this.#cancelSample = after(sampleMs, () => {
+      this.#cancelSample = null;
+      this.#begin("sample", () => this.#keeper.sample(configStore.document!));
+      this.#sampleLater(configStore.document!);
     });
   }
 
@@ -151,6 +171,7 @@ export class Reconciler {
       this.#begin(`move ${move.number} in ${needed}`, () => this.#move(document, move));
     }
     this.#begin("spread", () => this.#spread(document));
+    this.#begin("regions", () => this.#keeper.poll(document));
     const leads = groups.some(({ group, coordinates }) => group === metaId && coordinates !== 0);
     const gone = leads ? this.#unneeded(document) : [];
     if (gone.length > 0) await configStore.change(dismiss(gone));
@@ -240,10 +261,8 @@ export class Reconciler {
 
   /** Returns the leaving nodes, once every group has reached the epoch without them and its new learners are ready. */
   #unneeded(document: ClusterDocument): NodeId[] {
-    const epochs = new Map(this.#options.view().groups.map(({ group, epoch }) => [group, epoch]));
-    const isDone = allGroups(document).every(({ id, epoch, next }) =>
-      next === undefined && (epochs.get(id) ?? 0) >= (epoch?.number ?? 0)
-    );
+    const view = this.#options.view();
+    const isDone = allGroups(document).every((group) => group.next === undefined && hasBegun(group, view));
     return isDone ? document.nodes.filter(({ isLeaving }) => isLeaving).map(({ id }) => id) : [];
   }
 }

@@ -3,6 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { GroupSpec } from "../../core/topology.ts";
 import type { ClusterDocument, ClusterNode } from "./document.ts";
+import { policyOf } from "./regions/policy.ts";
 
 /** `command`: the command line without the leading `carillon`. */
 export function refuse(reason: string, command: string): never {
@@ -21,9 +22,10 @@ export function nodeNamed({ nodes }: ClusterDocument, name: string): ClusterNode
   );
 }
 
-/** Throws for a group that does not exist or is being removed. */
-export function groupNamed({ groups }: ClusterDocument, name: string): GroupSpec {
-  const group = groups.find((one) => one.name === name);
+/** The name of a region stands for its group. Throws for a group that does not exist or is being removed. */
+export function groupNamed({ groups, regions }: ClusterDocument, name: string): GroupSpec {
+  const ofRegion = regions?.find((region) => region.name === name)?.group;
+  const group = groups.find((one) => one.name === name) ?? groups.find(({ id }) => id === ofRegion);
   if (group === undefined) {
     refuse(
       `there is no group ${quote(name)}; the groups are ${groups.map((one) => one.name).join(", ")}`,
@@ -32,6 +34,20 @@ export function groupNamed({ groups }: ClusterDocument, name: string): GroupSpec
   }
   if (group.closed !== undefined) refuse(`group ${quote(name)} is being removed`, "groups ls");
   return group;
+}
+
+/** Throws for the group of a region. Its policy would undo a manual change. */
+export function checkNotPlaced(document: ClusterDocument, group: GroupSpec, verb: "set" | "remove"): void {
+  const policy = policyOf(document, group.id);
+  if (policy === undefined) return;
+  const region = quoted(policy.name);
+  const owned = `group ${quote(group.name)} belongs to region ${quote(policy.name)}`;
+  if (verb === "remove") refuse(owned, `regions remove ${region}`);
+  refuse(
+    `${owned}, whose policy chooses its acceptors, learners and quorums. To choose them yourself, first run ` +
+      `"carillon regions remove ${region} --keep-group"`,
+    "regions set --help",
+  );
 }
 
 export function canVote(node: ClusterNode): boolean {

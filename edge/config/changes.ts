@@ -10,6 +10,7 @@ export function changesNeedingRestart(before: Config, after: Config): string[] {
   const sections: [string, (config: Config) => unknown][] = [
     ["[[nodes]]", ({ topology }) => topology.nodes],
     ["[groups]", ({ topology }) => topology.groups ?? []],
+    ["[regions]", ({ topology }) => topology.regions ?? []],
     ["[dev]", ({ delays }) => [...delays]],
   ];
   const differ = sections.filter(([, part]) => JSON.stringify(part(before)) !== JSON.stringify(part(after)));

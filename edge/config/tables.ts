@@ -1,5 +1,7 @@
-/** The lists of a configuration: nodes, groups and, for experiments, simulated distances. */
+/** The lists of a configuration: nodes, groups, regions and, for experiments, simulated distances. */
 import type { TopologyInput } from "../../core/topology.ts";
+import type { RegionInput } from "../cluster/regions/input.ts";
+import type { Replicas, Survive } from "../cluster/regions/policy.ts";
 import {
   asAddress,
   asChoice,
@@ -17,6 +19,7 @@ export type NodeInput = TopologyInput["nodes"][number];
 export type GroupInput = NonNullable<TopologyInput["groups"]>[number];
 
 const nodeKeys = ["name", "id", "region", "link", "http", "key", "keys", "join"];
+const regionKeys = ["name", "survive", "replicas", "prefixes", "keys", "group", "id"];
 const groupKeys = [
   "name",
   "id",
@@ -88,6 +91,48 @@ export function readGroups(value: unknown): GroupInput[] {
       ...optional(table, "keys", keyRanges, place),
     };
   });
+}
+
+/** `[regions.NAME]`, or `[[regions]]` with names inside. */
+export function readRegions(value: unknown): RegionInput[] {
+  return named(value, "regions").map(({ name, table, place }): RegionInput => {
+    const role = groupKeys.find((key) => !regionKeys.includes(key) && table[key] !== undefined);
+    if (role !== undefined) {
+      refuse(
+        `${place}: "${role}" is for [groups]; the roles of a region's group follow from survive and replicas`,
+      );
+    }
+    onlyKeys(table, regionKeys, place);
+    return {
+      name,
+      ...optional(
+        table,
+        "survive",
+        (survive, at) => asChoice(survive, ["node", "region"], at) as Survive,
+        place,
+      ),
+      ...optional(table, "replicas", replicas, place),
+      ...optional(table, "prefixes", prefixes, place),
+      ...optional(table, "keys", keyRanges, place),
+      ...optional(table, "group", asText, place),
+      ...optional(table, "id", asNumber, place),
+    };
+  });
+}
+
+function replicas(value: unknown, place: string): Replicas {
+  if (value === "home" || value === "all") return value;
+  if (Array.isArray(value)) return asTexts(value, place);
+  refuse(
+    `${place}: it must be "home", "all" or a list of regions such as ["iad"], not ${JSON.stringify(value)}`,
+  );
+}
+
+/** The empty prefix matches every key. */
+function prefixes(value: unknown, place: string): readonly string[] {
+  const list: readonly unknown[] = Array.isArray(value) ? value : [value];
+  if (list.every((prefix) => typeof prefix === "string")) return list;
+  refuse(`${place}: it must be a list of strings such as ["eu/"], not ${JSON.stringify(value)}`);
 }
 
 /**

@@ -63,6 +63,7 @@ export class ClusterAgent {
       saved: document,
       keys: () => this.#keys,
       view,
+      supportsRegions: () => services.supports(2),
       adopt: (next) => this.#adopt(next),
       after,
       log,

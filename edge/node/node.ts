@@ -57,6 +57,7 @@ import type { ServedCertificate } from "../tls/served.ts";
 import type { Traces } from "./traces.ts";
 import { runtime } from "#runtime";
 import { Access, type AccessOptions } from "../access/access.ts";
+import { WriteSamples } from "../access/write_samples.ts";
 import { LargeResponses } from "../http/large_responses.ts";
 
 const pollMs = 2;
@@ -94,6 +95,10 @@ export class LocalNode implements LocalCarillon {
   readonly #peerReads: PeerReads;
   readonly #admission = new Admission(limitsWithin(openFilesMax()));
   readonly #responses = new LargeResponses();
+  readonly #writes = new WriteSamples(
+    () => runtime.clock.now().mono,
+    () => this.#resolved.topology.nodes.some(({ region }, _, [first]) => region !== first!.region),
+  );
   readonly #tokens: Tokens;
   readonly #credentials: CredentialStore;
   readonly #audit: AuditTrail;
@@ -504,6 +509,7 @@ export class LocalNode implements LocalCarillon {
       },
       limits: this.#resolved.serviceLimits,
       admission: this.#admission,
+      writes: this.#writes,
       events: this.#events,
       health: this.#health,
       metrics: metricsOf({

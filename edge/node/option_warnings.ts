@@ -1,6 +1,7 @@
 /** Warns about arguments with which `open` starts an embedded node that the caller may not have intended. */
 import type { TopologyInput } from "../../core/topology.ts";
 import { defaultCheckpointLimits } from "../checkpoints/limits.ts";
+import type { ClusterInput, RegionInput } from "../cluster/regions/input.ts";
 import type { Address } from "../config/read.ts";
 import type { NodeOptions } from "./options.ts";
 import { checkOptions, defined, type Known, nested, warnOnce } from "../warnings/check.ts";
@@ -9,7 +10,8 @@ const inMemory = "starts a private in-memory node, whose data is lost when the p
 
 type Group = NonNullable<TopologyInput["groups"]>[number];
 
-const topology: Known<TopologyInput> = {
+const keys = nested<NonNullable<Group["keys"]>[number]>("keys", { from: true, to: true });
+const topology: Known<ClusterInput> = {
   cluster: true,
   merge: true,
   turn: true,
@@ -34,7 +36,16 @@ const topology: Known<TopologyInput> = {
     shape: true,
     leadMs: true,
     spans: true,
-    keys: nested<NonNullable<Group["keys"]>[number]>("keys", { from: true, to: true }),
+    keys,
+  }),
+  regions: nested<RegionInput>("regions", {
+    name: true,
+    survive: true,
+    replicas: true,
+    prefixes: true,
+    keys,
+    group: true,
+    id: true,
   }),
 };
 const address: Known<Address> = { host: true, port: true };
@@ -45,7 +56,7 @@ const checkpoints = Object.fromEntries(
 const known: Known<NodeOptions> = {
   data: true,
   durability: true,
-  topology: nested<TopologyInput>("topology", topology),
+  topology: nested<ClusterInput>("topology", topology),
   self: true,
   http: nested<Address>("http", address),
   hosts: true,

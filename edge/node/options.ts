@@ -1,9 +1,9 @@
 /** The options of a node in this process, and its interface. */
 import type { Durability } from "../../core/node.ts";
-import type { TopologyInput } from "../../core/topology.ts";
 import type { CarillonWithAdmin } from "../admin/api.ts";
 import type { CheckpointLimits } from "../checkpoints/limits.ts";
 import type { PublicKeys } from "../cluster/document.ts";
+import type { ClusterInput } from "../cluster/regions/input.ts";
 import type { Address } from "../config/read.ts";
 import type { StoreSettings } from "../config/store.ts";
 import type { LinkSettings, TlsSettings } from "../config.ts";
@@ -16,7 +16,7 @@ export interface NodeOptions {
   /** Default `sync` with `data`, else `memory`. */
   readonly durability?: Durability;
   /** Default: a standalone node with one group, `main`, that owns every key. */
-  readonly topology?: TopologyInput;
+  readonly topology?: ClusterInput;
   /** This node's name in the topology; may be left out if there is only one. */
   readonly self?: string;
   /** The HTTP listen address. Port 0 picks a free port. Default false: no listener. */

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { Durability } from "../../core/node.ts";
-import { type NodeSpec, parseTopology, type Topology } from "../../core/topology.ts";
+import type { NodeSpec, Topology } from "../../core/topology.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { asOrigin } from "../config/origins.ts";
 import { type Address, asAddress, isLoopback } from "../config/read.ts";
@@ -11,6 +11,7 @@ import { delayBetween } from "../config/tables.ts";
 import type { NodeInfo } from "../cluster/changes.ts";
 import { type ClusterDocument, withMeta } from "../cluster/document.ts";
 import type { Saved } from "../cluster/config_file.ts";
+import { parseCluster } from "../cluster/regions/input.ts";
 import type { NodeOptions } from "./options.ts";
 
 export interface ResolvedOptions {
@@ -39,7 +40,7 @@ export function resolveOptions(options: NodeOptions, saved: Saved | null): Resol
       `Cannot open a node: durability "${durability}" needs a data directory`,
     );
   }
-  const configured = parseTopology(options.topology ?? { nodes: [{ name: options.self ?? "local" }] });
+  const configured = parseCluster(options.topology ?? { nodes: [{ name: options.self ?? "local" }] });
   const topology = document ?? withMeta(configured);
   if (options.self === undefined && configured.nodes.length > 1) {
     throw new CarillonError(

@@ -1,6 +1,6 @@
 /** The tape of the order that the first page shows. */
 import { expect, test } from "bun:test";
-import { placeOf } from "../../edge/console/world/places.ts";
+import { placeOf } from "../../edge/places.ts";
 import { rowsOf } from "../../edge/console/world/rows.ts";
 import { type Command, Timeline } from "../../edge/console/world/timeline.ts";
 

@@ -117,6 +117,8 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Node or group id": () => [find("core/", /id < 1 \|\| id > ([\d_]+)/)],
   "Acceptors": () => [constant("edge/", "metaAcceptorsMax")],
   "Unfinished key moves": () => [constant("edge/", "openMovesMax")],
+  "Writes that a node samples": () =>
+    ["writeSamplesMax", "writeSampleMs", "sampledKeyBytesMax"].map((name) => constant("edge/access", name)),
   "Access tokens": () => [constant("edge/config", "secretsMax")],
   "Certificate, key or CA file": () => [constant("edge/runtime", "pemBytesMax")],
   "Certificate lifetime": () => [

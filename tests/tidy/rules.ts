@@ -33,6 +33,7 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
     "edge/access/rights.ts",
     "edge/credentials/record.ts",
     "edge/health/blocked_text.ts",
+    "edge/places.ts",
     "edge/text.ts",
     "services/",
     "core/",

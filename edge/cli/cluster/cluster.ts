@@ -1,10 +1,6 @@
 /** carillon nodes … and carillon groups …: show and change the cluster's members and roles. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Admin, ChangeOptions, ClusterConfig, GroupUpdate } from "../../admin/api.ts";
-import { quoted } from "../../cluster/refusals.ts";
-import { isLoopback } from "../../config/read.ts";
-import { invitationVariable, variableOf } from "../../config/settings.ts";
-import { anonymousName, rootName } from "../../credentials/record.ts";
 import {
   type GroupField,
   groupRemoved,
@@ -16,16 +12,12 @@ import {
   type Outcome,
 } from "./cluster_outcomes.ts";
 import { type Call, exits } from "../command.ts";
-import { tokenOf, urlsOf, withNode } from "../connect.ts";
-import { certificateExpiryIn } from "../doctor/samples.ts";
-import { word } from "../failure.ts";
+import { withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
 
 /** The poll interval and the timeout while waiting for a change to complete. */
-const askMs = 300;
+export const askMs = 300;
 const withinMs = 120_000;
-
-const tokenVariable = variableOf("listen.token");
 
 export function nodes(call: Call): Promise<number> {
   return withNode(call, async (carillon) => {
@@ -72,90 +64,6 @@ export function groups(call: Call): Promise<number> {
 /** Returns the names, or one word if they are all nodes. */
 function whoOf({ nodes }: ClusterConfig, names: readonly string[]): string {
   return nodes.every(({ name }) => names.includes(name)) ? "everybody" : names.join(" ");
-}
-
-export function invite(call: Call): Promise<number> {
-  const [name] = call.operands as [string];
-  return withNode(call, async (carillon) => {
-    const { nodes: before } = await carillon.admin.config();
-    const token = await rootTokenWord(call, carillon.admin);
-    // An https URL alone may be that of a proxy.
-    const servesTls = urlsOf(call).some((url) => /^https:/i.test(url)) &&
-      certificateExpiryIn(await carillon.admin.metrics()) !== null;
-    const isNew = !before.some((node) => node.name === name);
-    const isHostName = /^[\w.-]+$/.test(name) && URL.canParse(`https://${name}:4100`);
-    const config = await carillon.admin.inviteNode(name, {
-      region: call.text("region"),
-      link: call.text("link"),
-      http: call.text("http") ?? (servesTls && isNew && isHostName ? `https://${name}:4100` : undefined),
-      dryRun: call.on("dry-run"),
-    });
-    const { invitation } = config;
-    if (call.output.format !== "text") await call.output.json(config);
-    else if (invitation === null) await call.output.note(`${name} would be invited; nothing was changed`);
-    else {
-      const http = config.nodes.find((node) => node.name === name)!.http;
-      const hasTls = servesTls && http.startsWith("https:");
-      if (hasTls) {
-        await call.output.note(
-          `The new node needs a certificate. Copy ${name}.crt and ${name}.key to its machine. With a private CA, create them with:\n\n` +
-            `  carillon cert ${word(`${name}=${new URL(http).hostname}`)}\n`,
-        );
-      }
-      await call.output.note(`On the new machine, within the next hour:\n`);
-      await call.output.line(joinCommand({ name, http, invitation, token, hasTls }));
-      await call.output.note(`\nKeep this secret: the first machine that runs it becomes ${name}.`);
-      if (tokenOf(call) === undefined && !isLoopback(new URL(http).hostname)) {
-        await call.output.note(
-          `\nIts HTTP API will be reachable only from that machine, because no access token is set here. To open it to others, ` +
-            `set ${tokenVariable} there, and add: --listen.http :${portOf(http)}`,
-        );
-      }
-    }
-    if (invitation !== null && !isNew) {
-      await call.output.note(`\nThe earlier invitation for ${name} is no longer valid.`);
-    }
-    return exits.fine;
-  });
-}
-
-/** The new node's root token, for a shell. A credential's token would become a root token there, and outlive its revocation. */
-async function rootTokenWord(call: Call, admin: Admin): Promise<string | undefined> {
-  const token = tokenOf(call);
-  if (token === undefined) return undefined;
-  const { name } = await admin.whoami().catch((error: CarillonError) => {
-    // Earlier releases have only root tokens.
-    if (error.code !== "not-found") throw error;
-    return { name: rootName };
-  });
-  const isRoot = name === rootName || name === anonymousName;
-  return isRoot ? quoted(token) : `"\${${tokenVariable}:?set it to a root token of the cluster}"`;
-}
-
-/**
- * Secrets are passed in variables, because every user of a machine can read the arguments of its processes. The HTTP API
- * is opened to others only with a token: without one, they could read and write what the other nodes protect.
- */
-function joinCommand(
-  { name, http, invitation, token, hasTls }: Record<"name" | "http" | "invitation", string> & {
-    readonly token: string | undefined;
-    readonly hasTls: boolean;
-  },
-): string {
-  const { protocol, hostname } = new URL(http);
-  // An https URL implies a proxy in front of a node without a certificate.
-  const isOwn = protocol !== "http:" && !hasTls || isLoopback(hostname);
-  return [
-    `${invitationVariable}=${invitation}`,
-    ...(token === undefined ? [] : [`${tokenVariable}=${token}`]),
-    `carillon start --node.data ./${name}`,
-    ...(hasTls ? [`--tls.cert ${name}.crt --tls.key ${name}.key`] : []),
-    ...(token === undefined || isOwn ? [] : [`--listen.http :${portOf(http)}`]),
-  ].join(" ");
-}
-
-function portOf(http: string): string {
-  return new URL(http).port || (http.startsWith("https:") ? "443" : "80");
 }
 
 export async function remove(call: Call): Promise<number> {
@@ -304,7 +212,7 @@ export function change(
 }
 
 /** A key move may be stuck for as long as a region is down. */
-function pendingButMoves({ pending, moves = [] }: ClusterConfig): readonly string[] {
+export function pendingButMoves({ pending, moves = [] }: ClusterConfig): readonly string[] {
   return pending.filter((sentence) => moves.every(({ description }) => description !== sentence));
 }
 

@@ -7,12 +7,16 @@ import type { ClusterConfig } from "../../cluster/control.ts";
 import { contains, rangeText } from "../../cluster/keys.ts";
 import type { MoveStatus } from "../../cluster/config_view.ts";
 import { quote } from "../../cluster/refusals.ts";
+import { groupCalled } from "../../cluster/regions/view.ts";
 
 /** `failed`: why the cluster is not as requested. */
 export type Outcome = { readonly done: string } | { readonly failed: string };
 
 /** `asked`: the configuration when the change was committed. `now`: when it was complete. */
 export type Judge = (now: ClusterConfig, asked: ClusterConfig) => Outcome;
+
+/** Whether the command is about this move. */
+export type IsOwn = (move: MoveStatus, config: ClusterConfig) => boolean;
 
 type Group = ClusterConfig["groups"][number];
 
@@ -80,7 +84,7 @@ export function groupSet(name: string, fields: readonly GroupField[], done: stri
 
 export function groupRemoved(name: string, done: string): Judge {
   return (now, asked) =>
-    now.groups.some(({ id }) => id === groupIn(asked, name)?.id)
+    now.groups.some(({ id }) => id === asked.groups.find((group) => group.name === name)?.id)
       ? { failed: `Cannot remove group ${name}: a log was created in it meanwhile; carillon log ls shows it` }
       : { done };
 }
@@ -89,9 +93,9 @@ export function keysMoved(range: KeyRange, group: string): Judge {
   return (now) => owning(now, range, group, `The keys now belong to group ${group}`);
 }
 
-export function movesCancelled(group: string, isOwn: (move: MoveStatus) => boolean): Judge {
+export function movesCancelled(group: string, isOwn: IsOwn): Judge {
   return (now, asked) => {
-    const lines = (asked.moves ?? []).filter(isOwn).map((move) => {
+    const lines = (asked.moves ?? []).filter((move) => isOwn(move, asked)).map((move) => {
       const [lost] = now.moves?.find(({ number }) => number === move.number)?.blockedBy ?? [];
       const rest = lost === undefined ? "" : `; the cleanup follows when group ${lost} has a quorum again`;
       return `Cancelled the move: ${rangeText(move)} stay in group ${move.source}${rest}`;
@@ -106,7 +110,9 @@ export function movesCancelled(group: string, isOwn: (move: MoveStatus) => boole
 export function keysSplit(key: string, group: string): Judge {
   return (now, asked) => {
     const first = { from: key, to: `${key}\0` };
-    const ranges = asked.groups.filter(({ name }) => name !== group).flatMap(({ keys }) => keys);
+    const ranges = asked.groups.filter(({ name }) => name !== groupCalled(asked, group)).flatMap(({ keys }) =>
+      keys
+    );
     const to = ranges.find((range) => contains(range, first))?.to;
     const moved = to === undefined ? first : { from: key, to };
     return owning(now, moved, group, `The range from ${quote(key)} now belongs to group ${group}`);
@@ -132,7 +138,7 @@ function owning(now: ClusterConfig, range: KeyRange, group: string, done: string
     : overwritten("these keys", "keys");
 }
 
-function overwritten(what: string, list: "nodes" | "groups" | "keys"): Outcome {
+export function overwritten(what: string, list: "nodes" | "regions" | "groups" | "keys"): Outcome {
   return {
     failed:
       `The change was committed, but another command has changed ${what} since; carillon ${list} ls shows the result`,
@@ -143,6 +149,6 @@ function nodeIn({ nodes }: ClusterConfig, name: string): ClusterConfig["nodes"][
   return nodes.find((node) => node.name === name);
 }
 
-function groupIn({ groups }: ClusterConfig, name: string): Group | undefined {
-  return groups.find((group) => group.name === name);
+function groupIn(config: ClusterConfig, name: string): Group | undefined {
+  return config.groups.find((group) => group.name === groupCalled(config, name));
 }

@@ -2,10 +2,11 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Admin } from "../../admin/api.ts";
 import type { ClusterConfig } from "../../cluster/control.ts";
+import { prefixOf } from "../../cluster/prefixes.ts";
 import { tokenEntry } from "../../config/tokens.ts";
 import { type Call, exits } from "../command.ts";
 import { withNode } from "../connect.ts";
-import { keyLine } from "../deploy/config_text.ts";
+import { keyLine, regionSection } from "../deploy/config_text.ts";
 import { section } from "../deploy/toml_text.ts";
 
 export function exportConfig(call: Call): Promise<number> {
@@ -30,7 +31,18 @@ async function tokenEntries(admin: Admin): Promise<readonly string[]> {
 }
 
 /** Omits settings that have their default value. */
-function fileOf({ cluster, merge, turn, skipRate, skipIntervalMs, nodes, groups }: ClusterConfig): string {
+function fileOf(config: ClusterConfig): string {
+  const { cluster, merge, turn, skipRate, skipIntervalMs, nodes, regions = [] } = config;
+  const placed = regions.flatMap(({ name, nodes, policy, keys }) => {
+    // A file cannot describe a region without nodes, so its group is listed with its roles.
+    if (policy === null || nodes.length === 0) return [];
+    const { group, survive, replicas } = policy;
+    const { id } = config.groups.find(({ name }) => name === group)!;
+    const ranges = keys.filter((range) => prefixOf(range) === null);
+    const prefixes = keys.flatMap((range) => prefixOf(range) ?? []);
+    return [{ name, group, id, survive, replicas, prefixes, ...ranges.length > 0 && { keys: ranges } }];
+  });
+  const groups = config.groups.filter(({ name }) => placed.every(({ group }) => group !== name));
   const everybody = nodes.map(({ name }) => name);
   const unlessAll = (names: readonly string[]): readonly string[] | undefined =>
     everybody.every((name) => names.includes(name)) ? undefined : names;
@@ -57,5 +69,6 @@ function fileOf({ cluster, merge, turn, skipRate, skipIntervalMs, nodes, groups 
         keys: keys.length === 0 ? undefined : keys,
       })
     ),
+    ...placed.flatMap(regionSection),
   ].join("\n");
 }

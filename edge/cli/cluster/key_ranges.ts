@@ -2,10 +2,19 @@
 import type { KeyRange } from "../../../core/topology.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import { overlap } from "../../cluster/keys.ts";
-import type { ClusterConfig, MoveStatus } from "../../admin/api.ts";
+import type { ClusterConfig, MoveRange, MoveStatus } from "../../admin/api.ts";
 import { isPending } from "../../cluster/move_status.ts";
+import { prefixRange } from "../../cluster/prefixes.ts";
+import { groupCalled } from "../../cluster/regions/view.ts";
 import { change, type Submit } from "./cluster.ts";
-import { type Judge, keysMerged, keysMoved, keysSplit, movesCancelled } from "./cluster_outcomes.ts";
+import {
+  type IsOwn,
+  type Judge,
+  keysMerged,
+  keysMoved,
+  keysSplit,
+  movesCancelled,
+} from "./cluster_outcomes.ts";
 import { type Call, exits } from "../command.ts";
 import { withNode } from "../connect.ts";
 
@@ -34,7 +43,7 @@ export function moveKeys(call: Call): Promise<number> {
   const range = rangeOf(call);
   return changeKeys(
     call,
-    (admin, options) => admin.moveKeys(group, range, options),
+    (admin, options) => admin.moveKeys(group, askedRange(call), options),
     keysMoved(range, group),
     (move) => overlap(move, range),
   );
@@ -43,11 +52,11 @@ export function moveKeys(call: Call): Promise<number> {
 export function cancelMoves(call: Call): Promise<number> {
   const [group] = call.operands as [string];
   const range = rangeOf(call);
-  const isOwn = (move: MoveStatus): boolean =>
-    move.state === "cancelled" && move.target === group && overlap(move, range);
+  const isOwn: IsOwn = (move, config) =>
+    move.state === "cancelled" && move.target === groupCalled(config, group) && overlap(move, range);
   return changeKeys(
     call,
-    (admin, options) => admin.cancelMoves(group, range, options),
+    (admin, options) => admin.cancelMoves(group, askedRange(call), options),
     movesCancelled(group, isOwn),
     isOwn,
   );
@@ -73,18 +82,20 @@ function changeKeys(
   call: Call,
   submit: Submit,
   judge: Judge,
-  isOwn: (move: MoveStatus) => boolean,
+  isOwn: IsOwn,
 ): Promise<number> {
   const awaited = ({ moves, pending }: ClusterConfig, asked: ClusterConfig): readonly string[] => {
     // An earlier release has one move at a time.
     if (moves === undefined || asked.moves === undefined) return pending;
-    const numbers = asked.moves.filter(isOwn).map(({ number }) => number);
+    const numbers = asked.moves.filter((move) => isOwn(move, asked)).map(({ number }) => number);
     return moves.filter((move) => numbers.includes(move.number) && isPending(move)).map(({ description }) =>
       description
     );
   };
   const show = async ({ output }: Call, config: ClusterConfig): Promise<void> => {
-    const sentences = config.moves?.filter(isOwn).map(({ description }) => description) ?? config.pending;
+    const sentences =
+      config.moves?.filter((move) => isOwn(move, config)).map(({ description }) => description) ??
+        config.pending;
     for (const sentence of sentences.length > 0 ? sentences : ["no keys have to move"]) {
       await output.line(sentence);
     }
@@ -96,6 +107,14 @@ function having(key: string): (move: MoveStatus) => boolean {
   return (move) => overlap(move, { from: key, to: `${key}\0` });
 }
 
+function askedRange(call: Call): MoveRange {
+  const prefix = call.text("prefix");
+  return prefix === undefined ? rangeOf(call) : { prefix };
+}
+
 function rangeOf(call: Call): KeyRange {
-  return { from: call.text("from") ?? "", to: call.text("before") ?? null };
+  const [from, before, prefix] = ["from", "before", "prefix"].map((flag) => call.text(flag));
+  if (prefix === undefined) return { from: from ?? "", to: before ?? null };
+  if ((from ?? before) !== undefined) call.fail("--prefix cannot be combined with --from or --before");
+  return prefixRange(prefix);
 }

@@ -3,6 +3,20 @@ import type { Command, Flag } from "../command.ts";
 
 const dryRun: Flag = { name: "dry-run", help: "show the result without changing anything" };
 const node = { name: "NODE", help: "name of a node" };
+const region = { name: "REGION", help: "name of the region" };
+const policy: readonly Flag[] = [
+  {
+    name: "survive",
+    value: "node|region",
+    help:
+      "the failure after which it still accepts writes; region costs each write a round trip to the nearest other one",
+  },
+  {
+    name: "replicas",
+    value: "home|all|REGION,…",
+    help: "where its data is stored, besides on its acceptors",
+  },
+];
 const notes = [
   "The command reports what it is waiting for. It is safe to interrupt and repeat: the cluster continues the change.",
 ];
@@ -18,7 +32,7 @@ export const clusterCommands: readonly Command[] = [
   {
     words: ["nodes", "invite"],
     summary: "add a node: print the command that joins a new machine to the cluster",
-    operands: [{ name: "NODE", help: "name of the new node" }],
+    operands: [{ name: "NODE", help: "names of the new nodes", many: true }],
     flags: [
       { name: "region", value: "REGION", help: "region of the node (default: local)" },
       {
@@ -32,12 +46,14 @@ export const clusterCommands: readonly Command[] = [
     client: true,
     examples: [
       "nodes invite iad-4 --region iad",
+      "nodes invite syd-1 syd-2 syd-3 --region syd --link {node}.internal:4101",
       "nodes invite iad-4 --link 10.0.4.7:4101 --http http://10.0.4.7:4100",
     ],
     notes: [
-      "The invitation expires after one hour. The node replicates all data but does not vote; make it an acceptor with carillon groups set.",
+      "The invitation expires after one hour. In a region that has been added, the region's policy gives the node its roles. It also replicates every other group that all nodes replicate; make it an acceptor of those with carillon groups set.",
+      "For several nodes, --link and --http take one address each, separated by commas, or a pattern with {node}.",
     ],
-    run: async (call) => (await import("../cluster/cluster.ts")).invite(call),
+    run: async (call) => (await import("../cluster/invite.ts")).invite(call),
   },
   {
     words: ["nodes", "replace"],
@@ -92,6 +108,59 @@ export const clusterCommands: readonly Command[] = [
     run: async (call) => (await import("../cluster/export.ts")).exportConfig(call),
   },
   {
+    words: ["regions", "ls"],
+    summary: "list the regions: what each owns, what a write costs there, and which failures it survives",
+    client: true,
+    examples: ["regions ls", "regions ls --json | jq '.[].storedIn'"],
+    run: async (call) => (await import("../cluster/regions.ts")).regions(call),
+  },
+  {
+    words: ["regions", "add"],
+    summary: "give a region a group and a key prefix, so that its writes are ordered there",
+    operands: [region],
+    flags: [
+      ...policy,
+      { name: "prefix", value: "PREFIX", help: "the keys that move to it (default: REGION/)" },
+      { name: "group", value: "GROUP", help: "take over this group, with its keys, instead of adding one" },
+      dryRun,
+    ],
+    client: true,
+    examples: [
+      "regions add syd  # survives a node, and keeps its data in syd",
+      "regions add syd --survive region --replicas home",
+      "regions add fra --group main --dry-run",
+    ],
+    notes: [
+      "Invite and start its nodes first. The cluster chooses the acceptors and learners of the group, and keeps to the policy as nodes come and go.",
+      ...notes,
+    ],
+    run: async (call) => (await import("../cluster/regions.ts")).addRegion(call),
+  },
+  {
+    words: ["regions", "set"],
+    summary: "change what a region survives, or where its replicas are",
+    operands: [region],
+    flags: [...policy, dryRun],
+    client: true,
+    examples: ["regions set syd --survive region --dry-run", "regions set syd --replicas sin,nrt"],
+    notes,
+    run: async (call) => (await import("../cluster/regions.ts")).setRegion(call),
+  },
+  {
+    words: ["regions", "remove"],
+    summary: "move a region's keys away, and remove its group; its nodes stay",
+    operands: [region],
+    flags: [
+      { name: "to", value: "REGION", help: "the region or group that gets its keys" },
+      { name: "keep-group", help: "remove only the policy, so that groups set can change the group" },
+      dryRun,
+    ],
+    client: true,
+    examples: ["regions remove syd --to sin", "regions remove syd --keep-group"],
+    notes,
+    run: async (call) => (await import("../cluster/regions.ts")).removeRegion(call),
+  },
+  {
     words: ["groups", "ls"],
     summary: "list the groups with their acceptors and learners",
     client: true,
@@ -140,14 +209,20 @@ export const clusterCommands: readonly Command[] = [
   {
     words: ["keys", "move"],
     summary: "move a key range to another group, without downtime",
-    operands: [{ name: "GROUP", help: "the target group" }],
+    operands: [{ name: "GROUP", help: "the target group or region" }],
     flags: [
+      {
+        name: "prefix",
+        value: "PREFIX",
+        help: "the keys that begin with this, instead of --from and --before",
+      },
       { name: "from", value: "KEY", help: "start of the range, inclusive (default: the first key)" },
       { name: "before", value: "KEY", help: "end of the range, exclusive (default: unbounded)" },
       dryRun,
     ],
     client: true,
     examples: [
+      "keys move syd --prefix tenant/42/",
       "keys move asia --from asia/ --before asia0 --dry-run",
       "keys move asia --from asia/ --before asia0",
     ],
@@ -159,6 +234,7 @@ export const clusterCommands: readonly Command[] = [
     summary: "cancel key moves to a group, even if it is unreachable",
     operands: [{ name: "GROUP", help: "the target group of the moves" }],
     flags: [
+      { name: "prefix", value: "PREFIX", help: "only moves of keys that begin with this" },
       { name: "from", value: "KEY", help: "only moves of keys at or after this key" },
       { name: "before", value: "KEY", help: "only moves of keys before this key" },
       dryRun,

@@ -1,4 +1,4 @@
-/** Fetches the names of keys, logs and groups from a node, for completion. */
+/** Fetches the names of keys, logs, groups and regions from a node, for completion. */
 import type { Carillon } from "../../../services/api.ts";
 
 /** A slower completion is useless. */
@@ -7,7 +7,7 @@ const keysMax = 100;
 
 export async function namesOf(
   carillon: Carillon,
-  kind: "keys" | "logs" | "groups",
+  kind: "keys" | "logs" | "groups" | "regions",
   prefix: string,
 ): Promise<string[]> {
   switch (kind) {
@@ -17,6 +17,10 @@ export async function namesOf(
       return beginning(prefix, await carillon.logs({ consistency: "local", timeoutMs }));
     case "groups":
       return beginning(prefix, (await carillon.status({ timeoutMs })).groups);
+    case "regions": {
+      const { nodes } = await carillon.status({ timeoutMs });
+      return [...new Set(nodes.map(({ region }) => region))].filter((region) => region.startsWith(prefix));
+    }
   }
 }
 

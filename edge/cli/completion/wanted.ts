@@ -14,7 +14,7 @@ export interface Candidate {
 export type Wanted =
   | { readonly kind: "words"; readonly candidates: readonly Candidate[] }
   | {
-    readonly kind: "keys" | "logs" | "groups";
+    readonly kind: "keys" | "logs" | "groups" | "regions";
     /** The part of the name typed so far. */
     readonly prefix: string;
     /** The text before the name within the word, such as `--key=`. */
@@ -38,12 +38,13 @@ export interface Typed {
  * What the placeholder of an operand or flag value stands for. `a|b` is a choice; all other placeholders are free
  * text or numbers and are not completed.
  */
-export const placeholders: Readonly<Record<string, "keys" | "logs" | "groups" | "files">> = {
+export const placeholders: Readonly<Record<string, "keys" | "logs" | "groups" | "regions" | "files">> = {
   KEY: "keys",
   PREFIX: "keys",
   LOG: "logs",
   GROUP: "groups",
   GROUPS: "groups",
+  REGION: "regions",
   FILE: "files",
   DIR: "files",
   PATH: "files",
@@ -117,7 +118,9 @@ function named(placeholder: string, typed: string, before = ""): Wanted {
     const from = placeholder === "GROUPS" ? typed.lastIndexOf(",") + 1 : 0;
     return { kind, prefix: typed.slice(from), before: before + typed.slice(0, from) };
   }
-  const choices = placeholder.includes("|") ? placeholder.split("|") : [];
+  const choices = placeholder.includes("|")
+    ? placeholder.split("|").filter((choice) => !/^[A-Z]/.test(choice))
+    : [];
   return words(choices.map((choice) => ({ text: before + choice })), before + typed);
 }
 

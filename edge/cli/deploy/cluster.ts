@@ -3,6 +3,7 @@
  * platform.
  */
 import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
+import type { RegionInput } from "../../cluster/regions/input.ts";
 import { type Config, loadConfig } from "../../config.ts";
 import { type Address, refuse } from "../../config/read.ts";
 import { readNodes } from "../../config/tables.ts";
@@ -26,6 +27,7 @@ export interface Member extends Endpoint {
 interface Source {
   readonly name: string;
   readonly groups: NonNullable<TopologyInput["groups"]>;
+  readonly regions?: readonly RegionInput[];
   /** Other settings that the file applies to all nodes. */
   readonly settings: readonly { readonly key: string; readonly value: string }[];
   /** The HTTP listen address of all nodes, if the file sets one and the nodes stay on their machines. */
@@ -121,6 +123,7 @@ function readCluster(
   const source: Source = {
     name: topology.cluster!,
     groups: topology.groups ?? [],
+    regions: topology.regions ?? [],
     // The trace directory is specific to a machine.
     settings: set.filter(({ key }) => kept.test(key) && !["cluster.name", "link.trace"].includes(key)),
     listen: staysThere && set.some(({ key }) => key === "listen.http") ? http : null,

@@ -1,5 +1,6 @@
 /** Turns the nodes' reports into findings: problems and their remedies. */
 import type { Listener } from "../../access/telemetry.ts";
+import type { WriteReport } from "../../admin/api.ts";
 import type { LinkSeen, LinksSeen } from "../../client/links.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
 import { exactBytes } from "../../link/udp/mtu.ts";
@@ -32,6 +33,7 @@ export interface Report {
   readonly certificateExpiresAtMs?: number | null;
   readonly blocked?: readonly Blocked[];
   readonly states?: States;
+  readonly writes?: WriteReport | null;
   /** The node has refused no further connection while it was examined. */
   readonly refusalsHaveStopped?: boolean;
   readonly isDrained?: boolean;

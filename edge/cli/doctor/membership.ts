@@ -16,7 +16,9 @@ export function membershipFindings(cluster: ClusterConfig): Finding[] {
     ...namesIn(cluster, "drained").map((name) =>
       warning(`node ${name}`, "is drained and serves no clients", `carillon nodes drain ${name} --undo`)
     ),
-    ...cluster.groups.flatMap((group) => ofGroup(group, namesIn(cluster, "member"))),
+    // The group of a region is judged by its policy.
+    ...cluster.groups.filter(({ name }) => !cluster.regions?.some(({ policy }) => policy?.group === name))
+      .flatMap((group) => ofGroup(group, namesIn(cluster, "member"))),
   ];
 }
 

@@ -1,12 +1,14 @@
 /** carillon config …: shows and validates the configuration that a node would start with. */
-import { parseTopology } from "../../../core/topology.ts";
 import { binaryText } from "../../../services/memory/text.ts";
 import { Partitions } from "../../../services/call/partitions.ts";
 import { withMeta } from "../../cluster/document.ts";
 import { readSaved } from "../../cluster/config_file.ts";
+import { parseCluster } from "../../cluster/regions/input.ts";
 import { checkSafety, type Config, riskWarnings } from "../../config.ts";
 import { formatAddress } from "../../config/read.ts";
 import { joinOf } from "../../config/keys.ts";
+import type { GroupInput } from "../../config/tables.ts";
+import { nameOf } from "../../health/status.ts";
 import { checkMembers } from "../../journal/members.ts";
 import { isExpired } from "../../link/join/token.ts";
 import { checkToken, readTokenFile } from "../../link/join/token_file.ts";
@@ -39,7 +41,7 @@ export async function check(call: Call): Promise<number> {
   }
   for (const warning of warnings) await output.note(`${output.paint("yellow", "!", "stderr")} ${warning}`);
   const nodes = config.topology.nodes.length;
-  const groups = config.topology.groups?.length ?? 1;
+  const groups = parseCluster(config.topology).groups.length;
   await output.line(
     `${output.paint("green", "✓")} ${
       file ?? "no configuration file"
@@ -52,14 +54,14 @@ export async function check(call: Call): Promise<number> {
 
 /** A group without keys is rarely intended: usually its `keys` line was forgotten. */
 function keylessGroups({ topology }: Config): string[] {
-  return parseTopology(topology).groups.filter(({ keys, spans }) => keys.length === 0 && spans.length === 0)
+  return parseCluster(topology).groups.filter(({ keys, spans }) => keys.length === 0 && spans.length === 0)
     .map(({ name }) =>
       `group "${name}" owns no keys: it orders only logs and messages that name it; to give it keys, add keys = [{ from = …, to = … }]`
     );
 }
 
 function gaps({ topology }: Config): string[] {
-  const owned = new Partitions(parseTopology(topology)).within("", null, false);
+  const owned = new Partitions(parseCluster(topology)).within("", null, false);
   const shown = (key: string): string => JSON.stringify(binaryText(key));
   const found = [...owned, null].flatMap((part, index) => {
     const end = index === 0 ? "" : owned[index - 1]!.to;
@@ -128,7 +130,7 @@ async function tlsWarnings({ tls = {} }: Config): Promise<string[]> {
  */
 async function memberWarnings({ data, durability, topology, self }: Config): Promise<string[]> {
   if (durability === "memory" || !await isDirectory(data)) return [];
-  const parsed = parseTopology(topology);
+  const parsed = parseCluster(topology);
   const warnings: string[] = [];
   const disk = await runtime.openDisk(data);
   if (await readSaved(disk, runtime.crc32) !== null) {
@@ -146,15 +148,28 @@ async function memberWarnings({ data, durability, topology, self }: Config): Pro
   return warnings;
 }
 
+/** The groups of the file, and those that follow from its regions. */
+function placedGroups({ topology }: Config): readonly GroupInput[] {
+  const { nodes, groups } = parseCluster(topology);
+  const named = (ids: readonly number[]): string[] => ids.map(nameOf(nodes));
+  return groups.map(({ name, id, acceptors, learners, keys }) =>
+    topology.groups?.find((group) => group.name === name) ??
+      { name, id, acceptors: named(acceptors), learners: named(learners), keys }
+  );
+}
+
 export async function show(call: Call): Promise<number> {
   const { config } = await configOf(call, await ownIn(call));
   const { output } = call;
   const origin = call.on("origin");
+  const { regions } = config.topology;
+  const groups = regions === undefined ? config.topology.groups : placedGroups(config);
   if (output.format !== "text") {
     await output.json({
       settings: config.origins,
       nodes: config.topology.nodes.map((node) => ({ ...node, keys: config.keys.get(node.name) ?? [] })),
-      groups: config.topology.groups ?? [],
+      groups: groups ?? [],
+      ...regions !== undefined && { regions },
       delays: Object.fromEntries(config.delays),
     });
     return exits.fine;
@@ -163,7 +178,7 @@ export async function show(call: Call): Promise<number> {
     origin ? ["SETTING", "VALUE", "FROM"] : ["SETTING", "VALUE"],
     config.origins.map((one) => origin ? [one.key, one.value, one.origin] : [one.key, one.value]),
   );
-  if (config.topology.nodes.length > 1 || config.topology.groups !== undefined) {
+  if (config.topology.nodes.length > 1 || groups !== undefined) {
     await output.line();
     await output.table(
       ["NODE", "REGION", "LINK", "HTTP", "KEYS"],
@@ -178,7 +193,7 @@ export async function show(call: Call): Promise<number> {
     await output.line();
     await output.table(
       ["GROUP", "ACCEPTORS", "SPANS"],
-      (config.topology.groups ?? []).map((
+      (groups ?? []).map((
         group,
       ) => [group.name, group.acceptors?.join(" ") ?? "all", group.spans?.join(" ") ?? null]),
     );

@@ -4,7 +4,7 @@ import type { Region } from "../api/cluster.ts";
 import { Chart } from "../parts/chart.tsx";
 import { useShortcuts } from "../parts/shortcuts.tsx";
 import { type Demo, isBroken, type Times } from "./demo.ts";
-import { placeOf } from "./places.ts";
+import { placeOf } from "../../places.ts";
 
 /** Cluster-wide actions, with the same shortcuts as `carillon demo` has in the terminal. */
 export function Actions({ demo, regions }: { readonly demo: Demo; readonly regions: string[] }): JSX.Element {

@@ -6,7 +6,7 @@ import { feature } from "topojson-client";
 import land from "world-atlas/land-110m.json";
 import type { Region } from "../api/cluster.ts";
 import { useWidth } from "../parts/width.ts";
-import { placeOf } from "./places.ts";
+import { placeOf } from "../../places.ts";
 import { Pulses } from "./pulses.tsx";
 import type { Timeline } from "./timeline.ts";
 

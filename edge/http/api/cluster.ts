@@ -11,6 +11,16 @@ const changed = {
   200: { description: "The target configuration, and the steps still pending.", body: { json: "Config" } },
 } as const;
 
+const policy: Parameters = {
+  survive: parameter.text("The failure after which the region's group still accepts writes.", "node", {
+    enum: ["node", "region"],
+  }),
+  replicas: parameter.text(
+    "Where its data is stored besides the acceptors: `home`, `all`, or regions separated by commas.",
+    "home",
+  ),
+};
+
 export const clusterOperations: Readonly<Record<string, Operation>> = {
   "GET /v1/config": {
     id: "getConfig",
@@ -110,6 +120,51 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     errors,
     curl: 'curl -X DELETE "localhost:4100/v1/recovery?lost=gone-1,gone-2"',
   },
+  "POST /v1/regions": {
+    id: "addRegion",
+    summary: "Give a region a group and a key prefix",
+    details:
+      "Its nodes must have joined. The cluster chooses the group's acceptors and learners from then on. The defaults are `node` and `home`.",
+    query: {
+      name: { ...parameter.text("The region's name.", "local"), required: true },
+      ...policy,
+      prefix: parameter.text("The keys that move to the region; NAME/ by default.", "eu/"),
+      group: parameter.text("An existing group that the region takes over.", "main"),
+      ...dryRun,
+    },
+    answers: { 201: changed[200] },
+    errors,
+    curl: 'curl -X POST "localhost:4100/v1/regions?name=local&survive=node&replicas=home&dry-run"',
+  },
+  "PUT /v1/regions/{region}": {
+    id: "setRegion",
+    summary: "Change what a region's group survives, or where its replicas are",
+    query: { ...policy, ...dryRun },
+    answers: changed,
+    errors,
+    curl: 'curl -X PUT "localhost:4100/v1/regions/local?replicas=all&dry-run"',
+  },
+  "DELETE /v1/regions/{region}": {
+    id: "removeRegion",
+    summary: "Remove a region's policy and group",
+    details: "Its nodes stay in the cluster. Removing a region that is already removed succeeds.",
+    query: {
+      to: parameter.text("The region or group to which its keys move.", "eu"),
+      "keep-group": parameter.flag("Remove only the policy. The group keeps its keys and roles."),
+      ...dryRun,
+    },
+    answers: changed,
+    errors,
+    curl: 'curl -X DELETE "localhost:4100/v1/regions/local?keep-group&dry-run"',
+  },
+  "GET /v1/writes": {
+    id: "listWrites",
+    summary: "Estimate which keys clients write through this node",
+    details: "From a sample of the last ten minutes. The list is empty while all nodes are in one region.",
+    answers: { 200: { description: "Key prefixes, the most written first.", body: { json: "Writes" } } },
+    errors: guarded,
+    curl: "curl localhost:4100/v1/writes",
+  },
   "POST /v1/groups": {
     id: "addGroup",
     summary: "Add a group",
@@ -139,6 +194,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     query: {
       from: parameter.text("The start of the range (inclusive); unbounded by default.", "asia/"),
       to: parameter.text("The end of the range (exclusive); unbounded by default.", "asia0"),
+      prefix: parameter.text("Instead of `from` and `to`: the keys that begin with it.", "asia/"),
       ...dryRun,
     },
     answers: changed,
@@ -154,6 +210,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     query: {
       from: parameter.text("The start of the range (inclusive); unbounded by default.", "asia/"),
       to: parameter.text("The end of the range (exclusive); unbounded by default.", "asia0"),
+      prefix: parameter.text("Instead of `from` and `to`: the keys that begin with it.", "asia/"),
       ...dryRun,
     },
     answers: changed,

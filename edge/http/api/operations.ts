@@ -32,7 +32,7 @@ export const families: readonly Family[] = [
   },
   {
     name: "Cluster",
-    description: "Membership, groups and key ranges.",
+    description: "Membership, regions, groups and key ranges.",
     operations: clusterOperations,
   },
   { name: "Access", description: "Credentials and the audit trail.", operations: credentialOperations },

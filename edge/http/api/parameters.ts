@@ -64,6 +64,7 @@ export const paths: Parameters = {
   node: text("The name of a node.", "n1"),
   credential: text("The name of a credential.", "shop"),
   group: text("The name of a group.", "main"),
+  region: text("The name of a region.", "local"),
 };
 
 // ── Query parameters ───────────────────────────────────────────────────────────────────────────────────────

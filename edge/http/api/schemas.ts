@@ -195,6 +195,32 @@ const blocked = {
     "For each group, the commands that wait for the groups `by`, and the first 20 keys and logs that they block.",
 };
 
+const ownedKeys: Schema = {
+  type: "array",
+  description: "Key ranges: `from` is inclusive, `to` is exclusive (null: unbounded).",
+  items: object({ from: text(), to: orNull(text()) }),
+};
+
+const configuredRegion = object({
+  name: text(),
+  nodes: nameList,
+  policy: orNull(object({
+    group: text(),
+    survive: one("node", "region"),
+    replicas: { ...nameList, type: ["string", "array"], description: "`home`, `all`, or a list of regions." },
+    state: one("active", "leaving"),
+  }, "Null unless the region has been added.")),
+  groups: { ...nameList, description: "The group of its policy, or else those that it coordinates." },
+  keys: ownedKeys,
+  write: orNull(
+    object({ region: text(), roundTripMs: orNull(number()) }, "The farthest region that a write waits for."),
+  ),
+  survives: orNull(
+    object({ nodes: count(), region: boolean }, "The failures after which it still accepts writes."),
+  ),
+  storedIn: nameList,
+});
+
 const configuredGroup = object({
   name: text(),
   id: count(),
@@ -207,11 +233,7 @@ const configuredGroup = object({
   shape: one("star", "ring"),
   leadMs: number(),
   spans: nameList,
-  keys: {
-    type: "array",
-    description: "Key ranges: `from` is inclusive, `to` is exclusive (null: unbounded).",
-    items: object({ from: text(), to: orNull(text()) }),
-  },
+  keys: ownedKeys,
 });
 
 const config = {
@@ -250,6 +272,7 @@ const config = {
       description: text(),
     }),
   },
+  "regions?": { type: "array", items: configuredRegion },
   pending: { ...nameList, description: "Requested changes that are not complete." },
 };
 
@@ -392,6 +415,13 @@ export const schemas = {
   Node: object(member),
   Nodes: object({ nodes: list("Node"), position }),
   Config: object(config),
+  Writes: object({
+    node: text(),
+    prefixes: {
+      type: "array",
+      items: object({ prefix: text(), group: text(), writes: count(), samples: count() }),
+    },
+  }),
   Losses: object({
     losses: {
       type: "array",

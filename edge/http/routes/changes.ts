@@ -1,7 +1,7 @@
 /** /v1/config and the routes that change the cluster's configuration. Every node serves them. */
 import type { Shape } from "../../../core/topology.ts";
 import { carrying } from "../../../services/call/effects.ts";
-import type { AdminService, ChangeOptions, MoveRange } from "../../admin/api.ts";
+import type { AdminService, ChangeOptions, MoveRange, RegionUpdate } from "../../admin/api.ts";
 import { pathOf } from "../../formats/path.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
 import type { Method, ServerContext } from "../context.ts";
@@ -67,6 +67,24 @@ export function addChangesRoutes(server: ServerContext): void {
     "/v1/recovery",
     (admin, { query, options }) => admin.finishRecovery(namesIn(query, "lost"), options),
   );
+  change("POST", "/v1/regions", (admin, { query, options }) => {
+    const [prefix, group] = [optional(query, "prefix"), optional(query, "group")];
+    return admin.addRegion(needed(query, "name"), { ...policyIn(query), prefix, group }, options);
+  }, 201);
+  change(
+    "PUT",
+    "/v1/regions/:region",
+    (admin, { url, query, options }) => admin.setRegion(named(url), policyIn(query), options),
+  );
+  change("DELETE", "/v1/regions/:region", (admin, { url, query, options }) => {
+    const removal = { to: optional(query, "to"), keepGroup: flagParameter(query, "keep-group") || undefined };
+    return admin.removeRegion(named(url), removal, options);
+  });
+  server.add(
+    "GET",
+    "/v1/writes",
+    async (_request, _query, { admin }) => envelope("json", 200, { ...await admin.writes() }),
+  );
   change("POST", "/v1/groups", (admin, { query, options }) => {
     const name = needed(query, "name");
     const roles = { acceptors: namesIn(query, "acceptors"), learners: optionalNames(query, "learners") };
@@ -103,7 +121,20 @@ export function addChangesRoutes(server: ServerContext): void {
 }
 
 function rangeIn(query: Query): MoveRange {
-  return { from: query.get("from"), to: query.get("to") };
+  return { from: query.get("from"), to: query.get("to"), prefix: optional(query, "prefix") };
+}
+
+function policyIn(query: Query): RegionUpdate {
+  const replicas = optional(query, "replicas");
+  return {
+    survive: matching(query, "survive", /^(node|region)$/, "node or region") as RegionUpdate["survive"],
+    replicas: replicas === "home" || replicas === "all" ? replicas : optionalNames(query, "replicas"),
+  };
+}
+
+/** An empty value is refused: an empty prefix, from an unset variable, would move all keys. */
+function optional(query: Query, name: string): string | undefined {
+  return query.has(name) ? needed(query, name) : undefined;
 }
 
 /** Undefined if the parameter is absent. */
@@ -122,7 +153,7 @@ function optionalNames(query: Query, name: string): readonly string[] | undefine
   return query.has(name) ? namesIn(query, name) : undefined;
 }
 
-/** The name in /v1/nodes/{name}… and /v1/groups/{name}. */
+/** The name in /v1/nodes/{name}…, /v1/groups/{name} and /v1/regions/{name}. */
 function named(url: string): string {
   const raw = pathOf(url).split("/")[3]!;
   try {

@@ -77,6 +77,45 @@ describe.each(["embedded", "over HTTP"])("admin, %s", (kind) => {
     expect(await rangesOf(admin)).toEqual({ main: [{ from: "", to: null }] });
   });
 
+  test("turns a single node into a region, whose group then follows its policy", async () => {
+    await using subject = await start(kind);
+    const { admin } = subject;
+    const self = (await admin.config()).nodes[0]!.name;
+    const policyNow = async (): Promise<unknown> => (await admin.config()).regions![0]!.policy;
+    await admin.addRegion("local", {}, { dryRun: true });
+    expect(await policyNow()).toBeNull();
+    const { version, regions } = await admin.addRegion("local", { replicas: "all" });
+    expect(regions).toEqual([{
+      name: "local",
+      nodes: [self],
+      policy: { group: "main", survive: "node", replicas: "all", state: "active" },
+      groups: ["main"],
+      keys: [{ from: "", to: null }],
+      write: { region: "local", roundTripMs: 0 },
+      survives: { nodes: 0, region: false },
+      storedIn: ["local"],
+    }]);
+    expect((await admin.addRegion("local", { replicas: "all" })).version).toBe(version);
+    await admin.setRegion("local", { replicas: ["local"] });
+    expect(await policyNow()).toMatchObject({ replicas: "home" });
+    expect((await failure(admin.setGroup("main", { q1: 1 }))).message).toContain('belongs to region "local"');
+    expect((await failure(admin.removeGroup("main"))).message).toEndWith("carillon regions remove local");
+
+    await admin.addGroup("side", { acceptors: [self] });
+    expect((await admin.moveKeys("side", { prefix: "é/" })).moves).toMatchObject([{ from: "é/", to: "é0" }]);
+    await settled(admin);
+    expect((await admin.moveKeys("local", { prefix: "é/" }, { dryRun: true })).moves).toMatchObject([{
+      target: "main",
+    }]);
+    await admin.removeRegion("local", { keepGroup: true });
+    expect(await policyNow()).toBeNull();
+    expect((await admin.audit()).records[0]).toMatchObject({
+      action: "removeRegion",
+      details: "keepGroup=true",
+    });
+    expect(await admin.writes()).toEqual({ node: self, prefixes: [] });
+  });
+
   test("drains a node, and refuses to remove or replace the only one", async () => {
     await using subject = await start(kind);
     const { admin } = subject;
@@ -150,7 +189,12 @@ describe.each(["embedded", "over HTTP"])("admin, %s", (kind) => {
       ["options", "drainNode", self, new AbortController().signal],
       ["timeoutMs", "drainNode", self, { timeoutMs: -1 }],
       ["dryRun", "forceRecovery", ["x"], { dryRun: true }],
-      ["prefix", "moveKeys", "main", { prefix: "a/" }],
+      ["start", "moveKeys", "main", { start: "a/" }],
+      ["prefix", "moveKeys", "main", { prefix: "" }],
+      ["prefix", "moveKeys", "main", { prefix: "a/", to: "b" }],
+      ["survive", "addRegion", "local", { survive: "zone" }],
+      ["replicas", "setRegion", "local", { replicas: "fra" }],
+      ["keep", "removeRegion", "local", { keep: true }],
       ["range", "moveKeys", "main"],
       ["from", "moveKeys", "main", { from: "\ud800" }],
       ["group", "moveKeys", "..", {}],
@@ -239,6 +283,9 @@ describe("a client whose node misbehaves", () => {
     replaceNode: ["n", "m"],
     drainNode: ["n"],
     undrainNode: ["n"],
+    addRegion: ["r", {}],
+    setRegion: ["r", { replicas: "all" }],
+    removeRegion: ["r", {}],
     addGroup: ["g", { acceptors: ["n"] }],
     setGroup: ["g", { q1: 1 }],
     removeGroup: ["g"],

@@ -96,10 +96,6 @@ test("invalid learners are refused, with a valid set as the remedy", () => {
     'n1 votes in group "side", and acceptors must also be learners. try: carillon groups set side --learners n1',
     'there is no node "n7"; the nodes are n1, n2, n3, n4. try: carillon nodes ls',
   ]);
-  expect(refused(setGroup("main", { acceptors: ["n3"], learners: ["n3"] }), document)).toBe(
-    "no node would replicate all groups any more, and logs, backups and key moves need one that does. " +
-      "try: carillon groups set main --learners n3,n1",
-  );
   const merged = found([{ name: "a" }, { name: "b", learners: ["n1", "n2", "n3"] }, {
     name: "both",
     spans: ["a", "b"],
@@ -195,11 +191,10 @@ test("a change does not wait for a lost node that was to get a replica: its succ
   expect(sideOf(replaced).next).toEqual({ learners: [1, 4], ready: [] });
 });
 
-test("some node that stays replicates all groups, whatever changes are in progress", () => {
+test("no node has to replicate all groups", () => {
   const far = addGroup("far", { acceptors: ["n3"], learners: ["n2", "n3"] }, lives);
-  const refusal = "no node would replicate all groups";
-  expect(() => after(side, far, removeNode("n2"))).toThrow("try: carillon nodes replace n2 --by n1");
+  expect(after(side, far, removeNode("n2")).nodes[1]!.isLeaving).toBe(true);
   const replaced = after(side, far, replaceNode("n2", "n1"));
   expect(replaced.groups.at(-1)!.next!.learners).toEqual([3, 1]);
-  expect(() => setGroup("far", { learners: ["n3"] })(replaced)).toThrow(refusal);
+  expect(setGroup("far", { learners: ["n3"] })(replaced).groups.at(-1)!.next!.learners).toEqual([3]);
 });

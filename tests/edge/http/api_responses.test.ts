@@ -214,6 +214,7 @@ test("changes of the cluster that cannot be made now", async () => {
       Promise.reject(new CarillonError(code, "Cannot change the cluster yet"));
     const control = {
       addGroup: wait,
+      addRegion: wait,
       removeGroup: wait,
       invite: wait,
       change: wait,

@@ -89,6 +89,8 @@ export function requestFor(
     ...limit,
     // Most test nodes have no root token.
     ...id === "createToken" && { "dry-run": "" },
+    // The only region has no other to which its keys could move.
+    ...id === "removeRegion" && additions.query?.["to"] === undefined && { "keep-group": "" },
     ...additions.query,
   });
   const filled = path.replace(

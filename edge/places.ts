@@ -1,6 +1,6 @@
 /**
  * Where regions are: airport codes as Fly.io uses them, and the names of regions of AWS, Google Cloud and Azure.
- * A line has a city, its latitude and longitude, and the names.
+ * A line has a city, its latitude and longitude, and the names. Placement depends on it: see cluster/regions/distances.ts.
  */
 const table = `
 Amsterdam 52 5 ams westeurope europe-west4

@@ -1,0 +1,205 @@
+/** carillon regions …: show and change where each region's data lives, and what it survives. */
+import type { KeyRange } from "../../../core/topology.ts";
+import type { CarillonWithAdmin, ClusterConfig, RegionConfig, RegionUpdate } from "../../admin/api.ts";
+import { contains } from "../../cluster/keys.ts";
+import { isPending } from "../../cluster/move_status.ts";
+import { prefixOf, prefixRange } from "../../cluster/prefixes.ts";
+import { defaultPrefix } from "../../cluster/regions/policy.ts";
+import { type Call, exits } from "../command.ts";
+import { withNode } from "../connect.ts";
+import { interruptible } from "../io/interruptible.ts";
+import { askMs, change, pendingButMoves } from "./cluster.ts";
+import { type Judge, overwritten } from "./cluster_outcomes.ts";
+
+/** How long `regions add` waits for the invited nodes of its region. */
+const joinMs = 60_000;
+const rangesShown = 3;
+
+export function regions(call: Call): Promise<number> {
+  return withNode(call, async (carillon) => {
+    const config = await carillon.admin.config();
+    if (config.regions === undefined) {
+      call.fail("the node runs an earlier release, which has no regions; upgrade it");
+    }
+    if (call.output.format !== "text") await call.output.json(config.regions);
+    else {
+      await showRegions(call, config);
+      for (const sentence of config.pending) await call.output.note(`… ${sentence}`);
+    }
+    return exits.fine;
+  });
+}
+
+export async function addRegion(call: Call): Promise<number> {
+  const [name] = call.operands as [string];
+  const region = { ...policyIn(call), prefix: call.text("prefix"), group: call.text("group") };
+  const prefix = region.prefix ?? defaultPrefix(name);
+  if (!call.on("dry-run")) await withNode(call, (carillon) => untilJoined(call, carillon, name));
+  const judge: Judge = (now, asked) => {
+    const owns = ({ keys }: RegionConfig): boolean =>
+      keys.some((range) => contains(range, prefixRange(prefix)));
+    const wasMoving = asked.moves?.some(({ from, state }) => from === prefix && state === "moving");
+    const added = regionIn(now, name);
+    return wasMoving && added !== undefined && !owns(added)
+      ? overwritten("these keys", "keys")
+      : policyKept(name, "Added")(now, asked);
+  };
+  return await change(
+    call,
+    (admin, options) => admin.addRegion(name, region, options),
+    judge,
+    showRegions,
+    withMoves(name),
+  );
+}
+
+export function setRegion(call: Call): Promise<number> {
+  const [name] = call.operands as [string];
+  const update = policyIn(call);
+  if (update.survive === undefined && update.replicas === undefined) {
+    call.fail("specify what to change: --survive or --replicas");
+  }
+  return change(
+    call,
+    (admin, options) => admin.setRegion(name, update, options),
+    policyKept(name, "Updated"),
+    showRegions,
+  );
+}
+
+export async function removeRegion(call: Call): Promise<number> {
+  const [name] = call.operands as [string];
+  const removal = { to: call.text("to"), keepGroup: call.on("keep-group") || undefined };
+  const before = await withNode(call, (carillon) => carillon.admin.config());
+  const group = regionIn(before, name)?.policy?.group;
+  const judge: Judge = (now) => {
+    if (group === undefined) {
+      return { done: `Region ${name} has no policy; carillon regions ls lists the regions` };
+    }
+    if (regionIn(now, name)?.policy) return overwritten(`region ${name} or its keys`, "regions");
+    const kept = now.groups.find((one) => one.name === group);
+    const stays = kept === undefined
+      ? ""
+      : `; its group ${group} stays, with the acceptors ${kept.acceptors.join(", ")}`;
+    return { done: `Removed region ${name}${stays}` };
+  };
+  return await change(
+    call,
+    (admin, options) => admin.removeRegion(name, removal, options),
+    judge,
+    showRegions,
+    withMoves(name),
+  );
+}
+
+/** Lets the command follow the start of the region's nodes at once. If some are late, it goes on with the others. */
+async function untilJoined({ output }: Call, carillon: CarillonWithAdmin, name: string): Promise<void> {
+  const end = performance.now() + joinMs;
+  const wait = async (): Promise<void> => {
+    for (let told = ""; performance.now() < end;) {
+      const [config, status] = await Promise.all([carillon.admin.config(), carillon.status()]);
+      if (regionIn(config, name)?.policy) return;
+      const late = config.nodes.filter((node) =>
+        node.region === name && node.state !== "leaving" &&
+        (node.state === "invited" || !status.nodes.some(({ id, connected }) => id === node.id && connected))
+      ).map((node) => node.name).join(", ");
+      if (late === "") return;
+      if (late !== told && output.format === "text") {
+        await output.note(`… waiting for ${late} to come online`);
+      }
+      told = late;
+      await new Promise((resolve) => setTimeout(resolve, askMs));
+    }
+  };
+  await interruptible("waiting", wait, ". Nothing was changed");
+}
+
+/** Waits for the moves from and to the region's group, and for no others. */
+function withMoves(name: string): (now: ClusterConfig, asked: ClusterConfig) => readonly string[] {
+  return (now, asked) => {
+    const group = regionIn(asked, name)?.policy?.group;
+    const own = (now.moves ?? []).filter((move) =>
+      [move.source, move.target].includes(group!) && isPending(move)
+    );
+    return [...new Set([...pendingButMoves(now), ...own.map(({ description }) => description)])];
+  };
+}
+
+function policyKept(name: string, verb: string): Judge {
+  return (now, asked) => {
+    const region = regionIn(now, name);
+    if (!region?.policy || JSON.stringify(region.policy) !== JSON.stringify(regionIn(asked, name)?.policy)) {
+      return overwritten(`region ${name}`, "regions");
+    }
+    const { keys, storedIn } = region;
+    return {
+      done: `${verb} region ${name}: it owns ${keysText(keys) ?? "no keys"}, survives ${
+        survivesText(region)
+      }, and is stored in ${storedIn.join(", ")}`,
+    };
+  };
+}
+
+async function showRegions({ output }: Call, { regions = [] }: ClusterConfig): Promise<void> {
+  await output.table(
+    ["REGION", "NODES", "GROUP", "POLICY", "A WRITE TAKES", "SURVIVES", "STORED IN", "KEYS"],
+    regions.map((region) => [
+      region.name,
+      region.nodes.length,
+      region.groups.join(" ") || null,
+      policyText(region),
+      writeText(region),
+      survivesText(region),
+      storedText(region, regions.length),
+      keysText(region.keys),
+    ]),
+  );
+}
+
+function policyText({ policy }: RegionConfig): string | null {
+  if (policy === null) return null;
+  return policy.state === "leaving" ? "leaving" : `${policy.survive}, ${[policy.replicas].flat().join(" ")}`;
+}
+
+function writeText({ name, write }: RegionConfig): string | null {
+  if (write === null) return null;
+  if (write.region === name) return "a local round trip";
+  return write.roundTripMs === null
+    ? `a round trip to ${write.region}`
+    : `${write.roundTripMs} ms to ${write.region}`;
+}
+
+function survivesText({ survives }: RegionConfig): string | null {
+  if (survives === null) return null;
+  const nodes = `${survives.nodes} ${survives.nodes === 1 ? "node" : "nodes"}`;
+  return survives.region ? `any region or ${nodes}` : survives.nodes === 0 ? "no failure" : nodes;
+}
+
+function storedText({ storedIn }: RegionConfig, regions: number): string | null {
+  return storedIn.length === regions && regions > 3 ? "all regions" : storedIn.join(" ") || null;
+}
+
+/** Prefixes first. The ranges between the prefixes of other regions would fill the line, and `keys ls` lists them. */
+function keysText(keys: readonly KeyRange[]): string | null {
+  const prefixes = keys.flatMap((range) => prefixOf(range) ?? []);
+  if (prefixes.includes("")) return "all keys";
+  const shown = prefixes.slice(0, rangesShown).map((prefix) => `${prefix}*`).join(" ");
+  const rest = keys.length - Math.min(prefixes.length, rangesShown);
+  if (rest === 0) return shown || null;
+  const ranges = rest === 1 ? "key range" : "key ranges";
+  return shown === "" ? `${rest} ${ranges}` : `${shown} and ${rest} more ${ranges}`;
+}
+
+function policyIn(call: Call): RegionUpdate {
+  const replicas = call.text("replicas");
+  return {
+    survive: call.choice("survive", ["node", "region"]),
+    replicas: replicas === "home" || replicas === "all"
+      ? replicas
+      : replicas?.split(",").map((name) => name.trim()),
+  };
+}
+
+function regionIn({ regions }: ClusterConfig, name: string): RegionConfig | undefined {
+  return regions?.find((region) => region.name === name);
+}

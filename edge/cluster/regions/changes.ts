@@ -1,0 +1,297 @@
+/** Adds, changes and removes the policies of regions. Like all changes, these are safe to repeat. */
+import type { NodeId } from "../../../core/ids.ts";
+import type { GroupSpec } from "../../../core/topology.ts";
+import type { Change } from "../changes.ts";
+import { type ClusterDocument, movesOf } from "../document.ts";
+import { addGroup, contains, startMove } from "../keys.ts";
+import { checkLearnersMutable, learnersOf } from "../learners.ts";
+import { prefixRange } from "../prefixes.ts";
+import { canVote, groupNamed, isInvited, namesOf, quote, quoted, refuse } from "../refusals.ts";
+import { removeGroup } from "../removal.ts";
+import { planRoles } from "./plan.ts";
+import {
+  defaultPolicy,
+  defaultPrefix,
+  policyOf,
+  type RegionPolicy,
+  regionsToSurvive,
+  type Replicas,
+  type Survive,
+} from "./policy.ts";
+import { placed, situationOf, withRoles } from "./roles.ts";
+
+/** Omitted fields keep their values. */
+export interface RegionUpdate {
+  readonly survive?: Survive | undefined;
+  readonly replicas?: Replicas | undefined;
+}
+
+/** The defaults are `node` and `home`. */
+export interface NewRegion extends RegionUpdate {
+  /** The keys with this prefix move to the region. Default: its name and a slash. */
+  readonly prefix?: string | undefined;
+  /** An existing group that the region takes over, with its keys and logs, instead of getting a new one. */
+  readonly group?: string | undefined;
+}
+
+/** A region that owns keys needs one of these. */
+export interface RegionRemoval {
+  /** The region or group to which its keys move. */
+  readonly to?: string | undefined;
+  /** Removes only the policy. The group keeps its keys and roles, which `setGroup` can then change. */
+  readonly keepGroup?: boolean | undefined;
+}
+
+/** `incarnations`: the current incarnation of each reachable node. */
+export function addRegion(name: string, given: NewRegion, incarnations: ReadonlyMap<NodeId, number>): Change {
+  return (document, down = []) => {
+    const known = document.regions?.find((policy) => policy.name === name);
+    if (known !== undefined) {
+      checkSame(document, known, given);
+      return given.prefix === undefined ? document : withPrefix(document, known, given.prefix);
+    }
+    const { survive = defaultPolicy.survive, replicas = defaultPolicy.replicas } = given;
+    const wanted = { name, survive, replicas: normalized(name, replicas) };
+    checkHome(document, name);
+    checkPolicy(document, wanted, "add");
+    const adopted = groupToAdopt(document, name, given.group);
+    const grown = adopted === undefined ? withGroup(document, wanted, incarnations) : document;
+    const policy = { ...wanted, group: (adopted ?? grown.groups.at(-1)!).id };
+    const regions = [...(document.regions ?? []).filter(({ group }) => group !== policy.group), policy];
+    const declared = { ...grown, regions };
+    const next = adopted === undefined ? declared : withPolicy(declared, policy, down);
+    return withPrefix(next, policy, given.prefix ?? defaultPrefix(name));
+  };
+}
+
+export function setRegion(name: string, update: RegionUpdate): Change {
+  return (document, down = []) => {
+    const known = policyNamed(document, name);
+    const { survive = known.survive, replicas = known.replicas } = update;
+    const policy = { ...known, survive, replicas: normalized(name, replicas) };
+    if (JSON.stringify(policy) === JSON.stringify(known)) return document;
+    // What stays as it is need not hold at the moment.
+    checkPolicy(document, { name, ...update }, "set");
+    return withPolicy(document, policy, down);
+  };
+}
+
+/** Removing a region that has no policy is not an error. Its nodes stay in the cluster. */
+export function removeRegion(name: string, { to, keepGroup = false }: RegionRemoval): Change {
+  return (document) => {
+    const policy = document.regions?.find((one) => one.name === name);
+    if (policy === undefined) return document;
+    const command = `regions remove ${quoted(name)}`;
+    if (keepGroup && to !== undefined) {
+      refuse("the keys cannot both move and stay in their group", `${command} --to ${quoted(to)}`);
+    }
+    if (keepGroup) return withoutPolicy(document, policy);
+    const group = groupOf(document, policy);
+    const target = to === undefined ? undefined : groupNamed(document, to);
+    if (policy.successor !== undefined && (target === undefined || target.id === policy.successor)) {
+      return document;
+    }
+    if (isMoving(document, group)) {
+      refuse(`keys are moving from or to region ${quote(name)}; retry when that move is complete`, "keys ls");
+    }
+    if (target === undefined && group.keys.length === 0 && !isFirst(document, group)) {
+      return removeGroup(group.name)(withoutPolicy(document, policy));
+    }
+    if (target === undefined || target === group) {
+      const other = document.groups.find((one) => one !== group && one.spans.length === 0 && !one.closed);
+      refuse(
+        `the keys and logs of region ${quote(name)} need another home`,
+        other === undefined
+          ? `${command} --keep-group`
+          : `${command} --to ${quoted(policyOf(document, other.id)?.name ?? other.name)}`,
+      );
+    }
+    if (policyOf(document, target.id)?.successor !== undefined) {
+      refuse(`region ${quote(to!)} is being removed`, "regions ls");
+    }
+    const leaving = { ...document, regions: replaced(document, { ...policy, successor: target.id }) };
+    return group.keys.reduce<ClusterDocument>(
+      (next, range) => startMove(range.from, range.to, target.name, true)(next),
+      leaving,
+    );
+  };
+}
+
+/** Completes the removal of a region once its moves have ended. If one was cancelled, the region stays. */
+export function endRegion(name: string): Change {
+  return (document) => {
+    const policy = document.regions?.find((one) => one.name === name);
+    if (policy?.successor === undefined) return document;
+    const group = groupOf(document, policy);
+    if (isMoving(document, group)) return document;
+    const { successor, ...staying } = policy;
+    const target = document.groups.find(({ id }) => id === successor);
+    if (group.keys.length > 0 || target === undefined) {
+      return { ...document, regions: replaced(document, staying) };
+    }
+    const rest = withoutPolicy(document, policy);
+    if (!isFirst(document, group)) return removeGroup(group.name)(rest);
+    // It cannot be removed, so it leaves the region with the keys.
+    return withGroupReplaced(
+      rest,
+      withRoles(group, { acceptors: target.acceptors, learners: learnersOf(target) }),
+    );
+  };
+}
+
+/** Stores a policy, and gives its group the roles that follow from it. */
+export function withPolicy(
+  document: ClusterDocument,
+  policy: RegionPolicy,
+  down: readonly NodeId[],
+): ClusterDocument {
+  const next = { ...document, regions: replaced(document, policy) };
+  return withGroupReplaced(next, placed(next, policy, down));
+}
+
+export function withGroupReplaced(document: ClusterDocument, group: GroupSpec): ClusterDocument {
+  if (document.groups.includes(group)) return document;
+  return { ...document, groups: document.groups.map((one) => one.id === group.id ? group : one) };
+}
+
+function withGroup(
+  document: ClusterDocument,
+  policy: Omit<RegionPolicy, "group">,
+  incarnations: ReadonlyMap<NodeId, number>,
+): ClusterDocument {
+  const down = document.nodes.map(({ id }) => id).filter((id) => !incarnations.has(id));
+  const roles = planRoles(policy, situationOf(document, { acceptors: [], learners: [] }, down));
+  if (roles.acceptors.length === 0) {
+    refuse(`the nodes of region ${quote(policy.name)} cannot be reached, or are drained`, "nodes ls");
+  }
+  const [acceptors, learners] = [namesOf(document, roles.acceptors), namesOf(document, roles.learners)];
+  return addGroup(policy.name, { acceptors, learners }, incarnations)(document);
+}
+
+/** The named group, one that has the region's name, or the cluster's only group if it votes only in the region. */
+function groupToAdopt(
+  document: ClusterDocument,
+  region: string,
+  named: string | undefined,
+): GroupSpec | undefined {
+  const { nodes, groups, regions = [] } = document;
+  const isHome = (id: NodeId): boolean => nodes.some((node) => node.id === id && node.region === region);
+  const isOnly = groups.length === 1 && regions.length === 0 && groups[0]!.acceptors.every(isHome);
+  const name = named ?? (isOnly ? groups[0] : groups.find((group) => group.name === region))?.name;
+  if (name === undefined) return undefined;
+  const group = groupNamed(document, name);
+  checkLearnersMutable(document, group);
+  const owner = policyOf(document, group.id)?.name;
+  // A region that has lost or renamed all its nodes has no use for its group.
+  if (owner !== undefined && nodes.some((node) => node.region === owner && !node.isLeaving)) {
+    refuse(
+      `group ${quote(group.name)} belongs to region ${quote(owner)}`,
+      `regions remove ${quoted(owner)} --keep-group`,
+    );
+  }
+  return group;
+}
+
+function withPrefix(document: ClusterDocument, policy: RegionPolicy, prefix: string): ClusterDocument {
+  const { name, keys } = groupOf(document, policy);
+  const range = prefixRange(prefix);
+  return keys.some((owned) => contains(owned, range))
+    ? document
+    : startMove(range.from, range.to, name, true)(document);
+}
+
+function checkHome({ nodes }: ClusterDocument, name: string): void {
+  const home = nodes.filter(({ region }) => region === name);
+  if (home.some(canVote)) return;
+  const invited = home.filter(isInvited).map((node) => node.name);
+  if (invited.length > 0) refuse(`${invited.join(", ")} must join region ${quote(name)} first`, "nodes ls");
+  refuse(
+    `region ${quote(name)} has no nodes; they are in ${regionsIn(nodes).join(", ")}`,
+    `nodes invite ${[1, 2, 3].map((number) => quoted(`${name}-${number}`)).join(" ")} --region ${
+      quoted(name)
+    }`,
+  );
+}
+
+function checkPolicy(
+  { nodes }: ClusterDocument,
+  { name, survive, replicas = "home" }: RegionUpdate & { readonly name: string },
+  verb: "add" | "set",
+): void {
+  const places = regionsIn(nodes);
+  if (survive === "region" && places.length < regionsToSurvive) {
+    refuse(
+      `a group survives the loss of a region only with nodes in ${regionsToSurvive} regions, and they are in ${
+        places.join(", ")
+      }`,
+      `regions ${verb} ${quoted(name)} --survive node`,
+    );
+  }
+  const unknown = typeof replicas === "string"
+    ? undefined
+    : replicas.find((region) => !places.includes(region));
+  if (unknown !== undefined) {
+    refuse(
+      `region ${quote(unknown)} has no nodes for replicas; they are in ${places.join(", ")}`,
+      "regions ls",
+    );
+  }
+}
+
+/** Throws unless adding the region again asks for what it has. */
+function checkSame(document: ClusterDocument, known: RegionPolicy, given: NewRegion): void {
+  const { name } = policyNamed(document, known.name);
+  const { survive = known.survive, replicas = known.replicas, group } = given;
+  if (group !== undefined && groupNamed(document, group).id !== known.group) {
+    refuse(
+      `region ${quote(name)} already has the group ${quote(groupOf(document, known).name)}`,
+      "regions ls",
+    );
+  }
+  const wanted = normalized(name, replicas);
+  if (
+    survive === known.survive && JSON.stringify(wanted) === JSON.stringify(normalized(name, known.replicas))
+  ) return;
+  refuse(
+    `region ${quote(name)} already exists with another policy`,
+    `regions set ${quoted(name)} --survive ${survive} --replicas ${[wanted].flat().map(quoted).join()}`,
+  );
+}
+
+/** Throws for a region that has no policy, or is being removed. */
+function policyNamed({ regions }: ClusterDocument, name: string): RegionPolicy {
+  const policy = regions?.find((one) => one.name === name);
+  if (policy === undefined) refuse(`region ${quote(name)} has not been added`, `regions add ${quoted(name)}`);
+  if (policy.successor !== undefined) refuse(`region ${quote(name)} is being removed`, "regions ls");
+  return policy;
+}
+
+function normalized(home: string, replicas: Replicas): Replicas {
+  if (typeof replicas === "string") return replicas;
+  const others = [...new Set(replicas)].filter((region) => region !== home).sort();
+  return others.length === 0 ? "home" : others;
+}
+
+function regionsIn(nodes: ClusterDocument["nodes"]): readonly string[] {
+  return [...new Set(nodes.filter(canVote).map(({ region }) => region))];
+}
+
+function groupOf({ groups }: ClusterDocument, { group }: RegionPolicy): GroupSpec {
+  return groups.find(({ id }) => id === group)!;
+}
+
+function isFirst({ groups }: ClusterDocument, group: GroupSpec): boolean {
+  return group === groups.find(({ spans }) => spans.length === 0);
+}
+
+function isMoving(document: ClusterDocument, { id }: GroupSpec): boolean {
+  return movesOf(document).some(({ source, target }) => source === id || target === id);
+}
+
+function replaced({ regions = [] }: ClusterDocument, policy: RegionPolicy): readonly RegionPolicy[] {
+  return regions.map((one) => one.name === policy.name ? policy : one);
+}
+
+function withoutPolicy(document: ClusterDocument, policy: RegionPolicy): ClusterDocument {
+  return { ...document, regions: document.regions!.filter((one) => one !== policy) };
+}

@@ -1,0 +1,147 @@
+/**
+ * Keeps the groups of regions placed as their policies say, while nodes join, return and change their region. Only a
+ * group's coordinator acts for it: it sees all of its members, and no second opinion can undo its change.
+ */
+import type { NodeId } from "../../../core/ids.ts";
+import type { NodeView } from "../../../core/view.ts";
+import type { ConfigStore } from "../config_store.ts";
+import type { ClusterDocument } from "../document.ts";
+import { learnersOf } from "../learners.ts";
+import { silentIn } from "../placement.ts";
+import { forcedGroups } from "../recovery.ts";
+import { hasBegun } from "../voters.ts";
+import { endRegion, withGroupReplaced, withPolicy } from "./changes.ts";
+import { betterRoundTrips } from "./distances.ts";
+import type { RegionPolicy, RoundTrip } from "./policy.ts";
+import { placed } from "./roles.ts";
+
+/** Roles change only after this many consecutive polls have planned the same ones. */
+const stablePolls = 4;
+export const sampleMs = 2_000;
+/** Load only adds to a round trip, so the least of many samples counts. The first result is needed sooner. */
+const samplesFirst = 3;
+const samplesLater = 30;
+
+export interface KeeperOptions {
+  readonly configStore: Pick<ConfigStore, "change">;
+  readonly self: NodeId;
+  readonly view: () => NodeView;
+}
+
+export class RegionKeeper {
+  readonly #options: KeeperOptions;
+  /** By region: the roles that the latest polls have planned, and how many agreed. */
+  readonly #planned = new Map<string, { readonly roles: string; readonly polls: number }>();
+  /** The least round trip to each region among the latest samples. */
+  readonly #leastMs = new Map<string, number>();
+  #samples = 0;
+
+  constructor(options: KeeperOptions) {
+    this.#options = options;
+  }
+
+  /** Whether `poll` could have work if this node coordinated its groups, and all nodes were up. */
+  isBusy(document: ClusterDocument): boolean {
+    return this.#own(document).some((policy) => {
+      const group = placed(document, policy, []);
+      return policy.successor !== undefined || !document.groups.includes(group) ||
+        !hasBegun(group, this.#options.view());
+    });
+  }
+
+  /** Whether `sample` should be called. */
+  measures(document: ClusterDocument): boolean {
+    return this.#atHome(document)?.survive === "region";
+  }
+
+  async poll(document: ClusterDocument): Promise<void> {
+    const { configStore } = this.#options;
+    for (const { name, group, successor } of this.#own(document)) {
+      if (
+        successor !== undefined && this.#coordinates(document, group) &&
+        endRegion(name)(document) !== document
+      ) {
+        await configStore.change(endRegion(name));
+        continue;
+      }
+      const { roles } = this.#plan(document, name);
+      const before = this.#planned.get(name);
+      const polls = before?.roles === roles ? before.polls + 1 : 1;
+      this.#planned.set(name, { roles, polls });
+      if (roles === "" || polls < stablePolls) continue;
+      this.#planned.delete(name);
+      await configStore.change((current) => {
+        const plan = this.#plan(current, name);
+        return plan.roles === roles ? plan.document : current;
+      });
+    }
+  }
+
+  /** Call this every `sampleMs`. It stores the round trips from the home region when they differ from the assumed ones. */
+  async sample(document: ClusterDocument): Promise<void> {
+    const { configStore, view } = this.#options;
+    const policy = this.#atHome(document);
+    if (policy === undefined) return;
+    const regions = new Map(document.nodes.map(({ id, region }) => [id, region]));
+    for (const { node, rttMs, suspected } of view().peers) {
+      const region = regions.get(node);
+      if (region === undefined || region === policy.name || rttMs === null || suspected) continue;
+      this.#leastMs.set(region, Math.min(Math.round(rttMs), this.#leastMs.get(region) ?? Infinity));
+    }
+    if (++this.#samples < (policy.roundTrips === undefined ? samplesFirst : samplesLater)) return;
+    const measured = [...this.#leastMs].map(([region, ms]): RoundTrip => ({ region, ms }));
+    this.#leastMs.clear();
+    this.#samples = 0;
+    if (!this.#coordinates(document, policy.group) || betterRoundTrips(policy, measured) === null) return;
+    await configStore.change((current, down = []) => {
+      const now = this.#atHome(current);
+      if (now?.name !== policy.name) return current;
+      const roundTrips = betterRoundTrips(now, measured);
+      return roundTrips === null ? current : withPolicy(current, { ...now, roundTrips }, down);
+    });
+  }
+
+  /** `roles` identifies the plan, and is empty if there is nothing for this node to change. */
+  #plan(
+    document: ClusterDocument,
+    name: string,
+  ): { readonly document: ClusterDocument; readonly roles: string } {
+    const policy = document.regions?.find((one) => one.name === name);
+    if (policy === undefined || !this.#coordinates(document, policy.group)) return { document, roles: "" };
+    const view = this.#options.view();
+    const before = document.groups.find(({ id }) => id === policy.group)!;
+    const group = placed(document, policy, silentIn(view), !hasBegun(before, view));
+    return {
+      document: withGroupReplaced(document, group),
+      roles: group === before ? "" : `${group.acceptors} ${learnersOf(group)}`,
+    };
+  }
+
+  /** A recovery in progress chooses the acceptors itself. */
+  #coordinates(document: ClusterDocument, id: number): boolean {
+    const view = this.#options.view();
+    return view.groups.some(({ group, coordinates }) => group === id && coordinates !== 0) &&
+      forcedGroups(document, view).length === 0;
+  }
+
+  /** The policies of the groups in which this node votes, or does until their new acceptors take over. */
+  #own({ regions = [], groups }: ClusterDocument): readonly RegionPolicy[] {
+    if (regions.length === 0) return regions;
+    const { self, view } = this.#options;
+    const voting = new Set([
+      ...groups.filter(({ acceptors }) => acceptors.includes(self)).map(({ id }) => id),
+      ...view().groups.filter(({ acceptors }) => acceptors.includes(self)).map(({ group }) => group),
+    ]);
+    return regions.filter(({ group }) => voting.has(group));
+  }
+
+  /** The policy of this node's region, if the node votes in its group. */
+  #atHome({ nodes, groups, regions }: ClusterDocument): RegionPolicy | undefined {
+    const { self } = this.#options;
+    const home = nodes.find(({ id }) => id === self)?.region;
+    const policy = regions?.find(({ name }) => name === home);
+    return groups.some(({ id, acceptors }) => id === policy?.group && acceptors.includes(self))
+      ? policy
+      : undefined;
+  }
+}

@@ -1,0 +1,118 @@
+/**
+ * Chooses the acceptors and learners that a region's policy asks for. Nodes keep the roles that they have wherever the
+ * policy allows it, so planning a plan again changes nothing, and a node that fails or returns moves no data.
+ */
+import type { NodeId } from "../../../core/ids.ts";
+import { clearlyBelow, distanceMs } from "./distances.ts";
+import { type RegionPolicy, regionsToSurvive } from "./policy.ts";
+
+/** A node that stays in the cluster. */
+export interface Candidate {
+  readonly id: NodeId;
+  readonly region: string;
+  /** It is down or has not joined yet, so it gets no new role. */
+  readonly isAbsent?: boolean;
+  /** It gets no new vote, and coordinates last. */
+  readonly isDrained?: boolean;
+}
+
+export interface Roles {
+  /** In order of preference as coordinator. */
+  readonly acceptors: readonly NodeId[];
+  readonly learners: readonly NodeId[];
+}
+
+export interface Situation {
+  /** Of equally suitable nodes, the first is chosen. */
+  readonly nodes: readonly Candidate[];
+  /** The regions that have a policy. */
+  readonly declared: readonly string[];
+  readonly current: Roles;
+  /** The current acceptors have not taken over yet, which they do only when all are up. */
+  readonly isChanging?: boolean;
+}
+
+type Policy = Omit<RegionPolicy, "group">;
+
+/** The acceptors are empty only if there are none yet, and no node of the home region can vote. */
+export function planRoles(policy: Policy, situation: Situation): Roles {
+  const { nodes, current, isChanging } = situation;
+  const kept = planAcceptors(policy, situation, true);
+  // A change waits for all of its acceptors, so it avoids the absent ones where it can.
+  const acceptors = isChanging || kept.join() !== current.acceptors.join()
+    ? planAcceptors(policy, situation, false)
+    : kept;
+  const { name, replicas } = policy;
+  const isWanted = ({ region }: Candidate): boolean =>
+    region === name || replicas === "all" || replicas !== "home" && replicas.includes(region);
+  const learners = nodes.filter((node) =>
+    acceptors.includes(node.id) || isWanted(node) && (!node.isAbsent || current.learners.includes(node.id))
+  );
+  return { acceptors, learners: learners.map(({ id }) => id).sort((a, b) => a - b) };
+}
+
+function planAcceptors(policy: Policy, situation: Situation, keepsAbsent: boolean): readonly NodeId[] {
+  const { nodes, current } = situation;
+  const votes = ({ id }: Candidate): boolean => current.acceptors.includes(id);
+  const rank = (node: Candidate): number => {
+    if (!votes(node)) return 1;
+    if (node.isAbsent && !keepsAbsent) return 3;
+    // The other nodes at home have replicas already, so taking over a vote copies nothing.
+    return node.isDrained && node.region === policy.name ? 2 : 0;
+  };
+  const byRegion = new Map<string, Candidate[]>(nodes.map(({ region }) => [region, []]));
+  for (const node of nodes.toSorted((a, b) => rank(a) - rank(b))) {
+    if (votes(node) || !node.isAbsent && !node.isDrained) byRegion.get(node.region)!.push(node);
+  }
+  const home = byRegion.get(policy.name) ?? [];
+  const others = policy.survive === "region" ? partners(policy, situation, byRegion) : [];
+  const chosen = home.length === 0
+    ? nodes.filter(votes)
+    : others.length === regionsToSurvive - 1
+    ? spread([home, ...others])
+    : home.slice(0, 3);
+  return inOrder(policy, chosen, current.acceptors);
+}
+
+/** The candidates of the two regions that vote with the home region. The one that has more votes comes first. */
+function partners(
+  policy: Policy,
+  { declared, current }: Situation,
+  byRegion: ReadonlyMap<string, readonly Candidate[]>,
+): (readonly Candidate[])[] {
+  const regions = [...byRegion.keys()];
+  const at = regions.indexOf(policy.name);
+  // Regions at equal distances take turns, so that the first two do not vote in all groups.
+  const ranked = [...regions.slice(at + 1), ...regions.slice(0, Math.max(0, at))].flatMap((region) => {
+    const nodes = byRegion.get(region)!;
+    const votes = nodes.filter(({ id }) => current.acceptors.includes(id)).length;
+    const ms = distanceMs(policy, region);
+    const isListed = typeof policy.replicas !== "string" && policy.replicas.includes(region);
+    // Nodes that have merely joined get another region's data only if the policy cannot hold without them.
+    const tier = isListed ? 0 : votes > 0 || declared.includes(region) ? 1 : 2;
+    return nodes.length === 0 ? [] : [{ nodes, votes, tier, ms: votes > 0 ? clearlyBelow(ms) : ms }];
+  });
+  return ranked.sort((a, b) => a.tier - b.tier || a.ms - b.ms).slice(0, regionsToSurvive - 1)
+    .sort((a, b) => Math.min(b.votes, 2) - Math.min(a.votes, 2)).map(({ nodes }) => nodes);
+}
+
+/** Five acceptors with at most two in a region, or else one in each. Either way, no region has a majority. */
+function spread(regions: readonly (readonly Candidate[])[]): readonly Candidate[] {
+  const five = regions.flatMap((nodes) => nodes.slice(0, 2)).slice(0, 5);
+  return five.length === 5 ? five : regions.map(([first]) => first!);
+}
+
+/** Nodes at home first, and drained ones last. A new order needs an epoch, so one that serves as well is kept. */
+function inOrder(
+  { name }: Policy,
+  chosen: readonly Candidate[],
+  current: readonly NodeId[],
+): readonly NodeId[] {
+  const position = ({ id }: Candidate): number => current.includes(id) ? current.indexOf(id) : current.length;
+  const rank = ({ region, isDrained }: Candidate): number => (isDrained ? 2 : 0) + (region === name ? 0 : 1);
+  const before = chosen.toSorted((a, b) => position(a) - position(b));
+  const sorted = before.toSorted((a, b) => rank(a) - rank(b));
+  const serving = (some: readonly Candidate[]): string =>
+    some.filter(({ isDrained }, index) => index === 0 || !isDrained).map(({ id }) => id).join();
+  return (serving(before) === serving(sorted) ? before : sorted).map(({ id }) => id);
+}

@@ -1,0 +1,44 @@
+/** A region's placement policy: what its group must survive, and where its data is stored. */
+import type { GroupId } from "../../../core/ids.ts";
+import type { Topology } from "../../../core/topology.ts";
+
+/** The failure after which a region's group still accepts writes. */
+export type Survive = "node" | "region";
+
+/** The regions whose nodes have replicas, besides the home region and the acceptors. */
+export type Replicas = "home" | "all" | readonly string[];
+
+export interface RegionPolicy {
+  /** The home region. */
+  readonly name: string;
+  readonly group: GroupId;
+  readonly survive: Survive;
+  readonly replicas: Replicas;
+  /** Round trips to the nearest other regions, as the group's coordinator has measured them. */
+  readonly roundTrips?: readonly RoundTrip[];
+  /** The region's keys are moving to this group. When they have, the policy and its group are removed. */
+  readonly successor?: GroupId;
+}
+
+export interface RoundTrip {
+  readonly region: string;
+  readonly ms: number;
+}
+
+export interface RegionalTopology extends Topology {
+  /** Needs command level 2. The field stays once there has been a region. */
+  readonly regions?: readonly RegionPolicy[];
+}
+
+export const defaultPolicy = { survive: "node", replicas: "home" } as const;
+
+/** A quorum outlasts any one region only if the acceptors are in this many. */
+export const regionsToSurvive = 3;
+
+export function policyOf({ regions }: RegionalTopology, group: GroupId): RegionPolicy | undefined {
+  return regions?.find((policy) => policy.group === group);
+}
+
+export function defaultPrefix(region: string): string {
+  return `${region}/`;
+}

@@ -1,0 +1,83 @@
+/** Describes what the roles of groups mean for each region: the cost of a write, and the failures that it survives. */
+import type { ClusterConfig, GroupConfig, RegionConfig } from "../config_view.ts";
+import { distanceMs, roundTripMs } from "./distances.ts";
+import type { RegionPolicy } from "./policy.ts";
+
+type Cluster = Pick<ClusterConfig, "nodes" | "groups">;
+
+export interface Layout extends Pick<RegionConfig, "storedIn"> {
+  /** The region of the preferred coordinator. */
+  readonly home: string;
+  readonly write: NonNullable<RegionConfig["write"]>;
+  readonly survives: NonNullable<RegionConfig["survives"]>;
+}
+
+/** `policies` supply measured round trips. */
+export function layoutOf(
+  { nodes }: Pick<Cluster, "nodes">,
+  { acceptors, learners, q1, q2 }: GroupConfig,
+  policies: readonly RegionPolicy[] = [],
+): Layout {
+  const regionsOf = (names: readonly string[]): string[] =>
+    names.flatMap((name) => nodes.find((node) => node.name === name)?.region ?? []);
+  const voters = regionsOf(acceptors);
+  const home = voters[0] ?? "";
+  const from = policies.find(({ name }) => name === home) ?? { name: home };
+  const distance = (region: string): number => region === home ? -1 : distanceMs(from, region);
+  const region = voters.toSorted((a, b) => distance(a) - distance(b))[q2 - 1] ?? home;
+  const spare = acceptors.length - Math.max(q1, q2);
+  const stores = regionsOf(learners);
+  const outlasts = (lost: string): boolean =>
+    voters.filter((one) => one === lost).length <= spare && stores.some((one) => one !== lost);
+  return {
+    home,
+    write: { region, roundTripMs: roundTripMs(from, region) },
+    survives: { nodes: spare, region: voters.every(outlasts) },
+    storedIn: [...new Set([...voters, ...stores])],
+  };
+}
+
+/** Every region that has a policy or a node. */
+export function regionConfigs(cluster: Cluster, policies: readonly RegionPolicy[]): RegionConfig[] {
+  const { nodes, groups } = cluster;
+  const placed = groups.filter(({ spans }) => spans.length === 0).map((group) => {
+    const layout = layoutOf(cluster, group, policies);
+    return { group, layout, home: policies.find((policy) => policy.group === group.id)?.name ?? layout.home };
+  });
+  const names = new Set([...policies.map(({ name }) => name), ...nodes.map(({ region }) => region)]);
+  return [...names].map((name): RegionConfig => {
+    const policy = policies.find((one) => one.name === name);
+    const all = placed.filter(({ home }) => home === name);
+    // Another group that happens to be coordinated here says nothing about the region's own.
+    const own = policy === undefined ? all : all.filter(({ group }) => group.id === policy.group);
+    const layouts = own.map(({ layout }) => layout);
+    const cost = ({ write }: Layout): number => write.region === name ? -1 : write.roundTripMs ?? Infinity;
+    return {
+      name,
+      nodes: nodes.filter(({ region }) => region === name).map((node) => node.name),
+      policy: policy === undefined ? null : {
+        group: own[0]!.group.name,
+        survive: policy.survive,
+        replicas: policy.replicas,
+        state: policy.successor === undefined ? "active" : "leaving",
+      },
+      groups: own.map(({ group }) => group.name),
+      keys: own.flatMap(({ group }) => group.keys),
+      write: layouts.length === 0 ? null : layouts.reduce((a, b) => cost(b) > cost(a) ? b : a).write,
+      survives: layouts.length === 0 ? null : {
+        nodes: Math.min(...layouts.map(({ survives }) => survives.nodes)),
+        region: layouts.every(({ survives }) => survives.region),
+      },
+      storedIn: [...new Set(layouts.flatMap(({ storedIn }) => storedIn))],
+    };
+  });
+}
+
+/** The group that `name` stands for: itself, or that of the region with this name. */
+export function groupCalled(
+  { groups, regions = [] }: Pick<ClusterConfig, "groups" | "regions">,
+  name: string,
+): string {
+  if (groups.some((group) => group.name === name)) return name;
+  return regions.find((region) => region.name === name)?.policy?.group ?? name;
+}
