@@ -36,8 +36,12 @@ function parseGrant(value: unknown, place: string): Grant {
   const field = given[0]!;
   const text = textOf(fields[field], nameLengthMax, `${place}, ${field}`);
   if (field === "name" && text === "") invalid(place, "its name is empty; * matches everything");
-  if (kind !== "keys" && !/^[\w.-]*$/.test(text.replaceAll("{sub}", ""))) {
-    invalid(place, `names of ${kind} consist of letters, digits, "_", "." and "-", unlike ${shown(text)}`);
+  const [rule, slash] = kind === "logs" ? [/^[\w./-]*$/, '"/", '] : [/^[\w.-]*$/, ""];
+  if (kind !== "keys" && !rule.test(text.replaceAll("{sub}", ""))) {
+    invalid(
+      place,
+      `names of ${kind} consist of letters, digits, ${slash}"_", "." and "-", unlike ${shown(text)}`,
+    );
   }
   return { kind, [field]: text, rights } as unknown as Grant;
 }

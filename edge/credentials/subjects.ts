@@ -19,7 +19,8 @@ export function checkPlaceholders(grants: readonly Grant[], isIssuer: boolean, p
     // The name of a log cannot end with it: the dead-letter log of `ada` would be the log of `ada-failed`.
     const mayEnd = grant.kind === "keys" && grant.name !== undefined;
     const isSeparated = (rest: string, index: number): boolean =>
-      rest.startsWith(separator) || mayEnd && rest === "" && index === rests.length - 1;
+      rest.startsWith(separator) || grant.kind === "logs" && rest.startsWith("/") ||
+      mayEnd && rest === "" && index === rests.length - 1;
     if (!rests.every(isSeparated)) {
       invalid(
         place,

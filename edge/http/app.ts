@@ -170,8 +170,9 @@ function unmatched(hono: Hono<AppEnv>, request: Request): Reply {
     route.method !== "ALL" && hono.router.match(route.method, path)[0].some(([[, found]]) => found === route)
   ).map(({ method }) => method);
   if (known.length === 0) {
+    const hint = path.startsWith("/v1/logs/") ? `; a "/" in the name of a log is written %2F` : "";
     return problemReply(
-      new CarillonError("not-found", `Cannot serve ${quote(path)}: there is no such path`),
+      new CarillonError("not-found", `Cannot serve ${quote(path)}: there is no such path${hint}`),
     );
   }
   const methods = [...known.flatMap((method) => method === "GET" ? ["GET", "HEAD"] : [method]), "OPTIONS"];

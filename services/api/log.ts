@@ -138,7 +138,10 @@ export interface LogDeleted {
 }
 
 export interface LogSettings {
-  /** The group that orders the log. By default the node chooses one in which it is an acceptor. */
+  /**
+   * The group that orders the log. By default, a name with `/` goes to the group that owns it as a key,
+   * and any other name to a group in which the node is an acceptor.
+   */
   readonly group?: string;
   readonly retention?: Retention;
   /**

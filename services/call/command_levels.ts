@@ -98,7 +98,8 @@ function catalogLevel(reader: Reader): Level {
   const fields = catalogFields[op];
   if (fields === undefined) return currentLevel;
   reader.skip(fields);
-  reader.skip(reader.u8());
+  // Every other command about such a log follows its creation.
+  if (reader.binary(reader.u8()).includes("/")) return currentLevel;
   return ifDone(reader, op === 1 ? 0 : 1);
 }
 

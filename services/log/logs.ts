@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
-import { groupById, type GroupSpec } from "../../core/topology.ts";
+import { groupById, isOpen } from "../../core/topology.ts";
 import type {
   Appended,
   CallOptions,
@@ -43,6 +43,7 @@ import { tombstoneOffset } from "../machines/log/tombstone.ts";
 import { parseLogName } from "./names.ts";
 import { parseOffset } from "./offsets.ts";
 import type { LogResult } from "../machines/log/outcome.ts";
+import { defaultGroup } from "./placement.ts";
 import { retainCreated, retentionOf } from "./retain.ts";
 import { timeOfMajor } from "../machines/log/time.ts";
 import { parseRetention } from "./arguments.ts";
@@ -69,9 +70,11 @@ export class Logs {
         `Cannot start log "${name}" at offset ${first}: the offset is too large`,
       );
     }
-    const home = options?.group === undefined ? this.#nearest() : this.#ordinary(options.group);
+    const home = options?.group === undefined ? defaultGroup(context, name) : this.#ordinary(options.group);
+    // A log that exists is served by its own group, wherever a new one would be placed.
+    const known = options?.group === undefined ? context.replicas.catalog().machine.home(name) : undefined;
     context.replicas.catalog();
-    context.replicas.log(home);
+    context.replicas.log(known !== undefined && isOpen(context.orderer.topology, known) ? known : home);
     const what = () => `create log "${name}"`;
     // These need a second command, which must not be rejected after the first has created the log.
     if (retention !== null || first > 0) await context.upgraded.check(what, options);
@@ -135,7 +138,7 @@ export class Logs {
     }
     const bytes = encodeCreate(name, home, isChosen);
     // The removal of a group waits only for the commands that were proposed before it began.
-    const check = (): void => void context.replicas.log(home);
+    const check = (): void => void (isOpen(context.orderer.topology, home) || context.replicas.log(home));
     return (await orderInCatalog<CatalogResult>(context, { bytes, what, options, check })).result;
   }
 
@@ -298,19 +301,6 @@ export class Logs {
       }
       return content;
     });
-  }
-
-  /**
-   * Picks the default group of a new log: one in which this node is an acceptor, since the writers are
-   * probably here. Among those, a group that has a coordinator is preferred.
-   */
-  #nearest(): GroupId {
-    const { orderer, replicas } = this.context;
-    const leaderless = orderer.leaderless?.() ?? [];
-    const rank = ({ name, acceptors }: GroupSpec): number =>
-      (acceptors.includes(orderer.self) ? 0 : 2) + (leaderless.includes(name) ? 1 : 0);
-    const ordinary = orderer.topology.groups.filter(({ spans }) => spans.length === 0);
-    return ordinary.toSorted((a, b) => rank(a) - rank(b))[0]?.id ?? replicas.firstCatalog().replica.home;
   }
 
   #ordinary(name: string): GroupId {

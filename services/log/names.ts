@@ -1,25 +1,25 @@
 /** Validates the names of logs and consumers, for an embedded node and for the client. */
 import { CarillonError } from "../../core/errors.ts";
-import { logName } from "../machines/log/command.ts";
+import { consumerName, logName } from "../machines/log/command.ts";
 import { parseCount } from "../call/parse.ts";
 
 /** Throws `bad-request`. */
 export function parseLogName(name: string): string {
-  return parseName(name, "a log");
+  return parseName(name, "a log", logName, ", with single slashes between them");
 }
 
 /** Throws `bad-request`. */
 export function parseConsumer(name: string): string {
-  return parseName(name, "a consumer");
+  return parseName(name, "a consumer", consumerName, "");
 }
 
-function parseName(name: string, what: string): string {
-  if (typeof name === "string" && logName.test(name)) return name;
+function parseName(name: string, what: string, rule: RegExp, more: string): string {
+  if (typeof name === "string" && rule.test(name)) return name;
   throw new CarillonError(
     "bad-request",
     `Cannot use ${
       JSON.stringify(name)
-    } as the name of ${what}: it takes 1 to 128 letters, digits, "_", "." or "-"`,
+    } as the name of ${what}: it takes 1 to 128 letters, digits, "_", "." or "-"${more}`,
   );
 }
 

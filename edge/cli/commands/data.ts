@@ -266,7 +266,11 @@ const logs: readonly Command[] = [
     summary: "create a log; an existing log is left unchanged unless it is empty",
     operands: [log],
     flags: [
-      { name: "group", value: "GROUP", help: "group that orders the log (default: the node chooses)" },
+      {
+        name: "group",
+        value: "GROUP",
+        help: "group that orders the log (default: as the key LOG if it has a /, else a nearby one)",
+      },
       ...limits,
     ],
     client: true,

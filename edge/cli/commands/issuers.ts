@@ -29,7 +29,7 @@ export const issuerCommands: readonly Command[] = [
       "issuer create app --public-key app.pem --iss app --aud carillon --logs 'inbox.{sub}.*=read' --rate 20",
     ],
     notes: [
-      '{sub} stands for the subject of a JWT. "/" must follow it in keys, and "." in logs and groups. --rate and ' +
+      '{sub} stands for the subject of a JWT. "/" must follow it in keys, "." or "/" in logs, and "." in groups. --rate and ' +
       "--streams apply to each subject.",
       "To remove an issuer: carillon token revoke NAME. To sign one user out, add --subject SUB.",
     ],

@@ -16,7 +16,11 @@ export const queueCommands: readonly Command[] = [
         many: true,
         help: "name of a consumer; an existing consumer keeps its offset",
       },
-      { name: "group", value: "GROUP", help: "group that orders the log (default: the node chooses)" },
+      {
+        name: "group",
+        value: "GROUP",
+        help: "group that orders the log (default: as the key LOG if it has a /, else a nearby one)",
+      },
       ...limits,
     ],
     client: true,

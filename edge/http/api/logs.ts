@@ -62,7 +62,8 @@ export const logOperations: Readonly<Record<string, Operation>> = {
   "PUT /v1/logs/{log}": {
     id: "createLog",
     summary: "Create a log if it does not exist",
-    details: "`group` in the body chooses the group that orders the log. Without it, the node chooses. " +
+    details:
+      "`group` in the body chooses the group that orders the log. Without it, a name with `/` is placed like a key, and any other near the node. " +
       "Without retention limits, the log keeps all records.",
     query: {
       ...parameter.retention,

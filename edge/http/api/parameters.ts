@@ -55,7 +55,9 @@ export const paths: Parameters = {
     `1 to ${limits.keyBytesMax} bytes of UTF-8. It may contain slashes, encoded or not: \`a/b\` and \`a%2Fb\` are the same key.`,
     "user/ada",
   ),
-  log: text("1 to 128 letters, digits, `_`, `.` and `-`.", "audit", { pattern: "^[A-Za-z0-9_.-]{1,128}$" }),
+  log: text("1 to 128 letters, digits, `_`, `.`, `-` and `/`, which is written `%2F` in the path.", "audit", {
+    pattern: "^[A-Za-z0-9_./-]{1,128}$",
+  }),
   consumer: text("The consumer's name. Workers that use the same name share the records.", "mailer", {
     pattern: "^[A-Za-z0-9_.-]{1,128}$",
   }),

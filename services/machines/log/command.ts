@@ -35,9 +35,10 @@ export interface Homed {
 /** An offset, or how many records before the tail. */
 export type OffsetSpec = { readonly offset: number } | { readonly last: number };
 
-/** Valid log names. */
-export const logName = /^[A-Za-z0-9_.-]{1,128}$/;
-const namedByGroup = /^[A-Za-z0-9_.-]{1,128}(~[1-9][0-9]{0,15})?$/;
+/** Valid log names. One with a slash needs command level 2. */
+export const logName = /^(?=.{1,128}$)[\w.-]+(?:\/[\w.-]+)*$/;
+export const consumerName = /^[\w.-]{1,128}$/;
+const namedByGroup = /^[\w./-]{1,128}(~[1-9][0-9]{0,15})?$/;
 
 /**
  * The name of a log within its group. Each generation has its own, so that a command for a deleted log can never

@@ -5,7 +5,7 @@
  */
 import type { Micros } from "../../../core/ids.ts";
 import type { Position } from "../../../core/position.ts";
-import { generationOf, logName } from "../log/command.ts";
+import { consumerName, generationOf } from "../log/command.ts";
 import type { LogMachine } from "../log/machine.ts";
 import { logOutcomes, type LogResult } from "../log/outcome.ts";
 import type { Reader } from "../../memory/bytes.ts";
@@ -140,7 +140,7 @@ export class QueueMachine implements Machine {
     if (op === opAppendDelayed) return this.#append(position, reader, log);
     if (op === opDelay) return this.#delay(now, reader, log);
     const name = reader.binary(reader.u8());
-    if (!reader.ok || !logName.test(name)) return badRequest;
+    if (!reader.ok || !consumerName.test(name)) return badRequest;
     switch (op) {
       case opTake:
       case opTakeV2:

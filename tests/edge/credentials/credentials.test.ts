@@ -74,7 +74,7 @@ describe("administration", () => {
     [{ grants: [{ kind: "keys", rights: ["read"] }] }, "either a name or a prefix"],
     [{ grants: [{ kind: "keys", prefx: "a", rights: ["read"] }] }, '"prefix"'],
     [{ grants: [{ kind: "logs", name: "a", rights: ["write"] }] }, "read, append, consume, manage"],
-    [{ grants: [{ kind: "logs", prefix: "a/", rights: ["read"] }] }, "names of logs"],
+    [{ grants: [{ kind: "logs", prefix: "a:", rights: ["read"] }] }, "names of logs"],
     [{ grants: [{ kind: "keys", prefix: "\ud800", rights: ["read"] }] }, "must be a string"],
     [{ grants: grants("keys u/{sub}/*=read") }, "only the grants of an issuer"],
     [{ grants: Array(101).fill(grants("cluster observe")[0]) }, "at most 100"],
@@ -446,6 +446,8 @@ describe("isolation", () => {
     expect(grantsOfSubject(templates, "ada")).toEqual(grants("keys u/ada/*=write", "logs u.ada.*=read"));
     expect(grantsOfSubject(templates, "a.b")).toEqual(grants("keys u/a.b/*=write"));
     for (const subject of ["", "ada/x"]) expect(grantsOfSubject(templates, subject)).toEqual([]);
+    expect(["ada", "ada/x"].map((subject) => grantsOfSubject(grants("logs u/{sub}/*=read"), subject)))
+      .toEqual([grants("logs u/ada/*=read"), []]);
   });
 });
 

@@ -112,7 +112,7 @@ test("logs, groups and names that are not there", async () => {
   await askAll(node, called("createLog"), { body: '{"group":"none"}' });
   await askAll(node, called("createLog"), { body: '{"group":"other"}' });
   await askAll(node, called("createLog"), { headers: { "if-none-match": "*" } });
-  await askAll(node, called("listLogs"), { query: { cursor: "a/b" } });
+  await askAll(node, called("listLogs"), { query: { cursor: "a:b" } });
   await askAll(node, called("appendRecords"), { headers: { "carillon-expect-offset": "9" } });
   await askAll(node, called("appendToLogs"), { query: { logs: "none" }, body: "x" });
   await node.services.log("far").create({ group: "other" });

@@ -267,7 +267,7 @@ const table: readonly Row[] = [
   // Logs.
   [400, "bad-request", "GET", "/v1/logs?prefix=l"],
   [400, "bad-request", "GET", "/v1/logs?limit=0"],
-  [400, "bad-cursor", "GET", "/v1/logs?cursor=a/b"],
+  [400, "bad-cursor", "GET", "/v1/logs?cursor=a:b"],
   [404, "not-found", "GET", "/v1/logs/none"],
   [404, "not-found", "GET", "/v1/logs/none/records"],
   [404, "not-found", "GET", "/v1/logs/none/records", sse],
@@ -276,7 +276,7 @@ const table: readonly Row[] = [
   [404, "not-found", "POST", "/v1/logs/none/trim?before=0"],
   [400, "bad-request", "PUT", "/v1/logs/%00"],
   [400, "bad-request", "PUT", "/v1/logs/%ff"],
-  [400, "bad-request", "PUT", "/v1/logs/a%2Fb"],
+  [400, "bad-request", "PUT", "/v1/logs/a%2F%2Fb"],
   [400, "bad-request", "PUT", `/v1/logs/${"n".repeat(300)}`],
   [400, "bad-request", "PUT", "/v1/logs/new", json, "{"],
   [400, "bad-request", "PUT", "/v1/logs/new", json, "[]"],

@@ -31,6 +31,14 @@ async function logOf(name: string, ...records: string[]): Promise<string> {
 }
 
 describe("logs", () => {
+  test("a slash in a name is percent-encoded, and a path without that gets a hint", async () => {
+    const path = await logOf("eu%2Faudit", "first");
+    expect(await json(path)).toMatchObject({ name: "eu/audit", group: "eu", next: 1 });
+    expect(await (await request(`${path}/records/0`)).text()).toBe("first");
+    expect((await post(`${path}/consumers/mailer/take`, "")).status).toBe(200);
+    expect(JSON.stringify(await json("/v1/logs/eu/audit"))).toContain("is written %2F");
+  });
+
   test("creating finds what exists, unless it differs", async () => {
     const created = await request("/v1/logs/made", {
       method: "PUT",

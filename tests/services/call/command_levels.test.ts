@@ -62,6 +62,7 @@ test("an op, a step, a decision, a condition or a service that no release knows 
     [service.kvService, [1, 4, ...key, 0, 120]],
     [service.logService, [5, ...log]],
     [service.catalogService, [5, ...name]],
+    [service.catalogService, [1, 0, ...u16(1), 3, ...new TextEncoder().encode("a/b")]],
     [service.txnService, [...u16(2), ...step(3), ...step(8)]],
     [service.txnService, [...u16(1), ...step(4, 3, ...zeros(8), 0)]],
     [service.queueService, [5, ...name, ...name]],

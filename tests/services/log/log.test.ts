@@ -320,7 +320,7 @@ test("what cannot be a log, a batch or an offset is refused before it is ordered
     large,
     bad,
   ]);
-  for (const name of ["", "a b", "a/b", "ü", "x".repeat(129)]) {
+  for (const name of ["", "a b", "/a", "a/", "a//b", "a\n", "ü", "x".repeat(129)]) {
     expect(() => a!.log(name)).toThrow("as the name of a log");
   }
   expect(sequencer.ordered.length).toBe(ordered);
@@ -413,4 +413,21 @@ test("a tail ends when it is cancelled, returned or closed, also while it waits"
   expect((await failure(a!.log("l").tail({ signal: aborted.signal })[Symbol.asyncIterator]().next())).code)
     .toBe("cancelled");
   expect(a!.stats().streams).toBe(0);
+});
+
+test("a name with a slash is placed like a key, and any other near the node", async () => {
+  const groups = [
+    { name: "eu", acceptors: ["n1"], keys: [{ from: "eu", to: "ev" }] },
+    { name: "us", acceptors: ["n2"], keys: [{ from: "us", to: "ut" }] },
+  ];
+  const { services: [a, b] } = cluster({ topology: { groups } });
+  const placed = async (name: string, settings = {}) => (await a!.log(name).create(settings)).group;
+  expect([await placed("us/audit"), await placed("eu/audit")]).toEqual(["us", "eu"]);
+  expect([await placed("us-audit"), await placed("unowned/audit")]).toEqual(["eu", "eu"]);
+  expect([await placed("us/pinned", { group: "eu" }), await placed("us/pinned")]).toEqual(["eu", "eu"]);
+  await b!.log("us/audit").append("job");
+  const worker = a!.log("us/audit").consumer("worker");
+  await worker.settle({ fail: [(await worker.take()).jobs[0]!.id], reason: "no" });
+  expect(await b!.log("us/audit-failed").info()).toMatchObject({ group: "us", next: 1 });
+  expect(() => a!.log("us/audit").consumer("a/b")).toThrow("as the name of a consumer");
 });

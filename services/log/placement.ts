@@ -1,0 +1,26 @@
+/** Chooses the group of a log whose creator names none. */
+import type { GroupId } from "../../core/ids.ts";
+import type { GroupSpec } from "../../core/topology.ts";
+import type { Context } from "../call/context.ts";
+import { Partitions } from "../call/partitions.ts";
+
+/**
+ * A name with a slash is placed like the key of that name. Other names are not: programs rely on the logs that they
+ * create at one node sharing a group near that node, for example a queue and its dead-letter log.
+ */
+export function defaultGroup(context: Context, name: string): GroupId {
+  const { topology } = context.orderer;
+  const [owner] = name.includes("/") ? new Partitions(topology).within(name, `${name}\0`, false) : [];
+  return owner?.group ?? nearest(context);
+}
+
+/** A group in which this node is an acceptor, since the writers are probably here; preferably one with a coordinator. */
+function nearest({ orderer, replicas }: Context): GroupId {
+  const leaderless = orderer.leaderless?.() ?? [];
+  const rank = ({ name, acceptors }: GroupSpec): number =>
+    (acceptors.includes(orderer.self) ? 0 : 2) + (leaderless.includes(name) ? 1 : 0);
+  const ordinary = orderer.topology.groups.filter(({ spans, closed }) =>
+    spans.length === 0 && closed === undefined
+  );
+  return ordinary.toSorted((a, b) => rank(a) - rank(b))[0]?.id ?? replicas.firstCatalog().replica.home;
+}
