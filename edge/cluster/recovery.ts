@@ -86,6 +86,7 @@ function groupsToForce(self: NodeId, lost: readonly string[], situation: Situati
     checkNamed([...losses.flatMap(({ missing }) => missing), ...silentMembers(situation)], lost);
   }
   checkSilent(lost, { topology, view });
+  checkSurvivors(topology, lost);
   const name = topology.nodes.find(({ id }) => id === self)!.name;
   return losses.filter(({ by }) => by === name).map(({ id }) => id);
 }
@@ -122,6 +123,19 @@ export function checkSilent(
   }
 }
 
+/** Throws if only the lost nodes had a group. No other node could continue its log. */
+function checkSurvivors({ nodes, groups }: Topology, lost: readonly string[]): void {
+  const gone = nodes.filter(({ name }) => lost.includes(name)).map(({ id }) => id);
+  const group = groups.find(({ acceptors, learners }) =>
+    [...acceptors, ...learners].every((id) => gone.includes(id))
+  );
+  if (group === undefined) return;
+  const names = nodes.filter(({ id }) => group.learners.includes(id)).map(({ name }) => name).join(", ");
+  refuse(
+    `no other node has a copy of group ${group.name}. Start one of ${names}, or restore a backup into a new cluster`,
+  );
+}
+
 /**
  * Returns the groups that were forced although the configuration does not reflect it, because a recovery was
  * interrupted before the lost nodes were removed.
@@ -153,6 +167,7 @@ export function removeLost(lost: readonly string[], view: NodeView): Change {
   return (document) => {
     const gone = document.nodes.filter(({ name }) => lost.includes(name)).map(({ id }) => id);
     if (gone.length === 0) return document;
+    checkSurvivors(document, lost);
     const survivors = (group: GroupSpec): GroupSpec => {
       const present = begun.get(group.id);
       const left = group.acceptors.filter((id) => !gone.includes(id));

@@ -18,6 +18,7 @@ import { type ClusterDocument, movesOf, readDocument } from "../../../edge/clust
 import { advanceMove, cancelMoves, endMove, switchKeys } from "../../../edge/cluster/keys.ts";
 import { learnersOf, markReady } from "../../../edge/cluster/learners.ts";
 import { prefixRange } from "../../../edge/cluster/prefixes.ts";
+import { removeLost } from "../../../edge/cluster/recovery.ts";
 import { namesOf } from "../../../edge/cluster/refusals.ts";
 import {
   addRegion,
@@ -242,6 +243,17 @@ describe("the group of a region", () => {
     expect(() => apply(local, ...["sin-1", "sin-2", "sin-3"].map(removeNode))).toThrow(
       "try: carillon regions remove sin",
     );
+  });
+
+  test("continues elsewhere after the loss of its region, if it has a copy there", () => {
+    const lose = removeLost(["sin-1", "sin-2", "sin-3"], { groups: [], outside: [] } as unknown as NodeView);
+    expect(() => lose(local)).toThrow("no other node has a copy of group sin");
+    const recovered = apply(spread, lose, kept());
+    expect(["fra", "sin"].map((name) => voters(recovered, name))).toEqual([
+      "fra-1 fra-2 fra-3",
+      "fra-1 fra-2 iad-1",
+    ]);
+    expect(voters(apply(recovered, joins("sin-4"), kept()), "sin")).toStartWith("sin-4");
   });
 
   test("keeps its coordinator at home through drains", () => {
