@@ -66,6 +66,8 @@ export interface Config {
   readonly hosts: readonly string[];
   /** Allowed CORS origins, in addition to the node's own. Absent if none are listed. */
   readonly pageOrigins?: readonly string[];
+  /** Absent while Deno KV Connect is served. */
+  readonly denoKv?: false;
   /** Absent if none of them is set. */
   readonly tls?: TlsSettings;
   /** Null if the node has no peers and cannot be joined. */
@@ -145,6 +147,7 @@ export function loadConfig(sources: ConfigSources): Config {
         ),
       }
       : {}),
+    ...values.text("listen.denoKv") === "off" && { denoKv: false },
     ...tlsOf(values),
     link,
     tokens: values.secrets("listen.token"),

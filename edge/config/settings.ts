@@ -103,6 +103,13 @@ export const settings: readonly Setting[] = [
     help: "allowed CORS origins, such as https://app.example (default: only the node's own)",
   },
   {
+    key: "listen.denoKv",
+    kind: "choice",
+    choices: ["on", "off"],
+    fallback: "on",
+    help: "serve Deno KV Connect on the HTTP port, under /v1/deno/ (default: on)",
+  },
+  {
     key: "tls.cert",
     kind: "path",
     fallback: null,

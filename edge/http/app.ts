@@ -17,6 +17,7 @@ import { addChangesRoutes } from "./routes/changes.ts";
 import { addClusterRoutes } from "./routes/cluster.ts";
 import { addConsoleRoutes } from "./routes/console.ts";
 import { addCredentialRoutes } from "./routes/credentials.ts";
+import { addDenoRoutes, withDenoStatus } from "./routes/deno.ts";
 import { addDocsRoutes } from "./routes/docs.ts";
 import { addEventRoutes } from "./routes/event.ts";
 import { addHealthRoutes } from "./routes/health.ts";
@@ -50,6 +51,7 @@ export function createApp(access: Access, options: HttpOptions = {}): App {
   addLogRoutes(server);
   addQueueRoutes(server);
   addTxnRoutes(server);
+  if (options.denoKv) addDenoRoutes(server);
   addMulticastRoutes(server);
   addOrderRoutes(server);
   addBackupRoutes(server);
@@ -144,7 +146,9 @@ function withShortcut(server: ServerContext): App["fetch"] {
   return (request) => {
     const { method } = request;
     const route = method === "GET" ? get : method === "PUT" ? put : null;
-    if (route === null || !isKeyPath(pathOf(request.url))) return hono.fetch(request);
+    if (route === null || !isKeyPath(pathOf(request.url))) {
+      return withDenoStatus(request, hono.fetch(request));
+    }
     const response = admission.full ? shed(route, request) : serve(route, request);
     if (origins.length === 0) return response;
     return Promise.resolve(response).then((response) => withCorsHeaders(origins, request, response));

@@ -28,6 +28,8 @@ export interface HttpOptions {
   readonly hosts?: { includes(name: string): boolean };
   /** Origins whose web pages may use the node, such as `https://app.example`. Default: only its own. */
   readonly origins?: readonly string[];
+  /** Whether to serve Deno KV Connect, which is not part of the API's description. */
+  readonly denoKv?: boolean;
   /** Called when a stream of this path was ended because its client did not read. */
   readonly onCut?: (path: string) => void;
   /** Called with an unexpected error; the client only sees the code `internal`. */

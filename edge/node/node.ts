@@ -477,6 +477,7 @@ export class LocalNode implements LocalCarillon {
     return createApp(access, {
       ...more,
       origins: this.#resolved.origins,
+      denoKv: this.#options.denoKv ?? true,
       responses: this.#responses,
       onCut: (path) => this.#events.tell({ kind: "slow-reader", path }),
       report: (error, route) =>

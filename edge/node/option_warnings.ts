@@ -61,6 +61,7 @@ const known: Known<NodeOptions> = {
   http: nested<Address>("http", address),
   hosts: true,
   origins: true,
+  denoKv: true,
   tls: nested<NonNullable<NodeOptions["tls"]>>("tls", { cert: true, key: true, ca: true }),
   link: nested<Address>("link", address),
   keys: true,

@@ -31,6 +31,8 @@ export interface NodeOptions {
    * if it has no access token.
    */
   readonly origins?: readonly string[];
+  /** Whether the HTTP API serves Deno KV Connect under `/v1/deno/`. Default true. */
+  readonly denoKv?: boolean;
   /** TLS for the HTTP port, such as `{ cert: "tls/n1.crt", key: "tls/n1.key" }`. Default: none. */
   readonly tls?: TlsSettings;
   /** The listen address for peers. Default: this node's link address in the topology. */

@@ -153,6 +153,13 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Refused tokens":
     () => [constant("edge/", "promptRefusalsPerSecond"), constant("edge/", "delayedBytesMax")],
 
+  "Deno key": () => [constant("edge/facades", "denoKeyBytesMax")],
+  "Deno read": () =>
+    ["Ranges", "Entries", "ReadBytes"].map((name) => constant("edge/facades", `deno${name}Max`)),
+  "Deno write": () => ["Checks", "Mutations"].map((name) => constant("edge/facades", `deno${name}Max`)),
+  "Deno watch": () => [constant("edge/facades", "denoWatchedMax")],
+  "Retries of a Deno write": () => [constant("edge/facades", "denoRetryMs")],
+
   "Datagram size": () => [constant("edge/config", "mtuBytesMin"), constant("edge/config", "mtuBytesLimit")],
   "Send queue": () => [constant("edge/link", "controlBytesMax"), constant("edge/link", "payloadBytesMax")],
   "Unread data of a forwarded": () =>

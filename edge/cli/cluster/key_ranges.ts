@@ -2,6 +2,7 @@
 import type { KeyRange } from "../../../core/topology.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import { overlap } from "../../cluster/keys.ts";
+import { storedRange } from "../../facades/deno/keys.ts";
 import type { ClusterConfig, MoveRange, MoveStatus } from "../../admin/api.ts";
 import { isPending } from "../../cluster/move_status.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
@@ -113,7 +114,11 @@ function askedRange(call: Call): MoveRange {
 }
 
 function rangeOf(call: Call): KeyRange {
-  const [from, before, prefix] = ["from", "before", "prefix"].map((flag) => call.text(flag));
+  const [from, before, prefix, path] = ["from", "before", "prefix", "deno"].map((flag) => call.text(flag));
+  if (path !== undefined) {
+    if ((from ?? before ?? prefix) !== undefined) call.fail("--deno cannot be combined with another range");
+    return storedRange(path);
+  }
   if (prefix === undefined) return { from: from ?? "", to: before ?? null };
   if ((from ?? before) !== undefined) call.fail("--prefix cannot be combined with --from or --before");
   return prefixRange(prefix);

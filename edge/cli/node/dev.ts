@@ -63,6 +63,10 @@ async function banner(call: Call, node: LocalCarillon, data: string | undefined)
     `  curl '${short}/v1/logs/audit/records?from=0'`,
     `  curl -N '${short}/v1/watch?prefix='   # streams changes until Ctrl-C`,
     "",
+    `Deno KV: await Deno.openKv("${url}/v1/deno/app")   // with DENO_KV_ACCESS_TOKEN=${
+      hasToken ? "$CARILLON_TOKEN" : "none"
+    }`,
+    "",
     `ready in ${Math.round(sinceStartMs())} ms`,
   ];
   const curl = hasToken ? 'curl -H "Authorization: Bearer $CARILLON_TOKEN"' : "curl";

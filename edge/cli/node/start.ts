@@ -50,6 +50,7 @@ async function run(call: Call): Promise<number> {
     self: config.self,
     http: canListen(config.http),
     ...config.tls && { tls: config.tls },
+    denoKv: config.denoKv ?? true,
     hosts: config.hosts,
     origins: config.pageOrigins ?? [],
     ...(config.link === null ? {} : { link: canListen(config.link) }),

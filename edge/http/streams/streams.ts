@@ -21,8 +21,14 @@ const utf8 = new TextEncoder();
 /** How long the response waits for the first item. A stream that fails within this time gets a status. */
 const firstItemMs = 5;
 
+/** The format of another protocol. It has no item for an error, so the stream just ends. */
+interface Framing {
+  readonly type: string;
+  readonly heartbeat: Uint8Array;
+}
+
 export interface StreamOptions {
-  readonly format: Format;
+  readonly format: Format | Framing;
   readonly heartbeatMs: number;
   /** A client is cut off when it has read nothing for this long although data was waiting. */
   readonly stallMs: number;
@@ -80,7 +86,7 @@ export function streamFor(
 /** An error before the first item is thrown, so that the client gets a status. A later error becomes the last item. */
 export async function streamReply(options: StreamOptions): Promise<Reply> {
   const { format, headers = {} } = options;
-  headers["content-type"] = mediaTypeOf(format);
+  headers["content-type"] = typeof format === "string" ? mediaTypeOf(format) : format.type;
   // nginx would otherwise send nothing until its buffer is full.
   headers["x-accel-buffering"] = "no";
   if (options.headOnly) return { status: 200, headers, ...positionOf(options) };
@@ -106,13 +112,17 @@ export async function streamReply(options: StreamOptions): Promise<Reply> {
   }
   const id = format === "sse" ? options.initialId?.() ?? null : null;
   // Runtimes send the headers together with the first bytes, so something has to be sent immediately.
-  const opening = id !== null ? utf8.encode(`id: ${id}\n\n`) : late ? heartbeatOf(format) : null;
+  const opening = id !== null ? utf8.encode(`id: ${id}\n\n`) : late ? heartbeatIn(format) : null;
   return {
     status: 200,
     headers,
     ...positionOf(options),
     body: (ended) => bodyOf(options, pieces, first, ending, opening, ended),
   };
+}
+
+function heartbeatIn(format: Format | Framing): Uint8Array {
+  return typeof format === "string" ? heartbeatOf(format) : format.heartbeat;
 }
 
 function positionOf({ position }: StreamOptions): { readonly position?: string } {
@@ -128,7 +138,7 @@ function bodyOf(
   ended: () => void,
 ): ReadableStream<Uint8Array> {
   const { format, heartbeatMs, stallMs, signal, resume, onCut, onRevoked } = options;
-  const heartbeat = heartbeatOf(format);
+  const heartbeat = heartbeatIn(format);
   const highWaterMark = queueShare();
   let controller!: ReadableStreamDefaultController<Uint8Array>;
   let beat: ReturnType<typeof setInterval> | undefined;
@@ -200,7 +210,9 @@ function bodyOf(
   /** Adds the reason as the last item. The client sees it after everything that is queued. */
   function endWith(reason: CarillonError): void {
     end();
-    controller.enqueue(streamItem(format, problemDocument(reason), "problem", null));
+    if (typeof format === "string") {
+      controller.enqueue(streamItem(format, problemDocument(reason), "problem", null));
+    }
     close();
   }
 
