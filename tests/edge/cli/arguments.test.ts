@@ -252,7 +252,7 @@ describe("a line becomes a command", () => {
       "carillon kv get --help",
     ]);
     expect(refused("kv")).toEqual([
-      'Cannot run "carillon kv": it needs one of get, put, insert, update, cas, add, increment, renew, del, ls, import, watch',
+      'Cannot run "carillon kv": it needs one of get, put, insert, update, cas, add, increment, renew, del, ls, count, import, watch',
       "carillon help kv",
     ]);
     expect(refused("kv get a --jsn")).toEqual([
