@@ -4,6 +4,7 @@
  * after its position. The read waits until its subscription has passed the greatest position in the
  * responses.
  */
+import type { Contacts } from "./contacts.ts";
 import type { Context } from "./context.ts";
 import type { Group } from "./group/group.ts";
 import type { GroupId, Millis, NodeId } from "./ids.ts";
@@ -46,6 +47,7 @@ interface Round {
 export class Confirmations {
   readonly #context: Context;
   readonly #groups: ReadonlyMap<GroupId, Group>;
+  readonly #contacts: Contacts;
   /** Reads that arrived since the last flush, by group. */
   readonly #fresh = new Map<GroupId, PendingRead[]>();
   readonly #rounds = new Map<GroupId, Map<number, Round>>();
@@ -59,8 +61,9 @@ export class Confirmations {
    */
   #number: number;
 
-  constructor(context: Context, groups: ReadonlyMap<GroupId, Group>) {
+  constructor(context: Context, groups: ReadonlyMap<GroupId, Group>, contacts: Contacts) {
     this.#context = context;
+    this.#contacts = contacts;
     this.#number = context.incarnation * 2 ** 20;
     this.#groups = groups;
   }
@@ -150,6 +153,7 @@ export class Confirmations {
     const { self, out } = this.#context;
     const group = this.#groups.get(id)!;
     const { acceptors } = group.spec;
+    if (group.shape.isFollower) this.#contacts.watch(acceptors);
     const own = this.answer(id, round.number);
     if (own) this.onAnswer(self, own);
     if (this.#rounds.get(id)?.has(round.number)) {

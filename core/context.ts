@@ -24,6 +24,10 @@ export interface Context {
   /** Replaced when the cluster changes. */
   topology: Topology;
   limits: Limits;
+  /** Nodes hear only of their own groups, and exchange heartbeats only with their contacts: see contacts.ts. */
+  isSparse: boolean;
+  /** The number of this incarnation's last batch in each group. It outlasts the node's membership. */
+  readonly sequences: Map<GroupId, number>;
   readonly clock: HybridClock;
   readonly random: Prng;
   readonly out: Outbox;

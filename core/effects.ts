@@ -107,6 +107,11 @@ export type Input =
     readonly groups: readonly GroupId[];
     readonly atLeast?: Position;
   }
+  /**
+   * The first half of such a read, for any group: yields a `Confirmation` whose position is at or after every write in the
+   * group that is complete by now.
+   */
+  | { readonly kind: "bound"; readonly request: number; readonly group: GroupId }
   /** The caller no longer waits for this confirmation. */
   | { readonly kind: "cancel"; readonly request: number }
   /**
@@ -157,6 +162,10 @@ export type Input =
   | { readonly kind: "space"; readonly full: boolean; readonly open?: readonly GroupId[] }
   /** The link to this node broke. This is only a hint; correctness does not depend on it. */
   | { readonly kind: "unreachable"; readonly node: NodeId }
+  /** The host uses these nodes, so their liveness and round-trip time are measured for a while. */
+  | { readonly kind: "watch"; readonly nodes: readonly NodeId[] }
+  /** Some node may run an earlier release, or all run the current one: see contacts.ts. */
+  | { readonly kind: "release"; readonly release: "older" | "current" }
   | { readonly kind: "wake" };
 
 /** How far a checkpoint goes in one group. */

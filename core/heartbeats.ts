@@ -2,6 +2,7 @@
  * One heartbeat per pair of nodes: frequent while the pair is active, rare otherwise, and immediate
  * on request. It carries the latest state of every group and measures the round-trip time.
  */
+import type { Contacts } from "./contacts.ts";
 import type { Context } from "./context.ts";
 import type { Group } from "./group/group.ts";
 import type { GroupId, Millis, NodeId } from "./ids.ts";
@@ -11,6 +12,7 @@ import { metaId, type Topology } from "./topology.ts";
 export class Heartbeats {
   readonly #context: Context;
   readonly #groups: ReadonlyMap<GroupId, Group>;
+  readonly #contacts: Contacts;
   #sequence = 0;
   #sentAt: Millis = -Infinity;
   /**
@@ -22,6 +24,8 @@ export class Heartbeats {
   readonly #expectedAt = new Map<NodeId, Millis>();
   #due = true;
   #hurry = false;
+  /** If the node is sparse, only these peers are asked to hurry. */
+  readonly #urged = new Set<NodeId>();
   /** The last heartbeats were sent early, together with those of another node; see `#joins`. */
   #prompted = false;
   /** Peers that wait for a heartbeat of this node. */
@@ -33,8 +37,9 @@ export class Heartbeats {
   #specs: Topology["groups"] = [];
   #expectsMerges = false;
 
-  constructor(context: Context, groups: ReadonlyMap<GroupId, Group>) {
+  constructor(context: Context, groups: ReadonlyMap<GroupId, Group>, contacts: Contacts) {
     this.#context = context;
+    this.#contacts = contacts;
     this.#groups = groups;
   }
 
@@ -60,8 +65,13 @@ export class Heartbeats {
     this.#due = true;
   }
 
-  /** A local merge is waiting for another node, so request heartbeats. */
-  hurry(): void {
+  /** A local merge is waiting for the group, so request heartbeats. */
+  hurry(group: GroupId): void {
+    if (this.#context.isSparse) {
+      const acceptors = this.#groups.get(group)?.spec.acceptors ?? [];
+      this.#contacts.watch(acceptors);
+      for (const node of acceptors) this.#urged.add(node);
+    }
     this.#context.activeUntil = Math.max(
       this.#context.activeUntil,
       this.#context.now + this.#context.limits.activeMs,
@@ -74,6 +84,7 @@ export class Heartbeats {
    * all responses.
    */
   onAsk(from: NodeId, group: GroupId): void {
+    if (group === metaId && this.#context.isSparse) return;
     if (this.#groups.get(group)?.spec.acceptors.includes(from) === false) this.#awaitedBy(from);
   }
 
@@ -92,8 +103,10 @@ export class Heartbeats {
 
   #intervalTo(peer: NodeId): Millis {
     const awaitedUntil = this.#awaitedUntil.get(peer) ?? -Infinity;
-    const isFrequent = this.#isMerging(awaitedUntil) || this.#isClose(peer);
-    return isFrequent ? this.#interval(awaitedUntil) : this.#context.limits.heartbeatIdleMs;
+    const { isSparse, now, limits } = this.#context;
+    const isConcerned = !isSparse || now < awaitedUntil || this.#contacts.isMate(peer);
+    const isFrequent = isConcerned && (this.#isMerging(awaitedUntil) || this.#isClose(peer));
+    return isFrequent ? this.#interval(awaitedUntil) : limits.heartbeatIdleMs;
   }
 
   /**
@@ -101,9 +114,9 @@ export class Heartbeats {
    * otherwise heartbeat traffic would grow with the square of the cluster's size.
    */
   #isClose(peer: NodeId): boolean {
-    const { self } = this.#context;
-    for (const { spec, lease: { holder } } of this.#groups.values()) {
-      if (!spec.members.includes(peer)) continue;
+    const { self, isSparse } = this.#context;
+    for (const { spec, shape, lease: { holder } } of this.#groups.values()) {
+      if (!shape.others.includes(peer) || isSparse && spec.id === metaId) continue;
       if (spec.shape === "ring" || holder === 0 || holder === self || holder === peer) return true;
     }
     return false;
@@ -132,6 +145,10 @@ export class Heartbeats {
     if (isNewIncarnation) { for (const group of this.#groups.values()) group.onNewIncarnation(from); }
     for (const beat of message.beats) this.#groups.get(beat.group)?.onBeat(from, beat);
     if (!message.beats.some(({ group }) => group === metaId)) this.#groups.get(metaId)?.onAbsence(from);
+    if (this.#context.isSparse) {
+      const hosted = new Set(message.beats.map(({ group }) => group));
+      for (const group of this.#groups.values()) if (!hosted.has(group.id)) group.onParted(from);
+    }
     for (const probe of message.probes) {
       if (probe.isDuplicate) peers.reportDuplicate(now);
       this.#groups.get(probe.group)?.onProbe(from, probe);
@@ -156,32 +173,41 @@ export class Heartbeats {
    * distances, this could trigger the peer's next heartbeat too early.
    */
   #joins(from: NodeId): boolean {
-    const { now, limits, activeUntil, peers } = this.#context;
+    const { now, limits, activeUntil, peers, isSparse } = this.#context;
     const { heartbeatIdleMs } = limits;
+    if (isSparse && !this.#contacts.isInRegion(from)) return false;
     return now >= activeUntil && now >= this.#sentAt + heartbeatIdleMs / 2 &&
       peers.rttMs(from) < heartbeatIdleMs / 4;
   }
 
   flush(): void {
-    const { now, limits, peers } = this.#context;
-    if (this.#hurry && now >= this.#sentAt + limits.heartbeatMs) this.#due = true;
+    const { now, limits, peers, isSparse } = this.#context;
+    const { fresh } = this.#contacts;
+    if (fresh.size > 0) {
+      for (const node of fresh) this.#hurried.add(node);
+      fresh.clear();
+    }
+    const isUrgent = this.#hurry && now >= this.#sentAt + limits.heartbeatMs;
+    if (isUrgent && !isSparse) this.#due = true;
     const isTime = now >= this.wakeAt;
     if (isTime) this.#prompted = false;
-    if (this.#due || isTime) {
+    if (this.#due || isTime || isUrgent) {
       // Skip peers that can wait for the next interval, unless there is news for all.
       const intervalMs = this.#interval();
       const to = [...peers.nodes].filter((node) =>
-        this.#due || this.#hurried.has(node) || this.#intervalTo(node) <= intervalMs ||
+        this.#due || this.#hurried.has(node) || this.#urged.has(node) ||
+        this.#intervalTo(node) <= intervalMs ||
         (this.#expectedAt.get(node) ?? 0) < now + intervalMs
       );
       this.#due = false;
       this.#hurried.clear();
       this.#sentAt = now;
       this.#announced = Infinity;
-      for (const node of to) this.#send(node, this.#hurry);
+      for (const node of to) this.#send(node, isSparse ? this.#urged.has(node) : this.#hurry);
       this.#hurry = false;
+      if (isSparse) this.#urged.clear();
     } else if (this.#hurried.size > 0) {
-      for (const node of this.#hurried) this.#send(node, false);
+      for (const node of this.#hurried) if (peers.has(node)) this.#send(node, false);
       this.#hurried.clear();
     }
   }
@@ -191,7 +217,7 @@ export class Heartbeats {
     const beats: Beat[] = [];
     const probes: ConsistencyProbe[] = [];
     for (const group of this.#groups.values()) {
-      if (!group.spec.members.includes(to)) continue;
+      if (!(group.id === metaId ? group.spec.members : group.shape.others).includes(to)) continue;
       beats.push(group.beat());
       const probe = group.history.probeFor(to);
       if (probe) probes.push(probe);
@@ -204,6 +230,7 @@ export class Heartbeats {
       kind: "heartbeat",
       incarnation,
       sequence: ++this.#sequence,
+      mode: this.#contacts.modeFor(to),
       sentAt: now,
       echoIncarnation: echo.incarnation,
       echoSentAt: echo.sentAt,

@@ -13,6 +13,7 @@ import {
   type Instance,
   type Millis,
   type NodeId,
+  type Origin,
   originNode,
   type Stamp,
 } from "./ids.ts";
@@ -33,6 +34,12 @@ export type Message =
   | Answer
   | Release
   | Trace
+  | Submit
+  | Receipt
+  | Query
+  | Bound
+  | Reports
+  | Noted
   | HostMessage;
 
 /**
@@ -47,6 +54,22 @@ export interface Propose {
    * The proposer has delivered this timestamp, in any group. Its proposals must be ordered later.
    */
   readonly after?: Stamp;
+}
+
+/** Like `propose`, from a node that does not see the group's log: see outside.ts. */
+export interface Submit {
+  readonly kind: "submit";
+  readonly group: GroupId;
+  readonly after: Stamp;
+  readonly batches: readonly Batch[];
+}
+
+/** These submitted batches are decided. */
+export interface Receipt {
+  readonly kind: "receipt";
+  readonly group: GroupId;
+  readonly origin: Origin;
+  readonly sequences: readonly number[];
 }
 
 /** Phase 1a. A pre-vote asks whether the promise would be granted and changes nothing. */
@@ -212,6 +235,12 @@ export interface ConsistencyProbe {
 export const heldUnknown: Millis = -1;
 
 /**
+ * Why the sender sends heartbeats (see contacts.ts): the receiver is its `neighbour`, it has to `watch` the receiver for a
+ * while, it only `reply`s, or it is `dense`.
+ */
+export type HeartbeatMode = "dense" | "neighbour" | "watch" | "reply";
+
+/**
  * One per node pair, not per group. Also renews leases, measures round trips, and carries the newest votes.
  */
 export interface Heartbeat {
@@ -219,6 +248,8 @@ export interface Heartbeat {
   /** A change means that the sender has restarted. */
   readonly incarnation: number;
   readonly sequence: number;
+  /** Absent if the sender runs an earlier release. */
+  readonly mode?: HeartbeatMode;
   /** The sender's monotonic clock. */
   readonly sentAt: Millis;
   /**
@@ -252,6 +283,61 @@ export interface Answer {
   readonly stamp: Stamp;
   /** Slots filled by everything accepted. */
   readonly slots: number;
+}
+
+/** Like `ask`, from a node that does not see the group's log: see bounds.ts. */
+export interface Query {
+  readonly kind: "query";
+  readonly group: GroupId;
+  readonly request: number;
+}
+
+export interface Bound extends Omit<Answer, "kind"> {
+  readonly kind: "bound";
+  /** The instance of the entry that began the acceptor's epoch, and how many of its acceptors must respond. */
+  readonly epoch: Instance;
+  readonly quorum: number;
+}
+
+/** What a node tells all others about itself: see directory.ts. */
+export interface Report {
+  readonly node: NodeId;
+  readonly incarnation: number;
+  /** A higher one replaces the report. */
+  readonly version: number;
+  /** The neighbours whose heartbeats arrive, and those that it suspects. */
+  readonly hears: readonly NodeId[];
+  readonly misses: readonly NodeId[];
+  readonly groups: readonly GroupReport[];
+}
+
+/** Nothing in it changes with the group's load. */
+export interface GroupReport {
+  readonly group: GroupId;
+  /** The ballot that the node coordinates, or 0. */
+  readonly coordinates: Ballot;
+  readonly epoch: number;
+  /** The acceptors of that epoch have decided an entry, or it is the first. */
+  readonly isSettled: boolean;
+  readonly acceptors: readonly NodeId[];
+  /** As in `GroupView`. The last two are set only while acceptors are missing. */
+  readonly missing: readonly NodeId[];
+  readonly fullest: NodeId;
+  readonly frontier: Position;
+}
+
+export interface Reports {
+  readonly kind: "reports";
+  /** Identifies the message for its acknowledgement. */
+  readonly upTo: number;
+  readonly reports: readonly Report[];
+}
+
+/** Acknowledges `reports`. */
+export interface Noted {
+  readonly kind: "noted";
+  readonly incarnation: number;
+  readonly upTo: number;
 }
 
 /**
@@ -343,11 +429,30 @@ export function describeEntry(entry: Entry): string {
   return `${entry.instance}@${describeBallot(entry.ballot)} ${body}`;
 }
 
+function describeReport({ node, hears, misses, groups }: Report): string {
+  const list = (verb: string, nodes: readonly NodeId[]): string[] =>
+    nodes.length === 0 ? [] : [`${verb} ${nodes.map((one) => `n${one}`).join(",")}`];
+  const led = groups.filter(({ coordinates }) => coordinates !== 0).map(({ group }) =>
+    `coordinates g${group}`
+  );
+  return [`n${node}`, ...list("hears", hears), ...list("misses", misses), ...led].join(" ");
+}
+
 /** One line, without clock values, so that it is identical in every run of a transcript. */
 export function describe(message: Message): string {
   switch (message.kind) {
     case "propose":
-      return `propose g${message.group} ${message.batches.map(describeBatch).join("+")}`;
+    case "submit":
+      return `${message.kind} g${message.group} ${message.batches.map(describeBatch).join("+")}`;
+    case "receipt":
+      return `receipt g${message.group} ${message.sequences.map((sequence) => `#${sequence}`).join(" ")}`;
+    case "query":
+    case "bound":
+      return `${message.kind} g${message.group} #${message.request}`;
+    case "reports":
+      return `reports ${message.reports.map(describeReport).join(" · ")}`;
+    case "noted":
+      return "noted";
     case "prepare":
       return `prepare g${message.group} b=${describeBallot(message.ballot)}${
         message.preVote ? " trial" : ""

@@ -266,7 +266,7 @@ export class MultiGroupTracker {
         continue;
       }
       for (const { group, sequence } of missing(open)) {
-        this.#groups.get(group)?.proposer.bring({ ...open.batch, sequence });
+        this.#groups.get(group)?.shape.bring({ ...open.batch, sequence });
       }
       if (open.outcome !== null) continue;
       for (const [id, instance] of open.locations) {

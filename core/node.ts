@@ -3,28 +3,41 @@
  * inputs and drains its effects.
  */
 import { assert, unreachable } from "./assert.ts";
+import { Bounds } from "./bounds.ts";
 import { MultiGroupProposer } from "./multi_group_proposer.ts";
 import { HybridClock } from "./clock.ts";
 import { Ceiling } from "./ceiling.ts";
 import { Confirmations } from "./confirm.ts";
+import { Contacts } from "./contacts.ts";
 import type { Context } from "./context.ts";
+import { Directory } from "./directory.ts";
 import type { Cursor, Effects, Input, JournalRecord } from "./effects.ts";
-import { Group, type GroupNode } from "./group/group.ts";
+import type { Group, GroupNode } from "./group/group.ts";
 import { Heartbeats } from "./heartbeats.ts";
-import type { GroupId, Instance, Lsn, Millis, NodeId, Now } from "./ids.ts";
+import { Hosting } from "./hosting.ts";
+import {
+  ballotNode,
+  type GroupId,
+  type Instance,
+  type Lsn,
+  type Millis,
+  type NodeId,
+  type Now,
+} from "./ids.ts";
 import { checkLimits, type Limits, sharedLimits } from "./limits.ts";
 import { MultiGroupTracker } from "./multi_group_tracker.ts";
 import { Incarnations } from "./incarnations.ts";
 import { Merges } from "./merge/merges.ts";
-import type { Message } from "./message.ts";
+import type { Heartbeat, Message } from "./message.ts";
 import { type Outage, outageOf } from "./outage.ts";
 import { Outbox } from "./outbox.ts";
 import { Peers } from "./peers.ts";
 import { start } from "./position.ts";
 import { Prng } from "./prng.ts";
 import { Reads } from "./reads.ts";
-import { Orphans } from "./orphans.ts";
-import { allGroups, groupsOf, metaId, type Topology } from "./topology.ts";
+import { Outside } from "./outside.ts";
+import { Relay } from "./relay.ts";
+import { groupById, hasGroup, hasRole, isPartial, metaId, type Topology } from "./topology.ts";
 import type { NodeView } from "./view.ts";
 
 /**
@@ -59,7 +72,12 @@ export class CoreNode {
   readonly #groups = new Map<GroupId, Group>();
   readonly #merges: Merges;
   readonly #confirmations: Confirmations;
-  readonly #orphans = new Orphans();
+  readonly #bounds: Bounds;
+  readonly #hosting: Hosting;
+  readonly #contacts: Contacts;
+  readonly #directory: Directory;
+  readonly #outside: Outside;
+  readonly #relay: Relay;
   readonly #multiGroup: MultiGroupTracker;
   readonly #multiGroupProposer: MultiGroupProposer;
   readonly #heartbeats: Heartbeats;
@@ -87,6 +105,8 @@ export class CoreNode {
       incarnations: new Incarnations(incarnation),
       topology,
       limits,
+      isSparse: false,
+      sequences: new Map(),
       clock: new HybridClock({ durable: this.#durable }),
       random: new Prng(options.seed),
       out,
@@ -103,36 +123,38 @@ export class CoreNode {
     this.#merges = new Merges(this.#context, this.#groups);
     this.#multiGroup = new MultiGroupTracker(this.#context, this.#groups, this.#durable);
     this.#multiGroupProposer = new MultiGroupProposer(this.#context, this.#multiGroup);
+    const groups = this.#groups;
+    const contacts = this.#contacts = new Contacts(this.#context, groups);
+    const directory = this.#directory = new Directory(this.#context, groups, contacts);
+    const hosting = {
+      groups,
+      directory,
+      node: this.#groupNode(),
+      merges: this.#merges,
+      isDurable: this.#durable,
+    };
+    this.#hosting = new Hosting(this.#context, hosting);
+    this.#outside = new Outside(this.#context, { groups, directory, contacts });
+    this.#bounds = new Bounds(this.#context, { groups, directory, contacts });
+    this.#relay = new Relay(contacts);
+    this.#heartbeats = new Heartbeats(this.#context, groups, contacts);
+    this.#confirmations = new Confirmations(this.#context, groups, contacts);
     this.#host();
-    this.#heartbeats = new Heartbeats(this.#context, this.#groups);
-    this.#confirmations = new Confirmations(this.#context, this.#groups);
   }
 
-  /**
-   * Joins the groups that the topology assigns to this node. It stays in its current groups unless
-   * they have been removed.
-   */
+  /** Applies the topology, and what is known about the releases of the other nodes. */
   #host(): void {
-    const { topology, self, peers, now, out } = this.#context;
-    const there = new Set(allGroups(topology).map(({ id }) => id));
-    for (const { id: group, log } of this.#groups.values()) {
-      if (!there.has(group) && this.#groups.delete(group)) out.trim({ group, upTo: log.last });
-    }
-    this.#multiGroup.keepOnly(there);
-    for (const spec of groupsOf(topology, self)) {
-      const known = this.#groups.get(spec.id);
-      if (known) {
-        known.epochs.configure(spec);
-        continue;
-      }
-      const group = new Group(spec, this.#context, this.#groupNode(), this.#durable);
-      this.#groups.set(spec.id, group);
-      for (const record of this.#orphans.take(spec.id)) group.restart.restore(record);
-      if (this.#started) group.restored();
-    }
-    const members = new Set([...this.#groups.values()].flatMap(({ spec }) => spec.members));
-    members.delete(self);
-    peers.adopt(members, this.#started ? now : -Infinity);
+    const { topology: { groups }, self } = this.#context;
+    this.#context.isSparse = this.#contacts.isSparse;
+    const hosted = this.#context.isSparse ? groups.filter((group) => hasRole(group, self)) : groups;
+    this.#context.limits = sharedLimits(this.#limits, hosted.length);
+    this.#timersAt = -Infinity;
+    this.#hosting.configure(this.#started);
+    this.#contacts.configure();
+  }
+
+  #learnRelease(): void {
+    if (this.#contacts.isSparse !== this.#context.isSparse) this.#host();
   }
 
   #groupNode(): GroupNode {
@@ -149,7 +171,14 @@ export class CoreNode {
         const meta = this.#groups.get(metaId);
         return meta === undefined || meta.beatOf(node) !== null;
       },
-      beatNow: () => this.#heartbeats.beatNow(),
+      beatNow: () => {
+        this.#heartbeats.beatNow();
+        this.#directory.refreshNow();
+      },
+      membersChanged: () => this.#contacts.invalidate(),
+      isKnown: (node) => this.#context.isSparse && this.#directory.knows(node),
+      reportedCoordinator: (group) => ballotNode(this.#directory.ballotOf(group)),
+      pendingOutside: (group) => this.#outside.pendingCommands(group),
       forgetting: () => this.#merges.remember(),
       epochBegan: (group) => this.#confirmations.askAgain(group),
     };
@@ -160,8 +189,7 @@ export class CoreNode {
     assert(!this.#started, "Cannot restore: the node has been stepped");
     if (record.kind === "ceiling") this.#ceiling.restore(record.stamp);
     else if (record.kind === "life") this.#context.incarnations.remember(record.incarnation);
-    else if (!this.#groups.has(record.group)) this.#orphans.add(record, this.#context.topology);
-    else this.#groups.get(record.group)!.restart.restore(record);
+    else this.#hosting.restore(record);
   }
 
   /**
@@ -199,6 +227,7 @@ export class CoreNode {
    */
   get everybodyVotes(): boolean {
     return [...this.#groups.values()].every((group) =>
+      group.shape.isFollower ||
       group.spec.acceptors.every((node) =>
         node === this.#context.self ? group.voting : group.beatOf(node)?.voting === true
       )
@@ -228,7 +257,10 @@ export class CoreNode {
         return this.#unsubscribe(input.subscription);
       case "confirm":
         return this.#confirm(input);
+      case "bound":
+        return this.#bounds.begin(input.request, input.group);
       case "cancel":
+        this.#bounds.cancel(input.request);
         return this.#confirmations.cancel(input.request);
       case "checkpointed":
         for (const { group, instance } of input.groups) {
@@ -240,11 +272,17 @@ export class CoreNode {
         return;
       case "hold":
         return this.#hold(input);
-      case "configure":
+      case "configure": {
+        const before = this.#context.topology;
         this.#context.topology = input.topology;
-        this.#context.limits = sharedLimits(this.#limits, input.topology.groups.length);
-        this.#timersAt = -Infinity;
+        this.#directory.configure(before);
         return this.#host();
+      }
+      case "release":
+        this.#contacts.learn(input.release);
+        return this.#learnRelease();
+      case "watch":
+        return this.#contacts.watch(input.nodes);
       case "force":
         return this.#groups.get(input.group)?.epochs.force();
       case "handover":
@@ -263,6 +301,7 @@ export class CoreNode {
         return;
       case "unreachable":
         this.#context.peers.unreachable(input.node);
+        this.#directory.refreshNow();
         this.#timersAt = -Infinity;
         return;
       case "wake":
@@ -275,25 +314,40 @@ export class CoreNode {
 
   drain(): Effects {
     this.#heartbeats.noticeStall();
+    if (this.#started) this.#review();
     if (this.#context.now >= this.#timersAt) this.#wake();
     if (this.#started && this.#durable) this.#ceiling.raise();
     if (this.#durable && this.#context.topology.changes) this.#context.incarnations.note(this.#context.out);
     this.#multiGroupProposer.flush();
+    this.#outside.flush();
     for (const group of this.#groups.values()) group.flush();
     this.#multiGroup.flush();
     this.#confirmations.flush();
+    this.#bounds.flush();
+    if (this.#context.isSparse) this.#relay.flush(this.#groups.get(metaId));
     this.#merges.pump((merge) => {
       const { subscription, lost: oldest } = merge;
       if (oldest) {
         this.#context.out.lose({ subscription, oldest });
         this.#unsubscribe(subscription);
       }
-      if (merge.blockedOn !== 0) this.#heartbeats.hurry();
+      if (merge.blockedOn !== 0) this.#heartbeats.hurry(merge.blockedOn);
     });
     this.#confirmations.settle();
-    for (const group of this.#confirmations.blockedOn()) if (group !== 0) this.#heartbeats.hurry();
+    for (const group of this.#confirmations.blockedOn()) if (group !== 0) this.#heartbeats.hurry(group);
     this.#heartbeats.flush();
+    this.#directory.flooding.flush();
     return this.#context.out.take(this.#wakeAt());
+  }
+
+  /** Leaves groups and contacts that are no longer needed, and updates what is known about the others. */
+  #review(): void {
+    if (this.#hosting.review()) {
+      this.#contacts.configure();
+      this.#directory.refreshNow();
+    }
+    this.#contacts.review();
+    if (this.#directory.refresh()) this.#hosting.joinReported();
   }
 
   /**
@@ -311,7 +365,7 @@ export class CoreNode {
   bases(): JournalRecord[] {
     const bases = [...this.#groups.values()].flatMap(({ restart }) => restart.bases());
     if (!this.#durable) return bases;
-    bases.push(...this.#orphans.all);
+    bases.push(...this.#hosting.orphans.all);
     const named = [...this.#groups.values()].flatMap(({ rejoining }) => rejoining.namedIncarnations);
     return [
       ...bases,
@@ -322,14 +376,23 @@ export class CoreNode {
 
   /** Cheap while the group has a coordinator. */
   outage(group: GroupId): Outage | null {
-    return this.#started ? outageOf(this.#context, group, this.#groups.get(group)) : null;
+    return this.#started ? outageOf(this.#context, group, this.#groups.get(group), this.#directory) : null;
   }
 
   view(): NodeView {
+    const { topology, isSparse } = this.#context;
+    const outside = isPartial(topology) ? topology.groups.filter(({ id }) => !this.#groups.has(id)) : null;
     return {
+      ...outside !== null && {
+        outside: outside.map((spec) => ({
+          ...this.#directory.viewOf(spec),
+          pendingCommands: this.#outside.pendingCommands(spec.id),
+        })),
+      },
+      ...isSparse && { isSparse },
       groups: [...this.#groups.values()].map((group) => group.view()),
       subscriptions: [...this.#merges].map((merge) => merge.view()),
-      peers: this.#context.peers.view(this.#context.now),
+      peers: this.#directory.peers(),
       incarnation: this.#context.incarnation,
       isDuplicate: this.#context.peers.isReportedDuplicate(this.#context.now),
     };
@@ -347,10 +410,20 @@ export class CoreNode {
   }
 
   #receive(from: NodeId, message: Message): void {
-    if (!this.#context.peers.has(from)) return;
+    if (!this.#contacts.isMember(from)) return;
     switch (message.kind) {
       case "heartbeat":
-        return this.#heartbeats.onHeartbeat(from, message);
+        return this.#onHeartbeat(from, message);
+      case "reports":
+        return this.#directory.onReports(from, message);
+      case "noted":
+        return this.#directory.flooding.onNoted(from, message);
+      case "receipt":
+        return this.#outside.onReceipt(message);
+      case "query":
+        return this.#bounds.onQuery(from, message);
+      case "bound":
+        return this.#bounds.onBound(from, message);
       case "ask":
         this.#heartbeats.onAsk(from, message.group);
         return this.#confirmations.onAsk(from, message);
@@ -370,12 +443,31 @@ export class CoreNode {
     }
   }
 
+  #onHeartbeat(from: NodeId, message: Heartbeat): void {
+    const { peers, now } = this.#context;
+    if (!peers.hears(from, now) || peers.incarnationOf(from) !== message.incarnation) {
+      this.#directory.refreshNow();
+    }
+    this.#contacts.onHeartbeat(from, message);
+    this.#learnRelease();
+    this.#heartbeats.onHeartbeat(from, message);
+  }
+
   #propose({ ticket, group: id, payload, dueAt = Infinity }: Input & { kind: "propose" }): void {
     const { out, now } = this.#context;
     const group = this.#groups.get(id);
     if (now > dueAt) out.refuse({ ticket, ...tooLate });
+    else if (this.#context.isSparse && this.#isOutside(id)) this.#outside.propose(id, ticket, payload);
     else if (group) group.proposer.propose(ticket, payload);
     else out.refuse({ ticket, code: "internal", reason: `this node is not a member of group ${id}` });
+  }
+
+  /** Whether new commands go through outside.ts. A node that is leaving a group must not add to what keeps it there. */
+  #isOutside(id: GroupId): boolean {
+    const { topology, self } = this.#context;
+    const group = this.#groups.get(id);
+    if (group === undefined) return hasGroup(topology, id) && groupById(topology, id).members.includes(self);
+    return group.shape.isFollower || !group.shape.holders.includes(self);
   }
 
   #multicast({ ticket, groups, payload, isVoted, dueAt = Infinity }: Input & { kind: "multicast" }): void {
@@ -421,6 +513,6 @@ export class CoreNode {
     let at = Math.min(this.#confirmations.wakeAt, this.#multiGroup.wakeAt, this.#multiGroupProposer.wakeAt);
     for (const group of this.#groups.values()) at = Math.min(at, group.wakeAt());
     this.#timersAt = at;
-    return Math.min(at, this.#heartbeats.wakeAt);
+    return Math.min(at, this.#outside.wakeAt, this.#heartbeats.wakeAt);
   }
 }

@@ -1,7 +1,7 @@
 /**
  * Journal records of groups that this node does not know after a restart: it voted in a new group
  * before it had stored the new cluster configuration. Its promises and votes must be restored when
- * it learns of the group again.
+ * it learns of the group again. The same goes for the base record of a group that it has left.
  */
 import type { JournalRecord } from "./effects.ts";
 import type { GroupId } from "./ids.ts";

@@ -1,5 +1,6 @@
 /** Whether a group lacks a quorum, as far as this node can tell. This decides when requests fail, never what is ordered. */
 import type { Context } from "./context.ts";
+import type { Directory } from "./directory.ts";
 import type { Group } from "./group/group.ts";
 import { missingIn } from "./group/view.ts";
 import type { GroupId, Millis, NodeId } from "./ids.ts";
@@ -17,8 +18,14 @@ export interface Outage {
 }
 
 /** Null also during an election that the reachable acceptors can win. `group`: undefined if this node is no member. */
-export function outageOf(context: Context, id: GroupId, group: Group | undefined): Outage | null {
+export function outageOf(
+  context: Context,
+  id: GroupId,
+  group: Group | undefined,
+  directory: Directory,
+): Outage | null {
   if (group !== undefined && group.lease.holder !== 0) return null;
+  if ((group?.shape.isFollower ?? true) && directory.ballotOf(id) !== 0) return null;
   const { topology, peers, now } = context;
   const spec = group?.spec ?? topology.groups.find((one) => one.id === id);
   if (spec === undefined) return null;

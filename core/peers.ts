@@ -20,7 +20,18 @@ interface Incarnation {
   aliveAt: Millis;
 }
 
+/** What other nodes say about one from which this node receives no heartbeats. See the methods of `Peers`. */
+export interface Hearsay {
+  suspectAt(node: NodeId): Millis;
+  /** Infinity while the node is up. */
+  silentSince(node: NodeId): Millis;
+}
+
 class Peer {
+  /** It runs the current release. */
+  isCurrent = false;
+  /** Number of measured round trips. */
+  samples = 0;
   lastSeenAt: Millis = -Infinity;
   firstSeenAt: Millis = Infinity;
   /** The incarnation considered current; null before the first heartbeat. */
@@ -54,12 +65,21 @@ class Peer {
 const duplicateMs: Millis = 5_000;
 const formerMax = 8;
 /** How long after this node the others of a cluster may start without counting as silent. */
-const startingMs: Millis = 5_000;
+export const startingMs: Millis = 5_000;
+
+/** How long a link that opens on demand may take to deliver the first heartbeat. */
+const connectMs: Millis = 1_500;
+/** The first round trips over such a link may include its handshake. */
+const connectSamples = 4;
 
 /** No configuration has a longer heartbeat interval, so announced intervals are capped at this. */
 const nextInMsMax = 60_000;
 
 export class Peers {
+  /** Null if all nodes exchange heartbeats. */
+  hearsay: Hearsay | null = null;
+  /** The last round-trip times to nodes that are no longer contacts. */
+  readonly #formerRtts = new Map<NodeId, Millis>();
   readonly #limits: Limits;
   readonly #incarnation: number;
   readonly #peers = new Map<NodeId, Peer>();
@@ -82,7 +102,9 @@ export class Peers {
 
   /** Sets the peers. New ones get the same grace period as after a start. */
   adopt(nodes: ReadonlySet<NodeId>, now: Millis): void {
-    for (const node of this.#peers.keys()) if (!nodes.has(node)) this.#peers.delete(node);
+    for (const [node, { rttMs }] of this.#peers) {
+      if (!nodes.has(node) && this.#peers.delete(node) && rttMs !== null) this.#formerRtts.set(node, rttMs);
+    }
     for (const node of nodes) {
       if (this.#peers.has(node)) continue;
       const peer = new Peer();
@@ -109,6 +131,16 @@ export class Peers {
     return this.#peers.has(node);
   }
 
+  /** Whether heartbeats of this node arrive. */
+  hears(node: NodeId, now: Millis): boolean {
+    return this.#peers.get(node)?.current != null && !this.suspected(node, now);
+  }
+
+  /** Whether its heartbeats show that the node runs the current release. */
+  isCurrent(node: NodeId): boolean {
+    return this.#peers.get(node)?.isCurrent === true;
+  }
+
   /**
    * Applies a heartbeat. Returns false if it is stale or its incarnation is not the current one.
    */
@@ -131,6 +163,7 @@ export class Peers {
     }
     peer.lastSeenAt = now;
     peer.broken = false;
+    peer.isCurrent = beat.mode !== undefined;
     peer.nextInMs = Math.min(Math.max(beat.nextInMs, 0), nextInMsMax);
     // A wrong echo, mistaken for a response to this incarnation, could make the peer appear
     // connected indefinitely.
@@ -189,7 +222,9 @@ export class Peers {
   #measure(peer: Peer, { echoSentAt, echoHeldMs }: Heartbeat, now: Millis): void {
     if (!(echoHeldMs >= 0) || echoSentAt < this.#resumedAt) return;
     const rtt = Math.max(0, now - echoSentAt - echoHeldMs);
-    peer.rttMs = peer.rttMs === null ? rtt : peer.rttMs * 0.875 + rtt * 0.125;
+    if (peer.rttMs === null) peer.rttMs = rtt;
+    else if (this.hearsay !== null && ++peer.samples < connectSamples) peer.rttMs = Math.min(peer.rttMs, rtt);
+    else peer.rttMs = peer.rttMs * 0.875 + rtt * 0.125;
   }
 
   /** The link to this peer broke. This applies until its next heartbeat. */
@@ -209,8 +244,13 @@ export class Peers {
    */
   silentSince(node: NodeId): Millis {
     const peer = this.#peers.get(node);
-    if (!peer) return Infinity;
+    if (!peer) return this.hearsay?.silentSince(node) ?? Infinity;
     if (peer.lastSeenAt !== -Infinity) return peer.lastSeenAt;
+    if (this.#isConnecting(peer)) {
+      const reported = this.hearsay!.silentSince(node);
+      const isStarting = reported !== Infinity && peer.expectedSince < this.#startedAt + startingMs;
+      return isStarting ? reported : Math.min(reported, peer.expectedSince);
+    }
     const met = Array.from(this.#peers.values(), ({ firstSeenAt }) => firstSeenAt).sort((a, b) => a - b);
     const halfUpAt = met[Math.max(0, Math.floor(met.length / 2) - 1)]!;
     return Math.max(peer.expectedSince, Math.min(halfUpAt, this.#startedAt + startingMs));
@@ -224,10 +264,21 @@ export class Peers {
   /** The same, whether or not the link broke. */
   overdueAt(node: NodeId): Millis {
     const peer = this.#peers.get(node);
-    if (!peer) return Infinity;
+    if (!peer) return this.hearsay?.suspectAt(node) ?? Infinity;
+    if (this.#isConnecting(peer)) {
+      return Math.min(
+        this.hearsay!.suspectAt(node),
+        Math.max(peer.expectedSince, peer.excusedAt) + connectMs,
+      );
+    }
     const interval = Math.max(peer.nextInMs, this.#limits.heartbeatMs);
     return Math.max(peer.lastSeenAt, peer.expectedSince, this.#startedAt, peer.excusedAt) + 3 * interval +
       this.#limits.stallMs;
+  }
+
+  /** Whether the peer became a contact on demand, and has not responded yet. */
+  #isConnecting({ current, expectedSince }: Peer): boolean {
+    return current === null && expectedSince !== -Infinity && this.hearsay !== null;
   }
 
   /**
@@ -253,6 +304,10 @@ export class Peers {
 
   rttMs(node: NodeId): Millis {
     return this.#peers.get(node)?.rttMs ?? 0;
+  }
+
+  formerRttMs(node: NodeId): Millis | null {
+    return this.#formerRtts.get(node) ?? null;
   }
 
   /** Round trip to the farthest of these nodes. */

@@ -57,7 +57,7 @@ export interface GroupSpec extends Quorums {
   /** The group is being removed; these nodes no longer create logs in it. */
   readonly closed?: readonly NodeId[];
   readonly proposers: readonly NodeId[];
-  /** All nodes with a role, in ring order. */
+  /** The nodes that have or had a role, and the proposers, in ring order. */
   readonly members: readonly NodeId[];
   /**
    * The group's target epoch, with the acceptors above. Absent while it has its initial acceptors.
@@ -301,6 +301,7 @@ interface Index {
   readonly reaching: ReadonlyMap<GroupId, ReadonlySet<GroupId>>;
   /** Number of groups that each node learns. */
   readonly learned: ReadonlyMap<NodeId, number>;
+  readonly isPartial: boolean;
 }
 
 const indexes = new WeakMap<Topology, Index>();
@@ -318,7 +319,8 @@ function indexOf(topology: Topology): Index {
       for (const node of replicaNodesOf(group)) learned.set(node, (learned.get(node) ?? 0) + 1);
     }
   }
-  const index = { byId: new Map(all.map((group) => [group.id, group])), reaching, learned };
+  const isPartial = topology.groups.some((group) => topology.nodes.some(({ id }) => !hasRole(group, id)));
+  const index = { byId: new Map(all.map((group) => [group.id, group])), reaching, learned, isPartial };
   indexes.set(topology, index);
   return index;
 }
@@ -385,6 +387,16 @@ function replicaNodesOf({ learners, next }: GroupSpec): readonly NodeId[] {
 /** Whether the node has a replica of the group, or is getting one. */
 export function replicates({ learners, next }: GroupSpec, node: NodeId): boolean {
   return learners.includes(node) || next?.learners.includes(node) === true;
+}
+
+/** Whether the node needs the group's log: it votes, has a replica, or is about to. */
+export function hasRole(group: GroupSpec, node: NodeId): boolean {
+  return group.acceptors.includes(node) || replicates(group, node);
+}
+
+/** Whether some node needs nothing of some group. */
+export function isPartial(topology: Topology): boolean {
+  return indexOf(topology).isPartial;
 }
 
 /** Whether the node learns other groups than this one, and may merge them. */

@@ -101,6 +101,25 @@ export interface GroupView {
   readonly pendingBytes: number;
 }
 
+/** A group that this node does not host, as its members report it. */
+export interface OutsideView extends GroupSummary {
+  /** The coordinator's ballot, or 0. */
+  readonly ballot: Ballot;
+}
+
+/** Outside the group, `fullest` is 0 unless acceptors are missing and a member is up. `frontier` goes with it. */
+export type GroupSummary = Pick<
+  GroupView,
+  "group" | "coordinator" | "epoch" | "acceptors" | "missing" | "fullest" | "frontier" | "pendingCommands"
+>;
+
+/** The groups of the cluster, whether or not this node hosts them. */
+export function everyGroup(
+  { groups, outside = [] }: Pick<NodeView, "groups" | "outside">,
+): readonly GroupSummary[] {
+  return outside.length === 0 ? groups : [...groups, ...outside];
+}
+
 export interface SubscriptionView {
   readonly subscription: number;
   readonly groups: readonly GroupId[];
@@ -125,10 +144,17 @@ export interface PeerView {
   readonly isDuplicate: boolean;
   /** Its current incarnation; 0 if unknown. */
   readonly incarnation: number;
+  /** This node receives no heartbeats from it, and knows of it through reports. */
+  readonly isIndirect?: true;
 }
 
 export interface NodeView {
+  /** The groups that this node hosts. */
   readonly groups: readonly GroupView[];
+  /** The others. Absent if every node hosts every group. */
+  readonly outside?: readonly OutsideView[];
+  /** Some node lacks some group, and all nodes that are up run the current release. */
+  readonly isSparse?: true;
   readonly subscriptions: readonly SubscriptionView[];
   readonly peers: readonly PeerView[];
   /** Identifies this run of the node. */

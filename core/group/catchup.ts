@@ -191,7 +191,8 @@ export class CatchUp {
     const next = acceptor.firstMissing(message.ballot);
     // Asks for the next chunk without waiting for a heartbeat.
     if (asked && next > asked.from && next <= message.last) this.#ask(from, next);
-    context.activeUntil = context.now + context.limits.activeMs;
+    // A change of the configuration should not speed up the heartbeats of every region.
+    if (!this.#group.shape.isFollower) context.activeUntil = context.now + context.limits.activeMs;
   }
 
   /** Learns the decided entries of a message, whatever ballot they come from. */

@@ -41,6 +41,11 @@ export class Epochs {
     return this.#begun.at(-1)?.number ?? 0;
   }
 
+  /** Whether the present acceptors have decided an entry, so that a quorum of them has the earlier epochs' log. */
+  get isSettled(): boolean {
+    return this.#begun.length === 0 || this.#group.log.decided > this.start.instance;
+  }
+
   /** The epoch that the coordinator should propose; null if it has begun. */
   get wanted(): Epoch | null {
     const { epoch } = this.#given;

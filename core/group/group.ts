@@ -3,10 +3,11 @@ import { GroupClock } from "../clock.ts";
 import type { Context } from "../context.ts";
 import { type GroupId, type Instance, type Lsn, type Millis, type NodeId, originNode } from "../ids.ts";
 import { Frontier } from "./frontier.ts";
+import type { Batch } from "../entry.ts";
 import type { MultiGroupTracker } from "../multi_group_tracker.ts";
 import type { Beat, ConsistencyProbe, Message } from "../message.ts";
 import type { Position } from "../position.ts";
-import { type GroupSpec, replicates } from "../topology.ts";
+import { type GroupSpec, metaId, replicates } from "../topology.ts";
 import type { GroupView } from "../view.ts";
 import { Acceptor } from "./acceptor.ts";
 import { CatchUp } from "./catchup.ts";
@@ -19,6 +20,7 @@ import { Learner } from "./learner.ts";
 import { Lease } from "./lease.ts";
 import { Log } from "./log.ts";
 import { Proposer } from "./proposer.ts";
+import { Receipts } from "./receipts.ts";
 import { Rejoining } from "./rejoining.ts";
 import { RepeatedBatches } from "./repeats.ts";
 import { Replay } from "./replay.ts";
@@ -47,6 +49,14 @@ export interface GroupNode {
   forgetting(): void;
   /** The group has new acceptors, which pending reads must ask. */
   epochBegan(group: GroupId): void;
+  /** Other nodes receive the group's log now. */
+  membersChanged(): void;
+  /** Whether a report of this node has arrived: see core/directory.ts. */
+  isKnown(node: NodeId): boolean;
+  /** 0 if reports name none. */
+  reportedCoordinator(group: GroupId): NodeId;
+  /** Number of this node's commands that core/outside.ts holds for the group. */
+  pendingOutside(group: GroupId): number;
 }
 
 export class Group {
@@ -71,6 +81,7 @@ export class Group {
   readonly learner: Learner;
   readonly coordinator: Coordinator;
   readonly proposer: Proposer;
+  readonly receipts = new Receipts(this);
   readonly lease: Lease;
   readonly election: Election;
   readonly catchUp: CatchUp;
@@ -125,9 +136,18 @@ export class Group {
   adopt(spec: GroupSpec): void {
     this.spec = spec;
     this.frontier.quorum = spec.q2;
+    this.#adoptMembers();
+    this.trimmer.adopt();
+  }
+
+  #adoptMembers(): void {
     this.shape.adopt();
     this.acceptor.fanout.adopt();
-    this.trimmer.adopt();
+    this.node.membersChanged();
+  }
+
+  send(batches: readonly Batch[]): void {
+    this.shape.propose(batches);
   }
 
   /**
@@ -143,6 +163,8 @@ export class Group {
     switch (message.kind) {
       case "propose":
         return this.#onPropose(from, message);
+      case "submit":
+        return this.receipts.onSubmit(message);
       case "prepare":
         if (!this.epochs.admits(message.epoch)) return;
         this.election.onPrepare(message);
@@ -166,6 +188,11 @@ export class Group {
       case "ask":
       case "answer":
       case "trace":
+      case "receipt":
+      case "query":
+      case "bound":
+      case "reports":
+      case "noted":
       case "seek":
       case "offer":
       case "pull":
@@ -222,7 +249,9 @@ export class Group {
     this.history.onBeat(from, beat.decided);
     if (this.history.isForeign(from)) return;
     this.replay.onBeat(from, beat.decided);
+    const isFirst = !this.#beats.has(from);
     this.#beats.set(from, beat);
+    if (isFirst && this.id !== metaId && !this.shape.others.includes(from)) this.#adoptMembers();
     this.#slotsSeen = Math.max(this.#slotsSeen, beat.slots);
     // A coordinator of the current epoch has decided the entry that began it.
     if (beat.coordinates !== 0 && !this.epochs.isOver(beat.decided)) {
@@ -260,6 +289,14 @@ export class Group {
     this.rejoining.onBeat(from, { voting: false, promised: 0, last: 0, decided: 0, coordinates: 0 });
   }
 
+  /** The node no longer sends beats of this group, so what it last reported becomes stale. */
+  onParted(node: NodeId): void {
+    if (!this.context.isSparse) return;
+    this.history.onNewIncarnation(node);
+    const wasLeaving = this.#beats.delete(node) && !this.shape.holders.includes(node);
+    if (wasLeaving && this.id !== metaId) this.#adoptMembers();
+  }
+
   /** The last beat received from a member; null if there has been none. */
   beatOf(node: NodeId): Beat | null {
     return this.#beats.get(node) ?? null;
@@ -292,7 +329,7 @@ export class Group {
   /** A replica of this node needs entries that its log no longer has. */
   loseReplica(): void {
     // Entries that were trimmed by agreement are in the checkpoints of a majority. Only damage matters here.
-    if (!this.trimmer.isDamaged || this.spec.members.length === 1) return;
+    if (!this.trimmer.isDamaged || this.shape.others.length === 0 && !this.shape.isFollower) return;
     this.rejoining.loseReplica();
     this.#stepAside();
   }
@@ -389,6 +426,7 @@ export class Group {
     this.coordinator.flush();
     this.acceptor.flush();
     this.shape.flush();
+    this.receipts.flush();
     this.decidedHint.flush();
   }
 

@@ -130,6 +130,7 @@ export class Learner {
       frontier.learn(entry);
       coordinator.learned(entry);
       proposer.learned(entry);
+      this.#group.receipts.learned(entry);
       shape.forget(entry);
       if (entry.kind === "epoch") this.#group.epochs.enter(entry);
     }

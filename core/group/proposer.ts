@@ -4,8 +4,21 @@
  */
 import { type Batch, batchOverheadBytes, type Entry, packCommands } from "../entry.ts";
 import type { Refusal } from "../effects.ts";
-import { type Ballot, type Millis, type Origin, origin, type Stamp } from "../ids.ts";
-import type { Group } from "./group.ts";
+import type { Context } from "../context.ts";
+import { type Ballot, type GroupId, type Millis, type NodeId, type Origin, origin } from "../ids.ts";
+import type { GroupSpec } from "../topology.ts";
+
+/** What a proposer needs of a group, which this node need not host (see core/outside.ts). */
+export interface ProposerGroup {
+  readonly id: GroupId;
+  readonly spec: GroupSpec;
+  readonly context: Context;
+  /** The coordinator: see `Lease`. */
+  readonly lease: { readonly holder: NodeId; readonly ballot: Ballot; readonly vacantSince: Millis };
+  /** The batches that are known to be decided. */
+  readonly repeats: { has(origin: Origin, sequence: number): boolean };
+  send(batches: readonly Batch[]): void;
+}
 
 interface Pending {
   readonly batch: Batch;
@@ -19,7 +32,7 @@ interface Pending {
 const noCoordinatorMs = 2_000;
 
 export class Proposer {
-  readonly #group: Group;
+  readonly #group: ProposerGroup;
   readonly #origin: Origin;
   #open: Uint8Array[] = [];
   #openBytes = 0;
@@ -27,11 +40,10 @@ export class Proposer {
   readonly #pending = new Map<number, Pending>();
   #pendingBytes = 0;
   #pendingCommands = 0;
-  #sequence = 0;
   #fresh: Batch[] = [];
   #resendAt: Millis = Infinity;
 
-  constructor(group: Group) {
+  constructor(group: ProposerGroup) {
     this.#group = group;
     this.#origin = origin(group.context.self, group.context.incarnation);
   }
@@ -42,6 +54,10 @@ export class Proposer {
 
   get pendingBytes(): number {
     return this.#pendingBytes + this.#openBytes;
+  }
+
+  get isIdle(): boolean {
+    return this.pendingCommands === 0 && this.#pending.size === 0;
   }
 
   get wakeAt(): Millis {
@@ -120,19 +136,15 @@ export class Proposer {
 
   /** A sequence number that no other batch gets. */
   reserve(): number {
-    return ++this.#sequence;
+    const { id, context: { sequences } } = this.#group;
+    const sequence = (sequences.get(id) ?? 0) + 1;
+    sequences.set(id, sequence);
+    return sequence;
   }
 
   /** Proposes this group's part of a multi-group batch (see core/multi_group.ts). */
   join(sequence: number, count: number, bytes: Uint8Array): void {
     this.#add({ origin: this.#origin, sequence, count, bytes, isMultiGroup: true });
-  }
-
-  /** Forwards to the coordinator a batch of another proposer, which may have crashed. */
-  bring(batch: Batch): void {
-    const { coordinator, lease, context: { out }, id } = this.#group;
-    if (coordinator.ballot !== 0) coordinator.enqueue([batch]);
-    else if (lease.holder !== 0) out.send([lease.holder], { kind: "propose", group: id, batches: [batch] });
   }
 
   #add(batch: Batch): void {
@@ -194,35 +206,25 @@ export class Proposer {
   }
 
   #send(batches: readonly Batch[]): void {
-    if (batches.length === 0) return;
-    const { coordinator, lease, context, id, shape, spec } = this.#group;
-    if (coordinator.ballot === 0 && lease.holder === 0) return;
+    const { lease, context } = this.#group;
+    if (lease.holder === 0) return;
     for (const { sequence } of batches) this.#pending.get(sequence)!.sentIn = lease.ballot;
-    const after = this.#after();
-    if (coordinator.ballot !== 0) {
-      if (after !== undefined) this.#group.clock.see(after);
-      return coordinator.enqueue(batches);
-    }
-    const to = spec.shape === "ring" ? shape.successors() : [lease.holder];
     // Send in chunks: links limit the message size, and a new coordinator may need everything
     // pending.
     for (let from = 0, end = 0, bytes = 0; end < batches.length; from = end, bytes = 0) {
       while (end < batches.length && bytes < context.limits.fetchBytes) {
         bytes += batches[end++]!.bytes.byteLength;
       }
-      const part = { kind: "propose", group: id, batches: batches.slice(from, end) } as const;
-      shape.pass(to, after === undefined ? part : { ...part, after });
+      this.#group.send(batches.slice(from, end));
     }
   }
 
-  /**
-   * A client that has seen another group's command on this node and then writes to this group must
-   * be ordered later, even if this group's coordinator has a slow clock. Undefined if everything
-   * delivered precedes its next timestamp anyway.
-   */
-  #after(): Stamp | undefined {
-    const { context: { delivered, topology }, frontier } = this.#group;
-    return topology.order.merge === "rr" || frontier.hasPassed(delivered) ? undefined : delivered;
+  /** A receipt names these batches as decided. */
+  ordered(of: Origin, sequences: readonly number[]): void {
+    for (const sequence of sequences) {
+      const batch = this.pending(of, sequence);
+      if (batch !== null && this.#pending.delete(sequence)) this.#count(batch, -1);
+    }
   }
 
   learned(entry: Entry): void {

@@ -150,7 +150,7 @@ export class Restart {
    * The log in one record, with snapshot metadata at `upTo`. It omits the outcomes of later
    * multi-group commands.
    */
-  base(upTo: Instance): JournalRecord {
+  base(upTo: Instance): JournalRecord & { kind: "base" } {
     const { log, acceptor, repeats } = this.#group;
     return {
       kind: "base",

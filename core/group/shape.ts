@@ -5,16 +5,24 @@
  * routing: the same votes are counted, and a skipped member fetches.
  */
 import type { Batch, Entry } from "../entry.ts";
-import type { Ballot, NodeId, Origin } from "../ids.ts";
+import type { Ballot, NodeId, Origin, Stamp } from "../ids.ts";
 import { ballotNode, originNode } from "../ids.ts";
 import type { Accept, AcceptorVote, Propose } from "../message.ts";
+import { hasRole, metaId } from "../topology.ts";
 import type { Group } from "./group.ts";
 
 const noBytes = new Uint8Array(0);
 
 export class Shape {
   readonly #group: Group;
+  /** The members that need the log, as far as this node knows. */
+  holders: readonly NodeId[] = [];
+  /** The other nodes that receive the log: holders, and members that have yet to leave (see core/hosting.ts). */
   others: readonly NodeId[] = [];
+  /** This node gets the configuration group's log through the relay tree, and not from its coordinator. */
+  isFollower = false;
+  /** Those nodes and this one, in ring order. */
+  #ring: readonly NodeId[] = [];
   /** Payloads of forwarded proposals, to which entries will refer. By origin, then sequence. */
   readonly #cache = new Map<Origin, Map<number, Batch>>();
   #cachedBytes = 0;
@@ -27,14 +35,54 @@ export class Shape {
 
   /** Called when the group's members may have changed. */
   adopt(): void {
-    const { spec, context } = this.#group;
-    this.others = spec.members.filter((node) => node !== context.self);
+    const { spec, epochs: { wanted }, context: { self, isSparse } } = this.#group;
+    const isRelayed = isSparse && spec.id === metaId;
+    const needs = (node: NodeId): boolean =>
+      !isSparse || wanted?.acceptors.includes(node) === true ||
+      (isRelayed ? spec.acceptors.includes(node) : hasRole(spec, node));
+    this.isFollower = isRelayed && !needs(self);
+    this.holders = this.isFollower ? [] : spec.members.filter(needs);
+    const holders = new Set(this.holders);
+    this.#ring = spec.members.filter((node) =>
+      node === self || holders.has(node) || !isRelayed && this.#group.beatOf(node) !== null
+    );
+    this.others = this.#ring.filter((node) => node !== self);
+  }
+
+  /** Sends batches of this node towards the coordinator, which must be known. */
+  propose(batches: readonly Batch[]): void {
+    const { coordinator, lease, id, spec, clock } = this.#group;
+    const after = this.#after();
+    if (coordinator.ballot !== 0) {
+      if (after !== undefined) clock.see(after);
+      return coordinator.enqueue(batches);
+    }
+    const message = { kind: "propose", group: id, batches } as const;
+    const to = spec.shape === "ring" ? this.successors() : [lease.holder];
+    this.pass(to, after === undefined ? message : { ...message, after });
+  }
+
+  /**
+   * A client that has seen another group's command on this node and then writes to this group must
+   * be ordered later, even if this group's coordinator has a slow clock. Undefined if everything
+   * delivered precedes its next timestamp anyway.
+   */
+  #after(): Stamp | undefined {
+    const { context: { delivered, topology }, frontier } = this.#group;
+    return topology.order.merge === "rr" || frontier.hasPassed(delivered) ? undefined : delivered;
+  }
+
+  /** Forwards to the coordinator a batch of another proposer, which may have crashed. */
+  bring(batch: Batch): void {
+    const { coordinator, lease, context: { out }, id } = this.#group;
+    if (coordinator.ballot !== 0) coordinator.enqueue([batch]);
+    else if (lease.holder !== 0) out.send([lease.holder], { kind: "propose", group: id, batches: [batch] });
   }
 
   /** The next member in ring order that is connected in both directions: one node, or none. */
   successors(): NodeId[] {
-    const { spec, context } = this.#group;
-    const { members } = spec;
+    const { context } = this.#group;
+    const members = this.#ring;
     const here = members.indexOf(context.self);
     for (let step = 1; step < members.length; step++) {
       const node = members[(here + step) % members.length]!;
@@ -47,7 +95,7 @@ export class Shape {
 
   /** Number of hops from one member to another, in ring order. */
   #distance(from: NodeId, to: NodeId): number {
-    const { members } = this.#group.spec;
+    const members = this.#ring;
     return (members.indexOf(to) - members.indexOf(from) + members.length) % members.length;
   }
 
@@ -202,7 +250,9 @@ export class Shape {
     const coordinator = ballotNode(ballot);
     return referring(
       entry,
-      (proposer) => this.#distance(proposer, to) <= this.#distance(proposer, coordinator),
+      (proposer) =>
+        this.#ring.includes(proposer) &&
+        this.#distance(proposer, to) <= this.#distance(proposer, coordinator),
     );
   }
 }

@@ -7,7 +7,7 @@
  */
 import type { Instance, NodeId } from "../ids.ts";
 import { majority, reachedByQuorum } from "../quorum.ts";
-import { subscribers } from "../topology.ts";
+import { metaId, subscribers } from "../topology.ts";
 import type { NextLearners } from "../topology.ts";
 import type { Group } from "./group.ts";
 
@@ -33,7 +33,10 @@ export class Trimmer {
   /** Called when the replica sets may have changed. */
   adopt(): void {
     const { context, id, spec } = this.#group;
-    this.#sets = subscribers(context.topology, id);
+    // The acceptors of the configuration group do not hear from its followers, which trim without regard to others.
+    this.#sets = context.isSparse && id === metaId
+      ? [this.#group.isAcceptor ? spec.acceptors : [context.self]]
+      : subscribers(context.topology, id);
     this.#next = spec.next;
     // If this node replicates the group again later, it starts without a checkpoint.
     if (!this.#group.isLearner) this.safe = 0;
@@ -54,6 +57,10 @@ export class Trimmer {
     if (this.#group.history.isDiverged || !this.#group.isLearner) return;
     this.safe = Math.max(this.safe, instance);
     this.trimAgreed();
+  }
+
+  get isHeld(): boolean {
+    return this.#holds.size > 0;
   }
 
   /** `instance` is null once this holder has what it needs. */

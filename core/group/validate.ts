@@ -31,6 +31,11 @@ export function isValid(
         batch.bytes.byteLength > 0 && isValidBatch(batch, spec.id) &&
         spec.proposers.includes(originNode(batch.origin))
       );
+    case "submit":
+      return spec.proposers.includes(from) && areInRange(message.after) &&
+        message.batches.every((batch) =>
+          batch.bytes.byteLength > 0 && isValidBatch(batch, spec.id) && originNode(batch.origin) === from
+        );
     case "prepare":
       return isBallotOf(message.ballot, from, coordinators) && message.released < numberLimit;
     case "promise":
@@ -59,6 +64,11 @@ export function isValid(
     case "ask":
     case "answer":
     case "trace":
+    case "receipt":
+    case "query":
+    case "bound":
+    case "reports":
+    case "noted":
     case "seek":
     case "offer":
     case "pull":

@@ -1,6 +1,8 @@
 /** Builds the read-only view of a group: see core/view.ts. */
 import type { NodeId } from "../ids.ts";
 import { type Position, slotPosition, start } from "../position.ts";
+import type { GroupReport } from "../message.ts";
+import { metaId } from "../topology.ts";
 import type { GroupView } from "../view.ts";
 import type { Group } from "./group.ts";
 
@@ -12,7 +14,10 @@ export function viewOf(group: Group): GroupView {
     voting: group.voting && group.isAcceptor,
     recovering: group.rejoining.recovering,
     get unseen() {
-      return group.shape.others.filter((node) => group.beatOf(node) === null);
+      const expected = id === metaId ? group.spec.members : group.shape.others;
+      return expected.filter((node) =>
+        node !== context.self && group.beatOf(node) === null && !group.node.isKnown(node)
+      );
     },
     epoch: group.epochs.number,
     acceptors: group.spec.acceptors,
@@ -35,7 +40,7 @@ export function viewOf(group: Group): GroupView {
     decided: log.decided,
     voted: acceptor.votedBallot === log.ballot ? acceptor.voted : 0,
     coordinates: coordinator.ballot,
-    coordinator: lease.holder,
+    coordinator: group.shape.isFollower ? group.node.reportedCoordinator(id) : lease.holder,
     roles: lease.roles.changes,
     clock: context.clock.last,
     frontier: frontierOf(group),
@@ -43,8 +48,23 @@ export function viewOf(group: Group): GroupView {
     slots: log.slots,
     trimmed: log.trimmed,
     safe: group.trimmer.safe,
-    pendingCommands: proposer.pendingCommands,
+    pendingCommands: proposer.pendingCommands + (group.shape.isFollower ? group.node.pendingOutside(id) : 0),
     pendingBytes: proposer.pendingBytes,
+  };
+}
+
+export function reportOf(group: Group): GroupReport {
+  const { id, coordinator, epochs, spec, lease } = group;
+  const missing = lease.holder === 0 ? missingIn(group) : [];
+  return {
+    group: id,
+    coordinates: coordinator.ballot,
+    epoch: epochs.number,
+    isSettled: epochs.isSettled,
+    acceptors: spec.acceptors,
+    missing,
+    fullest: missing.length === 0 ? 0 : fullestOf(group),
+    frontier: missing.length === 0 ? start : frontierOf(group),
   };
 }
 
@@ -74,9 +94,9 @@ export function missingIn(group: Group): readonly NodeId[] {
  * such entries has no ballot. The lowest id breaks ties, so that all members name the same node.
  */
 function fullestOf(group: Group): NodeId {
-  const { shape, log, context: { self, peers, now } } = group;
+  const { spec, log, context: { self, peers, now } } = group;
   const logs = [{ node: self, decided: log.decided, logBallot: log.ballot, last: log.last }];
-  for (const node of shape.others) {
+  for (const node of spec.members) {
     const beat = group.beatOf(node);
     if (beat !== null && !peers.suspected(node, now)) logs.push({ ...beat, node });
   }

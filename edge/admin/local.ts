@@ -174,11 +174,10 @@ export class LocalAdmin implements AdminService {
     return this.#move((isConcurrent) => mergeKeys(key, isConcurrent), options);
   }
 
-  recoveryStatus(): Promise<RecoveryStatus> {
-    return new Promise((resolve) => {
-      const control = this.#control();
-      resolve({ losses: control.losses(), silent: control.silent() });
-    });
+  async recoveryStatus(): Promise<RecoveryStatus> {
+    const control = this.#control();
+    await control.surveyLosses();
+    return { losses: control.losses(), silent: control.silent() };
   }
 
   async forceRecovery(
@@ -193,7 +192,8 @@ export class LocalAdmin implements AdminService {
   }
 
   async links(): Promise<LinkReport> {
-    const { carillon, view, now, metrics } = this.#sources;
+    const { carillon, view, now, metrics, cluster } = this.#sources;
+    await cluster?.surveyRegions();
     const { node, nodes, position } = await carillon.status();
     const peers = new Map(view().peers.map((peer) => [peer.node, peer]));
     const drivers = new Map((metrics?.links?.() ?? []).map((link) => [link.peer, link]));

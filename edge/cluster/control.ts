@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { allGroups, groupName, type GroupSpec, metaId, type Topology } from "../../core/topology.ts";
-import type { NodeView } from "../../core/view.ts";
+import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { Effects } from "../../services/call/effects.ts";
 import { Partitions } from "../../services/call/partitions.ts";
 import { type Change, invite, type Invited } from "./changes.ts";
@@ -49,6 +49,8 @@ export interface ControlOptions {
   readonly self: NodeId;
   /** Forces this node to become the group's only acceptor. */
   readonly force: (group: GroupId) => void;
+  /** Contacts these nodes (default: all), with which this node may exchange no heartbeats otherwise. */
+  readonly survey?: (nodes?: readonly NodeId[]) => Promise<void>;
   /** Defaults to `setTimeout`. */
   readonly after?: (ms: number, callback: () => void) => unknown;
   /** The logs of a group, as far as this node can tell. */
@@ -173,7 +175,28 @@ export class ClusterControl {
     };
   }
 
-  /** The groups of this node that have no quorum. */
+  /** Call before `losses` and `silent`. A recovery rests on what this node hears itself, so it contacts all nodes. */
+  async surveyLosses(): Promise<void> {
+    const { view, survey } = this.#options;
+    if (everyGroup(view()).some(({ missing }) => missing.length > 0)) await survey?.();
+  }
+
+  /** Measures the round trip to one node of each region to which none is known. */
+  async surveyRegions(): Promise<void> {
+    const { topology: { nodes }, view, survey, self } = this.#options;
+    const peers = new Map(view().peers.map((peer) => [peer.node, peer]));
+    const measured = new Set(
+      nodes.filter(({ id }) => peers.get(id)?.rttMs != null).map(({ region }) => region),
+    );
+    const up = nodes.filter(({ id, region }) => !measured.has(region) && peers.get(id)?.suspected === false);
+    const chosen = [...new Set(up.map(({ region }) => region))].map((name) => {
+      const region = up.filter((node) => node.region === name);
+      return region[self % region.length]!.id;
+    });
+    if (chosen.length > 0) await survey?.(chosen);
+  }
+
+  /** The groups that have no quorum. */
   losses(): readonly QuorumLoss[] {
     const { topology, view } = this.#options;
     return lossesOf(topology, view());
@@ -191,6 +214,7 @@ export class ClusterControl {
   async recover(lost: readonly string[]): Promise<readonly string[]> {
     const { topology, view, self, force, after = (ms, callback) => setTimeout(callback, ms) } = this.#options;
     const pause = (ms: number): Promise<void> => new Promise((resolve) => after(ms, resolve));
+    await this.surveyLosses();
     const groups = await confirmedGroupsToForce(self, lost, () => this.#situation, pause);
     if (this.#options.signal?.aborted) {
       throw new CarillonError(
@@ -249,7 +273,7 @@ export class ClusterControl {
 
   #pending(document: ClusterDocument): string[] {
     const view = this.#options.view();
-    const seen = new Map(view.groups.map((group) => [group.group, group]));
+    const seen = new Map(everyGroup(view).map((group) => [group.group, group]));
     const names = new Map(document.nodes.map(({ id, name }) => [id, name]));
     const groups = allGroups(document).flatMap((group) => {
       if (hasBegun(group, view)) return [];
@@ -304,7 +328,8 @@ export class ClusterControl {
 
   /** Drained nodes that still coordinate a group which another acceptor could take over. */
   #draining({ nodes, groups }: ClusterDocument): string[] {
-    const { groups: seen, peers } = this.#options.view();
+    const view = this.#options.view();
+    const [seen, { peers }] = [everyGroup(view), view];
     const drained = nodes.filter(({ isDrained }) => isDrained);
     const unable = new Set([
       ...drained.map(({ id }) => id),

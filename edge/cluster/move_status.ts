@@ -1,6 +1,6 @@
 /** Describes key moves for operators. */
 import type { GroupId } from "../../core/ids.ts";
-import type { NodeView } from "../../core/view.ts";
+import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { MoveStatus } from "./config_view.ts";
 import { type ClusterDocument, type KeyMove, movesOf } from "./document.ts";
 import { groupsNeeded, keysCommand, rangeText } from "./keys.ts";
@@ -8,7 +8,7 @@ import { groupsNeeded, keysCommand, rangeText } from "./keys.ts";
 export function moveStatuses(document: ClusterDocument, view: NodeView): MoveStatus[] {
   const nameOf = (id: GroupId): string => document.groups.find((group) => group.id === id)!.name;
   const isLost = (id: GroupId): boolean =>
-    view.groups.some(({ group, missing }) => group === id && missing.length > 0);
+    everyGroup(view).some(({ group, missing }) => group === id && missing.length > 0);
   return movesOf(document).map((move) => {
     const { number, from, to, stage, isOver } = move;
     const [source, target] = [nameOf(move.source), nameOf(move.target)];

@@ -7,7 +7,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
 import { allGroups, type GroupSpec, metaId, type Topology } from "../../core/topology.ts";
-import type { NodeView } from "../../core/view.ts";
+import { everyGroup, type NodeView } from "../../core/view.ts";
 import { type Change, dismiss } from "./changes.ts";
 import type { QuorumLoss } from "./config_view.ts";
 import type { ClusterDocument } from "./document.ts";
@@ -26,11 +26,11 @@ export interface Situation {
   readonly invited: readonly NodeId[];
 }
 
-/** Empty if every group of this node can reach a quorum. */
+/** The groups that cannot reach a quorum, and of which some node still has the log. */
 export function lossesOf(topology: Topology, view: NodeView): readonly Lost[] {
   const nodes = new Map(topology.nodes.map((node) => [node.id, node]));
-  return view.groups.flatMap(({ group: id, missing, fullest, frontier }): Lost[] => {
-    if (missing.length === 0) return [];
+  return everyGroup(view).flatMap(({ group: id, missing, fullest, frontier }): Lost[] => {
+    if (missing.length === 0 || fullest === 0) return [];
     const spec = allGroups(topology).find((one) => one.id === id);
     const by = nodes.get(fullest)!;
     return [{
@@ -140,7 +140,8 @@ function checkSurvivors({ nodes, groups }: Topology, lost: readonly string[]): v
  * Returns the groups that were forced although the configuration does not reflect it, because a recovery was
  * interrupted before the lost nodes were removed.
  */
-export function forcedGroups(topology: Topology, { groups }: NodeView): readonly GroupSpec[] {
+export function forcedGroups(topology: Topology, view: NodeView): readonly GroupSpec[] {
+  const groups = everyGroup(view);
   return allGroups(topology).filter(({ id, epoch }) =>
     groups.some(({ group, epoch: present }) => group === id && present > (epoch?.number ?? 0))
   );
@@ -155,7 +156,7 @@ export function withAcceptorsRestored(document: ClusterDocument, view: NodeView)
   const again = (group: GroupSpec): GroupSpec => {
     if (!alone.includes(group)) return group;
     const { acceptors, q1, q2, founders = { acceptors, q1, q2 } } = group;
-    const { epoch } = view.groups.find((one) => one.group === group.id)!;
+    const { epoch } = everyGroup(view).find((one) => one.group === group.id)!;
     return { ...group, founders, epoch: { number: epoch + 1, acceptors, q1, q2 } };
   };
   return { ...document, groups: document.groups.map(again), meta: again(document.meta) };
@@ -163,7 +164,7 @@ export function withAcceptorsRestored(document: ClusterDocument, view: NodeView)
 
 /** Removes lost nodes from the cluster. Each group continues with its surviving acceptors. */
 export function removeLost(lost: readonly string[], view: NodeView): Change {
-  const begun = new Map(view.groups.map(({ group, epoch, acceptors }) => [group, { epoch, acceptors }]));
+  const begun = new Map(everyGroup(view).map(({ group, epoch, acceptors }) => [group, { epoch, acceptors }]));
   return (document) => {
     const gone = document.nodes.filter(({ name }) => lost.includes(name)).map(({ id }) => id);
     if (gone.length === 0) return document;

@@ -2,7 +2,7 @@
 import type { Epoch, Quorums } from "../../core/epoch.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { GroupSpec } from "../../core/topology.ts";
-import type { NodeView } from "../../core/view.ts";
+import { everyGroup, type NodeView } from "../../core/view.ts";
 
 /** Returns the requested quorums. The default is the group's current sizes if they still fit, otherwise majorities. */
 export function quorumsOf(
@@ -29,5 +29,5 @@ export function withVoters(group: GroupSpec, quorums: Quorums): GroupSpec {
 
 /** Whether the configured acceptors have taken over, as far as this node knows. */
 export function hasBegun({ id, epoch }: GroupSpec, view: NodeView): boolean {
-  return (view.groups.find(({ group }) => group === id)?.epoch ?? 0) >= (epoch?.number ?? 0);
+  return (everyGroup(view).find(({ group }) => group === id)?.epoch ?? 0) >= (epoch?.number ?? 0);
 }

@@ -4,7 +4,16 @@
  * of bytes is the encoding of what it decodes to.
  */
 import { unreachable } from "../../core/assert.ts";
-import type { AcceptorVote, Beat, Message, TraceOutcome } from "../../core/message.ts";
+import type {
+  AcceptorVote,
+  Beat,
+  GroupReport,
+  Heartbeat,
+  HeartbeatMode,
+  Message,
+  Report,
+  TraceOutcome,
+} from "../../core/message.ts";
 import { DecodeError, Reader, type Writer } from "./bytes.ts";
 import { beatOf, withProbes } from "./probe.ts";
 import { readPosition, writePosition } from "./snapshot_metadata.ts";
@@ -37,10 +46,26 @@ const kind = {
   proposeAfter: 19,
   /** Earlier versions cannot decode it and never receive one. */
   note: 20,
+  /** These go only to nodes whose heartbeats have a mode, or that have sent a report. */
+  submit: 21,
+  receipt: 22,
+  query: 23,
+  bound: 24,
+  reports: 25,
+  noted: 26,
 } as const;
 
 const outcomes: readonly TraceOutcome[] = ["asked", "kept", "missed", "forgotten"];
 
+const modes: readonly HeartbeatMode[] = ["dense", "neighbour", "watch", "reply"];
+/**
+ * A heartbeat's mode is the remainder of its sequence number modulo 4, from this number on. Earlier versions count from 1,
+ * and see only a number that increases.
+ */
+const modesFrom = 2 ** 48;
+
+const reportBytes = 26;
+const groupReportBytes = 36;
 const voteBytes = 18;
 const beatBytes = 83;
 
@@ -59,6 +84,34 @@ export function encodeMessage(writer: Writer, message: Message): void {
       writer.u16(message.group);
       if (message.after !== undefined) writer.u53(message.after);
       writeBatches(writer, message.batches);
+      return;
+    case "submit":
+      writer.u16(message.group);
+      writer.u53(message.after);
+      writeBatches(writer, message.batches);
+      return;
+    case "receipt":
+      writer.u16(message.group);
+      writer.u53(message.origin);
+      writer.u32(message.sequences.length);
+      for (const sequence of message.sequences) writer.u53(sequence);
+      return;
+    case "bound":
+      writer.u16(message.group);
+      writer.u53(message.request);
+      writer.u53(message.epoch);
+      writer.u16(message.quorum);
+      writer.u53(message.stamp);
+      writer.u53(message.slots);
+      return;
+    case "reports":
+      writer.u53(message.upTo);
+      writer.u32(message.reports.length);
+      for (const report of message.reports) writeReport(writer, report);
+      return;
+    case "noted":
+      writer.u32(message.incarnation);
+      writer.u53(message.upTo);
       return;
     case "prepare":
       writer.u16(message.group);
@@ -118,7 +171,11 @@ export function encodeMessage(writer: Writer, message: Message): void {
       return;
     case "heartbeat":
       writer.u32(message.incarnation);
-      writer.u53(message.sequence);
+      writer.u53(
+        message.mode === undefined
+          ? message.sequence
+          : modesFrom + 4 * message.sequence + modes.indexOf(message.mode),
+      );
       writer.f64(message.sentAt);
       writer.u32(message.echoIncarnation);
       writer.f64(message.echoSentAt);
@@ -130,6 +187,7 @@ export function encodeMessage(writer: Writer, message: Message): void {
       for (const probe of message.probes) writeBeat(writer, beatOf(probe));
       return;
     case "ask":
+    case "query":
       writer.u16(message.group);
       writer.u53(message.request);
       return;
@@ -209,6 +267,31 @@ function readMessage(reader: Reader): Message {
       return { kind: "propose", group: reader.u16(), batches: readBatches(reader) };
     case kind.proposeAfter:
       return { kind: "propose", group: reader.u16(), after: reader.u53(), batches: readBatches(reader) };
+    case kind.submit:
+      return { kind: "submit", group: reader.u16(), after: reader.u53(), batches: readBatches(reader) };
+    case kind.receipt:
+      return {
+        kind: "receipt",
+        group: reader.u16(),
+        origin: reader.u53(),
+        sequences: readMany(reader, 8, () => reader.u53()),
+      };
+    case kind.query:
+      return { kind: "query", group: reader.u16(), request: reader.u53() };
+    case kind.bound:
+      return {
+        kind: "bound",
+        group: reader.u16(),
+        request: reader.u53(),
+        epoch: reader.u53(),
+        quorum: reader.u16(),
+        stamp: reader.u53(),
+        slots: reader.u53(),
+      };
+    case kind.reports:
+      return { kind: "reports", upTo: reader.u53(), reports: readMany(reader, reportBytes, readReport) };
+    case kind.noted:
+      return { kind: "noted", incarnation: reader.u32(), upTo: reader.u53() };
     case kind.prepare:
       return {
         kind: "prepare",
@@ -279,7 +362,7 @@ function readMessage(reader: Reader): Message {
       return {
         kind: "heartbeat",
         incarnation: reader.u32(),
-        sequence: reader.u53(),
+        ...withMode(reader.u53()),
         sentAt: reader.f64(),
         echoIncarnation: reader.u32(),
         echoSentAt: reader.f64(),
@@ -340,6 +423,63 @@ function readMany<Thing>(reader: Reader, each: number, read: (reader: Reader) =>
   const things: Thing[] = [];
   for (let index = 0; index < number; index++) things.push(read(reader));
   return things;
+}
+
+function withMode(number: number): Pick<Heartbeat, "sequence" | "mode"> {
+  if (number < modesFrom) return { sequence: number };
+  return { sequence: Math.floor((number - modesFrom) / 4), mode: modes[number % 4]! };
+}
+
+function writeNodes(writer: Writer, nodes: readonly number[]): void {
+  writer.u32(nodes.length);
+  for (const node of nodes) writer.u16(node);
+}
+
+function readNodes(reader: Reader): number[] {
+  return readMany(reader, 2, () => reader.u16());
+}
+
+function writeReport(writer: Writer, report: Report): void {
+  writer.u16(report.node);
+  writer.u32(report.incarnation);
+  writer.u53(report.version);
+  writeNodes(writer, report.hears);
+  writeNodes(writer, report.misses);
+  writer.u32(report.groups.length);
+  for (const group of report.groups) {
+    writer.u16(group.group);
+    writer.u53(group.coordinates);
+    writer.u32(group.epoch);
+    writer.bool(group.isSettled);
+    writeNodes(writer, group.acceptors);
+    writeNodes(writer, group.missing);
+    writer.u16(group.fullest);
+    writePosition(writer, group.frontier);
+  }
+}
+
+function readReport(reader: Reader): Report {
+  return {
+    node: reader.u16(),
+    incarnation: reader.u32(),
+    version: reader.u53(),
+    hears: readNodes(reader),
+    misses: readNodes(reader),
+    groups: readMany(reader, groupReportBytes, readGroupReport),
+  };
+}
+
+function readGroupReport(reader: Reader): GroupReport {
+  return {
+    group: reader.u16(),
+    coordinates: reader.u53(),
+    epoch: reader.u32(),
+    isSettled: reader.bool(),
+    acceptors: readNodes(reader),
+    missing: readNodes(reader),
+    fullest: reader.u16(),
+    frontier: readPosition(reader),
+  };
 }
 
 function writeVote(writer: Writer, vote: AcceptorVote): void {

@@ -59,6 +59,10 @@ export class Caller {
     });
   }
 
+  get isBusy(): boolean {
+    return this.#calls.size > 0;
+  }
+
   /** Throws DecodeError. */
   receive({ kind, id, payload }: Frame): void {
     if (kind === kinds.closing) return this.#onClosing();

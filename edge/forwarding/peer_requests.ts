@@ -60,6 +60,11 @@ export class PeerRequests {
     return await session.caller.send(path, outgoing);
   }
 
+  /** Whether requests of this node are in progress on the channel. */
+  isBusy(channel: Channel): boolean {
+    return this.#sessions.get(channel)?.caller.isBusy === true;
+  }
+
   /** For the link's event of the same name. */
   onChannel(channel: Channel): ChannelListener {
     const { clock } = this.#options;

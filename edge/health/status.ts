@@ -5,7 +5,7 @@
 import { ballotNode, ballotRound, type NodeId, type Now } from "../../core/ids.ts";
 import type { Durability } from "../../core/node.ts";
 import type { GroupSpec, Topology } from "../../core/topology.ts";
-import type { GroupView, NodeView } from "../../core/view.ts";
+import type { GroupView, NodeView, OutsideView } from "../../core/view.ts";
 import type { ClusterStatus, GroupStatus, Version, Wait } from "../../services/api.ts";
 import { stalledMs } from "./observer.ts";
 import { withoutCoordinator } from "./readiness.ts";
@@ -56,6 +56,7 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
   const peers = new Map(view.peers.map((peer) => [peer.node, peer]));
   const names = { node: nodeName, group: nameOf(topology.groups) };
   const seen = new Map(view.groups.map((group) => [group.group, group]));
+  const outside = new Map(view.outside?.map((group) => [group.group, group]));
   const lags = new Map<number, number>();
   for (const subscription of view.subscriptions) {
     for (const group of subscription.groups) {
@@ -63,7 +64,12 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
     }
   }
   const groups = topology.groups.map((group) =>
-    groupStatus(sources, group, { names, seen: seen.get(group.id), lag: lags.get(group.id) ?? 0 })
+    groupStatus(sources, group, {
+      names,
+      seen: seen.get(group.id),
+      reported: outside.get(group.id),
+      lag: lags.get(group.id) ?? 0,
+    })
   );
   const node = nodeName(self);
   const nodes = topology.nodes.map(({ id, name, region, http }) => {
@@ -156,21 +162,25 @@ function isUnused({ founders, keys }: GroupSpec): boolean {
 interface GroupSources {
   readonly names: { readonly node: (id: number) => string; readonly group: (id: number) => string };
   readonly seen: GroupView | undefined;
+  /** For a group that this node does not host. */
+  readonly reported?: OutsideView | undefined;
   readonly lag: number;
 }
 
 function groupStatus(
   { self, now }: StatusSources,
   group: GroupSpec,
-  { names, seen, lag }: GroupSources,
+  { names, seen, reported, lag }: GroupSources,
 ): GroupStatus {
+  const coordinator = (seen ?? reported)?.coordinator ?? 0;
+  const ballot = seen?.logBallot ?? reported?.ballot ?? 0;
   return {
     id: group.id,
     name: group.name,
     shape: group.shape,
     acceptors: group.acceptors.map(names.node),
-    coordinator: seen === undefined || seen.coordinator === 0 ? null : names.node(seen.coordinator),
-    ballot: seen === undefined ? "0.0" : `${ballotRound(seen.logBallot)}.${ballotNode(seen.logBallot)}`,
+    coordinator: coordinator === 0 ? null : names.node(coordinator),
+    ballot: `${ballotRound(ballot)}.${ballotNode(ballot)}`,
     decided: seen?.decided ?? 0,
     spans: group.spans.map(names.group),
     keys: group.keys,

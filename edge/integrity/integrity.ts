@@ -1,6 +1,6 @@
 /** Prevents a node from serving a diverged state, by running a checker for each replica. */
 import type { GroupId, NodeId } from "../../core/ids.ts";
-import { hasGroup, metaId } from "../../core/topology.ts";
+import { hasGroup, isPartial, metaId, type Topology } from "../../core/topology.ts";
 import type { Replica } from "../../services/replica/replica.ts";
 import type { StateHealth } from "../health/health.ts";
 import { type CheckedReplica, Checker, type CheckerOptions } from "./checker.ts";
@@ -10,6 +10,7 @@ export interface IntegrityOptions extends CheckerOptions {
   readonly tracked: readonly CheckedReplica[];
 }
 
+const comparedMax = 7;
 const removedReason = "another node reports that the cluster has removed this one";
 
 export class Integrity {
@@ -88,9 +89,26 @@ export class Integrity {
     return new Checker({
       replica,
       get members() {
+        if (replica.home === metaId && isPartial(topology)) return comparedWith(topology, self);
         const members = replica.groups.every((group) => hasGroup(topology, group)) ? tracked.members : [];
         return members.includes(self) ? members : [self];
       },
     }, this.#options);
   }
+}
+
+/**
+ * All nodes have a replica of the configuration group, and a round among all would connect every pair. So its acceptors
+ * compare theirs, and so do the other nodes of each region, in sets of bounded size.
+ */
+function comparedWith({ nodes, meta }: Topology, self: NodeId): readonly NodeId[] {
+  const { acceptors } = meta!;
+  if (acceptors.includes(self)) return acceptors;
+  const home = nodes.find(({ id }) => id === self)?.region;
+  const others = nodes.filter(({ id, region }) => region === home && !acceptors.includes(id)).map(({ id }) =>
+    id
+  );
+  const sets = Math.ceil(others.length / comparedMax);
+  const own = others.indexOf(self);
+  return own < 0 ? [self] : others.filter((_, index) => index % sets === own % sets);
 }

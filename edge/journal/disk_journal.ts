@@ -199,6 +199,10 @@ export class DiskJournal implements Journal {
     if (superblock.state.rejoining) await this.#orFail(superblock.update(() => ({ rejoining: false })));
   }
 
+  get hasLevel2(): boolean {
+    return this.#options.superblock.state.hasLevel2 === true;
+  }
+
   async markLevel2(): Promise<void> {
     const { superblock } = this.#options;
     if (!superblock.state.hasLevel2) await this.#orFail(superblock.update(() => ({ hasLevel2: true })));

@@ -46,6 +46,8 @@ export interface Journal {
   rejoined(): Promise<void>;
   /** Makes releases below command level 2 refuse the directory. Durable when it resolves. */
   markLevel2(): Promise<void>;
+  /** Whether that has happened. Valid after `recover`. */
+  readonly hasLevel2: boolean;
   /**
    * Appends the records in order. `done` is called once: when they are durable (`sync`), when they are written
    * (`async`), or synchronously (`memory`). After an error nothing more is written, and every `done` receives that

@@ -49,6 +49,8 @@ export class MemoryJournal implements Journal {
     return this.recover();
   }
 
+  readonly hasLevel2 = false;
+
   markLevel2(): Promise<void> {
     return Promise.resolve();
   }

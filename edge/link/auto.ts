@@ -118,6 +118,8 @@ class AutoLink implements Link {
     }
     this.#udp.open(peer, address);
     this.#http2.open(peer, address);
+    // The peer may have connected first.
+    this.#choose(peer);
   }
 
   forget(peer: NodeId): void {

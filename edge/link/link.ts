@@ -158,6 +158,7 @@ export function lanesOf(topology: Topology): Pick<ReadonlySet<Lane>, "has"> {
 export function laneOf(message: Message): Lane {
   switch (message.kind) {
     case "propose":
+    case "submit":
     case "accept":
       return message.group === metaId ? controlLane : message.group * 2;
     case "entries":

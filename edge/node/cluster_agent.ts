@@ -95,6 +95,7 @@ export class ClusterAgent {
       commandLevel: () => services.commandLevel(),
       hasConcurrentMoves: () => services.supports(2),
       force: (group) => node.force(group),
+      survey: (nodes) => node.survey(nodes),
       after,
       // The node that finally removes the group checks again.
       logsIn: (group) =>

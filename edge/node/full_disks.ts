@@ -1,5 +1,5 @@
 /**
- * Handles a full disk on this node or a peer. Nodes with full disks broadcast their status.
+ * Handles a full disk on this node or a peer. Nodes with full disks tell the nodes with which they exchange heartbeats.
  *
  * - Commands that need space are refused at such a node, and everywhere if their group has no quorum with room. So only
  *   commands that are under way, and those that free space, use the reserve.
@@ -175,7 +175,9 @@ export class FullDisks {
     if (full || wasFull) {
       // Repeat this, because the node may have become coordinator again and must transfer leadership again.
       submit({ kind: "space", full, open: groups.map(({ id }) => id).filter((id) => !stopped.includes(id)) });
-      const others = topology.nodes.map(({ id }) => id).filter((id) => id !== self);
+      const others = this.#options.view().peers.filter(({ isIndirect }) => !isIndirect).map(({ node }) =>
+        node
+      );
       if (others.length > 0) send(others, { kind: "seek", request: 0, replica: `disk:${room}:${stopped}` });
     }
     this.isAny = full || this.#peers.size > 0;

@@ -17,12 +17,14 @@ import type {
 } from "../../core/effects.ts";
 import { CarillonError, type ErrorCode, type ErrorDetails } from "../../core/errors.ts";
 import type { GroupId, NodeId, Origin } from "../../core/ids.ts";
-import { groupById, metaId, replicates, type Topology } from "../../core/topology.ts";
+import { groupById, isPartial, metaId, replicates, type Topology } from "../../core/topology.ts";
 import type { Position } from "../../core/position.ts";
-import type { NodeView } from "../../core/view.ts";
+import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { GroupOutage, Orderer, SubscribeOptions, Subscription } from "../../services/replica/orderer.ts";
 import { diskFull, type FullDisks } from "./full_disks.ts";
 import type { Host } from "./host.ts";
+
+const rewatchMs = 1_000;
 
 interface Proposal {
   readonly ticket: number;
@@ -77,6 +79,8 @@ export class HostOrderer implements Orderer {
   readonly #subscriptions = new Map<number, Listener>();
   readonly #numbers = new WeakMap<Subscription, number>();
   readonly #requests = new Map<number, Request>();
+  /** When the missing acceptors of each group were last contacted. */
+  readonly #watchedAt = new Map<GroupId, number>();
   #lastTicket = 0;
   #lastSubscription = 0;
   #lastRequest = 0;
@@ -227,9 +231,18 @@ export class HostOrderer implements Orderer {
       groups,
       ...(atLeast === undefined ? {} : { atLeast }),
     });
-    return () => {
-      if (this.#requests.delete(request)) this.#host?.submit({ kind: "cancel", request });
-    };
+    return () => this.#cancel(request);
+  }
+
+  bound(group: GroupId, found: (position: Position) => void): () => void {
+    const request = ++this.#lastRequest;
+    this.#requests.set(request, { subscription: 0, confirmed: found });
+    this.#host?.submit({ kind: "bound", request, group });
+    return () => this.#cancel(request);
+  }
+
+  #cancel(request: number): void {
+    if (this.#requests.delete(request)) this.#host?.submit({ kind: "cancel", request });
   }
 
   cursor(subscription: Subscription): Cursor | null {
@@ -246,7 +259,13 @@ export class HostOrderer implements Orderer {
 
   outage(group: GroupId): GroupOutage | null {
     const outage = this.#host?.outage(group) ?? null;
-    return outage && { ...outage, forMs: this.#now() - outage.since };
+    if (outage === null) return null;
+    // Other nodes may have reported the outage, and this one may still have a path to the group.
+    if (this.#now() >= (this.#watchedAt.get(group) ?? -Infinity) + rewatchMs && isPartial(this.topology)) {
+      this.#watchedAt.set(group, this.#now());
+      this.#host!.submit({ kind: "watch", nodes: outage.missing });
+    }
+    return { ...outage, forMs: this.#now() - outage.since };
   }
 
   isLeftBehind(group: GroupId): boolean {
@@ -260,12 +279,21 @@ export class HostOrderer implements Orderer {
   }
 
   coordinatorOf(id: GroupId): NodeId {
-    return this.view().groups.find(({ group }) => group === id)?.coordinator ?? 0;
+    return everyGroup(this.view()).find(({ group }) => group === id)?.coordinator ?? 0;
   }
 
   unseen(): readonly string[] {
     const nodes = this.view().groups.find(({ group }) => group === metaId)?.unseen ?? [];
     return this.topology.nodes.filter(({ id }) => nodes.includes(id)).map(({ name }) => name);
+  }
+
+  currentNodes(): readonly NodeId[] | null {
+    const { isSparse, peers } = this.view();
+    return isSparse
+      ? peers.filter(({ suspected, lastSeenAt }) => !suspected && lastSeenAt !== -Infinity).map(({ node }) =>
+        node
+      )
+      : null;
   }
 
   report(error: unknown): void {

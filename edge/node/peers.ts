@@ -1,10 +1,11 @@
-/** The links from a node to its peers: to every node with which it has a group in common. */
+/** The links from a node to the other nodes of its cluster. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import { peersOf } from "../cluster/document.ts";
 import type { Identity } from "../link/keys/identity.ts";
-import type { Link, LinkEvents, LinkOptions } from "../link/link.ts";
+import type { LinkOptions } from "../link/link.ts";
+import { type OnDemandEvents, OnDemandLink } from "../link/on_demand.ts";
 import { type LinkDriver, openLink } from "../link/open.ts";
 import type { Runtime } from "../runtime.ts";
 
@@ -26,7 +27,10 @@ export interface PeerOptions {
  * Listens, and connects to the peers. Null for a node without peers. Throws CarillonError `config` if the
  * address or the keys are missing, and what binding throws.
  */
-export async function connectPeers(options: PeerOptions, events: LinkEvents): Promise<Link | null> {
+export async function connectPeers(
+  options: PeerOptions,
+  events: OnDemandEvents,
+): Promise<OnDemandLink | null> {
   const { runtime, topology, self, identity } = options;
   const peers = peersOf(topology, self);
   if (options.link === null || identity === null) {
@@ -35,23 +39,20 @@ export async function connectPeers(options: PeerOptions, events: LinkEvents): Pr
     throw new CarillonError("config", `Cannot start node ${self}: it has peers and no ${missing}`);
   }
   const { driver = "auto", ...links } = options.links ?? {};
-  const link = await openLink(driver, {
+  const all = {
     ...links,
     runtime,
     topology,
     identity,
     listen: options.link,
     ...(options.delays === undefined ? {} : { delayMs: options.delays }),
-  }, events);
+  };
+  const link = await OnDemandLink.over((given) => openLink(driver, all, given), all, events);
   openPeers(link, topology, self);
   return link;
 }
 
-/** Connects to every peer with a new address, and drops the peers that have left. */
-export function openPeers(link: Link, topology: Topology, self: NodeId): void {
-  const peers = peersOf(topology, self);
-  for (const { peer } of link.stats()) if (!peers.has(peer)) link.forget(peer);
-  for (const { id, link: address } of topology.nodes) {
-    if (peers.has(id) && address !== "") link.open(id, address);
-  }
+/** Applies new addresses, and drops the peers that have left. */
+export function openPeers(link: OnDemandLink, { nodes }: Topology, self: NodeId): void {
+  link.setPeers(new Map(nodes.flatMap(({ id, link }) => id === self || link === "" ? [] : [[id, link]])));
 }

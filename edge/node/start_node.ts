@@ -3,8 +3,8 @@ import { CarillonError } from "../../core/errors.ts";
 import { type GroupId, type Millis, type NodeId, origin } from "../../core/ids.ts";
 import type { CoreNode } from "../../core/node.ts";
 import { groupById, hasGroup, metaId, type Topology } from "../../core/topology.ts";
-import type { NodeView } from "../../core/view.ts";
-import { hasLeft } from "../cluster/document.ts";
+import { everyGroup, type NodeView, type PeerView } from "../../core/view.ts";
+import { type ClusterDocument, hasLeft } from "../cluster/document.ts";
 import type { CheckpointEvents, Checkpointing } from "../checkpoints/checkpointing.ts";
 import { PeerRequests } from "../forwarding/peer_requests.ts";
 import { isCheckNote } from "../integrity/messages.ts";
@@ -13,7 +13,8 @@ import type { Membership } from "../journal/members.ts";
 import { segmentBytesDefault } from "../journal/segments.ts";
 import type { JournalStats } from "../journal/stats.ts";
 import { nameOf } from "../health/status.ts";
-import type { Link, LinkEvents } from "../link/link.ts";
+import type { Link } from "../link/link.ts";
+import type { OnDemandEvents, OnDemandLink } from "../link/on_demand.ts";
 import type { Clock } from "../runtime.ts";
 import { FullDisks } from "./full_disks.ts";
 import { Host, type Outlets } from "./host.ts";
@@ -26,6 +27,9 @@ import { removed } from "./resolve.ts";
 /** How long a closing node waits for its leadership transfers. */
 const transferMs: Millis = 300;
 const transferPollMs: Millis = 2;
+const surveyPollMs: Millis = 10;
+/** A node that responds to heartbeats but does not echo them never gets a round-trip time. */
+const surveyMs: Millis = 2_500;
 const rejoinPollMs: Millis = 5;
 /** It can take a long time until the replacement of another node is started. */
 const replacedPollMs: Millis = 200;
@@ -73,7 +77,7 @@ export class RunningNode {
   readonly #parts: Recovered;
   readonly #host: Host;
   readonly #idleCollector: IdleCollector;
-  #link: Link | null = null;
+  #link: OnDemandLink | null = null;
   #checkpoints: CheckpointEvents | null = null;
   #membersNoted: Promise<void> | null = null;
   /** The peers that report this node as removed. */
@@ -138,8 +142,32 @@ export class RunningNode {
     if (this.#link !== null) openPeers(this.#link, topology, self);
   }
 
-  /** Prevents releases that would skip the newest commands from starting on this directory. */
+  /**
+   * Contacts these nodes (default: all), and resolves when each has a round-trip time or is suspected. For some seconds
+   * the view then has first-hand knowledge of them.
+   */
+  async survey(nodes: readonly NodeId[] = this.#options.topology.nodes.map(({ id }) => id)): Promise<void> {
+    const { clock } = this.#options.runtime;
+    const asked = this.view().peers.filter(({ node, isIndirect }) => isIndirect && nodes.includes(node));
+    if (this.view().outside === undefined) return;
+    this.#host.submit({ kind: "watch", nodes });
+    const end = clock.now().mono + surveyMs;
+    const isKnown = ({ node, suspected, isIndirect, rttMs }: PeerView): boolean =>
+      suspected || !isIndirect && rttMs !== null || asked.every((peer) => peer.node !== node);
+    await until(
+      clock,
+      this.#host,
+      surveyPollMs,
+      () => clock.now().mono >= end || this.view().peers.every(isKnown),
+    );
+  }
+
+  /**
+   * Call when all nodes run this release. Prevents releases that would skip the newest commands from starting on this
+   * directory.
+   */
   forbidRollback(): void {
+    this.#host.submit({ kind: "release", release: "current" });
     if (!this.#host.stopped) this.#parts.journal.markLevel2().catch((error) => this.#host.crash(error));
   }
 
@@ -158,6 +186,10 @@ export class RunningNode {
     const host = this.#host;
     events.passTo(this.#journalEvents());
     this.#link = await connectPeers(this.#options, this.#linkEvents());
+    // A cluster that an earlier release has changed may use commands that need every member, while that node is down.
+    if (mayHaveOlderNodes(this.#options.topology, journal)) {
+      host.submit({ kind: "release", release: "older" });
+    }
     // The first input, which also starts the core's timers.
     host.submit({ kind: "wake" });
     const parts = { clock: this.#options.runtime.clock, core, host };
@@ -236,7 +268,7 @@ export class RunningNode {
     };
   }
 
-  #linkEvents(): LinkEvents {
+  #linkEvents(): OnDemandEvents {
     return {
       onMessage: (from, message) => {
         if (message.kind === "seek" && this.disks.onSeek(from, message)) return;
@@ -260,6 +292,8 @@ export class RunningNode {
         this.#host.submit({ kind: "unreachable", node });
       },
       onChannel: (channel) => this.requests.onChannel(channel),
+      onUse: (peer) => this.#host.submit({ kind: "watch", nodes: [peer] }),
+      isBusy: (channel) => this.requests.isBusy(channel),
       onNotice: this.#options.log,
       onRemoved: (peer) => this.#onRemoved(peer),
     };
@@ -275,6 +309,7 @@ export class RunningNode {
     if (this.#removedBy.has(peer)) return;
     this.#removedBy.add(peer);
     this.#checkpoints?.onRemoved();
+    this.#host.submit({ kind: "watch", nodes: topology.nodes.map(({ id }) => id) });
     const most = Math.floor((topology.nodes.length - 1) / 2) + 1;
     if (this.#removedBy.size === most) onFatal(removed(nameOf(topology.nodes)(self), data));
   }
@@ -329,13 +364,19 @@ export class RunningNode {
   }
 }
 
+/** Whether the cluster's configuration is stored, and this node has not seen all nodes run this release. */
+function mayHaveOlderNodes(topology: Topology | ClusterDocument, journal: Journal): boolean {
+  return "version" in topology && topology.version > 0 && !journal.hasLevel2;
+}
+
 /** Hides groups that were just removed and that the core still lists. */
 function withoutGone(view: NodeView, topology: Topology): NodeView {
   const isThere = (id: GroupId): boolean => hasGroup(topology, id);
-  if (view.groups.every(({ group }) => isThere(group))) return view;
+  if (everyGroup(view).every(({ group }) => isThere(group))) return view;
   return {
     ...view,
     groups: view.groups.filter(({ group }) => isThere(group)),
+    ...view.outside && { outside: view.outside.filter(({ group }) => isThere(group)) },
     subscriptions: view.subscriptions.filter(({ groups }) => groups.every(isThere)),
   };
 }

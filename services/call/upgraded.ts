@@ -3,13 +3,13 @@
  * command diverges permanently, so `order.ts` proposes nothing above this level.
  *
  * Nodes poll each other until all have the current level. The configuration group then records it, so it
- * remains known while nodes are down.
+ * remains known while nodes are down. Where nodes have no contact with each other, their reports replace the polls.
  *
  *   note: 16 (request) or 17 (response) u8 · the sender's level u8
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
-import type { NodeSpec } from "../../core/topology.ts";
+import { metaId, type NodeSpec } from "../../core/topology.ts";
 import type { CallOptions, Kv } from "../api.ts";
 import { currentLevel, type Level } from "./command_levels.ts";
 import type { Orderer } from "../replica/orderer.ts";
@@ -144,13 +144,13 @@ export class Upgraded {
     return false;
   }
 
-  /** Adopts the recorded levels, and records those that all nodes have. */
-  async #raise(options: CallOptions): Promise<void> {
+  /** Adopts the recorded levels and, if `records`, records those that all nodes have. */
+  async #raise(options: CallOptions, records = true): Promise<void> {
     const cluster = this.#cluster!;
     for (const [level, key] of keys) {
       if (this.#recorded >= level) continue;
       if (await cluster.get(key, { ...options, consistency: "local" }) === null) {
-        if (!this.reached(level) && this.#below(level).length > 0) return;
+        if (!records || !this.reached(level) && this.#below(level).length > 0) return;
         await cluster.put(key, String(level), options);
       }
       if (level > this.#recorded) this.#recorded = level;
@@ -167,6 +167,8 @@ export class Upgraded {
 
   /** The nodes that are not known to have this level. Level 1 can also be inferred from heartbeats. */
   #below(level: Level): readonly NodeSpec[] {
+    const current = this.#orderer.currentNodes?.() ?? null;
+    if (current !== null) return this.#peers.filter(({ id }) => !current.includes(id));
     const unseen = this.#orderer.unseen?.() ?? [];
     const showsInHeartbeats = level <= 1 || this.#orderer.tell === undefined;
     return this.#peers.filter(({ id, name }) =>
@@ -205,16 +207,21 @@ export class Upgraded {
 
   async #poll(): Promise<void> {
     const timer = this.#cancelPoll;
+    const orderer = this.#orderer;
+    const isReported = (orderer.currentNodes?.() ?? null) !== null;
     try {
-      await this.#raise({});
+      // One node is enough, and all of them would have to connect to the coordinator.
+      await this.#raise({}, !isReported || orderer.coordinatorOf?.(metaId) === orderer.self);
     } catch (error) {
       // No quorum, a full disk, a closing node: the next poll tries again, and a call that needs the level reports it.
       if (!(error instanceof CarillonError)) this.#orderer.report?.(error);
     }
     // A response has started another poll in the meantime.
     if (timer !== this.#cancelPoll) return;
-    if (this.#recorded < currentLevel && !this.#closed) this.#ask();
-    this.#pollIn(this.#pollMs);
+    if (isReported) this.#wake();
+    else if (this.#recorded < currentLevel && !this.#closed) this.#ask();
+    // These polls send nothing.
+    this.#pollIn(isReported ? Math.min(this.#pollMs, 2 * pollMsMin) : this.#pollMs);
     this.#pollMs = Math.min(2 * this.#pollMs, pollMsMax);
   }
 }

@@ -111,6 +111,11 @@ export interface Orderer {
     confirmed: (position: Position) => void,
     atLeast?: Position,
   ): () => void;
+  /**
+   * Calls `found` with a position at or after every write in the group that completed before this call. The node needs no
+   * replica of the group. Returns a cancel function, like `confirm`.
+   */
+  bound?(group: GroupId, found: (position: Position) => void): () => void;
   /** Null unless too few of the group's acceptors can be reached. */
   outage?(group: GroupId): GroupOutage | null;
   /** Whether the group continues without this node, because its disk is full. */
@@ -124,6 +129,11 @@ export interface Orderer {
    * or run an earlier version.
    */
   unseen?(): readonly string[];
+  /**
+   * The nodes that are up, if all of them are known to run this release without being asked (see core/contacts.ts);
+   * otherwise null.
+   */
+  currentNodes?(): readonly NodeId[] | null;
   /** Logs an error in a callback that only reads, and so is no reason to stop the node. */
   report?(error: unknown): void;
   /** Sends a note to the services of other nodes. Delivery is best-effort, without retries. */

@@ -1,7 +1,7 @@
 /** A small seeded random generator for tests, and random messages and journal records. */
 import type { JournalRecord } from "../../core/effects.ts";
 import type { Batch, Entry } from "../../core/entry.ts";
-import type { Beat, ConsistencyProbe, Message } from "../../core/message.ts";
+import type { Beat, ConsistencyProbe, Message, Report } from "../../core/message.ts";
 import type { Position } from "../../core/position.ts";
 
 /** mulberry32: one number of state, the same in every runtime. */
@@ -106,6 +106,12 @@ export const messageKinds: readonly Message["kind"][] = [
   "answer",
   "release",
   "trace",
+  "submit",
+  "receipt",
+  "query",
+  "bound",
+  "reports",
+  "noted",
   "seek",
   "offer",
   "pull",
@@ -181,7 +187,8 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
       return {
         kind,
         incarnation: random.number(32),
-        sequence: u53(),
+        sequence: random.number(48),
+        ...(yes() ? { mode: random.pick(["dense", "neighbour", "watch", "reply"] as const) } : {}),
         sentAt: u53() / 1_000,
         echoIncarnation: random.number(32),
         echoSentAt: u53() / 1_000,
@@ -191,6 +198,25 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
         beats: many(random, 5, () => randomBeat(random)),
         probes: many(random, 3, () => randomProbe(random)),
       };
+    case "submit":
+      return { kind, group, after: u53(), batches: many(random, 4, () => randomBatch(random)) };
+    case "receipt":
+      return { kind, group, origin: u53(), sequences: many(random, 4, u53) };
+    case "bound":
+      return {
+        kind,
+        group,
+        request: u53(),
+        epoch: u53(),
+        quorum: random.number(16),
+        stamp: u53(),
+        slots: u53(),
+      };
+    case "reports":
+      return { kind, upTo: u53(), reports: many(random, 3, () => randomReport(random)) };
+    case "noted":
+      return { kind, incarnation: random.number(32), upTo: u53() };
+    case "query":
     case "ask":
       return { kind, group, request: u53() };
     case "answer":
@@ -233,6 +259,27 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
     case "note":
       return { kind, bytes: Uint8Array.from(many(random, 9, () => random.number(8))) };
   }
+}
+
+function randomReport(random: Random): Report {
+  const nodes = () => many(random, 3, () => random.number(16));
+  return {
+    node: random.number(16),
+    incarnation: random.number(32),
+    version: random.number(53),
+    hears: nodes(),
+    misses: nodes(),
+    groups: many(random, 3, () => ({
+      group: random.number(16),
+      coordinates: random.number(53),
+      epoch: random.number(32),
+      isSettled: random.chance(0.5),
+      acceptors: nodes(),
+      missing: nodes(),
+      fullest: random.number(16),
+      frontier: randomPosition(random),
+    })),
+  };
 }
 
 function randomProbe(random: Random): ConsistencyProbe {

@@ -46,6 +46,7 @@ const steps = 20_000;
 export class CoreEnv {
   readonly topology: Topology;
   now: Millis = 1_000;
+  showsReports = false;
   readonly nodes = new Map<NodeId, Node>();
   /** What has happened since the last `take`. */
   #lines: string[] = [];
@@ -311,8 +312,13 @@ export class CoreEnv {
     this.#syncAll();
     const next = this.#flight.shift() ?? this.#beats.shift();
     if (next === undefined) return false;
-    this.#arrive(next, next.message.kind !== "heartbeat");
+    this.#arrive(next, !this.#isBackground(next.message));
     return true;
+  }
+
+  /** Such messages travel only while time passes, and are not logged. */
+  #isBackground({ kind }: Message): boolean {
+    return kind === "heartbeat" || !this.showsReports && (kind === "reports" || kind === "noted");
   }
 
   #arrive({ from, to, message }: InFlight, told: boolean): void {
@@ -386,7 +392,7 @@ export class CoreEnv {
 
   #post(from: NodeId, { to, message }: Envelope): void {
     for (const node of to) {
-      (message.kind === "heartbeat" ? this.#beats : this.#flight).push({ from, to: node, message });
+      (this.#isBackground(message) ? this.#beats : this.#flight).push({ from, to: node, message });
     }
   }
 

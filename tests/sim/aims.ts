@@ -111,6 +111,8 @@ function multiGroup(plan: Plan, prng: Prng): Plan {
         leadMs: prng.pick([0, 0, 5]),
       })),
     }),
+    // These commands are not voted, as in a cluster with an earlier release.
+    denseMs: Infinity,
     work: { ...plan.work, multiGroupShare: prng.pick([0.05, 0.3, 0.9]) },
   };
 }

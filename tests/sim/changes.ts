@@ -4,7 +4,14 @@
  */
 import type { Epoch, Quorums } from "../../core/epoch.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
-import { groupById, type GroupSpec, groupsReaching, replicates, type Topology } from "../../core/topology.ts";
+import {
+  groupById,
+  type GroupSpec,
+  groupsReaching,
+  hasRole,
+  replicates,
+  type Topology,
+} from "../../core/topology.ts";
 import type { ClusterDocument } from "../../edge/cluster/document.ts";
 import { markReady } from "../../edge/cluster/learners.ts";
 import type { Host } from "./host.ts";
@@ -26,6 +33,8 @@ export class Changes {
   #version = 0;
   #isOver = false;
   readonly #wanted: GroupSpec[] = [];
+  /** Every version of every group so far. */
+  readonly #versions: GroupSpec[];
   readonly #everyMs: Millis;
   readonly #relearnEveryMs: Millis;
   readonly #replicas: Replicas;
@@ -45,6 +54,7 @@ export class Changes {
     },
   ) {
     this.#topology = plan.topology;
+    this.#versions = [...plan.topology.groups];
     this.#everyMs = plan.faultRates.changeEveryMs ?? Infinity;
     this.#relearnEveryMs = plan.faultRates.relearnEveryMs ?? Infinity;
     this.#replicas = replicas;
@@ -80,6 +90,10 @@ export class Changes {
   /** Whether the node has a replica of the group in the end, or is getting one. */
   replicates(node: NodeId, group: GroupId): boolean {
     return replicates(groupById(this.#topology, group), node);
+  }
+
+  hasHadRole(node: NodeId, group: GroupId): boolean {
+    return this.#versions.some((spec) => spec.id === group && hasRole(spec, node));
   }
 
   /** Starts no further changes. Those in progress continue. */
@@ -140,6 +154,7 @@ export class Changes {
       ...this.#topology,
       groups: this.#topology.groups.map((group) => group.id === changed.id ? changed : group),
     };
+    this.#versions.push(changed);
     const version = ++this.#version;
     for (const host of this.#hosts.values()) {
       const tell = (): void => {

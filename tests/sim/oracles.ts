@@ -120,15 +120,14 @@ export class Oracles {
   }
 
   shows(node: NodeId, view: NodeView, before: NodeView | null, disk: JournalState): void {
-    for (let i = 0; i < view.groups.length; i++) {
-      const group = view.groups[i]!;
-      const last = before?.groups[i];
+    for (const group of view.groups) {
+      const last = before?.groups.find((one) => one.group === group.group);
       const isNew = last?.voting === false;
       if (group.voting && (isNew || !this.#remembers)) {
         this.#says(node, group, disk.group(group.group), isNew && !this.#remembers ? last.promised : 0);
       }
       this.#claims.get(node)!.shows(group);
-      this.#decided(node, group, before?.groups[i]?.decided ?? 0);
+      this.#decided(node, group, last?.decided ?? 0);
       this.groups.get(group.group)!.relies(`n${node}'s frontier`, group.frontier, group.decided);
       this.#bounded(node, group);
     }

@@ -64,6 +64,8 @@ export interface Plan {
   readonly tickMs: Millis;
   readonly safetyMs: Millis;
   readonly permanentFault: PermanentFault;
+  /** Until then, the nodes behave as beside an earlier release: every member follows the log (see core/contacts.ts). */
+  readonly denseMs: Millis;
   /** Freezes messages and records, to detect a node that mutates shared values. */
   readonly freeze: boolean;
 }
@@ -96,6 +98,7 @@ export function drawPlan(seed: number, options: PlanOptions = {}): Plan {
     safetyMs: prng.range(1_000, 3_500),
     permanentFault: prng.chance(0.6) ? "none" : prng.pick(["dead", "deaf", "mute"]),
     freeze: prng.chance(0.25),
+    denseMs: prng.split("dense").pick([0, 0, 0, 500, Infinity]),
   };
   return options.aim === undefined ? plan : options.aim(plan, prng.split("aim"));
 }

@@ -9,7 +9,7 @@
 import type { Cursor, Effects, Input, Resume } from "../../core/effects.ts";
 import type { GroupId, Instance, Millis, NodeId } from "../../core/ids.ts";
 import { majority } from "../../core/quorum.ts";
-import { groupsReaching, replicates, type Topology } from "../../core/topology.ts";
+import { groupById, groupsReaching, hasRole, replicates, type Topology } from "../../core/topology.ts";
 import type { Host } from "./host.ts";
 import type { Oracles } from "./oracles.ts";
 import { behind, compareReach, resumeOf, Trims } from "./oracle/trims.ts";
@@ -177,8 +177,15 @@ export class Replicas {
     for (const { holder, groups } of holds) if (groups.length === 0) this.#holds.delete(holder);
     for (const { group, upTo } of effects.trims) {
       this.trims++;
+      // A node that leaves a group drops its copy of the log. If another needed it, `liveness` fails.
+      const hasLeft = host.view!.groups.every((view) => view.group !== group);
+      demand(
+        !hasLeft || !hasRole(groupById(topologies.at(-1)!, group), host.id),
+        "trimmed",
+        () => `n${host.id} leaves g${group}, in which it has a role`,
+      );
       // Without disks, a checkpoint may have been lost since.
-      if (this.#plan.durability !== "memory") {
+      if (this.#plan.durability !== "memory" && !hasLeft) {
         this.trimmed.trim(host.id, { group, upTo }, { topologies, isLate: !this.isKnownTo(host) });
       }
       this.#checkHolds(host, group, upTo);

@@ -108,6 +108,10 @@ export class World implements Environment {
   run(): void {
     const begin = new Prng(this.plan.seed).split("begin");
     for (const host of this.hosts.values()) this.queue.after(begin.range(0, 30), () => this.#start(host));
+    for (const host of this.plan.denseMs > 0 && this.plan.denseMs < Infinity ? this.hosts.values() : []) {
+      const upgrade = (): void => host.submit({ kind: "release", release: "current" });
+      this.queue.after(this.plan.denseMs + begin.range(0, 300), upgrade);
+    }
     this.workload.begin();
     this.replicas.begin();
     this.faults.begin();
@@ -150,8 +154,17 @@ export class World implements Environment {
       if (!this.hosts.has(node) || node === from) {
         throw new Violation("envelope", `n${from} sends ${describe(message)} to n${node}`);
       }
+      if (message.kind === "accept" || message.kind === "entries" || message.kind === "vote") {
+        this.#checkConcerned(node, message.group, () => `n${from} sends it ${describe(message)}`);
+      }
       this.network.send(from, node, message);
     }
+  }
+
+  /** The oracle `genuine`: a node hears and stores nothing of a group in which it has never had a role. */
+  #checkConcerned(node: NodeId, group: GroupId, what: () => string): void {
+    if (this.plan.denseMs > 0 || this.changes.hasHadRole(node, group)) return;
+    throw new Violation("genuine", `n${node} has no role in g${group}, but ${what()}`);
   }
 
   stepping(host: Host, input: Input): void {
@@ -184,7 +197,7 @@ export class World implements Environment {
 
   confirmed(host: Host, confirmation: Confirmation): void {
     this.note(host, () => `confirms ${confirmation.request}`);
-    this.oracles.confirmed(host.id, confirmation);
+    if (!this.workload.bounded(confirmation)) this.oracles.confirmed(host.id, confirmation);
   }
 
   ticked(host: Host, inputs: readonly Input[], effects: Effects): void {
@@ -193,6 +206,11 @@ export class World implements Environment {
       effects.sendAfterPersist.length,
     );
     if (this.#trace !== null) this.#traceEffects(host, effects);
+    for (const record of effects.records) {
+      if ("group" in record) {
+        this.#checkConcerned(host.id, record.group, () => `records ${describeRecord(record)}`);
+      }
+    }
     this.workload.ticked(host, inputs, effects);
     this.replicas.ticked(host, inputs, effects);
   }
@@ -203,6 +221,9 @@ export class World implements Environment {
 
   #start(host: Host): void {
     host.start();
+    if (this.plan.denseMs > 0) {
+      host.submit({ kind: "release", release: this.queue.now < this.plan.denseMs ? "older" : "current" });
+    }
     this.replicas.started(host);
     this.workload.started(host);
   }
@@ -228,12 +249,22 @@ export class World implements Environment {
         result.push(`${subscription.asked.size} confirmations of ${subscription.who}`);
       }
     }
-    result.push(...this.replicas.owed(isHealthy));
+    result.push(...this.replicas.owed(isHealthy), ...this.workload.boundsOwed(isHealthy));
     for (const host of this.hosts.values()) {
       if (!isHealthy(host.id)) continue;
+      for (const { group, pendingCommands } of host.view?.outside ?? []) {
+        if (pendingCommands > 0) {
+          result.push(`n${host.id} g${group}: ${pendingCommands} commands pending outside`);
+        }
+      }
       for (const view of host.view?.groups ?? []) {
         const { voters } = this.oracles.groups.get(view.group)!;
-        if (!voters.acceptors.includes(host.id) && !this.changes.replicates(host.id, view.group)) continue;
+        if (!voters.acceptors.includes(host.id) && !this.changes.replicates(host.id, view.group)) {
+          const isDue = permanentFault === "none" && host.view!.isSparse &&
+            this.changes.after(view.group, voters.number).length === 0;
+          if (isDue) result.push(`n${host.id} has not left g${view.group}`);
+          continue;
+        }
         const there = decided.get(view.group)!;
         if (view.decided < there) {
           result.push(`n${host.id} g${view.group}: decided ${view.decided} of ${there}`);

@@ -146,13 +146,16 @@ export class UdpLink implements Driver {
     });
     this.#peers.set(peer, opened);
     const connection = this.#endpoint.connectionOf(peer);
-    if (connection !== null) opened.opened(connection);
+    if (connection === null) return;
+    this.#simulateLatency(peer, connection.address);
+    opened.opened(connection);
   }
 
   forget(peer: NodeId): void {
     this.#peers.get(peer)?.close();
     this.#peers.delete(peer);
     this.#endpoint.disconnect(peer);
+    this.#pumpSoon();
   }
 
   send({ to, message }: Envelope): void {

@@ -1,0 +1,123 @@
+/**
+ * Decides which groups a node hosts (R17): those in which it votes or has a replica. It leaves a group once the others no
+ * longer need it, and keeps only a base record, so that it never forgets a promise or returns to an earlier epoch.
+ */
+import type { Context } from "./context.ts";
+import type { Directory } from "./directory.ts";
+import type { JournalRecord } from "./effects.ts";
+import { Group, type GroupNode } from "./group/group.ts";
+import type { GroupId } from "./ids.ts";
+import type { Merges } from "./merge/merges.ts";
+import { Orphans } from "./orphans.ts";
+import { allGroups, groupById, groupsOf, type GroupSpec, hasRole } from "./topology.ts";
+
+export interface HostingParts {
+  readonly groups: Map<GroupId, Group>;
+  readonly node: GroupNode;
+  readonly directory: Directory;
+  readonly merges: Merges;
+  readonly isDurable: boolean;
+}
+
+export class Hosting {
+  readonly orphans = new Orphans();
+  readonly #context: Context;
+  readonly #parts: HostingParts;
+  /** Hosted groups in which the topology gives this node no role. */
+  #leaving: Group[] = [];
+
+  constructor(context: Context, parts: HostingParts) {
+    this.#context = context;
+    this.#parts = parts;
+  }
+
+  restore(record: Extract<JournalRecord, { readonly group: GroupId }>): void {
+    const group = this.#parts.groups.get(record.group);
+    if (group) group.restart.restore(record);
+    else this.orphans.add(record, this.#context.topology);
+  }
+
+  /**
+   * Applies the topology. Before the start, the node hosts every group of which it is a member, because only its journal
+   * shows whether it still votes there.
+   */
+  configure(hasStarted: boolean): void {
+    const { topology, self, isSparse, out } = this.#context;
+    const { groups, node } = this.#parts;
+    const there = new Set(allGroups(topology).map(({ id }) => id));
+    for (const { id: group, log } of groups.values()) {
+      if (!there.has(group) && groups.delete(group)) out.trim({ group, upTo: log.last });
+    }
+    node.multiGroup.keepOnly(there);
+    for (const spec of groupsOf(topology, self)) {
+      const known = groups.get(spec.id);
+      if (known) known.epochs.configure(spec);
+      else if (!hasStarted || !isSparse || hasRole(spec, self)) this.#join(spec, hasStarted);
+    }
+    this.#leaving = isSparse
+      ? [...groups.values()].filter(({ id }) => !hasRole(groupById(topology, id), self))
+      : [];
+  }
+
+  #join(spec: GroupSpec, hasStarted: boolean): Group {
+    const { groups, node, isDurable } = this.#parts;
+    const group = new Group(spec, this.#context, node, isDurable);
+    groups.set(spec.id, group);
+    for (const record of this.orphans.take(spec.id)) group.restart.restore(record);
+    if (hasStarted) group.restored();
+    return group;
+  }
+
+  /** Call when reports have changed. A node may still be an acceptor of an epoch that its journal does not show. */
+  joinReported(): void {
+    const { topology, self } = this.#context;
+    for (const spec of topology.groups) {
+      if (spec.epoch === undefined || this.#parts.groups.has(spec.id) || !spec.members.includes(self)) {
+        continue;
+      }
+      if (this.#parts.directory.epochOf(spec.id)?.acceptors.includes(self)) {
+        this.#leaving.push(this.#join(spec, true));
+      }
+    }
+  }
+
+  /** Call before each drain. Returns whether the node has left a group. */
+  review(): boolean {
+    if (this.#leaving.length === 0) return false;
+    const left = this.#leaving.filter((group) => !this.#isNeeded(group));
+    if (left.length === 0) return false;
+    this.#leaving = this.#leaving.filter((group) => !left.includes(group));
+    for (const group of left) this.#leave(group);
+    this.#parts.node.multiGroup.keepOnly(new Set(this.#parts.groups.keys()));
+    return true;
+  }
+
+  #isNeeded(group: Group): boolean {
+    const { id, epochs, log, spec, proposer, acceptor } = group;
+    const { self, topology } = this.#context;
+    if (!proposer.isIdle || group.trimmer.isHeld) return true;
+    if ([...this.#parts.merges].some(({ groups }) => groups.includes(id))) return true;
+    // A base record would pass for a complete and durable state.
+    if (group.isAcceptor && group.isDurable && (!group.voting || acceptor.durable < log.last)) return true;
+    const own = { epoch: epochs.number, acceptors: spec.acceptors, isSettled: epochs.isSettled };
+    const reported = this.#parts.directory.epochOf(id);
+    const isLater = reported !== null &&
+      (reported.epoch > own.epoch || reported.epoch === own.epoch && !own.isSettled);
+    const { epoch, acceptors, isSettled } = isLater ? reported : own;
+    if (acceptors.includes(self)) return true;
+    // Until a quorum of the new acceptors has the log, this node may hold one of the few copies of its end.
+    const isChanging = !isSettled || epoch < (groupById(topology, id).epoch?.number ?? 0);
+    return isChanging && log.last > log.trimmed;
+  }
+
+  #leave({ id, log, acceptor, learner, trimmer, restart }: Group): void {
+    const { out, topology } = this.#context;
+    if (log.last > 0 || acceptor.promised !== 0) {
+      trimmer.cut(learner.learned);
+      const base = restart.base(learner.learned);
+      out.record(base);
+      this.orphans.add(base, topology);
+    }
+    this.#parts.groups.delete(id);
+  }
+}
