@@ -1,6 +1,6 @@
 /**
  * A client for nodes over HTTP, with the same interface as a node in this process. Given several URLs, it
- * uses one node, and fails over to the next when the request can safely be retried.
+ * uses the nearest node, and fails over to the next when the request can safely be retried.
  *
  *     const carillon = connect(["http://fra-1:4100", "http://iad-1:4100"], { token });
  *     await carillon.kv.put("user/ada", { json: { name: "Ada" } });
@@ -28,9 +28,17 @@ import { carillonWrites, consumerWrites, kvWrites, logWrites, txnWrites } from "
 import type { Admin, CarillonWithAdmin } from "./admin/api.ts";
 import { validated } from "./admin/validate.ts";
 import { RemoteAdmin } from "./client/admin.ts";
-import { replayedIn, writeOf } from "./client/idempotency.ts";
+import { replayedIn, replayedOf, writeOf } from "./client/idempotency.ts";
 import { follow } from "./client/follow.ts";
-import { contentOf, messageOf, numberOf, parseDocument, textOf } from "./client/items.ts";
+import {
+  contentOf,
+  messageOf,
+  numberOf,
+  parseDocument,
+  textOf,
+  typeHeader,
+  withContent,
+} from "./client/items.ts";
 import { callOf, documentIn, RemoteKv } from "./client/kv.ts";
 import { appendToSeveral, listLogs, RemoteLog } from "./client/log.ts";
 import { type Pass, passByFetch, type Send, sendBy } from "./client/send.ts";
@@ -54,6 +62,15 @@ export interface ConnectOptions {
   readonly quietMs?: number;
   /** Sends all requests except those given to `fetch`. Default: the platform's `fetch`. */
   readonly send?: Send;
+  /** Concurrent calls share requests. Default: true, unless `send` is given. */
+  readonly batch?: boolean;
+  /**
+   * Of several URLs, prefer a healthy node that is clearly nearer than those before it in the list. Default: true, unless
+   * `send` is given.
+   */
+  readonly nearest?: boolean;
+  /** Limit the calls in flight, and retry those that an overloaded node refuses. Default: true. */
+  readonly backOff?: boolean;
   /** Called by `close` once all requests have ended. */
   readonly onClose?: () => Promise<void>;
 }
@@ -86,13 +103,19 @@ class RemoteCarillon implements CarillonWithAdmin {
   readonly #onClose: (() => Promise<void>) | undefined;
   #closing: Promise<void> | null = null;
 
-  constructor(bases: readonly string[], { token, send, quietMs, onClose }: ConnectOptions, pass: Pass) {
+  constructor(bases: readonly string[], options: ConnectOptions, pass: Pass) {
+    const { token, send, quietMs, onClose, backOff = true } = options;
+    // A program's own transport may expect exactly one request for each call.
+    const { batch = send === undefined, nearest = send === undefined } = options;
     this.#transport = new Transport({
       urls: bases,
       send: send ?? sendBy(pass),
       pass,
       token: token ?? null,
       quietMs: checkDuration(quietMs ?? 40_000, "quietMs", { minMs: 1, maxMs: Infinity }),
+      batch,
+      nearest,
+      backOff,
     });
     this.kv = new RemoteKv(this.#transport);
     this.admin = validated(new RemoteAdmin(this.#transport));
@@ -124,15 +147,19 @@ class RemoteCarillon implements CarillonWithAdmin {
     value: Value,
     options: IdempotentOptions = {},
   ): Promise<Multicasted> {
-    const { type, bytes } = contentOf(value);
-    const reply = await this.#transport.call({
-      method: "POST",
-      path: `/v1/multicast?groups=${namesOf(groups)}`,
-      headers: type === "" ? {} : { "content-type": type },
-      body: bytes,
-      ...writeOf(options),
+    const content = contentOf(value);
+    const path = `/v1/multicast?groups=${namesOf(groups)}`;
+    // The route has its own rules for an empty list and for repeated names.
+    const isPlain = groups.length > 0 && new Set(groups).size === groups.length;
+    return await this.#transport.run({
+      item: isPlain ? withContent({ multicast: [...groups] }, content) : null,
+      bytes: path.length + content.bytes.byteLength,
+      writes: true,
+      settings: writeOf(options),
+      fromResult: (result) => ({ position: textOf(result, "position"), ...replayedOf(result) }),
+      request: () => ({ method: "POST", path, headers: typeHeader(content), body: content.bytes }),
+      fromReply: (reply) => ({ position: textOf(documentIn(reply), "position"), ...replayedIn(reply) }),
     });
-    return { position: textOf(documentIn(reply), "position"), ...replayedIn(reply) };
   }
 
   async *deliveries(
@@ -158,7 +185,7 @@ class RemoteCarillon implements CarillonWithAdmin {
   }
 
   async status(options: CallOptions = {}): Promise<ClusterStatus> {
-    const reply = await this.#transport.call({ method: "GET", path: "/v1/cluster", ...callOf(options) });
+    const reply = await this.#transport.callNow({ method: "GET", path: "/v1/cluster", ...callOf(options) });
     const document = documentIn(reply);
     textOf(document, "cluster");
     return document as unknown as ClusterStatus;

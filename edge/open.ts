@@ -59,9 +59,10 @@ export async function connectFromHere(
     await close();
     await options.onClose?.();
   };
+  const { batch = options.send === undefined, nearest = options.send === undefined } = options;
   return connect(
     urls,
-    { send: detectingTlsPorts(send, pass, neverSent), ...options, onClose },
+    { send: detectingTlsPorts(send, pass, neverSent), ...options, batch, nearest, onClose },
     detectingTlsPorts(pass, pass, neverSent),
   );
 }

@@ -217,6 +217,14 @@ export interface Runtime {
   resolve(host: string, attempt?: number): Promise<string | null>;
   /** Present only where `fetch` limits concurrent requests. */
   readonly longLived?: LongLivedRequests;
+  /** Opens a client connection. Rejects unless the server speaks HTTP/2: by prior knowledge, or with TLS by ALPN. */
+  readonly connectHttp2?: (
+    origin: string,
+    ca: string | undefined,
+    signal: AbortSignal,
+  ) => Promise<Http2Connection>;
+  /** Whether `fetch` may use a proxy that the environment names. */
+  readonly hasProxy?: () => boolean;
   readonly cryptography: Cryptography;
   /** 32 cryptographically secure random bits. */
   entropy(): number;
@@ -240,16 +248,40 @@ export function unixMillis(wall: Micros): number {
   return wallBeginsAtMs + wall / 1_000;
 }
 
+export interface ClientRequest {
+  readonly method: string;
+  readonly headers: Readonly<Record<string, string>>;
+  readonly body?: Uint8Array | string;
+  readonly signal: AbortSignal;
+}
+
+export interface ClientResponse {
+  readonly status: number;
+  /** The name may be in any case. Null if the header is absent. */
+  header(name: string): string | null;
+  /** The whole body. */
+  bytes(): Promise<Uint8Array>;
+  /** The body as it arrives. Leaving the loop ends the request. */
+  chunks(): AsyncIterable<Uint8Array>;
+  /** Ends the request without reading the body. */
+  discard(): Promise<void>;
+}
+
 /** Sends long-lived requests, never through a proxy. */
 export interface LongLivedRequests {
-  /** Whether the environment names a proxy. */
-  readonly hasProxy: boolean;
-  send(url: string, request: {
-    readonly method: string;
-    readonly headers: Readonly<Record<string, string>>;
-    readonly body?: Uint8Array | string;
-    readonly signal: AbortSignal;
-  }, ca?: string): Promise<Response>;
+  send(url: string, request: ClientRequest, ca?: string): Promise<Response>;
+}
+
+/** A client's connection to one origin, never through a proxy. It keeps the process alive only during requests. */
+export interface Http2Connection {
+  /** False once it takes no further requests. */
+  readonly isOpen: boolean;
+  /** How many concurrent requests the server accepts. */
+  readonly streamsMax: number;
+  /** Sends a request itself, or has the options with which `fetch` uses this connection. */
+  readonly via: ((path: string, request: ClientRequest) => Promise<ClientResponse>) | RequestInit;
+  /** To be called once no request is in flight. */
+  close(): void;
 }
 
 /** The options with which the runtime's `fetch` trusts a CA. */

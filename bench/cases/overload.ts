@@ -1,12 +1,13 @@
 /** Throughput, rejection latency, memory and recovery time of an overloaded cluster. */
 import { availableParallelism } from "node:os";
 import { flag, parseFlags } from "../command/flags.ts";
+import { applicationRuntimes, type Measured, startApplication } from "../load/application.ts";
 import { fill, measure, openLoad } from "../load/measure.ts";
 import type { OpenOutcome, OpenPlan, Slice } from "../load/open_worker.ts";
 import type { Work } from "../protocols/request.ts";
 import { Histogram } from "../report/histogram.ts";
 import { printLine, printTable, progress } from "../report/results.ts";
-import { count, decimal, mebibytes } from "../report/table.ts";
+import { count, decimal, mebibytes, spread } from "../report/table.ts";
 import { startCarillon } from "../systems/carillon.ts";
 import { cpuSeconds, memoryBytes, type System } from "../systems/processes.ts";
 
@@ -18,6 +19,10 @@ const options = parseFlags(
     storage: flag.storage,
     bytes: flag.count("value size", 1_024),
     clients: flag.count("closed-loop clients that determine the peak", 256),
+    via: flag.choices(["http", "library"], "the source of the load"),
+    runtime: flag.choice(applicationRuntimes, "the runtime of the library", "node"),
+    timeout: flag.count("milliseconds that the library's calls may take", 2_000),
+    rounds: flag.count("rounds with the library", 3),
     dir: flag.directory,
   },
   "Measures the peak put rate of three nodes, then offers half of it, a multiple of it, and half again, in an open loop.",
@@ -33,7 +38,35 @@ const work: Work = {
   valueBytes: options.bytes,
 };
 
-async function main(): Promise<void> {
+/** The library refuses what it could not send in time, so little of the excess reaches a node. */
+async function throughLibrary(): Promise<void> {
+  await using stack = new AsyncDisposableStack();
+  const system = stack.adopt(await startCarillon(options.dir, options.storage), (system) => system.stop());
+  const application = stack.use(await startApplication(system, options.runtime, options.bytes));
+  const closed = { operation: "put", forMs: 3_000, load: { calls: options.clients } } as const;
+  await application.run(closed);
+  const rounds: { readonly peak: Measured; readonly over: Measured }[] = [];
+  for (let round = 0; round < options.rounds; round++) {
+    const peak = await application.run(closed);
+    const load = { perSecond: peak.done * times, timeoutMs: options.timeout };
+    rounds.push({ peak, over: await application.run({ operation: "put", forMs, load }) });
+  }
+  const column = (of: (round: typeof rounds[number]) => number, format = count): string =>
+    spread(rounds.map(of), format);
+  printTable(["library", "median (range)"], [
+    ["peak/s", column(({ peak }) => peak.done)],
+    ["offered, in peaks", column(({ peak, over }) => over.offered / peak.done, decimal)],
+    ["done, % of peak", column(({ peak, over }) => over.done / peak.done * 100)],
+    ["p50 ms", column(({ over }) => over.p50Ms)],
+    ["p99 ms", column(({ over }) => over.p99Ms)],
+    ["refused/s", column(({ over }) => over.refused)],
+    ["other errors/s", column(({ over }) => over.failed)],
+    ["cores of the application at the peak", column(({ peak }) => peak.cpuSeconds / peak.seconds, decimal)],
+    ["cores of the application in overload", column(({ over }) => over.cpuSeconds / over.seconds, decimal)],
+  ]);
+}
+
+async function overHttp(): Promise<void> {
   const system = await startCarillon(options.dir, options.storage);
   try {
     await fill(system, work, keys, 64);
@@ -150,4 +183,5 @@ function recoveredMs(slices: readonly Slice[]): number {
   return at === -1 ? Infinity : at * sliceMs;
 }
 
-await main();
+if (options.via.includes("http")) await overHttp();
+if (options.via.includes("library")) await throughLibrary();

@@ -5,6 +5,7 @@
 export const cases = {
   cluster: "puts, linearizable gets and appends on three nodes, compared with etcd",
   systems: "comparison with etcd, NATS JetStream, ZooKeeper and Redis",
+  clients: "puts and gets through each system's npm client, compared with etcd and NATS",
   txn: "transactions over one and two groups, compared with puts",
   scans: "scans over HTTP, compared with a bare server",
   large: "CPU time per KB of large puts",

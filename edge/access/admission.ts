@@ -241,7 +241,7 @@ export class Admitted {
   #effects: Effects | undefined;
   #lingering = false;
   #left = false;
-  #refuseBody: (reason: AbandonedBody) => void = () => {};
+  #refuseBody: ((reason: AbandonedBody) => void) | null = null;
 
   constructor(admission: Admission, bytes: number, timeoutMs: number) {
     this.#admission = admission;
@@ -273,7 +273,7 @@ export class Admitted {
   abandon(reason: AbandonedBody): void {
     this.#admission.received(this);
     this.leave();
-    this.#refuseBody(reason);
+    this.#refuseBody?.(reason);
   }
 
   /**

@@ -2,14 +2,18 @@
 import type {
   CallOptions,
   Consumer,
+  Entry,
   IdempotentOptions,
+  Key,
   Kv,
+  KvReadOptions,
   Log,
   Txn,
   TxnResult,
 } from "../../services/api.ts";
 import { trackWrites } from "../../services/call/effects.ts";
 import { txnWrites } from "../../services/call/writes.ts";
+import { getMany } from "../../services/kv/get_many.ts";
 import { parseConsumer, parseLogName } from "../../services/log/names.ts";
 import { type Step, Steps } from "../../services/txn/steps.ts";
 import type { AdminService } from "../admin/api.ts";
@@ -76,7 +80,7 @@ const itself = (backend: Backend): ServiceCalls => backend;
 const kvOf = (backend: Backend): Kv => backend.kv;
 const adminOf = (backend: Backend): AdminService => backend.admin;
 
-const GuardedKv = guarded<Kv, []>(kvRules);
+const GuardedKvCalls = guarded<Omit<Kv, "getMany">, []>(kvRules);
 const GuardedAdmin = guarded<AdminService, []>(adminRules);
 const GuardedCalls = guarded<ServiceCalls, []>(serviceRules);
 const GuardedLogCalls = guarded<Omit<Log, "name" | "consumer">, [string]>(logRules);
@@ -108,6 +112,12 @@ class GuardedService extends GuardedCalls implements Service {
 
   txn(): ServiceTxn {
     return new GuardedTxn(this.#pipeline);
+  }
+}
+
+class GuardedKv extends GuardedKvCalls implements Kv {
+  getMany(keys: readonly Key[], options?: KvReadOptions): Promise<(Entry | null)[]> {
+    return getMany(this, keys, options);
   }
 }
 

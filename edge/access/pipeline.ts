@@ -46,6 +46,8 @@ export class Pipeline {
   admitted: Admitted | undefined;
   /** The local backend, once no step is left that could refuse, redirect or change a call. */
   cleared: Backend | null = null;
+  /** The next call has been counted towards the caller's rate, as the request that holds it. */
+  isPrepaid = false;
   readonly #stages: Stages;
   readonly #caller: Caller;
   readonly #isForwarded: boolean;
@@ -173,7 +175,8 @@ export class Pipeline {
   }
 
   #charge(): void {
-    if (!this.#isCharged && this.#caller.credential !== null) this.#stages.quotas.charge(this.#caller);
+    if (this.isPrepaid) this.isPrepaid = false;
+    else if (!this.#isCharged && this.#caller.credential !== null) this.#stages.quotas.charge(this.#caller);
   }
 
   /** Throws `forbidden`. Returns whether the caller may do everything, and nothing can narrow that. */

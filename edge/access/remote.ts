@@ -74,7 +74,9 @@ export class Remotes {
     // The longest first, because one address may be a prefix of another.
     const nodes = urls.map((address) => ({ address, base: baseOf(address) }))
       .sort((a, b) => b.base.length - a.base.length);
-    const client = connect(urls, token === null ? {} : { token }, (url, outgoing) => {
+    // The URLs are sorted by distance already, and it is for the caller's own client to back off.
+    const options = { nearest: false, backOff: false, ...token !== null && { token } };
+    const client = connect(urls, options, (url, outgoing) => {
       const { address, base } = nodes.find(({ base }) => url.startsWith(`${base}/`))!;
       const lost = lostWith?.(address);
       if (lost) return Promise.reject(lost);

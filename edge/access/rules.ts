@@ -43,7 +43,8 @@ export function waitOptionsAt(method: string): number {
   return method === "lock" ? 1 : 0;
 }
 
-export const kvRules: Rules<Kv> = {
+/** `getMany` consists of gets, which pass the boundary separately. */
+export const kvRules: Rules<Omit<Kv, "getMany">> = {
   get: (key, options) => onKey(key, readKind(options)),
   read: (key, options) => onKey(key, readKind(options)),
   put: (key) => onKey(key, "write"),

@@ -17,6 +17,7 @@ export class Session {
   readonly #pipeline: Pipeline;
   readonly #stages: Stages;
   readonly #caller: Caller;
+  readonly #isForwarded: boolean;
   readonly #changes: number;
   #interruption: CarillonError | null = null;
 
@@ -24,6 +25,7 @@ export class Session {
     this.#pipeline = new Pipeline(stages, caller, isForwarded);
     this.#stages = stages;
     this.#caller = caller;
+    this.#isForwarded = isForwarded;
     this.#changes = stages.authenticator.changes;
     this.service = guardedService(this.#pipeline);
   }
@@ -33,17 +35,24 @@ export class Session {
     return new Session(this.#stages, this.#caller, false);
   }
 
+  /** A new session for the calls inside this admitted request. Each is a request of its own, and the first replaces this one in the caller's rate. */
+  forCalls(): Session {
+    const session = new Session(this.#stages, this.#caller, this.#isForwarded);
+    session.#pipeline.isPrepaid = true;
+    return session;
+  }
+
   /** Why a signal from `whileValid` has aborted; null if none has for this reason. */
   get interruption(): CarillonError | null {
     return this.#interruption;
   }
 
-  /** Throws if the caller has been revoked, or has lost a right that the request needs, since it was authenticated. */
-  recheck(): void {
+  /** Throws if the caller has been revoked, or has lost a right that the request needs, since it was authenticated. `intent`: that of one of several concurrent calls. */
+  recheck(intent?: () => Intent): void {
     if (this.#interruption !== null) throw this.#interruption;
     const { authenticator } = this.#stages;
     if (this.#changes === authenticator.changes) return;
-    const refusal = authenticator.refusal(this.#caller, this.#pipeline.needs);
+    const refusal = authenticator.refusal(this.#caller, intent?.().needs ?? this.#pipeline.needs);
     if (refusal !== null) throw refusal;
   }
 

@@ -264,7 +264,7 @@ export class RemoteAdmin implements Admin {
     { signal, timeoutMs }: AdminOptions = {},
     expected: readonly number[] = [],
   ): Promise<FullAnswer> {
-    return this.#transport.call({ method: "GET", path, signal, timeoutMs, expected });
+    return this.#transport.callNow({ method: "GET", path, signal, timeoutMs, expected });
   }
 
   #change(
@@ -293,7 +293,9 @@ export class RemoteAdmin implements Admin {
       ...body && { body: JSON.stringify(body), headers: { "content-type": "application/json" } },
     };
     try {
-      return parse(documentIn(await this.#transport.call(carrying({ ...call, onlyReads: dryRun }, effects))));
+      return parse(
+        documentIn(await this.#transport.callNow(carrying({ ...call, onlyReads: dryRun }, effects))),
+      );
     } catch (error) {
       // The node may have applied a change whose response cannot be parsed.
       throw effects.correct(error);

@@ -6,7 +6,7 @@ import type { Closing } from "./closing.ts";
  * How much longer the client waits than the node, so that the node can report the cause of a timeout. The node's
  * timers may be a sixteenth late. `share`: the fraction of the round-trip allowance to add.
  */
-function graceFor(ms: number, share: number = 1): number {
+export function graceFor(ms: number, share: number = 1): number {
   return 250 * share + ms / 16;
 }
 

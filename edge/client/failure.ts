@@ -77,7 +77,13 @@ export function failureOf(
 
 /** Returns the error that a problem document describes, or null if the text is not a node's problem document. */
 export function problemOf(text: string, write: boolean): CarillonError | null {
-  const document = documentOf(text);
+  return errorOfProblem(documentOf(text), write);
+}
+
+export function errorOfProblem(
+  document: Readonly<Record<string, unknown>>,
+  write: boolean,
+): CarillonError | null {
   const { code, detail, outcome, retryable, retryAfterMs } = document;
   if (typeof code !== "string" || !Object.hasOwn(known, code)) return null;
   const told: Outcome = outcome === "none" || outcome === "applied" ? outcome : write ? "unknown" : "none";
@@ -163,4 +169,40 @@ export function reasonOf(error: unknown): string {
   if (code === "NOT_SENT") return reason.message;
   if (neverSent(error)) return "no server is listening";
   return typeof code === "string" && code !== "" ? code : reason.message.split("\n")[0]!;
+}
+
+/** A node did not respond in time. */
+export class NoResponse extends CarillonError {
+  constructor(url: string, ms: number, outcome: Outcome, cause?: unknown) {
+    const message = `Cannot wait longer for ${url}: no response in ${ms} ms`;
+    super("timeout", message, { outcome, retryable: true, cause });
+  }
+}
+
+export function closed(outcome: Outcome): CarillonError {
+  return new CarillonError("closed", "Cannot finish this request: this client has been closed", { outcome });
+}
+
+export function unreachable(url: string, cause: unknown, unknown: boolean): CarillonError {
+  const tls = tlsFailureOf(cause);
+  return new CarillonError("unreachable", `Cannot reach ${url}: ${reasonOf(cause)}`, {
+    outcome: unknown ? "unknown" : "none",
+    retryable: true,
+    ...tls && { facts: { tls } },
+    cause,
+  });
+}
+
+/** For a response that lacks `Carillon-Position`, which every node sends. */
+export function foreign(url: string, write: boolean): CarillonError {
+  return new CarillonError("internal", `Cannot use the response of ${url}: it is not from a Carillon node`, {
+    outcome: write ? "unknown" : "none",
+  });
+}
+
+export function cancelled(outcome: Outcome, cause: unknown): CarillonError {
+  return new CarillonError("cancelled", "Cannot finish this request: the caller has cancelled it", {
+    outcome,
+    cause,
+  });
 }

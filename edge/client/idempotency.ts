@@ -5,7 +5,7 @@ import { parseIdempotencyKey, replayed } from "../../services/call/idempotency.t
 import { OverwrittenEntry } from "../../services/kv/overwritten.ts";
 import { type Document, entryOfDocument } from "./items.ts";
 import { inBrowser, newIdempotencyKey } from "./platform.ts";
-import type { Call, FullAnswer } from "./transport.ts";
+import type { CallSettings, FullAnswer } from "./call.ts";
 
 /**
  * Returns the request options of a write. Browsers may resend any request, so there a write always gets an
@@ -13,7 +13,7 @@ import type { Call, FullAnswer } from "./transport.ts";
  */
 export function writeOf(
   options: IdempotentOptions,
-): Pick<Call, "signal" | "timeoutMs" | "strict" | "idempotencyKey"> {
+): CallSettings {
   const { signal, timeoutMs, strict, idempotencyKey } = options;
   const given = idempotencyKey ?? (inBrowser ? newIdempotencyKey() : undefined);
   const key = given === undefined ? undefined : parseIdempotencyKey(given);
@@ -23,6 +23,11 @@ export function writeOf(
 /** `replayed: true` for the result of a write, if the node had applied it before. */
 export function replayedIn(reply: FullAnswer): { readonly replayed?: true } {
   return replayed(reply.header("idempotent-replayed") === "true" ? { replayed: true } : {});
+}
+
+/** The same for a result in a batch. */
+export function replayedOf(result: Document): { readonly replayed?: true } {
+  return result.replayed === true ? { replayed: true } : {};
 }
 
 /** Returns the entry that a failed condition found. A replayed result may have only its version, not its value. */

@@ -5,6 +5,7 @@ import { widestServiceLimits } from "../../services/limits.ts";
 import { parseValue, Reading } from "../../services/call/values.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
+import { mediaType } from "../formats/content_type.ts";
 import { fromBase64, toBase64, utf8OrNull } from "../../services/memory/text.ts";
 
 /** A JSON object from a node. Its fields have to be checked before they are used. */
@@ -16,6 +17,20 @@ const utf8 = new TextEncoder();
 /** The bytes and type of a value. Throws the same errors as the embedded API, before anything is sent. */
 export function contentOf(value: Value): Content {
   return parseValue(value, cbor, widestServiceLimits);
+}
+
+export function typeHeader({ type }: Content): Record<string, string> {
+  return type === "" ? {} : { "content-type": type };
+}
+
+/** Adds a value to an item of a batch. Its type becomes what a node makes of the header `Content-Type`. */
+export function withContent(
+  item: Record<string, unknown>,
+  { type, bytes }: Content,
+): Record<string, unknown> {
+  item.bytes = bytes;
+  if (type !== "" && mediaType(type) !== "application/x-www-form-urlencoded") item.type = type.trim();
+  return item;
 }
 
 /** Builds an entry from a response's body and headers. */
@@ -128,8 +143,10 @@ export function malformed(why: string): never {
   throw new CarillonError("internal", `Cannot use the response: ${why}; is this the URL of a Carillon node?`);
 }
 
-function contentOfDocument(document: Document): Content {
+export function contentOfDocument(document: Document): Content {
   const type = typeof document.type === "string" ? document.type : "";
+  // A view would keep the whole response in memory.
+  if (document.bytes instanceof Uint8Array) return { type, bytes: document.bytes.slice() };
   if (typeof document.text === "string") return { type, bytes: utf8.encode(document.text) };
   if (typeof document.base64 === "string") return { type, bytes: bytesOf64(document.base64) };
   // A scan with `keysOnly` has no values.

@@ -1,4 +1,4 @@
-/** The key-value store over HTTP. Most calls are one request. */
+/** The key-value store over HTTP. Calls on one key can share a batch; most others are one request. */
 import type {
   Added,
   CallOptions,
@@ -33,6 +33,8 @@ import { parseAfter } from "../../services/call/parse.ts";
 import { carrying, effectsOf } from "../../services/call/effects.ts";
 import { requiredVersion } from "../../services/kv/condition.ts";
 import { parseBound, parseErased, parseKey, parseRange } from "../../services/machines/keys.ts";
+import { getMany } from "../../services/kv/get_many.ts";
+import type { Content } from "../../services/memory/content.ts";
 import { takeLock } from "../../services/kv/lock.ts";
 import { binaryText, toBase64Url } from "../../services/memory/text.ts";
 import {
@@ -44,13 +46,15 @@ import {
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { later } from "../timer.ts";
 import { parseOperand } from "../../services/machines/txn/numbers.ts";
-import { foundEntry, replayedIn, writeOf } from "./idempotency.ts";
-import { expiryOf, ttlHeader } from "./ttl.ts";
+import { foundEntry, replayedIn, replayedOf, writeOf } from "./idempotency.ts";
+import { expiryOf, ttlHeader, withTtl } from "./ttl.ts";
 import { remoteWatch } from "./watch.ts";
 import {
   asDocument,
   contentOf,
+  contentOfDocument,
   countedIn,
+  type Document,
   documentsOf,
   entryOf,
   entryOfDocument,
@@ -60,6 +64,8 @@ import {
   numberOf,
   parseDocument,
   textOf,
+  typeHeader,
+  withContent,
 } from "./items.ts";
 import { newIdempotencyKey } from "./platform.ts";
 import type { FullAnswer, Transport } from "./transport.ts";
@@ -73,105 +79,150 @@ export class RemoteKv implements Kv {
     this.#transport = transport;
   }
 
-  async get(key: Key, options: KvReadOptions = {}): Promise<Entry | null> {
-    return (await this.read(key, options)).entry;
+  get(key: Key, options: KvReadOptions = {}): Promise<Entry | null> {
+    return this.#read(key, options, (entry) => entry);
   }
 
-  async read(
+  getMany(keys: readonly Key[], options?: KvReadOptions): Promise<(Entry | null)[]> {
+    return getMany(this, keys, options);
+  }
+
+  read(
     key: Key,
     options: KvReadOptions = {},
   ): Promise<{ readonly entry: Entry | null; readonly position: string }> {
-    const binary = parseKey(key, keyBytesMax);
-    const { path, headers } = readRequest(pathOf(binary), options);
-    const reply = await this.#transport.call({
-      method: "GET",
-      path,
-      headers,
-      ...callOf(options),
-      expected: [404],
-    });
-    const position = positionOf(reply);
-    if (reply.status === 404) {
-      // A missing key is reported with a position. A 404 without one means an unknown route.
-      if (documentIn(reply).position === undefined) malformed("there is no such route");
-      return { entry: null, position };
-    }
-    const content = { type: typeOf(reply), bytes: reply.bytes };
-    const { expiresAtMs } = expiryOf(reply);
-    const version = versionOf(reply);
-    return {
-      entry: entryOf(binaryText(binary), binaryBytes(binary), version, content, expiresAtMs),
-      position,
-    };
+    return this.#read(key, options, (entry, position) => ({ entry, position }));
   }
 
-  async put(key: Key, value: Value, options: WriteOptions & LastingOptions = {}): Promise<WriteResult> {
-    return await this.#put(key, value, conditionOf(requiredVersion(options)), options);
+  async #read<T>(
+    key: Key,
+    options: KvReadOptions,
+    resultOf: (entry: Entry | null, position: string) => T,
+  ): Promise<T> {
+    const binary = parseKey(key, keyBytesMax);
+    const { consistency, after, at } = options;
+    const item: Record<string, unknown> = { get: itemKey(key) };
+    if (consistency !== undefined) item.consistency = consistency;
+    if (consistency === "session" && after !== undefined) item.after = after;
+    if (at !== undefined) item.at = at;
+    const found = (version: string, { type, bytes }: Content, expiresAtMs: number | undefined): Entry => {
+      // A node sends this type for a value that has none.
+      const content = { type: type === "application/octet-stream" ? "" : type, bytes };
+      return entryOf(binaryText(binary), binaryBytes(binary), version, content, expiresAtMs);
+    };
+    return await this.#transport.run({
+      item,
+      bytes: binary.length,
+      writes: false,
+      settings: callOf(options),
+      fromResult(result) {
+        const position = textOf(result, "position");
+        if (result.entry === null) return resultOf(null, position);
+        const entry = asDocument(result.entry);
+        return resultOf(found(textOf(entry, "version"), contentOfDocument(entry), expiryIn(entry)), position);
+      },
+      request: () => ({ method: "GET", ...readRequest(pathOf(binary), item), expected: [404] }),
+      fromReply(reply) {
+        const position = positionOf(reply);
+        if (reply.status === 404) {
+          // A missing key is reported with a position. A 404 without one means an unknown route.
+          if (documentIn(reply).position === undefined) malformed("there is no such route");
+          return resultOf(null, position);
+        }
+        const content = { type: reply.header("content-type") ?? "", bytes: reply.bytes };
+        return resultOf(found(versionOf(reply), content, expiryOf(reply).expiresAtMs), position);
+      },
+    });
+  }
+
+  put(key: Key, value: Value, options: WriteOptions & LastingOptions = {}): Promise<WriteResult> {
+    return this.#put("put", key, value, options);
   }
 
   insert(key: Key, value: Value, options: LastingOptions = {}): Promise<WriteResult> {
-    return this.#put(key, value, { "if-none-match": "*" }, options);
+    return this.#put("insert", key, value, options);
   }
 
   update(key: Key, value: Value, options: LastingOptions = {}): Promise<WriteResult> {
-    return this.#put(key, value, { "if-match": "*" }, options);
+    return this.#put("update", key, value, options);
   }
 
   async add(prefix: Key, value: Value, options: LastingOptions = {}): Promise<Added> {
-    const { type, bytes } = contentOf(value);
-    const reply = await this.#transport.call({
-      method: "POST",
-      path: `/v1/add?${rangeQuery({ prefix }, ["prefix"])}`,
-      headers: { ...(type === "" ? {} : { "content-type": type }), ...ttlHeader(options.ttlMs) },
-      body: bytes,
-      ...writeOf(options),
-    });
-    const document = documentIn(reply);
-    const expiresAtMs = expiryIn(document);
-    return {
+    const content = contentOf(value);
+    const path = `/v1/add?${rangeQuery({ prefix }, ["prefix"])}`;
+    const ttl = ttlHeader(options.ttlMs);
+    const added = (document: Document): Added => ({
       ...keyIn(document),
       version: textOf(document, "version"),
-      ...(expiresAtMs === undefined ? {} : { expiresAtMs }),
-      ...replayedIn(reply),
-    };
+      ...expiryField(document),
+    });
+    return await this.#transport.run({
+      item: withTtl(withContent({ add: itemKey(prefix) }, content), ttl),
+      bytes: path.length + content.bytes.byteLength,
+      writes: true,
+      settings: writeOf(options),
+      fromResult: (result) => ({ ...added(result), ...replayedOf(result) }),
+      request: () => ({
+        method: "POST",
+        path,
+        headers: { ...typeHeader(content), ...ttl },
+        body: content.bytes,
+      }),
+      fromReply: (reply) => ({ ...added(documentIn(reply)), ...replayedIn(reply) }),
+    });
   }
 
   async increment(key: Key, by: number | bigint = 1, options: LastingOptions = {}): Promise<Incremented> {
-    parseKey(key, keyBytesMax);
-    const query = rangeQuery({ key }, ["key"]);
-    query.set("by", String(parseOperand(by)));
-    const reply = await this.#transport.call({
-      method: "POST",
-      path: `/v1/increment?${query}`,
-      headers: ttlHeader(options.ttlMs),
-      ...writeOf(options),
+    const { length } = parseKey(key, keyBytesMax);
+    const [target, operand, ttl] = [itemKey(key), parseOperand(by), ttlHeader(options.ttlMs)];
+    const counted = (document: Document): Incremented => ({
+      ...countedIn(document),
+      version: textOf(document, "version"),
     });
-    const document = documentIn(reply);
-    return { ...countedIn(document), version: textOf(document, "version"), ...replayedIn(reply) };
+    return await this.#transport.run({
+      item: withTtl({ increment: target, by: operand }, ttl),
+      bytes: length,
+      writes: true,
+      settings: writeOf(options),
+      fromResult: (result) => ({ ...counted(result), ...replayedOf(result) }),
+      request() {
+        const query = rangeQuery({ key: target }, ["key"]);
+        query.set("by", String(operand));
+        return { method: "POST", path: `/v1/increment?${query}`, headers: ttl };
+      },
+      fromReply: (reply) => ({ ...counted(documentIn(reply)), ...replayedIn(reply) }),
+    });
   }
 
   async renew(key: Key, version: Version, ttlMs: number, options: CallOptions = {}): Promise<RenewResult> {
     refuseIdempotencyKey(options, "renew", whyIdempotent);
-    parseKey(key, keyBytesMax);
+    const { length } = parseKey(key, keyBytesMax);
     // Without this, an undefined version would renew whatever entry the key has.
     parseAfter(version);
-    const reply = await this.#transport.call({
-      method: "POST",
-      path: `/v1/renew?${rangeQuery({ key }, ["key"])}`,
-      headers: { ...conditionOf(version), ...ttlHeader(ttlMs), prefer: "return=representation" },
-      ...callOf(options),
-      expected: [412],
-    });
-    if (reply.status === 412) return failedCondition(reply);
-    const document = documentIn(reply);
-    const expiresAtMs = expiryIn(document);
-    return {
+    const [target, ttl] = [itemKey(key), ttlHeader(ttlMs)];
+    const renewed = (document: Document): RenewResult => ({
       ok: true,
       // Earlier releases do not send `renewed`.
-      renewed: expiresAtMs !== undefined,
+      renewed: document.expiresAtMs !== undefined,
       position: textOf(document, "position"),
-      ...(expiresAtMs === undefined ? {} : { expiresAtMs }),
-    };
+      ...expiryField(document),
+    });
+    return await this.#transport.run({
+      item: withTtl({ renew: target, version }, ttl),
+      bytes: length,
+      writes: true,
+      // A lock is lost if its renewal waits.
+      isUrgent: true,
+      settings: callOf(options),
+      fromResult: (result) => result.ok === false ? refusedResult(result) : renewed(result),
+      request: () => ({
+        method: "POST",
+        path: `/v1/renew?${rangeQuery({ key: target }, ["key"])}`,
+        headers: { ...conditionOf(version), ...ttl, prefer: "return=representation" },
+        expected: [412],
+      }),
+      fromReply: (reply) => reply.status === 412 ? failedCondition(reply) : renewed(documentIn(reply)),
+    });
   }
 
   async deleteRange(range: DeletedRange, options: CallOptions = {}): Promise<RangeDeleted> {
@@ -195,20 +246,32 @@ export class RemoteKv implements Kv {
     if (version === null) return await this.#deleteNothing(key, options);
     // With "If-Match: *", the node returns 412 if there was no entry, which determines `existed`.
     const headers = version === undefined ? { "if-match": "*" } : conditionOf(version);
-    const path = pathOf(parseKey(key, keyBytesMax));
-    const reply = await this.#transport.call({
-      method: "DELETE",
-      path,
-      headers: { ...headers, prefer: "return=representation" },
-      ...writeOf(options),
-      expected: [412],
+    const binary = parseKey(key, keyBytesMax);
+    return await this.#transport.run<DeleteResult>({
+      item: { delete: itemKey(key), ...version !== undefined && { ifVersion: version } },
+      bytes: binary.length,
+      writes: true,
+      settings: writeOf(options),
+      fromResult(result) {
+        if (result.ok === false) return refusedResult(result);
+        const position = textOf(result, "position");
+        return { ok: true, position, existed: result.existed === true, ...replayedOf(result) };
+      },
+      request: () => ({
+        method: "DELETE",
+        path: pathOf(binary),
+        headers: { ...headers, prefer: "return=representation" },
+        expected: [412],
+      }),
+      fromReply(reply) {
+        if (reply.status !== 412) {
+          return { ok: true, position: positionOf(reply), existed: true, ...replayedIn(reply) };
+        }
+        const refused = failedCondition(reply);
+        if (refused.current !== null || version !== undefined) return refused;
+        return { ok: true, position: refused.position, existed: false, ...replayedIn(reply) };
+      },
     });
-    if (reply.status !== 412) {
-      return { ok: true, position: positionOf(reply), existed: true, ...replayedIn(reply) };
-    }
-    const refused = failedCondition(reply);
-    if (refused.current !== null || version !== undefined) return refused;
-    return { ok: true, position: refused.position, existed: false, ...replayedIn(reply) };
   }
 
   async scan(options: ScanOptions = {}): Promise<Page> {
@@ -256,37 +319,36 @@ export class RemoteKv implements Kv {
   }
 
   async #put(
+    verb: "put" | "insert" | "update",
     key: Key,
     value: Value,
-    condition: Record<string, string>,
-    options: LastingOptions,
+    options: WriteOptions & LastingOptions,
   ): Promise<WriteResult> {
-    const path = pathOf(parseKey(key, keyBytesMax));
-    const { type, bytes } = contentOf(value);
-    const headers = {
-      ...condition,
-      ...(type === "" ? {} : { "content-type": type }),
-      ...ttlHeader(options.ttlMs),
-      prefer: "return=representation",
-    };
-    const reply = await this.#transport.call({
-      method: "PUT",
-      path,
-      headers,
-      body: bytes,
-      ...writeOf(options),
-      expected: [412],
+    const ifVersion = verb === "put" ? requiredVersion(options) : undefined;
+    const condition = verb === "update"
+      ? { "if-match": "*" }
+      : conditionOf(verb === "put" ? ifVersion : null);
+    const binary = parseKey(key, keyBytesMax);
+    const content = contentOf(value);
+    const ttl = ttlHeader(options.ttlMs);
+    const item: Record<string, unknown> = {};
+    item[verb] = itemKey(key);
+    if (ifVersion !== undefined) item.ifVersion = ifVersion;
+    return await this.#transport.run({
+      item: withTtl(withContent(item, content), ttl),
+      bytes: binary.length + content.bytes.byteLength,
+      writes: true,
+      settings: writeOf(options),
+      fromResult: writeResult,
+      request: () => ({
+        method: "PUT",
+        path: pathOf(binary),
+        headers: { ...condition, ...typeHeader(content), ...ttl, prefer: "return=representation" },
+        body: content.bytes,
+        expected: [412],
+      }),
+      fromReply: writeReply,
     });
-    if (reply.status !== 412) {
-      return {
-        ok: true,
-        version: versionOf(reply),
-        created: reply.status === 201,
-        ...expiryOf(reply),
-        ...replayedIn(reply),
-      };
-    }
-    return failedCondition(reply);
   }
 
   /** Deletes only if there is no entry. That never changes anything, so a read is enough. */
@@ -314,12 +376,12 @@ function rangeQuery<Name extends "key" | "prefix" | "start" | "end">(
 
 /** Returns the request options that all calls share. */
 export function callOf(options: CallOptions): CallOptions {
-  return {
-    ...carrying({}, effectsOf(options)),
-    ...(options.signal === undefined ? {} : { signal: options.signal }),
-    ...(options.timeoutMs === undefined ? {} : { timeoutMs: options.timeoutMs }),
-    ...(options.strict === undefined ? {} : { strict: options.strict }),
-  };
+  const { signal, timeoutMs, strict } = options;
+  const shared: { -readonly [Name in keyof CallOptions]: CallOptions[Name] } = {};
+  if (signal !== undefined) shared.signal = signal;
+  if (timeoutMs !== undefined) shared.timeoutMs = timeoutMs;
+  if (strict !== undefined) shared.strict = strict;
+  return carrying(shared, effectsOf(options));
 }
 
 /** Adds the read options to the query. A session's position is sent in the header `Carillon-Position`. */
@@ -360,19 +422,39 @@ function conditionOf(ifVersion: string | null | undefined): Record<string, strin
     : { "if-match": `"${formatPosition(parseAfter(ifVersion))}"` };
 }
 
+/** The caller may reuse its array while the call waits. */
+function itemKey(key: Key): Key {
+  return typeof key === "string" ? key : new Uint8Array(key);
+}
+
+function writeResult(result: Document): WriteResult {
+  if (result.ok === false) return refusedResult(result);
+  const written = { ok: true, version: textOf(result, "version"), created: result.created === true } as const;
+  const isPlain = result.expiresAtMs === undefined && result.replayed === undefined;
+  return isPlain ? written : { ...written, ...expiryField(result), ...replayedOf(result) };
+}
+
+function writeReply(reply: FullAnswer): WriteResult {
+  if (reply.status === 412) return failedCondition(reply);
+  const created = reply.status === 201;
+  return { ok: true, version: versionOf(reply), created, ...expiryOf(reply), ...replayedIn(reply) };
+}
+
+function expiryField(document: Document): { readonly expiresAtMs?: number } {
+  const expiresAtMs = expiryIn(document);
+  return expiresAtMs === undefined ? {} : { expiresAtMs };
+}
+
+function refusedResult(result: Document): Refused {
+  const current = result.current === null ? null : foundEntry(asDocument(result.current));
+  return { ok: false, current, position: textOf(result, "position"), ...replayedOf(result) };
+}
+
 function failedCondition(reply: FullAnswer): Refused {
-  const document = documentIn(reply);
-  const current = document.current === null ? null : foundEntry(asDocument(document.current));
-  return { ok: false, current, position: textOf(document, "position"), ...replayedIn(reply) };
+  return { ...refusedResult(documentIn(reply)), ...replayedIn(reply) };
 }
 
 function versionOf(reply: FullAnswer): string {
   const tag = /^(?:W\/)?"([^"]+)"$/.exec(reply.header("etag") ?? "");
   return tag?.[1] ?? malformed("it has no ETag");
-}
-
-/** "" for the type that a node sends when the value has none. */
-function typeOf(reply: FullAnswer): string {
-  const type = reply.header("content-type") ?? "";
-  return type === "application/octet-stream" ? "" : type;
 }

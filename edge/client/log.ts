@@ -30,7 +30,7 @@ import { parseOffset } from "../../services/log/offsets.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { consume } from "../../services/queue/consume.ts";
 import { parseDelay } from "../../services/queue/times.ts";
-import { replayedIn, writeOf } from "./idempotency.ts";
+import { replayedIn, replayedOf, writeOf } from "./idempotency.ts";
 import { follow } from "./follow.ts";
 import {
   contentOf,
@@ -41,6 +41,8 @@ import {
   parseDocument,
   recordOf,
   textOf,
+  typeHeader,
+  withContent,
 } from "./items.ts";
 import { callOf, documentIn, positionOf, readRequest } from "./kv.ts";
 import { later } from "../timer.ts";
@@ -126,14 +128,12 @@ export class RemoteLog implements Log {
     if (notAlone.test(content.type) || options.appendedAtMs !== undefined) {
       return await this.appendAll([content], options);
     }
-    return await this.#append({
-      body: content.bytes,
-      headers: content.type === "" ? {} : { "content-type": content.type },
-    }, options);
+    const item = withContent({ append: this.name }, content);
+    return await this.#append({ body: content.bytes, headers: typeHeader(content) }, item, options);
   }
 
   async appendAll(values: readonly Value[], options: AppendOptions = {}): Promise<AppendResult> {
-    return await this.#append(batchOf(values.map(contentOf), options.appendedAtMs), options);
+    return await this.#append(batchOf(values.map(contentOf), options.appendedAtMs), null, options);
   }
 
   async read(options: LogReadOptions = {}): Promise<LogPage> {
@@ -238,33 +238,51 @@ export class RemoteLog implements Log {
     return { offset: Math.max(first, next - Number(back[1])), generation };
   }
 
+  /** `item`: the same append in a batch, if it is one record. */
   async #append(
     { body, headers }: { readonly body: Uint8Array | string; readonly headers: Record<string, string> },
+    item: Record<string, unknown> | null,
     options: AppendOptions,
   ): Promise<AppendResult> {
-    const condition: Record<string, string> = options.expect === undefined
-      ? {}
-      : { "carillon-expect-offset": String(options.expect) };
+    const { expect, generation } = options;
     const delayMs = parseDelay(options.delayMs, "delayMs");
-    const reply = await this.#transport.call({
-      method: "POST",
-      path: `${this.#path}/records${delayMs === 0 ? "" : `?delay=${delayMs}ms`}`,
-      headers: { ...headers, ...condition, ...generationHeaders(options.generation) },
-      body,
-      ...writeOf(options),
-      expected: [412],
-    });
-    const document = documentIn(reply);
-    if (reply.status === 412) {
-      return {
-        ok: false,
-        next: numberOf(document, "next"),
-        position: positionOf(reply),
+    // A header also takes a number that JavaScript code passes as text.
+    const isTyped = [expect, generation].every((given) => given === undefined || typeof given === "number");
+    return await this.#transport.run<AppendResult>({
+      item: item === null || !isTyped ? null : {
+        ...item,
+        ...expect !== undefined && { expect },
+        ...generation !== undefined && { generation },
+        ...delayMs !== 0 && { delay: `${delayMs}ms` },
+      },
+      bytes: body.length,
+      writes: true,
+      settings: writeOf(options),
+      fromResult: (result) => ({
+        ...appendResult(result.ok !== false, result, textOf(result, "position")),
+        ...replayedOf(result),
+      }),
+      request: () => ({
+        method: "POST",
+        path: `${this.#path}/records${delayMs === 0 ? "" : `?delay=${delayMs}ms`}`,
+        headers: {
+          ...headers,
+          ...expect !== undefined && { "carillon-expect-offset": String(expect) },
+          ...generationHeaders(generation),
+        },
+        body,
+        expected: [412],
+      }),
+      fromReply: (reply) => ({
+        ...appendResult(reply.status !== 412, documentIn(reply), positionOf(reply)),
         ...replayedIn(reply),
-      };
-    }
-    return { ok: true, ...appendedOf(document, positionOf(reply)), ...replayedIn(reply) };
+      }),
+    });
   }
+}
+
+function appendResult(ok: boolean, document: Document, position: string): AppendResult {
+  return ok ? { ok, ...appendedOf(document, position) } : { ok, next: numberOf(document, "next"), position };
 }
 
 /** Appends one batch to several logs. */

@@ -1,25 +1,10 @@
 /** One HTTP request and its response, sent with the platform's `fetch` or, on Node, with undici. */
+import type { ClientRequest, ClientResponse } from "../runtime.ts";
 import { sentOnce } from "./send_once.ts";
 import { inBrowser } from "./platform.ts";
 
-export interface Outgoing {
-  readonly method: string;
-  readonly headers: Readonly<Record<string, string>>;
-  readonly body?: Uint8Array | string;
-  readonly signal: AbortSignal;
-}
-
-export interface Answer {
-  readonly status: number;
-  /** The name may be in any case. Null if the header is absent. */
-  header(name: string): string | null;
-  /** The whole body. */
-  bytes(): Promise<Uint8Array>;
-  /** The body as it arrives. Leaving the loop ends the request. */
-  chunks(): AsyncIterable<Uint8Array>;
-  /** Ends the request without reading the body. */
-  discard(): Promise<void>;
-}
+export type Outgoing = ClientRequest;
+export type Answer = ClientResponse;
 
 export type Send = (url: string, outgoing: Outgoing) => Promise<Answer>;
 

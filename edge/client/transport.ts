@@ -1,53 +1,37 @@
-/**
- * Sends requests to one of several nodes, and fails over to the next when a retry is safe. A read is retried after
- * any network failure. A write is retried only if it was certainly not applied, or if it has an idempotency key.
- */
-import { CarillonError, type Outcome } from "../../core/errors.ts";
+/** Sends requests to one of several nodes, and fails over to the next when `attempts.ts` allows a retry. */
+import { CarillonError } from "../../core/errors.ts";
 import { Activities } from "../../services/call/activities.ts";
-import { effectsOf, withOutcome } from "../../services/call/effects.ts";
+import { effectsOf } from "../../services/call/effects.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import { isAmbiguous, pathOf } from "../formats/path.ts";
 import { warnOnce } from "../warnings/check.ts";
+import { Attempts } from "./attempts.ts";
+import { type Call, defaultTimeoutMs, type FullAnswer, type Operation, timeoutOf, writes } from "./call.ts";
 import { Closing } from "./closing.ts";
 import { Deadline, Share } from "./deadline.ts";
-import { failureOf, neverSent, reasonOf } from "./failure.ts";
+import {
+  cancelled,
+  closed,
+  failureOf,
+  foreign,
+  neverSent,
+  NoResponse,
+  reasonOf,
+  unreachable,
+} from "./failure.ts";
+import { malformed } from "./items.ts";
+import { Nearest } from "./nearest.ts";
 import { forNode } from "./next_hop.ts";
+import { type Node, Nodes } from "./nodes.ts";
 import { passUntil } from "./passing.ts";
 import { pause } from "./pause.ts";
+import { Scheduler } from "./scheduler.ts";
 import type { Answer, Pass, Send } from "./send.ts";
-import { tlsFailureOf } from "./tls_failure.ts";
+import { Throttle } from "./throttle.ts";
 
-export interface Call {
-  readonly method: "GET" | "PUT" | "POST" | "DELETE";
-  /** The path from `/v1` on, with the query. */
-  readonly path: string;
-  readonly headers?: Readonly<Record<string, string>>;
-  readonly body?: Uint8Array | string;
-  readonly signal?: AbortSignal | undefined;
-  readonly timeoutMs?: number | undefined;
-  readonly strict?: boolean | undefined;
-  /** The request changes nothing, whatever its method. */
-  readonly onlyReads?: boolean;
-  /** The duration of a long poll. It is added to the timeout. */
-  readonly waitMs?: number | undefined;
-  /** With this key, a write may be retried even if its outcome is unknown. */
-  readonly idempotencyKey?: string | undefined;
-  /** Error statuses that the caller handles itself. */
-  readonly expected?: readonly number[];
-}
+export type { Call, FullAnswer };
 
-/** A response whose whole body has been read. */
-export interface FullAnswer {
-  readonly status: number;
-  readonly bytes: Uint8Array;
-  header(name: string): string | null;
-}
-
-const defaultTimeoutMs = 10_000;
-/** The back-off once every node has been tried. It doubles with each attempt, up to `pauseMsMax`. */
-const pauseMs = 20;
-const pauseMsMax = 500;
-
+/** The options of the same names in `ConnectOptions` are off by default here. */
 export interface TransportOptions {
   readonly urls: readonly string[];
   readonly send: Send;
@@ -55,44 +39,92 @@ export interface TransportOptions {
   readonly token: string | null;
   /** A stream that receives nothing for this long, not even a heartbeat, is considered broken. */
   readonly quietMs: number;
+  readonly batch?: boolean;
+  readonly nearest?: boolean;
+  readonly backOff?: boolean;
 }
 
 export class Transport {
   /** Must be closed before the transport. */
   readonly activities: Activities = new Activities(warnOnce);
-  readonly #urls: readonly string[];
+  readonly #nodes: Nodes;
+  /** Adds the token. */
   readonly #send: Send;
+  readonly #sendPublic: Send;
   readonly #pass: Pass;
   readonly #token: string | null;
   readonly #quietMs: number;
   readonly #closing = new Closing();
-  /** Index of the node that responded last. */
-  #current = 0;
-  /** Index of a node that has responded and has not failed since. */
-  #responsive: number | null = null;
+  readonly #throttle: Throttle;
+  readonly #scheduler: Scheduler;
+  readonly #nearest: Nearest | null;
 
-  constructor({ urls, send, pass, token, quietMs }: TransportOptions) {
-    this.#urls = urls;
-    this.#send = send;
+  constructor(
+    { urls, send, pass, token, quietMs, batch = false, nearest, backOff = false }: TransportOptions,
+  ) {
+    const nodes = this.#nodes = new Nodes(urls);
+    this.#send = token === null
+      ? send
+      : (url, outgoing) =>
+        send(url, { ...outgoing, headers: { ...outgoing.headers, authorization: `Bearer ${token}` } });
+    this.#sendPublic = send;
     this.#pass = pass;
     this.#token = token;
     this.#quietMs = quietMs;
+    this.#throttle = new Throttle(backOff);
+    this.#nearest = nearest === true && urls.length > 1 ? new Nearest(nodes, send, this.#closing) : null;
+    this.#scheduler = new Scheduler({
+      nodes,
+      throttle: this.#throttle,
+      closing: this.#closing,
+      batches: batch,
+      send: this.#send,
+      request: (call, attempts) => this.#request(call, attempts),
+      probe: (node, timeoutMs) => {
+        const deadline = new Deadline(undefined, this.#closing, timeoutMs);
+        return this.#probe(node, deadline).finally(() => deadline.clear());
+      },
+    });
+  }
+
+  /** Runs a call that may share a request with others. */
+  run<T>(operation: Operation<T>): Promise<T> {
+    this.#nearest?.poll();
+    return this.#scheduler.run(operation);
   }
 
   /** Sends a request and reads the whole response. Throws CarillonError for an unexpected error status. */
-  async call(call: Call): Promise<FullAnswer> {
+  call(call: Call): Promise<FullAnswer> {
+    // A long poll does no work at the node while it waits.
+    if (!this.#throttle.isEnabled || call.waitMs) return this.callNow(call);
+    return this.run({
+      item: null,
+      bytes: 0,
+      writes: writes(call),
+      settings: call,
+      fromResult: () => malformed("it has a result for a call that was not sent"),
+      request: () => call,
+      fromReply: (reply) => reply,
+    });
+  }
+
+  /** Like `call`, but it never waits behind other calls, so that operators can reach an overloaded node. */
+  callNow(call: Call): Promise<FullAnswer> {
+    this.#nearest?.poll();
+    return this.#request(call, null);
+  }
+
+  async #request(call: Call, attempts: Attempts | null): Promise<FullAnswer> {
     const timeoutMs = timeoutOf(call) +
       (call.waitMs === undefined ? 0 : checkDuration(call.waitMs, "waitMs"));
     const deadline = new Deadline(call.signal, this.#closing, timeoutMs);
     try {
-      return await this.#exchange(call, deadline, async (answer, index) => {
+      return await this.#exchange(call, deadline, attempts, async (answer, node) => {
         const bytes = await answer.bytes();
         if (answer.status >= 300 && !call.expected?.includes(answer.status)) {
           throw failureOf(answer, bytes, writes(call));
         }
-        if (answer.header("carillon-position") === null) {
-          throw foreign(this.#urls[index]!, writes(call));
-        }
+        if (answer.header("carillon-position") === null) throw foreign(node.url, writes(call));
         if (answer.status < 300 && writes(call)) effectsOf(call)?.add();
         return { status: answer.status, bytes, header: (name) => answer.header(name) };
       });
@@ -105,12 +137,12 @@ export class Transport {
   async open(call: Call): Promise<Answer> {
     const deadline = new Deadline(call.signal, this.#closing, timeoutOf(call));
     try {
-      const { answer, index } = await this.#exchange(call, deadline, async (answer, index) => {
+      const { answer, node } = await this.#exchange(call, deadline, null, async (answer, node) => {
         if (answer.status >= 300) throw failureOf(answer, await answer.bytes(), writes(call));
-        return { answer, index };
+        return { answer, node };
       });
       deadline.disarm();
-      return { ...answer, chunks: () => this.#chunks(answer, deadline, index) };
+      return { ...answer, chunks: () => this.#chunks(answer, deadline, node) };
     } catch (error) {
       deadline.clear();
       throw error;
@@ -130,9 +162,11 @@ export class Transport {
       headers: Object.fromEntries(forNode(request, this.#token)),
       ...(write ? { body: new Uint8Array(await request.arrayBuffer()) } : {}),
     };
+    this.#nearest?.poll();
+    const order = this.#nodes.from(this.#nodes.current);
     for (let tried = 1;; tried++) {
-      const index = this.#current;
-      const url = this.#urls[index]!;
+      const node = order[tried - 1]!;
+      const { url } = node;
       try {
         return await passUntil(
           request.signal,
@@ -142,9 +176,9 @@ export class Transport {
       } catch (error) {
         const unknown = write && !neverSent(error);
         if (this.closed) throw closed(unknown ? "unknown" : "none");
-        const last = tried === this.#urls.length || request.signal.aborted || !neverSent(error);
+        const last = tried === order.length || request.signal.aborted || !neverSent(error);
         if (last) throw unreachable(url, error, unknown);
-        this.#leave(index);
+        this.#nodes.leave(node);
       }
     }
   }
@@ -165,7 +199,7 @@ export class Transport {
     this.#closing.close();
   }
 
-  async *#chunks(answer: Answer, deadline: Deadline, index: number): AsyncIterable<Uint8Array> {
+  async *#chunks(answer: Answer, deadline: Deadline, node: Node): AsyncIterable<Uint8Array> {
     try {
       deadline.arm(this.#quietMs);
       for await (const chunk of answer.chunks()) {
@@ -175,81 +209,69 @@ export class Transport {
         deadline.arm(this.#quietMs);
       }
     } catch (cause) {
-      throw this.#ended(deadline, index, false) ??
+      throw this.#ended(deadline, node, false) ??
         new CarillonError(
           "unreachable",
-          `Cannot continue the stream from ${this.#urls[index]}: ${reasonOf(cause)}`,
+          `Cannot continue the stream from ${node.url}: ${reasonOf(cause)}`,
           { retryable: true, cause },
         );
     } finally {
       deadline.clear();
     }
     // On some runtimes the body of an aborted request ends as if it were complete.
-    const ended = this.#ended(deadline, index, false);
+    const ended = this.#ended(deadline, node, false);
     if (ended !== null) throw ended;
   }
 
-  /**
-   * Tries the nodes in turn, starting with the one that responded last. `read` gets the response and the node's
-   * index.
-   */
+  /** Tries the nodes in turn. `earlier`: the attempts that the call has had in batches. */
   async #exchange<T>(
     call: Call,
     deadline: Deadline,
-    read: (answer: Answer, index: number) => Promise<T>,
+    earlier: Attempts | null,
+    read: (answer: Answer, node: Node) => Promise<T>,
   ): Promise<T> {
+    const nodes = this.#nodes;
     const write = writes(call);
     const keyed = call.idempotencyKey !== undefined;
-    const { length } = this.#urls;
-    const first = this.#current;
-    let last: CarillonError | null = null;
-    // The last error that a node reported. It is more informative than a later connection failure.
-    let reported: CarillonError | null = null;
-    // Whether an earlier attempt may have been applied. A later failure must then not report `none`.
-    let mayHaveApplied = false;
-    // Every node is tried once. Retries continue until the timeout only to resolve an unknown outcome.
-    for (let tried = 0; tried < length || mayHaveApplied; tried++) {
-      if (tried >= length) {
-        await pause(Math.min(pauseMs * 2 ** (tried - length), pauseMsMax), deadline.signal);
-      }
-      const index = (first + tried) % length;
-      const url = this.#urls[index]!;
-      const before = this.#ended(deadline, index, mayHaveApplied);
+    const attempts = earlier ??
+      new Attempts(nodes, this.#throttle, nodes.current, keyed, performance.now() + deadline.ms);
+    for (;;) {
+      const { node } = attempts;
+      const before = this.#ended(deadline, node, attempts.mayHaveApplied);
       if (before !== null) throw before;
+      const sentAt = performance.now();
       let sent = false;
       try {
-        if (write && !keyed) await this.#probe(index, deadline);
+        if (write && !keyed && !nodes.isTrusted(node)) await this.#probe(node, deadline);
         sent = write;
-        const answer = await this.#ask(url, call, deadline);
-        this.#current = this.#responsive = index;
-        return await read(answer, index);
+        const answer = await this.#ask(node.url, call, deadline);
+        nodes.responded(node);
+        return await read(answer, node);
       } catch (error) {
-        const ended = this.#ended(deadline, index, (sent && !neverSent(error)) || mayHaveApplied);
-        if (ended !== null) {
-          throw ended.outcome === "none" && ended.code === "timeout" ? reported ?? ended : ended;
-        }
-        last = error instanceof CarillonError ? error : unreachable(url, error, sent && !neverSent(error));
-        if (error instanceof CarillonError && !(error instanceof NoResponse)) reported = error;
-        const harmless = last.outcome === "none" && (last.retryable || last.code === "closed");
-        const certain = keyed && last.outcome === "unknown" && (last.retryable || last.code === "closed");
-        if (!harmless && !certain) throw mayHaveApplied ? withOutcome(last, "unknown") : last;
-        mayHaveApplied ||= certain;
-        this.#leave(index);
+        const unknown = sent && !neverSent(error);
+        const ended = this.#ended(deadline, node, unknown || attempts.mayHaveApplied);
+        if (ended !== null) throw attempts.ended(ended);
+        const isReported = error instanceof CarillonError;
+        const next = attempts.failed(
+          isReported ? error : unreachable(node.url, error, unknown),
+          isReported,
+          sentAt,
+        );
+        if (next instanceof CarillonError) throw next;
+        if (next > 0) await pause(next, deadline.signal);
       }
     }
-    throw reported ?? last!;
   }
 
   /** If the request can fail over, this node gets only a share of the timeout, in case it hangs. */
   async #ask(url: string, call: Call, deadline: Deadline): Promise<Answer> {
     const { method, path, body, idempotencyKey, timeoutMs = defaultTimeoutMs, waitMs = 0 } = call;
-    const nodes = !writes(call) || idempotencyKey !== undefined ? this.#urls.length : 1;
+    const nodes = !writes(call) || idempotencyKey !== undefined ? this.#nodes.all.length : 1;
     const share = nodes === 1 ? null : new Share(deadline, nodes, waitMs);
     const headers: Record<string, string> = {
       "carillon-timeout": `${Math.ceil(timeoutMs / nodes)}ms`,
       ...call.headers,
     };
-    if (this.#token !== null) headers.authorization = `Bearer ${this.#token}`;
     if (call.strict === true) headers["carillon-strict"] = "true";
     if (idempotencyKey !== undefined) {
       headers["idempotency-key"] = `"${idempotencyKey.replace(/["\\]/g, "\\$&")}"`;
@@ -273,16 +295,16 @@ export class Transport {
 
   /**
    * Checks that a node responds before sending it a write without an idempotency key. Such a write cannot fail over,
-   * so a hanging node would leave its outcome unknown. Skipped for a node that has responded before, or for a single
-   * URL.
+   * so a hanging node would leave its outcome unknown.
    */
-  async #probe(index: number, deadline: Deadline): Promise<void> {
-    const { length } = this.#urls;
-    if (length === 1 || this.#responsive === index) return;
-    const url = this.#urls[index]!;
-    const share = new Share(deadline, length);
+  async #probe({ url }: Node, deadline: Deadline): Promise<void> {
+    const share = new Share(deadline, this.#nodes.all.length);
     try {
-      const answer = await this.#send(`${url}/livez`, { method: "GET", headers: {}, signal: share.signal });
+      const answer = await this.#sendPublic(`${url}/livez`, {
+        method: "GET",
+        headers: {},
+        signal: share.signal,
+      });
       await answer.discard();
       // A container's address disappears when its node stops. A write sent there would time out with outcome
       // `unknown`.
@@ -298,46 +320,20 @@ export class Transport {
     }
   }
 
-  /** Starts the next request at another node, because this one has failed. */
-  #leave(index: number): void {
-    if (this.#responsive === index) this.#responsive = null;
-    if (this.#current === index) this.#current = (index + 1) % this.#urls.length;
-  }
-
-  /** Returns the error if this client has aborted the request to the node at `index`, otherwise null. */
-  #ended(deadline: Deadline, index: number, write: boolean): CarillonError | null {
+  /** Returns the error if this client has aborted the request to the node, otherwise null. */
+  #ended(deadline: Deadline, node: Node, write: boolean): CarillonError | null {
     const outcome = write ? "unknown" : "none";
     switch (deadline.ended) {
       case "timeout":
-        this.#leave(index);
-        return new NoResponse(this.#urls[index]!, deadline.ms, outcome);
+        this.#nodes.leave(node);
+        return new NoResponse(node.url, deadline.ms, outcome);
       case "cancelled":
-        return new CarillonError("cancelled", "Cannot finish this request: the caller has cancelled it", {
-          outcome,
-          cause: deadline.reason,
-        });
+        return cancelled(outcome, deadline.reason);
       case "closed":
         return closed(outcome);
       default:
         return null;
     }
-  }
-}
-
-/** The node refuses a timeout above its own limit. */
-function timeoutOf({ timeoutMs }: Call): number {
-  return timeoutMs === undefined ? defaultTimeoutMs : checkDuration(timeoutMs, "timeoutMs", { minMs: 1 });
-}
-
-function writes({ method, onlyReads = false }: Call): boolean {
-  return method !== "GET" && !onlyReads;
-}
-
-/** A node did not respond in time. */
-class NoResponse extends CarillonError {
-  constructor(url: string, ms: number, outcome: Outcome, cause?: unknown) {
-    const message = `Cannot wait longer for ${url}: no response in ${ms} ms`;
-    super("timeout", message, { outcome, retryable: true, cause });
   }
 }
 
@@ -350,25 +346,4 @@ function ambiguous(path: string): CarillonError {
     }: URL parsers would normalize it to another path; ` +
       `send the key as ?key64= on /v1/kv, or a "\\" as %5C`,
   );
-}
-
-function closed(outcome: Outcome): CarillonError {
-  return new CarillonError("closed", "Cannot finish this request: this client has been closed", { outcome });
-}
-
-function unreachable(url: string, cause: unknown, unknown: boolean): CarillonError {
-  const tls = tlsFailureOf(cause);
-  return new CarillonError("unreachable", `Cannot reach ${url}: ${reasonOf(cause)}`, {
-    outcome: unknown ? "unknown" : "none",
-    retryable: true,
-    ...tls && { facts: { tls } },
-    cause,
-  });
-}
-
-/** For a response that lacks `Carillon-Position`, which every node sends. */
-function foreign(url: string, write: boolean): CarillonError {
-  return new CarillonError("internal", `Cannot use the response of ${url}: it is not from a Carillon node`, {
-    outcome: write ? "unknown" : "none",
-  });
 }

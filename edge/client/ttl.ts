@@ -8,6 +8,15 @@ export function ttlHeader(ttlMs: number | undefined): Readonly<Record<string, st
   return ttlMs === undefined ? {} : { "carillon-ttl": (checkTtl(ttlMs) / 1_000_000).toFixed(6) };
 }
 
+/** Adds the TTL in these headers to an item of a batch. */
+export function withTtl(
+  item: Record<string, unknown>,
+  { "carillon-ttl": ttl }: Readonly<Record<string, string>>,
+): Record<string, unknown> {
+  if (ttl !== undefined) item.ttl = ttl;
+  return item;
+}
+
 /** Returns when the entry expires, if it has a TTL. */
 export function expiryOf(reply: FullAnswer): { readonly expiresAtMs?: number } {
   const text = reply.header("carillon-expires-at");

@@ -17,6 +17,13 @@ export function encodeResponse(value: unknown): Uint8Array<ArrayBuffer> {
   return out.slice(0, at);
 }
 
+/** A CBOR sequence. */
+export function encodeSequence(values: readonly unknown[]): Uint8Array<ArrayBuffer> {
+  at = 0;
+  for (const value of values) write(value);
+  return out.slice(0, at);
+}
+
 function room(bytes: number): void {
   if (at + bytes <= out.byteLength) return;
   const longer = new Uint8Array(Math.max(at + bytes, out.byteLength * 2));

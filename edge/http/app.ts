@@ -13,6 +13,7 @@ import { Exchange } from "./exchange.ts";
 import { cors, withCorsHeaders } from "./origins.ts";
 import { problemReply, type Reply } from "./reply.ts";
 import { addBackupRoutes } from "./routes/backup.ts";
+import { addBatchRoutes } from "./routes/batch.ts";
 import { addChangesRoutes } from "./routes/changes.ts";
 import { addClusterRoutes } from "./routes/cluster.ts";
 import { addConsoleRoutes } from "./routes/console.ts";
@@ -52,6 +53,7 @@ export function createApp(access: Access, options: HttpOptions = {}): App {
   addQueueRoutes(server);
   addTxnRoutes(server);
   if (options.denoKv) addDenoRoutes(server);
+  addBatchRoutes(server);
   addMulticastRoutes(server);
   addOrderRoutes(server);
   addBackupRoutes(server);

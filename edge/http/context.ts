@@ -63,6 +63,8 @@ interface RouteOptions {
   readonly exempt?: boolean;
   /** The route writes and then responds with stored data of any size. */
   readonly returnsData?: boolean;
+  /** The request holds calls that are admitted separately, so a draining node refuses only those that write. */
+  readonly isBatch?: boolean;
 }
 
 export interface Route extends RouteOptions {

@@ -84,7 +84,8 @@ export class Exchange {
     if (this.#route.returnsData === true && !responses.hasRoom(0)) {
       throw access.admission.refuse("other clients have not read their large responses yet");
     }
-    session.admit(!this.#reads, announcedBytes(this.#request, limits.batchBodyBytesMax));
+    const writes = !this.#reads && this.#route.isBatch !== true;
+    session.admit(writes, announcedBytes(this.#request, limits.batchBodyBytesMax));
   }
 
   handle(): Result {
@@ -153,7 +154,11 @@ export class Exchange {
     headers["x-content-type-options"] = "nosniff";
     headers["cache-control"] ??= "no-store";
     // The node will be gone when the next request arrives on this connection.
-    if (access.isDraining()) headers["connection"] = "close";
+    if (access.isDraining()) {
+      headers["connection"] = "close";
+      // HTTP/2 drops that header.
+      headers["carillon-draining"] = "true";
+    }
     let body: BodyInit | null = null;
     if (typeof reply.body === "function") {
       if (hasBody) body = reply.body(() => this.#session?.admitted?.leave());

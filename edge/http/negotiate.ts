@@ -1,7 +1,6 @@
 /** Content negotiation, and the encoding of objects and stream items in the chosen format. */
-import { encodeResponse } from "../codec/cbor_response.ts";
+import { encodeResponse, encodeSequence } from "../codec/cbor_response.ts";
 import type { Format } from "../formats/documents.ts";
-import { joined } from "../text.ts";
 import type { Reply } from "./reply.ts";
 
 export type { Format };
@@ -85,7 +84,7 @@ export function streamItem(
 
 /** Several items of an NDJSON or CBOR stream. */
 export function streamItems(format: Format, items: readonly Record<string, unknown>[]): Uint8Array {
-  if (format === "cbor-seq") return joined(items.map(encodeResponse));
+  if (format === "cbor-seq") return encodeSequence(items);
   return utf8.encode(items.map((data) => `${JSON.stringify(data)}\n`).join(""));
 }
 

@@ -73,7 +73,9 @@ export class PeerReads {
 
   #peer(options: ReadOptions | undefined): Promise<Carillon> | null {
     if (this.#options.peers().length === 0 || options?.consistency === "local") return null;
-    return this.#client ??= import("../client.ts").then(({ connect }) => connect(base, {}, this.#pass));
+    return this.#client ??= import("../client.ts").then(({ connect }) =>
+      connect(base, { batch: false, backOff: false }, this.#pass)
+    );
   }
 
   readonly #pass: Pass = async (url, { headers, signal }) => {

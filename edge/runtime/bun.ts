@@ -9,8 +9,10 @@ import { newClock } from "./clock.ts";
 import { cryptography } from "./cryptography.ts";
 import { openDatagrams } from "./datagrams.ts";
 import { openDisk } from "./disk.ts";
+import { connectHttp2 } from "./http2_client.ts";
 import { openStream } from "./http2_stream.ts";
 import { longLived } from "./long_lived_bun.ts";
+import { hasProxy } from "./proxy_variables.ts";
 import { serveHttp } from "./serve_bun.ts";
 
 const { copy } = Buffer.prototype;
@@ -23,6 +25,8 @@ export const runtime: Runtime = {
   serveHttp,
   openStream,
   longLived,
+  connectHttp2,
+  hasProxy,
   openDatagrams,
   resolve,
   cryptography,

@@ -9,9 +9,10 @@ import { resolve } from "./addresses.ts";
 import { newClock } from "./clock.ts";
 import { cryptography } from "./cryptography.ts";
 import { openDatagrams } from "./deno_datagrams.ts";
-import { newDirectClient } from "./deno_direct.ts";
+import { connectHttp2, newDirectClient } from "./deno_direct.ts";
 import { openDisk } from "./disk.ts";
 import { openFetchStream } from "./fetch_stream.ts";
+import { hasProxy } from "./proxy_variables.ts";
 import type { WholeBodies } from "./serve.ts";
 import { serveHttp } from "./serve_deno.ts";
 
@@ -39,6 +40,8 @@ export const runtime: Runtime = {
       },
     }, { client });
   },
+  connectHttp2,
+  hasProxy,
   openDatagrams,
   resolve,
   cryptography,

@@ -3,12 +3,12 @@
  * a client is created.
  */
 import process from "node:process";
-
-const names = ["http_proxy", "https_proxy", "all_proxy"].flatMap((name) => [name, name.toUpperCase()]);
+import type { Http2Connection } from "../runtime.ts";
+import { proxyVariables } from "./proxy_variables.ts";
 
 /** Makes a client that uses no proxy. Nothing else runs while the environment is changed. */
 export function newDirectClient(options: Deno.CreateHttpClientOptions = {}): Deno.HttpClient {
-  const set = names.flatMap((name) =>
+  const set = proxyVariables.flatMap((name) =>
     process.env[name] === undefined ? [] : [[name, process.env[name]] as const]
   );
   for (const [name] of set) delete process.env[name];
@@ -24,4 +24,21 @@ let client: Deno.HttpClient | null = null;
 export function directly(): RequestInit {
   client ??= newDirectClient();
   return { client } as RequestInit;
+}
+
+export async function connectHttp2(
+  origin: string,
+  ca: string | undefined,
+  signal: AbortSignal,
+): Promise<Http2Connection> {
+  const client = newDirectClient({ http1: false, http2: true, ...ca && { caCerts: [ca] } });
+  try {
+    // Deno connects only for a request.
+    await fetch(`${origin}/livez`, { method: "HEAD", redirect: "manual", signal, client } as RequestInit);
+  } catch (error) {
+    client.close();
+    throw error;
+  }
+  // The server's limit is not visible. RFC 9113 recommends at least this one.
+  return { isOpen: true, streamsMax: 100, via: { client } as RequestInit, close: () => client.close() };
 }

@@ -3,20 +3,14 @@
  * that many watches would block every put and lock renewal. node:http has no such limit.
  */
 import type { Agent, IncomingMessage } from "node:http";
-import process from "node:process";
 import type { LongLivedRequests } from "../runtime.ts";
 
-const proxyVariables = ["http_proxy", "https_proxy", "all_proxy"];
 /** By scheme. The global agents would use the environment's proxy if `NODE_USE_ENV_PROXY` is set. */
 const agents: { http?: Agent; https?: Agent } = {};
 /** Unused connections are closed long before a node or a proxy would do it. */
 const idleMs = 5_000;
 
 export const longLived: LongLivedRequests = {
-  get hasProxy(): boolean {
-    return proxyVariables.some((name) => process.env[name] || process.env[name.toUpperCase()]);
-  },
-
   async send(url, { method, headers, body, signal }, ca): Promise<Response> {
     const scheme = url.startsWith("https:") ? "https" : "http";
     const { request, Agent } = scheme === "https" ? await import("node:https") : await import("node:http");

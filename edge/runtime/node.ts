@@ -8,6 +8,7 @@ import { newClock } from "./clock.ts";
 import { cryptography } from "./cryptography.ts";
 import { openDatagrams } from "./datagrams.ts";
 import { openDisk } from "./disk.ts";
+import { connectHttp2 } from "./http2_client.ts";
 import { openStream } from "./http2_stream.ts";
 import type { WholeBodies } from "./serve.ts";
 import { serveHttp } from "./serve_node.ts";
@@ -19,6 +20,7 @@ export const runtime: Runtime = {
   openDisk: (directory) => openDisk(directory, { flags: true }),
   serveHttp,
   openStream,
+  connectHttp2,
   openDatagrams,
   resolve,
   cryptography,

@@ -39,6 +39,7 @@ const lock: Known<api.LockOptions> = { ttlMs: true, waitMs: true, signal: true, 
 
 const checkedKv = checking<api.Kv>("kv.", {
   get: { takes: [null, kvRead] },
+  getMany: { takes: [null, kvRead] },
   read: { takes: [null, kvRead] },
   put: { takes: [null, null, put] },
   insert: { takes: [null, null, expiring] },
@@ -190,7 +191,16 @@ export function withWarnings<T extends api.Carillon>(carillon: T): T {
   return Object.defineProperty(carillon, "kv", { value: withDirectCalls(carillon.kv) });
 }
 
-const connect: Known<ConnectOptions> = { token: true, ca: true, quietMs: true, send: true, onClose: true };
+const connect: Known<ConnectOptions> = {
+  token: true,
+  ca: true,
+  quietMs: true,
+  send: true,
+  onClose: true,
+  batch: true,
+  nearest: true,
+  backOff: true,
+};
 
 export function checkConnectOptions(options: unknown): void {
   checkOptions("open(url)", options, connect);

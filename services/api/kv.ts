@@ -245,6 +245,11 @@ export interface Watch extends AsyncIterable<Change> {
 export interface Kv {
   /** Returns the entry, or null if the key does not exist. */
   get(key: Key, options?: KvReadOptions): Promise<Entry | null>;
+  /**
+   * Returns the entries of up to 1 000 keys, in the same order, with null for a missing key. Each key is read as by
+   * `get`, so the entries are one snapshot only with `at`.
+   */
+  getMany(keys: readonly Key[], options?: KvReadOptions): Promise<(Entry | null)[]>;
   /** Like `get`, but also returns the position of the read, even if the key does not exist. */
   read(
     key: Key,

@@ -14,6 +14,7 @@ export const kvWrites: Writes<Kv> = {
   // It consists of other calls, and keeps making them after it has returned.
   lock: null,
   get: null,
+  getMany: null,
   read: null,
   scan: null,
   list: null,

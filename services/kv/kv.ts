@@ -64,6 +64,7 @@ import {
 import { requiredVersion } from "./condition.ts";
 import { KvEntry } from "./entry.ts";
 import { deleteRange } from "./delete_range.ts";
+import { getMany } from "./get_many.ts";
 import { OverwrittenEntry } from "./overwritten.ts";
 import { parseBounds, parseKey } from "../machines/keys.ts";
 import { takeLock } from "./lock.ts";
@@ -98,6 +99,10 @@ export class KvStore implements Kv {
     const at = parseAt(options);
     const hosted = await this.#ready(binary, waitingFor(options, at));
     return this.#entry(await this.#within(binary, options, readAt(hosted, at, binary)));
+  }
+
+  getMany(keys: readonly Key[], options?: KvReadOptions): Promise<(Entry | null)[]> {
+    return getMany(this, keys, options);
   }
 
   async read(

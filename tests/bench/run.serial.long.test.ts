@@ -100,3 +100,12 @@ test("the comparison of systems has a figure in every row, and nothing fails", a
     if (!/idle|failed/.test(title)) expect(figure, title).toBeGreaterThan(0);
   }
 }, 60_000);
+
+test("the clients case measures puts and gets through the library on Node, and the nodes' memory", async () => {
+  const short = ["--rounds", "1", "--seconds", "0.2", "--warm-up", "0.1"];
+  const rows = await run("clients", "--systems", "carillon", "--calls", "64", ...short);
+  const measured = rows.filter((row) => row[2] === "carillon");
+  expect(measured.map(([call]) => call)).toEqual(["put", "get"]);
+  for (const row of measured) expect(Number(row[3]!.replaceAll(" ", ""))).toBeGreaterThan(10);
+  expect(Number(rows.find(([name]) => name === "carillon")![1]!.replaceAll(" ", ""))).toBeGreaterThan(0);
+}, 120_000);

@@ -2,6 +2,7 @@
 import type { Runtime } from "../../edge/runtime.ts";
 import { addresses } from "./addresses.ts";
 import { carillon } from "./carillon.ts";
+import { http2Upgrade } from "./http2_upgrade.ts";
 import { httpClients } from "./http_clients.ts";
 import { client } from "./client.ts";
 import { clock } from "./clock.ts";
@@ -53,6 +54,7 @@ export const suites: readonly Suite[] = [
   carillon,
   once,
   httpClients,
+  http2Upgrade,
   gateways,
   lengths,
   jwts,

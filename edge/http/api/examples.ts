@@ -111,6 +111,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
     position,
     results: [{}, { value: 42 }, { offset: 1_007 }, { entry: ada }, { entries: [ada] }],
   },
+  BatchResult: { index: 1, entry: ada, position },
   Multicasted: { position },
   Delivery: { kind: "message", position, groups: ["main"], type: "", text: "hello" },
   Command: { kind: "put", position, group: "main", key: "user/ada", bytes: 5 },

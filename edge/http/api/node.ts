@@ -64,7 +64,7 @@ export const nodeOperations: Readonly<Record<string, Operation>> = {
     summary: "Liveness probe",
     query: { verbose: parameter.flag("List the checks.") },
     answers: {
-      200: { description: "The process is live.", headers: ["Carillon-Draining"], body: { json: "Live" } },
+      200: { description: "The process is live.", body: { json: "Live" } },
     },
     errors: [...open, [503, "internal"]],
     curl: "curl localhost:4100/livez",

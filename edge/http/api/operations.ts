@@ -1,6 +1,7 @@
 /** All operations of the HTTP API. */
 import { clusterOperations } from "./cluster.ts";
 import { backupOperations } from "./backup.ts";
+import { batchOperations } from "./batch.ts";
 import { credentialOperations } from "./credentials.ts";
 import { kvOperations } from "./kv.ts";
 import { logOperations } from "./logs.ts";
@@ -24,6 +25,7 @@ export const families: readonly Family[] = [
   { name: "Keys", description: "Entries of the key-value store.", operations: kvOperations },
   { name: "Logs", description: "Logs and their records.", operations: logOperations },
   { name: "Transactions", description: "Atomic operations on keys and logs.", operations: txnOperations },
+  { name: "Batches", description: "Independent calls in one request.", operations: batchOperations },
   { name: "Queues", description: "Logs as work queues.", operations: queueOperations },
   {
     name: "Messages",

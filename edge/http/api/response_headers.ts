@@ -21,12 +21,12 @@ export const commonHeaders = {
   }),
   "Carillon-Served-By": text("The name of the node that served the request."),
   "Carillon-Via": text("The nodes that forwarded the request, in order. Absent if none did."),
+  "Carillon-Draining": text("`true` while the node is stopping. Send writes to another one."),
   "Server-Timing": text("`total;dur=`: the node's processing time in milliseconds."),
 } as const satisfies Record<string, Header>;
 
 export const responseHeaders = {
   ETag: text("The version of the entry, or the position of the record, in double quotes."),
-  "Carillon-Draining": text("`true` while the node is stopping. Send writes to another one."),
   "Carillon-Expires-At": text("When the entry expires, such as 2026-01-31T12:00:00.000Z.", {
     format: "date-time",
   }),

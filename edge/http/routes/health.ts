@@ -12,17 +12,10 @@ import { problemReply, type Reply } from "../reply.ts";
 
 export function addHealthRoutes(server: ServerContext): void {
   const { access } = server;
-  server.addPublic("/livez", (_, query) => {
-    const reply = checked(
-      "live",
-      access.liveness(),
-      flagParameter(query, "verbose") ? {} : null,
-      "internal",
-    );
-    return reply.status === 200 && access.isDraining()
-      ? { ...reply, headers: { ...reply.headers, "carillon-draining": "true" } }
-      : reply;
-  });
+  server.addPublic(
+    "/livez",
+    (_, query) => checked("live", access.liveness(), flagParameter(query, "verbose") ? {} : null, "internal"),
+  );
   server.addPublic("/readyz", async (request, query) => {
     const excluded = (query.get("exclude") ?? "").split(",").filter((name) => name !== "");
     for (const name of excluded) {

@@ -6,6 +6,7 @@ import type { Session } from "../../../edge/access/session.ts";
 import { Tokens } from "../../../edge/access/tokens.ts";
 import { LocalAdmin } from "../../../edge/admin/local.ts";
 import { createApp } from "../../../edge/http/app.ts";
+import { unbatched } from "../http/batches.ts";
 import { startNodes, type TestCluster, type TestNode } from "../http/nodes.ts";
 import { described, requestFor } from "../http/requests.ts";
 
@@ -64,7 +65,10 @@ test.each([null, "wrong", "powerless"])(
     let refused = 0;
     for (const { route, url, init } of requests()) {
       const headers = { ...init.headers, ...token !== null && { authorization: `Bearer ${token}` } };
-      const response = await node.unchecked(new Request(`http://localhost${url}`, { ...init, headers }));
+      const response = await unbatched(
+        url,
+        await node.unchecked(new Request(`http://localhost${url}`, { ...init, headers })),
+      );
       // Every caller may ask who it is.
       const isPublic = publicRoutes.includes(route) || route === "/v1/whoami" && token === "powerless";
       // The routes for an empty key call nothing, and only report that.
@@ -109,6 +113,7 @@ function membersOf(object: object): string[] {
 /** Other methods get a key or name and a value, which suits most. */
 const argumentsOf: Readonly<Record<string, readonly unknown[]>> = {
   "kv.deleteRange": [{ everything: true }],
+  "kv.getMany": [["user/ada"]],
   "kv.scan": [],
   "kv.list": [],
   "kv.watch": [{}],

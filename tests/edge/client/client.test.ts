@@ -10,7 +10,7 @@ interface Raw extends AsyncDisposable {
   readonly requests: number;
 }
 
-/** A server that responds to liveness probes, and passes every other complete request to `answer`. */
+/** A server that responds to health probes, and passes every other complete request to `answer`. */
 async function raw(answer: (socket: Socket, request: number, text: string) => void): Promise<Raw> {
   let requests = 0;
   const sockets = new Set<Socket>();
@@ -27,7 +27,7 @@ async function raw(answer: (socket: Socket, request: number, text: string) => vo
       if (chunked ? !text.endsWith("0\r\n\r\n") : text.length < head + 4 + length) return;
       const whole = text;
       text = "";
-      if (whole.startsWith("GET /livez ")) socket.write(reply("200 OK", {}, ""));
+      if (/^GET \/(livez|readyz) /.test(whole)) socket.write(reply("200 OK", {}, ""));
       else answer(socket, ++requests, whole);
     });
   });

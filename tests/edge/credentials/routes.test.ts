@@ -4,6 +4,7 @@ import { Tokens } from "../../../edge/access/tokens.ts";
 import { CredentialStore } from "../../../edge/credentials/store.ts";
 import { newToken } from "../../../edge/credentials/secret.ts";
 import { isGuarded } from "../../../edge/http/api/operations.ts";
+import { unbatched } from "../http/batches.ts";
 import { startNodes, type TestCluster, type TestNode } from "../http/nodes.ts";
 import { type Described, described, requestFor } from "../http/requests.ts";
 import { grants, root } from "./callers.ts";
@@ -12,7 +13,7 @@ import { grants, root } from "./callers.ts";
 const table: readonly (readonly [RegExp, string])[] = [
   [/^GET \/v1\/whoami$/, ""],
   [/^GET \/v1\/(kv|count|watch)/, "keys read"],
-  [/^\w+ \/v1\/(kv|add|increment|renew|txn)/, "keys write"],
+  [/^\w+ \/v1\/(kv|add|increment|renew|txn|batch)/, "keys write"],
   [/^GET \/v1\/logs/, "logs read"],
   [/^POST \/v1\/(append|logs\/\{log\}\/records)$/, "logs append"],
   [/\/consumers\//, "logs consume"],
@@ -65,7 +66,7 @@ async function send(route: Described, token: string): Promise<{ status: number; 
     headers: { authorization: `Bearer ${token}` },
     query: isRange ? { prefix: "user/" } : {},
   });
-  const response = await node.request(url, init);
+  const response = await unbatched(url, await node.request(url, init));
   if (response.status !== 403) await response.body?.cancel();
   return { status: response.status, problem: response.status === 403 ? await response.json() : null };
 }

@@ -10,6 +10,7 @@ import { forward } from "../../../edge/http/forward.ts";
 import type { Carillon } from "../../../services/api.ts";
 import { Requests } from "../../../services/replica/requests.ts";
 import type { Services } from "../../../services/services.ts";
+import { unbatched } from "./batches.ts";
 import { type AppContext, startNodes, type TestCluster, type TestNode } from "./nodes.ts";
 import { type Additions, requestFor, writes } from "./requests.ts";
 import { problemReply } from "../../../edge/http/reply.ts";
@@ -103,7 +104,10 @@ test("no writing route reports the outcome none after it has changed something",
     const count = await failEachStep(id, async (scene) => {
       // Past the check that responses are described: any error may come at any step here.
       const [path, init] = requestFor(write, longer[id]?.(scene));
-      const response = await scene.node.unchecked(new Request(`http://localhost${path}`, init));
+      const response = await unbatched(
+        path,
+        await scene.node.unchecked(new Request(`http://localhost${path}`, init)),
+      );
       return response.ok ? null : (await response.json()).outcome;
     });
     if (count > 0) late.push(id);

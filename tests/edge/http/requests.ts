@@ -36,6 +36,7 @@ const bodies: Readonly<Record<string, string>> = {
   trimLog: '{"before":0}',
   putEntries: '{"key":"user/ada","text":"hello"}',
   commitTransaction: '{"ops":[{"put":"user/ada","text":"hello"}]}',
+  runBatch: '{"calls":[{"put":"user/ada","text":"hello"}]}',
   appendToLogs: '{"logs":["audit"],"records":[{"text":"a"}]}',
   delayRecords: '{"delays":[{"offset":0,"untilMs":1769860800000}]}',
   moveConsumer: '{"unfinished":[0]}',

@@ -1,0 +1,64 @@
+/** Runs `programs/application.ts` against a system, in a process of its own. */
+import { spawn } from "node:child_process";
+import { join } from "node:path";
+import process from "node:process";
+import { createInterface } from "node:readline";
+import type { Ran, Run } from "../programs/application.ts";
+import { cpuSeconds, type System } from "../systems/processes.ts";
+
+export const applicationRuntimes = ["node", "bun"] as const;
+
+export interface Measured extends Ran {
+  /** CPU time for each completed call. */
+  readonly clientMicros: number;
+  readonly nodesMicros: number;
+}
+
+export interface Application extends Disposable {
+  run(run: Run): Promise<Measured>;
+}
+
+const source = join(import.meta.dirname!, "../programs/application.ts");
+
+/** Node 20 cannot run TypeScript. The bundle lies in the checkout, where it finds the other systems' clients. */
+async function bundled(): Promise<string> {
+  const outdir = join(import.meta.dirname!, "../../dist/bench");
+  const { outputs } = await Bun.build({
+    entrypoints: [source],
+    outdir,
+    target: "node",
+    external: ["etcd3", "nats"],
+  });
+  return outputs[0]!.path;
+}
+
+/** Resolves once the application has written its 10 000 keys. */
+export async function startApplication(
+  system: System,
+  runtime: typeof applicationRuntimes[number],
+  valueBytes: number,
+): Promise<Application> {
+  const [command, program] = runtime === "node" ? ["node", await bundled()] : [process.execPath, source];
+  const hosts = system.endpoints.map(({ host, port }) => `${host}:${port}`);
+  const child = spawn(command, [program, system.name, String(valueBytes), ...hosts], {
+    stdio: ["pipe", "pipe", "inherit"],
+  });
+  const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]();
+  const next = async (): Promise<Ran> => {
+    const { done, value } = await lines.next();
+    if (done) throw new Error(`Cannot measure ${system.name}: its application has exited`);
+    return JSON.parse(value) as Ran;
+  };
+  await next();
+  return {
+    async run(run) {
+      const before = cpuSeconds(system.pids);
+      child.stdin.write(`${JSON.stringify(run)}\n`);
+      const ran = await next();
+      const calls = ran.done * ran.seconds;
+      const nodesMicros = (cpuSeconds(system.pids) - before) * 1e6 / calls;
+      return { ...ran, clientMicros: ran.cpuSeconds * 1e6 / calls, nodesMicros };
+    },
+    [Symbol.dispose]: () => void child.stdin.end(),
+  };
+}

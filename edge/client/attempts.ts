@@ -1,0 +1,72 @@
+/**
+ * Decides whether a call is retried, where and when. A read is retried after any network failure. A write is retried
+ * only if it was certainly not applied, or if it has an idempotency key.
+ */
+import type { CarillonError } from "../../core/errors.ts";
+import { withOutcome } from "../../services/call/effects.ts";
+import { NoResponse } from "./failure.ts";
+import type { Node, Nodes } from "./nodes.ts";
+import type { Throttle } from "./throttle.ts";
+
+/** The back-off once every node has been tried. It doubles with each attempt, up to `pauseMsMax`. */
+const pauseMs = 20;
+const pauseMsMax = 500;
+
+/** The attempts of one call, whether they are requests or items of batches. */
+export class Attempts {
+  /** Where the next or current attempt goes. */
+  node: Node;
+  /** Whether an earlier attempt may have been applied. A later failure must then not report `none`. */
+  mayHaveApplied = false;
+  readonly #nodes: Nodes;
+  readonly #throttle: Throttle;
+  readonly #isKeyed: boolean;
+  readonly #endsAt: number;
+  #order: readonly Node[] | null = null;
+  #tried = 0;
+  /** The last error that a node reported. It is more informative than a later connection failure. */
+  #reported: CarillonError | null = null;
+
+  constructor(nodes: Nodes, throttle: Throttle, first: Node, isKeyed: boolean, endsAt: number) {
+    this.#nodes = nodes;
+    this.#throttle = throttle;
+    this.node = first;
+    this.#isKeyed = isKeyed;
+    this.#endsAt = endsAt;
+  }
+
+  /**
+   * Returns how long to pause before the next attempt, or else the call's error. Every node is tried once. Retries
+   * continue until the timeout only to resolve an unknown outcome, or to wait for an overloaded node.
+   */
+  failed(error: CarillonError, isReported: boolean, sentAt: number): number | CarillonError {
+    if (isReported && !(error instanceof NoResponse)) this.#reported = error;
+    const isTemporary = error.retryable || error.code === "closed";
+    const isDoubtful = this.#isKeyed && error.outcome === "unknown";
+    if (!isTemporary || error.outcome !== "none" && !isDoubtful) return this.#final(error);
+    this.mayHaveApplied ||= isDoubtful;
+    // A credential's quota says nothing about the node, and its caller has to see it.
+    const isOverload = error.code === "overloaded" && error.facts["credential"] === undefined;
+    if (isOverload && !this.#throttle.refused(sentAt)) return this.#final(error);
+    const order = this.#order ??= this.#nodes.from(this.node);
+    this.#nodes.leave(this.node);
+    this.node = order[++this.#tried % order.length]!;
+    if (this.#tried < order.length) return 0;
+    if (isOverload && this.#throttle.isEnabled && error.retryAfterMs !== undefined) {
+      // With jitter, so that the refused calls do not all return together.
+      const waitMs = error.retryAfterMs * (1 + Math.random() / 2);
+      if (performance.now() + waitMs < this.#endsAt) return waitMs;
+    }
+    if (!this.mayHaveApplied) return this.#reported ?? error;
+    return Math.min(pauseMs * 2 ** (this.#tried - order.length), pauseMsMax);
+  }
+
+  /** The error of a call that this client has ended with `error`. */
+  ended(error: CarillonError): CarillonError {
+    return error.outcome === "none" && error.code === "timeout" ? this.#reported ?? error : error;
+  }
+
+  #final(error: CarillonError): CarillonError {
+    return this.mayHaveApplied ? withOutcome(error, "unknown") : error;
+  }
+}

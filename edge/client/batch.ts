@@ -1,0 +1,106 @@
+/** One request to /v1/batch. Its results are handed over as they arrive. */
+import { CarillonError } from "../../core/errors.ts";
+import { CborReader } from "../codec/cbor_reader.ts";
+import { encodeResponse } from "../codec/cbor_response.ts";
+import { joined } from "../text.ts";
+import { failureOf, foreign, neverSent, unreachable } from "./failure.ts";
+import { asDocument, type Document, numberOf } from "./items.ts";
+import type { Answer, Outgoing } from "./send.ts";
+
+const resultsType = "application/cbor-seq";
+
+/** Why calls of a batch got no result. */
+export type BatchFailure =
+  /** Nothing was executed, and each call should be sent as a request of its own. `isLasting`: so should later ones. */
+  | { readonly kind: "refused"; readonly isLasting: boolean }
+  /** `isReported`: by the other side, not by the connection. */
+  | {
+    readonly kind: "failed";
+    readonly ofRead: CarillonError;
+    readonly ofWrite: CarillonError;
+    readonly isReported: boolean;
+  };
+
+export interface BatchRequest {
+  readonly url: string;
+  readonly items: readonly Document[];
+  /** For items without their own. */
+  readonly timeoutMs: number;
+  readonly signal: AbortSignal;
+  readonly send: (url: string, outgoing: Outgoing) => Promise<Answer>;
+  readonly onResponse: () => void;
+  readonly onResult: (index: number, result: Document) => void;
+}
+
+/** Resolves when the response has ended, to the failure of the calls that have no result by then. Null if all have one. */
+export async function sendBatch(request: BatchRequest): Promise<BatchFailure | null> {
+  const { url, items, timeoutMs, signal, send, onResponse, onResult } = request;
+  try {
+    const answer = await send(`${url}/v1/batch`, {
+      method: "POST",
+      headers: {
+        "content-type": "application/cbor",
+        accept: resultsType,
+        "carillon-timeout": `${timeoutMs}ms`,
+      },
+      body: encodeResponse({ calls: items }),
+      signal,
+    });
+    onResponse();
+    if (answer.status !== 200 || answer.header("content-type") !== resultsType) {
+      return refusalOf(url, answer, await answer.bytes());
+    }
+    if (await readResults(answer, onResult) === items.length) return null;
+    throw new Error("its response ended before the result");
+  } catch (error) {
+    return failureBy(url, error, true);
+  }
+}
+
+/** `wasSent`: false if the error came before the request. */
+export function failureBy(url: string, error: unknown, wasSent: boolean): BatchFailure {
+  if (error instanceof CarillonError) {
+    return { kind: "failed", ofRead: error, ofWrite: error, isReported: true };
+  }
+  const ofWrite = unreachable(url, error, wasSent && !neverSent(error));
+  return { kind: "failed", ofRead: unreachable(url, error, false), ofWrite, isReported: false };
+}
+
+function refusalOf(url: string, answer: Answer, body: Uint8Array): BatchFailure {
+  const { status } = answer;
+  // A node of an earlier release lacks the route, and a proxy may allow only some paths.
+  if (status >= 400 && status < 500 && status !== 429 && status !== 408) {
+    return { kind: "refused", isLasting: status !== 401 };
+  }
+  const errorOf = (write: boolean): CarillonError =>
+    status < 300 ? foreign(url, write) : failureOf(answer, body, write);
+  return { kind: "failed", ofRead: errorOf(false), ofWrite: errorOf(true), isReported: true };
+}
+
+/** Returns the number of results. */
+async function readResults(answer: Answer, onResult: BatchRequest["onResult"]): Promise<number> {
+  const seen = new Set<number>();
+  let pieces: Uint8Array[] = [];
+  /** Bytes that have to arrive before another result can be complete. */
+  let missing = 0;
+  for await (const chunk of answer.chunks()) {
+    pieces.push(chunk);
+    if ((missing -= chunk.byteLength) > 0) continue;
+    const bytes = joined(pieces);
+    const reader = new CborReader(bytes);
+    try {
+      for (let item = reader.next(); item !== undefined; item = reader.next()) {
+        const result = asDocument(item);
+        const index = numberOf(result, "index");
+        seen.add(index);
+        onResult(index, result);
+      }
+    } catch (cause) {
+      // Not a CarillonError, whose outcome would be taken for that of the calls.
+      throw new Error(`its response is malformed (${(cause as Error).message})`);
+    }
+    pieces = reader.at === bytes.byteLength ? [] : [bytes.subarray(reader.at)];
+    missing = reader.needed - bytes.byteLength;
+  }
+  return seen.size;
+}

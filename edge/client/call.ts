@@ -1,0 +1,60 @@
+/** What the client's methods ask the transport to do. */
+import { checkDuration } from "../../services/call/duration.ts";
+import type { Document } from "./items.ts";
+
+export interface CallSettings {
+  readonly signal?: AbortSignal | undefined;
+  readonly timeoutMs?: number | undefined;
+  readonly strict?: boolean | undefined;
+  /** With this key, a write may be retried even if its outcome is unknown. */
+  readonly idempotencyKey?: string | undefined;
+}
+
+/** One HTTP request. */
+export interface Call extends CallSettings {
+  readonly method: "GET" | "PUT" | "POST" | "DELETE";
+  /** The path from `/v1` on, with the query. */
+  readonly path: string;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: Uint8Array | string;
+  /** The request changes nothing, whatever its method. */
+  readonly onlyReads?: boolean;
+  /** The duration of a long poll. It is added to the timeout. */
+  readonly waitMs?: number | undefined;
+  /** Error statuses that the caller handles itself. */
+  readonly expected?: readonly number[];
+}
+
+/** A response whose whole body has been read. */
+export interface FullAnswer {
+  readonly status: number;
+  readonly bytes: Uint8Array;
+  header(name: string): string | null;
+}
+
+/** A call in both of its forms: as an item of a batch, and as a request of its own. */
+export interface Operation<T> {
+  /** Null if it cannot be part of a batch. The transport adds the settings. */
+  readonly item: Record<string, unknown> | null;
+  /** The size of its key and value. */
+  readonly bytes: number;
+  readonly writes: boolean;
+  readonly settings: CallSettings;
+  /** It does not wait behind other calls when the client limits its concurrency. */
+  readonly isUrgent?: boolean;
+  fromResult(result: Document): T;
+  /** The request, without the settings. */
+  request(): Call;
+  fromReply(reply: FullAnswer): T;
+}
+
+export const defaultTimeoutMs = 10_000;
+
+/** The node refuses a timeout above its own limit. */
+export function timeoutOf({ timeoutMs }: CallSettings): number {
+  return timeoutMs === undefined ? defaultTimeoutMs : checkDuration(timeoutMs, "timeoutMs", { minMs: 1 });
+}
+
+export function writes({ method, onlyReads = false }: Call): boolean {
+  return method !== "GET" && !onlyReads;
+}

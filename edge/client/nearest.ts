@@ -1,0 +1,97 @@
+/**
+ * Moves a client to the nearest healthy node. Calls trigger the measurements, which run in the background, so an idle
+ * client sends nothing and has no timer.
+ */
+import type { Closing } from "./closing.ts";
+import { Deadline } from "./deadline.ts";
+import type { Node, Nodes } from "./nodes.ts";
+import type { Send } from "./send.ts";
+
+const intervalMs = 30_000;
+/** The fastest counts: the first includes the connection, and any may have waited. */
+const samples = 3;
+const probeMs = 2_000;
+
+interface Measurement {
+  /** Infinity if the node did not respond. */
+  readonly roundTripMs: number;
+  readonly isReady: boolean;
+}
+
+const unreachable: Measurement = { roundTripMs: Infinity, isReady: false };
+
+export class Nearest {
+  readonly #nodes: Nodes;
+  readonly #send: Send;
+  readonly #closing: Closing;
+  #dueAt = 0;
+
+  constructor(nodes: Nodes, send: Send, closing: Closing) {
+    this.#nodes = nodes;
+    this.#send = send;
+    this.#closing = closing;
+  }
+
+  /** To be called with every call. A program that makes only one measures nothing. */
+  poll(): void {
+    const now = performance.now();
+    if (now < this.#dueAt || !this.#nodes.hasResponded) return;
+    this.#dueAt = now + intervalMs;
+    const measured = new Map<Node, Measurement>();
+    for (const node of this.#nodes.all) {
+      if (node.avoidedUntil > now) measured.set(node, unreachable);
+      // Each result is used immediately, so that a node that hangs does not delay the choice.
+      else void this.#measure(node).then((measurement) => this.#choose(measured.set(node, measurement)));
+    }
+  }
+
+  async #measure({ url }: Node): Promise<Measurement> {
+    const deadline = new Deadline(undefined, this.#closing, probeMs);
+    let roundTripMs = Infinity;
+    let isReady = false;
+    try {
+      for (let sample = 0; sample < samples; sample++) {
+        const sentAt = performance.now();
+        const answer = await this.#send(`${url}/readyz`, {
+          method: "GET",
+          headers: {},
+          signal: deadline.signal,
+        });
+        await answer.bytes();
+        if (answer.header("carillon-position") === null) return unreachable;
+        roundTripMs = Math.min(roundTripMs, performance.now() - sentAt);
+        isReady = answer.status === 200;
+      }
+      return { roundTripMs, isReady };
+    } catch {
+      // That is the result. A call that goes to this node reports the cause.
+      return unreachable;
+    } finally {
+      deadline.clear();
+    }
+  }
+
+  #choose(measured: ReadonlyMap<Node, Measurement>): void {
+    const nodes = this.#nodes;
+    if (!measured.has(nodes.current)) return;
+    const sorted = [...measured].sort(([, a], [, b]) =>
+      Number(b.isReady) - Number(a.isReady) || a.roundTripMs - b.roundTripMs || 0
+    );
+    let [rank, best] = [0, sorted[0]![1]];
+    for (const node of nodes.all) node.rank = nodes.all.length;
+    for (const [node, measurement] of sorted) {
+      if (isWorse(measurement, best)) [rank, best] = [rank + 1, measurement];
+      node.rank = rank;
+    }
+    if (nodes.current.rank === 0) return;
+    const now = performance.now();
+    const nearest = nodes.all.find(({ rank, avoidedUntil }) => rank === 0 && avoidedUntil <= now);
+    if (nearest !== undefined) nodes.use(nearest);
+  }
+}
+
+/** Small differences are noise, and do not override the order of the list. */
+function isWorse(one: Measurement, best: Measurement): boolean {
+  return best.isReady && !one.isReady ||
+    one.roundTripMs > Math.max(best.roundTripMs * 1.5, best.roundTripMs + 10);
+}

@@ -1,0 +1,56 @@
+/**
+ * How a client backs off from overloaded nodes. It limits its calls in flight, with additive increase and multiplicative
+ * decrease as TCP does, and retries refused calls only within a budget that successful ones earn.
+ */
+
+const inFlightFirst = 256;
+const inFlightMin = 16;
+/** Half of what a node admits. */
+const inFlightMax = 1_024;
+const decrease = 0.7;
+/** Per successful call. */
+const increase = 1 / 32;
+/** After this long without a refusal, the limit doubles with every round trip again. */
+const calmMs = 5_000;
+
+/** Enough to retry all calls in flight once. */
+const retriesMax = 1_024;
+const retriesPerSuccess = 0.1;
+
+export class Throttle {
+  /** If not, there is neither a limit nor a budget. */
+  readonly isEnabled: boolean;
+  limit: number;
+  inFlight = 0;
+  #reducedAt = -Infinity;
+  #retries = retriesMax;
+
+  constructor(isEnabled: boolean) {
+    this.isEnabled = isEnabled;
+    this.limit = isEnabled ? inFlightFirst : Infinity;
+  }
+
+  get hasRoom(): boolean {
+    return this.inFlight < this.limit;
+  }
+
+  /** `isLimited`: calls are waiting for room, so a higher limit would be used. */
+  succeeded(sentAt: number, isLimited: boolean): void {
+    this.#retries = Math.min(retriesMax, this.#retries + retriesPerSuccess);
+    if (!isLimited) return;
+    this.limit = Math.min(inFlightMax, this.limit + (sentAt - this.#reducedAt > calmMs ? 1 : increase));
+  }
+
+  /** A node was overloaded. Returns whether the call may be retried. */
+  refused(sentAt: number): boolean {
+    if (!this.isEnabled) return true;
+    // Calls that were sent before the last decrease say nothing about the current limit.
+    if (sentAt > this.#reducedAt) {
+      this.#reducedAt = performance.now();
+      this.limit = Math.max(inFlightMin, Math.min(this.limit, this.inFlight) * decrease);
+    }
+    if (this.#retries < 1) return false;
+    this.#retries--;
+    return true;
+  }
+}

@@ -1,0 +1,82 @@
+/** The route of batches. */
+import { guarded } from "./failures.ts";
+import type { Operation, Schema } from "./operation.ts";
+import * as parameter from "./parameters.ts";
+import { object } from "./schemas.ts";
+
+const { "idempotency-key": _, ...headers } = parameter.writeHeaders;
+const noVersions = "each call has a condition of its own, `ifVersion`";
+const text = (description: string): Schema => ({ type: "string", description });
+const count = (description: string): Schema => ({ type: "integer", minimum: 0, description });
+const duration = (description: string): Schema => ({
+  type: ["number", "string"],
+  description: `${description} Seconds, or a duration such as \`10m\`.`,
+});
+
+const call = object({
+  ...Object.fromEntries(
+    ["get", "put", "insert", "update", "delete", "add", "increment", "renew"].flatMap((verb) => [
+      [`${verb}?`, text(verb === "add" ? "A prefix." : "A key.")],
+      [`${verb}64?`, { type: "string", contentEncoding: "base64url" }],
+    ]),
+  ),
+  "append?": text("The name of a log."),
+  "multicast?": { type: "array", items: { type: "string" }, description: "The names of groups." },
+  "json?": { description: "Any JSON. It is stored as it was sent." },
+  "text?": { type: "string" },
+  "base64?": { type: "string", contentEncoding: "base64" },
+  "type?": text("A content type."),
+  "ttl?": duration("The TTL of an entry."),
+  "ifVersion?": {
+    type: ["string", "null"],
+    description: "With `put` and `delete`: the expected version; null if there must be no entry.",
+  },
+  "by?": { type: "number", description: "With `increment`: 1 by default." },
+  "version?": text("With `renew`: the version of the entry."),
+  "consistency?": { type: "string", enum: ["linearizable", "session", "local"] },
+  "after?": text("With `get` and the consistency `session`: the position to wait for."),
+  "at?": text("With `get`: the position of a snapshot."),
+  "expect?": count("With `append`: the expected offset."),
+  "generation?": count("With `append`: the expected generation of the log."),
+  "delay?": duration("With `append`: how long consumers wait for the record."),
+  "idempotencyKey?": text("With any write but `renew`."),
+  "timeout?": duration("Default: that of the request."),
+  "strict?": { type: "boolean", description: "Default: the header `Carillon-Strict`." },
+});
+
+export const batchOperations: Readonly<Record<string, Operation>> = {
+  "POST /v1/batch": {
+    id: "runBatch",
+    summary: "Run independent calls in one request",
+    details:
+      "The calls run concurrently. They are neither atomic nor ordered, and each is authorized, admitted and " +
+      "routed separately. Each has one of the fields `get`, `put`, `insert`, `update`, `delete`, `add`, " +
+      "`increment`, `renew`, `append` and `multicast`. A batch has at most 1 000 calls, and its results hold at " +
+      "most 1 MiB of values; beyond that, a call gets `too-large` and can be sent again. If the response breaks " +
+      "off, writes without a result may have been applied. The same in CBOR has `bytes` in place of `json`.",
+    query: parameter.writing,
+    headers,
+    refuses: {
+      "if-match": noVersions,
+      "if-none-match": noVersions,
+      "idempotency-key": "each call has one of its own, `idempotencyKey`",
+    },
+    body: {
+      "application/json": {
+        schema: object({ calls: { type: "array", maxItems: 1_000, items: call } }),
+        example: { calls: [{ put: "user/bob", json: { name: "Bob" } }, { get: "user/ada" }] },
+      },
+      "application/cbor": { schema: { description: "The same fields, as a CBOR map." } },
+    },
+    answers: {
+      200: {
+        description:
+          "One result for each call, in the order in which they finish. A CBOR request gets CBOR by default.",
+        body: { ndjson: "BatchResult", "cbor-seq": "BatchResult" },
+      },
+    },
+    errors: [...guarded, "too-large", "unsupported-type", [408, "timeout"]],
+    curl:
+      `curl localhost:4100/v1/batch -d '{"calls":[{"put":"user/bob","text":"hello"},{"get":"user/ada"}]}'`,
+  },
+};

@@ -1,0 +1,179 @@
+/** POST /v1/batch runs independent calls concurrently, and streams each result as soon as it is ready. */
+import { CarillonError } from "../../../core/errors.ts";
+import type { DeleteResult, Entry, Kv, RenewResult, WriteResult } from "../../../services/api.ts";
+import { OverwrittenEntry } from "../../../services/kv/overwritten.ts";
+import { onKey } from "../../access/intents.ts";
+import type { Session } from "../../access/session.ts";
+import { type BatchCall, callsOfCbor, callsOfJson, parseCall, type Verb } from "../../formats/batch_body.ts";
+import { mediaType } from "../../formats/content_type.ts";
+import { entryData, keyData } from "../../formats/documents.ts";
+import { asCarillonError, problemDocument, problems, quote } from "../../formats/problems.ts";
+import { contentType, readBody } from "../body.ts";
+import type { Method, ServerContext } from "../context.ts";
+import { leftMs } from "../deadline.ts";
+import { accepted, type Format } from "../negotiate.ts";
+import { type Query, writeOptions } from "../params.ts";
+import type { Reply } from "../reply.ts";
+import { sessionOf } from "../sessions.ts";
+import { BatchResults } from "../streams/batch_results.ts";
+
+/** A response stays small enough for the operating system's buffers, whether its client reads or not. */
+const batchValueBytesMax = 1 << 20;
+
+/** The metrics count a call as the request that it replaces, with this status unless the result implies another. */
+const counted: Readonly<Record<Verb, readonly [method: Method, route: string, status: number]>> = {
+  get: ["GET", "/v1/kv/{key}", 200],
+  put: ["PUT", "/v1/kv/{key}", 204],
+  insert: ["PUT", "/v1/kv/{key}", 204],
+  update: ["PUT", "/v1/kv/{key}", 204],
+  delete: ["DELETE", "/v1/kv/{key}", 204],
+  add: ["POST", "/v1/add", 201],
+  increment: ["POST", "/v1/increment", 200],
+  renew: ["POST", "/v1/renew", 200],
+  append: ["POST", "/v1/logs/{log}/records", 201],
+  multicast: ["POST", "/v1/multicast", 201],
+};
+
+type Data = Record<string, unknown>;
+
+export function addBatchRoutes(server: ServerContext): void {
+  server.add("POST", "/v1/batch", (request, query) => serve(server, request, query), { isBatch: true });
+}
+
+async function serve(server: ServerContext, request: Request, query: Query): Promise<Reply> {
+  const { limits } = server;
+  const { timeoutMs = limits.timeoutMs, strict = false } = writeOptions(request, query, limits);
+  const type = contentType(request);
+  const isCbor = mediaType(type) === "application/cbor";
+  if (!isCbor && type !== "" && mediaType(type) !== "application/json") {
+    throw new CarillonError(
+      "unsupported-type",
+      `Cannot read a body of type ${quote(type)}: this route reads application/json and application/cbor`,
+    );
+  }
+  const body = await readBody(request, limits.batchBodyBytesMax);
+  const calls = isCbor ? callsOfCbor(body) : callsOfJson(body);
+  const formats: readonly Format[] = isCbor ? ["cbor-seq", "ndjson"] : ["ndjson", "cbor-seq"];
+  const format = accepted(request.headers.get("accept"), formats);
+  const results = new BatchResults(format, calls.length);
+  const batch = new Batch(server, request, format, { timeoutMs, strict });
+  calls.forEach((call, index) => void batch.run(call, index, results));
+  return await results.reply;
+}
+
+class Batch {
+  readonly #server: ServerContext;
+  readonly #request: Request;
+  readonly #format: Format;
+  readonly #defaults: { readonly timeoutMs: number; readonly strict: boolean };
+  /** It authorizes, admits and routes each call separately. */
+  readonly #session: Session;
+  readonly #kv: Kv;
+  readonly #since: number;
+  readonly #waitedMs: number;
+  #valueBytes = 0;
+
+  constructor(
+    server: ServerContext,
+    request: Request,
+    format: Format,
+    defaults: { readonly timeoutMs: number; readonly strict: boolean },
+  ) {
+    const session = sessionOf(request)!;
+    this.#server = server;
+    this.#request = request;
+    this.#format = format;
+    this.#defaults = defaults;
+    this.#session = session.forCalls();
+    this.#kv = this.#session.service.kv;
+    this.#since = session.admitted!.since;
+    this.#waitedMs = performance.now() - this.#since;
+  }
+
+  /** Never rejects. */
+  async run(fields: unknown, index: number, results: BatchResults): Promise<void> {
+    let call: BatchCall | undefined;
+    let data: Data;
+    let status: number;
+    try {
+      call = parseCall(fields, this.#server.limits.timeoutMsMax);
+      data = this.#dataOf(call, index, await this.#start(call));
+      status = data["ok"] === false ? 412 : data["entry"] === null ? 404 : data["created"] ? 201 : 0;
+    } catch (thrown) {
+      const error = asCarillonError(thrown, call !== undefined && call.verb !== "get");
+      if (error.code === "internal" || error.code === "corrupt") {
+        this.#server.options.report?.(thrown, "POST /v1/batch");
+      }
+      data = { index, error: problemDocument(error) };
+      status = problems[error.code].status;
+    }
+    results.add(data);
+    if (call === undefined) return;
+    const [method, route, usual] = counted[call.verb];
+    this.#server.observe(method, route, status || usual, (performance.now() - this.#since) / 1_000);
+  }
+
+  #start({ verb, key, groups, value, by, version, options }: BatchCall): Promise<unknown> {
+    const { service } = this.#session;
+    const timeoutMs = options.timeoutMs ?? this.#defaults.timeoutMs;
+    // Calls with the same timeout share a timer, so a negligible wait is not subtracted.
+    options.timeoutMs = this.#waitedMs * 16 < timeoutMs ? timeoutMs : leftMs(this.#request, timeoutMs);
+    if (this.#defaults.strict) options.strict ??= true;
+    switch (verb) {
+      case "get":
+        return this.#kv.read(key, options);
+      case "put":
+      case "insert":
+      case "update":
+      case "add":
+        return this.#kv[verb](key, value!, options);
+      case "delete":
+        return this.#kv.delete(key, options);
+      case "increment":
+        return this.#kv.increment(key, by, options);
+      case "renew": {
+        const { ttlMs, ...others } = options;
+        return this.#kv.renew(key, version, ttlMs!, others);
+      }
+      case "append":
+        return service.log(key as string).append(value!, options);
+      case "multicast":
+        return service.multicast(groups, value!, options);
+    }
+  }
+
+  /** The fields are those of the library's result. */
+  #dataOf({ verb, key }: BatchCall, index: number, result: unknown): Data {
+    if (verb === "get") {
+      // The read may have waited while its token was revoked.
+      this.#session.recheck(() => onKey(key, "read"));
+      const { entry, position } = result as { readonly entry: Entry | null; readonly position: string };
+      return { index, entry: this.#entryData(entry), position };
+    }
+    if (verb === "add") {
+      const { keyBytes: _, ...added } = result as Entry;
+      return { index, ...added, ...keyData(result as Entry) };
+    }
+    const written = result as WriteResult | DeleteResult | RenewResult;
+    return written.ok === false && "current" in written
+      ? { index, ...written, current: this.#entryData(written.current) }
+      : { index, ...written };
+  }
+
+  /** Throws `too-large`. Only reads and failed conditions return entries, so nothing has been written. */
+  #entryData(entry: Entry | null): Data | null {
+    if (entry === null) return null;
+    if (entry instanceof OverwrittenEntry) return entryData(this.#format, entry, true);
+    const bytes = entry.bytes().byteLength;
+    if (this.#valueBytes > 0 && this.#valueBytes + bytes > batchValueBytesMax) {
+      throw new CarillonError(
+        "too-large",
+        `Cannot return a value of ${bytes} bytes: the results of a batch hold at most ${batchValueBytesMax}; ` +
+          "nothing was written, so send this call again",
+        { retryable: true, facts: { limit: batchValueBytesMax, valueBytes: bytes } },
+      );
+    }
+    this.#valueBytes += bytes;
+    return entryData(this.#format, entry, false);
+  }
+}

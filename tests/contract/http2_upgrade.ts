@@ -1,0 +1,98 @@
+/** The HTTP client moves overlapping requests to HTTP/2 where the server speaks it, and reports broken responses. */
+import { type AddressInfo, connect, createServer, type Socket } from "node:net";
+import { newHttpClient } from "../../edge/client/http_client.ts";
+import type { Answer } from "../../edge/client/send.ts";
+import type { Runtime } from "../../edge/runtime.ts";
+import { until } from "../harness/until.ts";
+import { equal, test } from "./check.ts";
+
+interface Scene {
+  /** How many connections have begun with the preface of HTTP/2. */
+  readonly prefaces: () => number;
+  /** Sends two requests at once. Resolves to whether they used HTTP/2. */
+  readonly overlap: () => Promise<boolean>;
+  readonly ask: (path: string, signal?: AbortSignal) => Promise<Answer>;
+  readonly cut: () => void;
+}
+
+/** A server behind a relay, which closes HTTP/2 connections unless `hasHttp2`. */
+async function withServer(
+  runtime: Runtime,
+  hasHttp2: boolean,
+  act: (scene: Scene) => Promise<void>,
+): Promise<void> {
+  const server = await runtime.serveHttp({ host: "127.0.0.1", port: 0 }, async (request) => {
+    const endless = new ReadableStream({ start: (controller) => controller.enqueue(new Uint8Array(1)) });
+    const text = await request.text();
+    return new Response(request.url.endsWith("/endless") ? endless : text, {
+      headers: { "carillon-served-by": "n1" },
+    });
+  });
+  const sockets: Socket[] = [];
+  let [prefaces, http1Chunks] = [0, 0];
+  const relay = createServer((socket) => {
+    sockets.push(socket);
+    socket.on("error", () => {}).once("data", (first) => {
+      const isHttp2 = first.toString().startsWith("PRI ");
+      if (isHttp2) prefaces++;
+      if (isHttp2 && !hasHttp2) return void socket.end("HTTP/1.1 400 Bad Request\r\n\r\n");
+      const far = connect(server.port, "127.0.0.1").on("error", () => socket.destroy());
+      sockets.push(far);
+      far.write(first);
+      far.on("data", () => http1Chunks += Number(!isHttp2));
+      socket.pipe(far).pipe(socket);
+    });
+  });
+  await new Promise<void>((resolve) => relay.listen(0, "127.0.0.1", resolve));
+  const url = `http://127.0.0.1:${(relay.address() as AddressInfo).port}`;
+  const client = await newHttpClient(() => false);
+  const body = "ü".repeat(50_000);
+  const ask: Scene["ask"] = (path, signal = new AbortController().signal) =>
+    client.send(url + path, { method: "POST", headers: {}, body, signal });
+  const echo = async (): Promise<void> =>
+    equal(new TextDecoder().decode(await (await ask("/echo")).bytes()), body);
+  const overlap = async (): Promise<boolean> => {
+    const before = http1Chunks;
+    await Promise.all([echo(), echo()]);
+    return http1Chunks === before;
+  };
+  const cut = (): void => sockets.splice(0).forEach((socket) => socket.destroy());
+  try {
+    await act({ prefaces: () => prefaces, overlap, ask, cut });
+  } finally {
+    await client.close();
+    cut();
+    relay.close();
+    await server.close();
+  }
+}
+
+const fails = (result: Promise<unknown>): Promise<boolean> => result.then(() => false, () => true);
+
+export function http2Upgrade(runtime: Runtime): void {
+  test("http clients: overlapping requests move to HTTP/2, and return to it after its connection broke", () =>
+    withServer(runtime, true, async ({ overlap, ask, cut, prefaces }) => {
+      await until("requests use HTTP/2", overlap);
+      const endless = await ask("/endless");
+      equal(await overlap(), true, "HTTP/2 beside an unfinished response");
+      equal(prefaces(), 1);
+      const broken = fails(endless.bytes());
+      cut();
+      equal(await broken, true, "failure of a truncated response");
+      // A request may still meet one of the closed HTTP/1.1 connections.
+      await until("requests use HTTP/2 again", () => overlap().catch(() => false));
+      const stop = new AbortController();
+      const aborted = fails((await ask("/endless", stop.signal)).bytes());
+      stop.abort();
+      equal(await aborted, true, "failure of an aborted request");
+      await overlap();
+    }));
+
+  test("http clients: a server without HTTP/2 is tried once, and no request fails", () =>
+    withServer(runtime, false, async ({ overlap, prefaces }) => {
+      await overlap();
+      await until("HTTP/2 has been tried", () => prefaces() > 0);
+      for (let round = 0; round < 3; round++) equal(await overlap(), false);
+      equal(prefaces(), 1);
+    }));
+}

@@ -1,0 +1,241 @@
+/** Concurrent calls share requests, and behave as they do alone. */
+import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
+import { connect, type ConnectOptions } from "../../../edge/client.ts";
+import { type Pass, sendBy } from "../../../edge/client/send.ts";
+import { type Carillon, type CarillonError, type Entry, open } from "../../../mod.ts";
+import { until } from "../../harness/until.ts";
+import { startNodes, type TestCluster, type TestNode } from "../http/nodes.ts";
+
+let cluster: TestCluster;
+let node: TestNode;
+let sent: string[];
+beforeEach(async () => {
+  cluster = await startNodes({ nodes: [{ name: "n1" }] });
+  node = cluster.nodes[0]!;
+  sent = [];
+});
+afterEach(() => cluster[Symbol.asyncDispose]());
+
+const serve: Pass = (url, init) => node.request(url, init as RequestInit);
+
+function clientOf(pass: Pass = serve, hosts = ["a"], options: ConnectOptions = {}): Carillon {
+  return connect(hosts.map((host) => `http://${host}`), { nearest: false, ...options }, (url, outgoing) => {
+    sent.push(url.slice("http://".length));
+    return pass(url, outgoing);
+  });
+}
+
+const failure = (call: Promise<unknown>): Promise<string> =>
+  call.then(() => "ok", ({ code, outcome }: CarillonError) => `${code} ${outcome}`);
+
+const times = <T>(count: number, make: (index: number) => T): T[] =>
+  Array.from({ length: count }, (_, n) => make(n));
+
+/** Reads of keys that begin with "blocked" never end. */
+function blockReads(): Disposable {
+  const { kv } = node.services;
+  const read = kv.read.bind(kv);
+  return spyOn(kv, "read").mockImplementation((key, options) =>
+    String(key).startsWith("blocked") ? new Promise(() => {}) : read(key, options)
+  );
+}
+
+/** Every kind of result and error, with what differs between runs replaced by its type. */
+async function transcript(client: Carillon, name: string, companion: () => unknown): Promise<unknown[]> {
+  const { kv } = client;
+  const results: unknown[] = [];
+  const note = async <T>(call: Promise<T>): Promise<T> => {
+    const [result] = await Promise.all([
+      call.catch(({ code, outcome, retryable }) => ({ code, outcome, retryable })),
+      companion(),
+    ]);
+    const text = JSON.stringify(result, (field, value) => {
+      if (typeof value?.bytes === "function") return { ...value, value: [...value.bytes()] };
+      return /^(version|position|expiresAtMs|keyBytes)$/.test(field) ? typeof value : value;
+    });
+    results.push(JSON.parse(text.replaceAll(name, "NAME").replace(/[0-9a-f]{20}/g, "VERSION")));
+    return result as T;
+  };
+  const [key, log] = [`${name}/ü`, client.log(name)];
+  await node.services.log(name).create();
+  await note(kv.read(key));
+  await note(kv.update(key, "none"));
+  await note(kv.insert(key, { json: [1] }, { ttlMs: 60_000.5 }));
+  await note(kv.insert(key, "twice"));
+  const entry = await note(kv.get(key)) as Entry;
+  await note(kv.renew(key, entry.version, 90_000));
+  for (let round = 0; round < 2; round++) {
+    await note(kv.put(key, "new", { ifEntry: entry, idempotencyKey: `${name} "put"`, strict: true }));
+    await note(kv.increment(`${name}/n`, 2.5, { idempotencyKey: `${name} sum`, ttlMs: 60_000 }));
+    await note(kv.add(`${name}/`, "job", { idempotencyKey: `${name} add` }));
+    await note(log.append("one", { expect: 0, delayMs: 5, idempotencyKey: `${name} append` }));
+    await note(client.multicast(["main"], "hello", { idempotencyKey: `${name} send` }));
+  }
+  await note(kv.put(key, "other", { idempotencyKey: `${name} "put"` }));
+  await note(kv.renew(key, entry.version, 90_000));
+  await note(kv.get(key, { at: entry.version }));
+  await note(kv.get(key, { consistency: "session", after: entry.version }));
+  await note(kv.get(key, { at: "yesterday" }));
+  await note(kv.delete(key, { ifEntry: entry }));
+  await note(kv.increment(key));
+  for (const type of ["application/octet-stream", "application/x-www-form-urlencoded", " a/b ", ""]) {
+    await note(kv.put(key, { bytes: Uint8Array.of(0xff), type }));
+    await note(kv.get(key, { consistency: "local" }));
+  }
+  await note(kv.delete(key));
+  await note(kv.delete(key));
+  await note(kv.get(Uint8Array.of(0xff)));
+  await note(log.append("two", { expect: 0 }));
+  await note(log.append("two", { generation: 3 }));
+  await note(client.log("none").append("x"));
+  await note(client.multicast(["none"], "x"));
+  return results;
+}
+
+test("every call has the same result in a batch as alone", async () => {
+  await using client = clientOf();
+  const alone = await transcript(client, "solo", () => null);
+  expect(sent.splice(0)).not.toContain("a/v1/batch");
+  expect(await transcript(client, "joined", () => client.kv.get("other"))).toEqual(alone);
+  expect(sent).toEqual(alone.map(() => "a/v1/batch"));
+});
+
+test("a lone call is sent before any timer or I/O, as an ordinary request", async () => {
+  await using client = clientOf();
+  const call = client.kv.get("k");
+  await Promise.resolve();
+  expect(sent).toEqual(["a/v1/kv/k"]);
+  await call;
+});
+
+test("an idempotency key is shared between a batch and a single request", async () => {
+  await using client = clientOf();
+  const put = (): Promise<unknown> =>
+    client.kv.put("k", "v", { ttlMs: 1_234_567.891, idempotencyKey: "once" });
+  const [first] = await Promise.all([put(), client.kv.get("other")]);
+  expect(await put()).toEqual({ ...first as object, replayed: true });
+});
+
+test("a burst far above what a node admits succeeds, and getMany keeps the order", async () => {
+  await using client = clientOf();
+  await Promise.all(times(3_000, (n) => client.kv.put(`k${n}`, `${n}`)));
+  expect(sent.length).toBeLessThan(300);
+  for (const { kv } of [client, node.services]) {
+    expect((await kv.getMany(["k7", "none", "k3", "k7"])).map((entry) => entry?.text() ?? null))
+      .toEqual(["7", null, "3", "7"]);
+    expect(await kv.getMany([])).toEqual([]);
+    expect(await failure(kv.getMany(times(1_001, String)))).toBe("too-large none");
+    expect(await failure(kv.getMany("k7" as never))).toBe("bad-request none");
+  }
+});
+
+test("values that do not fit into a response are read separately", async () => {
+  await using client = clientOf();
+  for (const key of "abc") await node.services.kv.put(key, key.repeat(600_000));
+  const entries = await client.kv.getMany(["a", "b", "c"]);
+  expect(entries.map((entry) => entry!.text().slice(599_999))).toEqual(["a", "b", "c"]);
+  expect(sent).toEqual(["a/v1/batch", "a/v1/kv/b", "a/v1/kv/c"]);
+});
+
+test("results that arrive a byte at a time are put together", async () => {
+  await using client = clientOf(async (url, outgoing) => {
+    const response = await serve(url, outgoing);
+    const bytes = [...await response.bytes()];
+    const pull = (stream: ReadableStreamDefaultController): void =>
+      bytes.length === 0 ? stream.close() : stream.enqueue(Uint8Array.of(bytes.shift()!));
+    return new Response(new ReadableStream({ pull }), response);
+  });
+  await node.services.kv.put("a", "hello");
+  expect((await client.kv.getMany(["a", "b"])).map((entry) => entry?.text())).toEqual(["hello", undefined]);
+});
+
+test("each call has its own timeout and signal, and blocked calls hold back no others", async () => {
+  using _ = blockReads();
+  const client = clientOf();
+  const stop = new AbortController();
+  const late = failure(client.kv.get("blocked", { timeoutMs: 20 }));
+  const cancelled = failure(client.kv.get("blocked", { signal: stop.signal }));
+  const unsent = new AbortController();
+  const never = failure(client.kv.put("never", "v", { signal: unsent.signal }));
+  unsent.abort();
+  expect((await client.kv.put("k", "v")).ok).toBeTrue();
+  stop.abort();
+  expect([await late, await cancelled, await never, sent]).toEqual([
+    "timeout none",
+    "cancelled none",
+    "cancelled none",
+    ["a/v1/batch"],
+  ]);
+  // More than the client's limit of calls in flight.
+  const blocked = times(300, () => failure(client.kv.get("blocked", { timeoutMs: 600_000 })));
+  expect(await client.kv.get("never")).toBeNull();
+  await client.close();
+  expect(new Set(await Promise.all(blocked))).toEqual(new Set(["closed none"]));
+});
+
+test("after a lost response, reads and keyed writes fail over together, and other writes are unknown", async () => {
+  await using client = clientOf(async (url, outgoing) => {
+    const response = await serve(url, outgoing);
+    if (url !== "http://a/v1/batch") return response;
+    await response.text();
+    return new Response(new Uint8Array(0), { headers: { "content-type": "application/cbor-seq" } });
+  }, ["a", "b"]);
+  const { kv } = client;
+  expect(
+    await Promise.all([
+      kv.increment("n", 1, { idempotencyKey: "k" }),
+      kv.get("x"),
+      failure(kv.increment("m")),
+    ]),
+  )
+    .toMatchObject([{ value: 1, replayed: true }, null, "unreachable unknown"]);
+  expect(sent).toEqual(["a/livez", "a/v1/batch", "b/v1/batch"]);
+  expect((await kv.get("m"))!.text()).toBe("1");
+});
+
+test("a node that hangs gets no write that could not fail over, and only a share of the timeout", async () => {
+  const hangs: Pass = (url, outgoing) =>
+    url.startsWith("http://b")
+      ? serve(url, outgoing)
+      : new Promise((_, reject) =>
+        outgoing.signal.addEventListener("abort", () => reject(new Error("aborted")))
+      );
+  await using writer = clientOf(hangs, ["a", "b"]);
+  await using reader = clientOf(hangs, ["a", "b"]);
+  const options = { timeoutMs: 3_000 };
+  await Promise.all([
+    ...times(2, (n) => writer.kv.put(`${n}`, "v", options)),
+    reader.kv.getMany(["x", "y"], options),
+  ]);
+  expect(sent.toSorted()).toEqual(["a/livez", "a/v1/batch", "b/livez", "b/v1/batch", "b/v1/batch"]);
+});
+
+test("closing or cancelling leaves a write that was sent unknown", async () => {
+  const client = clientOf(() => new Promise(() => {}));
+  const stop = new AbortController();
+  const calls = [client.kv.put("a", "v", { signal: stop.signal }), client.kv.put("b", "v")].map(failure);
+  await until("the batch is sent", () => sent.length > 0);
+  stop.abort();
+  await client.close();
+  expect(await Promise.all(calls)).toEqual(["cancelled unknown", "closed unknown"]);
+});
+
+test("a proxy that refuses the route is asked once", async () => {
+  await using client = clientOf((url, outgoing) =>
+    url.endsWith("/batch") ? Promise.resolve(new Response("no", { status: 403 })) : serve(url, outgoing)
+  );
+  for (let round = 0; round < 2; round++) await Promise.all(times(2, () => client.kv.increment("n")));
+  expect([sent.filter((url) => url.endsWith("/batch")).length, (await client.kv.get("n"))!.text()]).toEqual([
+    1,
+    "4",
+  ]);
+});
+
+test("a program's own transport sees one request for each call, unless it asks for batches", async () => {
+  const send = sendBy((url, outgoing) => (sent.push(url), serve(url, outgoing)));
+  for (const options of [{ send }, { send, batch: true }]) {
+    await using client = await open("http://a", options);
+    await client.kv.getMany(["x", "y"]);
+  }
+  expect(sent).toEqual(["http://a/v1/kv/x", "http://a/v1/kv/y", "http://a/v1/batch"]);
+});
