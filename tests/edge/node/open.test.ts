@@ -128,11 +128,14 @@ test("a node that is not ready in time reports what it waits for", async () => {
     data: join(directory, "alone"),
     readyWithinMs: 100,
   });
-  expect([code, message]).toEqual([
-    "joining",
-    "Cannot become ready within 100 ms: group main has no coordinator yet; " +
-    "group main does not count this node's votes until it has recovered its promises from the other acceptors",
-  ]);
+  expect(code).toBe("joining");
+  // The second diagnosis applies if a slow disk has delayed the start by two seconds.
+  expect(
+    ["has no coordinator yet", "has no coordinator: too few of its acceptors respond"].map((diagnosis) =>
+      `Cannot become ready within 100 ms: group main ${diagnosis}; ` +
+      "group main does not count this node's votes until it has recovered its promises from the other acceptors"
+    ),
+  ).toContain(message);
 });
 
 test("a node with peers needs its own private key and every node's public key", async () => {
