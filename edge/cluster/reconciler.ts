@@ -19,7 +19,7 @@ import { forcedGroups } from "./recovery.ts";
 import { closeGroup, endRemoval, unacknowledgedBy } from "./removal.ts";
 import { betterVoters, silentIn } from "./placement.ts";
 import type { ConfigStore } from "./config_store.ts";
-import { RegionKeeper, sampleMs } from "./regions/keeper.ts";
+import { type KeeperOptions, RegionKeeper, sampleMs } from "./regions/keeper.ts";
 import { hasBegun } from "./voters.ts";
 
 /** The poll interval while there is work. */
@@ -27,7 +27,7 @@ const pollMs = 250;
 /** Votes move only after this many consecutive polls have found the same better acceptors. */
 const stablePolls = 8;
 
-export interface ReconcilerOptions {
+export interface ReconcilerOptions extends Pick<KeeperOptions, "survey"> {
   readonly configStore: ConfigStore;
   readonly self: NodeId;
   /** This node's current keys and addresses. */

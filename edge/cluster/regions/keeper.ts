@@ -9,6 +9,7 @@ import type { ClusterDocument } from "../document.ts";
 import { learnersOf } from "../learners.ts";
 import { silentIn } from "../placement.ts";
 import { forcedGroups } from "../recovery.ts";
+import { canVote } from "../refusals.ts";
 import { hasBegun } from "../voters.ts";
 import { endRegion, withGroupReplaced, withPolicy } from "./changes.ts";
 import { betterRoundTrips } from "./distances.ts";
@@ -18,7 +19,7 @@ import { placed } from "./roles.ts";
 /** Roles change only after this many consecutive polls have planned the same ones. */
 const stablePolls = 4;
 export const sampleMs = 2_000;
-/** Load only adds to a round trip, so the least of many samples counts. The first result is needed sooner. */
+/** Load only adds to a round trip, so the least of many samples counts. That of a new region is needed sooner. */
 const samplesFirst = 3;
 const samplesLater = 30;
 
@@ -26,6 +27,8 @@ export interface KeeperOptions {
   readonly configStore: Pick<ConfigStore, "change">;
   readonly self: NodeId;
   readonly view: () => NodeView;
+  /** Makes the view have round trips to these nodes, with which this one may share no group. */
+  readonly survey?: (nodes: readonly NodeId[]) => Promise<void>;
 }
 
 export class RegionKeeper {
@@ -35,6 +38,9 @@ export class RegionKeeper {
   /** The least round trip to each region among the latest samples. */
   readonly #leastMs = new Map<string, number>();
   #samples = 0;
+  /** The regions that this node has measured, and the consecutive samples that have contacted others. */
+  readonly #surveyed = new Set<string>();
+  #surveys = 0;
 
   constructor(options: KeeperOptions) {
     this.#options = options;
@@ -79,20 +85,32 @@ export class RegionKeeper {
 
   /** Call this every `sampleMs`. It stores the round trips from the home region when they differ from the assumed ones. */
   async sample(document: ClusterDocument): Promise<void> {
-    const { configStore, view } = this.#options;
+    const { configStore, view, survey } = this.#options;
     const policy = this.#atHome(document);
-    if (policy === undefined) return;
-    const regions = new Map(document.nodes.map(({ id, region }) => [id, region]));
-    for (const { node, rttMs, suspected } of view().peers) {
+    if (policy === undefined || !this.#coordinates(document, policy.group)) return;
+    const down = silentIn(view());
+    const others = document.nodes.filter((node) =>
+      node.region !== policy.name && canVote(node) && !down.includes(node.id)
+    );
+    // Far nodes are contacted only to measure a region for the first time, so an idle node's traffic stays level.
+    const unknown = new Map(
+      others.filter(({ region }) => !this.#surveyed.has(region)).map(({ id, region }) => [region, id]),
+    );
+    if (unknown.size > 0) await survey?.([...unknown.values()]);
+    const regions = new Map(others.map(({ id, region }) => [id, region]));
+    for (const { node, rttMs } of view().peers) {
       const region = regions.get(node);
-      if (region === undefined || region === policy.name || rttMs === null || suspected) continue;
+      if (region === undefined || rttMs === null) continue;
       this.#leastMs.set(region, Math.min(Math.round(rttMs), this.#leastMs.get(region) ?? Infinity));
     }
-    if (++this.#samples < (policy.roundTrips === undefined ? samplesFirst : samplesLater)) return;
+    this.#samples++;
+    this.#surveys = unknown.size > 0 ? this.#surveys + 1 : 0;
+    if (unknown.size > 0 ? this.#surveys < samplesFirst : this.#samples < samplesLater) return;
     const measured = [...this.#leastMs].map(([region, ms]): RoundTrip => ({ region, ms }));
+    for (const region of unknown.keys()) this.#surveyed.add(region);
     this.#leastMs.clear();
-    this.#samples = 0;
-    if (!this.#coordinates(document, policy.group) || betterRoundTrips(policy, measured) === null) return;
+    this.#samples = this.#surveys = 0;
+    if (betterRoundTrips(policy, measured) === null) return;
     await configStore.change((current, down = []) => {
       const now = this.#atHome(current);
       if (now?.name !== policy.name) return current;

@@ -87,6 +87,21 @@ test("five commands add a fourth region to a loaded cluster, and no request fail
   );
 }, 180_000);
 
+test("measured round trips decide where the votes of a region go", async () => {
+  await using cluster = await RealCluster.start({
+    nodes: 4,
+    regions: ["a", "b", "c", "d"],
+    groups: ['[regions.a]\nsurvive = "region"', "[regions.b]", "[regions.c]", "[regions.d]"],
+    delays: new Map([["a-b", 200]]),
+  });
+  const [a] = cluster.nodes as [RealNode];
+  const acceptors = async (): Promise<string> => (await clusterConfig(a)).groups[0]!.acceptors.join();
+  expect(await acceptors()).toBe("n1,n2,n3");
+  // The file applies until the first change.
+  await succeed(a, "regions set b --replicas c");
+  await until("the far region has lost its vote", async () => await acceptors() === "n1,n3,n4", 150_000);
+}, 180_000);
+
 test("one group becomes regions, which follow their policies, and one of them is removed", async () => {
   await using cluster = await RealCluster.start({ nodes: 4, regions: ["fra", "fra", "iad", "sin"] });
   const [fra, second, iad, sin] = cluster.nodes as [RealNode, RealNode, RealNode, RealNode];

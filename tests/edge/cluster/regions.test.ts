@@ -394,11 +394,14 @@ describe("the coordinator of a region's group", () => {
       if (next !== state.document) state.changes++;
       return Promise.resolve(state.document = next);
     };
-    const keeper = new RegionKeeper({ self: 1, view, configStore: { change } });
+    const surveyed: string[] = [];
+    const survey = (nodes: readonly number[]): Promise<void> =>
+      Promise.resolve(void surveyed.push(nodes.join()));
+    const keeper = new RegionKeeper({ self: 1, view, survey, configStore: { change } });
     const run = async (task: "poll" | "sample", times: number): Promise<void> => {
       for (let time = 0; time < times; time++) await keeper[task](state.document);
     };
-    return { state, keeper, run };
+    return { state, keeper, run, surveyed };
   }
 
   test("gives a node that has joined its roles once it stays up, and no other node does", async () => {
@@ -423,7 +426,7 @@ describe("the coordinator of a region's group", () => {
 
   test("moves votes to the regions that it measures as nearer, but not for noise", async () => {
     const counts = { a: 1, b: 1, c: 1, d: 1 };
-    const { state, run } = keeperOf(
+    const { state, run, surveyed } = keeperOf(
       founded(counts, { regions: Object.keys(counts).map((name) => ({ name, survive: "region" })) }),
     );
     expect(voters(state.document, "a")).toBe("a-1 b-1 c-1");
@@ -437,6 +440,7 @@ describe("the coordinator of a region's group", () => {
       await run("sample", 1);
     }
     expect([state.changes, voters(state.document, "a")]).toEqual([2, "a-1 c-1 d-1"]);
+    expect(surveyed).toEqual(["2,3,4", "2,3,4", "2,3,4"]);
   });
 
   test("plans again if a new acceptor fails before it has taken over", () => {
