@@ -9,7 +9,7 @@ import { formatPosition } from "../../core/position.ts";
 import { allGroups, type GroupSpec, metaId, type Topology } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import { type Change, dismiss } from "./changes.ts";
-import type { QuorumLoss } from "./config_view.ts";
+import type { ClusterConfig, QuorumLoss } from "./config_view.ts";
 import type { ClusterDocument } from "./document.ts";
 import { quoted } from "./refusals.ts";
 
@@ -123,17 +123,20 @@ export function checkSilent(
   }
 }
 
-/** Throws if only the lost nodes had a group. No other node could continue its log. */
-function checkSurvivors({ nodes, groups }: Topology, lost: readonly string[]): void {
-  const gone = nodes.filter(({ name }) => lost.includes(name)).map(({ id }) => id);
-  const group = groups.find(({ acceptors, learners }) =>
-    [...acceptors, ...learners].every((id) => gone.includes(id))
-  );
-  if (group === undefined) return;
-  const names = nodes.filter(({ id }) => group.learners.includes(id)).map(({ name }) => name).join(", ");
-  refuse(
-    `no other node has a copy of group ${group.name}. Start one of ${names}, or restore a backup into a new cluster`,
-  );
+/** Throws if only the lost nodes had a group. No other node could continue its log. Roles may be ids or names. */
+export function checkSurvivors({ nodes, groups }: Topology | ClusterConfig, lost: readonly string[]): void {
+  for (const { name, acceptors, learners } of groups) {
+    const holders = new Set<NodeId | string>([...acceptors, ...learners]);
+    const names = nodes.filter((node) => holders.has(node.id) || holders.has(node.name)).map((node) =>
+      node.name
+    );
+    if (names.some((holder) => !lost.includes(holder))) continue;
+    refuse(
+      `no other node has a copy of group ${name}. Start one of ${
+        names.join(", ")
+      }, or restore a backup into a new cluster`,
+    );
+  }
 }
 
 /**

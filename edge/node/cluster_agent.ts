@@ -78,6 +78,7 @@ export class ClusterAgent {
           : { ...advertised, keys: identity.keys.map(({ publicKey }) => keyText(publicKey)) };
       },
       view,
+      survey: (nodes) => node.survey(nodes),
       handOver: (group) => node.orderer.handover(group, 0),
       services,
       makeCheckpoints: () => checkpoints.makeAll(),

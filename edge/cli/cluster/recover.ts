@@ -1,7 +1,7 @@
 /** carillon recover: restores a quorum after most acceptors of a group are permanently lost. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Admin } from "../../admin/api.ts";
-import { checkNamed } from "../../cluster/recovery.ts";
+import { checkNamed, checkSurvivors } from "../../cluster/recovery.ts";
 import { quoted } from "../../cluster/refusals.ts";
 import { type Call, exits } from "../command.ts";
 import { urlsOf, withNode } from "../connect.ts";
@@ -15,6 +15,7 @@ export function recover(call: Call): Promise<number> {
     const { output } = call;
     const lost = call.text("lose");
     const { losses, silent } = await admin.recoveryStatus();
+    if (losses.length === 0) checkSurvivors(await admin.config(), silent);
     if (losses.length === 0 && !(lost !== undefined && await isUnfinished(admin, lost))) {
       throw new CarillonError(
         "bad-request",

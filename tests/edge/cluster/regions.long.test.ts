@@ -100,6 +100,13 @@ test("measured round trips decide where the votes of a region go", async () => {
   // The file applies until the first change.
   await succeed(a, "regions set b --replicas c");
   await until("the far region has lost its vote", async () => await acceptors() === "n1,n3,n4", 150_000);
+
+  await cluster.nodes[3]!.kill();
+  await until(
+    "recover names the group that has no copy left",
+    async () =>
+      (await carillon(a, "recover")).stderr.includes("no other node has a copy of group d. Start one of n4"),
+  );
 }, 180_000);
 
 test("one group becomes regions, which follow their policies, and one of them is removed", async () => {
