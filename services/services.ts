@@ -7,7 +7,8 @@ import type { GroupId, Micros, NodeId } from "../core/ids.ts";
 import { formatPosition } from "../core/position.ts";
 import { Activities } from "./call/activities.ts";
 import type { Blocked, CallOptions, Carillon, Consumer, Kv, Log, Txn, Version } from "./api.ts";
-import { type Backup, type BackupOptions, takeBackup } from "./backup/backup.ts";
+import type { Backup, BackupOptions } from "./backup/backup.ts";
+import { gatherBackup } from "./backup/gathered.ts";
 import type { Level } from "./call/command_levels.ts";
 import { type CommandEvent, type CommandOptions, commands } from "./stream/commands.ts";
 import { barrier } from "./call/barrier.ts";
@@ -29,7 +30,11 @@ import { Outages } from "./call/outages.ts";
 import { blockedAt } from "./call/blocked.ts";
 import { Resolver } from "./replica/resolver.ts";
 import { Tally } from "./replica/tally.ts";
-import { Partitions } from "./call/partitions.ts";
+import { Partitions, partitionsOf } from "./call/partitions.ts";
+import { Peers } from "./call/peers/peers.ts";
+import type { PeerTransport } from "./call/peers/transport.ts";
+import { kindsOf } from "./routed/kinds.ts";
+import { RoutedKv, RoutedLog, routedLogs } from "./routed/routed.ts";
 import { OneConsumer } from "./queue/queue.ts";
 import type { Orderer } from "./replica/orderer.ts";
 import type { Replica } from "./replica/replica.ts";
@@ -40,7 +45,7 @@ import { OutcomeQueries } from "./replica/outcome_queries.ts";
 import { Transaction } from "./txn/txn.ts";
 import { Upgraded } from "./call/upgraded.ts";
 import { carillonWrites, consumerWrites, kvWrites, logWrites, txnWrites } from "./call/writes.ts";
-import { find, withoutConsistency } from "./log/find.ts";
+import { find, knownLog, withoutConsistency } from "./log/find.ts";
 
 export type { ReplicaStats };
 
@@ -65,6 +70,8 @@ export interface ServiceOptions {
   readonly checksum?: (bytes: Uint8Array) => number;
   /** Replicas receive no commands until `start` is called, so that they can be restored first. */
   readonly held?: boolean;
+  /** Without it, calls for groups that this node lacks throw `unreachable`. */
+  readonly peers?: PeerTransport;
   /** See `Activities`. */
   readonly warn?: (message: string) => void;
 }
@@ -107,6 +114,10 @@ export interface Services
   isUpgraded(): boolean;
   /** The group that orders a log, for routing. Needs a replica of the catalog. Throws `not-found`. */
   groupOfLog(name: string, options?: CallOptions): Promise<GroupId>;
+  /** The same as far as this node knows without waiting; undefined if it knows no such log. */
+  knownGroupOfLog(name: string): GroupId | undefined;
+  /** Whether calls for groups that this node lacks are served through other nodes' services. */
+  gathers(): boolean;
   /** Every replica of this node, for checkpointing. */
   readonly replicas: readonly Replica[];
   /** Subscribes the replicas to the commands that follow their state. Until then, reads wait. */
@@ -157,7 +168,7 @@ export interface Services
  */
 export function createServices(orderer: Orderer, options: ServiceOptions): Services {
   const limits = checkServiceLimits({ ...defaultServiceLimits, ...options.limits });
-  const partitions = new Partitions(orderer.topology);
+  const partitions = partitionsOf(orderer.topology);
   const requests = new Requests(options.after, limits, () => timeoutCause(orderer.leaderless?.() ?? []));
   const replicas = new Replicas(orderer, requests, limits, options.checksum);
   const outcomeQueries = new OutcomeQueries(orderer, replicas.decider, options.after);
@@ -180,6 +191,9 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     get upgraded() {
       return upgraded;
     },
+    get peers() {
+      return peers;
+    },
     requests,
     replicas,
     outages: new Outages(orderer, requests, options.after),
@@ -195,6 +209,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     remaps: new Set(),
     running: new Set(),
   };
+  const peers = new Peers(context, options.peers, kindsOf(options));
   const cluster = clusterOf(context);
   const upgraded = new Upgraded(orderer, cluster, options.after);
   const logs = new Logs(context);
@@ -208,6 +223,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   };
   const start = (): void => {
     replicas.start();
+    peers.start();
     upgraded.start();
     upgraded.whenCurrent(() => catalogMove.start());
   };
@@ -240,10 +256,10 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     discardKeys: (move) => discardKeys(context, move),
     barrier: () => barrier(context),
     cluster,
-    kv: kvOf(context, partitions),
+    kv: kvOf(context, partitions, RoutedKv),
     txn: () => new Transaction(context, partitions),
-    log: (name) => new OneLog(logs, parseLogName(name)),
-    logs: (options) => logs.all(options),
+    log: (name) => new RoutedLog(logs, parseLogName(name)),
+    logs: (options) => routedLogs(logs, options),
     ...trackWrites<Pick<Carillon, "append" | "multicast">>({
       append: (names, values, options) => logs.append(names, values, options),
       multicast: (groups, value, options) => multicast(context, groups, value, options),
@@ -251,8 +267,10 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     deliveries: (groups, options) => deliveries(context, groups, options),
     commands: (groups, options) => commands(context, groups, options),
     groupOfLog: async (name, options) => (await find(context, name, withoutConsistency(options))).home,
+    knownGroupOfLog: (name) => knownLog(context, name)?.home,
+    gathers: () => peers.isReady,
     isUpgraded: () => upgraded.reached(2),
-    backup: (options) => takeBackup(context, options),
+    backup: (options) => gatherBackup(context, options),
     applyRetention: (now, coordinatorOf) =>
       applyRetention(context, (name) => new OneLog(logs, name), coordinatorOf, now),
     expiry,
@@ -275,14 +293,15 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
       for (const feed of [...feeds]) {
         feed.fail(new CarillonError("closed", "Cannot continue this stream: this node is closing"));
       }
+      peers.close();
       replicas.close();
       return Promise.resolve();
     },
   };
 }
 
-function kvOf(context: Context, partitions: Partitions): Kv {
-  return new KvStore(context, partitions, (what) => new Transaction(context, partitions, what));
+function kvOf(context: Context, partitions: Partitions, Store = KvStore): Kv {
+  return new Store(context, partitions, (what) => new Transaction(context, partitions, what));
 }
 
 function clusterOf(context: Context): Kv | null {

@@ -26,8 +26,8 @@ export type Scope =
   | { readonly kind: "node" }
   /** `wider`: earlier releases route by this range, and refuse a forwarded request unless they replicate all of it. */
   | { readonly kind: "keys"; readonly range: KeyRange; readonly wider?: KeyRange }
-  /** Every group, because any of them may order a log. */
-  | { readonly kind: "logs" }
+  /** `names`: null for all logs, or everything. In a cluster with older nodes, the serving node needs every group. */
+  | { readonly kind: "logs"; readonly names: readonly string[] | null }
   | { readonly kind: "groups"; readonly names: readonly string[] }
   /** `options` limit the time for finding the groups of the logs. */
   | {
@@ -38,7 +38,7 @@ export type Scope =
   };
 
 const thisNode: Scope = { kind: "node" };
-const allLogs: Scope = { kind: "logs" };
+const allLogs: Scope = { kind: "logs", names: null };
 /** The services enforce the length of keys. */
 const anyLength = { keyBytesMax: Infinity };
 
@@ -80,14 +80,18 @@ export function onRange(bounds: WatchRange, kind: CallKind): Intent {
 }
 
 export function onLogs(names: readonly string[], right: LogRight, kind: CallKind): Intent {
-  return { needs: names.map((name) => ({ resource: "log", right, name })), scope: allLogs, kind };
+  return {
+    needs: names.map((name) => ({ resource: "log", right, name })),
+    scope: { kind: "logs", names },
+    kind,
+  };
 }
 
 /** `failures`: a dead-letter log that the caller names. The default one is covered by `consume`. */
 export function onQueue(log: string, failures?: string): Intent {
   const needs: Need[] = [{ resource: "log", right: "consume", name: log }];
   if (failures !== undefined) needs.push({ resource: "log", right: "append", name: failures });
-  return { needs, scope: allLogs, kind: "cleanup" };
+  return { needs, scope: { kind: "logs", names: [log] }, kind: "cleanup" };
 }
 
 export function onCatalog(kind: CallKind): Intent {

@@ -87,7 +87,7 @@ export class Pipeline {
   route(intent: Intent): Target | Promise<Target> {
     const isUnrestricted = this.#authorize(intent);
     this.#isRouted = true;
-    const target = this.#locate(intent);
+    const target = this.#locate(intent, !this.#isForwarded);
     return target instanceof Promise
       ? target.then((target) => this.#routed(target, isUnrestricted))
       : this.#routed(target, isUnrestricted);
@@ -242,11 +242,15 @@ export class Pipeline {
     return admitted;
   }
 
-  #locate({ scope, kind }: Intent): Target | Promise<Target> {
+  #locate({ scope, kind }: Intent, mayRelay: boolean): Target | Promise<Target> {
     if (scope.kind === "node") return null;
     if (kind === "write" && !this.#isForwarded) this.#stages.writes.note(scope);
     // A full node refuses what has been forwarded to it, and the forwarding node then tries the next one.
-    return this.#stages.locate(scope, !this.#isForwarded && (kind === "read" || kind === "cleanup"));
+    return this.#stages.locate(
+      scope,
+      !this.#isForwarded && (kind === "read" || kind === "cleanup"),
+      mayRelay,
+    );
   }
 
   #routed(target: Target, isUnrestricted: boolean): Target {
@@ -259,7 +263,7 @@ export class Pipeline {
 
   /** A request is forwarded at most once, so nodes that disagree about the topology cannot form a loop. */
   #targetOf(intent: Intent): Target | Promise<Target> {
-    return this.#isLocal || this.#isForwarded ? null : this.#locate(intent);
+    return this.#isLocal || this.#isForwarded ? null : this.#locate(intent, false);
   }
 }
 

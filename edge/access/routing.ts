@@ -1,4 +1,8 @@
-/** Decides which nodes serve a call, before it runs: the learners of every group that it touches. */
+/**
+ * Decides which nodes serve a call, before it runs. A request for one group is relayed to a replica of that group. For all
+ * others, this node's services gather from the groups. A cluster with older nodes needs a node that replicates every group
+ * that the call touches.
+ */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { groupsReaching, type Topology } from "../../core/topology.ts";
@@ -21,12 +25,20 @@ export const restrictedHeader = "carillon-restricted";
  */
 export type Target = readonly string[] | null;
 
-/** `avoidsFullDisk`: prefer other nodes if this one has the data, but has fallen behind because its disk is full. */
-export type Locate = (scope: Scope, avoidsFullDisk: boolean) => Target | Promise<Target>;
+/**
+ * `avoidsFullDisk`: prefer other nodes if this one has the data, but has fallen behind because its disk is full.
+ * `mayRelay`: the adapter can pass the request on as it is, which is cheaper than serving it through the services.
+ */
+export type Locate = (scope: Scope, avoidsFullDisk: boolean, mayRelay?: boolean) => Target | Promise<Target>;
 
 export interface RoutingSources {
   /** The group that orders a log. Throws `not-found`. */
   readonly groupOfLog?: (name: string, options: CallOptions | undefined) => Promise<GroupId>;
+  /** See `Services`. Default: never. */
+  readonly gathers?: () => boolean;
+  readonly knownGroupOfLog?: (name: string) => GroupId | undefined;
+  /** Default: the own region first. */
+  readonly nearestFirst?: (nodes: readonly NodeId[]) => readonly NodeId[];
   readonly isDiskFull?: () => boolean;
   /** False if a learner has stopped following the group because its disk is full. */
   readonly follows?: (node: NodeId, group: GroupId) => boolean;
@@ -35,7 +47,7 @@ export interface RoutingSources {
 const noGroups: readonly GroupId[] = [];
 
 export function locator(topology: Topology, self: NodeId, sources: RoutingSources = {}): Locate {
-  const { groupOfLog, isDiskFull, follows } = sources;
+  const { groupOfLog, gathers, isDiskFull, follows } = sources;
   let { nodes, groups } = topology;
   let table = new RoutingTable(topology, self);
   const current = (): RoutingTable => {
@@ -51,7 +63,12 @@ export function locator(topology: Topology, self: NodeId, sources: RoutingSource
       ? new RoutingTable(topology, self, follows).find(scope, homes)
       : null) ??
       current().find(scope, homes);
-  return (scope, avoidsFullDisk) => {
+  return (scope, avoidsFullDisk, mayRelay = true) => {
+    if (!current().hasAll && gathers?.() === true) {
+      const avoids = avoidsFullDisk && isDiskFull?.() === true;
+      return (avoids ? new RoutingTable(topology, self, follows).replicasFor(scope, sources) : null) ??
+        (mayRelay ? current().replicasFor(scope, sources) : null);
+    }
     if (scope.kind !== "transaction" || scope.logs.length === 0 || !current().looksUpLogs) {
       return target(scope, avoidsFullDisk, noGroups);
     }
@@ -73,8 +90,12 @@ class RoutingTable {
   readonly #partitions: Partitions;
   readonly #own: ReadonlySet<GroupId>;
   /** The common case, in which no call has to be examined. */
-  readonly #hasAll: boolean;
-  readonly #others: readonly { readonly address: string; readonly learns: ReadonlySet<GroupId> }[];
+  readonly hasAll: boolean;
+  readonly #others: readonly {
+    readonly id: NodeId;
+    readonly address: string;
+    readonly learns: ReadonlySet<GroupId>;
+  }[];
   /** The groups that span no others. The first one is needed to look up logs. */
   readonly #ordinary: readonly GroupId[];
   readonly #forLogs: readonly GroupId[];
@@ -88,23 +109,23 @@ class RoutingTable {
     this.#topology = topology;
     this.#partitions = new Partitions(topology);
     this.#own = learned(self);
-    this.#hasAll = groups.every(({ id }) => this.#own.has(id));
+    this.hasAll = groups.every(({ id }) => this.#own.has(id));
     this.#others = nodes
       .filter(({ id }) => id !== self)
       .toSorted((a, b) => distance(a.region) - distance(b.region) || a.id - b.id)
-      .map((node) => ({ address: addressOf(nodes, node), learns: learned(node.id) }));
+      .map((node) => ({ id: node.id, address: addressOf(nodes, node), learns: learned(node.id) }));
     this.#ordinary = groups.filter(({ spans }) => spans.length === 0).map(({ id }) => id);
     this.#forLogs = [...new Set(this.#ordinary.flatMap((id) => groupsReaching(topology, id)))];
   }
 
   /** Whether the target of a transaction depends on the groups of its logs, and this node can find them. */
   get looksUpLogs(): boolean {
-    return !this.#hasAll && this.#own.has(this.#ordinary[0]!);
+    return !this.hasAll && this.#own.has(this.#ordinary[0]!);
   }
 
   /** `homes`: the groups of a transaction's logs, if `looksUpLogs`. */
   find(scope: Scope, homes: readonly GroupId[]): Target {
-    if (this.#hasAll) return null;
+    if (this.hasAll) return null;
     switch (scope.kind) {
       case "node":
         return null;
@@ -127,14 +148,36 @@ class RoutingTable {
     }
   }
 
+  /** Null unless the call touches exactly one group, which this node lacks. */
+  replicasFor(scope: Scope, { knownGroupOfLog, nearestFirst }: RoutingSources): Target {
+    const ofLogs = (names: readonly string[]): (GroupId | undefined)[] =>
+      names.map((name) => knownGroupOfLog?.(name));
+    const [keyed, others] = scope.kind === "keys"
+      ? [this.#groupsOf(scope.range), []]
+      : scope.kind === "transaction"
+      ? [scope.ranges.flatMap((range) => this.#groupsOf(range)), ofLogs(scope.logs)]
+      : scope.kind === "groups"
+      ? [[], scope.names.map((name) => this.#topology.groups.find((group) => group.name === name)?.id)]
+      : [[], scope.kind === "logs" ? ofLogs(scope.names ?? []) : []];
+    const [group, ...more] = new Set([...keyed, ...others]);
+    if (group === undefined || more.length > 0) return null;
+    // Logs and messages are also ordered by the groups that span this one.
+    return this.#learnersOf(
+      others.length === 0 ? [group] : groupsReaching(this.#topology, group),
+      nearestFirst,
+    );
+  }
+
   #groupsOf({ from, to }: KeyRange): GroupId[] {
     return this.#partitions.within(from, to, false).map(({ group }) => group);
   }
 
-  #learnersOf(groups: readonly GroupId[]): Target {
+  #learnersOf(groups: readonly GroupId[], nearestFirst?: RoutingSources["nearestFirst"]): Target {
     if (groups.every((group) => this.#own.has(group))) return null;
     const able = this.#others.filter(({ learns }) => groups.every((group) => learns.has(group)));
-    return able.length === 0 ? null : able.map(({ address }) => address);
+    if (able.length === 0) return null;
+    const addresses = new Map(able.map(({ id, address }) => [id, address]));
+    return (nearestFirst?.([...addresses.keys()]) ?? [...addresses.keys()]).map((id) => addresses.get(id)!);
   }
 }
 

@@ -3,6 +3,7 @@ import { notSent } from "../client/failure.ts";
 import type { Outgoing } from "../client/send.ts";
 import { DecodeError } from "../codec/bytes.ts";
 import {
+  callFrame,
   creditFrame,
   type Frame,
   frame,
@@ -63,6 +64,19 @@ export class Caller {
     return this.#calls.size > 0;
   }
 
+  /** Sends a request to the peer's services. Throws `notSent`, and the stream fails with it, as `send` rejects. */
+  call(request: Uint8Array, window: number, signal: AbortSignal): ReadableStream<Uint8Array> {
+    if (this.#refusal !== null) throw notSent(this.#refusal);
+    if (signal.aborted) throw abortedBeforeSending(signal);
+    const id = this.#nextId();
+    const queued = this.#outbox.push(callFrame(id, window, request));
+    const onAbort = (): void => this.#cancel(call);
+    const call: Call = { id, queued, signal, onAbort, resolve: () => {}, reject: () => {}, body: null };
+    this.#calls.set(id, call);
+    signal.addEventListener("abort", onAbort);
+    return (call.body = this.#bodyOf(call, window)).stream;
+  }
+
   /** Throws DecodeError. */
   receive({ kind, id, payload }: Frame): void {
     if (kind === kinds.closing) return this.#onClosing();
@@ -80,7 +94,7 @@ export class Caller {
       call.resolve(responseOf(body.byteLength === 0 ? null : body as Uint8Array<ArrayBuffer>, head));
       this.#remove(call);
     } else if (body === null && kind === kinds.head) this.#onHead(call, readResponse(payload).head);
-    else if (body === null && kind === kinds.refuse) this.#fail(call, notSent("it is still starting"));
+    else if (kind === kinds.refuse) this.#fail(call, notSent("it is still starting"));
     else throw new DecodeError(`a frame of kind ${kind} is unexpected`);
   }
 
@@ -92,12 +106,16 @@ export class Caller {
   }
 
   #onHead(call: Call, head: ResponseHead): void {
-    const body = new IncomingBody(initialWindow(head[1]), this.#growth, {
+    const body = this.#bodyOf(call, initialWindow(head[1]));
+    call.resolve(responseOf(body.stream, head));
+    call.body = body;
+  }
+
+  #bodyOf(call: Call, window: number): IncomingBody {
+    return new IncomingBody(window, this.#growth, {
       onCredit: (bytes) => void this.#outbox.push(creditFrame(call.id, bytes)),
       onCancel: () => this.#cancel(call),
     });
-    call.resolve(responseOf(body.stream, head));
-    call.body = body;
   }
 
   #onClosing(): void {

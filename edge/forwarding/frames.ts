@@ -20,6 +20,8 @@ export const kinds = {
   abort: 9,
   refuse: 10,
   closing: 11,
+  // From the caller: a request for the services instead of the HTTP API. Its response is `data` frames and `end`.
+  call: 12,
 } as const;
 
 export type HeaderFields = Readonly<Record<string, string>>;
@@ -29,8 +31,8 @@ export type ResponseHead = readonly [status: number, headers: HeaderFields];
 /** The maximum body in a `response` or `data` frame. Larger ones would delay other requests. */
 export const dataBytesMax: number = 64 << 10;
 
-const streamWindowBytes = 64 << 10;
-const bodyWindowBytes = 1 << 20;
+export const streamWindowBytes: number = 64 << 10;
+export const bodyWindowBytes: number = 1 << 20;
 
 /** How many body bytes the serving node may send before it gets credit. Most bodies of known length need none. */
 export function initialWindow(headers: HeaderFields): number {
@@ -59,6 +61,18 @@ export function creditFrame(id: number, credit: number): Uint8Array {
   const bytes = allocate(kinds.credit, id, 4);
   setU32(bytes, payloadAt, credit);
   return bytes;
+}
+
+/** payload: initial credit u32 · request */
+export function callFrame(id: number, credit: number, request: Uint8Array): Uint8Array {
+  const bytes = allocate(kinds.call, id, 4 + request.byteLength);
+  setU32(bytes, payloadAt, credit);
+  bytes.set(request, payloadAt + 4);
+  return bytes;
+}
+
+export function isForResponder(kind: number): boolean {
+  return kind >= kinds.request && kind <= kinds.finished || kind === kinds.call;
 }
 
 /** payload: length of the head u32 · head as JSON · body */

@@ -10,10 +10,10 @@ import { FrameReader } from "../link/frames.ts";
 import type { Link } from "../link/link.ts";
 import type { Clock, Fetch } from "../runtime.ts";
 import { abortedBeforeSending, Caller } from "./caller.ts";
-import { kinds, readFrame } from "./frames.ts";
+import { isForResponder, readFrame } from "./frames.ts";
 import { Outbox } from "./outbox.ts";
 import { Probes } from "./probes.ts";
-import { Responder } from "./responder.ts";
+import { type CallHandler, Responder } from "./responder.ts";
 
 /** How long a request waits for the link to a peer that is not suspected, as after a restart of either node. */
 const connectMs: Millis = 2_000;
@@ -34,6 +34,7 @@ export class PeerRequests {
   readonly #sessions = new Map<Channel, { readonly caller: Caller; readonly responder: Responder }>();
   readonly #connecting = new Map<NodeId, Promise<Channel | "older">>();
   #fetch: Fetch | null = null;
+  #callHandler: CallHandler | null = null;
   #isFinishing = false;
   #isClosed = false;
 
@@ -47,6 +48,11 @@ export class PeerRequests {
     this.#fetch = fetch;
   }
 
+  /** The same for the requests of their services. */
+  serveCallsWith(handler: CallHandler): void {
+    this.#callHandler = handler;
+  }
+
   /**
    * `path` includes the query. Resolves to "older", without sending anything, if the peer has just stated over the link
    * that it has no channels. Rejects with an error for which `neverSent` holds, unless the peer may have the request.
@@ -54,10 +60,19 @@ export class PeerRequests {
   async send(peer: NodeId, path: string, outgoing: Outgoing): Promise<Response | "older"> {
     const channel = this.#options.link()?.channelTo(peer) ??
       await unlessAborted(outgoing.signal, this.#connect(peer));
-    if (channel === "older") return channel;
-    const session = this.#sessions.get(channel);
-    if (session === undefined) throw notSent("the link to it broke");
-    return await session.caller.send(path, outgoing);
+    return channel === "older" ? channel : await this.#callerOf(channel).send(path, outgoing);
+  }
+
+  /** Like `send`, for the peer's services. `window`: the bytes that it may send ahead at first. */
+  async call(
+    peer: NodeId,
+    request: Uint8Array,
+    window: number,
+    signal: AbortSignal,
+  ): Promise<ReadableStream<Uint8Array>> {
+    const channel = this.#options.link()?.channelTo(peer) ?? await unlessAborted(signal, this.#connect(peer));
+    if (channel === "older") throw notSent("it runs an older release");
+    return this.#callerOf(channel).call(request, window, signal);
   }
 
   /** Whether requests of this node are in progress on the channel. */
@@ -70,10 +85,10 @@ export class PeerRequests {
     const { clock } = this.#options;
     const outbox = new Outbox(channel, clock);
     const caller = new Caller(outbox);
-    const responder = new Responder(outbox, clock, () => this.#fetch);
+    const responder = new Responder(outbox, clock, () => this.#fetch, () => this.#callHandler);
     const frames = new FrameReader((bytes) => {
       const frame = readFrame(bytes);
-      if (frame.kind >= kinds.request && frame.kind <= kinds.finished) responder.receive(frame);
+      if (isForResponder(frame.kind)) responder.receive(frame);
       else caller.receive(frame);
     });
     this.#sessions.set(channel, { caller, responder });
@@ -109,6 +124,12 @@ export class PeerRequests {
   close(): void {
     this.#isClosed = true;
     this.probes.close();
+  }
+
+  #callerOf(channel: Channel): Caller {
+    const session = this.#sessions.get(channel);
+    if (session === undefined) throw notSent("the link to it broke");
+    return session.caller;
   }
 
   #connect(peer: NodeId): Promise<Channel | "older"> {

@@ -21,6 +21,9 @@ import type { Outbox } from "./outbox.ts";
 const heldBytesMax = 128 << 20;
 const stalledMs: Millis = 2_000;
 
+/** Serves a request for the services. It must end when the signal aborts. */
+export type CallHandler = (request: Uint8Array, signal: AbortSignal) => AsyncIterable<Uint8Array>;
+
 interface Served {
   readonly id: number;
   readonly aborter: AbortController;
@@ -39,12 +42,19 @@ export class Responder {
   readonly #outbox: Outbox;
   readonly #clock: Clock;
   readonly #handler: () => Fetch | null;
+  readonly #callHandler: () => CallHandler | null;
   readonly #served = new Map<number, Served>();
   #heldBytes = 0;
   #isFinished = false;
 
-  /** `handler` returns null while the node is starting. */
-  constructor(outbox: Outbox, clock: Clock, handler: () => Fetch | null) {
+  /** The handlers are null while the node is starting. */
+  constructor(
+    outbox: Outbox,
+    clock: Clock,
+    handler: () => Fetch | null,
+    callHandler: () => CallHandler | null = () => null,
+  ) {
+    this.#callHandler = callHandler;
     this.#outbox = outbox;
     this.#clock = clock;
     this.#handler = handler;
@@ -67,9 +77,10 @@ export class Responder {
   receive({ kind, id, payload }: Frame): void {
     const served = this.#served.get(id);
     if (kind === kinds.finished) this.#isFinished = true;
-    else if (kind === kinds.request) {
+    else if (kind === kinds.request || kind === kinds.call) {
       if (served !== undefined) throw new DecodeError(`request ${id} is still in progress`);
-      this.#begin(id, readRequest(payload));
+      if (kind === kinds.call) this.#beginCall(id, readU32(payload, 0), payload.subarray(4));
+      else this.#begin(id, readRequest(payload));
     } else if (served === undefined) return;
     else if (kind === kinds.cancel) this.#cancel(served);
     else {
@@ -85,6 +96,27 @@ export class Responder {
   #begin(id: number, { head, body }: ReturnType<typeof readRequest>): void {
     const handle = this.#handler();
     if (handle === null) return void this.#outbox.push(frame(kinds.refuse, id));
+    const served = this.#add(id);
+    this.#serve(served, handle, head, body).catch(() => this.#abort(served));
+  }
+
+  #beginCall(id: number, credit: number, request: Uint8Array): void {
+    const handle = this.#callHandler();
+    if (handle === null) return void this.#outbox.push(frame(kinds.refuse, id));
+    const served = this.#add(id);
+    served.credit = credit;
+    this.#serveCall(served, handle(request, served.aborter.signal)).catch(() => this.#abort(served));
+  }
+
+  async #serveCall(served: Served, chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    for await (const chunk of chunks) {
+      await this.#send(served, chunk);
+      if (!this.#isActive(served)) return;
+    }
+    this.#complete(served, frame(kinds.end, served.id));
+  }
+
+  #add(id: number): Served {
     const served: Served = {
       id,
       aborter: new AbortController(),
@@ -96,7 +128,7 @@ export class Responder {
       wake: () => {},
     };
     this.#served.set(id, served);
-    this.#serve(served, handle, head, body).catch(() => this.#abort(served));
+    return served;
   }
 
   async #serve(served: Served, handle: Fetch, request: RequestHead, body: Uint8Array): Promise<void> {

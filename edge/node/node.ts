@@ -535,6 +535,9 @@ export class LocalNode implements LocalCarillon {
       audit: this.#audit,
       locate: locator(topology, self, {
         groupOfLog: this.#services.groupOfLog,
+        gathers: this.#services.gathers,
+        knownGroupOfLog: this.#services.knownGroupOfLog,
+        nearestFirst: this.#node.peers.nearestFirst,
         isDiskFull: () => this.#node.orderer.full,
         follows: this.#node.disks.follows,
       }),

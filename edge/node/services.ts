@@ -28,6 +28,7 @@ export function servicesOf(
     checksum: runtime.crc32,
     limits,
     held: true,
+    peers: node.peers,
     warn: warnOnce,
   });
   let cancel = () => {};

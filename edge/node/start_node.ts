@@ -4,9 +4,12 @@ import { type GroupId, type Millis, type NodeId, origin } from "../../core/ids.t
 import type { CoreNode } from "../../core/node.ts";
 import { groupById, hasGroup, metaId, type Topology } from "../../core/topology.ts";
 import { everyGroup, type NodeView, type PeerView } from "../../core/view.ts";
+import type { PeerTransport } from "../../services/call/peers/transport.ts";
 import { type ClusterDocument, hasLeft } from "../cluster/document.ts";
 import type { CheckpointEvents, Checkpointing } from "../checkpoints/checkpointing.ts";
+import { peerTransport } from "../forwarding/peer_calls.ts";
 import { PeerRequests } from "../forwarding/peer_requests.ts";
+import { proximity } from "../forwarding/proximity.ts";
 import { isCheckNote } from "../integrity/messages.ts";
 import type { Journal, JournalEvents, Recovery } from "../journal/journal.ts";
 import type { Membership } from "../journal/members.ts";
@@ -70,6 +73,8 @@ export class RunningNode {
   readonly checkpointing: Checkpointing;
   readonly disks: FullDisks;
   readonly requests: PeerRequests;
+  /** For `ServiceOptions.peers`. */
+  readonly peers: PeerTransport;
   /** Excludes the configuration group. */
   readonly view = (): NodeView => withoutFormerNodes(forUsers(this.#host.view()), this.#options.topology);
   readonly wholeView = (): NodeView => withoutGone(this.#host.view(), this.#options.topology);
@@ -119,6 +124,18 @@ export class RunningNode {
       link: () => this.#link,
       isSuspected: (peer) => !this.checkpointing.isReachable(peer),
     });
+    this.peers = peerTransport(
+      this.requests,
+      proximity({
+        topology,
+        self,
+        now: () => runtime.clock.now().mono,
+        roundTrips: () => [
+          ...this.#host.view().peers.map(({ node, rttMs }) => [node, rttMs] as const),
+          ...this.#link?.stats().map(({ peer, rttMs }) => [peer, rttMs] as const) ?? [],
+        ],
+      }),
+    );
   }
 
   /** A peer has reported that the cluster removed this node. */

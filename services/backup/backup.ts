@@ -3,20 +3,20 @@
  * view of its state at the same position; the views are read afterwards.
  */
 import { CarillonError } from "../../core/errors.ts";
-import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
-import { groupById, groupsReaching, metaId } from "../../core/topology.ts";
+import { comparePositions, type Position, start } from "../../core/position.ts";
+import { groupById, groupsReaching } from "../../core/topology.ts";
 import type { CallOptions, Entry, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { KvEntry } from "../kv/entry.ts";
 import { ready } from "../call/ready.ts";
 import type { Replica } from "../replica/replica.ts";
 import { learns, unreachableGroup } from "../replica/replicas.ts";
-import { copiesAmong, type MovingEntries } from "./copies.ts";
-import { type BackedUpLog, type Listed, listedIn, type Listing, logsOf } from "./logs.ts";
-import { type Missing, missingKeys, type Undecided, undecidedIn } from "./missing.ts";
-import { Cut } from "./parked.ts";
-import type { ReplicaView } from "./view.ts";
-import { type Absence, reach } from "./reach.ts";
+import { activeCatalogIn, confirmCatalog, listedNow } from "./catalog.ts";
+import { awaitingVotes, invalidated, unavailable, what } from "./errors.ts";
+import type { BackedUpLog, Listed } from "./logs.ts";
+import { type Lack, lackOf, type Missing, type Undecided, undecidedIn } from "./missing.ts";
+import { complete, Cut, takeAt } from "./parked.ts";
+import { reach } from "./reach.ts";
+import { Taken } from "./taken.ts";
 
 export interface BackupOptions extends CallOptions {
   /** Omits unreachable groups instead of failing. */
@@ -44,13 +44,10 @@ export interface Backup {
 /**
  * An attempt is invalidated if a replica installs a checkpoint or keys move, which rarely happens repeatedly.
  */
-const triesMax = 5;
-/** How long a partial backup waits for the configuration group. */
-const catalogMs = 2_000;
-const what = (): string => "make a backup";
+export const triesMax = 5;
 
 /**
- * Unless `partial` is set, throws `unreachable` if this node lacks a replica of some group, and `no-quorum`
+ * Uses this node's replicas alone; see gathered.ts. Unless `partial` is set, throws `unreachable` if this node lacks a replica of some group, and `no-quorum`
  * if a group is down.
  */
 export async function takeBackup(context: Context, options: BackupOptions | undefined): Promise<Backup> {
@@ -100,7 +97,7 @@ class Attempt {
       // All replicas are registered in this tick, so none can have advanced in between.
       await this.#reached(current, (replica, options) => this.#takeAt(replica, position, options));
       await this.#complete();
-      const isListed = this.#listed !== null || await this.#confirmCatalog();
+      const isListed = this.#listed !== null || await confirmCatalog(context, this.#options);
       const listing = this.#listed === null
         ? { before, after: listedNow(context) }
         : { before: this.#listed, after: [] };
@@ -156,87 +153,25 @@ class Attempt {
 
   /** Opens a view of the replica when its state is exactly at `position`. */
   async #takeAt(replica: Replica, position: Position, options: CallOptions): Promise<void> {
-    const context = this.#context;
-    const { requests, replicas } = context;
-    let cancel = (): void => {};
-    try {
-      await requests.ask<void>({ what, options, write: false }, (request) => {
-        // The replica calls this during the core's tick, where an exception would stop the node.
-        const take = (): void => {
-          if (this.#stop.signal.aborted) return;
-          try {
-            // The learners of a group can change at any time.
-            this.#checkReplicas(true);
-            this.#cuts.set(replica, new Cut(context, replica));
-            const catalog = replicas.catalogs.get(replica.home);
-            if (catalog?.replica === replica && !catalog.machine.hasMoved && !hasArrived(context)) {
-              this.#listed = listedIn(context, catalog.machine);
-            }
-          } catch (error) {
-            return requests.fail(request, error as CarillonError);
-          }
-          requests.settle(request, undefined);
-        };
-        const missed = (): void => {
-          this.isInvalidated = true;
-          requests.settle(request, undefined);
-        };
-        cancel = replica.at(position, take, missed);
-      });
-    } finally {
-      cancel();
-    }
+    const isTaken = await takeAt(this.#context, replica, position, options, () => {
+      // The learners of a group can change at any time.
+      this.#checkReplicas(true);
+      this.#cuts.set(replica, new Cut(this.#context, replica));
+      this.#listed = activeCatalogIn(this.#context, replica) ?? this.#listed;
+    });
+    if (!isTaken) this.isInvalidated = true;
   }
 
   /** Waits for the commands that were parked at the position. Only a partial backup may omit some. */
   async #complete(): Promise<void> {
-    const context = this.#context;
     const cuts = [...this.#cuts.values()];
-    const options = { ...this.#options, signal: this.#stop.signal };
-    await Promise.all(cuts.map((cut) => cut.completed(context, options, what))).catch((error: unknown) => {
-      if (options.partial !== true || !(error instanceof CarillonError) || error.code !== "timeout") {
-        throw error;
-      }
+    const invalidReason = await complete(this.#context, cuts, {
+      ...this.#options,
+      signal: this.#stop.signal,
     });
-    for (const cut of cuts) cut.end();
-    const invalidReason = cuts.find(({ invalidReason }) => invalidReason !== null)?.invalidReason;
-    if (invalidReason) throw this.#invalidated(invalidReason);
-    this.#undecided = undecidedIn(context.orderer.topology, cuts);
-    if (this.#undecided === null || options.partial === true) return;
-    const { by } = this.#undecided;
-    throw new CarillonError(
-      "no-quorum",
-      `Cannot make a whole backup: a command waits for the vote of ${
-        by.map((name) => `group "${name}"`).join(" and ")
-      }; ${partialAdvice}`,
-      { retryable: true, facts: { groups: by, partial: true } },
-    );
-  }
-
-  /** Whether this node's catalog has every log created so far. */
-  async #confirmCatalog(): Promise<boolean> {
-    const context = this.#context;
-    const { replicas } = context;
-    if (replicas.firstGroup === undefined) return true;
-    const own = replicas.catalogs.get(metaId);
-    if (own === undefined) return false;
-    const { partial, timeoutMs = catalogMs } = this.#options;
-    const options = { ...this.#options, ...partial && { timeoutMs: Math.min(timeoutMs, catalogMs) } };
-    const absence = await reach(
-      context,
-      own.replica,
-      options,
-      (mine) => ready(context, own.replica, mine, what),
-    );
-    if (absence === null) {
-      return hasArrived(context) || replicas.catalogs.get(replicas.firstGroup)?.machine.hasMoved === true;
-    }
-    if (partial) return false;
-    throw new CarillonError(
-      "no-quorum",
-      `Cannot make a whole backup: the configuration group, which lists the logs, does not respond; ${partialAdvice}`,
-      { retryable: true, facts: { partial: true } },
-    );
+    if (invalidReason !== null) throw this.#invalidated(invalidReason);
+    this.#undecided = undecidedIn(this.#context.orderer.topology, cuts);
+    if (this.#undecided !== null && this.#options.partial !== true) throw awaitingVotes(this.#undecided);
   }
 
   /** Null if nothing is missing. */
@@ -250,46 +185,13 @@ class Attempt {
     const groups = topology.groups.map(({ name }) => name).filter((name) =>
       this.#absent.has(name) || unlearned.includes(name)
     );
-    const undecided = this.#undecided;
-    if (groups.length === 0 && isListed && undecided === null) return null;
-    return { groups, ...undecided && { undecided }, ...!isListed && { unlistedLogs: true } };
+    return lackOf(groups, this.#undecided, isListed);
   }
 
   #invalidated(why: string): CarillonError {
     this.isInvalidated = true;
-    return new CarillonError("timeout", `Cannot make a backup: ${why}; try again`, { retryable: true });
+    return invalidated(why);
   }
-}
-
-type Lack = Pick<Missing, "groups" | "undecided" | "unlistedLogs">;
-
-const partialAdvice = "to save the rest, use --partial (HTTP: ?partial=true)";
-
-/** `hasRest`: other groups have responded. */
-function unavailable(absences: readonly Absence[], hasRest: boolean): CarillonError {
-  const down = absences.filter(({ timeout }) => timeout === null);
-  if (down.length === 0 && !hasRest) return absences[0]!.timeout!;
-  const groups = [...new Set((down.length > 0 ? down : absences).flatMap(({ groups }) => groups))];
-  const [who, has] = groups.length === 1 ? ["group", "has"] : ["groups", "have"];
-  const why = `${who} ${groups.map((name) => `"${name}"`).join(", ")} ${has} ${
-    down.length > 0 ? "no quorum" : "not responded in time"
-  }`;
-  return new CarillonError(
-    down.length > 0 ? "no-quorum" : "timeout",
-    hasRest ? `Cannot make a whole backup: ${why}; ${partialAdvice}` : `Cannot make a backup: ${why}`,
-    { retryable: true, facts: { groups, ...hasRest && { partial: true } } },
-  );
-}
-
-function hasArrived({ replicas }: Context): boolean {
-  return replicas.catalogs.get(metaId)?.machine.hasMoved === true;
-}
-
-/** Empty at a node without a catalog. */
-function listedNow(context: Context): readonly Listed[] {
-  const { catalogs, firstGroup = 0 } = context.replicas;
-  const catalog = catalogs.get(hasArrived(context) ? metaId : firstGroup);
-  return catalog === undefined ? [] : listedIn(context, catalog.machine);
 }
 
 /** `retryable`: the node had all groups a moment ago, so a new request may be forwarded to one that has them now. */
@@ -303,61 +205,11 @@ function checkReplicas({ orderer, replicas }: Context, retryable: boolean): void
   const able = nodes.filter(({ id }) => groups.every(({ learners }) => learners.includes(id)));
   const remedy = able.length > 0
     ? `ask ${able.map(({ name }) => name).join(" or ")}, which have all groups`
-    : "no node has all groups; list one as a learner of every group";
+    : "gathering it from other nodes requires that all nodes are upgraded";
   const { facts } = unreachableGroup(orderer, lacking.id);
   throw new CarillonError(
     "unreachable",
     `Cannot make a backup here: this node has no replica of group "${lacking.name}"; ${remedy}`,
     { retryable, facts: { ...facts, nodes: able.map(({ name }) => name) } },
   );
-}
-
-class Taken implements Backup {
-  readonly position: Version;
-  readonly groups: readonly string[];
-  readonly missing?: Missing;
-  readonly keys: number;
-  readonly bytes: number;
-  readonly logs: readonly BackedUpLog[];
-  readonly #context: Context;
-  readonly #views: readonly ReplicaView[];
-  readonly #copies: ReadonlyMap<ReplicaView, readonly MovingEntries[]>;
-
-  constructor(
-    context: Context,
-    position: Position,
-    views: readonly ReplicaView[],
-    listing: Listing,
-    lack: Lack | null,
-  ) {
-    this.#context = context;
-    this.#views = views;
-    const moving = views.flatMap(({ keys }) => keys?.moving ?? []);
-    this.#copies = new Map(
-      views.map((view) => [view, copiesAmong(view.keys?.moving ?? [], moving)]),
-    );
-    const sizes = views.flatMap((view) => view.keys?.size(this.#copies.get(view)!) ?? []);
-    const parts = views.flatMap(({ logs }) => [...logs?.values() ?? []]);
-    this.position = formatPosition(position);
-    this.groups = context.orderer.topology.groups.map(({ name }) => name);
-    this.keys = sizes.reduce((sum, { entries }) => sum + entries, 0);
-    this.bytes = [...sizes, ...parts].reduce((sum, { bytes }) => sum + bytes, 0);
-    const { logs, absent } = logsOf(context, views, listing);
-    this.logs = logs;
-    if (lack === null) return;
-    const keys = missingKeys(context.orderer.topology, this.#copies);
-    this.missing = { ...lack, keys, logs: absent.map(({ name, group }) => ({ name, group })) };
-  }
-
-  async *entries(): AsyncGenerator<readonly Entry[]> {
-    for (const view of this.#views) {
-      for await (const entries of view.keys?.entries(this.#copies.get(view)!) ?? []) {
-        yield entries.map((entry) => new KvEntry(entry, this.#context.cbor));
-      }
-    }
-  }
-
-  close(): void {
-    for (const view of this.#views) view.close();
-  }
 }

@@ -7,10 +7,9 @@ import type { LogInfo, LogRecord, Retention } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import type { Catalog } from "../machines/log/catalog.ts";
 import { generationOf, plainName, storedName } from "../machines/log/command.ts";
-import { recordsOf } from "../machines/log/view.ts";
 import { OneRecord } from "../log/record.ts";
 import type { BackedUpQueue } from "../queue/backup.ts";
-import type { LogPart, ReplicaView } from "./view.ts";
+import type { GroupView, LogSummary } from "./view.ts";
 
 export interface BackedUpLog
   extends Pick<LogInfo, "name" | "group" | "first" | "next" | "retention">, BackedUpQueue {
@@ -46,7 +45,7 @@ export function listedIn({ orderer }: Context, catalog: Catalog): readonly Liste
 /** Returns the existing logs, sorted by name. Those in groups without a view are `absent`. */
 export function logsOf(
   { cbor }: Context,
-  views: readonly ReplicaView[],
+  views: readonly GroupView[],
   { before, after }: Listing,
 ): { readonly logs: readonly BackedUpLog[]; readonly absent: readonly Listed[] } {
   const byGroup = new Map(views.filter(({ logs }) => logs !== null).map((one) => [one.group, one]));
@@ -60,7 +59,7 @@ export function logsOf(
       note({ name: plainName(name), group, generation: generationOf(name), retention: null });
     }
   }
-  const partOf = ({ name, group, generation }: Listed): LogPart | undefined =>
+  const partOf = ({ name, group, generation }: Listed): LogSummary | undefined =>
     byGroup.get(group)?.logs?.get(storedName(name, generation));
   const isDeleted = (log: Listed): boolean => partOf(log)?.log?.isDeleted === true;
   for (const log of after) {
@@ -74,8 +73,8 @@ export function logsOf(
     a.name < b.name ? -1 : 1
   );
   const logs = existing.filter(({ group }) => byGroup.has(group)).map((listed): BackedUpLog => {
-    const { name, group } = listed;
-    const { log, files, queue = { consumers: [] }, retention = listed.retention } = partOf(listed) ?? {};
+    const { name, group, generation } = listed;
+    const { log, queue = { consumers: [] }, retention = listed.retention } = partOf(listed) ?? {};
     return {
       name,
       group,
@@ -84,7 +83,8 @@ export function logsOf(
       next: log?.next ?? 0,
       ...queue,
       async *records() {
-        for await (const records of log === undefined ? [] : recordsOf(log, files!)) {
+        if (log === undefined) return;
+        for await (const records of byGroup.get(group)!.records(storedName(name, generation))) {
           yield records.map((record) => new OneRecord(record, cbor));
         }
       },

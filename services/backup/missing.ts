@@ -6,7 +6,7 @@ import { type NamedKey, namedKey } from "../memory/text.ts";
 import { keysOf, logOf } from "../machines/parking/claims.ts";
 import { Partitions } from "../call/partitions.ts";
 import { type Cut, writtenBy } from "./parked.ts";
-import type { ReplicaView } from "./view.ts";
+import type { GroupView } from "./view.ts";
 
 /** From `start` up to, but not including, `end`. Without `end`, up to the last key. */
 export interface MissingKeys {
@@ -38,10 +38,22 @@ export interface Missing {
   readonly unlistedLogs?: true;
 }
 
+export type Lack = Pick<Missing, "groups" | "undecided" | "unlistedLogs">;
+
+/** Null if nothing is missing. */
+export function lackOf(
+  groups: readonly string[],
+  undecided: Undecided | null,
+  isListed: boolean,
+): Lack | null {
+  if (groups.length === 0 && isListed && undecided === null) return null;
+  return { groups, ...undecided && { undecided }, ...!isListed && { unlistedLogs: true } };
+}
+
 /** Returns the key ranges that no view has. `copies`: the moving ranges omitted from each view. */
 export function missingKeys(
   topology: Topology,
-  copies: ReadonlyMap<ReplicaView, readonly KeyRange[]>,
+  copies: ReadonlyMap<GroupView, readonly KeyRange[]>,
 ): readonly MissingKeys[] {
   const views = [...copies.keys()].filter(({ keys }) => keys !== null);
   const isWhole = topology.groups.every(({ name, spans }) =>

@@ -3,6 +3,8 @@
  * backup but execute later. Later commands on the same keys and logs queue behind them, so right after one
  * executes, its keys and logs are in the state that the backup needs. The replica never waits for the backup.
  */
+import { CarillonError } from "../../core/errors.ts";
+import type { Position } from "../../core/position.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { opErase } from "../machines/kv/command.ts";
@@ -11,7 +13,55 @@ import { type Claim, keysOf, logOf } from "../machines/parking/claims.ts";
 import type { Parked } from "../machines/parking/parked.ts";
 import { kvService } from "../machines/command.ts";
 import type { Replica } from "../replica/replica.ts";
+import type { BackupOptions } from "./backup.ts";
+import { what } from "./errors.ts";
 import { ReplicaView } from "./view.ts";
+
+/**
+ * Calls `take` when the replica's state is exactly at `position`, which it must not have passed. Resolves to false if a
+ * restore skips the position.
+ */
+export async function takeAt(
+  { requests }: Context,
+  replica: Replica,
+  position: Position,
+  options: CallOptions,
+  take: () => void,
+): Promise<boolean> {
+  let cancel = (): void => {};
+  try {
+    return await requests.ask<boolean>({ what, options, write: false }, (request) => {
+      // The replica calls this during the core's tick, where an exception would stop the node.
+      const reached = (): void => {
+        if (!requests.has(request)) return;
+        try {
+          take();
+        } catch (error) {
+          return requests.fail(request, error as CarillonError);
+        }
+        requests.settle(request, true);
+      };
+      cancel = replica.at(position, reached, () => requests.settle(request, false));
+    });
+  } finally {
+    cancel();
+  }
+}
+
+/** Waits for the commands that were parked at the position. Returns why the views must be retaken, or null. */
+export async function complete(
+  context: Context,
+  cuts: readonly Cut[],
+  options: BackupOptions,
+): Promise<string | null> {
+  await Promise.all(cuts.map((cut) => cut.completed(context, options, what))).catch((error: unknown) => {
+    if (options.partial !== true || !(error instanceof CarillonError) || error.code !== "timeout") {
+      throw error;
+    }
+  });
+  for (const cut of cuts) cut.end();
+  return cuts.find(({ invalidReason }) => invalidReason !== null)?.invalidReason ?? null;
+}
 
 export class Cut {
   readonly view: ReplicaView;

@@ -6,7 +6,8 @@ import { groupById } from "../../core/topology.ts";
 import type { Retention } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
-import type { LogView } from "../machines/log/view.ts";
+import type { StoredRecord } from "../machines/log/tail_run.ts";
+import { type LogView, recordsOf } from "../machines/log/view.ts";
 import type { Retentions } from "../machines/log/retentions.ts";
 import { type Claim, keysOf, logOf } from "../machines/parking/claims.ts";
 import { type BackedUpQueue, queueOf } from "../queue/backup.ts";
@@ -17,16 +18,33 @@ import { FilesView } from "../machines/store/view.ts";
 import { KeysView } from "./keys.ts";
 
 /** A group's state of one log. */
-export interface LogPart {
+export interface LogSummary {
   /** Undefined if the log was never written. */
-  readonly log: LogView | undefined;
-  /** The files that hold its records. */
-  readonly files: FilesView;
+  readonly log: Pick<LogView, "first" | "next" | "isDeleted"> | undefined;
   readonly queue: BackedUpQueue;
   /** Undefined if the retention policy is stored in the catalog. */
   readonly retention: Retention | null | undefined;
   /** The approximate size of its records. */
   readonly bytes: number;
+}
+
+interface LogPart extends LogSummary {
+  readonly log: LogView | undefined;
+  /** The files that hold its records. */
+  readonly files: FilesView;
+}
+
+/** What a backup reads of a group, from a replica on this node or on another. */
+export interface GroupView {
+  /** The name of the group whose state this is. */
+  readonly group: string;
+  /** Null if the group's keys are in another view. */
+  readonly keys: Pick<KeysView, "moving" | "size" | "entries"> | null;
+  /** By stored name. Null if the group's logs are in another view. */
+  readonly logs: ReadonlyMap<string, LogSummary> | null;
+  /** Yields all records of a log that has been written, in batches. */
+  records(name: string): AsyncIterable<readonly StoredRecord[]>;
+  close(): void;
 }
 
 interface LogMachines {
@@ -35,12 +53,9 @@ interface LogMachines {
   readonly retentions: Retentions;
 }
 
-export class ReplicaView {
-  /** The name of the group whose state this is. */
+export class ReplicaView implements GroupView {
   readonly group: string;
-  /** Null if the group's keys are in another replica. */
   readonly keys: KeysView | null;
-  /** By stored name. Null if the group's logs are in another replica. */
   readonly logs: Map<string, LogPart> | null;
   readonly #replica: Replica;
   readonly #machines: LogMachines | null;
@@ -77,6 +92,11 @@ export class ReplicaView {
       this.logs.set(name, this.#partOf(name, new FilesView(this.#replica.files)));
       if (before !== this.#files) before?.close();
     }
+  }
+
+  records(name: string): AsyncIterable<readonly StoredRecord[]> {
+    const { log, files } = this.logs!.get(name)!;
+    return recordsOf(log!, files);
   }
 
   close(): void {

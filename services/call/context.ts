@@ -3,6 +3,7 @@ import type { Micros } from "../../core/ids.ts";
 import type { Activities } from "./activities.ts";
 import type { ServiceLimits } from "../limits.ts";
 import type { Outages } from "./outages.ts";
+import type { Peers } from "./peers/peers.ts";
 import type { Tally } from "../replica/tally.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Requests } from "../replica/requests.ts";
@@ -15,6 +16,8 @@ export interface Context {
   readonly requests: Requests;
   readonly replicas: Replicas;
   readonly outages: Outages;
+  /** Runs operations at the replicas of groups that this node lacks. */
+  readonly peers: Peers;
   /** Resolves requests whose commands several groups vote on. */
   readonly tally: Tally;
   /** False while no replica here has a parked command. */

@@ -5,7 +5,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import type { Position } from "../../core/position.ts";
-import { groupName, type Topology } from "../../core/topology.ts";
+import { groupName, hasGroup, type Topology } from "../../core/topology.ts";
 import type { GroupOutage, Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Call, Requests } from "../replica/requests.ts";
@@ -142,6 +142,12 @@ export class Outages {
   #error(group: GroupId, outage: GroupOutage, what: () => string): CarillonError {
     return noQuorum(this.#orderer.topology, group, outage, what());
   }
+}
+
+/** The error of a request that needs the group; null unless it is known to have had no quorum for a while. */
+export function prolongedOutage(orderer: Orderer, group: GroupId, what: string): CarillonError | null {
+  const outage = hasGroup(orderer.topology, group) ? orderer.outage?.(group) ?? null : null;
+  return outage !== null && outage.forMs >= outageMs ? noQuorum(orderer.topology, group, outage, what) : null;
 }
 
 export function noQuorum(

@@ -51,6 +51,11 @@ export class Partitions {
     });
   }
 
+  /** Whether no other group owns keys of the range. */
+  belongsTo({ from, to }: Omit<Partition, "group">, group: GroupId): boolean {
+    return this.within(from, to, false).every((part) => part.group === group);
+  }
+
   /** The parts of `from ≤ key < to` that belong to a group, in key order or in reverse. */
   within(from: string, to: string | null, reverse: boolean): Partition[] {
     const parts: Partition[] = [];
@@ -61,6 +66,15 @@ export class Partitions {
     }
     return reverse ? parts.reverse() : parts;
   }
+}
+
+const shared = new WeakMap<Topology, Partitions>();
+
+/** The partitions of the users' keys. */
+export function partitionsOf(topology: Topology): Partitions {
+  let partitions = shared.get(topology);
+  if (partitions === undefined) shared.set(topology, partitions = new Partitions(topology));
+  return partitions;
 }
 
 function rangesOf(topology: Topology): Partition[] {

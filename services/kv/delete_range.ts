@@ -1,15 +1,19 @@
 /** `kv.deleteRange`: one command per group, or several if the range has many entries. */
 import { CarillonError } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
 import type { CallOptions, DeletedRange, RangeDeleted } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { refuseIdempotencyKey, whyNotDeleteRange } from "../call/idempotency.ts";
 import { order } from "../call/order.ts";
-import type { Partitions } from "../call/partitions.ts";
+import { type Partitions, partitionsOf } from "../call/partitions.ts";
+import { peerCall } from "../call/peers/operations.ts";
+import { followingRedirects, keysMoving } from "../call/peers/redirects.ts";
 import { kvService } from "../machines/command.ts";
 import { encodeErase } from "../machines/kv/command.ts";
 import { type KeyRange, parseErased } from "../machines/keys.ts";
 import type { KvResult } from "../machines/kv/outcome.ts";
+import { checkOwner } from "./gathered_reads.ts";
 import { remapped } from "./remapped.ts";
 
 const what = (): string => "delete a range of keys";
@@ -26,7 +30,9 @@ export async function deleteRange(
   await context.upgraded.check(what, options);
   const done = { deleted: 0, position: start };
   try {
-    while (!await deleteOnce(context, partitions, keys, options, done));
+    await followingRedirects(context, what, options, async () => {
+      while (!await deleteOnce(context, partitions, keys, options, done));
+    });
   } catch (error) {
     // "applied" refers to one step of a strict call. The later steps were not run.
     if (!(error instanceof CarillonError) || done.deleted === 0 && error.outcome !== "applied") throw error;
@@ -58,28 +64,59 @@ async function deleteOnce(
 ): Promise<boolean> {
   const parts = partitions.within(from, to, false);
   const groups = new Set(parts.map(({ group }) => group));
-  // Throws before anything is deleted if this node lacks a replica, which it needs to learn the result.
-  for (const group of groups) context.replicas.kv(group);
+  const { peers, replicas } = context;
+  // Throws before anything is deleted if this node can neither learn the result nor ask another.
+  for (const group of groups) if (peers.has(group) || !await peers.whenReady(options)) replicas.kv(group);
   for (const group of groups) {
-    const { moves } = context.replicas.kv(group).machine;
     const ranges = parts.filter((part) => part.group === group);
     for (let more = true; more;) {
-      const { result, position } = await order<KvResult>(context, {
-        service: kvService,
-        group,
-        bytes: encodeErase(ranges),
-        what,
-        options,
-      });
-      if (result.kind !== "erased") {
-        const key = ranges.map((range) => moves.leftOf(range)).find((key) => key !== null) ?? from;
-        await remapped(context, partitions, { key, group, what, options });
-        return false;
-      }
-      done.deleted += result.count;
-      if (comparePositions(position, done.position) > 0) done.position = position;
-      more = result.more;
+      const step = peers.has(group)
+        ? await erase(context, partitions, group, ranges, options)
+        : await peers.call(
+          eraseCall,
+          [group],
+          { group, ranges, strict: options?.strict === true },
+          { what, options, effect: "write" },
+        );
+      if (step === null) return false;
+      done.deleted += step.count;
+      if (comparePositions(step.position, done.position) > 0) done.position = step.position;
+      more = step.more;
     }
   }
   return true;
+}
+
+const eraseCall = peerCall(
+  "erase",
+  async (
+    context,
+    { group, ranges, strict }: { group: GroupId; ranges: KeyRange[]; strict: boolean },
+    options,
+  ) => {
+    checkOwner(context, group, ranges, what());
+    const step = await erase(context, partitionsOf(context.orderer.topology), group, ranges, {
+      ...options,
+      strict,
+    });
+    if (step === null) throw keysMoving(what());
+    return step;
+  },
+);
+
+/** Orders one command. Returns null, once the topology shows it, if some of the keys have left the group. */
+async function erase(
+  context: Context,
+  partitions: Partitions,
+  group: GroupId,
+  ranges: readonly KeyRange[],
+  options: CallOptions | undefined,
+): Promise<{ readonly count: number; readonly more: boolean; readonly position: Position } | null> {
+  const { moves } = context.replicas.kv(group).machine;
+  const command = { service: kvService, group, bytes: encodeErase(ranges), what, options };
+  const { result, position } = await order<KvResult>(context, command);
+  if (result.kind === "erased") return { count: result.count, more: result.more, position };
+  const key = ranges.map((range) => moves.leftOf(range)).find((key) => key !== null) ?? ranges[0]!.from;
+  await remapped(context, partitions, { key, group, what, options });
+  return null;
 }

@@ -50,7 +50,8 @@ import { passedByAll } from "../call/strict.ts";
 import { parseValue } from "../call/values.ts";
 import { addedRange, positionDigits } from "../machines/txn/ranges.ts";
 import { groupOfAdded } from "./added.ts";
-import { count } from "./count.ts";
+import { gatherCount, gatherPage } from "./gathered_reads.ts";
+import { gatherWatch } from "./gathered_watch.ts";
 import { arrived } from "./arrived.ts";
 import { parseAt, readAt, waitingFor } from "./at.ts";
 import {
@@ -72,9 +73,8 @@ import type { KvMachine } from "../machines/kv/machine.ts";
 import type { MoveResult } from "../machines/kv/moves.ts";
 import { remapped } from "./remapped.ts";
 import type { KvResult, Stored } from "../machines/kv/outcome.ts";
-import { parseScan, type Scan, scanPage } from "./scan.ts";
+import { parseScan, type Scan } from "./scan.ts";
 import { checkTtl } from "./ttl.ts";
-import { watch } from "./watch.ts";
 import type { Reply } from "../machines/machine.ts";
 import { checkTimed, unixMs } from "../call/time.ts";
 import type { Micros } from "../../core/ids.ts";
@@ -223,17 +223,17 @@ export class KvStore implements Kv {
 
   async count(options?: CountOptions): Promise<Counted> {
     const range = parseBounds(options ?? {}, this.#context.limits);
-    const counted = await count(this.#context, this.#partitions, range, options);
+    const counted = await gatherCount(this.#context, this.#partitions, range, options);
     await passedByAll(this.#context, counted.position, "none", () => "count keys", options);
     return { count: counted.count, position: formatPosition(counted.position) };
   }
 
   watch(range: WatchRange, options?: WatchOptions): Watch {
-    return watch(this.#context, this.#partitions, range, options);
+    return gatherWatch(this.#context, this.#partitions, range, options);
   }
 
   async #page(scan: Scan, options: ScanOptions | undefined): Promise<Page> {
-    const { entries, cursor, position } = await scanPage(this.#context, this.#partitions, scan, options);
+    const { entries, cursor, position } = await gatherPage(this.#context, this.#partitions, scan, options);
     await passedByAll(this.#context, position, "none", () => "scan", options);
     return {
       entries: entries.map((entry) => new KvEntry(entry, this.#context.cbor)),

@@ -18,7 +18,7 @@ import { binaryBytes } from "../memory/bytes.ts";
 import { binaryText } from "../memory/text.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
 import { parseAfter } from "../call/parse.ts";
-import type { Partitions } from "../call/partitions.ts";
+import { type Partitions, partitionsOf } from "../call/partitions.ts";
 import type { Hosted } from "../replica/replicas.ts";
 import { KvEntry } from "./entry.ts";
 import { type Changed, type Cursor, quietChunks } from "../machines/kv/history.ts";
@@ -51,10 +51,7 @@ export function watch(
   const parts = Array.from(groups, (group) => new WatchedPartition(context.replicas.kv(group)));
   const watcher = new Watcher(context, parts, keys, after, options?.signal);
   const feed = watcher.open({
-    areKnown: () =>
-      owned.every(({ from, to, group }) =>
-        partitions.within(from, to, false).every((now) => now.group === group)
-      ),
+    areKnown: () => owned.every((part) => partitions.belongsTo(part, part.group)),
     haveLeft: () =>
       owned.some((part) => {
         const { moves } = context.replicas.kv(part.group).machine;
@@ -86,6 +83,25 @@ export function watchGroup(
     areKnown: () => true,
     haveLeft: () => false,
   });
+}
+
+/** One group's share of a watch on another node. It ends if some of the ranges `owned` leave the group. */
+export function watchOwned(
+  context: Context,
+  group: GroupId,
+  keys: KeyRange,
+  owned: readonly KeyRange[],
+  { after, signal }: { readonly after: Position; readonly signal: AbortSignal },
+): Feed<Change> & { advance(position: Position): void } {
+  const hosted = context.replicas.kv(group);
+  const partitions = partitionsOf(context.orderer.topology);
+  const watcher = new Watcher(context, [new WatchedPartition(hosted)], keys, after, signal);
+  const feed = watcher.open({
+    areKnown: () => owned.every((range) => partitions.belongsTo(range, group)),
+    haveLeft: () =>
+      !hosted.machine.moves.isEmpty && owned.some((range) => hosted.machine.moves.leftOf(range) !== null),
+  });
+  return Object.assign(feed, { advance: (position: Position) => watcher.advance(position) });
 }
 
 /** One partition of the range. */
@@ -212,6 +228,12 @@ class Watcher {
       );
     }
     return this.#feed;
+  }
+
+  /** Emits a `caught-up` at this position or later, without asking a quorum. Call it only after the first. */
+  advance(position: Position): void {
+    this.#caughtUpAt = latest(this.#caughtUpAt ?? position, position);
+    this.#feed.wake();
   }
 
   requestProgress(): void {

@@ -86,10 +86,12 @@ export class CatalogMove {
 
 /**
  * With one group or one node, the catalog cannot fail independently of the logs. Nor must it move to a less
- * fault-tolerant group, such as one with two acceptors in each of two regions.
+ * fault-tolerant group, such as one with two acceptors in each of two regions, unless some node has replicas
+ * but not the first group: it needs the catalog to serve their logs.
  */
 function isWorthwhile({ nodes, groups, meta }: Topology, first: GroupSpec): boolean {
   if (nodes.length === 1 || groups.filter(({ spans }) => spans.length === 0).length === 1) return false;
+  if (groups.some(({ learners }) => learners.some((node) => !first.learners.includes(node)))) return true;
   const survives = ({ acceptors, q1, q2 }: GroupSpec, lost: readonly NodeSpec[]): boolean =>
     acceptors.filter((id) => !lost.some((node) => node.id === id)).length >= Math.max(q1, q2);
   const losses = nodes.flatMap((node) => [[node], nodes.filter(({ region }) => region === node.region)]);

@@ -91,7 +91,7 @@ async function whichBeforeMove(
   options: IdempotentOptions,
   what: () => string,
 ): Promise<Reply<Exclude<WhichResult, BadRequest>> | null> {
-  if (!hasLeftFirstGroup(context)) return null;
+  if (!hasLeftFirstGroup(context) || !context.peers.has(context.replicas.firstGroup!)) return null;
   const { replica, machine } = context.replicas.firstCatalog();
   // A replica that has applied the seal has all such keys, so the group need not be up.
   if (!machine.hasMoved) await ready(context, replica, withoutConsistency(options), what);

@@ -3,6 +3,7 @@
  * reports the deletion. The log may have been recreated since, possibly in another group.
  */
 import { CarillonError } from "../../core/errors.ts";
+import { metaId } from "../../core/topology.ts";
 import type { CallOptions, GenerationOptions, IdempotentOptions, ReadOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { carrying, effectsOf } from "../call/effects.ts";
@@ -28,6 +29,15 @@ export interface Found extends Homed, Hosted<LogMachine> {}
 export async function find(context: Context, name: string, options: ReadOptions | undefined): Promise<Homed> {
   return context.replicas.catalog().machine.find(name) ?? await lookUp(context, name, options) ??
     notFound(name);
+}
+
+/** The log as this node's catalog lists it now. Undefined also if this node has no catalog. */
+export function knownLog(
+  { replicas: { catalogs, firstGroup = 0 } }: Context,
+  name: string,
+): Homed | undefined {
+  const own = catalogs.get(metaId)?.machine;
+  return (own?.hasMoved ? own : catalogs.get(firstGroup)?.machine)?.find(name);
 }
 
 async function lookUp(

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
-import { groupById, isOpen } from "../../core/topology.ts";
+import { groupById, groupsReaching, isOpen } from "../../core/topology.ts";
 import type {
   Appended,
   CallOptions,
@@ -10,6 +10,7 @@ import type {
   LogInfo,
   LogSettings,
   LogsOptions,
+  ReadOptions,
   Retention,
   Value,
 } from "../api.ts";
@@ -19,6 +20,7 @@ import type { Content } from "../memory/content.ts";
 import { routeTo } from "../call/route.ts";
 import { orderParts } from "../call/order.ts";
 import { parseCount, parseGroup } from "../call/parse.ts";
+import { peerCall } from "../call/peers/operations.ts";
 import { checkConsumers, createConsumers } from "./consumers.ts";
 import { readable } from "../call/blocked.ts";
 import { logClaim } from "../machines/parking/claims.ts";
@@ -47,6 +49,12 @@ import { defaultGroup } from "./placement.ts";
 import { retainCreated, retentionOf } from "./retain.ts";
 import { timeOfMajor } from "../machines/log/time.ts";
 import { parseRetention } from "./arguments.ts";
+
+const describeCall = peerCall(
+  "logs",
+  (context, { home, logs, state }: { home: GroupId; logs: Homed[]; state: ReadOptions }, options) =>
+    new Logs(context).describe(home, logs, { ...options, ...state }),
+);
 
 export class Logs {
   readonly context: Context;
@@ -83,6 +91,8 @@ export class Logs {
     const result = await this.#list(name, home, what, options);
     const listed = { name: storedName(name, result.generation), home: result.home };
     const rest = withoutConsistency(options);
+    // Only a replica knows whether the log still exists.
+    if (context.peers.isReady && !context.replicas.logs.has(result.home)) context.replicas.log(result.home);
     const there = context.replicas.logs.get(result.home);
     const isNew = result.kind === "found" && result.created;
     if (!isNew && there !== undefined) {
@@ -131,7 +141,8 @@ export class Logs {
     // Programs create their logs at every start. That must not wait for the configuration group, which spans
     // regions.
     const known = context.replicas.catalog().machine.find(name);
-    const isUsable = known !== undefined && context.replicas.logs.has(known.home) &&
+    const isUsable = known !== undefined &&
+      (context.replicas.logs.has(known.home) || context.peers.isReady) &&
       (!isChosen || known.home === home);
     if (isUsable && hasLeftFirstGroup(context) && options?.strict !== true) {
       return { kind: "found", home: known.home, generation: generationOf(known.name), created: false };
@@ -159,38 +170,41 @@ export class Logs {
       );
     }
     const machine = await readCatalog(this.context, options, what);
-    const logs: Found[] = [];
-    const hosts = new Map<GroupId, Promise<void>>();
+    const { orderer, peers } = this.context;
+    const { signal: _, ...state } = options ?? {};
+    const logs: LogInfo[] = [];
     for (let after = cursor; logs.length < limit;) {
-      const listed = machine.all(after, limit - logs.length);
+      const listed = machine.all(after, limit - logs.length).map(({ name }) => machine.find(name)!);
       if (listed.length === 0) break;
-      after = listed.at(-1)!.name;
-      // A lookup may throw, so all come before the first `ready`: its promise must not be left without a handler.
-      const homes = Array.from(
-        new Set(listed.map(({ home }) => home)),
-        (home) => this.context.replicas.log(home).replica,
+      after = plainName(listed.at(-1)!.name);
+      const described = await Promise.all(
+        Array.from(Map.groupBy(listed, ({ home }) => home), ([home, logs]) => {
+          const groups = groupsReaching(orderer.topology, home);
+          return peers.call(describeCall, groups, { home, logs, state }, { what, options });
+        }),
       );
-      for (const one of homes) {
-        if (!hosts.has(one.home)) hosts.set(one.home, ready(this.context, one, options, what));
-      }
-      await Promise.all(hosts.values());
-      for (const { name } of listed) {
-        const log = machine.find(name);
-        if (log === undefined) continue;
-        const hosted = this.context.replicas.log(log.home);
-        // A log is deleted in its group before it is removed from the catalog.
-        if (!hosted.machine.isDeleted(log.name)) logs.push({ ...log, ...hosted });
-      }
+      for (const log of described.flat().sort((a, b) => a.name < b.name ? -1 : 1)) logs.push(log);
     }
-    return await Promise.all(logs.map(async (log) => {
-      await readable(this.context, log.replica, logClaim(log.name), options, what)?.catch(
-        (error: CarillonError) => {
-          // One blocked log must not hide the others. It is listed as it was before the undecided command.
-          if (error.code !== "no-quorum") throw error;
-        },
-      );
-      return await this.info(log);
-    }));
+    return logs;
+  }
+
+  /** Describes those of the group's logs that have not been deleted. */
+  async describe(home: GroupId, logs: readonly Homed[], options: ReadOptions): Promise<LogInfo[]> {
+    const what = () => "list logs";
+    const hosted = this.context.replicas.log(home);
+    await ready(this.context, hosted.replica, options, what);
+    // A log is deleted in its group before it is removed from the catalog.
+    return await Promise.all(
+      logs.filter(({ name }) => !hosted.machine.isDeleted(name)).map(async (log) => {
+        await readable(this.context, hosted.replica, logClaim(log.name), options, what)?.catch(
+          (error: CarillonError) => {
+            // One blocked log must not hide the others. It is listed as it was before the undecided command.
+            if (error.code !== "no-quorum") throw error;
+          },
+        );
+        return await this.info({ ...log, ...hosted });
+      }),
+    );
   }
 
   /** Returns the log's info from this node's replica. */

@@ -38,6 +38,11 @@ export interface Merging<E extends Positioned> {
   readonly joinable: Joinable<E> | null;
 }
 
+export interface MergedFeed<E> extends Feed<E | Notice> {
+  /** Emits another `caught-up`, at this position or later, without asking a quorum. Call it only after the last one. */
+  advance(position: Position): void;
+}
+
 export function startPointOf(after: Version | "start" | undefined): StartPoint {
   return after === undefined ? "now" : after === "start" ? null : parseAfter(after);
 }
@@ -50,14 +55,15 @@ export function openMerged<E extends Positioned>(
   context: StreamContext,
   merging: Merging<E>,
   options: MergedOptions | undefined,
-): Feed<E | Notice> {
+): MergedFeed<E> {
   if (context.requests.closed) {
     throw new CarillonError("closed", "Cannot stream deliveries: this node is closed");
   }
   for (const id of merging.groups) {
     if (!learns(context.orderer, id)) throw unreachableGroup(context.orderer, id);
   }
-  return new Merged(context, merging, options).open();
+  const merged = new Merged(context, merging, options);
+  return Object.assign(merged.open(), { advance: (position: Position) => merged.advance(position) });
 }
 
 class Merged<E extends Positioned> implements Subscriber {
@@ -77,6 +83,8 @@ class Merged<E extends Positioned> implements Subscriber {
   /** The position up to which events must be read before `caught-up` is emitted; null while unknown. */
   #caughtUpAt: Version | null = null;
   #sentCaughtUp = false;
+  /** The pending `caught-up` was requested with `advance`. */
+  #isAdvancing = false;
   /** The source has delivered everything that was ordered before the last confirmation request. */
   #isCaughtUp = false;
   /** Events that come before all others. */
@@ -106,6 +114,14 @@ class Merged<E extends Positioned> implements Subscriber {
     this.#begin(after);
     this.#onBegin(formatPosition(this.#floor));
     return this.#feed;
+  }
+
+  advance(position: Position): void {
+    if (this.#stopped) return;
+    if (comparePositions(position, this.#floor) > 0) this.#floor = position;
+    [this.#sentCaughtUp, this.#isAdvancing, this.#caughtUpAt] = [false, true, null];
+    this.#cancelConfirm();
+    if (this.#droppedAfter === null) this.#ask(this.#shared?.source ?? this.#own!);
   }
 
   /**
@@ -152,15 +168,18 @@ class Merged<E extends Positioned> implements Subscriber {
 
   /** Requests a callback for when everything ordered so far has been delivered. */
   #ask(source: Source<E>): void {
+    const isAdvancing = this.#isAdvancing;
     this.#isCaughtUp = false;
-    this.#cancelConfirm = source.confirm(this.#merging.groups, (delivered) => {
+    this.#cancelConfirm = source.confirm(isAdvancing ? [] : this.#merging.groups, (delivered) => {
       this.#isCaughtUp = true;
       if (!this.#sentCaughtUp) {
         const position = comparePositions(delivered, this.#floor) > 0 ? delivered : this.#floor;
-        this.#caughtUpAt = formatPosition(source.filter.resumeFrom?.(position) ?? position);
+        this.#caughtUpAt = formatPosition(
+          isAdvancing ? position : source.filter.resumeFrom?.(position) ?? position,
+        );
       }
       this.#feed.wake();
-    });
+    }, isAdvancing ? this.#floor : undefined);
   }
 
   #take(): E | Notice | null {
@@ -175,6 +194,7 @@ class Merged<E extends Positioned> implements Subscriber {
       if (caughtUpAt !== null && (event === null ? this.#isEmpty : event.position > caughtUpAt)) {
         this.#caughtUpAt = null;
         this.#sentCaughtUp = true;
+        this.#isAdvancing = false;
         if (event !== null) this.#first.push(event);
         return { kind: "caught-up", position: caughtUpAt > before ? caughtUpAt : before };
       }

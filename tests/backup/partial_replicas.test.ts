@@ -1,4 +1,4 @@
-/** Clusters in which not every node replicates every group, over real sockets. */
+/** Clusters in which not every node replicates every group, and nodes cannot gather, as during an upgrade. */
 import { expect, test } from "bun:test";
 import type { TopologyInput } from "../../core/topology.ts";
 import { connect } from "../../edge/client.ts";
@@ -69,7 +69,7 @@ test("if no node has all groups, keys can be written, and a backup reports what 
   const answer = await fetch(`${served.urls[0]}/v1/backup`);
   expect([answer.status, (await answer.json()).detail]).toEqual([
     502,
-    'Cannot make a backup here: this node has no replica of group "us"; no node has all groups; ' +
-    "list one as a learner of every group",
+    'Cannot make a backup here: this node has no replica of group "us"; ' +
+    "gathering it from other nodes requires that all nodes are upgraded",
   ]);
 });

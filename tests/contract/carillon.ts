@@ -20,7 +20,7 @@ const topology = {
   ],
 };
 
-interface Flavour {
+export interface Flavour {
   readonly name: string;
   /** Opens one, hands it to the story, and closes everything. */
   readonly run: (story: (carillon: Carillon) => Promise<void>) => Promise<void>;
@@ -47,8 +47,8 @@ export const flavoursOn = (runtime: Runtime): readonly Flavour[] => [
   },
 ];
 
-export function carillon(runtime: Runtime): void {
-  for (const { name, run } of flavoursOn(runtime)) {
+export function carillon(runtime: Runtime, flavours: readonly Flavour[] = flavoursOn(runtime)): void {
+  for (const { name, run } of flavours) {
     const fact = (what: string, story: (carillon: Carillon) => Promise<void>): void =>
       test(`carillon, ${name}: ${what}`, () => run(story));
     values(fact);

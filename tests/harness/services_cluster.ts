@@ -3,6 +3,7 @@ import { parseTopology, type TopologyInput } from "../../core/topology.ts";
 import { decodeCbor, encodeCbor } from "../../edge/codec/cbor.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { createServices, type Services } from "../../services/services.ts";
+import type { PeerNetwork } from "./peer_network.ts";
 import { Sequencer, type TestOrderer, Timers } from "./sequencer.ts";
 
 export interface ServicesCluster {
@@ -25,6 +26,8 @@ export function servicesCluster(options: {
   readonly topology?: Partial<TopologyInput>;
   readonly nodes?: number;
   readonly seed?: number;
+  /** Without it, services call no other nodes. */
+  readonly peers?: PeerNetwork;
   readonly limits?: Partial<ServiceLimits>;
 } = {}): ServicesCluster {
   const names = Array.from({ length: options.nodes ?? 2 }, (_, index) => ({ name: `n${index + 1}` }));
@@ -34,7 +37,13 @@ export function servicesCluster(options: {
   const orderers = topology.nodes.map(({ id }) => sequencer.node(id));
   const limits = options.limits ?? {};
   const services = orderers.map((orderer) =>
-    createServices(orderer, { after: timers.after, encodeCbor, decodeCbor, limits })
+    createServices(orderer, {
+      after: timers.after,
+      encodeCbor,
+      decodeCbor,
+      limits,
+      ...options.peers && { peers: options.peers.of(orderer.self) },
+    })
   );
   return { sequencer, timers, orderers, services };
 }

@@ -321,6 +321,7 @@ export class World {
       limits: serviceLimits,
       checksum: runtime.crc32,
       held: true,
+      peers: node.peers,
     });
     startExpiryTimer(
       clock,

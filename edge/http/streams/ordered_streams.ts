@@ -37,13 +37,20 @@ export function orderedStream<E extends Ordered>(
   const limit = numberParameter(query, "limit", 1, Number.MAX_SAFE_INTEGER) ?? Infinity;
   let last = after;
   let begun: string | undefined;
-  const onBegin = (position: string): void => void (last = begun = position);
+  let onOpened = (): void => {};
+  // Where "now" is may have to be asked of other nodes, and a client resumes from there.
+  const opened = new Promise<void>((resolve) => onOpened = resolve);
+  const onBegin = (position: string): void => {
+    last = begun = position;
+    onOpened();
+  };
   return {
     intent,
     serve: (service) =>
       streamReply({
         ...streamFor(server, request),
         format,
+        ...after === undefined && { opened },
         get position() {
           return begun;
         },

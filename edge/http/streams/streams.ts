@@ -50,6 +50,8 @@ export interface StreamOptions {
   /** Calls `revoked` when the client's token is removed. Returns a function that unsubscribes. */
   readonly onRevoked?: (revoked: (reason: CarillonError) => void) => () => void;
   readonly headers?: Record<string, string>;
+  /** The response waits for this, unless an item or an error comes first. */
+  readonly opened?: Promise<void>;
   /** Read once the stream is open. */
   readonly position?: string | undefined;
   /**
@@ -102,7 +104,7 @@ export async function streamReply(options: StreamOptions): Promise<Reply> {
   const waited = new Promise<"late">((resolve) => timer = setTimeout(resolve, firstItemMs, "late"));
   let late = false;
   try {
-    late = await Promise.race([first, waited]) === "late";
+    late = await Promise.race([first, options.opened?.then(() => waited) ?? waited]) === "late";
   } catch (error) {
     ending.abort();
     throw error;

@@ -30,6 +30,7 @@ import { undescribed } from "./described.ts";
 import type { LinkStats } from "../../../edge/access/telemetry.ts";
 import { Access, type AccessOptions } from "../../../edge/access/access.ts";
 import type { HttpOptions } from "../../../edge/http/context.ts";
+import type { PeerNetwork } from "../../harness/peer_network.ts";
 import { until } from "../../harness/until.ts";
 
 /** The options of the access layer and of the HTTP app, in one object. */
@@ -83,16 +84,17 @@ export const udpLink: LinkStats = {
 /** Responses that the tests have seen and that the API's description lacks. */
 const undescribedResponses: string[] = [];
 
-/** Resolves once every node knows a coordinator of each of its groups. */
+/** Resolves once every node knows a coordinator of each of its groups. Without `peers`, services call no other nodes. */
 export async function startNodes(
   input: TopologyInput,
   contextOf: (name: string, topology: Topology) => Partial<AppContext> = () => ({}),
+  peers?: PeerNetwork,
 ): Promise<TestCluster> {
   const topology = withMeta(parseTopology(input));
   const members = new Map<NodeId, Member>();
   for (const { id } of topology.nodes) members.set(id, await Member.start(id, topology, members));
   const nodes = topology.nodes.map(({ id, name }) =>
-    nodeOf(name, members.get(id)!, topology, contextOf(name, topology))
+    nodeOf(name, members.get(id)!, topology, contextOf(name, topology), peers)
   );
   for (const member of members.values()) member.submit({ kind: "wake" });
   await until(
@@ -117,12 +119,19 @@ export async function startNodes(
   };
 }
 
-function nodeOf(name: string, member: Member, topology: Topology, extra: Partial<AppContext>): TestNode {
+function nodeOf(
+  name: string,
+  member: Member,
+  topology: Topology,
+  extra: Partial<AppContext>,
+  peers: PeerNetwork | undefined,
+): TestNode {
   const { clock } = runtime;
   const services = createServices(member.orderer, {
     after: (ms, callback) => clock.wakeAt(clock.now().mono + ms, callback),
     encodeCbor,
     decodeCbor,
+    ...peers && { peers: peers.of(member.orderer.self) },
   });
   const nameOfNode = (id: number): string =>
     topology.nodes.find((node) => node.id === id)?.name ?? String(id);

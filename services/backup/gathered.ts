@@ -1,0 +1,264 @@
+/**
+ * A backup of groups that are on different nodes. Each replica must open its view when it is exactly at the backup's position,
+ * so that position has to lie ahead of all of them when they learn it. It is chosen with a lead, which grows if a replica has
+ * passed it already. The views are then streamed through this node, which stores nothing.
+ */
+import { CarillonError } from "../../core/errors.ts";
+import { comparePositions, type Position } from "../../core/position.ts";
+import { groupById, type GroupSpec, groupsReaching, metaId, type Topology } from "../../core/topology.ts";
+import type { Context } from "../call/context.ts";
+import { isTransient } from "../call/peers/peers.ts";
+import type { Stored } from "../machines/kv/outcome.ts";
+import { plainName } from "../machines/log/command.ts";
+import type { StoredRecord } from "../machines/log/tail_run.ts";
+import { type Backup, type BackupOptions, takeBackup, triesMax } from "./backup.ts";
+import { confirmCatalog, listedNow } from "./catalog.ts";
+import type { MovingEntries } from "./copies.ts";
+import { awaitingVotes, invalidated, unavailable, what } from "./errors.ts";
+import { lackOf, type Undecided } from "./missing.ts";
+import type { Absence } from "./reach.ts";
+import { type PartItem, type PartRequest, partStream, type PartSummary } from "./served.ts";
+import { Taken } from "./taken.ts";
+import type { GroupView, LogSummary } from "./view.ts";
+
+/** About the longest round trip between regions. It doubles with each attempt. */
+const firstLeadMs = 250;
+
+/** Like `takeBackup`, on any node. */
+export async function gatherBackup(context: Context, options: BackupOptions = {}): Promise<Backup> {
+  const { peers } = context;
+  if (!peers.isNeeded || !await peers.whenReady(options)) return await takeBackup(context, options);
+  for (let tries = 1;; tries++) {
+    const stop = new AbortController();
+    const abort = (): void => stop.abort();
+    options.signal?.addEventListener("abort", abort);
+    if (options.signal?.aborted) abort();
+    try {
+      const result = await attempt(context, options, firstLeadMs * 2 ** (tries - 1), stop);
+      if (typeof result !== "string") return result;
+      if (tries === triesMax) throw invalidated(result);
+      abort();
+    } catch (error) {
+      abort();
+      throw error;
+    } finally {
+      options.signal?.removeEventListener("abort", abort);
+    }
+  }
+}
+
+/** Returns the reason if a concurrent change has invalidated the attempt. */
+async function attempt(
+  context: Context,
+  options: BackupOptions,
+  leadMs: number,
+  stop: AbortController,
+): Promise<Backup | string> {
+  const { topology } = context.orderer;
+  const ordinary = (): GroupSpec[] => topology.groups.filter(({ spans }) => spans.length === 0);
+  const groups = ordinary();
+  const absences: Absence[] = [];
+  const checkAbsences = (hasRest: boolean): void => {
+    if (absences.length > 0 && (options.partial !== true || !hasRest)) throw unavailable(absences, hasRest);
+  };
+  // Read before the quorum checks, so that the groups have every deletion that this list reflects.
+  const before = listedNow(context);
+  const opened = await Promise.all(
+    groups.map((group) =>
+      Part.open(context, group, options, stop).catch((error: unknown) => {
+        absences.push(absenceOf(context, group, error));
+        return null;
+      })
+    ),
+  );
+  const parts = opened.filter((part) => part !== null);
+  checkAbsences(parts.length > 0);
+
+  const position = ahead(
+    topology,
+    parts.map(({ confirmed }) => confirmed).sort(comparePositions).at(-1)!,
+    leadMs,
+  );
+  const views: RemoteView[] = [];
+  let invalidReason: string | null = null;
+  await Promise.all(parts.map(async (part, index) => {
+    try {
+      const item = await part.ask({ kind: "take", position });
+      if (item.kind === "taken") views[index] = new RemoteView(part, item.summary);
+      else if (item.kind === "invalidated") invalidReason ??= item.why;
+    } catch (error) {
+      if (invalidReason !== null) return;
+      const absence = absenceOf(context, part.group, error);
+      // Another replica can serve the next attempt.
+      if ((error as CarillonError).code !== "unreachable") absences.push(absence);
+      else invalidReason = `a replica of group ${part.group.name} failed during the backup`;
+    }
+    // The others need not wait for the position.
+    if (invalidReason !== null) stop.abort();
+  }));
+  if (invalidReason !== null) return invalidReason;
+  const taken = views.filter(() => true);
+  checkAbsences(taken.length > 0);
+
+  const undecided = unionOf(taken.flatMap(({ summary }) => summary.undecided ?? []));
+  if (undecided !== null && options.partial !== true) throw awaitingVotes(undecided);
+  const listed = taken.find(({ summary }) => summary.listed !== null)?.summary.listed ?? null;
+  const isListed = listed !== null || await confirmCatalog(context, options);
+  if (!isListed && options.partial !== true) return "the list of logs moved during the backup";
+  const ids = (some: readonly GroupSpec[]): string => some.map(({ id }) => id).join();
+  if (ids(ordinary()) !== ids(groups)) return "the groups changed during the backup";
+  const listing = listed === null ? { before, after: listedNow(context) } : { before: listed, after: [] };
+  const absent = groups.map(({ name }) => name).filter((name) => !taken.some(({ group }) => group === name));
+  return new Taken(context, position, taken, listing, lackOf(absent, undecided, isListed));
+}
+
+function ahead({ order, skipRate }: Topology, { major }: Position, leadMs: number): Position {
+  const perMs = order.merge === "ts" ? 1_000 : skipRate / order.turn / 1_000;
+  return { major: major + Math.ceil(leadMs * perMs), group: metaId, minor: 255 };
+}
+
+/** Throws the error unless it means that the group is unavailable. */
+function absenceOf({ requests }: Context, { name }: GroupSpec, error: unknown): Absence {
+  if (!isTransient(error) || error.code === "overloaded" || requests.closed) throw error;
+  return {
+    groups: [name],
+    timeout: error.code === "no-quorum" || error.code === "unreachable" ? null : error,
+  };
+}
+
+function unionOf(all: readonly Undecided[]): Undecided | null {
+  return all.length === 0 ? null : {
+    by: [...new Set(all.flatMap(({ by }) => by))],
+    keys: all.flatMap(({ keys }) => keys),
+    ranges: all.flatMap(({ ranges }) => ranges),
+    logs: all.flatMap(({ logs }) => logs),
+  };
+}
+
+/** The stream from one group's replica. */
+class Part {
+  readonly group: GroupSpec;
+  readonly send: (request: PartRequest) => void;
+  /** Ends the streams of all groups. */
+  readonly close: () => void;
+  confirmed!: Position;
+  readonly #items: AsyncIterator<PartItem>;
+
+  private constructor(
+    group: GroupSpec,
+    items: AsyncIterator<PartItem>,
+    send: Part["send"],
+    close: () => void,
+  ) {
+    this.group = group;
+    this.#items = items;
+    this.send = send;
+    this.close = close;
+  }
+
+  static async open(
+    { orderer: { topology }, peers }: Context,
+    group: GroupSpec,
+    { partial, timeoutMs }: BackupOptions,
+    stop: AbortController,
+  ): Promise<Part> {
+    // A group that others span has logs only on nodes that replicate these too.
+    const reaching = groupsReaching(topology, group.id);
+    const hasLogs = group.learners.some((node) =>
+      reaching.every((id) => groupById(topology, id).learners.includes(node))
+    );
+    const connection = await peers.open(
+      partStream,
+      hasLogs ? reaching : [group.id],
+      { group: group.id, ...partial && { partial }, ...timeoutMs !== undefined && { timeoutMs } },
+      { what, signal: stop.signal, timeoutMs, isPinned: true },
+    );
+    const part = new Part(group, connection[Symbol.asyncIterator](), connection.send, () => stop.abort());
+    part.confirmed = (await part.next() as Extract<PartItem, { kind: "confirmed" }>).position;
+    return part;
+  }
+
+  ask(request: PartRequest): Promise<PartItem> {
+    this.send(request);
+    return this.next();
+  }
+
+  async next(): Promise<PartItem> {
+    let cause: unknown;
+    try {
+      const { done, value } = await this.#items.next();
+      if (!done) return value;
+    } catch (error) {
+      if (!(error instanceof CarillonError) || error.code !== "unreachable") throw error;
+      cause = error;
+    }
+    const why = `the replica of group ${this.group.name} that it is read from has failed; start it again`;
+    throw new CarillonError("unreachable", `Cannot continue the backup: ${why}`, { retryable: true, cause });
+  }
+}
+
+/** No log has this name. */
+const keysSection = "";
+
+class RemoteView implements GroupView {
+  readonly group: string;
+  readonly summary: PartSummary;
+  readonly keys: GroupView["keys"];
+  readonly logs: ReadonlyMap<string, LogSummary> | null;
+  readonly #part: Part;
+  /** The sections that have been requested and not read to their end, the next one last. */
+  #upcoming: string[] = [];
+
+  constructor(part: Part, summary: PartSummary) {
+    const { size, moving, logs } = summary;
+    const indexesOf = (copies: readonly MovingEntries[]): number[] =>
+      moving.flatMap((range, index) => copies.includes(range) ? [index] : []);
+    this.group = part.group.name;
+    this.summary = summary;
+    this.#part = part;
+    this.logs = logs && new Map(logs);
+    this.keys = {
+      moving,
+      size: (copies) =>
+        indexesOf(copies).map((index) => moving[index]!.omitted).reduce(
+          (rest, { entries, bytes }) => ({ entries: rest.entries - entries, bytes: rest.bytes - bytes }),
+          size,
+        ),
+      entries: (copies) => {
+        this.#request({ kind: "keys", copies: indexesOf(copies) }, [keysSection]);
+        return this.#read<Stored>(keysSection);
+      },
+    };
+  }
+
+  /** A file has its logs in name order, so all later ones are requested too, which saves a round trip for each. */
+  records(name: string): AsyncIterable<readonly StoredRecord[]> {
+    if (this.#upcoming.lastIndexOf(name) === -1) {
+      const later = [...this.logs!]
+        .filter(([stored, { log }]) => log?.isDeleted === false && plainName(stored) > plainName(name))
+        .map(([stored]) => stored)
+        .sort((a, b) => plainName(a) < plainName(b) ? -1 : 1);
+      this.#request({ kind: "records", logs: [name, ...later] }, [name, ...later]);
+    }
+    return this.#read<StoredRecord>(name);
+  }
+
+  close(): void {
+    this.#part.close();
+  }
+
+  #request(request: PartRequest, sections: readonly string[]): void {
+    this.#upcoming = sections.toReversed().concat(this.#upcoming);
+    this.#part.send(request);
+  }
+
+  /** Skips the sections before it, which the reader has not wanted. */
+  async *#read<T>(section: string): AsyncGenerator<readonly T[]> {
+    for (;;) {
+      const item = await this.#part.next();
+      if (item.kind !== "batch") {
+        if (this.#upcoming.pop() === section) return;
+      } else if (this.#upcoming.at(-1) === section) yield item.items as readonly T[];
+    }
+  }
+}

@@ -1,0 +1,127 @@
+/**
+ * Encodes the requests and replies between services. The structure is JSON, and byte strings follow it unescaped. The CBOR
+ * codec for users' values is not used, because its limits on size and depth do not fit pages.
+ *
+ *   message: version u8 · length of the JSON u32 · JSON · byte strings
+ *
+ * Every JSON array begins with a tag: 0 list, 1 byte string (its length), 2 bigint, 3 non-finite number, 4 undefined, or
+ * the name of a `Kind`.
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import { readU32, writeU32 } from "../../memory/bytes.ts";
+import { protocolVersion } from "./transport.ts";
+
+/** A class whose instances may be sent. */
+export interface Kind<T = never> {
+  readonly name: string;
+  readonly type: abstract new (...args: never[]) => unknown;
+  readonly pack: (value: T) => unknown;
+  readonly unpack: (packed: never) => unknown;
+}
+
+const tags = { list: 0, bytes: 1, bigint: 2, number: 3, undefined: 4 } as const;
+const headBytes = 5;
+const encoder = new TextEncoder();
+const decoder = new TextDecoder();
+
+export class PeerCodec {
+  readonly #byType: ReadonlyMap<unknown, Kind>;
+  readonly #byName: ReadonlyMap<unknown, Kind>;
+
+  constructor(kinds: readonly Kind[]) {
+    this.#byType = new Map(kinds.map((kind) => [kind.type, kind]));
+    this.#byName = new Map(kinds.map((kind) => [kind.name, kind]));
+  }
+
+  /** Functions and fields that are undefined are omitted. */
+  encode(value: unknown): Uint8Array {
+    const strings: Uint8Array[] = [];
+    const json = encoder.encode(JSON.stringify(this.#pack(value, strings)));
+    let at = headBytes + json.byteLength;
+    const bytes = new Uint8Array(strings.reduce((sum, { byteLength }) => sum + byteLength, at));
+    bytes[0] = protocolVersion;
+    writeU32(bytes, 1, json.byteLength);
+    bytes.set(json, headBytes);
+    for (const string of strings) {
+      bytes.set(string, at);
+      at += string.byteLength;
+    }
+    return bytes;
+  }
+
+  /** The result shares no memory with `bytes`. Throws `internal`. */
+  decode(bytes: Uint8Array): unknown {
+    try {
+      if (bytes[0] !== protocolVersion) throw new Error(`it has version ${bytes[0]}`);
+      let at = headBytes + readU32(bytes, 1);
+      const take = (length: number): Uint8Array => {
+        if (at + length > bytes.byteLength) throw new Error("it is truncated");
+        return new Uint8Array(bytes.subarray(at, at += length));
+      };
+      return this.#unpack(JSON.parse(decoder.decode(bytes.subarray(headBytes, at))), take);
+    } catch (cause) {
+      throw new CarillonError(
+        "internal",
+        `Cannot read a message of another node: ${(cause as Error).message}`,
+        {
+          cause,
+        },
+      );
+    }
+  }
+
+  #pack(value: unknown, strings: Uint8Array[]): unknown {
+    switch (typeof value) {
+      case "string":
+      case "boolean":
+        return value;
+      case "number":
+        return Number.isFinite(value) ? value : [tags.number, String(value)];
+      case "bigint":
+        return [tags.bigint, String(value)];
+      case "object":
+        break;
+      default:
+        return [tags.undefined];
+    }
+    if (value === null) return null;
+    if (Array.isArray(value)) return [tags.list, ...Array.from(value, (item) => this.#pack(item, strings))];
+    if (value instanceof Uint8Array) {
+      strings.push(value);
+      return [tags.bytes, value.byteLength];
+    }
+    const kind = this.#byType.get(value.constructor);
+    if (kind !== undefined) return [kind.name, this.#pack(kind.pack(value as never), strings)];
+    const packed: Record<string, unknown> = {};
+    for (const [name, field] of Object.entries(value)) {
+      if (field === undefined || typeof field === "function" || name === "__proto__") continue;
+      packed[name] = this.#pack(field, strings);
+    }
+    return packed;
+  }
+
+  #unpack(packed: unknown, take: (length: number) => Uint8Array): unknown {
+    if (typeof packed !== "object" || packed === null) return packed;
+    if (!Array.isArray(packed)) {
+      const fields = packed as Record<string, unknown>;
+      for (const name of Object.keys(fields)) fields[name] = this.#unpack(fields[name], take);
+      return fields;
+    }
+    const [tag, content] = packed;
+    switch (tag) {
+      case tags.list:
+        return packed.slice(1).map((item) => this.#unpack(item, take));
+      case tags.bytes:
+        return take(content);
+      case tags.bigint:
+        return BigInt(content);
+      case tags.number:
+        return Number(content);
+      case tags.undefined:
+        return undefined;
+    }
+    const kind = this.#byName.get(tag);
+    if (kind === undefined) throw new Error(`it has the unknown tag ${tag}`);
+    return kind.unpack(this.#unpack(content, take) as never);
+  }
+}

@@ -1,0 +1,366 @@
+/**
+ * Runs operations at the nearest replica of a group, which is this node if it has one. It fails over to the next replica
+ * whenever that cannot apply a write twice. Nothing is sent to other nodes until all run this release.
+ */
+import { CarillonError, type ErrorCode } from "../../../core/errors.ts";
+import type { GroupId, NodeId } from "../../../core/ids.ts";
+import { groupById, groupName, hasGroup, type Topology } from "../../../core/topology.ts";
+import type { CallOptions } from "../../api.ts";
+import { learns, unreachableGroup } from "../../replica/replicas.ts";
+import type { Context } from "../context.ts";
+import { effectsOf, withOutcome } from "../effects.ts";
+import { prolongedOutage } from "../outages.ts";
+import { type Kind, PeerCodec } from "./codec.ts";
+import { Liveness } from "./liveness.ts";
+import type { PeerCall, PeerStream } from "./operations.ts";
+import { PeerServer } from "./server.ts";
+import type { PeerReply, PeerRequest, PeerTransport } from "./transport.ts";
+
+/** A `write` that may have arrived is not sent again. A `repeatable` write is, because it is idempotent. */
+export type Effect = "read" | "write" | "repeatable";
+
+export interface Calling {
+  readonly what: () => string;
+  readonly options?: CallOptions | undefined;
+  /** Default `read`. */
+  readonly effect?: Effect;
+  /** The wait of a long poll, in addition to the timeout. */
+  readonly waitMs?: number | undefined;
+}
+
+export interface Opening {
+  readonly what: () => string;
+  /** Ends the stream. It must abort eventually, unless the stream has ended. */
+  readonly signal: AbortSignal;
+  /** For opening it. */
+  readonly timeoutMs?: number | undefined;
+  /** No other replica could continue the stream, so it does not end merely because its node is slow or lacks a quorum. */
+  readonly isPinned?: boolean;
+}
+
+/** A stream from one replica. If it fails with an error for which `isTransient` holds, open it again. */
+export interface PeerConnection<Item, Message> extends AsyncIterable<Item> {
+  send(message: Message): void;
+}
+
+/** Added to a call's timeout, so that the serving node's more precise error usually arrives first. */
+const graceMs = 250;
+
+/** Errors that another replica may not have. */
+const ofNode: readonly ErrorCode[] = ["closed", "joining", "disk-full", "overloaded", "no-quorum"];
+
+/** Whether a read may succeed later, or at another replica. */
+export function isTransient(error: unknown): error is CarillonError {
+  return error instanceof CarillonError &&
+    (ofNode.includes(error.code) || ["unreachable", "timeout", "behind"].includes(error.code));
+}
+
+/** The request or its reply was lost. */
+class Broken extends CarillonError {}
+
+export class Peers {
+  readonly #context: Context;
+  readonly #transport: PeerTransport | undefined;
+  readonly #codec: PeerCodec;
+  readonly #liveness: Liveness;
+  readonly #server: PeerServer;
+  /** For ending all requests to other nodes. */
+  readonly #exchanges = new Set<AbortController>();
+  #lastStream = 0;
+  /** The groups for which `#isNeeded` was computed. The array is replaced when the topology changes. */
+  #groups: Topology["groups"] | null = null;
+  #isNeeded = false;
+
+  constructor(context: Context, transport: PeerTransport | undefined, kinds: readonly Kind[]) {
+    this.#context = context;
+    this.#transport = transport;
+    this.#codec = new PeerCodec(kinds);
+    // The exchange has recorded a failure, which is all that a ping is for.
+    const ping = (node: NodeId): Promise<void> => this.#tell(node, { kind: "ping" }).catch(() => {});
+    this.#liveness = new Liveness(context.after, ping);
+    this.#server = new PeerServer(context, this.#codec);
+  }
+
+  /** Call once the replicas have been restored. */
+  start(): void {
+    this.#transport?.serve((request, signal) => this.#server.serve(request, signal));
+  }
+
+  close(): void {
+    this.#liveness.close();
+    this.#server.close();
+    for (const exchange of this.#exchanges) exchange.abort();
+  }
+
+  /** Whether this node serves the group itself. */
+  has(group: GroupId): boolean {
+    const { orderer } = this.#context;
+    return hasGroup(orderer.topology, group) && learns(orderer, group);
+  }
+
+  /** False if this node has all groups, or no transport. Calls then skip all routing. */
+  get isNeeded(): boolean {
+    const { groups } = this.#context.orderer.topology;
+    if (groups !== this.#groups) {
+      this.#groups = groups;
+      this.#isNeeded = this.#transport !== undefined && !groups.every(({ id }) => this.has(id));
+    }
+    return this.#isNeeded;
+  }
+
+  /** Whether other nodes can be called. May be a false negative right after startup. */
+  get isReady(): boolean {
+    return this.#transport !== undefined && this.#context.upgraded.reached(2);
+  }
+
+  /** Like `isReady`, but right after startup it waits to find out. */
+  whenReady(options?: CallOptions): boolean | Promise<boolean> {
+    return this.#transport !== undefined && this.#context.upgraded.supports(2, options);
+  }
+
+  /** `groups`: the serving node must replicate all of them. Throws `unreachable` or `no-quorum` if none responds. */
+  async call<Args, Result>(
+    { name, run }: PeerCall<Args, Result>,
+    groups: readonly GroupId[],
+    args: Args,
+    calling: Calling,
+  ): Promise<Result> {
+    const { options = {}, effect = "read" } = calling;
+    if (groups.every((group) => this.has(group))) return await run(this.#context, args, options);
+    const { timeoutMs } = options;
+    const request = this.#codec.encode(
+      { kind: "call", name, args, ...timeoutMs !== undefined && { timeoutMs } } satisfies PeerRequest,
+    );
+    const effects = effect === "read" ? undefined : effectsOf(options);
+    effects?.add();
+    try {
+      const result = await this.#atNearest(groups, calling, async (node, alternatives, signal) => {
+        const exchange = { signal, alternatives, endsIfSilent: effect !== "write", isLongLived: false };
+        return await single(this.#exchange(node, request, exchange)) as Result;
+      });
+      if ((result as { readonly ok?: unknown } | null | undefined)?.ok === false) effects?.remove();
+      return result;
+    } catch (error) {
+      if (error instanceof CarillonError && error.outcome === "none") effects?.remove();
+      throw error;
+    }
+  }
+
+  /** Resolves when a replica has opened the stream. Throws like `call`. */
+  async open<Args, Item, Message>(
+    { name, open }: PeerStream<Args, Item, Message>,
+    groups: readonly GroupId[],
+    args: Args,
+    { what, signal, timeoutMs, isPinned = false }: Opening,
+  ): Promise<PeerConnection<Item, Message>> {
+    if (groups.every((group) => this.has(group))) {
+      const { items, receive } = await open(this.#context, args, signal);
+      return { [Symbol.asyncIterator]: () => items[Symbol.asyncIterator](), send: (one) => receive?.(one) };
+    }
+    const options = { signal, ...timeoutMs !== undefined && { timeoutMs } };
+    return await this.#atNearest(groups, { what, options }, async (node, alternatives, opening) => {
+      const stream = `${this.#context.orderer.origin}/${++this.#lastStream}`;
+      const request = { kind: "open", name, args, stream, groups: isPinned ? [] : groups } as const;
+      const stop = new AbortController();
+      const abort = (): void => stop.abort();
+      const exchange = { signal: stop.signal, alternatives, endsIfSilent: true, isLongLived: !isPinned };
+      const replies = this.#exchange(node, this.#codec.encode(request satisfies PeerRequest), exchange);
+      opening.addEventListener("abort", abort);
+      await replies.next();
+      opening.removeEventListener("abort", abort);
+      exchange.endsIfSilent = !isPinned;
+      signal.addEventListener("abort", abort);
+      if (signal.aborted) abort();
+      return {
+        [Symbol.asyncIterator]: () => this.#items(node, replies) as AsyncIterator<Item>,
+        // The reader would wait for the response to a lost message for ever, so the stream fails instead.
+        send: (message) => void this.#tell(node, { kind: "send", stream, message }, !isPinned).catch(abort),
+      };
+    });
+  }
+
+  async *#items(node: NodeId, replies: AsyncGenerator<unknown>): AsyncGenerator<unknown> {
+    try {
+      yield* replies;
+    } catch (error) {
+      if (!(error instanceof CarillonError)) throw error;
+      if (ofNode.includes(error.code)) this.#liveness.refused(node);
+      if (!(error instanceof Broken) && error.code !== "closed") throw withoutOutcome(error);
+      const why = "the connection to the node that has the data was lost";
+      throw new CarillonError("unreachable", `Cannot continue this stream: ${why}`, {
+        retryable: true,
+        cause: error,
+      });
+    }
+  }
+
+  /** Tries the replicas in turn, within the caller's timeout. The attempt's signal aborts when the call has ended. */
+  async #atNearest<T>(
+    groups: readonly GroupId[],
+    calling: Calling,
+    attempt: (node: NodeId, alternatives: readonly NodeId[], signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    const { orderer, requests, limits } = this.#context;
+    const { what, options: { signal, timeoutMs = limits.timeoutMs } = {}, effect = "read", waitMs = 0 } =
+      calling;
+    if (!this.isReady && !await this.whenReady(calling.options)) {
+      throw unreachableGroup(orderer, groups.find((group) => !this.has(group)) ?? groups[0]!);
+    }
+    // An invalid timeout is left for `ask` to refuse.
+    const isValid = timeoutMs > 0 && timeoutMs <= limits.timeoutMsMax && waitMs >= 0;
+    const withinMs = isValid
+      ? Math.min(Math.ceil(timeoutMs * 17 / 16 + waitMs * 9 / 8) + graceMs, limits.timeoutMsMax)
+      : timeoutMs;
+    const stop = new AbortController();
+    try {
+      const options = { timeoutMs: withinMs, ...signal && { signal } };
+      return await requests.ask<T>({ what, options, write: effect !== "read" }, (request) => {
+        this.#inTurn(groups, calling, stop.signal, attempt).then(
+          (result) => requests.settle(request, result),
+          (error: CarillonError) => requests.fail(request, error),
+        );
+      });
+    } catch (error) {
+      stop.abort();
+      throw error;
+    }
+  }
+
+  async #inTurn<T>(
+    groups: readonly GroupId[],
+    { what, effect = "read" }: Calling,
+    signal: AbortSignal,
+    attempt: (node: NodeId, alternatives: readonly NodeId[], signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    const { orderer } = this.#context;
+    const nodes = this.#liveness.healthyFirst(this.#transport!.nearestFirst(this.#replicasOf(groups)));
+    const names = groups.map((group) => groupName(orderer.topology, group));
+    const outage = (): CarillonError | undefined =>
+      groups.map((group) => prolongedOutage(orderer, group, what())).find((error) => error !== null);
+    let mayBeApplied = false;
+    const final = (error: CarillonError): CarillonError =>
+      effect === "read" ? withoutOutcome(error) : mayBeApplied ? withOutcome(error, "unknown") : error;
+    let refusal: CarillonError | undefined;
+    let cause: unknown;
+    for (const [index, node] of nodes.entries()) {
+      if (signal.aborted) break;
+      // If all are silent, one is tried in case it has just returned.
+      if (this.#liveness.isSilent(node) && (index > 0 || outage() !== undefined)) continue;
+      try {
+        return await attempt(node, nodes.slice(index + 1), signal);
+      } catch (error) {
+        if (!(error instanceof CarillonError)) throw error;
+        cause = error;
+        const lacksGroup = error.code === "unreachable" && names.includes(error.facts["group"] as string);
+        if (!(error instanceof Broken)) {
+          if (!lacksGroup && !ofNode.includes(error.code) || error.outcome === "applied") throw final(error);
+          this.#liveness.refused(node);
+          if (error.code !== "closed") refusal = error;
+        }
+        mayBeApplied ||= error.outcome !== "none";
+        if (mayBeApplied && effect === "write") {
+          throw error instanceof Broken || error.code === "closed" ? lostWrite(what(), error) : error;
+        }
+      }
+    }
+    throw final(refusal ?? outage() ?? noReplicaResponds(what(), names, this.#namesOf(nodes), cause));
+  }
+
+  #replicasOf(groups: readonly GroupId[]): readonly NodeId[] {
+    const { topology, self } = this.#context.orderer;
+    if (!groups.every((group) => hasGroup(topology, group))) return [];
+    const [first, ...others] = groups.map((group) => groupById(topology, group).learners);
+    return first!.filter((node) => node !== self && others.every((learners) => learners.includes(node)));
+  }
+
+  #namesOf(nodes: readonly NodeId[]): string[] {
+    return this.#context.orderer.topology.nodes.filter(({ id }) => nodes.includes(id)).map(({ name }) =>
+      name
+    );
+  }
+
+  async #tell(node: NodeId, request: PeerRequest, endsIfSilent = true): Promise<void> {
+    const exchange = { alternatives: [], endsIfSilent, isLongLived: false };
+    await single(this.#exchange(node, this.#codec.encode(request), exchange));
+  }
+
+  /** Yields the values of the replies, of which there is at least one. Throws `Broken`, or the serving node's error. */
+  async *#exchange(node: NodeId, request: Uint8Array, exchange: Exchange): AsyncGenerator<unknown> {
+    const { signal, alternatives, isLongLived } = exchange;
+    const stop = new AbortController();
+    const unmonitor = this.#liveness.monitor(node, {
+      alternatives,
+      onSilent: () => exchange.endsIfSilent && abort(),
+    });
+    // Not left to `finally`, which never runs if the reader has stopped reading.
+    const release = (): void => {
+      unmonitor();
+      this.#exchanges.delete(stop);
+      signal?.removeEventListener("abort", abort);
+    };
+    const abort = (): void => {
+      release();
+      stop.abort();
+    };
+    this.#exchanges.add(stop);
+    signal?.addEventListener("abort", abort);
+    let reply: PeerReply | undefined;
+    try {
+      for await (const bytes of this.#transport!.send(node, request, stop.signal, isLongLived)) {
+        this.#liveness.responded(node);
+        reply = this.#codec.decode(bytes) as PeerReply;
+        if ("value" in reply) yield reply.value;
+      }
+    } catch (error) {
+      if (!stop.signal.aborted) this.#liveness.failed(node);
+      const outcome = error instanceof CarillonError && error.code === "unreachable"
+        ? error.outcome
+        : "unknown";
+      throw new Broken("unreachable", (error as Error).message, { outcome, cause: error });
+    } finally {
+      release();
+    }
+    if (reply === undefined) throw new Broken("unreachable", "it sent no reply", { outcome: "unknown" });
+    if ("error" in reply) throw new CarillonError(reply.error.code, reply.error.message, reply.error);
+  }
+}
+
+interface Exchange {
+  readonly signal?: AbortSignal;
+  readonly alternatives: readonly NodeId[];
+  readonly endsIfSilent: boolean;
+  readonly isLongLived: boolean;
+}
+
+/** Reads to the end, which follows the reply immediately, so that the request need not be cancelled. */
+async function single(replies: AsyncIterable<unknown>): Promise<unknown> {
+  let value: unknown;
+  for await (value of replies);
+  return value;
+}
+
+function withoutOutcome(error: CarillonError): CarillonError {
+  if (error.outcome === "none") return error;
+  const { code, message, retryable, facts } = error;
+  return new CarillonError(code, message, { retryable, facts, cause: error });
+}
+
+function lostWrite(what: string, cause: CarillonError): CarillonError {
+  return new CarillonError(
+    "unreachable",
+    `Cannot ${what}: the connection to the node that has the data broke; the write may have been applied, so read ` +
+      "before you repeat it, or use an idempotency key",
+    { outcome: "unknown", retryable: true, cause },
+  );
+}
+
+function noReplicaResponds(what: string, groups: string[], nodes: string[], cause: unknown): CarillonError {
+  const why = nodes.length === 0
+    ? `no node replicates ${groups.join(" together with ")}`
+    : `no replica of group ${groups[0]} responds (${nodes.join(", ")}); try again later`;
+  return new CarillonError("unreachable", `Cannot ${what}: ${why}`, {
+    retryable: nodes.length > 0,
+    facts: { groups, nodes },
+    cause,
+  });
+}

@@ -1,0 +1,54 @@
+/** Repeats a call whose data was not where the call looked for it, because it has moved or a topology is stale. */
+import { CarillonError } from "../../../core/errors.ts";
+import type { CallOptions } from "../../api.ts";
+import type { Context } from "../context.ts";
+import { within } from "../ready.ts";
+
+const pauseMsMax = 200;
+
+/** Whether nothing was done because a node lacks the data. `facts.group` then names its group, if that is known. */
+export function isRedirect(error: unknown): error is CarillonError {
+  return error instanceof CarillonError && error.code === "unreachable" && error.outcome === "none" &&
+    ("group" in error.facts || "moving" in error.facts);
+}
+
+/** For an operation that was sent to a group for keys that it does not own, as far as the serving node knows. */
+export function keysMoving(what: string): CarillonError {
+  return new CarillonError("unreachable", `Cannot ${what}: the keys are moving to another group; try again`, {
+    retryable: true,
+    facts: { moving: true },
+  });
+}
+
+/** Calls `attempt` again after each redirect, until the pauses add up to the timeout. */
+export async function followingRedirects<T>(
+  context: Context,
+  what: () => string,
+  options: CallOptions | undefined,
+  attempt: (redirect: CarillonError | null) => Promise<T>,
+): Promise<T> {
+  let redirect: CarillonError | null = null;
+  for (let pausedMs = 0, tries = 0;; tries++) {
+    try {
+      return await attempt(redirect);
+    } catch (error) {
+      if (!isRedirect(error) || !await context.peers.whenReady(options)) throw error;
+      redirect = error;
+    }
+    // The first redirects are usual: from this node to the data, perhaps by way of the catalog.
+    if (tries < 2) continue;
+    if (pausedMs >= (options?.timeoutMs ?? context.limits.timeoutMs)) {
+      const why =
+        "the nodes do not agree yet on which of them have the data; nothing was written, so try again";
+      throw new CarillonError("timeout", `Cannot ${what()}: ${why}`, { retryable: true, cause: redirect });
+    }
+    const pauseMs = Math.min(2 ** tries, pauseMsMax);
+    pausedMs += pauseMs;
+    await within(
+      context,
+      what,
+      options,
+      new Promise<void>((resolve) => void context.after(pauseMs, resolve)),
+    );
+  }
+}

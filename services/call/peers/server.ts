@@ -1,0 +1,120 @@
+/**
+ * Runs the operations that other nodes request. The requesting node has authorized and admitted its caller, and the link has
+ * authenticated that node as a member (decision 0072).
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import type { Context } from "../context.ts";
+import { prolongedOutage } from "../outages.ts";
+import type { PeerCodec } from "./codec.ts";
+import { callNamed, streamNamed } from "./operations.ts";
+import type { PeerReply, PeerRequest } from "./transport.ts";
+
+const quorumCheckMs = 1_000;
+
+interface OpenStream {
+  readonly groups: readonly GroupId[];
+  /** Its reason, if it is a `CarillonError`, is what the reader gets. */
+  readonly stop: AbortController;
+  receive: ((message: never) => void) | undefined;
+}
+
+export class PeerServer {
+  readonly #context: Context;
+  readonly #codec: PeerCodec;
+  readonly #streams = new Map<string, OpenStream>();
+  #cancelCheck: (() => void) | null = null;
+
+  constructor(context: Context, codec: PeerCodec) {
+    this.#context = context;
+    this.#codec = codec;
+  }
+
+  async *serve(bytes: Uint8Array, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+    const encode = (reply: PeerReply): Uint8Array => this.#codec.encode(reply);
+    try {
+      const request = this.#codec.decode(bytes) as PeerRequest;
+      if (request.kind !== "open") yield encode({ value: await this.#respond(request, signal) });
+      else for await (const value of this.#stream(request, signal)) yield encode({ value });
+    } catch (thrown) {
+      if (signal.aborted) return;
+      const { code, message, outcome, retryable, retryAfterMs, facts } = this.#errorOf(thrown);
+      const retry = retryAfterMs === undefined ? {} : { retryAfterMs };
+      yield encode({ error: { code, message, outcome, retryable, ...retry, facts } });
+    }
+  }
+
+  close(): void {
+    this.#cancelCheck?.();
+    for (const { stop } of this.#streams.values()) stop.abort(closing());
+  }
+
+  #respond(request: Exclude<PeerRequest, { kind: "open" }>, signal: AbortSignal): unknown {
+    if (request.kind === "ping") return null;
+    if (request.kind === "send") {
+      return this.#streams.get(request.stream)?.receive?.(request.message as never);
+    }
+    const { name, args, timeoutMs } = request;
+    if (this.#context.requests.closed) throw closing();
+    const options = timeoutMs === undefined ? { signal } : { signal, timeoutMs };
+    return (callNamed(name) ?? unknown(name)).run(this.#context, args as never, options);
+  }
+
+  async *#stream(
+    { name, args, stream: id, groups }: Extract<PeerRequest, { kind: "open" }>,
+    signal: AbortSignal,
+  ): AsyncGenerator<unknown> {
+    if (this.#context.requests.closed) throw closing();
+    const stream: OpenStream = { groups, stop: new AbortController(), receive: undefined };
+    const { stop } = stream;
+    signal.addEventListener("abort", () => stop.abort());
+    this.#streams.set(id, stream);
+    this.#cancelCheck ??= this.#context.after(quorumCheckMs, () => this.#checkQuorums());
+    try {
+      const { items, receive } = await (streamNamed(name) ?? unknown(name))
+        .open(this.#context, args as never, stop.signal);
+      stream.receive = receive;
+      yield null;
+      for await (const item of items) {
+        yield item;
+        stop.signal.throwIfAborted();
+      }
+    } catch (error) {
+      throw stop.signal.reason instanceof CarillonError ? stop.signal.reason : error;
+    } finally {
+      this.#streams.delete(id);
+      stop.abort();
+    }
+  }
+
+  /** If only this node is cut off from its group, the readers can continue at another replica. */
+  #checkQuorums(): void {
+    const { orderer, after, requests } = this.#context;
+    const errors = new Map<GroupId, CarillonError | null>();
+    for (const { groups, stop } of this.#streams.values()) {
+      for (const group of groups) {
+        if (!errors.has(group)) errors.set(group, prolongedOutage(orderer, group, "continue this stream"));
+        const error = errors.get(group);
+        if (error) stop.abort(error);
+      }
+    }
+    const isIdle = this.#streams.size === 0 || requests.closed;
+    this.#cancelCheck = isIdle ? null : after(quorumCheckMs, () => this.#checkQuorums());
+  }
+
+  #errorOf(thrown: unknown): CarillonError {
+    if (thrown instanceof CarillonError) return thrown;
+    this.#context.orderer.report?.(thrown);
+    const why = "the node that has the data had an internal error; see its log";
+    return new CarillonError("internal", `Cannot serve this request: ${why}`, { outcome: "unknown" });
+  }
+}
+
+function closing(): CarillonError {
+  return new CarillonError("closed", "Cannot serve another node: this node is closing");
+}
+
+function unknown(name: string): never {
+  const why = "the node that has the data does not support it; upgrade all nodes";
+  throw new CarillonError("joining", `Cannot run the operation "${name}": ${why}`, { retryable: true });
+}

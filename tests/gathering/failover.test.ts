@@ -1,0 +1,187 @@
+/** Calls and streams through a node without data, while replicas fail. In virtual time. */
+import { afterEach, expect, test } from "bun:test";
+import type { Change } from "../../services/api.ts";
+import { PeerCodec } from "../../services/call/peers/codec.ts";
+import type { Services } from "../../services/services.ts";
+import { failure } from "../harness/failure.ts";
+import { PeerNetwork } from "../harness/peer_network.ts";
+import { settled, type Timers } from "../harness/sequencer.ts";
+import { closedAfterEach } from "../harness/services_cluster.ts";
+
+const start = closedAfterEach(afterEach);
+
+/** n1 and n2 have eu, n3 and n4 have us, n5 has nothing, and n6 has both. Replicas are tried in this order. */
+function cluster(): { peers: PeerNetwork; timers: Timers; bare: Services; full: Services } {
+  const peers = new PeerNetwork();
+  const groups = [
+    { name: "eu", acceptors: ["n1"], learners: ["n1", "n2", "n6"], keys: [{ to: "m" }] },
+    { name: "us", acceptors: ["n3"], learners: ["n3", "n4", "n6"], keys: [{ from: "m" }] },
+  ];
+  const { services, timers } = start({ nodes: 6, topology: { groups }, peers });
+  return { peers, timers, bare: services[4]!, full: services[5]! };
+}
+
+function collect<T>(
+  stream: AsyncIterable<T>,
+): { readonly items: T[]; readonly stop: () => Promise<unknown> } {
+  const items: T[] = [];
+  const iterator = stream[Symbol.asyncIterator]();
+  const done = (async () => {
+    for (let next = await iterator.next(); !next.done; next = await iterator.next()) items.push(next.value);
+  })();
+  return { items, stop: () => Promise.all([iterator.return!(), done]) };
+}
+
+function shown(changes: readonly Change[]): string[] {
+  return changes.flatMap((change) =>
+    change.kind === "caught-up"
+      ? []
+      : `${change.kind === "put" ? `${change.entry.key}=${change.entry.text()}` : `-${change.key}`}${
+        change.more ? "+" : ""
+      }`
+  );
+}
+
+test("a call goes to the first replica, and to the next if that is down", async () => {
+  const { peers, bare } = cluster();
+  await bare.kv.put("zoe", "1");
+  peers.fail(3, "down");
+  await bare.kv.put("zoe", "2");
+  expect((await bare.kv.get("zoe"))!.text()).toBe("2");
+  expect(peers.requests).toEqual(["5>3 method", "5>3 method", "5>4 method", "5>4 method"]);
+  for (const node of [4, 6]) peers.fail(node, "down");
+  expect(await failure(bare.kv.put("zoe", "3"))).toMatchObject({
+    code: "unreachable",
+    outcome: "none",
+    retryable: true,
+    facts: { groups: ["us"] },
+  });
+  expect(await bare.kv.put("ada", "1")).toMatchObject({ ok: true });
+  peers.fail(3, null);
+  await settled();
+  expect((await bare.kv.get("zoe"))!.text()).toBe("2");
+});
+
+test("a write whose reply is lost is repeated only with an idempotency key", async () => {
+  const { peers, bare, full } = cluster();
+  peers.fail(3, "mute");
+  expect(await failure(bare.kv.increment("n"))).toMatchObject({ code: "unreachable", outcome: "unknown" });
+  peers.fail(1, "mute");
+  expect(await bare.kv.increment("a", 1n, { idempotencyKey: "once" })).toMatchObject({
+    value: 1,
+    replayed: true,
+  });
+  expect((await full.kv.scan()).entries.map((entry) => entry.text())).toEqual(["1", "1"]);
+  // The first attempt may have been applied, whatever the later ones report.
+  for (const node of [3, 6]) peers.fail(node, "down");
+  peers.fail(4, "mute");
+  expect(await failure(bare.kv.increment("n", 1, { idempotencyKey: "twice" }))).toMatchObject({
+    outcome: "unknown",
+  });
+});
+
+test("a read leaves a silent replica, and a long poll stays with one that responds to pings", async () => {
+  const { peers, timers, bare, full } = cluster();
+  await full.kv.put("zoe", "1");
+  await full.log("jobs").create({ group: "eu" });
+  peers.fail(3, "silent");
+  const [read, poll] = [bare.kv.get("zoe"), bare.log("jobs").read({ waitMs: 20_000 })];
+  await timers.advance(3_000);
+  expect((await read)!.text()).toBe("1");
+  await full.log("jobs").append("job");
+  expect((await poll).records.map((record) => record.text())).toEqual(["job"]);
+  expect(peers.requests.toSorted()).toEqual(["5>1 method", "5>3 method", "5>4 method"]);
+});
+
+test("a watch has every change once, in order and with transactions whole, while its replicas fail", async () => {
+  const { peers, timers, bare, full } = cluster();
+  for (const key of ["a", "z"]) await full.kv.put(key, "0");
+  const [gathered, local] = [collect(bare.kv.watch({})), collect(full.kv.watch({}))];
+  await settled();
+  const write = async (value: string): Promise<void> => {
+    await full.txn().put("b", value).delete("c").put("d", value).commit();
+    await full.kv.put("z", value);
+    await full.kv.put("c", value);
+  };
+  await write("1");
+  peers.fail(1, "silent");
+  await write("2");
+  await settled();
+  // Changes of us must wait until eu is known to have passed them.
+  expect(shown(gathered.items)).not.toContain("z=2");
+  peers.fail(3, "down");
+  await write("3");
+  await timers.advance(3_000);
+  expect(shown(gathered.items)).toEqual(shown(local.items));
+  expect(shown(local.items).slice(-5)).toEqual(["b=3+", "-c+", "d=3", "z=3", "c=3"]);
+  await Promise.all([gathered.stop(), local.stop()]);
+  await timers.advance(3_000);
+  expect(peers.open).toBe(0);
+});
+
+test("the existing entries of a watch continue at another replica", async () => {
+  const { peers, timers, bare, full } = cluster();
+  const keys = Array.from({ length: 1_200 }, (_, index) => `k${1_000 + index}`);
+  await Promise.all([...keys, "z"].map((key) => full.kv.put(key, "old")));
+  const watch = bare.kv.watch({})[Symbol.asyncIterator]();
+  const first = (await watch.next()).value as Change;
+  peers.fail(1, "down");
+  await full.kv.put("k2199", "new");
+  const rest = collect({ [Symbol.asyncIterator]: () => watch });
+  await timers.advance(100);
+  expect(shown([first, ...rest.items])).toEqual(
+    [...keys.slice(0, -1), "z"].map((key) => `${key}=old`).concat("k2199=new"),
+  );
+  expect(rest.items.findIndex(({ kind }) => kind === "caught-up")).toBe(keys.length);
+  await rest.stop();
+});
+
+test("deliveries wait for a group without replicas, report that, and continue", async () => {
+  const { peers, timers, bare, full } = cluster();
+  const { items, stop } = collect(bare.deliveries(["eu", "us"], { after: "start" }));
+  await full.multicast(["eu", "us"], "both");
+  await settled();
+  for (const node of [3, 4, 6]) peers.fail(node, "down");
+  await full.multicast(["us"], "us");
+  await full.multicast(["eu"], "eu");
+  await timers.advance(1_500);
+  expect(await failure(bare.deliveries(["us"])[Symbol.asyncIterator]().next())).toMatchObject({
+    code: "unreachable",
+  });
+  peers.fail(4, null);
+  await timers.advance(1_500);
+  const events = items.flatMap((event) =>
+    event.kind === "message" ? event.text() : event.kind === "stalled" ? `stalled on ${event.group}` : []
+  );
+  expect(events.filter((event, index) => !event.startsWith("stalled") || event !== events[index - 1]))
+    .toEqual(["both", "stalled on us", "us", "eu"]);
+  await stop();
+});
+
+test("a tail continues at another replica", async () => {
+  const { peers, timers, bare, full } = cluster();
+  await full.log("audit").create({ group: "eu" });
+  await full.log("audit").append("before");
+  const { items, stop } = collect(bare.log("audit").tail());
+  await settled();
+  await full.log("audit").append("1");
+  await settled();
+  peers.fail(1, "silent");
+  await full.log("audit").append("2");
+  await timers.advance(3_000);
+  expect(items.map((record) => [record.offset, record.text()])).toEqual([[1, "1"], [2, "2"]]);
+  await stop();
+});
+
+test("the codec keeps what JSON would lose, and refuses other versions and truncated messages", () => {
+  const codec = new PeerCodec([]);
+  const value = {
+    list: [undefined, null, [], NaN, -Infinity, 2n ** 70n],
+    bytes: [Uint8Array.of(1), Uint8Array.of(2, 3)],
+    text: "\0\xff\ud800",
+  };
+  const bytes = codec.encode(value);
+  expect(codec.decode(bytes)).toEqual(value);
+  expect(() => codec.decode(bytes.subarray(0, -1))).toThrow("it is truncated");
+  expect(() => codec.decode(bytes.with(0, 2))).toThrow("it has version 2");
+});
