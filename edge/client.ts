@@ -211,7 +211,8 @@ class RemoteCarillon implements CarillonWithAdmin {
   }
 }
 
-trackWrites<Kv>(RemoteKv.prototype, kvWrites);
+// A put is one operation, whose outcome the transport knows.
+trackWrites<Kv>(RemoteKv.prototype, { ...kvWrites, put: null, insert: null, update: null });
 trackWrites<Log>(RemoteLog.prototype, logWrites);
 trackWrites<Consumer>(RemoteConsumer.prototype, consumerWrites);
 trackWrites<Pick<Txn, "commit">>(RemoteTransaction.prototype, txnWrites);

@@ -80,7 +80,7 @@ export class RemoteKv implements Kv {
   }
 
   get(key: Key, options: KvReadOptions = {}): Promise<Entry | null> {
-    return this.#read(key, options, (entry) => entry);
+    return rejecting(() => this.#read(key, options, (entry) => entry));
   }
 
   getMany(keys: readonly Key[], options?: KvReadOptions): Promise<(Entry | null)[]> {
@@ -91,10 +91,10 @@ export class RemoteKv implements Kv {
     key: Key,
     options: KvReadOptions = {},
   ): Promise<{ readonly entry: Entry | null; readonly position: string }> {
-    return this.#read(key, options, (entry, position) => ({ entry, position }));
+    return rejecting(() => this.#read(key, options, (entry, position) => ({ entry, position })));
   }
 
-  async #read<T>(
+  #read<T>(
     key: Key,
     options: KvReadOptions,
     resultOf: (entry: Entry | null, position: string) => T,
@@ -110,7 +110,7 @@ export class RemoteKv implements Kv {
       const content = { type: type === "application/octet-stream" ? "" : type, bytes };
       return entryOf(binaryText(binary), binaryBytes(binary), version, content, expiresAtMs);
     };
-    return await this.#transport.run({
+    return this.#transport.run({
       item,
       bytes: binary.length,
       writes: false,
@@ -136,15 +136,15 @@ export class RemoteKv implements Kv {
   }
 
   put(key: Key, value: Value, options: WriteOptions & LastingOptions = {}): Promise<WriteResult> {
-    return this.#put("put", key, value, options);
+    return rejecting(() => this.#put("put", key, value, options ?? {}));
   }
 
   insert(key: Key, value: Value, options: LastingOptions = {}): Promise<WriteResult> {
-    return this.#put("insert", key, value, options);
+    return rejecting(() => this.#put("insert", key, value, options ?? {}));
   }
 
   update(key: Key, value: Value, options: LastingOptions = {}): Promise<WriteResult> {
-    return this.#put("update", key, value, options);
+    return rejecting(() => this.#put("update", key, value, options ?? {}));
   }
 
   async add(prefix: Key, value: Value, options: LastingOptions = {}): Promise<Added> {
@@ -318,7 +318,7 @@ export class RemoteKv implements Kv {
     }, options);
   }
 
-  async #put(
+  #put(
     verb: "put" | "insert" | "update",
     key: Key,
     value: Value,
@@ -334,7 +334,7 @@ export class RemoteKv implements Kv {
     const item: Record<string, unknown> = {};
     item[verb] = itemKey(key);
     if (ifVersion !== undefined) item.ifVersion = ifVersion;
-    return await this.#transport.run({
+    return this.#transport.run({
       item: withTtl(withContent(item, content), ttl),
       bytes: binary.length + content.bytes.byteLength,
       writes: true,
@@ -420,6 +420,15 @@ function conditionOf(ifVersion: string | null | undefined): Record<string, strin
   return ifVersion === null
     ? { "if-none-match": "*" }
     : { "if-match": `"${formatPosition(parseAfter(ifVersion))}"` };
+}
+
+/** Turns an error into a rejection, without the second promise that an async function would add to the hottest calls. */
+function rejecting<T>(start: () => Promise<T>): Promise<T> {
+  try {
+    return start();
+  } catch (error) {
+    return Promise.reject(error);
+  }
 }
 
 /** The caller may reuse its array while the call waits. */

@@ -76,6 +76,7 @@ export class Scheduler {
   readonly #pending = new Set<Pending>();
   readonly #backlog = new Backlog<Pending>();
   #ready: Pending[] = [];
+  readonly #refused: Pending["reject"][] = [];
   #isFlushing = false;
   #timerAt = Infinity;
   #cancelTimer = (): void => {};
@@ -102,7 +103,7 @@ export class Scheduler {
       const now = performance.now();
       const waits = operation.isUrgent !== true && (this.#backlog.length > 0 || !throttle.hasRoom);
       if (waits && this.#backlog.isTooLong(timeoutMs, now, throttle.limit / slotMs)) {
-        return reject(this.#overloaded(now));
+        return this.#refuse(reject);
       }
       const call: Pending = {
         operation,
@@ -128,6 +129,15 @@ export class Scheduler {
       if (!waits) return this.#makeReady(call);
       this.#backlog.push(call, now);
       this.#wakeAt(Math.min(call.dueAt, now + slotMs / 4));
+    });
+  }
+
+  /** Waits until the caller has a handler: on Node, rejecting a promise without one costs more than the rest of the call. */
+  #refuse(reject: Pending["reject"]): void {
+    if (this.#refused.push(reject) > 1) return;
+    queueMicrotask(() => {
+      const error = this.#overloaded(performance.now());
+      for (const reject of this.#refused.splice(0)) reject(error);
     });
   }
 
@@ -205,7 +215,11 @@ export class Scheduler {
       const request = { ...operation.request(), ...operation.settings, timeoutMs };
       const reply = await this.#options.request(request, call.attempts);
       if (operation.item !== null && !operation.writes) this.#sawValue(reply.bytes.byteLength);
-      return operation.fromReply(reply);
+      try {
+        return operation.fromReply(reply);
+      } catch (error) {
+        throw unreadable(operation, error);
+      }
     };
     send().then((value) => this.#succeed(call, value), (error) => this.#fail(call, error));
   }
@@ -284,8 +298,7 @@ export class Scheduler {
       } else if (result.ok !== false) effectsOf(operation.settings)?.add();
       this.#succeed(call, operation.fromResult(result));
     } catch (error) {
-      const isDoubtful = operation.writes && error instanceof CarillonError;
-      this.#fail(call, isDoubtful ? withOutcome(error, "unknown") : error);
+      this.#fail(call, unreadable(operation, error));
     }
   }
 
@@ -408,6 +421,11 @@ export class Scheduler {
 
 function canFailOver({ writes, settings }: Operation<unknown>): boolean {
   return !writes || settings.idempotencyKey !== undefined;
+}
+
+/** The error for a result that cannot be parsed. */
+function unreadable({ writes }: Operation<unknown>, error: unknown): unknown {
+  return writes && error instanceof CarillonError ? withOutcome(error, "unknown") : error;
 }
 
 /** For a call that ends without a result. */
