@@ -1,5 +1,5 @@
 /**
- * Moves short requests to one HTTP/2 connection per node, once they overlap. A URL does not tell whether a proxy speaks
+ * Moves short requests to one HTTP/2 connection per node, once it has served a batch. A URL does not tell whether a proxy speaks
  * HTTP/2, so the connection is opened in the background, and HTTP/1.1 serves whenever there is none (decision 0077).
  */
 import type { Http2Connection } from "../runtime.ts";
@@ -52,7 +52,6 @@ class Origin {
   #sessions: Session[] = [];
   #connecting: AbortController | null = null;
   #connectAt = 0;
-  #http1Requests = 0;
 
   constructor(name: string, http1: Send, connect: Connect, isDirect: (url: string) => boolean) {
     this.#name = name;
@@ -72,15 +71,11 @@ class Origin {
     for (const session of this.#sessions) session.close();
   }
 
+  /** Earlier releases, which have no batches, reset streams on Node when large responses overlap. */
   async #sendByHttp1(url: string, outgoing: Outgoing): Promise<Answer> {
-    const overlaps = this.#http1Requests++ > 0 || url.endsWith("/v1/batch");
-    try {
-      const answer = await this.#http1(url, outgoing);
-      if (overlaps && answer.status < 500 && answer.header("carillon-served-by") !== null) this.#upgrade(url);
-      return answer;
-    } finally {
-      this.#http1Requests--;
-    }
+    const answer = await this.#http1(url, outgoing);
+    if (answer.status === 200 && url.endsWith("/v1/batch")) this.#upgrade(url);
+    return answer;
   }
 
   #upgrade(url: string): void {

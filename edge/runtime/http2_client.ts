@@ -15,6 +15,8 @@ export function connectHttp2(
   return new Promise((resolve, reject) => {
     const session = connect(origin, {
       settings: { enablePush: false, initialWindowSize: windowBytes },
+      // In megabytes. Beyond it new streams fail, and the default is reached by ten large values.
+      maxSessionMemory: 1_024,
       ...ca && { ca },
     });
     const abort = (): void => session.destroy();

@@ -41,7 +41,8 @@ async function listen(address: Address, fetch: Fetch): Promise<Listener> {
   // would not end those that are too slow.
   http1.emit("listening");
   const http2 = createHttp2(
-    { settings: { initialWindowSize: windowBytes, maxConcurrentStreams: 256 } },
+    // Beyond `maxSessionMemory`, in megabytes, new streams are reset. The default is reached by ten large values.
+    { settings: { initialWindowSize: windowBytes, maxConcurrentStreams: 256 }, maxSessionMemory: 256 },
     answer,
   );
   const sessions = new Set<ServerHttp2Session>();

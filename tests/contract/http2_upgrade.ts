@@ -1,4 +1,4 @@
-/** The HTTP client moves overlapping requests to HTTP/2 where the server speaks it, and reports broken responses. */
+/** The HTTP client moves requests to HTTP/2 where the server speaks it, and reports broken responses. */
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { newHttpClient } from "../../edge/client/http_client.ts";
 import type { Answer } from "../../edge/client/send.ts";
@@ -11,7 +11,7 @@ interface Scene {
   readonly prefaces: () => number;
   /** Sends two requests at once. Resolves to whether they used HTTP/2. */
   readonly overlap: () => Promise<boolean>;
-  readonly ask: (path: string, signal?: AbortSignal) => Promise<Answer>;
+  readonly ask: (path: string, signal?: AbortSignal, body?: string) => Promise<Answer>;
   readonly cut: () => void;
 }
 
@@ -47,10 +47,10 @@ async function withServer(
   const url = `http://127.0.0.1:${(relay.address() as AddressInfo).port}`;
   const client = await newHttpClient(() => false);
   const body = "ü".repeat(50_000);
-  const ask: Scene["ask"] = (path, signal = new AbortController().signal) =>
-    client.send(url + path, { method: "POST", headers: {}, body, signal });
+  const ask: Scene["ask"] = (path, signal = new AbortController().signal, sent = body) =>
+    client.send(url + path, { method: "POST", headers: {}, body: sent, signal });
   const echo = async (): Promise<void> =>
-    equal(new TextDecoder().decode(await (await ask("/echo")).bytes()), body);
+    equal(new TextDecoder().decode(await (await ask("/v1/batch")).bytes()), body);
   const overlap = async (): Promise<boolean> => {
     const before = http1Chunks;
     await Promise.all([echo(), echo()]);
@@ -70,11 +70,19 @@ async function withServer(
 const fails = (result: Promise<unknown>): Promise<boolean> => result.then(() => false, () => true);
 
 export function http2Upgrade(runtime: Runtime): void {
-  test("http clients: overlapping requests move to HTTP/2, and return to it after its connection broke", () =>
+  test("http clients: requests move to HTTP/2 after a batch, and return to it after its connection broke", () =>
     withServer(runtime, true, async ({ overlap, ask, cut, prefaces }) => {
       await until("requests use HTTP/2", overlap);
       const endless = await ask("/endless");
       equal(await overlap(), true, "HTTP/2 beside an unfinished response");
+      // Far more than the default memory limit of node:http2, in both directions.
+      const large = "x".repeat(900_000);
+      const echoed = async (): Promise<number> =>
+        (await (await ask("/large", undefined, large)).bytes()).length;
+      const lengths = await Promise.all(
+        Array.from({ length: 20 }, async () => await echoed() + await echoed()),
+      );
+      equal(lengths.every((length) => length === 2 * large.length), true, "completeness of large responses");
       equal(prefaces(), 1);
       const broken = fails(endless.bytes());
       cut();
