@@ -202,7 +202,7 @@ export const kvOperations: Readonly<Record<string, Operation>> = {
     query: { ...parameter.range, ...parameter.reading, at: parameter.at },
     headers: parameter.readHeaders,
     answers: { 200: { description: "The number of entries.", body: { json: "CountedEntries" } } },
-    errors: [...reading, "too-large"],
+    errors: [...reading, "bad-key", "too-large"],
     curl: "curl 'localhost:4100/v1/count?prefix=user/'",
   },
   "POST /v1/add": {

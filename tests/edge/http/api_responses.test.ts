@@ -80,6 +80,7 @@ test("keys", async () => {
   await askAll(node, called("watchEntries"), { query: { key64: "***" } });
   await askAll(node, called("putEntries"), { headers: { "content-type": "text/plain" } });
   await askAll(node, called("watchEntries"), { query: { key: "k".repeat(2_177) } });
+  await askAll(node, called("countEntries"), { query: { prefix64: "***" } });
   await askAll(node, called("countEntries"), { query: { prefix: "k".repeat(2_177) } });
   await askAll(node, called("scanEntries"), { query: { cursor: "made-up" } });
   await ways({}, { path: { key: "user/eve" }, query: { key64: btoa("user/eve") } });

@@ -7,7 +7,15 @@ import { encodeTxn } from "../../../services/machines/txn/command.ts";
 import { failure } from "../../harness/failure.ts";
 import { closedAfterEach, type ServicesCluster } from "../../harness/services_cluster.ts";
 
-const cluster = closedAfterEach(afterEach);
+const newCluster = closedAfterEach(afterEach);
+
+/** With `votes`, replicas park multi-group transactions. Without, they decide them as in old journals. */
+function cluster(options: Parameters<typeof newCluster>[0], votes = true): ServicesCluster {
+  const all = newCluster(options);
+  all.sequencer.votes = votes;
+  return all;
+}
+
 const topology = { groups: [{ name: "eu", keys: [{ to: "m" }] }, { name: "us", keys: [{ from: "m" }] }] };
 
 async function within<T>({ timers }: ServicesCluster, promise: Promise<T>): Promise<T> {
@@ -26,7 +34,7 @@ const inRange = (state: State, { start, end }: Range): string[] =>
   [...state].filter(([key]) => key >= start && key < end).map(String).sort();
 
 test.each([1, 2, 3, 4, 5, 6])("concurrent range transactions are serializable (seed %d)", async (seed) => {
-  const all = cluster({ topology, seed });
+  const all = cluster({ topology, seed }, seed > 1);
   const prng = new Prng(seed);
   const pick = <T>(items: readonly T[]): T => items[prng.below(items.length)]!;
   const letter = (): string => pick([..."abclmnyz"]);
@@ -128,6 +136,22 @@ test.each(["l", "m"])(
     expect((await txn().checkRange({ prefix: "a" }, position).put("a", "").commit()).ok).toBe(false);
   },
 );
+
+test("reads and checks wait for a parked range deletion", async () => {
+  const all = cluster({ topology });
+  const { txn } = all.services[0]!;
+  const { position } = await within(all, txn().put("a", "").put("z", "").commit());
+  const [deletion, read, check] = await within(
+    all,
+    Promise.all([
+      txn().deleteRange({ everything: true }).commit(),
+      txn().get("a").get("z").commit(),
+      txn().check("a", position).check("z", position).commit(),
+    ]),
+  );
+  expect([read.position > deletion.position, check.position > deletion.position]).toEqual([true, true]);
+  expect([read, check]).toMatchObject([{ results: [{ entry: null }, { entry: null }] }, { ok: false }]);
+});
 
 test("a retry replays a transaction whose range it has changed", async () => {
   const { services: [a, b] } = cluster({ topology });

@@ -14,7 +14,7 @@ const numbers = [0n, 1n, 7n, 7n, 2n ** 53n - 1n, 2n ** 63n, 2n ** 64n - 1n, 2n *
 const parts = ["a", "b", "a\0", 1, -2.5, 3n, true, Uint8Array.of(0, 255)];
 const region = () => pick(["eu", "europe", "us"]);
 const key = () => prng.below(30) === 0 ? [pick(["eu", "x".repeat(2_046)])] : [region(), pick(parts)];
-const counter = () => prng.below(8) === 0 ? key() : [pick(["eu", "us"]), "n"];
+const counter = () => [pick(["eu", "us"]), "n"];
 const value = () =>
   pick([
     null,
@@ -80,9 +80,8 @@ function write() {
       { type: pick(["sum", "min", "max"]), key: counter(), value: u64(pick(numbers)) },
       { type: "set", key: [region(), "log"], value: value(), hasSuffix: true },
     ]));
-  // Two errors in one write may be reported in either order.
-  const counted = mutations.filter(({ type }) => type !== "set" && type !== "delete");
-  const kept = mutations.filter((one) => !counted.includes(one) || one.type === counted[0].type);
+  // Deno's local KV keeps the earlier mutations of a write that throws, so one that may throw has no others.
+  const kept = prng.below(8) > 0 ? mutations : [{ type: pick(["sum", "max"]), key: key(), value: u64(1n) }];
   // Without a mutation, a commit has no versionstamp of its own.
   kept.push({ type: "delete", key: [pick(["eu", "us"]), "none"] });
   return async ({ kv }) => {

@@ -69,7 +69,12 @@ test("unsupported and oversized calls get a status and plain text, and write not
       400,
       "Cannot enqueue",
     ],
-    ["app/atomic_write", write({ mutations: [{ key, value, type: 3 }] }), 400, "non-U64 operand"],
+    [
+      "app/atomic_write",
+      write({ mutations: [{ key: packed("x"), value, type: 1 }, { key, value, type: 3 }] }),
+      400,
+      "non-U64 operand",
+    ],
     ["app/atomic_write", write({ mutations: [{ key, value, type: 7 }] }), 400, "type 7"],
     [
       "app/atomic_write",
