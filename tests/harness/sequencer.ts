@@ -117,7 +117,9 @@ export class Sequencer {
       });
       const repeated = new Set<number>();
       const before = this.ordered.findLast((other) => other.group === group);
-      if (before !== undefined && this.random.unit() < 0.2) {
+      // As in the core, a voted command has an entry of its own.
+      const isVoted = this.votes && before?.entry.batches[0]?.isMultiGroup === true;
+      if (before !== undefined && this.random.unit() < 0.2 && !isVoted) {
         const at = this.random.below(batches.length + 1);
         batches.splice(at, 0, before.entry.batches[0]!);
         repeated.add(at);
