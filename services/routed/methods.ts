@@ -141,7 +141,7 @@ function portable({ cbor, limits }: Context, route: Route, args: readonly unknow
       const arg = args[index];
       return index !== route.value ? arg : Array.isArray(arg) ? arg.map(content) : content(arg as Value);
     }),
-    { ...options, ifEntry: ifEntry && { version: ifEntry.version } },
+    { ...options, ...ifEntry !== undefined && { ifEntry: ifEntry && { version: ifEntry.version } } },
   ];
 }
 
