@@ -25,8 +25,6 @@ export class Hosting {
   readonly #parts: HostingParts;
   /** Hosted groups in which the topology gives this node no role. */
   #leaving: Group[] = [];
-  /** The epoch in which this node left each group. Reports from earlier ones do not bring it back. */
-  readonly #leftIn = new Map<GroupId, number>();
 
   constructor(context: Context, parts: HostingParts) {
     this.#context = context;
@@ -77,8 +75,7 @@ export class Hosting {
       if (spec.epoch === undefined || this.#parts.groups.has(spec.id) || !spec.members.includes(self)) {
         continue;
       }
-      const reported = this.#parts.directory.epochOf(spec.id);
-      if (reported?.acceptors.includes(self) && reported.epoch > (this.#leftIn.get(spec.id) ?? -1)) {
+      if (this.#parts.directory.epochOf(spec.id)?.acceptors.includes(self)) {
         this.#leaving.push(this.#join(spec, true));
       }
     }
@@ -113,7 +110,7 @@ export class Hosting {
     return isChanging && log.last > log.trimmed;
   }
 
-  #leave({ id, epochs, log, acceptor, learner, trimmer, restart }: Group): void {
+  #leave({ id, log, acceptor, learner, trimmer, restart }: Group): void {
     const { out, topology } = this.#context;
     if (log.last > 0 || acceptor.promised !== 0) {
       trimmer.cut(learner.learned);
@@ -121,7 +118,6 @@ export class Hosting {
       out.record(base);
       this.orphans.add(base, topology);
     }
-    this.#leftIn.set(id, epochs.number);
     this.#parts.groups.delete(id);
   }
 }

@@ -88,8 +88,8 @@ export interface Carillon extends AsyncDisposable {
    * Subscribes to the messages sent to any of `groups`, merged into one total order.
    *
    * The stream starts after the position `after`, at the oldest retained message for `"start"`, or now if
-   * `after` is omitted. `onBegin` is called immediately with a position to resume from, in case the caller
-   * stops before the first event. Throws `compacted` if the messages following `after` are no longer
+   * `after` is omitted. `onBegin` is called before the first event with a position to resume from, in case the
+   * caller stops before that event. Throws `compacted` if the messages following `after` are no longer
    * retained.
    */
   deliveries(

@@ -130,6 +130,7 @@ export class RunningNode {
         topology,
         self,
         now: () => runtime.clock.now().mono,
+        survey: (nodes) => void this.survey(nodes),
         roundTrips: () => [
           ...this.#host.view().peers.map(({ node, rttMs }) => [node, rttMs] as const),
           ...this.#link?.stats().map(({ peer, rttMs }) => [peer, rttMs] as const) ?? [],

@@ -7,6 +7,7 @@ export interface GroupStatus {
   readonly acceptors: readonly string[];
   readonly coordinator: string | null;
   readonly ballot: string;
+  /** The number of log entries decided; 0 at a node that neither votes in the group nor replicates it. */
   readonly decided: number;
   readonly spans: readonly string[];
   readonly keys: readonly { readonly from: string; readonly to: string | null }[];

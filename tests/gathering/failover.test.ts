@@ -1,24 +1,29 @@
 /** Calls and streams through a node without data, while replicas fail. In virtual time. */
 import { afterEach, expect, test } from "bun:test";
 import type { Change } from "../../services/api.ts";
-import { PeerCodec } from "../../services/call/peers/codec.ts";
 import type { Services } from "../../services/services.ts";
 import { failure } from "../harness/failure.ts";
 import { PeerNetwork } from "../harness/peer_network.ts";
-import { settled, type Timers } from "../harness/sequencer.ts";
+import { type Sequencer, settled, type Timers } from "../harness/sequencer.ts";
 import { closedAfterEach } from "../harness/services_cluster.ts";
 
 const start = closedAfterEach(afterEach);
 
 /** n1 and n2 have eu, n3 and n4 have us, n5 has nothing, and n6 has both. Replicas are tried in this order. */
-function cluster(): { peers: PeerNetwork; timers: Timers; bare: Services; full: Services } {
+function cluster(): {
+  peers: PeerNetwork;
+  timers: Timers;
+  bare: Services;
+  full: Services;
+  sequencer: Sequencer;
+} {
   const peers = new PeerNetwork();
   const groups = [
     { name: "eu", acceptors: ["n1"], learners: ["n1", "n2", "n6"], keys: [{ to: "m" }] },
     { name: "us", acceptors: ["n3"], learners: ["n3", "n4", "n6"], keys: [{ from: "m" }] },
   ];
-  const { services, timers } = start({ nodes: 6, topology: { groups }, peers });
-  return { peers, timers, bare: services[4]!, full: services[5]! };
+  const { services, timers, sequencer } = start({ nodes: 6, topology: { groups }, peers });
+  return { peers, timers, sequencer, bare: services[4]!, full: services[5]! };
 }
 
 function collect<T>(
@@ -173,15 +178,42 @@ test("a tail continues at another replica", async () => {
   await stop();
 });
 
-test("the codec keeps what JSON would lose, and refuses other versions and truncated messages", () => {
-  const codec = new PeerCodec([]);
-  const value = {
-    list: [undefined, null, [], NaN, -Infinity, 2n ** 70n],
-    bytes: [Uint8Array.of(1), Uint8Array.of(2, 3)],
-    text: "\0\xff\ud800",
+test("a scan and a count are one snapshot, although groups change between their reads", async () => {
+  const { peers, bare, full } = cluster();
+  let round = 0;
+  const write = async (): Promise<void> => {
+    round++;
+    for (const key of ["a", "z"]) await full.kv.put(`${key}${round}`, "");
   };
-  const bytes = codec.encode(value);
-  expect(codec.decode(bytes)).toEqual(value);
-  expect(() => codec.decode(bytes.subarray(0, -1))).toThrow("it is truncated");
-  expect(() => codec.decode(bytes.with(0, 2))).toThrow("it has version 2");
+  await write();
+  peers.beforeRequest = (request) => /^5>3 (scan|count)$/.test(request) ? write() : undefined;
+  const page = await bare.kv.scan();
+  expect([page.entries.map(({ key }) => key), page.position]).toEqual([
+    ["a1", "z1"],
+    page.entries[1]!.version,
+  ]);
+  expect((await bare.kv.count()).count).toBe(4);
+  const earlier = await bare.kv.scan({ at: page.position, reverse: true, limit: 1 });
+  const rest = await bare.kv.scan({ at: page.position, reverse: true, cursor: earlier.cursor! });
+  expect([...earlier.entries, ...rest.entries].map(({ key }) => key)).toEqual(["z1", "a1"]);
+});
+
+test("a backup is repeated if a replica has passed its position, or fails before it has a view", async () => {
+  const { peers, sequencer, bare, full } = cluster();
+  await full.kv.put("a", "");
+  const disturbances = [() => {
+    sequencer.pass(1_000_000);
+    return full.kv.put("z", "");
+  }, () => void peers.fail(3, "down")];
+  peers.beforeRequest = (request) => request === "5>3 send" ? disturbances.shift()?.() : undefined;
+  const backup = await bare.backup();
+  const entries = (await Array.fromAsync(backup.entries())).flat();
+  expect(entries.map(({ key, version }) => [key, version <= backup.position])).toEqual([["a", true], [
+    "z",
+    true,
+  ]]);
+  expect(disturbances).toEqual([]);
+  backup.close();
+  await settled();
+  expect(peers.open).toBe(0);
 });

@@ -18,6 +18,8 @@ export class PeerNetwork {
   readonly requests: string[] = [];
   /** The number of requests in progress. */
   open = 0;
+  /** Delays a request, so that a test can act between the steps of a call. */
+  beforeRequest: ((request: string) => Promise<unknown> | undefined) | null = null;
   readonly #handlers = new Map<NodeId, Handler>();
   readonly #faults = new Map<NodeId, PeerFault>();
   readonly #breaks = new Set<{ readonly to: NodeId; readonly end: () => void }>();
@@ -45,6 +47,7 @@ export class PeerNetwork {
   ): AsyncGenerator<Uint8Array> {
     const { kind, name = kind } = new PeerCodec([]).decode(request) as { kind: string; name?: string };
     if (kind !== "ping") this.requests.push(`${from}>${to} ${name}`);
+    await this.beforeRequest?.(`${from}>${to} ${name}`);
     if (this.#faults.get(to) === "down") {
       throw new CarillonError("unreachable", "Cannot call: the node is down");
     }

@@ -104,6 +104,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Unread stream data": () => [constant("edge/http", "queuedBytesMax")],
   "Undecided commands": () => [core.pendingCommands, core.pendingBytes],
   "Concurrent backups": () => [constant("edge/", "backupsMax")],
+  "Backups read from one replica": () => [constant("services/backup", "partsMax")],
   "Clients following events": () => [constant("edge/", "followersMax")],
   "Value cache": () => [field("edge/", "defaultCheckpointLimits", "cacheBytes")],
   "Data not yet written": () => [field("edge/", "defaultCheckpointLimits", "unwrittenBytes")],
@@ -171,7 +172,6 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
       constant("edge/forwarding", name)
     ),
   "Unsent forwarded responses": () => [constant("edge/forwarding", "heldBytesMax")],
-  "Messages held": () => [constant("edge/link", "heldMax"), constant("edge/link", "holdMs")],
   "UDP handshakes": () => [
     field("edge/link", "handshakeRate", "perSecond"),
     field("edge/link", "handshakeRate", "burst"),

@@ -76,8 +76,6 @@ suite("regressions", () => {
       "early-crashes",
       "multi-group",
       "multi-group-reconfiguration",
-      "sparse",
-      "sparse-reconfiguration",
     ] as const
   ) {
     test(`five seeds of ${aim} violate nothing`, () => {

@@ -131,10 +131,19 @@ async function show(
       group.shape,
       group.acceptors.join(" "),
       group.coordinator ?? "nobody",
-      group.decided,
+      decidedOf(group, statuses.values()),
       group.lag,
       group === own ? "(configuration)" : keysOf(group),
     ]),
+  );
+}
+
+/** Only the nodes that have a role in a group know how much it has decided. */
+function decidedOf({ name, decided }: GroupStatus, statuses: Iterable<ClusterStatus>): number {
+  if (decided > 0) return decided;
+  return Math.max(
+    0,
+    ...Array.from(statuses, ({ groups }) => groups.find((one) => one.name === name)?.decided ?? 0),
   );
 }
 
