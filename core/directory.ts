@@ -12,7 +12,7 @@ import { type Ballot, ballotNode, type GroupId, type Millis, type NodeId } from 
 import type { GroupReport, Reports } from "./message.ts";
 import { type Hearsay, startingMs } from "./peers.ts";
 import { start } from "./position.ts";
-import { type GroupSpec, isPartial, type Topology } from "./topology.ts";
+import type { GroupSpec, Topology } from "./topology.ts";
 import type { OutsideView, PeerView } from "./view.ts";
 
 /** How often this node compares its report with its state, if nothing else prompts it. */
@@ -41,7 +41,7 @@ export class Directory implements Hearsay {
   #roots = "";
   /** The content of this node's report. */
   #published = "";
-  /** Since when the topology has needed reports; Infinity if it does not. */
+  /** Since when this node has been sparse; Infinity if it is not. */
   #since: Millis = Infinity;
   #refreshAt: Millis = -Infinity;
   #searchAt: Millis = -Infinity;
@@ -74,8 +74,8 @@ export class Directory implements Hearsay {
 
   /** Call before each drain. Returns whether the reports or the reachable nodes have changed. */
   refresh(): boolean {
-    const { now, topology, peers } = this.#context;
-    if (!isPartial(topology)) {
+    const { now, isSparse, peers } = this.#context;
+    if (!isSparse) {
       this.#since = Infinity;
       peers.hearsay = null;
       return false;

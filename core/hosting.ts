@@ -25,6 +25,8 @@ export class Hosting {
   readonly #parts: HostingParts;
   /** Hosted groups in which the topology gives this node no role. */
   #leaving: Group[] = [];
+  /** The epoch in which this node left each group. Reports from earlier ones do not bring it back. */
+  readonly #leftIn = new Map<GroupId, number>();
 
   constructor(context: Context, parts: HostingParts) {
     this.#context = context;
@@ -75,7 +77,8 @@ export class Hosting {
       if (spec.epoch === undefined || this.#parts.groups.has(spec.id) || !spec.members.includes(self)) {
         continue;
       }
-      if (this.#parts.directory.epochOf(spec.id)?.acceptors.includes(self)) {
+      const reported = this.#parts.directory.epochOf(spec.id);
+      if (reported?.acceptors.includes(self) && reported.epoch > (this.#leftIn.get(spec.id) ?? -1)) {
         this.#leaving.push(this.#join(spec, true));
       }
     }
@@ -110,7 +113,7 @@ export class Hosting {
     return isChanging && log.last > log.trimmed;
   }
 
-  #leave({ id, log, acceptor, learner, trimmer, restart }: Group): void {
+  #leave({ id, epochs, log, acceptor, learner, trimmer, restart }: Group): void {
     const { out, topology } = this.#context;
     if (log.last > 0 || acceptor.promised !== 0) {
       trimmer.cut(learner.learned);
@@ -118,6 +121,7 @@ export class Hosting {
       out.record(base);
       this.orphans.add(base, topology);
     }
+    this.#leftIn.set(id, epochs.number);
     this.#parts.groups.delete(id);
   }
 }

@@ -20,6 +20,8 @@ export const cases = {
   changes: "how long writes pause during membership and placement changes",
   "replace-node": "time to replace a lost node that held gigabytes",
   regions: "latency between regions, on a virtual clock",
+  traffic: "packets and bytes per put and idle node with 3 to 100 regions, on a virtual clock",
+  "many-regions": "CPU time of a put with 1, 3 and 10 regions of real nodes",
   "cross-region": "local latency during cross-region transactions, on nine real nodes",
   outage: "a ten-minute outage of one region",
   footprint: "start-up time, idle CPU time and memory",

@@ -19,7 +19,7 @@ const quietChecks = 3;
 /** How often the core is reminded of a peer that the host uses. */
 const remindMs: Millis = 1_000;
 /** Messages wait this long for a link that is opening, and at most this many. The drivers then queue or drop them. */
-const holdMs: Millis = 1_000;
+const holdMs = 1_000;
 const heldMax = 256;
 const pollMs: Millis = 4;
 

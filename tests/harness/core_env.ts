@@ -44,7 +44,8 @@ class Node {
 const steps = 20_000;
 
 export class CoreEnv {
-  readonly topology: Topology;
+  /** Nodes start with this one. */
+  topology: Topology;
   now: Millis = 1_000;
   showsReports = false;
   readonly nodes = new Map<NodeId, Node>();
@@ -181,6 +182,23 @@ export class CoreEnv {
 
   confirm(id: NodeId, groups: readonly GroupId[]): void {
     this.#step(id, { kind: "confirm", request: ++this.#requests, subscription: 1, groups });
+  }
+
+  bound(id: NodeId, group: GroupId): void {
+    this.#step(id, { kind: "bound", request: ++this.#requests, group });
+  }
+
+  /** What the node knows of the other nodes, and of the groups that it does not host. */
+  showOthers(id: NodeId): void {
+    const { peers, outside = [] } = this.#node(id).core!.view();
+    for (const { node, suspected, isIndirect } of peers.toSorted((a, b) => a.node - b.node)) {
+      this.#tell(`n${id}: n${node} is ${suspected ? "down" : "up"}${isIndirect ? ", as reported" : ""}`);
+    }
+    for (const { group, coordinator } of outside) {
+      this.#tell(
+        `n${id}: g${group} has ${coordinator === 0 ? "no coordinator" : `coordinator n${coordinator}`}`,
+      );
+    }
   }
 
   /** The disk of the node stops syncing until `persist`. */

@@ -10,6 +10,7 @@ import type { Cryptography } from "../../edge/runtime.ts";
 
 export function testKey(cryptography: Cryptography, number: number): KeyPair {
   const privateKey = new Uint8Array(32).fill(number);
+  privateKey[1]! ^= number >> 8;
   return { privateKey, publicKey: cryptography.publicKey(privateKey) };
 }
 

@@ -3,6 +3,7 @@
  * causes, up to an empty line. Running a transcript gives the same text with the actual events.
  *
  *   cluster nodes=3 shape=ring merge=ts durability=sync groups=2 [acceptors=n1,n2] [turn=2 rate=10 interval=50] [limits]
+ *                                [learners=n1,n2]; [reports=shown]: they travel like other messages, not like heartbeats
  *   propose n3 g1[,g2] ship 42   proposes; nothing travels yet
  *   deliver [n1>n2] [to=n2] [from=n1] [kind=vote] [until=persisted:n2]
  *                                delivers messages on their way, and those that follow (of the path, …)
@@ -18,6 +19,8 @@
  *   take n3 n1                   n3 restores n1's checkpoint
  *   cut n1>n2 …   partition n1 | n2 n3   deaf n1   mute n1   heal
  *   confirm n3 g1 g2             a linearizable read
+ *   bound n4 g1                  the bound of such a read, without a replica
+ *   others n4                    what n4 knows of other nodes and groups
  *   show n1   log n1 g1   flight
  */
 import type { GroupId, NodeId } from "../../core/ids.ts";
@@ -163,6 +166,12 @@ class Story {
       case "show":
         for (const word of words) this.env.show(nodeOf(word));
         return false;
+      case "others":
+        this.env.showOthers(nodeOf(words[0]));
+        return false;
+      case "bound":
+        this.env.bound(nodeOf(words[0]), groupOf(words[1]));
+        return false;
       case "log":
         this.env.log(nodeOf(words[0]), groupOf(words[1]));
         return false;
@@ -193,6 +202,7 @@ class Story {
         name: `g${index + 1}`,
         shape,
         acceptors: [...acceptors.slice(index), ...acceptors.slice(0, index)],
+        learners: options.get("learners")?.split(",") ?? names,
         ring: names,
         spans: index === 2 ? ["g1", "g2"] : [],
       })),
@@ -204,6 +214,7 @@ class Story {
       ) => [key, Number(value)]),
     );
     this.#env = new CoreEnv(topology, durability, limits);
+    this.env.showsReports = options.has("reports");
     for (const id of this.env.nodes.keys()) this.env.start(id);
     this.env.tick(Number(options.get("settle") ?? 1_000));
   }

@@ -5,7 +5,8 @@
 import type { NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import { decodeCbor, encodeCbor } from "../../edge/codec/cbor.ts";
-import { startNode } from "../../edge/node/start_node.ts";
+import type { LinkDriver } from "../../edge/link/open.ts";
+import { type RunningNode, startNode } from "../../edge/node/start_node.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { createServices, type Services } from "../../services/services.ts";
 import { testIdentity } from "./identity.ts";
@@ -28,6 +29,9 @@ class NoFaults extends Buggify {
 }
 
 export class VirtualCluster {
+  /** Called for every packet, or part of a stream, that arrives. */
+  onArrival: (from: NodeId, to: NodeId, bytes: number) => void = () => {};
+  readonly #nodes = new Map<NodeId, RunningNode>();
   readonly #loop = new Loop();
   readonly #services = new Map<NodeId, Services>();
 
@@ -38,6 +42,7 @@ export class VirtualCluster {
     topology: Topology,
     delayMs: (from: NodeId, to: NodeId) => number,
     limits: Partial<ServiceLimits> = {},
+    driver: LinkDriver = "udp",
   ): Promise<VirtualCluster> {
     const cluster = new VirtualCluster();
     const [loop, prng] = [cluster.#loop, new Prng(1)];
@@ -49,7 +54,10 @@ export class VirtualCluster {
       return [id, new Machine({ id, loop, clock, disk, prng: prng.split(`node ${id}`) })];
     }));
     const faults = { delayMinMs: 0, delayTypicalMs: 0, loss: 0, bytesPerMs: 1e9, datagrams: harmless };
-    const network = new Network({ loop, prng, faults, machines, buggify, events: { onArrival: () => {} } });
+    const events = {
+      onArrival: (from: NodeId, to: NodeId, bytes: number) => cluster.onArrival(from, to, bytes),
+    };
+    const network = new Network({ loop, prng, faults, machines, buggify, events });
     for (const from of machines.keys()) {
       for (const to of machines.keys()) network.slow(from, to, delayMs(from, to));
     }
@@ -58,20 +66,21 @@ export class VirtualCluster {
       Promise.all([...machines].map(async ([self, machine]) => {
         const runtime = simulatedRuntime(machine.begin(), network, { tickMs: 0, sealing: "cheap" }, buggify);
         const { clock } = runtime;
-        const { orderer } = await startNode({
+        const node = await startNode({
           runtime,
           topology,
           self,
           durability: "memory",
           link: { host: `10.0.0.${self}`, port: 4000 },
-          links: { driver: "udp" },
+          links: { driver },
           identity: testIdentity(runtime.cryptography, topology, self),
           log: () => {},
           onFatal: (error) => loop.fail(error),
         });
+        cluster.#nodes.set(self, node);
         const after = (ms: number, callback: () => void): () => void =>
           clock.wakeAt(clock.now().mono + ms, callback);
-        cluster.#services.set(self, createServices(orderer, { after, encodeCbor, decodeCbor, limits }));
+        cluster.#services.set(self, createServices(node.orderer, { after, encodeCbor, decodeCbor, limits }));
       }))
     );
     return cluster;
@@ -81,11 +90,26 @@ export class VirtualCluster {
     return this.#services.get(node)!;
   }
 
+  node(id: NodeId): RunningNode {
+    return this.#nodes.get(id)!;
+  }
+
+  get ids(): readonly NodeId[] {
+    return [...this.#nodes.keys()].sort((a, b) => a - b);
+  }
+
+  /** Nothing passes between these nodes and the others, until the returned function is called. */
+  partition(nodes: readonly NodeId[]): () => void {
+    return this.#cut(nodes, this.ids.filter((node) => !nodes.includes(node)));
+  }
+
   /** Nothing reaches these nodes or leaves them, until the returned function is called. */
   isolate(nodes: readonly NodeId[]): () => void {
-    const paths = nodes.flatMap((node) =>
-      [...this.#services.keys()].flatMap((other) => [[node, other], [other, node]] as const)
-    );
+    return this.#cut(nodes, this.ids);
+  }
+
+  #cut(nodes: readonly NodeId[], others: readonly NodeId[]): () => void {
+    const paths = nodes.flatMap((node) => others.flatMap((other) => [[node, other], [other, node]] as const));
     for (const [from, to] of paths) this.#network.cut(from, to);
     return () => paths.forEach(([from, to]) => this.#network.mend(from, to));
   }

@@ -172,6 +172,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
       constant("edge/forwarding", name)
     ),
   "Unsent forwarded responses": () => [constant("edge/forwarding", "heldBytesMax")],
+  "Messages held": () => [constant("edge/link", "heldMax"), constant("edge/link", "holdMs")],
   "UDP handshakes": () => [
     field("edge/link", "handshakeRate", "perSecond"),
     field("edge/link", "handshakeRate", "burst"),

@@ -4,7 +4,7 @@
  */
 import { defaultLimits } from "../../core/limits.ts";
 import { parseTopology } from "../../core/topology.ts";
-import type { Plan } from "./plan.ts";
+import { drawDenseMs, type Plan } from "./plan.ts";
 import type { Prng } from "./prng.ts";
 
 export type Aim = keyof typeof aims;
@@ -326,6 +326,29 @@ function earlyCrashes(plan: Plan, prng: Prng): Plan {
   };
 }
 
+/** Up to eight nodes, of which each group has about three. The others propose and read from outside. */
+function sparse(plan: Plan, prng: Prng): Plan {
+  const names = Array.from({ length: prng.between(5, 8) }, (_, index) => `n${index + 1}`);
+  const topology = parseTopology({
+    cluster: "sim",
+    nodes: names.map((name, index) => ({ name, region: `r${index >> 1}` })),
+    groups: Array.from({ length: prng.between(2, 3) }, (_, index) => {
+      const acceptors = prng.sample(names, 3);
+      const learners = [...new Set([...prng.sample(acceptors, prng.between(1, 3)), prng.pick(names)])];
+      return { name: `g${index + 1}`, acceptors, learners, shape: prng.pick(["star", "ring"] as const) };
+    }),
+  });
+  return { ...plan, topology, denseMs: drawDenseMs(prng), work: { ...plan.work, proposeEveryMs: 40 } };
+}
+
+/** Nodes join and leave groups, as acceptors and learners change. */
+function sparseReconfiguration(plan: Plan, prng: Prng): Plan {
+  return {
+    ...prng.pick([reconfiguration, reconfiguration, disklessReconfiguration])(plan, prng),
+    denseMs: drawDenseMs(prng),
+  };
+}
+
 export const aims = {
   failovers,
   "stale-coordinator": staleCoordinator,
@@ -338,4 +361,6 @@ export const aims = {
   "multi-group-reconfiguration": multiGroupReconfiguration,
   "diskless-reconfiguration": disklessReconfiguration,
   "early-crashes": earlyCrashes,
+  sparse,
+  "sparse-reconfiguration": sparseReconfiguration,
 } as const;

@@ -76,6 +76,8 @@ suite("regressions", () => {
       "early-crashes",
       "multi-group",
       "multi-group-reconfiguration",
+      "sparse",
+      "sparse-reconfiguration",
     ] as const
   ) {
     test(`five seeds of ${aim} violate nothing`, () => {

@@ -74,7 +74,7 @@ export class Workload {
       every(work.demandEveryMs, () => this.#more(host));
       every(work.resubscribeEveryMs, () => this.#change(host));
       every(work.confirmEveryMs, () => this.#confirm(host));
-      every(work.confirmEveryMs, () => this.#bound(host));
+      if (this.#plan.denseMs < Infinity) every(work.confirmEveryMs, () => this.#bound(host));
     }
   }
 

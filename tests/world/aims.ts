@@ -295,6 +295,34 @@ export const aims = {
     );
   },
   /**
+   * Seven nodes in four regions. Four of them follow the configuration group through the tree, and gain and lose replicas, so
+   * that they often have no group and no link in common with others.
+   */
+  "relay-tree": (plan: Plan, prng: Prng): Plan => {
+    const moving: Plan = aims["key-moves"](plan, prng);
+    const names = Array.from({ length: 7 }, (_, index) => `n${index + 1}`);
+    const [voters, others] = [names.slice(0, 3), names.slice(3)];
+    const topology = parseTopology({
+      cluster: "world",
+      nodes: names.map((name, index) => ({ name, region: `r${index >> 1}`, link: addressOf(index + 1) })),
+      groups: [{ name: "g1", keys: [{ to: "m" }] }, { name: "g2", keys: [{ from: "m" }] }]
+        .map((group) => ({ ...group, acceptors: prng.shuffle([...voters]), learners: voters })),
+    });
+    const learnerChanges = Array.from({ length: 6 }, (_, turn): LearnerChange => ({
+      at: 500 + prng.range(turn, turn + 1) * plan.safetyMs / 8,
+      group: prng.pick(["g1", "g2", "g3"]),
+      learners: prng.sample(others, prng.between(0, 1)),
+    }));
+    const limits = { ...plan.limits, heartbeatMs: 40, heartbeatIdleMs: 120, leaseMs: 500 };
+    const work = { ...moving.work, registers: 2, watchers: 1, thinkMs: 40 };
+    const moves = moving.moves!.filter(() => prng.chance(0.3));
+    return withFaults(
+      { ...moving, topology: withMeta(topology), limits, work, moves, learnerChanges },
+      prng,
+      ["crash", "cut"],
+    );
+  },
+  /**
    * The same keys move constantly, while some nodes lag or are partitioned for so long that their commands arrive after
    * other nodes have completed the step. One group starts without keys, so its checkpoints contain none.
    */

@@ -166,7 +166,12 @@ export class Connection {
   }
 
   async #awaitEnd(reader: ReadableStreamDefaultReader<Uint8Array>): Promise<void> {
-    while (!(await reader.read()).done);
+    const { onBytes } = this.#events;
+    for (let next = await reader.read(); !next.done; next = await reader.read()) {
+      const bytes = next.value;
+      if (onBytes === undefined || this.#server?.alive !== true) continue;
+      this.#back.send(bytes.byteLength, () => this.#client.now(() => this.#open && onBytes(bytes)));
+    }
     if (this.#server?.alive === true) this.#back.send(0, () => this.#tell("the peer ended the stream"));
   }
 

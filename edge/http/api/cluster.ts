@@ -134,7 +134,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     },
     answers: { 201: changed[200] },
     errors,
-    curl: 'curl -X POST "localhost:4100/v1/regions?name=local&survive=node&replicas=home&dry-run"',
+    curl: 'curl -X POST "localhost:4100/v1/regions?name=local&survive=node&replicas=home"',
   },
   "PUT /v1/regions/{region}": {
     id: "setRegion",
@@ -155,7 +155,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     },
     answers: changed,
     errors,
-    curl: 'curl -X DELETE "localhost:4100/v1/regions/local?keep-group&dry-run"',
+    curl: 'curl -X DELETE "localhost:4100/v1/regions/local?keep-group"',
   },
   "GET /v1/writes": {
     id: "listWrites",

@@ -3,6 +3,7 @@
  * input.
  */
 import { describe, expect, test } from "bun:test";
+import { readFileSync } from "node:fs";
 import { AssertionError } from "../../../core/assert.ts";
 import type { Message } from "../../../core/message.ts";
 import { DecodeError, Reader, Writer } from "../../../edge/codec/bytes.ts";
@@ -214,4 +215,14 @@ describe("bytes", () => {
       expect([reader.u32(), reader.utf8(), reader.remaining]).toEqual([4 + text.length, text, 0]);
     }
   });
+});
+
+test("the messages between nodes without a common group keep their encoding", () => {
+  const file = new URL("../../data/sparse_messages_2.json", import.meta.url);
+  const written = JSON.parse(readFileSync(file, "utf8")) as { message: Message; hex: string }[];
+  expect(written).toHaveLength(7);
+  for (const { message, hex } of written) {
+    expect(Buffer.from(encoded(message)).toString("hex")).toBe(hex);
+    expect(decodeMessage(Buffer.from(hex, "hex"))).toEqual(message);
+  }
 });

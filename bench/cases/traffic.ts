@@ -1,0 +1,29 @@
+/** The traffic of commands and of idle nodes, by the number of regions. */
+import { measureCosts } from "../../tests/harness/virtual_regions.ts";
+import { flag, parseFlags } from "../command/flags.ts";
+import { printTable, progress } from "../report/results.ts";
+
+const options = parseFlags(
+  "traffic",
+  { regions: flag.counts("numbers of regions, each at least 2", "3,10,30,100") },
+  `Runs three nodes and one group per region on a virtual clock, and counts UDP packets and their bytes. Puts go to the first
+region, and transactions to the first and the last.`,
+);
+
+const rows: string[][] = [];
+for (const regions of options.regions) {
+  progress(`${regions} regions`);
+  const { put, idle, busiest, elsewhere, involved } = await measureCosts(regions);
+  const cells = [put, idle, busiest].map(({ packets, bytes }) =>
+    `${packets.toFixed(1)} / ${Math.round(bytes)}`
+  );
+  rows.push([String(regions), ...cells, elsewhere.toFixed(1), String(involved.length)]);
+}
+printTable([
+  "regions",
+  "a put, packets / bytes",
+  "mean idle node, per s",
+  "busiest idle node, per s",
+  "packets per s that 100 puts/s add elsewhere",
+  "regions in a transaction",
+], rows);
