@@ -17,7 +17,7 @@ import { Tree } from "./tree.ts";
 
 /** How long a node is watched after its last use. */
 const watchMs: Millis = 10_000;
-/** A former neighbour is watched until reports about it have arrived by another path. */
+/** A former neighbour is kept this long, so that the tree stays connected while it changes. */
 const lingerMs: Millis = 3_000;
 /** How long a stand-in for the parent has to respond before more are tried. */
 const attemptMs: Millis = 1_000;
@@ -39,6 +39,8 @@ export class Contacts {
   /** When to try more candidates; null while one responds. */
   #attemptEndsAt: Millis | null = Infinity;
   readonly #watchedUntil = new Map<NodeId, Millis>();
+  /** The watched nodes that still count as neighbours. */
+  readonly #lingersUntil = new Map<NodeId, Millis>();
   /** The peers that ask for heartbeats, and why. */
   readonly #asking = new Map<NodeId, HeartbeatMode>();
   #isStale = false;
@@ -92,9 +94,9 @@ export class Contacts {
     this.#neighbours = neighbours;
     this.#mates = new Set(groups.flatMap(({ id, shape }) => id === metaId ? [] : shape.others));
     for (const node of before) {
-      if (!neighbours.has(node) && peers.hears(node, now)) this.#watch(node, lingerMs);
+      if (peers.hears(node, now) && this.#watch(node, lingerMs)) this.#lingersUntil.set(node, now + lingerMs);
     }
-    for (const others of [this.#watchedUntil, this.#asking]) {
+    for (const others of [this.#watchedUntil, this.#lingersUntil, this.#asking]) {
       for (const node of others.keys()) if (!this.#regions.has(node)) others.delete(node);
     }
     this.#isStale = false;
@@ -141,7 +143,7 @@ export class Contacts {
 
   modeFor(node: NodeId): HeartbeatMode {
     if (this.#release === "older") return this.#wants(node) ? "dense" : "reply";
-    return this.#neighbours.has(node) ? "neighbour" : this.#watchedUntil.has(node) ? "watch" : "reply";
+    return this.#hasChosen(node) ? "neighbour" : this.#watchedUntil.has(node) ? "watch" : "reply";
   }
 
   #wants(node: NodeId): boolean {
@@ -150,7 +152,11 @@ export class Contacts {
 
   /** Whether either node has chosen the other as a neighbour. */
   isNeighbour(node: NodeId): boolean {
-    return this.#neighbours.has(node) || this.#asking.get(node) === "neighbour";
+    return this.#hasChosen(node) || this.#asking.get(node) === "neighbour";
+  }
+
+  #hasChosen(node: NodeId): boolean {
+    return this.#neighbours.has(node) || this.#context.now < (this.#lingersUntil.get(node) ?? -Infinity);
   }
 
   isMate(node: NodeId): boolean {

@@ -32,7 +32,7 @@ export class Tree {
         if (at > 0) this.#parents.set(node, members[Math.floor((at - 1) / nodeFanOut)]!);
       });
       if (index < rootRegions) return;
-      const above = regions[Math.floor((index - rootRegions) / regionFanOut)]!;
+      const above = regions[Math.floor((index - rootRegions) / regionFanOut)]!.slice(0, regionFanOut);
       // The last nodes go first, because the first ones have the most edges already.
       this.#parents.set(members[0]!, above.at(-1 - (index - rootRegions) % regionFanOut % above.length)!);
     });

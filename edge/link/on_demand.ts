@@ -66,7 +66,11 @@ export class OnDemandLink implements Link {
     events: OnDemandEvents,
   ): Promise<OnDemandLink> {
     const link = new OnDemandLink(options, events);
-    link.#link = await listen({ ...events, onMessage: (from, message) => link.#onMessage(from, message) });
+    link.#link = await listen({
+      ...events,
+      onMessage: (from, message) => link.#onMessage(from, message),
+      onUnreachable: (peer) => link.#onUnreachable(peer),
+    });
     return link;
   }
 
@@ -90,8 +94,7 @@ export class OnDemandLink implements Link {
 
   forget(peer: NodeId): void {
     this.#addresses.delete(peer);
-    this.#open.delete(peer);
-    this.#link.forget(peer);
+    this.#shut(peer);
   }
 
   /** A node that is listed by a join token introduces itself to every peer, because the token may expire. */
@@ -139,9 +142,24 @@ export class OnDemandLink implements Link {
     return channel;
   }
 
-  /** Only the links that are open. */
+  /** Only the links in use. One that the peer has just closed as idle would look like a failure. */
   stats(): readonly PeerStats[] {
-    return this.#link.stats();
+    return this.#link.stats().filter(({ peer }) => !this.#isUnused(peer));
+  }
+
+  #isUnused(peer: NodeId): boolean {
+    return (this.#open.get(peer)?.idle ?? 0) >= quietChecks && !this.#isKept(peer);
+  }
+
+  /** An unused link that the peer has closed is not opened again. */
+  #onUnreachable(peer: NodeId): void {
+    if (this.#isUnused(peer)) this.#shut(peer);
+    this.#events.onUnreachable(peer);
+  }
+
+  #shut(peer: NodeId): void {
+    this.#open.delete(peer);
+    this.#link.forget(peer);
   }
 
   counts(): LinkCounts {
@@ -221,9 +239,7 @@ export class OnDemandLink implements Link {
     if (this.#link.carries(peer)) this.#introduced.add(peer);
     for (const channel of open.channels) if (this.#events.isBusy(channel)) this.#use(peer, open);
     open.quiet++;
-    if (++open.idle < idleChecks || this.#isKept(peer)) return;
-    this.#open.delete(peer);
-    this.#link.forget(peer);
+    if (++open.idle >= idleChecks && !this.#isKept(peer)) this.#shut(peer);
   }
 
   #now(): Millis {

@@ -204,11 +204,9 @@ export class RunningNode {
     const host = this.#host;
     events.passTo(this.#journalEvents());
     this.#link = await connectPeers(this.#options, this.#linkEvents());
-    // A cluster that an earlier release has changed may use commands that need every member, while that node is down.
-    if (mayHaveOlderNodes(this.#options.topology, journal)) {
-      host.submit({ kind: "release", release: "older" });
-    }
-    // The first input, which also starts the core's timers.
+    const release = knownRelease(this.#options.topology, journal);
+    if (release !== null) host.submit({ kind: "release", release });
+    // The first tick also starts the core's timers.
     host.submit({ kind: "wake" });
     const parts = { clock: this.#options.runtime.clock, core, host };
     const onFailure = (error: Error): void => host.crash(error);
@@ -382,9 +380,12 @@ export class RunningNode {
   }
 }
 
-/** Whether the cluster's configuration is stored, and this node has not seen all nodes run this release. */
-function mayHaveOlderNodes(topology: Topology | ClusterDocument, journal: Journal): boolean {
-  return "version" in topology && topology.version > 0 && !journal.hasLevel2;
+/**
+ * What the directory shows about the other nodes. A cluster that an earlier release has changed uses commands that need
+ * every proposer to follow the log, even while the nodes of that release are down.
+ */
+function knownRelease(topology: Topology | ClusterDocument, journal: Journal): "older" | "current" | null {
+  return journal.hasLevel2 ? "current" : "version" in topology && topology.version > 0 ? "older" : null;
 }
 
 /** Hides groups that were just removed and that the core still lists. */

@@ -85,3 +85,13 @@ test("an acceptor that has accepted the end of its epoch gives no bound", () => 
   env.tick(1_000);
   expect(env.take()).toContain("n4 confirms read 7");
 });
+
+test("a node that does not know of the upgrade yet gets no data from those that do", () => {
+  const env = started();
+  for (const id of [1, 2, 3]) env.input(id, { kind: "release", release: "current" });
+  env.input(4, { kind: "release", release: "older" });
+  env.propose(2, 1, "private");
+  env.tick(1_000);
+  expect(env.take()).toContain('n3 delivers g1 "private"');
+  expect(env.view(4, 1)).toMatchObject({ last: 0 });
+});

@@ -4,7 +4,7 @@ import { parseTopology } from "../../core/topology.ts";
 import { Tree } from "../../core/tree.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 
-for (const [regions, each, most] of [[100, 3, 3], [100, 1, 3], [1, 200, 4], [7, 20, 4]] as const) {
+for (const [regions, each, most] of [[100, 3, 3], [100, 1, 3], [1, 200, 4], [7, 20, 5]] as const) {
   test(`${regions} regions of ${each} nodes`, () => {
     const nodes = Array.from(
       { length: regions * each },

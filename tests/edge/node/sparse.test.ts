@@ -38,6 +38,9 @@ for (const driver of ["udp", "h2", "auto"] as const) {
       for (let ms = 0; ms < quietMs; ms += 100) {
         await cluster.sleep(100);
         expect([suspectedBy(cluster, 6), suspectedBy(cluster, 2)]).toEqual([[], []]);
+        const links = [6, 2].flatMap((node) => cluster.node(node).link!.stats());
+        expect(links.filter(({ connectedSince, reason }) => connectedSince === null || /failed/.test(reason)))
+          .toEqual([]);
       }
       expect([linksOf(cluster, 6), linksOf(cluster, 2).includes(6)]).toEqual([[4, 5], false]);
       expect(await forward(cluster, 2, 6)).toBe("from n6");
@@ -69,7 +72,8 @@ test("a node knows all nodes and groups, and has the configuration promptly, whi
     // Entries are pushed down the tree. A heartbeat and a fetch for each hop would take longer.
     expect(await learnsIn(1, "issued", cluster.ids)).toBeLessThan(2 * farMs);
 
-    const { version } = await cluster.at(7).kv.put(`${prefixOf(2)}key`, "value");
+    await cluster.at(7).kv.put(`${prefixOf(2)}key`, "value");
+    const { version } = (await cluster.at(7).kv.get(`${prefixOf(2)}key`))!;
     const bound = await new Promise<Position>((resolve) => orderer.bound(3, resolve));
     expect(comparePositions(bound, parsePosition(version)!)).toBeGreaterThanOrEqual(0);
     await cluster.node(18).survey([11]);
