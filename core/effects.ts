@@ -8,6 +8,7 @@ import type { ErrorCode } from "./errors.ts";
 import type { Repetition, SnapshotMetadata, SparseIndexEntry } from "./snapshot_metadata.ts";
 import type { Ballot, GroupId, Instance, Lsn, Millis, NodeId, Stamp } from "./ids.ts";
 import type { Message } from "./message.ts";
+import type { RelayedPart } from "./multi_group.ts";
 import type { Position } from "./position.ts";
 import type { Topology } from "./topology.ts";
 
@@ -40,8 +41,14 @@ export type Input =
      * multi_group.ts.
      */
     readonly isVoted?: boolean;
+    /** For a voted command, what each group gets instead of the whole payload. */
+    readonly parts?: ReadonlyMap<GroupId, Uint8Array> | undefined;
     readonly dueAt?: Millis;
   }
+  /** Proposes one group's part of another node's multi-group commands. */
+  | { readonly kind: "part"; readonly ticket: number; readonly part: RelayedPart }
+  /** Another node has reported this value of its clock, outside a heartbeat. */
+  | { readonly kind: "observe"; readonly stamp: Stamp }
   /** All records handed over so far, up to this count, are durable. */
   | { readonly kind: "persisted"; readonly upTo: Lsn }
   /**
@@ -290,6 +297,8 @@ export interface Delivery {
   readonly to: number;
   /** Indices of batches in the entry that occurred before in this log and have no effect; usually null. */
   readonly repeated: ReadonlySet<number> | null;
+  /** For multi-group commands, their entries in the subscription's other groups, which may hold other parts. */
+  readonly siblings?: readonly Entry[];
 }
 
 /** The group's log has been trimmed up to here: the journal may drop these entries. */

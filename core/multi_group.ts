@@ -10,16 +10,32 @@
  * So each log is delivered in its own order, and the outcome follows from decided entries alone.
  *
  * A *voted* batch leaves the second rule to the replicas (services/machines/parking). Each group
- * that has kept the timestamp delivers it without waiting for the others.
+ * that has kept the timestamp delivers it without waiting for the others. Nothing in the core
+ * carries it from one group to another, so each group's batch may hold only its own part of each
+ * command.
+ *
+ * A *relayed* batch is a voted one that a node proposes on behalf of another, which is not a member
+ * of all the groups (services/relay).
  */
 import { type Batch, eachCommand, type Entry, packCommands } from "./entry.ts";
-import type { GroupId, Stamp } from "./ids.ts";
+import type { GroupId, Origin, Stamp } from "./ids.ts";
 
 export interface MultiGroupHeader {
   readonly at: Stamp;
-  /** At least two, in ascending order of groups. */
+  /** In ascending order of groups; at least two, unless the batch is relayed. */
   readonly parts: readonly MultiGroupPart[];
   readonly isVoted?: boolean;
+  /** For a relayed batch, the origin of its commands. It is the same in all groups, unlike that of the batch. */
+  readonly relayedFor?: Origin;
+}
+
+/** One group's batch of commands that another node has addressed to `groups`, which are in ascending order. */
+export interface RelayedPart {
+  readonly group: GroupId;
+  readonly groups: readonly GroupId[];
+  readonly at: Stamp;
+  readonly origin: Origin;
+  readonly payloads: readonly Uint8Array[];
 }
 
 /** The batch in one group, with the proposer's sequence number in that group. */
@@ -38,12 +54,14 @@ const partBytes = 10;
 
 /**
  * The body of a multi-group batch starts with an extra, uncounted command: `at f64 · (group u16 ·
- * sequence f64)…`. The sign of `at` is set if the batch is voted.
+ * sequence f64)…`. The sign of `at` is set if the batch is voted. A relayed batch begins the list
+ * with group 0 and the origin of its commands.
  */
-export function packMultiGroup(
-  { at, parts, isVoted }: MultiGroupHeader,
-  payloads: readonly Uint8Array[],
-): Uint8Array {
+export function packMultiGroup(header: MultiGroupHeader, payloads: readonly Uint8Array[]): Uint8Array {
+  const { at, isVoted, relayedFor } = header;
+  const parts = relayedFor === undefined
+    ? header.parts
+    : [{ group: 0, sequence: relayedFor }, ...header.parts];
   const head = new Uint8Array(8 + partBytes * parts.length);
   const view = new DataView(head.buffer);
   view.setFloat64(0, isVoted ? -at : at, true);
@@ -52,6 +70,12 @@ export function packMultiGroup(
     view.setFloat64(10 + partBytes * index, sequence, true);
   });
   return packCommands([head, ...payloads]);
+}
+
+/** The sequence numbers in the other groups are not known, so all parts have this batch's. */
+export function packRelayed({ groups, at, origin, payloads }: RelayedPart, sequence: number): Uint8Array {
+  const parts = groups.map((group) => ({ group, sequence }));
+  return packMultiGroup({ at, parts, isVoted: true, relayedFor: origin }, payloads);
 }
 
 /**
@@ -74,11 +98,13 @@ function parseHead(head: Uint8Array): MultiGroupHeader | null {
     group: view.getUint16(8 + partBytes * index, true),
     sequence: view.getFloat64(10 + partBytes * index, true),
   }));
-  const isOrdered = parts.every(({ group }, index) => group > (parts[index - 1]?.group ?? 0));
+  const isOrdered = parts.every(({ group }, index) => group > (parts[index - 1]?.group ?? -1));
   const isWhole = [at, ...parts.map(({ sequence }) => sequence)].every((value) =>
     Number.isSafeInteger(value) && value >= 1
   );
-  return isOrdered && isWhole ? { at, parts, ...signed < 0 && { isVoted: true } } : null;
+  if (!isOrdered || !isWhole) return null;
+  if (parts[0]!.group !== 0) return { at, parts, ...signed < 0 && { isVoted: true } };
+  return signed < 0 ? { at, parts: parts.slice(1), isVoted: true, relayedFor: parts[0]!.sequence } : null;
 }
 
 /** The entry's multi-group batch, which is then its only one; otherwise null. */
@@ -110,6 +136,16 @@ export function isMissed(entry: Entry, withoutEffect: ReadonlySet<number> | null
  */
 export function isVoted({ bytes }: Batch): boolean {
   return bytes[11]! >= 0x80;
+}
+
+/** For a multi-group batch. */
+export function isRelayed({ bytes }: Batch): boolean {
+  return bytes[12] === 0 && bytes[13] === 0;
+}
+
+/** The origin of the commands in a multi-group batch. */
+export function originOf(batch: Batch): Origin {
+  return isRelayed(batch) ? readMultiGroup(batch.bytes)!.relayedFor! : batch.origin;
 }
 
 /**

@@ -6,14 +6,23 @@
 import type { Context } from "./context.ts";
 import type { Refusal } from "./effects.ts";
 import type { Group } from "./group/group.ts";
-import type { GroupId, Micros, Millis, Stamp } from "./ids.ts";
-import { type MultiGroupPart, packMultiGroup } from "./multi_group.ts";
+import type { GroupId, Micros, Millis, NodeId, Stamp } from "./ids.ts";
+import { type MultiGroupPart, packMultiGroup, packRelayed, type RelayedPart } from "./multi_group.ts";
 import type { MultiGroupTracker, OutcomeListener } from "./multi_group_tracker.ts";
 import { groupName, isOpen } from "./topology.ts";
+
+/** What another node needs to choose a timestamp for a group. */
+export interface Timing {
+  readonly coordinator: NodeId;
+  /** See `MultiGroupProposer.earliest`. */
+  readonly earliest: Stamp;
+}
 
 interface Command {
   readonly ticket: number;
   readonly payload: Uint8Array;
+  /** What each group gets instead of the whole payload. */
+  readonly parts: ReadonlyMap<GroupId, Uint8Array> | undefined;
 }
 
 /** This node's commands for one set of groups. */
@@ -89,8 +98,14 @@ export class MultiGroupProposer implements OutcomeListener {
     return Infinity;
   }
 
-  /** `groups`: at least two, sorted by id. */
-  multicast(ticket: number, groups: readonly Group[], payload: Uint8Array, isVoted: boolean = false): void {
+  /** `groups`: at least two, sorted by id. `parts` are used only if the command is voted. */
+  multicast(
+    ticket: number,
+    groups: readonly Group[],
+    payload: Uint8Array,
+    isVoted: boolean = false,
+    parts?: ReadonlyMap<GroupId, Uint8Array>,
+  ): void {
     const { out } = this.#context;
     for (const group of groups) {
       const refusal = group.proposer.refusal(payload) ?? this.#refusalIfBlocked(group);
@@ -103,7 +118,31 @@ export class MultiGroupProposer implements OutcomeListener {
       route = { groups, isVoted, commands: [], inFlight: 0, vacantSince: Infinity };
       this.#routes.set(name, route);
     }
-    route.commands.push({ ticket, payload });
+    route.commands.push({ ticket, payload, parts: isVoted ? parts : undefined });
+  }
+
+  /** Proposes one attempt in one group. The node that has chosen the timestamp retries after a miss. */
+  proposePart(ticket: number, { proposer }: Group, part: RelayedPart): void {
+    for (const payload of part.payloads) {
+      const refusal = proposer.refusal(payload);
+      if (refusal !== null) return this.#context.out.refuse({ ticket, ...refusal });
+    }
+    this.#activate();
+    const sequence = proposer.reserve();
+    proposer.join(sequence, part.payloads.length, packRelayed(part, sequence));
+  }
+
+  /** The earliest timestamp that the group would keep for a batch that is proposed now. */
+  earliest({ id, spec, lease, coordinator }: Group): Stamp {
+    const { clock, peers, self } = this.#context;
+    const isHere = coordinator.ballot !== 0 || lease.holder === self;
+    const travel = isHere ? 0 : peers.rttMs(lease.holder) * 500 + slackMicros;
+    return clock.ahead + spec.leadMicros + Math.ceil(travel + (this.#delays.get(id) ?? 0));
+  }
+
+  #activate(): void {
+    const { now, activeUntil, limits } = this.#context;
+    this.#context.activeUntil = Math.max(activeUntil, now + limits.activeMs);
   }
 
   /** Call before the groups' proposers flush. */
@@ -170,8 +209,17 @@ export class MultiGroupProposer implements OutcomeListener {
       sequence: proposer.reserve(),
     }));
     const at = this.#choose(groups, commands.length);
-    const bytes = packMultiGroup({ at, parts, isVoted }, commands.map(({ payload }) => payload));
-    groups.forEach(({ proposer }, index) => proposer.join(parts[index]!.sequence, commands.length, bytes));
+    const isSplit = commands.some((command) => command.parts !== undefined);
+    let bytes: Uint8Array | undefined;
+    groups.forEach(({ id, proposer }, index) => {
+      if (bytes === undefined || isSplit) {
+        bytes = packMultiGroup(
+          { at, parts, isVoted },
+          commands.map((one) => one.parts?.get(id) ?? one.payload),
+        );
+      }
+      proposer.join(parts[index]!.sequence, commands.length, bytes);
+    });
     this.#sent.set(nameOf(parts[0]!), {
       route,
       commands,
@@ -197,14 +245,8 @@ export class MultiGroupProposer implements OutcomeListener {
   }
 
   #choose(groups: readonly Group[], count: number): Stamp {
-    const { clock, peers, self, now, activeUntil, limits } = this.#context;
-    this.#context.activeUntil = Math.max(activeUntil, now + limits.activeMs);
-    let at = this.#newest + 1;
-    for (const { id, spec, lease, coordinator } of groups) {
-      const isHere = coordinator.ballot !== 0 || lease.holder === self;
-      const travel = isHere ? 0 : peers.rttMs(lease.holder) * 500 + slackMicros;
-      at = Math.max(at, clock.ahead + spec.leadMicros + Math.ceil(travel + (this.#delays.get(id) ?? 0)));
-    }
+    this.#activate();
+    const at = Math.max(this.#newest + 1, ...groups.map((group) => this.earliest(group)));
     this.#newest = at + count - 1;
     return at;
   }

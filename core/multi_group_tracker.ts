@@ -88,6 +88,7 @@ export class MultiGroupTracker {
     const { id, repeats } = group;
     const batch = multiGroupBatch(entry)!;
     const header = readMultiGroup(batch.bytes)!;
+    if (header.relayedFor !== undefined) return;
     if (header.isVoted) {
       if (batch.origin === this.#origin) this.listener?.logged(header.parts[0]!, id, entry.stamp - header.at);
       return;

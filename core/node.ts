@@ -4,7 +4,7 @@
  */
 import { assert, unreachable } from "./assert.ts";
 import { Bounds } from "./bounds.ts";
-import { MultiGroupProposer } from "./multi_group_proposer.ts";
+import { MultiGroupProposer, type Timing } from "./multi_group_proposer.ts";
 import { HybridClock } from "./clock.ts";
 import { Ceiling } from "./ceiling.ts";
 import { Confirmations } from "./confirm.ts";
@@ -23,6 +23,7 @@ import {
   type Millis,
   type NodeId,
   type Now,
+  type Stamp,
 } from "./ids.ts";
 import { checkLimits, type Limits, sharedLimits } from "./limits.ts";
 import { MultiGroupTracker } from "./multi_group_tracker.ts";
@@ -245,6 +246,11 @@ export class CoreNode {
         return this.#propose(input);
       case "multicast":
         return this.#multicast(input);
+      case "part":
+        return this.#proposePart(input);
+      case "observe":
+        this.#context.delivered = Math.max(this.#context.delivered, input.stamp);
+        return this.#context.clock.see(input.stamp);
       case "persisted":
         return this.#persisted(input.upTo);
       case "read":
@@ -379,6 +385,22 @@ export class CoreNode {
     return this.#started ? outageOf(this.#context, group, this.#groups.get(group), this.#directory) : null;
   }
 
+  /** This node's hybrid logical clock. */
+  clock(now: Now): Stamp {
+    this.#context.clock.tick(now.wall, now.mono);
+    return this.#context.clock.last;
+  }
+
+  /** Null if this node knows no coordinator of the group. */
+  timing(id: GroupId, now: Now): Timing | null {
+    const group = this.#groups.get(id);
+    if (group === undefined) return null;
+    const coordinator = group.coordinator.ballot !== 0 ? this.#context.self : group.lease.holder;
+    if (coordinator === 0) return null;
+    this.#context.clock.tick(now.wall, now.mono);
+    return { coordinator, earliest: this.#multiGroupProposer.earliest(group) };
+  }
+
   view(): NodeView {
     const { topology, isSparse } = this.#context;
     const outside = isPartial(topology) ? topology.groups.filter(({ id }) => !this.#groups.has(id)) : null;
@@ -470,12 +492,19 @@ export class CoreNode {
     return group.shape.isFollower || !group.shape.holders.includes(self);
   }
 
-  #multicast({ ticket, groups, payload, isVoted, dueAt = Infinity }: Input & { kind: "multicast" }): void {
+  #proposePart({ ticket, part }: Input & { kind: "part" }): void {
+    const group = this.#groups.get(part.group);
+    if (group && !this.#isOutside(group.id)) return this.#multiGroupProposer.proposePart(ticket, group, part);
+    this.#context.out.refuse({ ticket, code: "joining", reason: `this node has left group ${part.group}` });
+  }
+
+  #multicast(input: Input & { kind: "multicast" }): void {
+    const { ticket, groups, payload, isVoted, parts, dueAt = Infinity } = input;
     const { out, now } = this.#context;
     const addressed = [...new Set(groups)].sort((a, b) => a - b).flatMap((id) => this.#groups.get(id) ?? []);
     if (now > dueAt) out.refuse({ ticket, ...tooLate });
     else if (addressed.length === groups.length) {
-      this.#multiGroupProposer.multicast(ticket, addressed, payload, isVoted);
+      this.#multiGroupProposer.multicast(ticket, addressed, payload, isVoted, parts);
     } else out.refuse({ ticket, code: "internal", reason: "this node is not a member of all its groups" });
   }
 

@@ -27,7 +27,9 @@ import { applyRetention } from "./log/retain.ts";
 import { deliveries } from "./multicast/deliveries.ts";
 import { multicast } from "./multicast/multicast.ts";
 import { Outages } from "./call/outages.ts";
-import { blockedAt } from "./call/blocked.ts";
+import { blockedAt, refusalOfPart } from "./call/blocked.ts";
+import { PeerCodec } from "./call/peers/codec.ts";
+import { openRelay, type Relay } from "./relay/relay.ts";
 import { Resolver } from "./replica/resolver.ts";
 import { Tally } from "./replica/tally.ts";
 import { Partitions, partitionsOf } from "./call/partitions.ts";
@@ -180,9 +182,21 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     replicas: () => replicas.ofUsers,
     replicaOf: (group, service) => replicas.replicaOf(group, service),
     commitsKept: limits.commitsKept,
+    hasRelayed: (group, command) => relay?.delegate.hasProposed(group, command) ?? false,
+  });
+  const relay: Relay | null = openRelay({
+    orderer,
+    after: options.after,
+    codec: new PeerCodec([]),
+    requests,
+    replicas,
+    tally,
+    resolver,
+    refusal: (replica, part) => refusalOfPart(orderer.topology, replica, part),
   });
   replicas.parkingEvents = {
-    onVote: (request, cast) => tally.onVote(request, cast),
+    onVote: (command, cast) =>
+      command.isRelayed ? relay?.delegate.onVote(command, cast) : tally.onVote(command.request, cast),
     changed: (command) => resolver.changed(command),
   };
   const feeds = new Set<Endable>();
@@ -198,6 +212,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     replicas,
     outages: new Outages(orderer, requests, options.after),
     tally,
+    relay: relay?.proposer ?? null,
     isParking: () => resolver.isBusy,
     limits,
     cbor: options,
@@ -288,6 +303,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
       context.outages.close();
       outcomeQueries.close();
       resolver.close();
+      relay?.close();
       upgraded.close();
       catalogMove.close();
       for (const feed of [...feeds]) {

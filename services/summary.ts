@@ -213,7 +213,8 @@ function logNameAfter(bytes: number, reader: Reader): string {
 function logsOf(reader: Reader): string[] {
   const names: string[] = [];
   for (let count = reader.u8(); count > 0 && reader.ok; count--) names.push(logNameAfter(2, reader));
-  return names;
+  // A part of a multi-group append does not name the logs of other groups.
+  return names.filter((name) => name !== "");
 }
 
 function append(reader: Reader): Summary {
@@ -239,6 +240,17 @@ function transaction(reader: Reader): Summary | null {
   const operations = readTxn(reader);
   if (operations === null) return null;
   return { kind: "txn", count: operations.length, ops: operations.slice(0, operationsMax).map(operationOf) };
+}
+
+/** Combines the summaries of two groups' parts of one command. Both may also be of the whole command. */
+export function joinSummaries<S extends Summary>(one: S, other: Summary): S {
+  if (one.kind === "append" && other.kind === "append") {
+    return { ...one, logs: [...new Set([...one.logs, ...other.logs])] };
+  }
+  if (one.kind !== "txn" || other.kind !== "txn" || JSON.stringify(one.ops) === JSON.stringify(other.ops)) {
+    return one;
+  }
+  return { ...one, count: one.count + other.count, ops: [...one.ops, ...other.ops].slice(0, operationsMax) };
 }
 
 function operationOf(operation: Operation): OperationSummary {

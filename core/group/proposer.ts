@@ -6,6 +6,7 @@ import { type Batch, batchOverheadBytes, type Entry, packCommands } from "../ent
 import type { Refusal } from "../effects.ts";
 import type { Context } from "../context.ts";
 import { type Ballot, type GroupId, type Millis, type NodeId, type Origin, origin } from "../ids.ts";
+import { isRelayed } from "../multi_group.ts";
 import type { GroupSpec } from "../topology.ts";
 
 /** What a proposer needs of a group, which this node need not host (see core/outside.ts). */
@@ -244,8 +245,9 @@ export class Proposer {
     }
   }
 
-  #count({ isMultiGroup, bytes, count }: Batch, sign: 1 | -1): void {
-    if (isMultiGroup) return;
+  #count(batch: Batch, sign: 1 | -1): void {
+    const { isMultiGroup, bytes, count } = batch;
+    if (isMultiGroup && !isRelayed(batch)) return;
     this.#pendingBytes += sign * (bytes.byteLength + batchOverheadBytes);
     this.#pendingCommands += sign * count;
   }

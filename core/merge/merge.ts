@@ -8,7 +8,14 @@ import type { Context } from "../context.ts";
 import type { Batch, Entry } from "../entry.ts";
 import type { Group } from "../group/group.ts";
 import type { GroupId, Instance, Millis } from "../ids.ts";
-import { beginsWithOneOf, isVoted, leadOf, multiGroupBatch, readMultiGroup } from "../multi_group.ts";
+import {
+  beginsWithOneOf,
+  isVoted,
+  leadOf,
+  multiGroupBatch,
+  originOf,
+  readMultiGroup,
+} from "../multi_group.ts";
 import { before, commandPosition, comparePositions, endOf, type Position, start } from "../position.ts";
 import { groupById } from "../topology.ts";
 import type { SubscriptionView } from "../view.ts";
@@ -367,6 +374,9 @@ export class Merge {
       from,
       to,
       repeated: source.repeated,
+      ...this.#sources.length > 1 && multiGroupBatch(entry) !== null && {
+        siblings: this.#sources.flatMap(({ head }) => head !== entry && isSame(head, entry) ? [head!] : []),
+      },
     });
     this.#demand -= to - from;
     this.#delivered = source.positionOf(entry, to - 1);
@@ -406,10 +416,11 @@ export class Merge {
   }
 }
 
-/** Whether two entries are copies of the same multi-group batch. */
+/** Whether two entries hold the same multi-group commands, or parts of them. */
 function isSame(one: Entry | null, other: Entry | null): boolean {
   const [batch, copy] = [one && multiGroupBatch(one), other && multiGroupBatch(other)];
-  return batch !== null && copy !== null && one!.stamp === other!.stamp && batch.origin === copy.origin &&
+  return batch !== null && copy !== null && one!.stamp === other!.stamp &&
+    originOf(batch) === originOf(copy) &&
     leadOf(0, one!) === leadOf(0, other!);
 }
 

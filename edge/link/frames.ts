@@ -46,6 +46,7 @@ function messageBytesMax(message: Message): number {
     case "heartbeat":
       return fixed + message.beats.length * 83;
     case "piece":
+    case "note":
       return fixed + message.bytes.byteLength;
     default:
       return fixed;

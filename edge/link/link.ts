@@ -139,6 +139,9 @@ export const controlLane: Lane = 0;
  */
 export const checkpointLane: Lane = 1;
 
+/** Larger notes carry values, which must not delay heartbeats and votes. */
+const urgentNoteBytesMax = 16 << 10;
+
 /**
  * The valid lanes. If the cluster allows runtime changes, a peer may know of a new group before this node
  * does.
@@ -165,6 +168,8 @@ export function laneOf(message: Message): Lane {
       return message.group === metaId ? checkpointLane : message.group * 2 + 1;
     case "piece":
       return checkpointLane;
+    case "note":
+      return message.bytes.byteLength > urgentNoteBytesMax ? checkpointLane : controlLane;
     default:
       return controlLane;
   }

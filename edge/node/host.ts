@@ -13,7 +13,8 @@ import type {
   ReadRequest,
   Refusal,
 } from "../../core/effects.ts";
-import type { GroupId, Lsn, Millis } from "../../core/ids.ts";
+import type { GroupId, Lsn, Millis, Stamp } from "../../core/ids.ts";
+import type { Timing } from "../../core/multi_group_proposer.ts";
 import type { CoreNode } from "../../core/node.ts";
 import type { Outage } from "../../core/outage.ts";
 import type { NodeView } from "../../core/view.ts";
@@ -120,6 +121,15 @@ export class Host {
     return this.#core.outage(group);
   }
 
+  clock(): { readonly mono: Millis; readonly stamp: Stamp } {
+    const now = this.#clock.now();
+    return { mono: now.mono, stamp: this.#core.clock(now) };
+  }
+
+  timing(group: GroupId): Timing | null {
+    return this.#core.timing(group, this.#clock.now());
+  }
+
   /** Stops stepping inputs and executing effects. */
   stop(): void {
     this.#stopped = true;
@@ -181,7 +191,7 @@ export class Host {
     const now = this.#clock.now();
     let ticket = 0;
     for (const input of inputs) {
-      if (input.kind === "propose") ticket = input.ticket;
+      if (input.kind === "propose" || input.kind === "part") ticket = input.ticket;
       this.#core.step(input, now);
     }
     return ticket;

@@ -20,7 +20,13 @@ import type { GroupId, NodeId, Origin } from "../../core/ids.ts";
 import { groupById, isPartial, metaId, replicates, type Topology } from "../../core/topology.ts";
 import type { Position } from "../../core/position.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
-import type { GroupOutage, Orderer, SubscribeOptions, Subscription } from "../../services/replica/orderer.ts";
+import type {
+  GroupOutage,
+  Orderer,
+  Relaying,
+  SubscribeOptions,
+  Subscription,
+} from "../../services/replica/orderer.ts";
 import { diskFull, type FullDisks } from "./full_disks.ts";
 import type { Host } from "./host.ts";
 
@@ -125,6 +131,7 @@ export class HostOrderer implements Orderer {
     refused: (error: CarillonError) => void,
     withinMs = Infinity,
     isVoted = false,
+    parts?: ReadonlyMap<GroupId, Uint8Array>,
   ): void {
     const ticket = this.#admit(groups, payload, refused);
     if (ticket === null) return;
@@ -133,10 +140,28 @@ export class HostOrderer implements Orderer {
       groups,
       payload,
       isVoted,
+      parts,
       ticket,
       dueAt: this.#now() + withinMs,
     });
   }
+
+  readonly relaying: Relaying = {
+    propose: (part, refused) => {
+      const { group, payloads } = part;
+      // On a full disk, the batch is refused if any of its commands is.
+      const lacksRoom = (payload: Uint8Array): boolean => this.disks!.refusal([group], payload) !== null;
+      const ticket = this.#admit(
+        group,
+        (this.disks?.isAny && payloads.find(lacksRoom)) || payloads[0]!,
+        refused,
+      );
+      if (ticket !== null) this.#host!.submit({ kind: "part", ticket, part });
+    },
+    timing: (group) => this.#host?.timing(group) ?? null,
+    clock: () => this.#host?.clock() ?? { mono: this.#now(), stamp: 0 },
+    observe: (stamp) => this.#host?.submit({ kind: "observe", stamp }),
+  };
 
   /** Returns the ticket of a new command, or null if it was rejected. */
   #admit(

@@ -1,27 +1,48 @@
 /** Waits for the commands in flight in all groups, whichever node proposed them. */
-import { comparePositions } from "../../core/position.ts";
+import { comparePositions, type Position, start } from "../../core/position.ts";
+import type { GroupId } from "../../core/ids.ts";
 import { isOpen } from "../../core/topology.ts";
 import type { Context } from "./context.ts";
 import { encodeExpire } from "../machines/kv/command.ts";
 import { order } from "./order.ts";
 import { until } from "./blocked.ts";
+import { peerCall } from "./peers/operations.ts";
 import { passed } from "./ready.ts";
 import { kvService } from "../machines/command.ts";
 
+const what = (): string => "wait for the commands in flight";
+
 /**
- * Resolves when this node's replicas have applied everything that any coordinator had already proposed. A
+ * Resolves when a replica of every group has applied everything that any coordinator had already proposed. A
  * linearizable read is not enough, because it ignores entries that no quorum has accepted yet, so each group
  * orders a no-op. Requires the merge `ts`.
  */
 export async function barrier(context: Context): Promise<void> {
-  const what = (): string => "wait for the commands in flight";
+  const { peers, orderer } = context;
+  const last = await localBarrier(context, start);
+  // Earlier releases cannot be asked. They do not vote either, so no command is parked there.
+  if (!peers.isNeeded || !await peers.whenReady()) return;
+  const remote = orderer.topology.groups.filter(({ id }) => !peers.has(id));
+  await Promise.all(remote.map(({ id }) => peers.call(barrierCall, [id], { group: id, last }, { what })));
+}
+
+const barrierCall = peerCall(
+  "barrier",
+  async (context, { group, last }: { group: GroupId; last: Position }) => {
+    context.replicas.messages(group);
+    await localBarrier(context, last);
+  },
+);
+
+/** For this node's replicas. Returns the position that they have passed, which is not before `atLeast`. */
+async function localBarrier(context: Context, atLeast: Position): Promise<Position> {
   const replies = await Promise.all(Array.from(
     context.replicas.kvs.keys(),
     (group) =>
       order(context, { service: kvService, group, bytes: encodeExpire(0), what, options: undefined }),
   ));
   // Spanning groups accept no such command, but their clocks must reach the same position.
-  const last = replies.map(({ position }) => position).sort(comparePositions).at(-1)!;
+  const last = [atLeast, ...replies.map(({ position }) => position)].sort(comparePositions).at(-1)!;
   await Promise.all(
     context.replicas.ofUsers.map((replica) => passed(context, replica, last, undefined, what)),
   );
@@ -35,4 +56,5 @@ export async function barrier(context: Context): Promise<void> {
       context.replicas.ofUsers.flatMap(({ parking }) => [...parking.all])
         .find(({ voters, outcome }) => outcome === null && !voters.every((group) => isOpen(topology, group))),
   );
+  return last;
 }

@@ -8,7 +8,9 @@ import type { Context } from "./context.ts";
 import { plainName } from "../machines/log/command.ts";
 import { binaryText } from "../memory/text.ts";
 import { parseAfter } from "./parse.ts";
-import { headerBytes } from "../machines/command.ts";
+import { headerBytes, keyedBit, readKey } from "../machines/command.ts";
+import { Reader } from "../memory/bytes.ts";
+import { withOutcome } from "./effects.ts";
 import type { Replica } from "../replica/replica.ts";
 import { type Claim, keysOf, logOf } from "../machines/parking/claims.ts";
 import type { Parked } from "../machines/parking/parked.ts";
@@ -92,6 +94,25 @@ export function refuseBlocked(
       if (parked.blockedBy !== null) throw blockedError(orderer.topology, parked, what());
     }
   }
+}
+
+/** Like `refuseBlocked`, for one group's part of another node's command, which may have an idempotency key. */
+export function refusalOfPart(
+  topology: Topology,
+  { parking, applied }: Replica,
+  part: Uint8Array,
+): CarillonError | null {
+  if (parking.isEmpty) return null;
+  const what = "order a command";
+  const reader = new Reader().reset(part, headerBytes);
+  const keyed = part[0]! >= keyedBit ? readKey(reader) : null;
+  const holder = keyed === null ? undefined : parking.holderOf(keyed.key);
+  // That is an earlier attempt, which may yet commit.
+  if (holder?.blockedBy) return withOutcome(blockedError(topology, holder, what), "unknown");
+  for (const parked of parking.conflicts(parking.claimsOf(part[0]! % keyedBit, applied, part, reader.at))) {
+    if (parked.blockedBy !== null) return blockedError(topology, parked, what);
+  }
+  return null;
 }
 
 export function blockedError(

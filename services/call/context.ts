@@ -4,6 +4,7 @@ import type { Activities } from "./activities.ts";
 import type { ServiceLimits } from "../limits.ts";
 import type { Outages } from "./outages.ts";
 import type { Peers } from "./peers/peers.ts";
+import type { RelayProposer } from "../relay/proposer.ts";
 import type { Tally } from "../replica/tally.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Requests } from "../replica/requests.ts";
@@ -20,6 +21,8 @@ export interface Context {
   readonly peers: Peers;
   /** Resolves requests whose commands several groups vote on. */
   readonly tally: Tally;
+  /** Orders commands in groups of which this node has no replica. Null if the orderer cannot. */
+  readonly relay: RelayProposer | null;
   /** False while no replica here has a parked command. */
   readonly isParking: () => boolean;
   readonly limits: ServiceLimits;

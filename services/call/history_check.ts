@@ -6,25 +6,76 @@
  * Under `ts`, a position consists of a group and a timestamp that the group used for one command. No such
  * positions exist between the last command of one ballot and the first of the next. Replacing a history
  * requires a new ballot, so the positions of lost commands fall into such a gap.
+ *
+ * The exception is a multi-group command that the group in its position has missed: see replica/borrowed.ts.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
+import type { GroupId } from "../../core/ids.ts";
+import type { CallOptions } from "../api.ts";
+import { peerCall } from "./peers/operations.ts";
 import type { Context } from "./context.ts";
 import type { Replica } from "../replica/replica.ts";
 
 /**
  * Throws `compacted` if this node can already tell that nothing was ordered at `after`. `passed`: a replica
- * that has everything ordered up to `after`.
+ * that has everything ordered up to `after`. Returns a promise only if other nodes have to be asked first.
  */
-export function checkHistory(context: Context, after: Position, passed?: Replica): void {
+export function checkHistory(
+  context: Context,
+  after: Position,
+  options: CallOptions | undefined,
+  passed?: Replica,
+): Promise<void> | undefined {
   const replica = replicaOf(context, after);
   if (replica === null) return;
   const isAbsent = replica.gaps.has(after) ||
     replica === passed && comparePositions(replica.applied, after) < 0;
   if (isAbsent && !context.replicas.all.some(({ borrowed }) => borrowed.has(after))) {
-    throw unknownPosition(after);
+    // The position names the highest of the command's groups.
+    const others = context.orderer.topology.groups.filter(({ id }) =>
+      id < after.group && !context.peers.has(id)
+    );
+    if (others.length === 0) throw unknownPosition(after);
+    return checkBorrowed(context, others.map(({ id }) => id), after, options).then(() =>
+      replica.borrowed.add(after)
+    );
   }
 }
+
+/** Resolves as soon as one of the groups has borrowed the position. */
+async function checkBorrowed(
+  context: Context,
+  groups: readonly GroupId[],
+  position: Position,
+  options: CallOptions | undefined,
+): Promise<void> {
+  const { peers } = context;
+  const unknown = unknownPosition(position);
+  if (!await peers.whenReady(options)) throw unknown;
+  const what = (): string => `continue after ${formatPosition(position)}`;
+  await Promise.any(groups.map(async (group) => {
+    if (!await peers.call(borrowedCall, [group], { group, position }, { what, options })) throw unknown;
+  })).catch(({ errors }: AggregateError) => {
+    // A group that does not respond may have it.
+    throw errors.find((error) => error !== unknown) ?? unknown;
+  });
+}
+
+const borrowedCall = peerCall(
+  "borrowed",
+  async (context, { group, position }: { group: GroupId; position: Position }, options) => {
+    const { requests, replicas } = context;
+    const { replica } = replicas.messages(group);
+    let cancel = (): void => {};
+    // The client may have got the position from a replica that is ahead of this one.
+    await requests.ask<void>({ what: () => "check a position", options, write: false }, (request) => {
+      if (comparePositions(replica.applied, position) >= 0) requests.settle(request, undefined);
+      else cancel = replica.confirm(replica.groups, () => requests.settle(request, undefined));
+    }).finally(() => cancel());
+    return replica.borrowed.has(position);
+  },
+);
 
 /**
  * The same check for a stream. Calls `refuse` immediately, or once everything ordered so far has arrived.
@@ -36,19 +87,23 @@ export function followHistory(
   after: Position,
   refuse: (error: unknown) => void,
 ): () => void {
+  let isCancelled = false;
+  let cancel = (): void => {};
   const check = (passed?: Replica): void => {
     try {
-      checkHistory(context, after, passed);
+      checkHistory(context, after, undefined, passed)?.catch((error) => isCancelled || refuse(error));
     } catch (error) {
       refuse(error);
     }
   };
   const replica = replicaOf(context, after);
   if (replica !== null && comparePositions(replica.applied, after) < 0) {
-    return replica.confirm(replica.groups, () => check(replica));
-  }
-  check();
-  return () => {};
+    cancel = replica.confirm(replica.groups, () => check(replica));
+  } else check();
+  return () => {
+    isCancelled = true;
+    cancel();
+  };
 }
 
 /**

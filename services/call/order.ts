@@ -1,6 +1,7 @@
-/** Proposes a command, and returns its result once a local replica has applied it. */
+/** Proposes a command, and returns its result once a local replica has applied it, or all its groups have voted. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
+import { groupById } from "../../core/topology.ts";
 import type { IdempotentOptions } from "../api.ts";
 import { currentLevel, levelOf } from "./command_levels.ts";
 import type { Context } from "./context.ts";
@@ -24,11 +25,19 @@ export interface Command {
   readonly awaited?: readonly GroupId[];
   /** Includes room for the header. */
   readonly bytes: Uint8Array;
+  /** What one of `groups` gets instead of `bytes`, so that its log holds no data of the others. */
+  readonly partOf?: ((group: GroupId) => Uint8Array) | undefined;
+  /** Other nodes propose it and report the results: see services/relay. */
+  readonly isRelayed?: boolean;
   /** The bytes that identify the request under its idempotency key. Default: `bytes`. */
   readonly identity?: Uint8Array;
   readonly what: () => string;
   readonly options: IdempotentOptions | undefined;
 }
+
+/** How long a relayed request first waits for its earlier attempt, and how long at most. */
+const keyInUseMs = 10;
+const keyInUseMsMax = 640;
 
 /** The reply to a command, or one for each of its parts. */
 type Ordered = Reply<unknown> | ReadonlyMap<GroupId, Reply<unknown>>;
@@ -57,15 +66,33 @@ export async function orderParts<R extends { readonly kind: string }>(
 }
 
 function propose<T extends Ordered>(context: Context, command: Command, parts: number): Promise<T> {
+  return checkStrict(context, command.options)?.then(() => gate<T>(context, command, parts)) ??
+    gate(context, command, parts);
+}
+
+function gate<T extends Ordered>(context: Context, command: Command, parts: number): Promise<T> {
   const { options } = command;
-  checkStrict(context, options);
   if (context.upgraded.reached(currentLevel)) return dispatch(context, command, parts);
   // Every command passes here, so none can reach a replica of an earlier release that would skip it.
   const level = levelOf(command.service, command.bytes, command.groups?.length ?? 1);
   return context.upgraded.check(command.what, options, level)?.then(() =>
-    dispatch(context, command, parts)
+    afterLevel<T>(context, command, parts)
   ) ??
-    dispatch(context, command, parts);
+    afterLevel(context, command, parts);
+}
+
+/**
+ * Below level 2, every group gets the whole command. A node that has just started must not take its cluster for such a
+ * one, or it would store values on nodes outside their group.
+ */
+function afterLevel<T extends Ordered>(context: Context, command: Command, parts: number): Promise<T> {
+  const { groups = [], partOf, options } = command;
+  const nodes = groups.map((id) => {
+    const { acceptors, learners } = groupById(context.orderer.topology, id);
+    return [...new Set([...acceptors, ...learners])].sort().join();
+  });
+  if (partOf === undefined || new Set(nodes).size < 2) return dispatch(context, command, parts);
+  return Promise.resolve(context.upgraded.supports(2, options)).then(() => dispatch(context, command, parts));
 }
 
 function dispatch<T extends Ordered>(context: Context, command: Command, parts: number): Promise<T> {
@@ -90,13 +117,13 @@ async function strictly<T extends Ordered>(
 
 /** Allows one request per idempotency key at a time, so a pending command is not proposed again. */
 async function sendOnce<T>(context: Context, command: Command, parts: number): Promise<T> {
-  const { what, options, service, group, bytes, identity } = command;
+  const { what, options, service, group, bytes, partOf, identity = bytes } = command;
   const key = parseIdempotencyKey(options!.idempotencyKey);
   const name = `${group} ${key}`;
   if (context.running.has(name)) throw inProgress(what(), key);
   context.running.add(name);
   try {
-    for (;;) {
+    for (let waitMs = keyInUseMs;; waitMs = Math.min(2 * waitMs, keyInUseMsMax)) {
       const freed = keyFreed(context, command, key);
       if (freed !== null) await freed;
       refuseBlocked(context, command.groups ?? [group], service, bytes, what);
@@ -105,14 +132,24 @@ async function sendOnce<T>(context: Context, command: Command, parts: number): P
           ...command,
           service: service + keyedBit,
           bytes: withKey(bytes, service, key, identity),
+          partOf: partOf && ((group) => withKey(partOf(group), service, key, identity)),
         }, parts);
       } catch (error) {
         if (!(error instanceof KeyInUse)) throw error;
       }
+      // This node cannot see when other groups release the key. The attempt that has just failed holds it in some.
+      if (command.isRelayed) await pause(context, command, waitMs);
     }
   } finally {
     context.running.delete(name);
   }
+}
+
+function pause({ requests, after }: Context, { what, options }: Command, ms: number): Promise<void> {
+  let cancel = (): void => {};
+  return requests.ask<void>({ what, options, write: true }, (request) => {
+    cancel = after(ms, () => requests.settle(request, undefined));
+  }).finally(() => cancel());
 }
 
 /**
@@ -136,28 +173,55 @@ function keyFreed(
 }
 
 function send<T>(context: Context, command: Command, parts: number): Promise<T> {
-  const { what, options, service, group, groups = [], awaited, bytes } = command;
+  const { what, options, service, group, groups = [], awaited, bytes, isRelayed } = command;
   const { orderer, limits, outages, requests } = context;
   let forget = null as (() => void) | null;
   const replies = requests.ask<T>({ what, options, write: true, parts }, function start(request): void {
-    if (outages.holds(group, request, what, start)) return;
-    if (awaited?.some((id) => outages.holds(id, request, what, start))) return;
+    if (!isRelayed && outages.holds(group, request, what, start)) return;
+    if (!isRelayed && awaited?.some((id) => outages.holds(id, request, what, start))) return;
     const refused = (error: CarillonError): void => requests.fail(request, error);
     const withinMs = options?.timeoutMs ?? limits.timeoutMs;
     if (service < keyedBit && context.isParking()) {
       refuseBlocked(context, groups.length > 1 ? groups : [group], service, bytes, what);
     }
     const payload = stamp(bytes, service, request);
+    if (isRelayed) return void (forget = relay(context, command, request));
     if (groups.length < 2) return orderer.propose(group, payload, refused, withinMs);
     // Replicas of earlier releases do not vote. They wait for all groups, and so do all later commands.
     const isVoted = context.upgraded.reached(2);
     if (isVoted) forget = context.tally.expect(request, groups.length);
-    orderer.multicast!(groups, payload, refused, withinMs, isVoted);
+    orderer.multicast!(
+      groups,
+      payload,
+      refused,
+      withinMs,
+      isVoted,
+      isVoted ? partsOf(command, request) : undefined,
+    );
   });
-  if (groups.length > 1) replies.then(() => forget?.(), () => forget?.());
+  if (groups.length > 1 || isRelayed) replies.then(() => forget?.(), () => forget?.());
   const effects = effectsOf(options);
   if (effects !== undefined) record(effects, replies as Promise<Ordered>);
   return replies;
+}
+
+function partsOf(
+  { service, groups, partOf }: Command,
+  request: number,
+): Map<GroupId, Uint8Array> | undefined {
+  return partOf && new Map(groups!.map((group) => [group, stamp(partOf(group), service, request)]));
+}
+
+/** Returns a function that is to be called when the request has ended. */
+function relay(context: Context, command: Command, request: number): () => void {
+  const { what, service, groups, bytes } = command;
+  const parts = partsOf(command, request) ?? new Map(groups!.map((group) => [group, bytes]));
+  const forget = context.tally.expect(request, parts.size);
+  const cancel = context.relay!.multicast({ request, what, service: service % keyedBit, parts });
+  return () => {
+    forget();
+    cancel();
+  };
 }
 
 /** Whether the command has changed nothing in any of its groups. */

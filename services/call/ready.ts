@@ -85,10 +85,10 @@ async function reached(
   what: () => string,
 ): Promise<void> {
   const after = parseAfter(text);
-  checkHistory(context, after);
+  await checkHistory(context, after, options);
   if (comparePositions(replica.applied, after) >= 0) return;
   await passed(context, replica, after, options, what);
-  checkHistory(context, after, replica);
+  await checkHistory(context, after, options, replica);
 }
 
 /**

@@ -3,8 +3,8 @@
  * group orders it at the same position, which requires the merge `ts`.
  */
 import type { GroupId } from "../../core/ids.ts";
-import { spanningGroup } from "../../core/topology.ts";
-import type { IdempotentOptions } from "../api.ts";
+import { groupById, spanningGroup } from "../../core/topology.ts";
+import type { CallOptions, IdempotentOptions } from "../api.ts";
 import type { Context } from "./context.ts";
 import { idempotencyKeyMax, parseIdempotencyKey } from "./idempotency.ts";
 import { binaryBytes } from "../memory/bytes.ts";
@@ -16,7 +16,22 @@ export interface Route {
   readonly group: GroupId;
   /** The groups that order the command. */
   readonly groups: readonly GroupId[];
+  readonly isRelayed: boolean;
   readonly options: IdempotentOptions | undefined;
+}
+
+/** Whether this node can propose a command in the group, and gets the result from its own replica. */
+export function isLocal({ orderer: { topology, self } }: Context, id: GroupId): boolean {
+  const { learners, proposers } = groupById(topology, id);
+  return learners.includes(self) && proposers.includes(self);
+}
+
+/** Whether commands for other groups can go through their replicas: see services/relay. */
+export function canRelay(
+  { orderer, relay, upgraded }: Context,
+  options: CallOptions | undefined,
+): boolean | Promise<boolean> {
+  return relay !== null && orderer.topology.order.merge === "ts" && upgraded.supports(2, options);
 }
 
 /** Throws `no-spanning-group`, or `joining` while some nodes may not support multi-group commands. */
@@ -28,7 +43,7 @@ export async function routeTo(
 ): Promise<Route> {
   const { topology } = context.orderer;
   const carrier = spanningGroup(topology, ids);
-  if (carrier !== null) return { group: carrier.id, groups: [carrier.id], options };
+  if (carrier !== null) return { group: carrier.id, groups: [carrier.id], isRelayed: false, options };
   if (topology.order.merge !== "ts") throw noSpanningGroup(context, ids);
   await context.upgraded.check(what, options);
   const groups = [...new Set(ids)].sort((a, b) => a - b);
@@ -36,6 +51,7 @@ export async function routeTo(
   return {
     group: groups[0]!,
     groups,
+    isRelayed: !groups.every((id) => isLocal(context, id)) && await canRelay(context, options),
     options: idempotencyKey === undefined
       ? options
       : { ...options, idempotencyKey: keyAmong(idempotencyKey, groups) },

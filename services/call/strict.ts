@@ -3,19 +3,42 @@
  * Without `strict`, that holds only for operations on the same node, or that share a group with the call.
  */
 import { CarillonError, type Outcome } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
 import type { Position } from "../../core/position.ts";
-import { allGroups, metaId } from "../../core/topology.ts";
+import { allGroups, type GroupSpec, metaId } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "./context.ts";
+import { peerCall } from "./peers/operations.ts";
 import { passed } from "./ready.ts";
 import { learns, unreachableGroup } from "../replica/replicas.ts";
 
-/** Call before a strict call does any work. Throws `unreachable` unless this node replicates all groups. */
-export function checkStrict({ orderer }: Context, options: CallOptions | undefined): void {
-  if (options?.strict !== true) return;
-  const missing = allGroups(orderer.topology).find(({ id }) => id !== metaId && !learns(orderer, id));
-  if (missing !== undefined) throw unreachableGroup(orderer, missing.id);
+/**
+ * Call before a strict call does any work. Rejects with `unreachable` if this node lacks a group and cannot ask its
+ * replicas. Returns undefined if there is nothing to wait for.
+ */
+export function checkStrict(context: Context, options: CallOptions | undefined): Promise<void> | undefined {
+  if (options?.strict !== true) return undefined;
+  const [missing] = remoteGroups(context);
+  if (missing === undefined || context.peers.isReady) return undefined;
+  return Promise.resolve(context.peers.whenReady(options)).then((isReady) => {
+    if (!isReady) throw unreachableGroup(context.orderer, missing.id);
+  });
 }
+
+function remoteGroups({ orderer }: Context): readonly GroupSpec[] {
+  return allGroups(orderer.topology).filter(({ id }) => id !== metaId && !learns(orderer, id));
+}
+
+const passedCall = peerCall(
+  "strict",
+  async (context, { group, position }: { group: GroupId; position: Position }, options) => {
+    context.replicas.messages(group);
+    const replicas = context.replicas.ofUsers.filter(({ home }) => home === group);
+    await Promise.all(
+      replicas.map((replica) => passed(context, replica, position, options, () => "wait for all groups")),
+    );
+  },
+);
 
 /**
  * Resolves once every group has passed the position, or immediately if the call is not strict. `outcome`: the
@@ -30,9 +53,14 @@ export async function passedByAll(
 ): Promise<void> {
   if (options?.strict !== true) return;
   try {
-    checkStrict(context, options);
-    const { ofUsers } = context.replicas;
-    await Promise.all(ofUsers.map((replica) => passed(context, replica, position, options, what)));
+    await checkStrict(context, options);
+    const { replicas: { ofUsers }, peers } = context;
+    await Promise.all([
+      ...ofUsers.map((replica) => passed(context, replica, position, options, what)),
+      ...remoteGroups(context).map(({ id }) =>
+        peers.call(passedCall, [id], { group: id, position }, { what, options })
+      ),
+    ]);
   } catch (error) {
     if (outcome === "none" || !(error instanceof CarillonError)) throw error;
     const { code, retryAfterMs, facts } = error;

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
-import { groupById, groupsReaching, isOpen } from "../../core/topology.ts";
+import { groupById, groupsReaching, isOpen, spanningGroup } from "../../core/topology.ts";
 import type {
   Appended,
   CallOptions,
@@ -17,6 +17,7 @@ import type {
 import type { Context } from "../call/context.ts";
 import { refuseIdempotencyKey, replayed, whyNotCreate } from "../call/idempotency.ts";
 import type { Content } from "../memory/content.ts";
+import { canForward, forwardedCall } from "../call/forwarded.ts";
 import { routeTo } from "../call/route.ts";
 import { orderParts } from "../call/order.ts";
 import { parseCount, parseGroup } from "../call/parse.ts";
@@ -33,6 +34,7 @@ import { type CatalogResult, encodeCreate } from "../machines/log/catalog.ts";
 import { catalogPosition, hasLeftFirstGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
 import {
   encodeAppend,
+  encodeAppendPart,
   generationOf,
   type Homed,
   logName,
@@ -40,6 +42,7 @@ import {
   storedName,
 } from "../machines/log/command.ts";
 import { removeFromCatalog } from "./delete.ts";
+import { isDeleted } from "./deleted.ts";
 import { find, findAgain, type Found, withoutConsistency } from "./find.ts";
 import { tombstoneOffset } from "../machines/log/tombstone.ts";
 import { parseLogName } from "./names.ts";
@@ -247,14 +250,38 @@ export class Logs {
     const { context } = this;
     const records = this.parseBatch(values);
     checkNames(names, context.limits.logsMax);
+    return await this.#append(names, records, options, true);
+  }
+
+  static readonly #forward = forwardedCall(
+    "append",
+    (context, { names, records }: { names: readonly string[]; records: readonly Content[] }, options) =>
+      new Logs(context).#append(names, records, options, false),
+  );
+
+  async #append(
+    names: readonly string[],
+    records: readonly Content[],
+    options: IdempotentOptions | undefined,
+    mayForward: boolean,
+  ): Promise<Appended[]> {
+    const { context, context: { orderer: { topology } } } = this;
     const rest = withoutConsistency(options);
     let logs = await Promise.all(names.map((name) => find(context, name, rest)));
     for (;;) {
+      const homes = logs.map(({ home }) => home);
+      // The replicas of a log merge the groups that span its own.
+      const groups = [...new Set(homes.flatMap((home) => groupsReaching(topology, home)))];
+      if (
+        mayForward && spanningGroup(topology, homes) !== null && await canForward(context, groups, options)
+      ) {
+        const what = (): string => `append to logs ${names.join(", ")}`;
+        return await Logs.#forward(context, { names, records }, { groups, what, options });
+      }
       const appended = await this.#appendTo(logs, records, options);
       if (appended !== null) return appended;
       logs = await Promise.all(logs.map(async (log) => {
-        const { machine } = context.replicas.log(log.home);
-        return machine.isDeleted(log.name) ? await findAgain(context, log, rest) : log;
+        return await isDeleted(context, log, rest) ? await findAgain(context, log, rest) : log;
       }));
     }
   }
@@ -267,10 +294,11 @@ export class Logs {
   ): Promise<Appended[] | null> {
     const { context } = this;
     const homes = [...new Set(logs.map(({ home }) => home))];
-    for (const home of homes) context.replicas.log(home);
     const what = () => `append to logs ${logs.map(({ name }) => plainName(name)).join(", ")}`;
     const route = await routeTo(context, homes, what, options);
-    const command = { ...route, service: logService, bytes: encodeAppend(logs, records, null), what };
+    if (!route.isRelayed) { for (const home of homes) context.replicas.log(home); }
+    const partOf = (group: GroupId): Uint8Array => encodeAppendPart(logs, records, group);
+    const command = { ...route, service: logService, bytes: encodeAppend(logs, records, null), partOf, what };
     const replies = await orderParts<LogResult>(context, command, homes);
     const appended = new Map<Homed, Appended>();
     for (const [home, reply] of replies) {

@@ -4,7 +4,9 @@
  */
 import type { BlockedSubscription, Cursor, Delivery } from "../../core/effects.ts";
 import type { CarillonError } from "../../core/errors.ts";
-import type { GroupId, Instance, NodeId, Origin } from "../../core/ids.ts";
+import type { GroupId, Instance, Millis, NodeId, Origin, Stamp } from "../../core/ids.ts";
+import type { RelayedPart } from "../../core/multi_group.ts";
+import type { Timing } from "../../core/multi_group_proposer.ts";
 import type { Outage } from "../../core/outage.ts";
 import type { Position } from "../../core/position.ts";
 import type { Topology } from "../../core/topology.ts";
@@ -68,6 +70,18 @@ export interface GroupOutage extends Omit<Outage, "since"> {
   readonly forMs: number;
 }
 
+/** What services/relay needs to order commands in groups of which the caller's node has no replica. */
+export interface Relaying {
+  /** Proposes one attempt. `refused` is called, at most once, if it was not and will not be ordered. */
+  propose(part: RelayedPart, refused: (error: CarillonError) => void): void;
+  /** Null if this node knows no coordinator of the group. */
+  timing(group: GroupId): Timing | null;
+  /** The monotonic time, and the node's hybrid logical clock. */
+  clock(): { readonly mono: Millis; readonly stamp: Stamp };
+  /** Advances that clock to another node's. */
+  observe(stamp: Stamp): void;
+}
+
 export interface Orderer {
   readonly self: NodeId;
   readonly topology: Topology;
@@ -86,7 +100,8 @@ export interface Orderer {
   ): void;
   /**
    * Like `propose`, for several groups at one position (merge `ts`). Each group delivers the command. With `isVoted`
-   * it does so without waiting for the others, and possibly in several attempts; see machines/parking.
+   * it does so without waiting for the others, and possibly in several attempts; see machines/parking. Each group
+   * then gets its entry of `parts`, if there is one, instead of the whole payload.
    */
   multicast?(
     groups: readonly GroupId[],
@@ -94,7 +109,9 @@ export interface Orderer {
     refused: (error: CarillonError) => void,
     withinMs?: number,
     isVoted?: boolean,
+    parts?: ReadonlyMap<GroupId, Uint8Array>,
   ): void;
+  readonly relaying?: Relaying;
   subscribe(options: SubscribeOptions): Subscription;
   /**
    * The subscription's current cursor, from which a checkpoint can resume. Null if it cannot be determined right now.
@@ -140,7 +157,7 @@ export interface Orderer {
   tell?(nodes: readonly NodeId[], bytes: Uint8Array): void;
   /**
    * Adds a listener for notes from other nodes. Every listener gets every note, and the first byte identifies its
-   * kind. 1 and 2: outcome_notes.ts; 16 and 17: call/upgraded.ts; 18 and 19: votes.ts.
+   * kind. 1 and 2: outcome_notes.ts; 16 and 17: call/upgraded.ts; 18, 19, 21 and 22: votes.ts; 20: relay/notes.ts.
    */
   listen?(onNote: (from: NodeId, bytes: Uint8Array) => void): void;
   /**

@@ -93,6 +93,10 @@ export class Replica {
   readonly parking: Parking;
   /** The groups that vote on the commands of the current delivery; usually none. */
   #voters: readonly GroupId[] = noVoters;
+  /** The origin of the current delivery's commands, if its batch is relayed. */
+  #relayedFor: Origin | undefined;
+  /** The replica has received every command after this position itself, rather than through a checkpoint. */
+  restoredAt: Position = start;
   /** The current delivery is for several groups that do not vote: multi-group, or from a spanning group. */
   #isShared = false;
   readonly #confirmations: Confirmations;
@@ -263,7 +267,7 @@ export class Replica {
         this.#subscription?.close();
         this.#subscription = null;
         this.#hooks.skip(position);
-        this.#applied = position;
+        this.#applied = this.restoredAt = position;
         this.#resumePoints = resumePoints;
         loader.finish();
         this.#files = files;
@@ -394,9 +398,9 @@ export class Replica {
       this.gaps.add(this.#applied, commandPosition(order, group, entry, from));
     }
     const multiGroup = multiGroupBatch(entry);
-    this.#voters = multiGroup !== null && isVoted(multiGroup)
-      ? readMultiGroup(multiGroup.bytes)!.parts.map(({ group }) => group)
-      : noVoters;
+    const header = multiGroup !== null && isVoted(multiGroup) ? readMultiGroup(multiGroup.bytes) : null;
+    this.#voters = header?.parts.map(({ group }) => group) ?? noVoters;
+    this.#relayedFor = header?.relayedFor;
     this.#isShared = this.#voters === noVoters && (multiGroup !== null || group !== this.home);
     eachDelivered(delivery, order, this.#apply, this.#batchCursor);
     if (this.#isLost) return;
@@ -428,7 +432,17 @@ export class Replica {
     const [voters, isShared] = [this.#voters, this.#isShared];
     // This node's replicas decide such a transaction together and immediately: see decider.ts.
     if (isShared && bytes[0]! % keyedBit === txnService) return false;
-    return this.parking.take({ position, origin, bytes, voters, isShared });
+    const isRelayed = this.#relayedFor !== undefined;
+    return this.parking.take({
+      position,
+      origin: this.#relayedFor ?? origin,
+      bytes,
+      voters,
+      isShared,
+      isRelayed,
+    }) ||
+      // The batch's origin is not the command's, so the request number would be mistaken for one of this node.
+      isRelayed;
   }
 
   readonly #run: Visit = (position, bytes, at, end, origin) => {

@@ -384,7 +384,7 @@ export class Replicas {
       limits: this.#limits,
     });
     replica.parking.events = {
-      onVote: (request, vote) => this.parkingEvents.onVote(request, vote),
+      onVote: (command, vote) => this.parkingEvents.onVote(command, vote),
       changed: (command) => this.parkingEvents.changed(command),
     };
     replica.onWithheld = (reason) => this.onWithheld(withheldError(reason));

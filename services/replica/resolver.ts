@@ -1,8 +1,8 @@
 /**
  * Determines the decisions of the commands parked at this node, and proposes them to the groups' logs. Votes come
- * from this node's other replicas, or from other nodes if a local replica is missing or lagging. Any replica of a
- * group may do this, and all reach the same decision. A preferred node goes first only to save work; the others step
- * in shortly afterwards.
+ * from this node's other replicas, or from other nodes: the node that has proposed a relayed part announces its
+ * group's vote, and a vote that is still missing is queried. Any replica of a group may do this, and all reach the
+ * same decision. A preferred node goes first only to save work; the others step in shortly afterwards.
  */
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { comparePositions, type Position, start } from "../../core/position.ts";
@@ -11,15 +11,17 @@ import { parkingService, stamp } from "../machines/command.ts";
 import type { Orderer } from "./orderer.ts";
 import type { Replica } from "./replica.ts";
 import { encodeResolve } from "../machines/parking/command.ts";
-import type { Progress } from "../machines/parking/commits.ts";
+import { GroupProgress } from "./progress.ts";
 import { willCommit } from "../machines/parking/speculation.ts";
-import { nameOf, type Parked } from "../machines/parking/parked.ts";
+import { type CommandId, nameOf, type Parked } from "../machines/parking/parked.ts";
 import type { Voted } from "../machines/parking/parking.ts";
 import {
   type Asked,
   decisionOf,
   decodeNote,
   encodeNote,
+  type Note,
+  type Reported,
   unknown,
   type VoteStatus,
   voteStatusOf,
@@ -34,6 +36,8 @@ const stepInMs = 500;
 export const blockedMs = 1_250;
 /** The maximum number of items in one command or note. */
 const itemsMax = 1_000;
+/** Votes are kept for this many commands that have not arrived yet. One that is dropped is queried later. */
+const earlyMax = 16_384;
 
 export interface ResolverOptions {
   readonly orderer: Orderer;
@@ -44,6 +48,16 @@ export interface ResolverOptions {
   readonly replicaOf: (group: GroupId, service: number) => Replica | undefined;
   /** From this number of stored commits on, a group is told which it may drop. */
   readonly commitsKept: number;
+  /** Whether this node has proposed the group's part of a relayed command. */
+  readonly hasRelayed: (group: GroupId, command: CommandId) => boolean;
+}
+
+type Causes = Map<Parked, readonly GroupId[]>;
+
+interface Announcement {
+  readonly group: GroupId;
+  readonly command: Voted;
+  readonly isMissed: boolean;
 }
 
 /** Times are the sums of ticks, since services have no clock. */
@@ -71,8 +85,10 @@ export class Resolver {
   #changed = new Map<string, Voted>();
   /** Decisions that are to be proposed at the end of this flush. */
   readonly #proposals = new Map<Replica, Parked[]>();
-  /** Replicas that have been told of the others' progress since the last tick. */
-  readonly #told = new Set<Replica>();
+  #announcements: Announcement[] = [];
+  /** Votes that have arrived before their command, by home group and name, oldest first. */
+  readonly #early = new Map<string, Watch["reported"]>();
+  readonly #progress: GroupProgress;
   #nowMs = 0;
   #cancelTick: (() => void) | null = null;
   /** The next tick is a slow one, because everything that is parked is blocked. */
@@ -81,6 +97,12 @@ export class Resolver {
 
   constructor(options: ResolverOptions) {
     this.#options = options;
+    this.#progress = new GroupProgress({
+      orderer: options.orderer,
+      commitsKept: options.commitsKept,
+      healthy: (group, service) => this.#healthy(group, service),
+      isRemoved: (group) => this.#isRemoved(group),
+    });
     options.orderer.listen?.((from, bytes) => this.#onNote(from, bytes));
   }
 
@@ -99,6 +121,13 @@ export class Resolver {
   changed(command: Voted): void {
     if (this.#changed.size === 0) void Promise.resolve().then(() => this.#flush());
     this.#changed.set(command.name, command);
+  }
+
+  /** Sends the group's vote on a relayed command to the replicas of its other groups. `isMissed`: it will never vote. */
+  announce(group: GroupId, command: Voted, isMissed: boolean): void {
+    if (command.voters.length === 1) return;
+    if (this.#announcements.length === 0) void Promise.resolve().then(() => this.#sendAnnouncements());
+    this.#announcements.push({ group, command, isMissed });
   }
 
   #flush(): void {
@@ -125,7 +154,7 @@ export class Resolver {
     const decision = decisionOf(statuses);
     if (decision === null) return;
     replica.parking.decide(parked, decision, statuses.some(({ kind }) => kind === "absent"));
-    this.#watchOf(parked).dueMs = this.#nowMs + stepInMs;
+    this.#watchOf(replica, parked).dueMs = this.#nowMs + stepInMs;
     if (this.#isPreferred(replica.home, parked)) this.#plan(replica, parked);
   }
 
@@ -133,7 +162,9 @@ export class Resolver {
     if (this.#isRemoved(group)) return { kind: "absent" };
     const own = this.#localStatus(group, parked, asker.home);
     const isOpen = own.kind === "unknown" || own.kind === "waiting";
-    return isOpen ? this.#watches.get(parked)?.reported.get(group) ?? own : own;
+    if (!isOpen) return own;
+    const reported = this.#watches.get(parked)?.reported ?? this.#early.get(`${asker.home} ${parked.name}`);
+    return reported?.get(group) ?? own;
   }
 
   #localStatus(group: GroupId, command: Asked, asker: GroupId): VoteStatus {
@@ -160,30 +191,34 @@ export class Resolver {
   }
 
   /**
-   * Prefers the coordinator, which is nearest to the log. If it lacks a replica, prefers the proposer, which has them
-   * all.
+   * Prefers the coordinator, which is nearest to the log. If it lacks a replica, prefers the node that has
+   * proposed the command in this group.
    */
-  #isPreferred(home: GroupId, { voters, origin }: Parked): boolean {
-    const { orderer } = this.#options;
+  #isPreferred(home: GroupId, parked: Parked): boolean {
+    const { voters, origin, isRelayed } = parked;
+    const { orderer, hasRelayed } = this.#options;
     const coordinator = orderer.coordinatorOf?.(home) ?? 0;
     const isAble = voters.every((group) =>
       hasGroup(orderer.topology, group) && groupById(orderer.topology, group).learners.includes(coordinator)
     );
-    return isAble ? coordinator === orderer.self : origin === orderer.origin;
+    if (isAble) return coordinator === orderer.self;
+    return isRelayed ? hasRelayed(home, parked) : origin === orderer.origin;
   }
 
-  #watchOf(parked: Parked): Watch {
+  #watchOf({ home }: Replica, parked: Parked): Watch {
     let watch = this.#watches.get(parked);
     if (watch === undefined) {
+      const name = `${home} ${parked.name}`;
       this.#watches.set(
         parked,
         watch = {
           sinceMs: this.#nowMs,
           missedMs: this.#nowMs + blockedMs,
           dueMs: this.#nowMs + stepInMs,
-          reported: new Map(),
+          reported: this.#early.get(name) ?? new Map(),
         },
       );
+      this.#early.delete(name);
     }
     return watch;
   }
@@ -204,33 +239,13 @@ export class Resolver {
       for (let from = 0; from < all.length; from += itemsMax) {
         const bytes = encodeResolve({
           decisions: all.slice(from, from + itemsMax),
-          progress: this.#progressFor(replica),
+          progress: this.#progress.for(replica),
         });
         // A decision that is refused is proposed again when it is due.
         orderer.propose(home, stamp(bytes, parkingService, 0), () => {}, blockedMs);
       }
     }
     this.#proposals.clear();
-  }
-
-  /** How far the logs of other groups have the decisions of commands that this replica remembers. */
-  #progressFor(replica: Replica): readonly Progress[] {
-    const { commits } = replica.parking;
-    if (commits.size < this.#options.commitsKept || this.#told.has(replica)) return [];
-    this.#told.add(replica);
-    const asked = new Map<string, readonly [GroupId, number]>();
-    for (const { service, others } of commits.all) {
-      for (const group of others) asked.set(`${group} ${service}`, [group, service]);
-    }
-    return [...asked.values()].flatMap(([group, service]): Progress[] => {
-      if (this.#isRemoved(group)) return [{ group, service, upTo: replica.applied, open: [] }];
-      const other = this.#healthy(group, service);
-      if (other === undefined) return [];
-      const open = [...other.parking.all].filter(({ voters, outcome }) =>
-        outcome === null && voters.includes(replica.home)
-      );
-      return [{ group, service, upTo: other.applied, open: open.map(({ position }) => position) }];
-    });
   }
 
   // ── Time ─────────────────────────────────────────────────────────────────────────────────────────────────
@@ -247,14 +262,14 @@ export class Resolver {
 
   #tick(ms: number): void {
     this.#nowMs += ms;
-    this.#told.clear();
+    this.#progress.tick();
     const replicas = this.#options.replicas();
     const leaderless = this.#options.orderer.leaderless?.() ?? [];
     let isAllBlocked = true;
     for (const replica of replicas) {
       const queries = new Map<GroupId, Parked[]>();
       for (const parked of replica.parking.all) {
-        const watch = this.#watchOf(parked);
+        const watch = this.#watchOf(replica, parked);
         const isDue = watch.dueMs <= this.#nowMs;
         if (isDue) watch.dueMs = this.#nowMs + stepInMs;
         if (parked.blockedBy !== null && !isDue) continue;
@@ -307,7 +322,7 @@ export class Resolver {
     }
     this.#decide(replica, parked);
     if (parked.decision !== null) return;
-    if (this.#nowMs - this.#watchOf(parked).sinceMs < overdueMs) return;
+    if (this.#nowMs - this.#watchOf(replica, parked).sinceMs < overdueMs) return;
     for (const group of parked.voters) {
       const { kind } = this.#statusOf(group, replica, parked);
       if (group === replica.home || kind !== "unknown" && kind !== "waiting") continue;
@@ -341,23 +356,28 @@ export class Resolver {
     replica.parking.block(parked, missing.length > 0 ? missing : isOwn ? [replica.home] : null);
   }
 
-  /** The other groups whose votes are missing for the command, or for those that it waits for. */
-  #missingFor(replica: Replica, first: Parked): readonly GroupId[] {
+  /**
+   * The other groups whose votes are missing for the command, or for those that it waits for. `known`: earlier results of
+   * this method.
+   */
+  #missingFor(replica: Replica, first: Parked, known?: Causes): readonly GroupId[] {
     const found = new Set<GroupId>();
     // The map grows during iteration. Commands that are already marked need not be visited again.
     const open = new Map([[first, replica]]);
     for (const [parked, home] of open) {
-      if (parked !== first && parked.blockedBy !== null) {
-        for (const group of parked.blockedBy) found.add(group);
+      const causes = known?.get(parked) ?? (parked === first ? null : parked.blockedBy);
+      if (causes !== null) {
+        for (const group of causes) found.add(group);
         continue;
       }
       for (const earlier of parked.waitsFor) open.set(earlier, home);
       for (const group of willCommit(parked) === null ? parked.voters : []) {
         if (group === home.home) continue;
-        const { kind } = this.#statusOf(group, home, parked);
+        const { kind, blockedBy = [] } = this.#statusOf(group, home, parked);
         const other = this.#healthy(group, parked.service);
         const there = kind === "waiting" ? other?.parking.find(parked.name) : undefined;
         if (there !== undefined) open.set(there, other!);
+        else if (blockedBy.length > 0) { for (const cause of blockedBy) found.add(cause); }
         else if (kind === "unknown" || kind === "waiting") found.add(group);
       }
     }
@@ -381,31 +401,79 @@ export class Resolver {
     );
   }
 
+  #sendAnnouncements(): void {
+    const { orderer, orderer: { topology, self } } = this.#options;
+    const notes = new Map<string, Omit<Note & { kind: "response" }, "statuses"> & { statuses: Reported[] }>();
+    for (const { group, command, isMissed } of this.#announcements.splice(0)) {
+      for (const asker of this.#isClosed ? [] : command.voters) {
+        if (asker === group || !hasGroup(topology, asker) || !hasGroup(topology, group)) continue;
+        const status: VoteStatus = isMissed ? { kind: "absent" } : this.#localStatus(group, command, asker);
+        const name = `${asker} ${group}`;
+        if (!notes.has(name)) notes.set(name, { kind: "response", asker, group, statuses: [] });
+        notes.get(name)!.statuses.push({ position: command.position, origin: command.origin, status });
+      }
+    }
+    for (const { statuses: all, ...note } of notes.values()) {
+      // A replica of this group computes the vote itself, but notices a miss only later.
+      const informed = all.some(({ status }) => status.kind === "absent")
+        ? []
+        : groupById(topology, note.group).learners;
+      const nodes = groupById(topology, note.asker).learners.filter((node) => !informed.includes(node));
+      for (let from = 0; from < all.length; from += itemsMax) {
+        const bytes = encodeNote({ ...note, statuses: all.slice(from, from + itemsMax) });
+        orderer.tell?.(nodes.filter((node) => node !== self), bytes);
+        if (nodes.includes(self)) this.#onNote(self, bytes);
+      }
+    }
+  }
+
   #onNote(from: NodeId, bytes: Uint8Array): void {
     const note = this.#isClosed ? null : decodeNote(bytes);
     if (note === null) return;
     const { asker, group } = note;
     if (note.kind === "query") return this.#respond(from, asker, group, note.commands);
+    if (note.kind !== "response") return this.#progress.onNote(from, note);
     for (const replica of this.#options.replicas()) {
       if (replica.home !== asker) continue;
       for (const { status, ...id } of note.statuses) {
         const parked = replica.parking.find(nameOf(id));
-        if (parked === undefined || status.kind === "unknown") continue;
-        const { reported } = this.#watchOf(parked);
+        const reported = parked === undefined
+          ? this.#earlyVotes(replica, id)
+          : this.#watchOf(replica, parked).reported;
+        if (reported === null || status.kind === "unknown") continue;
         // A lagging node must not override what another has reported.
-        if (status.kind === "waiting" && reported.has(group)) continue;
+        if (status.kind === "waiting" && (reported.get(group) ?? status).kind !== "waiting") continue;
         reported.set(group, status);
-        this.changed(parked);
+        if (parked !== undefined) this.changed(parked);
       }
     }
+  }
+
+  /** Null if the replica has passed the command. */
+  #earlyVotes({ home, applied }: Replica, command: CommandId): Watch["reported"] | null {
+    if (comparePositions(applied, command.position) >= 0) return null;
+    const name = `${home} ${nameOf(command)}`;
+    if (!this.#early.has(name)) this.#early.set(name, new Map());
+    if (this.#early.size > earlyMax) this.#early.delete(this.#early.keys().next().value!);
+    return this.#early.get(name)!;
+  }
+
+  /** Names the cause of the wait, so that the asking node does not blame this group. */
+  #waiting(replica: Replica, command: CommandId, known: Causes): VoteStatus {
+    const causes = [...replica.parking.find(nameOf(command))!.waitsFor].flatMap((earlier) =>
+      known.set(earlier, this.#missingFor(replica, earlier, known)).get(earlier)!
+    );
+    return { kind: "waiting", blockedBy: [...new Set(causes)] };
   }
 
   #respond(to: NodeId, asker: GroupId, group: GroupId, commands: readonly Asked[]): void {
     const { orderer } = this.#options;
     const isLeaderless = orderer.leaderless?.().includes(this.#nameOf(group)) ?? false;
+    const known: Causes = new Map();
     const statuses = commands.flatMap((command) => {
-      const status = this.#localStatus(group, command, asker);
+      const own = this.#localStatus(group, command, asker);
       const replica = this.#healthy(group, command.service);
+      const status = own.kind === "waiting" ? this.#waiting(replica!, command, known) : own;
       if (status.kind === "unknown" && replica !== undefined && !isLeaderless) this.#await(replica, command);
       return status.kind === "unknown"
         ? []

@@ -4,12 +4,27 @@
  *
  *   query:    18 u8 · asking group u16 · asked group u16 · count u16 · each: id · service u8
  *   response: 19 u8 · asking group u16 · asked group u16 · count u16 · each: id · status u8 ·
- *             (yes: bytes 7 bytes · entries u32 · limit 7 bytes, 0 without reads)
+ *             (yes: bytes 7 bytes · entries u32 · limit 7 bytes, 0 without reads) ·
+ *             (waiting: blocking groups u16 · each u16)
+ *
+ * A response may also be sent unasked. Two more notes tell a group which commits it may drop (see commits.ts):
+ *
+ *   progress query:    21 u8 · asking group u16 · asked group u16 · service u8
+ *   progress response: 22 u8 · asking group u16 · asked group u16 · progress, as in parking/command.ts
  */
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
 import { Reader, Writer } from "../memory/bytes.ts";
-import { idBytes, readId, readList, writeId } from "../machines/parking/command.ts";
+import {
+  idBytes,
+  progressBytes,
+  readId,
+  readList,
+  readProgress,
+  writeId,
+  writeProgress,
+} from "../machines/parking/command.ts";
+import type { Progress } from "../machines/parking/commits.ts";
 import { type CommandId, nameOf, type Reads } from "../machines/parking/parked.ts";
 import type { Parking } from "../machines/parking/parking.ts";
 import { readsFit } from "./tally.ts";
@@ -23,10 +38,16 @@ const kinds = ["unknown", "waiting", "yes", "no", "absent", "committed"] as cons
 export interface VoteStatus {
   readonly kind: typeof kinds[number];
   readonly reads?: Reads | undefined;
+  /** With `waiting` from another node: the groups whose votes are missing for the earlier commands. */
+  readonly blockedBy?: readonly GroupId[];
 }
 
 export interface Asked extends CommandId {
   readonly service: number;
+}
+
+export interface Reported extends CommandId {
+  readonly status: VoteStatus;
 }
 
 export const unknown: VoteStatus = { kind: "unknown" };
@@ -62,7 +83,9 @@ export function decisionOf(statuses: readonly VoteStatus[]): boolean | null {
 
 const query = 18;
 const response = 19;
-const headBytes = 7;
+const progressQuery = 21;
+const progressResponse = 22;
+const headBytes = 5;
 const readsBytes = 18;
 
 interface Between {
@@ -74,37 +97,55 @@ export type Note =
   | Between & { readonly kind: "query"; readonly commands: readonly Asked[] }
   | Between & {
     readonly kind: "response";
-    readonly statuses: readonly (CommandId & { readonly status: VoteStatus })[];
-  };
+    readonly statuses: readonly Reported[];
+  }
+  | Between & { readonly kind: "progress-query"; readonly service: number }
+  | Between & { readonly kind: "progress"; readonly progress: Progress };
 
 export function encodeNote(note: Note): Uint8Array {
-  const begin = (kind: number, count: number, size: number): Writer =>
-    new Writer(headBytes + size).u8(kind).u16(note.asker).u16(note.group).u16(count);
+  const head = (kind: number, size: number): Writer =>
+    new Writer(headBytes + size).u8(kind).u16(note.asker).u16(note.group);
+  const begin = (kind: number, count: number, size: number): Writer => head(kind, 2 + size).u16(count);
+  if (note.kind === "progress-query") return head(progressQuery, 1).u8(note.service).out;
+  if (note.kind === "progress") {
+    const writer = head(progressResponse, progressBytes(note.progress));
+    writeProgress(writer, note.progress);
+    return writer.out;
+  }
   if (note.kind === "query") {
     const writer = begin(query, note.commands.length, note.commands.length * (idBytes + 1));
     for (const command of note.commands) writeId(writer, command).u8(command.service);
     return writer.out;
   }
   const size = note.statuses.reduce(
-    (sum, { status }) => sum + idBytes + 1 + (status.kind === "yes" ? readsBytes : 0),
+    (sum, { status }) => sum + idBytes + 1 + detailBytes(status),
     0,
   );
   const writer = begin(response, note.statuses.length, size);
-  for (const { status: { kind, reads }, ...id } of note.statuses) {
+  for (const { status: { kind, reads, blockedBy = [] }, ...id } of note.statuses) {
     writeId(writer, id).u8(kinds.indexOf(kind));
     if (kind === "yes") writer.u53(reads?.bytes ?? 0).u32(reads?.entries ?? 0).u53(reads?.bytesMax ?? 0);
+    if (kind === "waiting") { for (const value of [blockedBy.length, ...blockedBy]) writer.u16(value); }
   }
   return writer.out;
+}
+
+function detailBytes({ kind, blockedBy = [] }: VoteStatus): number {
+  return kind === "yes" ? readsBytes : kind === "waiting" ? 2 + 2 * blockedBy.length : 0;
 }
 
 /** Null for malformed notes and for other kinds of note. */
 export function decodeNote(bytes: Uint8Array): Note | null {
   const reader = new Reader().reset(bytes);
   const kind = reader.u8();
-  if (kind !== query && kind !== response) return null;
+  if (![query, response, progressQuery, progressResponse].includes(kind)) return null;
   const between = { asker: reader.u16(), group: reader.u16() };
   const each = <T>(read: () => T): T[] => readList(reader, reader.u16(), read);
-  const note: Note = kind === query
+  const note: Note = kind === progressQuery
+    ? { kind: "progress-query", ...between, service: reader.u8() }
+    : kind === progressResponse
+    ? { kind: "progress", ...between, progress: readProgress(reader) }
+    : kind === query
     ? { kind: "query", ...between, commands: each(() => ({ ...readId(reader), service: reader.u8() })) }
     : {
       kind: "response",
@@ -116,6 +157,7 @@ export function decodeNote(bytes: Uint8Array): Note | null {
 
 function readStatus(reader: Reader): VoteStatus {
   const kind = kinds[reader.u8()] ?? "unknown";
+  if (kind === "waiting") return { kind, blockedBy: readList(reader, reader.u16(), () => reader.u16()) };
   if (kind !== "yes") return { kind };
   const reads = { bytes: reader.u53(), entries: reader.u32(), bytesMax: reader.u53() };
   return reads.bytesMax === 0 ? { kind } : { kind, reads };

@@ -14,7 +14,7 @@ import type { After } from "./gathering.ts";
 import { type MergedFeed, type MergedOptions, openMerged, startPointOf } from "./merged.ts";
 import { eachDelivered } from "../machines/command.ts";
 import { learns } from "../replica/replicas.ts";
-import { summarize, type Summary } from "../summary.ts";
+import { joinSummaries, summarize, type Summary } from "../summary.ts";
 import type { Filter, Notice, StartPoint } from "./source.ts";
 import type { StreamContext } from "./shared.ts";
 import { parseAfter, parseGroups } from "../call/parse.ts";
@@ -88,9 +88,10 @@ function gathered(
     open: (group, after, signal) =>
       context.peers.open(commandsStream, [group], { group, after, everyMs }, { what, signal }),
     combine(commands) {
-      // A multi-group command is in each of its groups.
-      const distinct = commands.filter(({ kind }, index) =>
-        commands.findIndex((one) => one.kind === kind) === index
+      // Each group of a multi-group command has its part.
+      const distinct = Array.from(
+        new Set(commands.map(({ kind }) => kind)),
+        (kind) => commands.filter((one) => one.kind === kind).reduce(joinSummaries),
       );
       if (periods === null) return distinct;
       for (const { skipped = 0 } of commands) periods.skip(skipped);
@@ -178,10 +179,18 @@ class Commands implements Filter<CommandInfo> {
     const { order, groups } = this.#context.orderer.topology;
     const nameOf = (id: GroupId): string => groups.find((group) => group.id === id)?.name ?? String(id);
     const group = nameOf(delivery.group);
+    const otherParts = delivery.siblings && new Map<number, Summary[]>();
+    for (const entry of delivery.siblings ?? []) {
+      eachDelivered({ ...delivery, entry }, order, ({ major }, bytes, at, end) => {
+        const part = summarize(bytes, at, end, nameOf);
+        if (part !== null) otherParts!.set(major, [...otherParts!.get(major) ?? [], part]);
+      });
+    }
     eachDelivered(delivery, order, (position, bytes, at, end) => {
       if (periods?.begins(position) === false) return;
-      const summary = summarize(bytes, at, end, nameOf);
-      if (summary === null) return;
+      const own = summarize(bytes, at, end, nameOf);
+      if (own === null) return;
+      const summary = otherParts?.get(position.major)?.reduce(joinSummaries, own) ?? own;
       const { kind, ...facts } = summary;
       const skipped = periods === null ? {} : { skipped: periods.countSkipped() };
       this.#queue.push(

@@ -1,4 +1,7 @@
-/** Checks that this node replicates all groups of a transaction, and otherwise reports which nodes do. */
+/**
+ * Checks that this node replicates all groups of a transaction, and otherwise reports which nodes do. That is required
+ * only where commands cannot be relayed: with the merge `rr`, and while a node runs an earlier release.
+ */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { groupById, type GroupSpec } from "../../core/topology.ts";
@@ -28,7 +31,11 @@ export function checkColocated(
   if (missing === undefined) return;
   const able = topology.nodes.filter(({ id }) => [...needed].every(({ learners }) => learners.includes(id)));
   // One node has to evaluate all checks.
-  if (able.length === 0) throw apart("no node replicates all of them", [...needed]);
+  if (able.length === 0) {
+    throw apart("no node replicates all of them, which is required until all nodes are upgraded", [
+      ...needed,
+    ]);
+  }
   throw new CarillonError(
     "unreachable",
     `Cannot commit a transaction here: this node has no replica of group "${missing.name}"`,

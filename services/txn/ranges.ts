@@ -4,7 +4,7 @@ import { formatPosition, type Position } from "../../core/position.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import type { Partition, Partitions } from "../call/partitions.ts";
-import { count } from "../kv/count.ts";
+import { gatherCount } from "../kv/gathered_reads.ts";
 import type { KeyRange } from "../machines/keys.ts";
 
 /** No range has this many entries, so a check with it fails. */
@@ -29,7 +29,7 @@ export async function countSince(
 ): Promise<number> {
   const options = { at: formatPosition(since), ...signal && { signal }, ...timeoutMs && { timeoutMs } };
   try {
-    return (await count(context, partitions, range, options)).count;
+    return (await gatherCount(context, partitions, range, options)).count;
   } catch (error) {
     if (error instanceof CarillonError && error.code === "compacted") return unknownCount;
     throw error;

@@ -2,26 +2,27 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { formatPosition, type Position, start } from "../../core/position.ts";
-import { groupById } from "../../core/topology.ts";
+import { groupById, groupsReaching } from "../../core/topology.ts";
 import type { Entry, IdempotentOptions, TxnOutcome, TxnResult, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { replayed } from "../call/idempotency.ts";
 import { KvEntry } from "../kv/entry.ts";
 import { groupOfAdded } from "../kv/added.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
-import { remapped } from "../kv/remapped.ts";
 import { find, findAgain, withoutConsistency } from "../log/find.ts";
 import type { Homed } from "../machines/log/command.ts";
 import { binaryBytes, binaryString } from "../memory/bytes.ts";
 import { binaryText } from "../memory/text.ts";
-import { movedKey } from "../machines/txn/ranges.ts";
+import { awaitMove, firstMoved, load, loadAnywhere } from "./lookups.ts";
+import { learns } from "../replica/replicas.ts";
+import { canRelay, isLocal } from "../call/route.ts";
+import { isDeleted } from "../log/deleted.ts";
 import { countSince, partsOf } from "./ranges.ts";
 import type { Content } from "../memory/content.ts";
 import { orderParts } from "../call/order.ts";
-import { readable } from "../call/blocked.ts";
-import { keyClaim } from "../machines/parking/claims.ts";
-import type { Partitions } from "../call/partitions.ts";
-import { ready, within } from "../call/ready.ts";
+import { type Partitions, partitionsOf } from "../call/partitions.ts";
+import { forwardedCall } from "../call/forwarded.ts";
+import { within } from "../call/ready.ts";
 import { txnService } from "../machines/command.ts";
 import { encodeTxn, type Known, type Operation } from "../machines/txn/command.ts";
 import { committed, forgotten, inexact, noNumber, readsTooMuch, rounded } from "./errors.ts";
@@ -38,8 +39,6 @@ const never: Position = start;
 
 /** A longer value is not loaded to see whether it is a number. */
 const numberBytesMax = 1_024;
-/** The most that a content type adds to a stored value. */
-const typeBytesMax = 257;
 
 /** The state of one commit attempt while it resolves the groups. */
 interface Attempt {
@@ -48,6 +47,10 @@ interface Attempt {
   readonly groups: readonly GroupId[];
   /** Whether the replicas check numbers and reads themselves. False while some node runs an earlier release. */
   readonly isChecked: boolean;
+  /** Whether groups without a local replica can take part. */
+  readonly mayRelay: boolean;
+  /** Only a retry asks other nodes for numbers and deleted logs. The first attempt rarely needs them. */
+  readonly isRetry: boolean;
   /** Why a stored number cannot be used. Thrown unless the idempotency key shows that the transaction was applied. */
   refusal: CarillonError | null;
 }
@@ -57,6 +60,12 @@ export class Transaction extends Steps {
   readonly #partitions: Partitions;
   readonly #what: () => string;
 
+  static readonly #forward = forwardedCall(
+    "txn",
+    (context, { steps, action }: { steps: readonly Step[]; action: string }, options) =>
+      new Transaction(context, partitionsOf(context.orderer.topology), () => action).#runHere(steps, options),
+  );
+
   /** `action`: how error messages describe this transaction. */
   constructor(context: Context, partitions: Partitions, action: () => string = what) {
     super(context);
@@ -65,19 +74,47 @@ export class Transaction extends Steps {
     this.#what = action;
   }
 
-  protected async run(steps: readonly Step[], options?: IdempotentOptions): Promise<TxnResult> {
+  protected run(steps: readonly Step[], options?: IdempotentOptions): Promise<TxnResult> {
+    return this.#context.peers.isNeeded ? this.#runAnywhere(steps, options) : this.#runHere(steps, options);
+  }
+
+  async #runAnywhere(steps: readonly Step[], options: IdempotentOptions | undefined): Promise<TxnResult> {
+    const context = this.#context;
+    if (!await context.peers.whenReady(options)) return await this.#runHere(steps, options);
+    const logs = await Promise.all(
+      steps.flatMap(({ kind, key }) =>
+        kind === "append" ? find(context, key, withoutConsistency(options)) : []
+      ),
+    );
+    const groups = [...new Set([...this.#groupsOf(steps), ...logs.map(({ home }) => home)])];
+    if (groups.length > 1 || context.peers.has(groups[0]!)) return await this.#runHere(steps, options);
+    const forwarding = { groups, what: this.#what, options, isReadOnly: !writes(steps) };
+    return await Transaction.#forward(context, { steps, action: this.#what() }, forwarding);
+  }
+
+  async #runHere(steps: readonly Step[], options: IdempotentOptions | undefined): Promise<TxnResult> {
     const context = this.#context;
     if (steps.some((step) => "micros" in step && step.micros !== 0)) checkTimed(context, "set a TTL");
     const expires = steps.some((step) => step.kind === "number" && step.micros !== 0);
     await context.upgraded.check(this.#what, options, expires ? 2 : 1);
+    const { topology } = context.orderer;
+    const mayRelay = !topology.groups.every(({ id }) => isLocal(context, id)) &&
+      await canRelay(context, options);
     // A read-only transaction changes nothing, so during an upgrade this node's own limit is enough.
     const needsChecks = steps.some(({ kind }) => kind === "number") ||
       reads(steps) && (writes(steps) || context.upgraded.reached(2));
     const isChecked = needsChecks && await context.upgraded.supports(2, options);
-    for (;;) {
-      const attempt: Attempt = { options, groups: this.#groupsOf(steps), isChecked, refusal: null };
+    for (let isRetry = false;; isRetry = true) {
+      const attempt: Attempt = {
+        options,
+        groups: this.#groupsOf(steps),
+        isChecked,
+        mayRelay,
+        isRetry,
+        refusal: null,
+      };
       const operations = await this.#place(steps, attempt);
-      const result = await this.#order(steps, operations, options);
+      const result = await this.#order(steps, operations, attempt);
       if (result !== null) return result;
       if (attempt.refusal !== null) throw attempt.refusal;
       // A key or a log has moved, or a number has changed since it was read.
@@ -86,18 +123,24 @@ export class Transaction extends Steps {
 
   /** Finds the group of each step, and reads what the replicas cannot compare. */
   async #place(steps: readonly Step[], attempt: Attempt): Promise<Operation[]> {
-    checkColocated(this.#context, attempt.groups, steps.some(({ kind }) => kind === "append"));
+    if (!attempt.mayRelay) {
+      checkColocated(
+        this.#context,
+        attempt.groups,
+        steps.some(({ kind }) => kind === "append"),
+      );
+    }
     const placed = await Promise.all(steps.map((step) => this.#placeOne(step, attempt)));
     return placed.flat();
   }
 
   async #placeOne(step: Step, attempt: Attempt): Promise<Operation | Operation[]> {
     const { key, number } = step;
-    const { groups, options, isChecked } = attempt;
+    const { options, isChecked } = attempt;
     const limited = isChecked ? { bytesMax: this.#context.limits.pageBytesMax } : {};
     switch (step.kind) {
       case "append": {
-        const { name, home } = await this.#log(key, groups, options);
+        const { name, home } = await this.#log(key, attempt);
         return { kind: "append", number, group: home, key: name, content: step.content };
       }
       case "list": {
@@ -137,8 +180,8 @@ export class Transaction extends Steps {
         return { kind: "get", number, group: this.#partitions.groupOf(key), key, ...limited };
       case "value": {
         const group = this.#partitions.groupOf(key);
-        await this.#catchUp(group, key, options);
-        const entry = await this.#load(group, key, step.content.bytes.byteLength, options);
+        const wanted = { group, key, bytesMax: step.content.bytes.byteLength };
+        const entry = await loadAnywhere(this.#context, wanted, this.#what, options);
         const isEqual = entry !== null && entry !== "large" && isSameContent(entry, step.content);
         // A mismatch is still ordered: the idempotency key may show an earlier commit, and other checks may
         // fail too.
@@ -162,45 +205,21 @@ export class Transaction extends Steps {
     );
   }
 
-  /** `groups`: the other groups of the transaction. */
-  async #log(
-    name: string,
-    groups: readonly GroupId[],
-    options: IdempotentOptions | undefined,
-  ): Promise<Homed> {
+  async #log(name: string, { groups, options, mayRelay, isRetry }: Attempt): Promise<Homed> {
+    const { orderer } = this.#context;
     const rest = withoutConsistency(options);
     const log = await find(this.#context, name, rest);
-    checkColocated(this.#context, [...groups, log.home], true);
-    const { replica, machine } = this.#context.replicas.log(log.home);
-    if (replica.groups.length > 1) {
-      const group = groupById(this.#context.orderer.topology, log.home).name;
+    if (!mayRelay) checkColocated(this.#context, [...groups, log.home], true);
+    if (groupsReaching(orderer.topology, log.home).length > 1) {
+      const group = groupById(orderer.topology, log.home).name;
       throw new CarillonError(
         "config",
         `Cannot append to log "${name}" in a transaction: another group spans "${group}", so its logs are ordered ` +
           "separately; use append",
       );
     }
-    return machine.isDeleted(log.name) ? await findAgain(this.#context, log, rest) : log;
-  }
-
-  async #catchUp(group: GroupId, key: string, options: IdempotentOptions | undefined): Promise<void> {
-    const { replica } = this.#context.replicas.kv(group);
-    await ready(this.#context, replica, withoutConsistency(options), this.#what);
-    await readable(this.#context, replica, keyClaim(key), withoutConsistency(options), this.#what);
-  }
-
-  /** Reads the local entry. A value far above `bytesMax` is not loaded: 1 000 steps could name 1 GiB. */
-  async #load(
-    group: GroupId,
-    key: string,
-    bytesMax: number,
-    options: IdempotentOptions | undefined,
-  ): Promise<Stored | "large" | null> {
-    const { machine } = this.#context.replicas.kv(group);
-    const [found] = machine.sizes({ from: key, to: `${key}\0` }, 1);
-    if (found === undefined) return null;
-    if (found[1] > bytesMax + typeBytesMax) return "large";
-    return await within(this.#context, this.#what, withoutConsistency(options), machine.read(key));
+    if (!isRetry && !learns(orderer, log.home)) return log;
+    return await isDeleted(this.#context, log, rest) ? await findAgain(this.#context, log, rest) : log;
   }
 
   /**
@@ -213,8 +232,11 @@ export class Transaction extends Steps {
     attempt: Attempt,
   ): Promise<Known | null> {
     const { options, isChecked } = attempt;
-    for (let isCurrent = false;; isCurrent = true) {
-      const entry = await this.#load(group, step.key, numberBytesMax, options);
+    const wanted = { group, key: step.key, bytesMax: numberBytesMax };
+    const isRemote = !learns(this.#context.orderer, group);
+    if (isRemote && !attempt.isRetry) return null;
+    for (let isCurrent = isRemote;; isCurrent = true) {
+      const entry = await (isCurrent ? loadAnywhere : load)(this.#context, wanted, this.#what, options);
       if (entry === null) return null;
       const text = entry === "large" ? null : numberText(entry.bytes);
       const value = text === null ? null : parseExact(text);
@@ -229,24 +251,26 @@ export class Transaction extends Steps {
         attempt.refusal ??= refusal;
         return null;
       }
-      await this.#catchUp(group, step.key, options);
     }
   }
 
   async #order(
     steps: readonly Step[],
     operations: readonly Operation[],
-    options: IdempotentOptions | undefined,
+    { options, mayRelay }: Attempt,
   ): Promise<TxnResult | null> {
     const context = this.#context;
     const groups = [...new Set(operations.map(({ group }) => group))].sort((a, b) => a - b);
-    checkColocated(context, groups, operations.some(({ kind }) => kind === "append"));
-    for (const group of groups) context.replicas.kv(group);
+    if (!mayRelay) checkColocated(context, groups, operations.some(({ kind }) => kind === "append"));
+    const isRelayed = mayRelay && !groups.every((group) => isLocal(context, group));
+    if (!isRelayed) { for (const group of groups) context.replicas.kv(group); }
     const command = {
       service: txnService,
       group: groups[0]!,
       groups,
       bytes: encodeTxn(operations),
+      partOf: (group: GroupId) => encodeTxn(operations.filter((one) => one.group === group)),
+      isRelayed,
       identity: encodeTxn(steps.map(asked)),
       what: this.#what,
       options,
@@ -268,14 +292,15 @@ export class Transaction extends Steps {
     }
     const isDone = first!.replayed === true;
     if (isDone || replies.some(({ result }) => result.kind === "moved")) {
-      const [left] = operations.flatMap((one) => {
-        const key = movedKey(context.replicas.kv(one.group).machine, one);
-        return key === null ? [] : [{ key, group: one.group }];
-      });
-      if (left !== undefined) {
+      const left = await firstMoved(context, operations, this.#what, options);
+      if (left !== null) {
         // The result for keys that have moved since is stored in their new group.
-        const rest = withoutConsistency(options);
-        await remapped(context, this.#partitions, { ...left, what: this.#what, options: rest, isDone });
+        await awaitMove(context, this.#partitions, {
+          ...left,
+          what: this.#what,
+          options: withoutConsistency(options),
+          isDone,
+        });
         return null;
       }
     }

@@ -80,7 +80,10 @@ export class VirtualCluster {
         cluster.#nodes.set(self, node);
         const after = (ms: number, callback: () => void): () => void =>
           clock.wakeAt(clock.now().mono + ms, callback);
-        cluster.#services.set(self, createServices(node.orderer, { after, encodeCbor, decodeCbor, limits }));
+        cluster.#services.set(
+          self,
+          createServices(node.orderer, { after, encodeCbor, decodeCbor, limits, peers: node.peers }),
+        );
       }))
     );
     return cluster;

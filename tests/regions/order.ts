@@ -6,10 +6,10 @@
 import { type Entry, packCommands } from "../../core/entry.ts";
 import { CarillonError } from "../../core/errors.ts";
 import { type GroupId, type NodeId, type Origin, origin } from "../../core/ids.ts";
-import { isMissed, packMultiGroup } from "../../core/multi_group.ts";
+import { isMissed, packMultiGroup, packRelayed } from "../../core/multi_group.ts";
 import { commandPosition, comparePositions, type Position, start } from "../../core/position.ts";
 import type { Topology } from "../../core/topology.ts";
-import type { Orderer, SubscribeOptions, Subscription } from "../../services/replica/orderer.ts";
+import type { Orderer, Relaying, SubscribeOptions, Subscription } from "../../services/replica/orderer.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Loop } from "../world/loop.ts";
 
@@ -21,6 +21,11 @@ export class Regions {
   readonly logs = new Map<GroupId, GroupLog>();
   readonly orderers = new Map<NodeId, ModelOrderer>();
   misses = 0;
+  /** The number of batches that one node has proposed for another. */
+  relayed = 0;
+  /** The share of notes that are lost, and of those that arrive twice. */
+  noteLoss = 0.1;
+  noteDuplication = 0;
   readonly loop: Loop;
   readonly prng: Prng;
   readonly topology: Topology;
@@ -40,6 +45,11 @@ export class Regions {
       this.#distances.set(pair, a === b ? 0.5 : this.prng.range(0.5, this.#farthestMs));
     }
     return this.#distances.get(pair)!;
+  }
+
+  /** A node is cut off while the group that it coordinates is down. */
+  isCutOff(node: NodeId): boolean {
+    return (this.logs.get(node)?.downSince ?? null) !== null;
   }
 
   travel(from: number, to: number, arrive: () => void): void {
@@ -91,13 +101,14 @@ class GroupLog {
   }
 
   /** Returns the entry's timestamp. */
-  append(from: Origin, bytes: Uint8Array, proposedStamp: number | null = null): number {
-    const stamp = this.#floor = Math.max(this.#floor + 1, proposedStamp ?? this.clock);
+  append(from: Origin, bytes: Uint8Array, proposedStamp: number | null = null, count = 1): number {
+    const stamp = Math.max(this.#floor + 1, proposedStamp ?? this.clock);
+    this.#floor = stamp + count - 1;
     const instance = this.entries.length + 1;
     const batch = {
       origin: from,
       sequence: instance,
-      count: 1,
+      count,
       bytes,
       ...proposedStamp !== null && { isMultiGroup: true as const },
     };
@@ -105,9 +116,9 @@ class GroupLog {
       instance,
       ballot: 1,
       stamp,
-      count: 1,
+      count,
       slotBase: 0,
-      slots: 1,
+      slots: count,
       kind: "batch",
       batches: [batch],
     });
@@ -144,6 +155,7 @@ export class ModelOrderer implements Orderer {
   readonly #readings = new Set<Reading>();
   readonly #listeners: ((from: NodeId, bytes: Uint8Array) => void)[] = [];
   #newest = 0;
+  #observed = 0;
   /** How much later than expected its commands reach a group. */
   #delayMicros = 0;
 
@@ -160,7 +172,14 @@ export class ModelOrderer implements Orderer {
     this.#regions.travel(this.self, group, () => log.whenUp(() => log.append(this.origin, bytes)));
   }
 
-  multicast(groups: readonly GroupId[], payload: Uint8Array, refused: (error: CarillonError) => void): void {
+  multicast(
+    groups: readonly GroupId[],
+    payload: Uint8Array,
+    refused: (error: CarillonError) => void,
+    withinMs?: number,
+    isVoted?: boolean,
+    payloads?: ReadonlyMap<GroupId, Uint8Array>,
+  ): void {
     if (this.#refuses(groups, refused)) return;
     const regions = this.#regions;
     const own = (regions.logs.get(this.self) ?? regions.logs.get(1)!).clock;
@@ -170,17 +189,17 @@ export class ModelOrderer implements Orderer {
     const grain = regions.prng.pick([1, 1, 50_000]);
     const at = this.#newest = Math.max(this.#newest + 1, Math.ceil(ahead / grain) * grain);
     const parts = groups.toSorted((a, b) => a - b).map((group) => ({ group, sequence: 1 }));
-    const bytes = packMultiGroup({ at, parts, isVoted: true }, [payload]);
     const delayMicros = this.#delayMicros;
     let isMissed = false;
     for (const group of groups) {
       const log = regions.logs.get(group)!;
+      const bytes = packMultiGroup({ at, parts, isVoted: true }, [payloads?.get(group) ?? payload]);
       const logged = (lateMicros: number): void => {
         if (lateMicros === 0 || isMissed || !this.isAlive) return;
         isMissed = true;
         regions.misses++;
         this.#delayMicros = Math.min(Math.max(this.#delayMicros, delayMicros + 1.2 * lateMicros), 500_000);
-        this.multicast(groups, payload, refused);
+        this.multicast(groups, payload, refused, withinMs, isVoted, payloads);
       };
       regions.travel(this.self, group, () => {
         // The proposer may die between two of its messages.
@@ -193,6 +212,35 @@ export class ModelOrderer implements Orderer {
     }
     this.#delayMicros *= 0.99;
   }
+
+  readonly relaying: Relaying = {
+    propose: (part, refused) => {
+      const { group, at, payloads } = part;
+      if (this.#refuses([group], refused)) return;
+      const regions = this.#regions;
+      const [log, bytes] = [regions.logs.get(group)!, packRelayed(part, 1)];
+      if (part.origin !== this.origin) regions.relayed++;
+      regions.travel(this.self, group, () => {
+        if (!this.isAlive && regions.prng.chance(0.5)) return;
+        log.at(at, () => {
+          if (log.append(this.origin, bytes, at, payloads.length) !== at) regions.misses++;
+        });
+      });
+    },
+    timing: (group) => {
+      const { isHeadless, clock } = this.#regions.logs.get(group)!;
+      const earliest = clock + Math.ceil(1_100 * this.#regions.distanceMs(this.self, group));
+      return isHeadless ? null : { coordinator: group, earliest };
+    },
+    clock: () => {
+      const { logs, loop } = this.#regions;
+      return {
+        mono: loop.queue.now,
+        stamp: Math.max(this.#observed, (logs.get(this.self) ?? logs.get(1)!).clock),
+      };
+    },
+    observe: (stamp) => void (this.#observed = Math.max(this.#observed, stamp)),
+  };
 
   #refuses(groups: readonly GroupId[], refused: (error: CarillonError) => void): boolean {
     const down = groups.find((group) => this.#regions.logs.get(group)!.isHeadless);
@@ -237,7 +285,8 @@ export class ModelOrderer implements Orderer {
         this.pump();
       });
     };
-    const ask = (): void => log.at(atLeast?.major ?? 0, answer);
+    // A batch that waits for this very timestamp goes first.
+    const ask = (): void => log.at(atLeast === undefined ? 0 : atLeast.major + 1, answer);
     if (groups.length > 0) this.#regions.travel(this.self, reading.group, ask);
     else ask();
     return () => void (isWanted = false);
@@ -258,11 +307,13 @@ export class ModelOrderer implements Orderer {
         reading.next < (this.#learned.get(group) ?? 0) && reading.demand > 0 && this.#readings.has(reading)
       ) {
         const entry = entries[reading.next++]!;
-        const position = commandPosition(this.topology.order, group, entry, 0);
-        if (isMissed(entry, null) || comparePositions(position, reading.delivered) <= 0) continue;
-        reading.delivered = position;
-        reading.demand--;
-        options.onDelivery({ subscription: 0, group, entry, from: 0, to: 1, repeated: null });
+        for (let from = 0; from < entry.count && !isMissed(entry, null); from++) {
+          const position = commandPosition(this.topology.order, group, entry, from);
+          if (comparePositions(position, reading.delivered) <= 0) continue;
+          reading.delivered = position;
+          reading.demand--;
+          options.onDelivery({ subscription: 0, group, entry, from, to: from + 1, repeated: null });
+        }
       }
       for (const request of reading.waiting) {
         if (request.upTo > reading.next || !this.#readings.has(reading)) continue;
@@ -284,13 +335,22 @@ export class ModelOrderer implements Orderer {
 
   tell(nodes: readonly NodeId[], bytes: Uint8Array): void {
     const regions = this.#regions;
-    const isCutOff = (node: NodeId): boolean => (regions.logs.get(node)?.downSince ?? null) !== null;
     for (const node of nodes) {
-      if (!this.isAlive || isCutOff(node) || isCutOff(this.self) || regions.prng.chance(0.1)) continue;
-      regions.travel(this.self, node, () => {
+      if (
+        !this.isAlive || regions.isCutOff(node) || regions.isCutOff(this.self) ||
+        regions.prng.chance(regions.noteLoss)
+      ) continue;
+      const arrive = (): void => {
         const receiver = regions.orderers.get(node)!;
         if (receiver.isAlive) { for (const listener of receiver.#listeners) listener(this.self, bytes); }
-      });
+      };
+      regions.travel(this.self, node, arrive);
+      if (regions.noteDuplication > 0 && regions.prng.chance(regions.noteDuplication)) {
+        regions.loop.queue.after(
+          regions.prng.pick([1, 100, 1_000]),
+          () => regions.travel(this.self, node, arrive),
+        );
+      }
     }
   }
 

@@ -1,12 +1,12 @@
 /**
  * Runs one seed of the multi-region simulator: the real services of several nodes on the model in order.ts, with
  * clients whose calls span groups. Regions fail, and nodes restart, lag and install each other's checkpoints. In
- * addition to the checks in history.ts, replicas must agree, watches and subscribers must see the serial order, and a
- * regional outage must not affect other regions.
+ * addition to the checks in history.ts, replicas must agree, watches and subscribers must see the serial order, a
+ * regional outage must not affect other regions, and no group's log may hold the data of another.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { comparePositions, formatPosition, parsePosition } from "../../core/position.ts";
-import { parseTopology } from "../../core/topology.ts";
+import { groupById } from "../../core/topology.ts";
 import { decodeCbor, encodeCbor } from "../../edge/codec/cbor.ts";
 import type { Txn } from "../../services/api.ts";
 import type { Replica } from "../../services/replica/replica.ts";
@@ -15,6 +15,9 @@ import { demand, Violation } from "../sim/oracle/violation.ts";
 import { Prng } from "../sim/prng.ts";
 import { Loop } from "../world/loop.ts";
 import { type Call, type Change, checkHistory, type Serial } from "./history.ts";
+import { type Layout, layoutApart, layoutTogether } from "./layout.ts";
+import { ModelTransport } from "./transport.ts";
+import { checkResidency } from "./residency.ts";
 import { ModelOrderer, Regions } from "./order.ts";
 import { type Environment, logOf, User } from "./users.ts";
 
@@ -24,8 +27,12 @@ export interface Outcome {
   readonly counts: Readonly<Record<string, number>>;
 }
 
-export async function runSeed(seed: number): Promise<Outcome> {
-  const run = new Run(seed);
+/** `isApart`: no node has all groups. By default that holds for two of five seeds, from 1 000 on. */
+export async function runSeed(
+  seed: number,
+  isApart: boolean = seed >= 1_000 && seed % 5 < 2,
+): Promise<Outcome> {
+  const run = new Run(seed, isApart);
   try {
     await run.run();
     return { seed, failure: null, counts: run.counts };
@@ -59,6 +66,7 @@ class Run implements Environment {
     calls: 0,
     applied: 0,
     misses: 0,
+    relayed: 0,
     outages: 0,
     probes: 0,
     blocked: 0,
@@ -70,9 +78,10 @@ class Run implements Environment {
   readonly #groups: readonly number[];
   readonly #regions: Regions;
   readonly #nodes = new Map<number, Node>();
-  /** A node that replicates all groups and never fails. */
-  readonly #witness: number;
+  readonly #layout: Layout;
   readonly #watches: Watched[] = [];
+  /** The watches that together see every change. */
+  #fullWatches: readonly Watched[] = [];
   readonly #heard = new Map<number, { readonly text: string; readonly position: string }[]>();
   readonly #commitsKept: number;
   readonly #digests = new Map<string, string>();
@@ -80,33 +89,36 @@ class Run implements Environment {
   readonly #wereLost = new Set<string>();
   #incarnations = 0;
 
-  constructor(seed: number) {
+  constructor(seed: number, isApart: boolean) {
     const prng = this.#prng = new Prng(seed).split("regions");
     const groups = this.#groups = Array.from({ length: prng.pick([2, 3, 3, 4]) }, (_, index) => index + 1);
-    this.#witness = groups.length + 1;
-    const names = [...groups, this.#witness].map((id) => `n${id}`);
-    const sparse = prng.chance(0.4);
-    const topology = parseTopology({
-      nodes: names.map((name) => ({ name })),
-      groups: groups.map((id) => ({
-        name: `g${id}`,
-        keys: [{ from: id === 1 ? "" : `${id}/`, ...id < groups.length && { to: `${id + 1}/` } }],
-        acceptors: [`n${id}`],
-        // Every node replicates the first group, which holds the log catalog.
-        learners: names.filter((_, index) =>
-          !sparse || id === 1 || [id, this.#witness].includes(index + 1) || prng.chance(0.5)
-        ),
-      })),
-    });
-    this.#regions = new Regions(this.loop, prng.split("order"), topology);
+    this.#layout = isApart ? layoutApart(prng, groups) : layoutTogether(prng, groups);
+    this.#regions = new Regions(this.loop, prng.split("order"), this.#layout.topology);
+    if (isApart) {
+      this.#regions.noteLoss = prng.pick([0, 0.02, 0.1]);
+      this.#regions.noteDuplication = prng.pick([0, 0.1]);
+    }
     this.#commitsKept = prng.pick([1, 1, 8]);
   }
 
   nodesWith(groups: readonly number[]): readonly number[] {
     const { topology } = this.#regions;
     return [...this.#nodes.keys()].filter((node) =>
-      groups.every((id) => topology.groups[id - 1]!.learners.includes(node))
+      groups.every((id) => groupById(topology, id).learners.includes(node))
     );
+  }
+
+  entryNodes(groups: readonly number[], isRelayable: boolean): readonly number[] {
+    if (!this.#layout.isApart) return this.nodesWith(groups);
+    return this.nodesWith(isRelayable ? [] : groups.slice(0, 1));
+  }
+
+  #witnessOf(group: number): Services {
+    return this.#nodes.get(this.#layout.witnessOf(group))!.services;
+  }
+
+  #isWitness(node: number): boolean {
+    return !this.#groups.includes(node);
   }
 
   at<T>(node: number, call: (services: Services) => Promise<T>): Promise<T> {
@@ -128,13 +140,22 @@ class Run implements Environment {
 
   async #play(): Promise<void> {
     const [prng, { loop }] = [this.#prng, this];
-    for (const node of [...this.#groups, this.#witness]) this.#start(node);
-    const witness = this.#nodes.get(this.#witness)!.services;
+    for (const { id } of this.#layout.topology.nodes) this.#start(id);
     for (const name of ["l", "probe"]) {
-      await Promise.all(this.#groups.map((id) => witness.log(`${name}${id}`).create({ group: `g${id}` })));
+      await Promise.all(
+        this.#groups.map((id) => this.#witnessOf(id).log(`${name}${id}`).create({ group: `g${id}` })),
+      );
     }
-    this.#watch(this.#witness, "", formatPosition({ major: 0, group: 0, minor: 0 }));
-    for (const group of this.#groups) this.#background(this.#listen(witness, group));
+    const { isApart, witnessOf } = this.#layout;
+    for (const group of isApart ? this.#groups : [1]) {
+      this.#watch(
+        witnessOf(group),
+        isApart ? `${group}/` : "",
+        formatPosition({ major: 0, group: 0, minor: 0 }),
+      );
+    }
+    this.#fullWatches = [...this.#watches];
+    for (const group of this.#groups) this.#background(this.#listen(this.#witnessOf(group), group));
     await loop.sleep(200);
     const thinkMs = prng.pick([5, 40, 150]) + this.#regions.distanceMs(1, 2);
     const users = Array.from(
@@ -148,7 +169,7 @@ class Run implements Environment {
     await Promise.all(users);
     // Wait until abandoned calls have been ordered and executed by every replica.
     for (let quiet = 0; quiet < 3; quiet = this.#parked().length === 0 ? quiet + 1 : 0) await loop.sleep(400);
-    await this.#check(witness);
+    await this.#check();
   }
 
   #start(node: number): void {
@@ -161,8 +182,9 @@ class Run implements Environment {
       },
       encodeCbor,
       decodeCbor,
+      ...this.#layout.isApart && { peers: new ModelTransport(this.#regions, orderer) },
       limits: {
-        historyBytes: node === this.#witness ? 64_000 : this.#prng.pick([1_500, 64_000]),
+        historyBytes: this.#isWitness(node) ? 64_000 : this.#prng.pick([1_500, 64_000]),
         commitsKept: this.#commitsKept,
       },
     });
@@ -232,9 +254,14 @@ class Run implements Environment {
     this.counts.outages++;
     const healthy = this.#groups.filter((group) => group !== lost);
     const own = healthy.map((group) => `${group}/probe`);
-    const probe = async (what: string, call: (services: Services) => Promise<unknown>): Promise<void> => {
+    const probe = async (
+      what: string,
+      group: number | null,
+      call: (services: Services) => Promise<unknown>,
+    ): Promise<void> => {
+      const node = group === null ? this.#groups.length + 1 : this.#layout.witnessOf(group);
       const began = loop.queue.now;
-      const error = await this.at(this.#witness, call).then(() => null, (error: CarillonError) => error);
+      const error = await this.at(node, call).then(() => null, (error: CarillonError) => error);
       const isBlocked = what === "a shared key" && error?.code === "no-quorum" && error.outcome === "none" &&
         (error.facts["groups"] as string[]).every((name) => this.#wereLost.has(name));
       demand(
@@ -244,23 +271,28 @@ class Run implements Environment {
       );
       this.counts[isBlocked ? "blocked" : "probes"]++;
     };
+    // A relayed transaction that loses several notes would take too long for another reason.
+    const { noteLoss } = this.#regions;
+    if (this.#layout.isApart) this.#regions.noteLoss = 0;
     await loop.sleep(this.#prng.pick([100, 1_000]));
     const timeoutMs = 2_000;
     await Promise.all([
       probe(
         "a transaction",
+        null,
         (services) =>
           own.reduce<Txn>((txn, key) => txn.sum(key), services.txn() as Txn).commit({ timeoutMs }),
       ),
       ...healthy.flatMap((group) => [
-        probe("a put", ({ kv }) => kv.put(`${group}/probe2`, "x", { timeoutMs })),
-        probe("a get", ({ kv }) => kv.get(`${group}/probe2`, { timeoutMs })),
-        probe("an append", (services) => services.log(`probe${group}`).append("x", { timeoutMs })),
+        probe("a put", group, ({ kv }) => kv.put(`${group}/probe2`, "x", { timeoutMs })),
+        probe("a get", group, ({ kv }) => kv.get(`${group}/probe2`, { timeoutMs })),
+        probe("an append", group, (services) => services.log(`probe${group}`).append("x", { timeoutMs })),
         ...this.#prng.chance(0.3)
-          ? [probe("a shared key", ({ kv }) => kv.get(`${group}/r0`, { timeoutMs }))]
+          ? [probe("a shared key", group, ({ kv }) => kv.get(`${group}/r0`, { timeoutMs }))]
           : [],
       ]),
     ]);
+    this.#regions.noteLoss = noteLoss;
     log.comeBack();
   }
 
@@ -285,7 +317,7 @@ class Run implements Environment {
             });}
         }
       })().catch((error: CarillonError) => {
-        if (error.code !== "compacted" || node === this.#witness) throw error;
+        if (error.code !== "compacted" || this.#isWitness(node)) throw error;
       }),
     );
   }
@@ -327,11 +359,12 @@ class Run implements Environment {
     }
   }
 
-  async #check(witness: Services): Promise<void> {
+  async #check(): Promise<void> {
     this.#compare();
+    checkResidency(this.#regions, this.#groups);
     const lists = new Map<string, readonly { readonly text: string; readonly position: string }[]>();
     for (const group of this.#groups) {
-      const { records } = await witness.log(logOf(group)).read({ from: 0, limit: 1_000 });
+      const { records } = await this.#witnessOf(group).log(logOf(group)).read({ from: 0, limit: 1_000 });
       lists.set(
         `log ${logOf(group)}`,
         records.map((record) => ({ text: record.text(), position: record.position })),
@@ -339,7 +372,7 @@ class Run implements Environment {
       lists.set(`messages g${group}`, this.#heard.get(group)!);
     }
     const isShared = ({ key }: { key: string | null }): boolean => !key!.includes("probe");
-    const changes = this.#watches[0]!.changes.filter(isShared);
+    const changes = this.#fullWatches.flatMap(({ changes }) => changes).filter(isShared);
     const found = new Map([...lists.values()].flat().map(({ text, position }) => [text, position]));
     for (const { value, position } of changes) if (value !== null) found.set(value, position);
     for (const call of this.calls) call.position ??= found.get(call.id) ?? null;
@@ -352,7 +385,10 @@ class Run implements Environment {
         () => `${what}: ${JSON.stringify(real)}; serial execution gives ${JSON.stringify(expected)}`,
       );
     for (const [name, list] of lists) same(name, list.map(({ text }) => text), serial.lists.get(name) ?? []);
-    const entries = (await witness.kv.scan({ limit: 1_000 })).entries.filter(isShared);
+    const pages = await Promise.all(
+      this.#groups.map((group) => this.#witnessOf(group).kv.scan({ prefix: `${group}/`, limit: 1_000 })),
+    );
+    const entries = pages.flatMap(({ entries }) => entries).filter(isShared);
     same(
       "the entries",
       entries.map((entry) => [entry.key, { value: entry.text(), version: entry.version }]),
@@ -366,6 +402,7 @@ class Run implements Environment {
       calls: this.calls.length,
       applied: this.calls.filter(({ outcome }) => outcome === "applied").length,
       misses: this.#regions.misses,
+      relayed: this.#regions.relayed,
       watched: this.#watches.reduce((sum, { changes }) => sum + changes.length, 0),
     });
   }

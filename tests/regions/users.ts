@@ -20,6 +20,8 @@ interface Plan {
   readonly isRead?: true;
   /** The read need not see writes that completed before it was called. */
   readonly isPast?: true;
+  /** It needs no replica on its node. */
+  readonly isRelayable?: true;
   /** May take an idempotency key. */
   readonly repeats?: true;
   run(services: Services, options: CallOptions): Promise<Told>;
@@ -29,8 +31,8 @@ export interface Environment {
   readonly loop: Loop;
   readonly calls: Call[];
   readonly isClosing: boolean;
-  /** Nodes that have replicas of all these groups. */
-  nodesWith(groups: readonly number[]): readonly number[];
+  /** Nodes that take a call for these groups. One that cannot be relayed uses only the first. */
+  entryNodes(groups: readonly number[], isRelayable: boolean): readonly number[];
   /** Rejects with outcome `unknown` if the node crashes during the call. */
   at<T>(node: number, call: (services: Services) => Promise<T>): Promise<T>;
 }
@@ -84,7 +86,7 @@ export class User {
       try {
         const options = { timeoutMs: prng.pick([60, 1_000, 1_000]), ...once };
         const told = await world.at(
-          prng.pick(world.nodesWith(groups)),
+          prng.pick(world.entryNodes(groups, plan.isRelayable === true)),
           (services) => plan.run(services, options),
         );
         const outcome = told.ok === false ? "refused" : "applied";
@@ -103,7 +105,11 @@ export class User {
         if (outcome === "refused" || prng.chance(0.8)) return;
       } catch (error) {
         if (!(error instanceof CarillonError)) throw error;
-        if (!["timeout", "no-quorum", "closed", "in-progress", "behind", "compacted"].includes(error.code)) {
+        if (
+          !["timeout", "no-quorum", "closed", "in-progress", "behind", "compacted", "unreachable"].includes(
+            error.code,
+          )
+        ) {
           throw error;
         }
         if (error.outcome !== "none" && call.position === null) call.outcome = "unknown";
@@ -131,6 +137,7 @@ export class User {
     steps.push({ kind: "put", name: markOf(groups[0]!, id), value: id });
     return {
       steps,
+      isRelayable: true,
       ...!steps.some(({ kind }) => kind === "get") && { repeats: true },
       run: async (services, options) => {
         const result = await steps.reduce(withStep, services.txn() as Txn).commit(options);
@@ -151,6 +158,7 @@ export class User {
   #append(id: string, groups: readonly number[]): Plan {
     return {
       steps: groups.map((group) => ({ kind: "append", name: `log ${logOf(group)}`, value: id })),
+      isRelayable: true,
       repeats: true,
       run: async (services, options) => {
         const parts = await services.append(groups.map(logOf), [id], options);
@@ -162,6 +170,7 @@ export class User {
   #message(id: string, groups: readonly number[]): Plan {
     return {
       steps: groups.map((group) => ({ kind: "append", name: `messages g${group}`, value: id })),
+      isRelayable: true,
       repeats: true,
       run: async (services, options) => {
         const { position } = await services.multicast(groups.map((group) => `g${group}`), id, options);

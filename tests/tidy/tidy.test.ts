@@ -39,6 +39,7 @@ describe("tidy", () => {
         "core/snapshot_metadata.ts",
         "core/ids.ts",
         "core/message.ts",
+        "core/multi_group.ts",
         "core/position.ts",
         "core/topology.ts",
       ]);

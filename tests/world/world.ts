@@ -311,8 +311,8 @@ export class World {
     const { unvoted = 0 } = this.plan;
     if (unvoted > 0) {
       const multicast = node.orderer.multicast.bind(node.orderer);
-      node.orderer.multicast = (groups, payload, refused, withinMs, isVoted) =>
-        multicast(groups, payload, refused, withinMs, isVoted && !incarnation.prng.chance(unvoted));
+      node.orderer.multicast = (groups, payload, refused, withinMs, isVoted, parts) =>
+        multicast(groups, payload, refused, withinMs, isVoted && !incarnation.prng.chance(unvoted), parts);
     }
     const services = createServices(node.orderer, {
       after,

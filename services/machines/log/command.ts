@@ -9,7 +9,8 @@
  *   logs:         count u8 · each: home group u16 · name length u8 · name
  *   records:      count u16 · each: payload length u32 · type · payload
  *
- * An append to several logs is one command; the replicas of each home group apply their part. `begin` moves the start
+ * An append to several logs is one command; the replicas of each home group apply their part. If the groups vote,
+ * each gets the other groups' logs with home 0 and no name. `begin` moves the start
  * of an empty log to a later offset. Nodes at command level 0 ignore it, so it requires a cluster without them.
  */
 import type { GroupId } from "../../../core/ids.ts";
@@ -99,6 +100,15 @@ export function encodeAppend(
     writer.bytes(bytes);
   }
   return writer.out;
+}
+
+/** One group's part of a multi-group append. Each log keeps its index. */
+export function encodeAppendPart(
+  logs: readonly Homed[],
+  records: readonly Content[],
+  group: GroupId,
+): Uint8Array {
+  return encodeAppend(logs.map((log) => log.home === group ? log : { name: "", home: 0 }), records, null);
 }
 
 export function encodeTrim(log: Homed, offset: number): Uint8Array {

@@ -80,7 +80,8 @@ export class LogMachine implements Machine {
     for (let left = reader.u8(); left > 0 && reader.ok; left--) {
       const home = reader.u16();
       const name = reader.binary(reader.u8());
-      if (!isStoredName(name) || names.includes(name)) reader.fail();
+      const isElsewhere = home === 0 && name === "";
+      if (!isElsewhere && (!isStoredName(name) || names.includes(name))) reader.fail();
       names.push(name);
       if (home === this.#home) mine.push(name);
     }

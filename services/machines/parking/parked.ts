@@ -33,6 +33,8 @@ export interface Taken extends CommandId {
   readonly voters: readonly GroupId[];
   /** Other groups apply it without a vote, so this group must not reject it. */
   readonly isShared: boolean;
+  /** Its origin may have no replica of this group, so every replica computes the results: see services/relay. */
+  readonly isRelayed: boolean;
   /** The decision in this group's log, for a command with voters. */
   outcome: Outcome;
 }

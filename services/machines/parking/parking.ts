@@ -57,8 +57,8 @@ export interface ParkingHost {
 
 /** Notifications for other parts of the node. */
 export interface ParkingEvents {
-  /** This group has voted on a command that this node proposed. */
-  onVote(request: number, vote: GroupVote): void;
+  /** This group has voted on a command that is this node's own, or relayed. */
+  onVote(command: Voted & Pick<Parked, "request" | "isRelayed">, vote: GroupVote): void;
   /** The vote, decision or state of a command with voters has changed. */
   changed(command: Voted): void;
 }
@@ -334,13 +334,13 @@ export class Parking implements Machine {
     }
     machine.abort?.(position);
     this.events.changed(command);
-    if (!this.#host.isOurs(command.origin)) return;
+    if (!this.#wantsVote(command)) return;
     const reply = {
       position: first.position,
       result: replayResult(known, machine.outcomes!),
       replayed: true,
     } as const;
-    this.events.onVote(command.request, { group: this.#host.home, position, isYes: false, reply });
+    this.events.onVote(command, { group: this.#host.home, position, isYes: false, reply });
   }
 
   /** Rejects a command without parking it or using its idempotency key. */
@@ -350,14 +350,14 @@ export class Parking implements Machine {
       this.#host.machines[service]!.abort?.(position);
       this.events.changed(command);
     } else this.#host.machines[service]!.passOver?.(position);
-    if (!this.#host.isOurs(origin)) return true;
-    if (voters.length === 0) this.#host.answer(request, error);
-    else this.events.onVote(request, { group: this.#host.home, position, isYes: false, error });
+    if (this.#wantsVote(command)) {
+      this.events.onVote(command, { group: this.#host.home, position, isYes: false, error });
+    } else if (this.#host.isOurs(origin)) this.#host.answer(request, error);
     return true;
   }
 
-  #wantsVote({ voters, origin }: Parked): boolean {
-    return voters.length > 0 && this.#host.isOurs(origin);
+  #wantsVote({ voters, origin, isRelayed }: Parked): boolean {
+    return isRelayed || voters.length > 0 && this.#host.isOurs(origin);
   }
 
   #evaluate(parked: Parked, draft: Draft | null, loadsValues: boolean): Vote | null {
@@ -370,11 +370,11 @@ export class Parking implements Machine {
   }
 
   #voted(parked: Parked): void {
-    const { position, request, vote } = parked;
+    const { position, vote } = parked;
     this.events.changed(parked);
     if (!this.#wantsVote(parked)) return;
     const { isYes, result, reads } = vote!;
-    this.events.onVote(request, {
+    this.events.onVote(parked, {
       group: this.#host.home,
       position,
       isYes,

@@ -2,7 +2,7 @@
  * Parked commands and remembered commits in a checkpoint.
  *
  *   item:     size of the rest u32 · kind u8 · …; ends with a size of 0
- *   parked:   1 · id · shared u8 · outcome u8 · voters u16 · each u16 · the command
+ *   parked:   1 · id · 1 shared, 2 relayed, else 0 u8 · outcome u8 · voters u16 · each u16 · the command
  *   commit:   2 · id · service u8 · other groups u16 · each u16
  *   progress: 3 · as in command.ts
  *   abort:    4 · as a commit
@@ -21,9 +21,11 @@ type Item = readonly [size: number, write: (writer: Writer) => void];
 
 export function parkingItems(parked: Iterable<Taken>, commits: Commits): Items {
   const items: Item[] = [];
-  for (const { position, origin, isShared, outcome, voters, bytes } of parked) {
+  for (const { position, origin, isShared, isRelayed, outcome, voters, bytes } of parked) {
     items.push([5 + idBytes + 2 * voters.length + bytes.byteLength, (writer) => {
-      writeId(writer.u8(1), { position, origin }).u8(isShared ? 1 : 0).u8(outcomes.indexOf(outcome));
+      writeId(writer.u8(1), { position, origin }).u8(isShared ? 1 : isRelayed ? 2 : 0).u8(
+        outcomes.indexOf(outcome),
+      );
       writeGroups(writer, voters).bytes(bytes);
     }]);
   }
@@ -63,16 +65,23 @@ export function parkingLoader(
   const reader = new Reader();
   const groups = (): GroupId[] => readList(reader, reader.u16(), () => reader.u16());
   const takeParked = (): boolean => {
-    const [id, isShared, outcome, voters] = [
+    const [id, mode, outcome, voters] = [
       readId(reader),
-      reader.u8() === 1,
+      reader.u8(),
       outcomes[reader.u8()],
       groups(),
     ];
     const isNext = comparePositions(id.position, parked.at(-1)?.position ?? start) >= 0 &&
       comparePositions(id.position, position) <= 0;
     if (!isNext || outcome === undefined || reader.left < headerBytes) return false;
-    parked.push({ ...id, isShared, outcome, voters, bytes: reader.slice(reader.left) });
+    parked.push({
+      ...id,
+      isShared: mode === 1,
+      isRelayed: mode === 2,
+      outcome,
+      voters,
+      bytes: reader.slice(reader.left),
+    });
     return true;
   };
   return {

@@ -70,9 +70,9 @@ test.each([true, false])(
       expect(await retry().commit({ idempotencyKey: "fails" })).toEqual({ ...all[1]!, replayed: true });
       await caughtUp(nodes);
 
-      // It has no part of its own in them.
-      const refused = c.txn().put("anna", "no").put("zoe", "no").commit();
-      await expect(refused).rejects.toMatchObject({ code: "unreachable", facts: { nodes: ["n1", "n2"] } });
+      // Its own transactions are relayed.
+      const own = await c.txn().put("anna", "own").put("zoe", "own").commit();
+      expect((await a.kv.get("zoe"))!.version).toBe(own.position);
     });
   },
   60_000,

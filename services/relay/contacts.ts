@@ -1,0 +1,210 @@
+/**
+ * What an entry node knows of the groups that it has recently relayed commands to: their delegate, and which timestamp
+ * a part needs. It probes these groups, and sends a command only while all of its groups respond. Otherwise the
+ * reachable groups would park it, and block its keys for the whole outage.
+ */
+import { CarillonError } from "../../core/errors.ts";
+import {
+  type GroupId,
+  type Micros,
+  type Millis,
+  type NodeId,
+  type Origin,
+  originNode,
+  type Stamp,
+} from "../../core/ids.ts";
+import { groupById, groupName, hasGroup } from "../../core/topology.ts";
+import type { Orderer, Relaying } from "../replica/orderer.ts";
+import { anyIncarnation, type Courier } from "./courier.ts";
+import type { GroupState, Response } from "./notes.ts";
+
+export const probeMs: Millis = 250;
+/** Probing stops this long after the last command. The next one then takes an extra round trip. */
+const idleMs: Millis = 30_000;
+/** Without a delegate for this long, the group counts as unavailable. */
+const outageMs: Millis = 1_750;
+/** A longer round trip was a stall, and does not extend the time for which a response is trusted. */
+const rttMsMax: Millis = 1_000;
+const marginMin: Micros = 500;
+const marginMax: Micros = 50_000;
+
+export interface ContactsOptions {
+  readonly orderer: Orderer;
+  readonly relaying: Relaying;
+  readonly courier: Courier;
+  readonly after: (ms: number, callback: () => void) => () => void;
+  readonly localState: (group: GroupId) => GroupState;
+}
+
+export interface Contact {
+  /** Null while no replica is known to be able to propose. */
+  delegate: Origin | null;
+  coordinator: NodeId;
+  /** When the request was sent that the delegate has answered last. */
+  sentMs: Millis;
+  rttMs: Millis;
+  /** The earliest timestamp that the group could keep when that request arrived. */
+  earliest: Stamp;
+  /** Added to the estimate, for jitter. It grows with misses. */
+  margin: Micros;
+  missing: readonly NodeId[];
+  /** These two are sums of probe intervals, so that a stall of this node does not count. */
+  idleMs: Millis;
+  silentMs: Millis;
+  /** All replicas have been probed since the last interval began. */
+  isSearching: boolean;
+}
+
+export class Contacts {
+  readonly #options: ContactsOptions;
+  readonly #contacts = new Map<GroupId, Contact>();
+  #cancel: (() => void) | null = null;
+
+  constructor(options: ContactsOptions) {
+    this.#options = options;
+  }
+
+  close(): void {
+    this.#cancel?.();
+  }
+
+  /** The group's contact, if a part can be sent now. Otherwise looks for a delegate, and returns null. */
+  usable(group: GroupId): Contact | null {
+    const contact = this.of(group);
+    if (this.#useLocal(group, contact) || this.#isFresh(contact)) return contact;
+    this.#search(group, contact);
+    return null;
+  }
+
+  /** Keeps the group probed. */
+  of(group: GroupId): Contact {
+    let contact = this.#contacts.get(group);
+    if (contact === undefined) {
+      contact = {
+        delegate: null,
+        coordinator: 0,
+        sentMs: -Infinity,
+        rttMs: 0,
+        earliest: 0,
+        margin: 0,
+        missing: [],
+        idleMs: 0,
+        silentMs: 0,
+        isSearching: false,
+      };
+      this.#contacts.set(group, contact);
+      this.#cancel ??= this.#options.after(probeMs, this.#probe);
+    }
+    contact.idleMs = 0;
+    return contact;
+  }
+
+  /** The group's replicas, in the order in which to query them: the delegate, then the acceptors. */
+  replicasOf(group: GroupId): readonly NodeId[] {
+    const { topology } = this.#options.orderer;
+    if (!hasGroup(topology, group)) return [];
+    const { learners, acceptors } = groupById(topology, group);
+    const delegate = originNode(this.#contacts.get(group)?.delegate ?? 0);
+    const rank = (node: NodeId): number => node === delegate ? 0 : acceptors.includes(node) ? 1 : 2;
+    return learners.toSorted((a, b) => rank(a) - rank(b));
+  }
+
+  /** `no-quorum` if the group has had no delegate for too long; otherwise null. */
+  outage(group: GroupId, what: () => string): CarillonError | null {
+    const { silentMs, missing } = this.of(group);
+    if (silentMs < outageMs) return null;
+    const { topology } = this.#options.orderer;
+    const lost = missing.length > 0 ? missing : this.replicasOf(group);
+    const nodes = topology.nodes.filter(({ id }) => lost.includes(id)).map(({ name }) => name);
+    const name = groupName(topology, group);
+    const why = missing.length > 0
+      ? `group ${name} has no quorum, because ${nodes.join(", ")} cannot be reached`
+      : `no replica of group ${name} (${nodes.join(", ")}) responds and knows a coordinator`;
+    return new CarillonError(
+      "no-quorum",
+      `Cannot ${what()}: ${why}; nothing was written, so try again later`,
+      {
+        retryable: true,
+        retryAfterMs: 1_000,
+        facts: { groups: [name], missing: nodes },
+      },
+    );
+  }
+
+  onState(from: Origin, { group, sentMs, timing, missing }: Response & { readonly kind: "state" }): void {
+    const contact = this.#contacts.get(group);
+    if (contact === undefined) return;
+    const isDelegate = originNode(from) === originNode(contact.delegate ?? 0);
+    if (isDelegate && sentMs < contact.sentMs) return;
+    if (timing === null) {
+      if (missing.length > 0) contact.missing = missing;
+      if (isDelegate) contact.delegate = null;
+      return;
+    }
+    // The first replica to respond is the nearest, but the coordinator saves a hop.
+    if (!isDelegate && originNode(from) !== timing.coordinator && this.#isFresh(contact)) return;
+    const rttMs = Math.min(this.#now() - sentMs, rttMsMax);
+    Object.assign(contact, { ...timing, delegate: from, sentMs, rttMs, missing: [] });
+    if (this.#isFresh(contact)) contact.silentMs = 0;
+  }
+
+  /** Adapts the margin after a batch. It grows in steps, so that a one-off pause does not delay later commands. */
+  onBatch(group: GroupId, isMissed: boolean): void {
+    const contact = this.of(group);
+    contact.margin = isMissed
+      ? Math.min(2 * Math.max(contact.margin, marginMin), marginMax)
+      : contact.margin * 0.99;
+  }
+
+  #useLocal(group: GroupId, contact: Contact): boolean {
+    const { timing } = this.#options.localState(group);
+    if (timing === null) return false;
+    const delegate = this.#options.orderer.origin;
+    Object.assign(contact, { ...timing, delegate, sentMs: this.#now(), rttMs: 0, missing: [], silentMs: 0 });
+    return true;
+  }
+
+  #isFresh({ delegate, sentMs, rttMs }: Contact): boolean {
+    return delegate !== null && this.#now() - sentMs <= 2 * probeMs + rttMs;
+  }
+
+  #search(group: GroupId, contact: Contact): void {
+    if (contact.isSearching) return;
+    contact.isSearching = true;
+    this.#send(group, this.replicasOf(group));
+  }
+
+  #send(group: GroupId, nodes: readonly NodeId[]): void {
+    const probe = { kind: "probe", group, sentMs: this.#now() } as const;
+    for (const node of nodes) this.#options.courier.send(anyIncarnation(node), probe);
+  }
+
+  readonly #probe = (): void => {
+    for (const [group, contact] of this.#contacts) {
+      contact.idleMs += probeMs;
+      contact.isSearching = false;
+      if (contact.idleMs > idleMs) this.#contacts.delete(group);
+      else if (this.#useLocal(group, contact)) continue;
+      else if (this.#isFresh(contact)) {
+        const wanted = [originNode(contact.delegate!), contact.coordinator];
+        this.#send(group, this.replicasOf(group).filter((node) => wanted.includes(node)));
+      } else {
+        contact.silentMs += probeMs;
+        this.#search(group, contact);
+      }
+    }
+    this.#cancel = this.#contacts.size === 0 ? null : this.#options.after(probeMs, this.#probe);
+  };
+
+  #now(): Millis {
+    return this.#options.relaying.clock().mono;
+  }
+}
+
+/**
+ * The earliest timestamp that the group would keep for a part that is sent at `nowMs`. The last response includes the
+ * way to the group and the offset of its clock, so neither has to be known.
+ */
+export function earliestAt({ earliest, sentMs, rttMs, margin }: Contact, nowMs: Millis): Stamp {
+  return Math.ceil(earliest + (nowMs - sentMs + rttMs / 50) * 1_000 + marginMin + margin);
+}

@@ -1,0 +1,198 @@
+/**
+ * A replica's side of a relayed command: proposes its group's part, and tells the entry node the group's vote, or that
+ * there will be none. The entry node repeats a command after `missed`, so that must be certain.
+ */
+import type { CarillonError } from "../../core/errors.ts";
+import type { GroupId, Origin, Stamp } from "../../core/ids.ts";
+import { comparePositions } from "../../core/position.ts";
+import { groupById, hasGroup } from "../../core/topology.ts";
+import { multicastService } from "../machines/command.ts";
+import { type CommandId, type GroupVote, nameOf } from "../machines/parking/parked.ts";
+import type { Voted } from "../machines/parking/parking.ts";
+import type { Orderer, Relaying } from "../replica/orderer.ts";
+import type { Replica } from "../replica/replica.ts";
+import type { Replicas } from "../replica/replicas.ts";
+import type { Requests } from "../replica/requests.ts";
+import type { Resolver } from "../replica/resolver.ts";
+import type { Courier } from "./courier.ts";
+import { failureOf, type GroupState, positionOf, type Request } from "./notes.ts";
+import { type Result, Results } from "./results.ts";
+
+export interface DelegateOptions {
+  readonly orderer: Orderer;
+  readonly relaying: Relaying;
+  readonly courier: Courier;
+  readonly after: (ms: number, callback: () => void) => () => void;
+  readonly requests: Pick<Requests, "closed">;
+  readonly replicas: Pick<Replicas, "replicaOf">;
+  readonly resolver: Pick<Resolver, "announce">;
+  readonly refusal: (replica: Replica, part: Uint8Array) => CarillonError | null;
+}
+
+/** Takes the place of a refused command, so that the others of its batch keep their timestamps. Replicas skip it. */
+const placeholder = new Uint8Array(0);
+/** Larger results are announced, so that the entry node does not ask for them again while they are in transit. */
+const announcedBytesMin = 64 << 10;
+
+export class Delegate {
+  readonly #options: DelegateOptions;
+  readonly #results: Results;
+
+  constructor(options: DelegateOptions) {
+    this.#options = options;
+    this.#results = new Results(options.after);
+  }
+
+  close(): void {
+    this.#results.close();
+  }
+
+  hasProposed(group: GroupId, command: CommandId): boolean {
+    return this.#results.find(group, command)?.isDelegated === true;
+  }
+
+  stateOf(group: GroupId): GroupState {
+    const { orderer, orderer: { topology, self }, relaying, requests } = this.#options;
+    if (!hasGroup(topology, group) || this.#healthy(group, multicastService) === undefined) {
+      return { timing: null, missing: [] };
+    }
+    const { learners, proposers } = groupById(topology, group);
+    const isAble = learners.includes(self) && proposers.includes(self) && !requests.closed &&
+      orderer.isLeftBehind?.(group) !== true;
+    const timing = isAble ? relaying.timing(group) : null;
+    return { timing, missing: timing === null ? orderer.outage?.(group)?.missing ?? [] : [] };
+  }
+
+  receive(from: Origin, request: Request): void {
+    const { group } = request;
+    if (request.kind === "query") return this.#onQuery(from, request);
+    const state = this.stateOf(group);
+    this.#options.courier.send(from, { kind: "state", group, sentMs: request.sentMs, ...state });
+    if (request.kind === "part") this.#onPart(from, request, state);
+  }
+
+  /** A replica of this node has voted on a relayed command. */
+  onVote(command: Voted, vote: GroupVote): void {
+    const result = this.#results.of(this.#options.replicas.replicaOf(vote.group, command.service)!, command);
+    this.#results.record(result, vote);
+    if (result.isDelegated) this.#options.resolver.announce(vote.group, command, false);
+    this.#sendVote(result);
+  }
+
+  #onPart(from: Origin, part: Request & { readonly kind: "part" }, { timing }: GroupState): void {
+    const { relaying, refusal } = this.#options;
+    const { group, groups, service, at } = part;
+    const replica = this.#healthy(group, service);
+    if (replica === undefined) return;
+    const results = part.payloads.map((_, index) => this.#resultOf(replica, from, part, at + index));
+    // The entry node sends a part once, to one incarnation. But the network may duplicate it, and then a refusal would
+    // say nothing about the other copy.
+    const isFirst = results.every((result) => !result.isDelegated && this.#results.isMissed(result));
+    if (!isFirst) return this.#awaitPosition(results);
+    for (const result of results) {
+      Object.assign(result, { isDelegated: true, late: Math.max(0, (timing?.earliest ?? 0) - at) });
+    }
+    if (timing === null) return results.forEach((result) => this.#sendMissed(result));
+    const payloads = part.payloads.map((payload, index) => {
+      const error = refusal(replica, payload);
+      if (error !== null) this.#sendMissed(results[index]!, error);
+      return error === null ? payload : placeholder;
+    });
+    if (payloads.every((payload) => payload === placeholder)) return;
+    this.#awaitPosition(results);
+    relaying.propose({ group, groups, at, origin: from, payloads }, (error) => {
+      // These are about this node, so another delegate may succeed.
+      const isOwn = error.code === "closed" || error.code === "joining";
+      for (const result of results) this.#sendMissed(result, isOwn ? undefined : error);
+    });
+  }
+
+  #onQuery(from: Origin, query: Request & { readonly kind: "query" }): void {
+    const replica = this.#healthy(query.group, query.service);
+    if (replica === undefined) return;
+    const result = this.#resultOf(replica, from, query, query.stamp);
+    if (result.vote !== null) this.#sendVote(result);
+    // A wait in a group without a coordinator would only keep heartbeats frequent.
+    else if (this.#options.relaying.timing(query.group) !== null) this.#awaitPosition([result]);
+  }
+
+  #resultOf(
+    replica: Replica,
+    origin: Origin,
+    { service, groups }: Request & { readonly kind: "part" | "query" },
+    stamp: Stamp,
+  ): Result {
+    const id = { position: positionOf(stamp, groups), origin };
+    const result = this.#results.of(replica, { ...id, name: nameOf(id), service, voters: groups });
+    result.asker = origin;
+    return result;
+  }
+
+  /** Reports the commands that the replica passes without receiving them. `results` are in the order of positions. */
+  #awaitPosition(results: readonly Result[]): void {
+    const last = results.at(-1)!;
+    const { replica, command: { position, service } } = last;
+    const passed = (): void => {
+      last.cancel = null;
+      if (this.#healthy(replica.home, service) !== replica) return;
+      for (const result of results) {
+        // A result that has been dropped meanwhile has not received the vote.
+        const isKept = this.#results.find(replica.home, result.command) === result;
+        if (isKept && this.#results.isMissed(result)) this.#sendMissed(result);
+      }
+    };
+    if (comparePositions(replica.applied, position) >= 0) passed();
+    else last.cancel ??= replica.confirm([], passed, position);
+  }
+
+  #sendMissed(result: Result, error?: CarillonError): void {
+    const { replica: { home: group }, command, asker, late } = result;
+    if (asker === null) return;
+    result.asker = null;
+    const failure = error && { failure: failureOf(error) };
+    this.#options.courier.send(asker, {
+      kind: "missed",
+      group,
+      stamp: command.position.major,
+      late,
+      ...failure,
+    });
+    // The other groups would hold the command's keys until they have asked.
+    this.#options.resolver.announce(group, command, true);
+  }
+
+  #sendVote(result: Result): void {
+    const { courier, orderer } = this.#options;
+    const { asker } = result;
+    if (asker === null) return;
+    result.asker = null;
+    const { group, position: { major: stamp }, isYes, reply, reads, error } = result.vote!;
+    const vote = { kind: "vote", group, stamp, isYes, reads } as const;
+    if (reply === undefined) return courier.send(asker, { ...vote, failure: failureOf(error!) });
+    if (reads === undefined || asker === orderer.origin) return courier.send(asker, { ...vote, reply });
+    if (reads.bytes >= announcedBytesMin) {
+      courier.send(asker, { kind: "sending", group, stamp, bytes: reads.bytes });
+    }
+    // If this replica cannot read the values, the entry node asks another.
+    loaded(reply.result).then(
+      (result) => courier.send(asker, { ...vote, reply: { ...reply, result } }),
+      (error) => orderer.report?.(error),
+    );
+  }
+
+  /** A replica that is withheld may have diverged. */
+  #healthy(group: GroupId, service: number): Replica | undefined {
+    const replica = this.#options.replicas.replicaOf(group, service);
+    return replica?.withheld === null && !replica.isLost ? replica : undefined;
+  }
+}
+
+/** A transaction's result, once the values that it reads have come from the disk. */
+async function loaded(result: object): Promise<object> {
+  const { done } = result as { readonly done: readonly object[] };
+  const load = async (operation: object): Promise<object> =>
+    Object.fromEntries(
+      await Promise.all(Object.entries(operation).map(async ([name, value]) => [name, await value])),
+    );
+  return { ...result, done: await Promise.all(done.map(load)) };
+}

@@ -1,0 +1,297 @@
+/**
+ * The entry node's side of a relayed command: chooses its timestamp, sends the parts, and collects the votes. A part is
+ * never resent. If a response is overdue, the group's replicas are queried in turn, and only their `missed` starts
+ * another attempt. So at most one attempt can commit.
+ */
+import { CarillonError } from "../../core/errors.ts";
+import type { GroupId, Micros, Millis, Origin, Stamp } from "../../core/ids.ts";
+import { groupName, isOpen } from "../../core/topology.ts";
+import type { Requests } from "../replica/requests.ts";
+import type { Tally } from "../replica/tally.ts";
+import { type Contact, Contacts, type ContactsOptions, earliestAt, probeMs } from "./contacts.ts";
+import { anyIncarnation } from "./courier.ts";
+import { errorOf, positionOf, type Response } from "./notes.ts";
+
+export interface ProposerOptions extends ContactsOptions {
+  readonly requests: Pick<Requests, "fail">;
+  readonly tally: Pick<Tally, "onVote">;
+}
+
+export interface RelayedCommand {
+  readonly request: number;
+  readonly what: () => string;
+  /** Without the bit for an idempotency key. */
+  readonly service: number;
+  /** In ascending order of groups. */
+  readonly parts: ReadonlyMap<GroupId, Uint8Array>;
+}
+
+interface Command extends RelayedCommand {
+  readonly route: Route;
+  readonly sinceMs: Millis;
+  /** Added to the timestamp after misses, which a large command suffers on a slow link. */
+  extra: Micros;
+  /** Null while the command is queued. */
+  attempt: Attempt | null;
+}
+
+interface Attempt {
+  readonly stamp: Stamp;
+  readonly batch: Batch;
+  /** The groups that have not voted, and when to query them. */
+  readonly open: Map<GroupId, { dueMs: Millis; queries: number }>;
+}
+
+interface Batch {
+  readonly sentMs: Millis;
+  /** Commands whose attempt has not ended. */
+  left: number;
+  isMissed: boolean;
+}
+
+/** This node's commands of one service for one set of groups. */
+interface Route {
+  readonly groups: readonly GroupId[];
+  readonly service: number;
+  readonly queued: Set<Command>;
+  readonly inFlight: Set<Batch>;
+  /** The limit on batches in flight. Misses halve it, because retries would sustain an overload. */
+  allowed: number;
+}
+
+const tickMs: Millis = 50;
+const inFlightMax = 64;
+const batchCommands = 256;
+const batchBytes = 256 << 10;
+/** An older batch waits for other commands or for a lost group, and no longer counts as in flight. */
+const flightMs: Millis = 1_000;
+/** Added to the round trip, for a group's own work, before it is queried. */
+const orderingMs: Millis = 150;
+const queryMsMax: Millis = 1_000;
+/** The slowest transfer of results that does not cause another query. */
+const bytesPerMs = 500;
+const extraMin: Micros = 1_000;
+const extraMax: Micros = 900_000;
+
+export class RelayProposer {
+  readonly #options: ProposerOptions;
+  readonly #contacts: Contacts;
+  readonly #routes = new Map<string, Route>();
+  /** Commands in flight, by the timestamp of their attempt. */
+  readonly #sent = new Map<Stamp, Command>();
+  /** The last proposed timestamp. */
+  #newest: Stamp = 0;
+  #isFlushDue = false;
+  #cancelTick: (() => void) | null = null;
+  #isClosed = false;
+
+  constructor(options: ProposerOptions) {
+    this.#options = options;
+    this.#contacts = new Contacts(options);
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    this.#cancelTick?.();
+    this.#contacts.close();
+  }
+
+  /** Passes the votes to the tally, or fails the request. Returns a function that is to be called when it has ended. */
+  multicast(relayed: RelayedCommand): () => void {
+    const { service, parts } = relayed;
+    const groups = [...parts.keys()];
+    const name = `${service} ${groups}`;
+    const route = this.#routes.get(name) ??
+      { groups, service, queued: new Set(), inFlight: new Set(), allowed: inFlightMax };
+    this.#routes.set(name, route);
+    const command: Command = { ...relayed, route, sinceMs: this.#now(), extra: 0, attempt: null };
+    route.queued.add(command);
+    this.#flushSoon();
+    return () => this.#end(command);
+  }
+
+  receive(from: Origin, response: Response): void {
+    if (response.kind === "state") {
+      this.#contacts.onState(from, response);
+      return this.#flushSoon();
+    }
+    const { group, stamp } = response;
+    const command = this.#sent.get(stamp);
+    const open = command?.attempt?.open.get(group);
+    if (command === undefined || open === undefined) return;
+    if (response.kind === "missed") return this.#onMissed(command, response);
+    if (response.kind === "sending") {
+      open.dueMs = this.#now() + queryMsMax + response.bytes / bytesPerMs;
+      return;
+    }
+    const { isYes, reply, reads, failure } = response;
+    const { request, route, attempt } = command;
+    attempt!.open.delete(group);
+    const result = failure === undefined ? { reply: reply! } : { error: errorOf(failure) };
+    this.#options.tally.onVote(request, {
+      group,
+      position: positionOf(stamp, route.groups),
+      isYes,
+      reads,
+      ...result,
+    });
+  }
+
+  #onMissed(command: Command, { group, late, failure }: Response & { readonly kind: "missed" }): void {
+    const { request, route, extra } = command;
+    const { batch } = command.attempt!;
+    if (failure === undefined && !batch.isMissed) {
+      batch.isMissed = true;
+      route.allowed = Math.ceil(route.allowed / 2);
+      this.#contacts.onBatch(group, true);
+    }
+    this.#end(command);
+    if (failure !== undefined) return this.#options.requests.fail(request, errorOf(failure));
+    // Lateness beyond the round trip is a jump of the group's clock, which its last response already shows.
+    const roundTrip = (this.#now() - batch.sentMs) * 1_000;
+    command.extra = Math.ceil(
+      Math.min(Math.max(2 * extra, extra + Math.min(late, roundTrip), extraMin), extraMax),
+    );
+    route.queued.add(command);
+    this.#flushSoon();
+  }
+
+  /** Ends the command's attempt, or its wait for one. */
+  #end(command: Command): void {
+    const { route, attempt } = command;
+    route.queued.delete(command);
+    if (attempt === null) return;
+    const { stamp, batch, open } = attempt;
+    command.attempt = null;
+    this.#sent.delete(stamp);
+    if (--batch.left > 0) return;
+    route.inFlight.delete(batch);
+    if (route.queued.size > 0) this.#flushSoon();
+    if (batch.isMissed || open.size > 0 || this.#isClosed) return;
+    route.allowed = Math.min(route.allowed + 1, inFlightMax);
+    for (const group of route.groups) this.#contacts.onBatch(group, false);
+  }
+
+  #flushSoon(): void {
+    if (this.#isFlushDue || this.#routes.size === 0) return;
+    this.#isFlushDue = true;
+    void Promise.resolve().then(() => this.#flush());
+  }
+
+  #flush(): void {
+    this.#isFlushDue = false;
+    if (this.#isClosed) return;
+    for (const route of this.#routes.values()) {
+      while (route.queued.size > 0 && route.inFlight.size < route.allowed) {
+        const contacts = route.groups.map((group) =>
+          this.#isOpen(group) ? this.#contacts.usable(group) : null
+        );
+        if (contacts.every((contact) => contact !== null)) this.#send(route, contacts);
+        else {
+          this.#refuseQueued(route);
+          break;
+        }
+      }
+    }
+    if (this.#routes.size > 0) this.#cancelTick ??= this.#options.after(tickMs, this.#tick);
+  }
+
+  #isOpen(group: GroupId): boolean {
+    return isOpen(this.#options.orderer.topology, group);
+  }
+
+  /** No attempt of a queued command can commit, so its outcome is `none`. */
+  #refuseQueued({ groups, queued }: Route): void {
+    const { orderer: { topology }, requests } = this.#options;
+    const closed = groups.find((group) => !this.#isOpen(group));
+    const now = this.#now();
+    for (const command of queued) {
+      const { request, what, sinceMs } = command;
+      let error = closed === undefined ? null : new CarillonError(
+        "joining",
+        `Cannot ${what()}: group ${groupName(topology, closed)} is being removed`,
+        {
+          retryable: true,
+        },
+      );
+      // The group may have returned since the last probe.
+      if (now - sinceMs > probeMs) {
+        for (const group of groups) error ??= this.#contacts.outage(group, what);
+      }
+      if (error === null) return;
+      this.#end(command);
+      requests.fail(request, error);
+    }
+  }
+
+  #send(route: Route, contacts: readonly Contact[]): void {
+    const { groups, service } = route;
+    const commands = take(route);
+    const { mono: sentMs, stamp: clock } = this.#options.relaying.clock();
+    const extra = Math.max(...commands.map(({ extra }) => extra));
+    const needed = Math.max(...contacts.map((contact) => earliestAt(contact, sentMs))) + extra;
+    const at = Math.max(needed, clock + 1, this.#newest + 1);
+    this.#newest = at + commands.length - 1;
+    const batch = { sentMs, left: commands.length, isMissed: false };
+    route.inFlight.add(batch);
+    const dueMs = sentMs + Math.max(...contacts.map(({ rttMs }) => rttMs)) + extra / 1_000 + orderingMs;
+    commands.forEach((command, index) => {
+      const open = new Map(groups.map((group) => [group, { dueMs, queries: 0 }]));
+      command.attempt = { stamp: at + index, batch, open };
+      this.#sent.set(at + index, command);
+    });
+    groups.forEach((group, index) => {
+      const payloads = commands.map(({ parts }) => parts.get(group)!);
+      this.#options.courier.send(contacts[index]!.delegate!, {
+        kind: "part",
+        group,
+        sentMs,
+        service,
+        groups,
+        at,
+        payloads,
+      });
+    });
+  }
+
+  readonly #tick = (): void => {
+    this.#cancelTick = null;
+    const now = this.#now();
+    const waiting = new Set<Route>();
+    for (const [stamp, { route, attempt }] of this.#sent) {
+      waiting.add(route);
+      for (const [group, open] of attempt!.open) {
+        if (open.dueMs > now) continue;
+        const { rttMs } = this.#contacts.of(group);
+        const nodes = this.#contacts.replicasOf(group);
+        if (nodes.length === 0) continue;
+        const round = Math.floor(open.queries / nodes.length);
+        open.dueMs = now + rttMs + Math.min(tickMs * 2 ** round, queryMsMax);
+        const query = { kind: "query", group, service: route.service, groups: route.groups, stamp } as const;
+        this.#options.courier.send(anyIncarnation(nodes[open.queries++ % nodes.length]!), query);
+      }
+    }
+    for (const [name, route] of this.#routes) {
+      for (const batch of route.inFlight) if (now - batch.sentMs > flightMs) route.inFlight.delete(batch);
+      if (route.queued.size === 0 && !waiting.has(route)) this.#routes.delete(name);
+    }
+    this.#flush();
+  };
+
+  #now(): Millis {
+    return this.#options.relaying.clock().mono;
+  }
+}
+
+/** Removes and returns as many queued commands as fit into a batch. */
+function take({ queued }: Route): readonly Command[] {
+  const taken: Command[] = [];
+  let bytes = 0;
+  for (const command of queued) {
+    if (taken.length === batchCommands || bytes >= batchBytes) break;
+    queued.delete(command);
+    taken.push(command);
+    for (const { byteLength } of command.parts.values()) bytes += byteLength;
+  }
+  return taken;
+}

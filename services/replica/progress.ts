@@ -1,0 +1,86 @@
+/**
+ * Finds out how far the logs of other groups have the decisions of commands that a replica remembers, so that it can
+ * drop them (see parking/commits.ts). A group without a local replica is asked, and its response is used next time.
+ */
+import type { GroupId, NodeId } from "../../core/ids.ts";
+import { groupById, hasGroup } from "../../core/topology.ts";
+import type { Progress } from "../machines/parking/commits.ts";
+import type { Orderer } from "./orderer.ts";
+import type { Replica } from "./replica.ts";
+import { encodeNote, type Note } from "./votes.ts";
+
+export interface ProgressOptions {
+  readonly orderer: Orderer;
+  /** From this number of stored commits on, a group is told which it may drop. */
+  readonly commitsKept: number;
+  readonly healthy: (group: GroupId, service: number) => Replica | undefined;
+  readonly isRemoved: (group: GroupId) => boolean;
+}
+
+export class GroupProgress {
+  readonly #options: ProgressOptions;
+  /** Replicas that have been told since the last tick. */
+  readonly #told = new Set<Replica>();
+  /** Responses that have not been used, by asking group, asked group and service. */
+  readonly #reported = new Map<string, Progress>();
+  /** The number of queries to each group. They go to its replicas in turn. */
+  readonly #queries = new Map<GroupId, number>();
+
+  constructor(options: ProgressOptions) {
+    this.#options = options;
+  }
+
+  tick(): void {
+    this.#told.clear();
+  }
+
+  /** What to add to the replica's next `resolve` command. */
+  for(replica: Replica): readonly Progress[] {
+    const { commitsKept, isRemoved } = this.#options;
+    const { commits } = replica.parking;
+    if (commits.size < commitsKept || this.#told.has(replica)) return [];
+    this.#told.add(replica);
+    const asked = new Map<string, readonly [GroupId, number]>();
+    for (const { service, others } of commits.all) {
+      for (const group of others) asked.set(`${group} ${service}`, [group, service]);
+    }
+    return [...asked.values()].flatMap(([group, service]): Progress | readonly Progress[] => {
+      if (isRemoved(group)) return { group, service, upTo: replica.applied, open: [] };
+      return this.#local(replica.home, group, service) ?? this.#remote(replica.home, group, service) ?? [];
+    });
+  }
+
+  onNote(from: NodeId, note: Note & { readonly kind: "progress-query" | "progress" }): void {
+    const { asker, group } = note;
+    if (note.kind === "progress") {
+      return void this.#reported.set(`${asker} ${group} ${note.progress.service}`, note.progress);
+    }
+    const progress = this.#local(asker, group, note.service);
+    if (progress === undefined) return;
+    this.#options.orderer.tell?.([from], encodeNote({ kind: "progress", asker, group, progress }));
+  }
+
+  #local(asker: GroupId, group: GroupId, service: number): Progress | undefined {
+    const other = this.#options.healthy(group, service);
+    if (other === undefined) return undefined;
+    const open = [...other.parking.all].filter(({ voters, outcome }) =>
+      outcome === null && voters.includes(asker)
+    );
+    return { group, service, upTo: other.applied, open: open.map(({ position }) => position) };
+  }
+
+  #remote(asker: GroupId, group: GroupId, service: number): Progress | undefined {
+    const { orderer, orderer: { topology, self } } = this.#options;
+    const name = `${asker} ${group} ${service}`;
+    const reported = this.#reported.get(name);
+    if (this.#reported.delete(name) || !hasGroup(topology, group)) return reported;
+    const nodes = groupById(topology, group).learners.filter((node) => node !== self);
+    if (nodes.length === 0) return undefined;
+    const count = this.#queries.get(group) ?? 0;
+    this.#queries.set(group, count + 1);
+    orderer.tell?.(
+      [nodes[count % nodes.length]!],
+      encodeNote({ kind: "progress-query", asker, group, service }),
+    );
+  }
+}

@@ -1,0 +1,187 @@
+/** Commands for groups of which a node has no replica: whole nodes in virtual time, each with its own region's group. */
+import { expect, spyOn, test } from "bun:test";
+import { parseTopology } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document.ts";
+import { HostOrderer } from "../../../edge/node/orderer.ts";
+import type { Txn } from "../../../services/api.ts";
+import type { ServiceLimits } from "../../../services/limits.ts";
+import { addressOf, VirtualCluster } from "../../harness/virtual_cluster.ts";
+
+/** The second region has three nodes, and the others one. */
+const regions = { ap: [1], eu: [2, 3, 4], sa: [5], us: [6] };
+const [ap, eu, sa, us] = [1, 2, 5, 6];
+const names = Object.keys(regions);
+const roundTripMs = 100;
+
+const topology = withMeta(parseTopology({
+  nodes: Object.values(regions).flat().map((id) => ({ name: `n${id}`, link: addressOf(id) })),
+  groups: Object.entries(regions).map(([name, ids], index) => {
+    const nodes = ids.map((id) => `n${id}`);
+    const keys = [{ from: index === 0 ? "" : name, to: names[index + 1] ?? null }];
+    return { name, keys, acceptors: nodes, learners: nodes, proposers: nodes };
+  }),
+}));
+
+async function run(
+  act: (cluster: VirtualCluster) => Promise<void>,
+  limits: Partial<ServiceLimits> = {},
+): Promise<void> {
+  const isNear = (a: number, b: number): boolean =>
+    Object.values(regions).some((ids) => ids.includes(a) && ids.includes(b));
+  const cluster = await VirtualCluster.start(
+    topology,
+    (a, b) => isNear(a, b) ? 0.2 : roundTripMs / 2,
+    limits,
+  );
+  await cluster.run(async () => {
+    await cluster.sleep(3_000);
+    await act(cluster);
+  });
+}
+
+function failure(call: Promise<unknown>): Promise<unknown> {
+  return call.then(() => "no failure", (error) => error);
+}
+
+test("a transaction takes one round trip from any node, and involves only its groups", () =>
+  run(async (cluster) => {
+    const transfer = (node: number) =>
+      cluster.at(node).txn().sum("eu/a", -1).sum("us/a", 1).get("us/b").commit();
+    for (const node of [3, us, ap]) await transfer(node);
+    using tell = spyOn(HostOrderer.prototype, "tell");
+    for (const node of [3, us, ap]) {
+      for (let turn = 0; turn < 3; turn++) {
+        expect(await cluster.time(() => transfer(node))).toBeLessThan(1.15 * roundTripMs);
+        await cluster.sleep(roundTripMs);
+      }
+    }
+    // The groups have exchanged their votes without being asked, so the keys are free.
+    expect(await cluster.time(() => cluster.at(us).kv.get("us/a"))).toBeLessThan(1);
+    expect((await cluster.at(eu).kv.get("eu/a"))!.text()).toBe("-12");
+    const told = new Set(tell.mock.calls.flatMap(([nodes]) => nodes));
+    expect([told.has(us), told.has(sa)]).toEqual([true, false]);
+  }));
+
+test("every kind of step works at a node that has none of the groups", () =>
+  run(async (cluster) => {
+    await cluster.at(eu).kv.put("eu/n", { json: 40 });
+    await cluster.at(eu).kv.put("eu/text", "words");
+    await cluster.at(us).kv.put("us/r/1", "one");
+    const txn = (): Txn => cluster.at(ap).txn() as Txn;
+    const { position } = await cluster.at(us).kv.scan({ prefix: "us/r/" });
+    const result = await txn().checkValue("eu/text", "words").checkRange({ prefix: "us/r/" }, position)
+      .sum("eu/n", 2).list("us/r/").deleteRange({ prefix: "us/r/" }).get("eu/text").commit({ strict: true });
+    expect(result).toMatchObject({
+      ok: true,
+      results: [{ value: 42 }, { entries: [{ key: "us/r/1" }] }, { deleted: 1 }, {
+        entry: { key: "eu/text" },
+      }],
+    });
+    expect(await txn().checkValue("eu/text", "other").check("us/r/1", position).put("sa/a", "").commit())
+      .toMatchObject({ ok: false, failed: [{ check: 0 }, { check: 1, version: null }] });
+    expect(await failure(txn().sum("eu/text").put("us/x", "").commit())).toMatchObject({
+      code: "bad-request",
+      outcome: "none",
+    });
+    expect(await txn().sum("eu/n", 1).commit()).toMatchObject({ results: [{ value: 43 }] });
+    expect([await cluster.at(sa).kv.get("sa/a"), await cluster.at(us).kv.get("us/x")]).toEqual([null, null]);
+  }));
+
+test("a stream of commands shows all parts of a transaction in one event", () =>
+  run(async (cluster) => {
+    const { position: after } = await cluster.at(ap).txn().put("eu/a", "").commit();
+    const { position } = await cluster.at(ap).txn().put("eu/b", "").delete("us/b").commit();
+    for await (const event of cluster.at(eu).commands(["eu", "us"], { after })) {
+      if (event.kind !== "txn") continue;
+      return expect(event).toMatchObject({ position, count: 2, ops: [{ key: "eu/b" }, { key: "us/b" }] });
+    }
+    expect.unreachable();
+  }));
+
+test("a retry through another node gets the first result", () =>
+  run(async (cluster) => {
+    const send = (node: number, by = 1) =>
+      cluster.at(node).txn().sum("eu/a", by).sum("us/a", 2).commit({ idempotencyKey: "once" });
+    const first = await send(ap);
+    for (const node of [ap, us, sa]) expect(await send(node)).toEqual({ ...first, replayed: true });
+    expect(await failure(send(sa, 5))).toMatchObject({ code: "key-reused", outcome: "none" });
+    expect((await cluster.at(us).kv.get("us/a"))!.text()).toBe("2");
+  }));
+
+test("the results survive the replica that was to send them", () =>
+  run(async (cluster) => {
+    const large = "x".repeat(200_000);
+    await cluster.at(eu).kv.put("eu/large", large);
+    await cluster.at(ap).txn().put("eu/a", "").put("us/a", "").commit();
+    await cluster.sleep(1_000);
+    const pending = cluster.at(ap).txn().get("eu/large").put("eu/large", "small").sum("us/n", 1).commit();
+    // The delegate has the part and is still connected to its group, but its vote is lost.
+    await cluster.sleep(0.3 * roundTripMs);
+    const send = HostOrderer.prototype.tell;
+    using _silent = spyOn(HostOrderer.prototype, "tell").mockImplementation(
+      function (this: HostOrderer, ...args) {
+        if (this.self !== eu) send.apply(this, args);
+      },
+    );
+    await cluster.sleep(0.4 * roundTripMs);
+    cluster.isolate([eu]);
+    const result = await pending;
+    expect(result.ok && result.results[0].entry!.text() === large).toBeTrue();
+    expect((await cluster.at(3).kv.get("eu/large"))!.text()).toBe("small");
+    expect((await cluster.at(us).kv.get("us/n"))!.text()).toBe("1");
+  }));
+
+test("while a region is lost, only the keys of a transaction in flight are blocked", () =>
+  run(async (cluster) => {
+    const write = (node: number, ...keys: string[]) =>
+      keys.reduce((txn, key) => txn.put(key, ""), cluster.at(node).txn() as Txn).commit({ timeoutMs: 3_000 });
+    await write(ap, "eu/a", "us/a");
+    await cluster.sleep(roundTripMs);
+    const reconnect = cluster.isolate([us]);
+    expect(await failure(write(ap, "eu/held", "us/a"))).toMatchObject({
+      code: "timeout",
+      outcome: "unknown",
+    });
+    const refused = { code: "no-quorum", outcome: "none", facts: { groups: ["us"] } };
+    for (const node of [ap, sa]) expect(await failure(write(node, "eu/free", "us/a"))).toMatchObject(refused);
+    expect(await failure(write(ap, "eu/held", "sa/free"))).toMatchObject(refused);
+    expect(await cluster.time(() => write(ap, "eu/free", "sa/free"))).toBeLessThan(2 * roundTripMs);
+    reconnect();
+    while (cluster.at(eu).blocked().length > 0) await cluster.sleep(100);
+    expect(await write(ap, "eu/held", "us/a")).toMatchObject({ ok: true });
+  }));
+
+test("a session continues from the position of a missed command, at a node that lacks the group that has it", () =>
+  run(async (cluster) => {
+    const write = () => cluster.at(eu).txn().put("eu/a", "").put("us/a", "").commit({ timeoutMs: 200 });
+    await cluster.at(eu).txn().put("eu/a", "").put("us/a", "").commit();
+    await cluster.sleep(roundTripMs);
+    const reconnect = cluster.isolate([us]);
+    await failure(write());
+    const { position } = await cluster.at(eu).kv.read("eu/plain");
+    expect(position.slice(14, 18)).toBe("0004");
+    // A group that reports its clock can no longer keep an earlier timestamp.
+    await cluster.at(us).kv.get("us/plain", { consistency: "session", after: position.slice(0, -2) + "ff" });
+    reconnect();
+    const read = (after: string) => cluster.at(us).kv.get("us/plain", { consistency: "session", after });
+    await cluster.sleep(3_000);
+    expect(await read(position)).toBeNull();
+    const other = (BigInt(`0x${position.slice(0, 14)}`) + 1n).toString(16).padStart(14, "0") +
+      position.slice(14);
+    expect(await failure(read(other))).toMatchObject({ code: "compacted" });
+  }));
+
+test("groups that share no node drop the commits that both have logged", () =>
+  run(async (cluster) => {
+    for (let turn = 0; turn < 30; turn++) await cluster.at(ap).txn().put("sa/a", "").put("us/a", "").commit();
+    const { parking } = cluster.at(us).replicas.find(({ name }) => name === "us")!;
+    expect(parking.commits.size).toBeLessThan(12);
+  }, { commitsKept: 4 }));
+
+test("the barrier before a group's removal covers the groups of other nodes", () =>
+  run(async (cluster) => {
+    const commands = (): number => cluster.at(us).replicas.find(({ name }) => name === "us")!.commands;
+    const before = commands();
+    await cluster.at(ap).barrier();
+    expect(commands()).toBe(before + 1);
+  }));

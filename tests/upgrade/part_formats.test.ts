@@ -1,0 +1,128 @@
+/** The formats of voted and relayed commands keep their bytes and their meaning. tests/data/parts_2.json has the bytes. */
+import { expect, test } from "bun:test";
+import { packRelayed, readMultiGroup } from "../../core/multi_group.ts";
+import { PeerCodec } from "../../services/call/peers/codec.ts";
+import { headerBytes } from "../../services/machines/command.ts";
+import { encodeAppendPart } from "../../services/machines/log/command.ts";
+import { LogMachine } from "../../services/machines/log/machine.ts";
+import { encodeResolve, readResolve } from "../../services/machines/parking/command.ts";
+import { Commits } from "../../services/machines/parking/commits.ts";
+import type { Taken } from "../../services/machines/parking/parked.ts";
+import { parkingItems, parkingLoader } from "../../services/machines/parking/snapshot.ts";
+import { Assembler } from "../../services/machines/restore.ts";
+import { Chunker } from "../../services/machines/snapshot.ts";
+import { Reader } from "../../services/memory/bytes.ts";
+import * as relay from "../../services/relay/notes.ts";
+import { decodeNote, encodeNote, type Note } from "../../services/replica/votes.ts";
+import written from "../data/parts_2.json";
+
+const origin = 3 * 2 ** 32 + 77;
+const id = (offset: number) => ({
+  position: { major: 1_798_000_000_000_000 + offset, group: 2, minor: 0 },
+  origin,
+});
+const command = Uint8Array.of(2, 9, 0, 0, 0, 0, 0, 1, 2, 3);
+
+/** Asserts that the fixture has these bytes, and returns them. */
+function stored(name: keyof typeof written, bytes: Uint8Array): Uint8Array {
+  expect(Buffer.from(bytes).toString("hex")).toBe(written[name]);
+  return new Uint8Array(Buffer.from(written[name], "hex"));
+}
+
+test("decisions in a log: commit, abort and void", () => {
+  const resolve = {
+    decisions: [
+      { ...id(1), commits: true, isVoid: false },
+      { ...id(2), commits: false, isVoid: false },
+      { ...id(3), commits: false, isVoid: true },
+    ],
+    progress: [],
+  };
+  expect(readResolve(new Reader().reset(stored("resolve", encodeResolve(resolve)), headerBytes))).toEqual(
+    resolve,
+  );
+});
+
+test("a checkpoint with a void attempt, a relayed command and a kept abort", () => {
+  const common = { bytes: command, voters: [1, 2], isShared: false };
+  const parked: Taken[] = [
+    { ...id(3), ...common, isRelayed: false, outcome: "void" },
+    { ...id(4), ...common, isRelayed: true, outcome: null },
+  ];
+  const commits = new Commits();
+  for (const isAbort of [false, true]) {
+    commits.add({ ...id(isAbort ? 2 : 1), service: 4, others: [2], isAbort });
+  }
+  let restored: unknown;
+  const loader = parkingLoader(id(5).position, (parked, { all }) => restored = [parked, all]);
+  const assembler = new Assembler(loader);
+  assembler.add(stored("parking", new Chunker(parkingItems(parked, commits)).next(1 << 16)!));
+  assembler.check();
+  loader.finish();
+  expect(restored).toEqual([parked, commits.all]);
+});
+
+test("a relayed batch", () => {
+  const at = id(1).position.major;
+  const bytes = stored(
+    "batch",
+    packRelayed({ group: 1, groups: [1, 2], at, origin, payloads: [command] }, 5),
+  );
+  const parts = [{ group: 1, sequence: 5 }, { group: 2, sequence: 5 }];
+  expect(readMultiGroup(bytes)).toEqual({ at, parts, isVoted: true, relayedFor: origin });
+});
+
+test("one group's part of an append", () => {
+  const logs = [{ name: "far", home: 2 }, { name: "near", home: 1 }, { name: "farther", home: 3 }];
+  const bytes = stored(
+    "append",
+    encodeAppendPart(logs, [{ type: "text/plain", bytes: Uint8Array.of(65) }], 1),
+  );
+  const machine = new LogMachine(1);
+  expect(machine.commit(id(1).position, new Reader().reset(bytes, headerBytes)))
+    .toMatchObject({ kind: "appended", parts: [{ first: 0, next: 1 }] });
+  expect([...machine.names]).toEqual(["near"]);
+});
+
+test("notes about votes", () => {
+  const between = { asker: 1, group: 2 };
+  const notes = {
+    votes: {
+      kind: "response",
+      ...between,
+      statuses: [
+        { ...id(1), status: { kind: "yes", reads: { bytes: 5, entries: 1, bytesMax: 99 } } },
+        { ...id(2), status: { kind: "waiting", blockedBy: [3, 4] } },
+        { ...id(3), status: { kind: "absent" } },
+      ],
+    },
+    progressQuery: { kind: "progress-query", ...between, service: 4 },
+    progress: {
+      kind: "progress",
+      ...between,
+      progress: { group: 2, service: 4, upTo: id(3).position, open: [id(2).position] },
+    },
+  } as const satisfies Record<string, Note>;
+  for (const [name, note] of Object.entries(notes)) {
+    expect(decodeNote(stored(name as keyof typeof notes, encodeNote(note)))).toEqual(note);
+  }
+});
+
+test("a note with a part", () => {
+  const codec = new PeerCodec([]);
+  const { major: at } = id(1).position;
+  const part: relay.Message = {
+    kind: "part",
+    group: 1,
+    sentMs: 1.5,
+    service: 2,
+    groups: [1, 2],
+    at,
+    payloads: [command],
+  };
+  const head = { from: origin, to: 2 ** 32 + 5, clock: at - 1 };
+  const bytes = stored("part", relay.encodeNote(head, [codec.encode(part)]));
+  const { messages, ...read } = relay.decodeNote(bytes)!;
+  expect([read, messages.map((message) => codec.decode(message))]).toEqual([head, [part]]);
+  expect(relay.decodeNote(bytes.subarray(0, -1))).toBeNull();
+});
