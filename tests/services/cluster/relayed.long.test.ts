@@ -185,3 +185,19 @@ test("the barrier before a group's removal covers the groups of other nodes", ()
     await cluster.at(ap).barrier();
     expect(commands()).toBe(before + 1);
   }));
+
+test("the first transaction of a new cluster is not sent whole to all its groups", async () => {
+  const groups = topology.groups.map((group) => {
+    const nodes = [...new Set([...group.learners, ap])];
+    return { ...group, learners: nodes, proposers: nodes, members: nodes };
+  });
+  const cluster = await VirtualCluster.start({ ...topology, groups }, () => roundTripMs / 2);
+  using multicast = spyOn(HostOrderer.prototype, "multicast");
+  await cluster.run(async () => {
+    const node = cluster.at(ap);
+    while (node.commandLevel() === 0) await cluster.sleep(1);
+    expect(node.commandLevel()).toBe(1);
+    await node.txn().put("eu/a", "").put("us/a", "").commit();
+  });
+  expect(multicast.mock.calls.map(([, , , , isVoted, parts]) => [isVoted, parts?.size])).toEqual([[true, 2]]);
+});

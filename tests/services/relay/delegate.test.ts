@@ -1,0 +1,99 @@
+/** When a replica may tell an entry node that its command has been missed, so that it is sent again. */
+import { expect, test } from "bun:test";
+import { CarillonError } from "../../../core/errors.ts";
+import { type Position, start } from "../../../core/position.ts";
+import { parseTopology } from "../../../core/topology.ts";
+import { nameOf } from "../../../services/machines/parking/parked.ts";
+import { Delegate, type DelegateOptions } from "../../../services/relay/delegate.ts";
+import { type Message, positionOf } from "../../../services/relay/notes.ts";
+
+const [origin, groups, stamp] = [2 ** 33 + 1, [1, 2], 1_000];
+const position = positionOf(stamp, groups);
+const later = positionOf(stamp + 1, groups);
+const query = { kind: "query", group: 1, service: 4, groups, stamp } as const;
+
+function setUp() {
+  const replica = {
+    home: 1,
+    withheld: null,
+    isLost: false,
+    applied: start as Position,
+    restoredAt: start as Position,
+    parking: { find: () => undefined },
+    confirm: () => () => {},
+  };
+  const state = {
+    replica,
+    sent: [] as string[],
+    proposed: 0,
+    refusal: null as CarillonError | null,
+    expire: () => {},
+  };
+  const delegate = new Delegate({
+    orderer: { self: 1, topology: parseTopology({ nodes: [{ name: "n1" }] }) },
+    relaying: { timing: () => ({ coordinator: 1, earliest: 0 }), propose: () => state.proposed++ },
+    courier: { send: (_: number, { kind }: Message) => kind !== "state" && state.sent.push(kind) },
+    after: (_: number, callback: () => void) => (state.expire = callback, () => {}),
+    requests: { closed: false },
+    replicas: { replicaOf: () => replica },
+    resolver: { announce: () => {} },
+    refusal: () => state.refusal,
+  } as unknown as DelegateOptions);
+  return Object.assign(state, { delegate });
+}
+
+test("a replica that has passed the position without the command reports a miss", () => {
+  const { delegate, replica, sent } = setUp();
+  delegate.receive(origin, query);
+  expect(sent).toEqual([]);
+  replica.applied = later;
+  delegate.receive(origin, query);
+  expect(sent).toEqual(["missed"]);
+});
+
+test("a replica that has passed it through a checkpoint does not", () => {
+  const { delegate, replica, sent } = setUp();
+  replica.applied = replica.restoredAt = later;
+  delegate.receive(origin, query);
+  expect(sent).toEqual([]);
+});
+
+test("nor does one that has dropped its vote", () => {
+  const state = setUp();
+  const { delegate, replica, sent } = state;
+  replica.applied = later;
+  const command = { position, origin, name: nameOf({ position, origin }), service: 4, voters: groups };
+  delegate.onVote(command, {
+    group: 1,
+    position,
+    isYes: true,
+    reply: { position, result: { kind: "done" } },
+  });
+  for (let period = 0; period < 2; period++) {
+    delegate.receive(origin, query);
+    state.expire();
+  }
+  delegate.receive(origin, query);
+  expect(sent).toEqual(["vote", "vote"]);
+});
+
+test.each([true, false])(
+  "the duplicate of a part is neither proposed nor refused (first refused: %p)",
+  (isRefused) => {
+    const state = setUp();
+    const part = {
+      kind: "part",
+      group: 1,
+      sentMs: 0,
+      service: 4,
+      groups,
+      at: stamp,
+      payloads: [Uint8Array.of(4)],
+    } as const;
+    for (const refuses of [isRefused, !isRefused]) {
+      state.refusal = refuses ? new CarillonError("no-quorum", "blocked") : null;
+      state.delegate.receive(origin, part);
+    }
+    expect([state.proposed, state.sent]).toEqual(isRefused ? [0, ["missed"]] : [1, []]);
+  },
+);
