@@ -1,30 +1,56 @@
 #!/bin/sh
-# Installs the programs that the long tests need, from Debian's packages. Without them those tests are skipped, and in CI
-# they fail.
+# Installs the programs that the long tests need: from Debian's packages, and kube-apiserver from conda-forge into
+# .programs. Without them those tests are skipped, and in CI they fail.
 set -u
+cd "$(dirname "$0")/.." || exit
 PATH=$PATH:/usr/sbin
-missing=""
-# Each entry is a package, or program:package.
-for entry in busybox chromium curl dash fish git ip:iproute2 kubectl:kubernetes-client mount nginx:nginx-light \
-  nghttp:nghttp2-client openssl ps:procps shellcheck strace systemd-analyze:systemd unshare:util-linux unzip wget zsh; do
-  command -v "${entry%:*}" >/dev/null 2>&1 || missing="$missing ${entry#*:}"
-done
-[ -z "$missing" ] && exit 0
-if [ "$(id -u)" -ne 0 ] || ! command -v apt-get >/dev/null 2>&1; then
-  echo "Cannot install$missing: that needs root and apt-get" >&2
-  exit 1
-fi
-export DEBIAN_FRONTEND=noninteractive
-# Keep services from starting: nginx would take port 80.
-policy=/usr/sbin/policy-rc.d
-if [ ! -e "$policy" ]; then
-  trap 'rm -f "$policy"' EXIT
-  # dash does not run the EXIT trap when a signal kills it.
-  trap 'exit 130' HUP INT TERM
-  printf '#!/bin/sh\nexit 101\n' >"$policy" && chmod +x "$policy"
-fi
-echo "Installing$missing"
-# An unreachable source fails the update, but the packages may come from another.
-apt-get update -qq
-# shellcheck disable=SC2086
-apt-get install -y -qq --no-install-recommends $missing >/dev/null
+
+from_debian() (
+  missing=""
+  # Each entry is a package, or program:package.
+  for entry in busybox chromium curl dash etcd:etcd-server etcdctl:etcd-client fish git ip:iproute2 \
+    kubectl:kubernetes-client mount nginx:nginx-light nghttp:nghttp2-client openssl patroni ps:procps shellcheck strace \
+    systemd-analyze:systemd unshare:util-linux unzip wget zsh; do
+    command -v "${entry%:*}" >/dev/null 2>&1 || missing="$missing ${entry#*:}"
+  done
+  ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || missing="$missing postgresql"
+  [ -d /usr/lib/python3/dist-packages/etcd ] || missing="$missing python3-etcd"
+  [ -z "$missing" ] && exit 0
+  if [ "$(id -u)" -ne 0 ] || ! command -v apt-get >/dev/null 2>&1; then
+    echo "Cannot install$missing: that needs root and apt-get" >&2
+    exit 1
+  fi
+  export DEBIAN_FRONTEND=noninteractive
+  # Keep services from starting: nginx would take port 80.
+  policy=/usr/sbin/policy-rc.d
+  if [ ! -e "$policy" ]; then
+    trap 'rm -f "$policy"' EXIT
+    # dash does not run the EXIT trap when a signal kills it.
+    trap 'exit 130' HUP INT TERM
+    printf '#!/bin/sh\nexit 101\n' >"$policy" && chmod +x "$policy"
+  fi
+  echo "Installing$missing"
+  # An unreachable source fails the update, but the packages may come from another.
+  apt-get update -qq
+  # shellcheck disable=SC2086
+  apt-get install -y -qq --no-install-recommends $missing >/dev/null
+)
+
+# Debian has no kube-apiserver.
+from_conda_forge() (
+  [ -x .programs/kube-apiserver ] || command -v kube-apiserver >/dev/null 2>&1 && exit 0
+  if ! command -v micromamba >/dev/null 2>&1; then
+    echo "Cannot install kube-apiserver: that needs micromamba. Install it, or put kube-apiserver on the PATH" >&2
+    exit 1
+  fi
+  echo "Installing kube-apiserver"
+  work=$(mktemp -d)
+  trap 'rm -rf "$work"' EXIT
+  micromamba create -q -y -p "$work/env" -c conda-forge --no-deps kubernetes-server=1.34.3 >/dev/null &&
+    mkdir -p .programs && cp "$work/env/bin/kube-apiserver" .programs/
+)
+
+code=0
+from_debian || code=1
+from_conda_forge || code=1
+exit "$code"
