@@ -263,7 +263,9 @@ export class Pipeline {
 
   /** A request is forwarded at most once, so nodes that disagree about the topology cannot form a loop. */
   #targetOf(intent: Intent): Target | Promise<Target> {
-    return this.#isLocal || this.#isForwarded ? null : this.#locate(intent, false);
+    return this.#isLocal || this.#isForwarded
+      ? null
+      : this.#locate(intent, intent.scope.kind === "transaction");
   }
 }
 
