@@ -55,6 +55,8 @@ export interface TlsSettings {
   readonly key?: string;
   /** The CAs that the node trusts when it calls the https:// URL of another node. Default: the system's. */
   readonly ca?: string;
+  /** Every client of the etcd port must present a certificate of one of these CAs. Its common name is a credential. */
+  readonly etcdClientCa?: string;
 }
 
 export interface Config {
@@ -62,6 +64,8 @@ export interface Config {
   readonly self: string;
   readonly data: string;
   readonly http: Address;
+  /** Absent if the etcd port is off. */
+  readonly etcd?: Address;
   /** Names that proxies send as `Host`, in addition to the node's own. */
   readonly hosts: readonly string[];
   /** Allowed CORS origins, in addition to the node's own. Absent if none are listed. */
@@ -139,6 +143,7 @@ export function loadConfig(sources: ConfigSources): Config {
     self,
     data: values.text("node.data"),
     http: values.address("listen.http"),
+    ...values.optional("listen.etcd") !== null && { etcd: values.address("listen.etcd") },
     hosts: values.names("listen.hosts"),
     ...(values.isGiven("listen.origins")
       ? {
@@ -197,11 +202,11 @@ export function checkSafety(config: Config, insecure: boolean): void {
   }
   checkJoins(config.keys, config.links.driver);
   checkRootToken(config.tokens, config.credentials ?? []);
-  if (!insecure && !isLoopback(config.http.host) && config.tokens.length === 0) {
+  const ports = { http: config.http, etcd: config.tls?.etcdClientCa === undefined ? config.etcd : undefined };
+  for (const [name, address] of Object.entries(ports)) {
+    if (insecure || address === undefined || isLoopback(address.host) || config.tokens.length > 0) continue;
     refuse(
-      `listen.http ${
-        formatAddress(config.http)
-      }: any client that reaches it could read and write all data; ` +
+      `listen.${name} ${formatAddress(address)}: any client that reaches it could read and write all data; ` +
         `set listen.token, listen on 127.0.0.1, or pass --insecure`,
     );
   }
@@ -318,7 +323,15 @@ export function loadNodes(sources: ConfigSources): readonly NodeInput[] {
 
 function tlsOf(values: Values): Pick<Config, "tls"> {
   const [cert, key, ca] = ["tls.cert", "tls.key", "tls.ca"].map((setting) => values.optional(setting));
-  return cert || key || ca ? { tls: { ...cert && { cert }, ...key && { key }, ...ca && { ca } } } : {};
+  const etcdClientCa = values.optional("tls.etcdClientCa");
+  if (etcdClientCa && !cert) refuse(`${values.place("tls.etcdClientCa")}: it needs tls.cert and tls.key`);
+  const tls = {
+    ...cert && { cert },
+    ...key && { key },
+    ...ca && { ca },
+    ...etcdClientCa && { etcdClientCa },
+  };
+  return cert || key || ca ? { tls } : {};
 }
 
 function servesTls(values: Values): boolean {

@@ -161,6 +161,18 @@ export class Access {
       : new Session(stages, caller, isForwarded);
   }
 
+  /**
+   * Like `authenticate`, for a client whose verified certificate names a credential, or `root`. It has no token that
+   * other nodes could verify, so its calls are authorized here, and forwarded with `rootToken`.
+   */
+  authenticateCertified(name: string, rootToken: string): Session | Promise<Session> {
+    const stages = this.#stages;
+    const caller = stages.authenticator.certify(name, rootToken);
+    return caller instanceof Promise
+      ? caller.then((caller) => new Session(stages, caller, false))
+      : new Session(stages, caller, false);
+  }
+
   get requiresToken(): boolean {
     return this.#stages.authenticator.requiresToken;
   }

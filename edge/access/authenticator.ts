@@ -1,6 +1,6 @@
 /** Turns tokens into callers, and tells open requests when their caller is revoked, expires or loses a right. */
 import { CarillonError } from "../../core/errors.ts";
-import type { Credential, IssuerCredential } from "../credentials/record.ts";
+import { type Credential, type IssuerCredential, rootName } from "../credentials/record.ts";
 import { hashOf, isGenerated } from "../credentials/secret.ts";
 import type { CredentialStore } from "../credentials/store.ts";
 import { grantsOfSubject } from "../credentials/subjects.ts";
@@ -56,6 +56,8 @@ export class Authenticator {
   readonly #options: AuthenticatorOptions;
   /** By token. Only accepted tokens get here, so it is no larger than the list of credentials. */
   readonly #callers = new Map<string, Caller>();
+  /** By the name of the credential. */
+  readonly #certified = new Map<string, Caller>();
   readonly #watchers = new Set<() => void>();
   readonly #revokedSubjects = new WeakMap<Credential, ReadonlyMap<string, number>>();
   #unverified = 0;
@@ -65,6 +67,7 @@ export class Authenticator {
     const changed = (): void => {
       this.changes++;
       this.#callers.clear();
+      this.#certified.clear();
       for (const check of [...this.#watchers]) check();
     };
     options.tokens.onChange(changed);
@@ -98,6 +101,23 @@ export class Authenticator {
     }
     if (!isGenerated(token)) throw foreignToken;
     return this.#afterCatchUp(() => this.#known(token), "the token is unknown, or has been revoked");
+  }
+
+  /** The caller that a verified client certificate names. An issuer is not one: its grants need a subject. */
+  certify(name: string, rootToken: string): Caller | Promise<Caller> {
+    if (name === rootName) return this.identify(rootToken, "token");
+    const find = (): Caller | null => {
+      const credential = this.#options.credentials.named(name);
+      if (credential?.hash === undefined) return null;
+      if (!this.#certified.has(name)) this.#certified.set(name, callerOf(rootToken, credential));
+      return this.#certified.get(name)!;
+    };
+    const known = find();
+    if (known !== null) return this.#checked(known);
+    return this.#afterCatchUp(
+      find,
+      `no token is named ${JSON.stringify(name)}, the common name of the certificate`,
+    );
   }
 
   /** Like `identify`, for routes that need no token: it neither waits nor throws. */

@@ -110,8 +110,8 @@ class GuardedService extends GuardedCalls implements Service {
     return new GuardedLog(this.#pipeline, parseLogName(name));
   }
 
-  txn(): ServiceTxn {
-    return new GuardedTxn(this.#pipeline);
+  txn(stepsMax?: number): ServiceTxn {
+    return new GuardedTxn(this.#pipeline, stepsMax);
   }
 }
 
@@ -143,8 +143,8 @@ class GuardedLog extends GuardedLogCalls implements Log {
 class GuardedTxn extends Steps implements ServiceTxn {
   readonly #pipeline: Pipeline;
 
-  constructor(pipeline: Pipeline) {
-    super({ cbor: { encodeCbor, decodeCbor }, limits: pipeline.limits });
+  constructor(pipeline: Pipeline, stepsMax: number | undefined) {
+    super({ cbor: { encodeCbor, decodeCbor }, limits: pipeline.limits }, stepsMax);
     this.#pipeline = pipeline;
   }
 

@@ -11,7 +11,8 @@ export interface Service extends ServiceCalls {
   readonly kv: Kv;
   /** A log, and its consumers. */
   log(name: string): Log;
-  txn(): ServiceTxn;
+  /** `stepsMax` raises the limit of checks and of operations, up to 32 767, unless the transaction is forwarded. */
+  txn(stepsMax?: number): ServiceTxn;
   readonly admin: AdminService;
 }
 

@@ -5,10 +5,11 @@ import { allGroups, groupName, type GroupSpec, metaId, type Topology } from "../
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { Effects } from "../../services/call/effects.ts";
 import { Partitions } from "../../services/call/partitions.ts";
+import { etcdKeys } from "../facades/etcd/prefix.ts";
 import { type Change, invite, type Invited } from "./changes.ts";
 import type { ClusterConfig, GroupConfig, QuorumLoss } from "./config_view.ts";
 import { type ClusterDocument, initialDocument, type PublicKeys } from "./document.ts";
-import { addGroup, type NewGroup } from "./keys.ts";
+import { addGroup, keepingTogether, type NewGroup } from "./keys.ts";
 import { learnersOf, newcomersOf } from "./learners.ts";
 import { isPending, moveStatuses } from "./move_status.ts";
 import { removeGroup, unacknowledgedBy } from "./removal.ts";
@@ -57,6 +58,8 @@ export interface ControlOptions {
   readonly logsIn: (group: string) => Promise<readonly string[]>;
   /** Returns a new join token and its listing. */
   readonly newToken: () => { readonly token: string; readonly join: string };
+  /** Whether this node has an etcd port, whose keys must not be split over groups. */
+  readonly servesEtcd?: boolean | undefined;
   readonly effects?: Effects | undefined;
   readonly signal?: AbortSignal | undefined;
 }
@@ -97,6 +100,9 @@ export class ClusterControl {
 
   /** Resolves when the change is committed; `pending` lists what it still waits for. */
   async change(change: Change, dryRun: boolean): Promise<ClusterConfig> {
+    if (this.#options.servesEtcd) {
+      change = keepingTogether(etcdKeys, "because listen.etcd serves them", change);
+    }
     const document = await this.#configStore.change(change, { dryRun });
     return this.#configOf(document);
   }

@@ -83,6 +83,22 @@ export function addGroup(
   };
 }
 
+/** Refuses a change that starts to move only some of these keys, unless they are in several groups already. */
+export function keepingTogether(keys: KeyRange, why: string, change: Change): Change {
+  return (document) => {
+    const changed = change(document);
+    const owners = document.groups.filter((group) => group.keys.some((range) => overlap(range, keys)));
+    const split = movesOf(changed).find((move) =>
+      move.number > (document.moves ?? 0) && overlap(move, keys) && !contains(move, keys)
+    );
+    if (split === undefined || owners.length > 1) return changed;
+    refuse(
+      `${rangeText(keys)} must stay in one group, ${why}`,
+      keysCommand("move", nameOf(changed, split.target), keys),
+    );
+  };
+}
+
 /**
  * Starts moving the range [`from`, `to`), which must belong to one group. `isConcurrent`: the cluster has command
  * level 2, so the move can run concurrently with others and be cancelled.

@@ -85,6 +85,12 @@ export const settings: readonly Setting[] = [
     help: "address for peers (default: the port of this node's own link)",
   },
   {
+    key: "listen.etcd",
+    kind: "address",
+    fallback: null,
+    help: "address for etcd v3 clients, such as 127.0.0.1:2379 (default: off)",
+  },
+  {
     key: "listen.token",
     kind: "secrets",
     fallback: null,
@@ -121,6 +127,12 @@ export const settings: readonly Setting[] = [
     kind: "path",
     fallback: null,
     help: "PEM file with the CAs that this node and its commands trust (default: the system's)",
+  },
+  {
+    key: "tls.etcdClientCa",
+    kind: "path",
+    fallback: null,
+    help: "PEM file with CAs; clients of listen.etcd then need one of their certificates (default: none)",
   },
   {
     key: "cluster.name",

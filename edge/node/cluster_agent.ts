@@ -32,6 +32,7 @@ export interface ClusterAgentOptions {
   readonly checkpoints: Pick<Checkpoints, "makeAll" | "forgetOthers">;
   /** The keys from the local configuration. */
   readonly keys: PublicKeys;
+  readonly servesEtcd?: boolean;
   readonly log: (message: string) => void;
   /** The cluster has removed this node, which must stop. */
   readonly onRemoved: (reason: Error) => void;
@@ -104,6 +105,7 @@ export class ClusterAgent {
           if (error.code === "unreachable") return [];
           throw error;
         }),
+      servesEtcd: options.servesEtcd,
       newToken: () => newJoinToken(inviteMs),
     });
   }

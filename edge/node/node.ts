@@ -42,6 +42,7 @@ import { openFilesMax } from "../runtime/files.ts";
 import type { RunningNode } from "./start_node.ts";
 import { version } from "../version.ts";
 import { keyText } from "../link/keys/key.ts";
+import { type EtcdServer, openEtcdPort } from "./etcd_port.ts";
 import { passToPeers } from "./forwarding.ts";
 import { staggered } from "./gc.ts";
 import type { OwnIdentity } from "./identity.ts";
@@ -119,6 +120,7 @@ export class LocalNode implements LocalCarillon {
     group: (id: number) => nameOf(this.#resolved.topology.groups)(id),
   };
   #server: HttpServer | null = null;
+  #etcd: EtcdServer | null = null;
   #boundary: Access | null = null;
   #app: App | null = null;
   /** The app behind the HTTP port. Its metrics count the requests. */
@@ -187,6 +189,7 @@ export class LocalNode implements LocalCarillon {
       services: this.#services,
       checkpoints: this.#checkpoints,
       keys: options.keys ?? {},
+      servesEtcd: options.etcd !== undefined,
       log: (message) => options.onNotice?.(message),
       onRemoved: (reason) => this.crash(reason),
     });
@@ -248,6 +251,10 @@ export class LocalNode implements LocalCarillon {
     return `${scheme}://${formatAddress({ host: host === "127.0.0.1" ? "localhost" : host, port })}`;
   }
 
+  get etcdUrl(): string | null {
+    return this.#etcd?.url ?? null;
+  }
+
   get linkAddress(): string | null {
     return this.#node.link?.address ?? null;
   }
@@ -273,6 +280,18 @@ export class LocalNode implements LocalCarillon {
   }
 
   async listen(): Promise<void> {
+    await this.#listenHttp();
+    const ownToken = (): string | null => this.#ownToken ?? null;
+    this.#etcd = await openEtcdPort(this.#options, this.#resolved, () => this.#access, ownToken);
+    const servers = [this.#server, this.#etcd].filter((server) => server !== null);
+    const certificate = servers.length === 0 ? null : this.#resolved.certificate;
+    certificate?.follow(servers, runtime.clock, (event) => this.tell(event));
+    if (certificate?.dateProblem) {
+      this.#options.onNotice?.(`Clients will refuse the certificate of tls.cert: ${certificate.dateProblem}`);
+    }
+  }
+
+  async #listenHttp(): Promise<void> {
     const { http, hosts = [] } = this.#options;
     if (http === undefined || http === false) return;
     const { topology, self, certificate } = this.#resolved;
@@ -292,10 +311,6 @@ export class LocalNode implements LocalCarillon {
             "systemd, ulimit -n), or let a proxy hold the clients' connections",
         ),
     });
-    certificate?.follow(this.#server, runtime.clock, (event) => this.tell(event));
-    if (certificate?.dateProblem) {
-      this.#options.onNotice?.(`Clients will refuse the certificate of tls.cert: ${certificate.dateProblem}`);
-    }
   }
 
   /** Serves the requests that peers forward like those of clients, whether or not this node has an HTTP port. */
@@ -366,10 +381,10 @@ export class LocalNode implements LocalCarillon {
   changeTokens(tokens: readonly string[], credentials?: readonly TokenCredential[]): void {
     const configured = checkedTokens(credentials ?? this.#credentials.configured);
     checkRootToken(tokens, configured);
+    this.#ownToken = tokens[0];
     const [root, others] = [this.#tokens.change(tokens), this.#credentials.configure(configured)];
     const [added, gone] = [root.added + others.added, root.gone + others.gone];
     if (tokens.length > 0) this.#credentials.follow();
-    this.#ownToken = tokens[0];
     if (added + gone > 0) this.tell({ kind: "tokens-changed", added, gone });
   }
 
@@ -405,6 +420,7 @@ export class LocalNode implements LocalCarillon {
    */
   async #close(): Promise<void> {
     this.#draining = true;
+    this.#etcd?.drain();
     this.#resolved.certificate?.stop();
     this.#audit.close();
     this.#poll();
@@ -425,6 +441,7 @@ export class LocalNode implements LocalCarillon {
     await this.#services.close();
     await Promise.all([
       this.#server?.close(responsesWithinMs),
+      this.#etcd?.close(responsesWithinMs),
       this.#node.requests.finish(responsesWithinMs),
     ]);
     await this.#checkpoints.close();

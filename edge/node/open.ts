@@ -31,6 +31,7 @@ export async function openNode(
   checkDuration(Math.max(0, given.readyWithinMs ?? 0), "readyWithinMs", { maxMs: Infinity });
   checkAddress("http", given.http === false ? undefined : given.http);
   checkAddress("link", given.link);
+  checkAddress("etcd", given.etcd);
   checkRootToken([given.token ?? []].flat(), checkedTokens(given.credentials ?? []));
   const { certificate, ca } = await tlsOf(given);
   const saved = await readIfThere(given) ?? invited;

@@ -35,6 +35,8 @@ export interface NodeOptions {
   readonly denoKv?: boolean;
   /** TLS for the HTTP port, such as `{ cert: "tls/n1.crt", key: "tls/n1.key" }`. Default: none. */
   readonly tls?: TlsSettings;
+  /** The listen address for etcd clients, which also uses `tls` and `token`. Default: none. */
+  readonly etcd?: Address;
   /** The listen address for peers. Default: this node's link address in the topology. */
   readonly link?: Address;
   /** The public keys of all nodes, by name. Only these are admitted. Required for a node with peers. */
@@ -81,6 +83,8 @@ export type { PublicKeys };
 export interface LocalCarillon extends CarillonWithAdmin {
   /** The bound HTTP address, such as `http://localhost:4100`, or null without a listener. */
   readonly url: string | null;
+  /** The bound address for etcd clients, such as `http://127.0.0.1:2379`, or null without one. */
+  readonly etcdUrl: string | null;
   /** The bound address for peers, or null for a standalone node. */
   readonly linkAddress: string | null;
   /** Resolves when every group that the node takes part in has a coordinator. Throws `joining` after `withinMs`. */

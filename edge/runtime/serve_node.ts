@@ -119,7 +119,7 @@ async function listen(address: Address, fetch: Fetch): Promise<Listener> {
  * Calls `told` as soon as the first bytes show the protocol. The bytes are put back, so that the right server
  * reads them.
  */
-function peek(socket: Socket, told: (isHttp2: boolean) => void): void {
+export function peek(socket: Socket, told: (isHttp2: boolean) => void): void {
   let seen: Buffer = Buffer.alloc(0);
   const look = (): void => {
     const chunk: Buffer | null = socket.read();

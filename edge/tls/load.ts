@@ -22,9 +22,12 @@ interface Source {
   readonly what: string;
 }
 
-/** Throws `config`. Dates are not checked. */
-export async function loadCertificate(sources: PairSources): Promise<Certificate> {
-  const [cert, key] = [await readSource(sources.cert, "tls.cert"), await readSource(sources.key, "tls.key")];
+/** Throws `config`. Dates are not checked. `names`: the settings or flags. */
+export async function loadCertificate(
+  sources: PairSources,
+  names = { cert: "tls.cert", key: "tls.key" },
+): Promise<Certificate> {
+  const [cert, key] = [await readSource(sources.cert, names.cert), await readSource(sources.key, names.key)];
   const chain = chainIn(cert);
   const pair = { cert: chain.join(""), key: pemOf(privateKeyIn(key.text, key.what)) };
   const index = attempt(

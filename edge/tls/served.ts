@@ -3,7 +3,7 @@
  * Kubernetes replace. An invalid pair changes nothing.
  */
 import type { Happening } from "../health/event.ts";
-import type { Clock, HttpServer } from "../runtime.ts";
+import type { Clock, HttpServer, PemPair } from "../runtime.ts";
 import { fileMark } from "../runtime/system.ts";
 import { type Certificate, loadCertificate, type PairSources } from "./load.ts";
 import { isPemText, unusable } from "./pem.ts";
@@ -55,10 +55,18 @@ export class ServedCertificate {
     return this.#current.hosts.some((host) => [name, wildcard].includes(host.toLowerCase()));
   }
 
-  /** Keeps the server's certificate up to date until `stop`. */
-  follow(server: HttpServer, clock: Clock, tell: (event: CertificateEvent) => void): void {
+  /** Keeps the servers' certificate up to date until `stop`. */
+  follow(
+    servers: readonly Pick<HttpServer, "changeCertificate">[],
+    clock: Clock,
+    tell: (event: CertificateEvent) => void,
+  ): void {
     if (this.#isStopped || this.#files.length === 0) return;
-    const poll = (): void => void this.poll(server, tell).then(() => this.follow(server, clock, tell));
+    const changeCertificate = async (pair: PemPair): Promise<void> => {
+      for (const server of servers) await server.changeCertificate!(pair);
+    };
+    const poll = (): void =>
+      void this.poll({ changeCertificate }, tell).then(() => this.follow(servers, clock, tell));
     this.#cancel = clock.wakeAt(clock.now().mono + pollMs, poll, pollGraceMs);
   }
 

@@ -58,13 +58,14 @@ export type Step =
   );
 
 /** The maximum number of checks, and of operations. */
-const stepsMax = 1_000;
+const defaultStepsMax = 1_000;
 const listMax = 1_000;
 const whyNotRead = "it reads, and read results are not stored for replay";
 
 export abstract class Steps implements Txn<never> {
   readonly #cbor: Cbor;
   readonly #limits: ServiceLimits;
+  readonly #stepsMax: number;
   readonly #steps: Step[] = [];
   #checks = 0;
   #operations = 0;
@@ -72,7 +73,11 @@ export abstract class Steps implements Txn<never> {
   #bytes = 0;
   #isOver = false;
 
-  constructor({ cbor, limits }: { readonly cbor: Cbor; readonly limits: ServiceLimits }) {
+  constructor(
+    { cbor, limits }: { readonly cbor: Cbor; readonly limits: ServiceLimits },
+    stepsMax = defaultStepsMax,
+  ) {
+    this.#stepsMax = stepsMax;
     this.#cbor = cbor;
     this.#limits = limits;
   }
@@ -180,13 +185,13 @@ export abstract class Steps implements Txn<never> {
   }
 
   #check(step: DistributiveOmit<Step, "number">): this {
-    if (this.#checks === stepsMax) throw tooMany("checks");
+    if (this.#checks === this.#stepsMax) throw tooMany(this.#stepsMax, "checks");
     this.#steps.push({ ...step, number: this.#checks++ } as Step);
     return this;
   }
 
   #add(step: DistributiveOmit<Step, "number">): this {
-    if (this.#operations === stepsMax) throw tooMany("operations");
+    if (this.#operations === this.#stepsMax) throw tooMany(this.#stepsMax, "operations");
     this.#steps.push({ ...step, number: this.#operations++ } as Step);
     return this;
   }
@@ -243,7 +248,7 @@ function microsOf(options: { readonly ttlMs?: number } | undefined): number {
   return options?.ttlMs === undefined ? 0 : checkTtl(options.ttlMs);
 }
 
-function tooMany(things: string): CarillonError {
+function tooMany(stepsMax: number, things: string): CarillonError {
   return new CarillonError(
     "too-large",
     `Cannot add to a transaction: it has ${stepsMax} ${things} already`,

@@ -41,6 +41,7 @@ function field(folder: string, name: string, key: string): number {
 }
 
 const idempotencyMs = (): number => constant("services/", "ageMicrosMax") / 1_000;
+const ofEtcd = (name: string): number => constant("edge/facades/etcd", name);
 const history = (): number[] => [services.historyBytes, services.historiesBytes];
 
 /** The numbers of each row, in bytes and milliseconds, by the start of its first cell. */
@@ -73,7 +74,8 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Atomic range deletion": () => [constant("services/", "erasedPerCommand")],
   "Idempotency key": () => [constant("services/", "idempotencyKeyMax")],
 
-  "Checks and operations": () => [constant("services/txn", "stepsMax"), constant("services/txn", "stepsMax")],
+  "Checks and operations":
+    () => [constant("services/txn", "defaultStepsMax"), constant("services/txn", "defaultStepsMax")],
   "Values in a transaction": () => [services.batchBytesMax],
   "Entries per `list`": () => [constant("services/txn", "listMax"), find("services/txn", /(\d+), listMax/)],
   "Total reads": () => [services.pageBytesMax, constant("services/", "readEntriesMax")],
@@ -165,6 +167,12 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Deno watch": () => [constant("edge/facades", "denoWatchedMax")],
   "Retries of a Deno write": () => [constant("edge/facades", "denoRetryMs")],
 
+  "gRPC message": () => ["messageBytesMax", "smallMessageBytesMax"].map(ofEtcd),
+  "Operations per Txn": () => ["opsMax", "itemsMax"].map(ofEtcd),
+  "Data read by one call": () => [ofEtcd("readBytesMax")],
+  "Shortest lease": () => [ofEtcd("ttlMin") * 1_000],
+  "Leased keys deleted atomically": () =>
+    ["atomicKeysMax", "atomicKeyBytesMax", "forwardedKeysMax"].map(ofEtcd),
   "Datagram size": () => [constant("edge/config", "mtuBytesMin"), constant("edge/config", "mtuBytesLimit")],
   "Send queue": () => [constant("edge/link", "controlBytesMax"), constant("edge/link", "payloadBytesMax")],
   "Unread data of a forwarded": () =>

@@ -1,4 +1,4 @@
-/** The backup commands. */
+/** The commands that copy a whole store: backups, and the import of an etcd. */
 import type { Command, Flag } from "../command.ts";
 
 export const existing: Flag = {
@@ -43,5 +43,28 @@ export const backupCommands: readonly Command[] = [
       "backup restore monday.carillon --existing keep  # resumes an interrupted restore",
     ],
     run: async (call) => (await import("../backup/restore.ts")).restore(call),
+  },
+  {
+    words: ["etcd", "import"],
+    summary: "copy the keys and leases of a running etcd into the cluster, and verify the copy",
+    operands: [{ name: "ENDPOINT", help: "a client URL of etcd, or host:port" }],
+    flags: [
+      { name: "etcd-ca", value: "FILE", help: "the CA of etcd's certificate (default: $ETCDCTL_CACERT)" },
+      { name: "etcd-cert", value: "FILE", help: "a client certificate for etcd (default: $ETCDCTL_CERT)" },
+      { name: "etcd-key", value: "FILE", help: "its private key (default: $ETCDCTL_KEY)" },
+      {
+        name: "etcd-user",
+        value: "NAME:PASSWORD",
+        help: "a user of etcd who may read all keys (default: $ETCDCTL_USER, with $ETCDCTL_PASSWORD)",
+      },
+      { name: "replace", help: "first delete everything that the cluster has below etcd/" },
+    ],
+    client: true,
+    examples: [
+      "etcd import old-etcd:2379",
+      "etcd import https://old-etcd:2379 --etcd-ca ca.crt --etcd-cert client.crt --etcd-key client.key",
+    ],
+    notes: ["The copy is a snapshot, so stop etcd's clients first. etcd itself is not changed."],
+    run: async (call) => (await import("../backup/etcd.ts")).importFromEtcd(call),
   },
 ];

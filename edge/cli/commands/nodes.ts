@@ -75,9 +75,11 @@ export const nodeCommands: readonly Command[] = [
         value: "TOKEN",
         help: "require this root token, to try out carillon token (default: none)",
       },
+      { name: "etcd", help: "also serve etcd v3 clients, on port 2379" },
+      { name: "etcd-port", value: "PORT", help: "serve etcd v3 clients on this port (0 picks a free port)" },
       insecure,
     ],
-    examples: ["dev", "dev --data ./data --port 4200"],
+    examples: ["dev", "dev --etcd", "dev --data ./data --port 4200"],
     run: async (call) => (await import("../node/dev.ts")).dev(call),
   },
   {

@@ -118,6 +118,9 @@ async function tlsWarnings({ tls = {} }: Config): Promise<string[]> {
     return true;
   };
   if (tls.ca !== undefined && !await isMissing(tls.ca)) await loadAuthorities(tls.ca, "tls.ca");
+  if (tls.etcdClientCa !== undefined && !await isMissing(tls.etcdClientCa)) {
+    await loadAuthorities(tls.etcdClientCa, "tls.etcdClientCa");
+  }
   const isPair = tls.cert !== undefined && tls.key !== undefined;
   if (isPair && [await isMissing(tls.cert), await isMissing(tls.key)].includes(true)) return warnings;
   const problem = (await ServedCertificate.load(tls))?.dateProblem;

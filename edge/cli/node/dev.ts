@@ -15,6 +15,7 @@ export async function dev(call: Call): Promise<number> {
   const { home } = await homeOf(call);
   const data = call.text("data") === undefined ? undefined : fromHome(call.text("data")!, home);
   const port = call.number("port", { max: 65_535 }) ?? 4_100;
+  const etcdPort = call.number("etcd-port", { max: 65_535 }) ?? (call.on("etcd") ? 2_379 : undefined);
   const host = call.text("host") ?? "127.0.0.1";
   const token = call.text("token");
   if (!isLoopback(host) && token === undefined && !call.on("insecure")) {
@@ -28,6 +29,7 @@ export async function dev(call: Call): Promise<number> {
     ...(data === undefined ? { durability: "memory" } : { data }),
     self: "dev",
     http: { host, port },
+    ...etcdPort !== undefined && { etcd: { host, port: etcdPort } },
     ...(token === undefined ? {} : { token }),
     ...hooks,
   });
@@ -46,7 +48,13 @@ async function banner(call: Call, node: LocalCarillon, data: string | undefined)
     ? `in memory: data is lost when it stops (to keep it, use --data ./data)`
     : `with its data in ${data}`;
   if (output.format !== "text") {
-    await output.json({ url, data: data ?? null, version, readyMs: Math.round(sinceStartMs()) });
+    await output.json({
+      url,
+      ...node.etcdUrl !== null && { etcd: node.etcdUrl },
+      data: data ?? null,
+      version,
+      readyMs: Math.round(sinceStartMs()),
+    });
     return;
   }
   const lines = [
@@ -62,6 +70,11 @@ async function banner(call: Call, node: LocalCarillon, data: string | undefined)
     `  curl -X POST ${short}/v1/logs/audit/records -d 'first record'`,
     `  curl '${short}/v1/logs/audit/records?from=0'`,
     `  curl -N '${short}/v1/watch?prefix='   # streams changes until Ctrl-C`,
+    ...node.etcdUrl === null ? [] : [
+      `  etcdctl --endpoints ${new URL(node.etcdUrl).host}${
+        hasToken ? ' --user "root:$CARILLON_TOKEN"' : ""
+      } put hello world`,
+    ],
     "",
     `Deno KV: await Deno.openKv("${url}/v1/deno/app")   // with DENO_KV_ACCESS_TOKEN=${
       hasToken ? "$CARILLON_TOKEN" : "none"

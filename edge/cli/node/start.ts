@@ -49,6 +49,7 @@ async function run(call: Call): Promise<number> {
     topology: config.topology,
     self: config.self,
     http: canListen(config.http),
+    ...config.etcd && { etcd: canListen(config.etcd) },
     ...config.tls && { tls: config.tls },
     denoKv: config.denoKv ?? true,
     hosts: config.hosts,
@@ -80,6 +81,7 @@ async function run(call: Call): Promise<number> {
     node: name,
     cluster,
     http: node.url,
+    ...node.etcdUrl !== null && { etcd: node.etcdUrl },
     link: node.linkAddress,
     data: config.durability === "memory" ? null : config.data,
     durability: config.durability,
@@ -90,9 +92,9 @@ async function run(call: Call): Promise<number> {
   if (output.format !== "text") await output.json(facts);
   else {
     await output.line(
-      `carillon ${version}  node ${facts.node} of cluster ${facts.cluster} · HTTP ${facts.http} · link ${
-        facts.link ?? "none"
-      } · ` +
+      `carillon ${version}  node ${facts.node} of cluster ${facts.cluster} · HTTP ${facts.http}${
+        facts.etcd ? ` · etcd ${facts.etcd}` : ""
+      } · link ${facts.link ?? "none"} · ` +
         `data ${facts.data ?? "in memory"} (${facts.durability}) · started in ${facts.readyMs} ms`,
     );
   }
