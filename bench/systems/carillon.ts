@@ -6,7 +6,7 @@ import { open } from "../../edge/open.ts";
 import { testAuthority } from "../../tests/harness/certificates.ts";
 import { fastestCommand, RealCluster } from "../../tests/harness/real_cluster.ts";
 import type { Contender } from "./contender.ts";
-import { onExit, type System } from "./processes.ts";
+import { freePorts, onExit, type System } from "./processes.ts";
 
 export type Storage = "sync" | "async" | "memory";
 
@@ -14,6 +14,8 @@ export interface Security {
   readonly tls?: boolean;
   /** Clients use a stored token whose grants cover only the benchmark's keys and log. */
   readonly token?: boolean;
+  /** Clients use the etcd port. */
+  readonly etcd?: boolean;
 }
 
 export const carillon: Contender = {
@@ -40,12 +42,17 @@ export async function startCarillon(
 ): Promise<System> {
   const tls = security.tls ? await testAuthority() : undefined;
   const root = security.token ? crypto.randomUUID() : undefined;
+  let etcdPorts: readonly number[] = [];
   const cluster = await RealCluster.start({
     ...{ parent, durability, link, nodes, command: fastestCommand() },
     ...tls && { tls },
-    beforeStart(all) {
+    async beforeStart(all) {
       if (root !== undefined) all.forEach((node) => node.env = { CARILLON_LISTEN_TOKEN: root });
-      return Promise.resolve();
+      if (!security.etcd) return;
+      etcdPorts = await freePorts(nodes);
+      all.forEach((node, at) =>
+        node.env = { ...node.env, CARILLON_LISTEN_ETCD: `127.0.0.1:${etcdPorts[at]}` }
+      );
     },
   });
   const cancelCleanup = onExit(() => {
@@ -65,9 +72,9 @@ export async function startCarillon(
   return {
     name: "carillon",
     pids: cluster.nodes.map((node) => node.pid),
-    endpoints: cluster.nodes.map((node) => ({
+    endpoints: cluster.nodes.map((node, at) => ({
       host: "127.0.0.1",
-      port: node.httpPort,
+      port: etcdPorts[at] ?? node.httpPort,
       ...tls && { ca: tls.ca },
       ...token && { token },
     })),
