@@ -9,7 +9,7 @@ let page: Browser;
 
 beforeAll(async () => {
   if (chromium === null) return;
-  demo = await DemoProcess.start();
+  demo = await DemoProcess.start("--nodes-per-region", "1");
   page = await Browser.open(demo.url, { width: 1280, height: 800 });
 }, 120_000);
 

@@ -12,7 +12,7 @@ export async function expectReadmeOutput(
   folder: string,
   environment: Readonly<Record<string, string>>,
 ): Promise<void> {
-  await using demo = await Running.start(["demo", "--regions", "fra,iad,sin", "--port", "0"], {
+  await using demo = await Running.start(["demo", "--nodes-per-region", "1", "--port", "0"], {
     cwd: folder,
   });
   const { nodes } = demo.first as { readonly nodes: readonly { readonly httpPort: number }[] };

@@ -109,7 +109,16 @@ export const nodeCommands: readonly Command[] = [
     summary: "run a multi-region cluster on this machine, with simulated network latency",
     flags: [
       { name: "regions", value: "NAMES", help: "comma-separated region names (default: fra,iad,sin)" },
-      { name: "nodes-per-region", value: "N", help: "1 to 3 (default: 1)" },
+      {
+        name: "nodes-per-region",
+        value: "N",
+        help: "1 to 3 (default: 3, or 1 with more than three regions)",
+      },
+      {
+        name: "replicas",
+        value: "WHERE",
+        help: "where a region's data is stored: all or home (default: all)",
+      },
       {
         name: "port",
         short: "p",
@@ -133,12 +142,12 @@ export const nodeCommands: readonly Command[] = [
     ],
     examples: [
       "demo",
-      "demo --regions fra,iad,sin --nodes-per-region 3",
+      "demo --regions fra,iad,sin --replicas home",
       "demo --delay fra-iad=88 --delay fra-sin=158",
     ],
     notes: [
       "The demo serves a web page on the first port + 9, which shows the regions and offers the same controls as the keys.",
-      "Keys while it runs: k kills a node, p cuts off a region, r repairs both, m measures again, q quits.",
+      "Keys while it runs: f shows a fail-over, t a cross-region transaction, k kills a node, p cuts off a region, r repairs both, m measures again, q quits.",
     ],
     run: async (call) => {
       const left = call.text("clean-up");

@@ -1,31 +1,38 @@
 /**
- * The controls of a running demo: kill a node, cut off a region, repair everything. The terminal keys and the page's
- * routes both use them. Changes are serialized.
+ * The controls of a running demo: kill a node, fail over, cut off a region, repair everything, and run a transaction. The
+ * terminal keys and the page's routes both use them. Changes are serialized.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { didYouMean } from "../../suggest.ts";
-import type { DemoState } from "../../console/api/demo.ts";
+import type { DemoState, FailOver, Transfer } from "../../console/api/demo.ts";
 import type { Fleet } from "./fleet.ts";
 import type { DemoLayout, DemoNode } from "./layout.ts";
 import { urlOfNode } from "./measure.ts";
+import type { Users } from "./users.ts";
 
 /** A completed action, reported on the terminal. */
 export type Action =
   | { readonly kind: "killed"; readonly node: string; readonly pid: number }
+  | { readonly kind: "failed-over" } & FailOver
+  | { readonly kind: "transferred" } & Transfer
   | { readonly kind: "cut"; readonly region: string }
   | { readonly kind: "repaired"; readonly ms: number };
 
 const readyWithinMs = 30_000;
+/** Fewer voters have no quorum without their coordinator. */
+const nodesToFailOver = 3;
 
 export class Controls {
   readonly #layout: DemoLayout;
   readonly #fleet: Fleet;
+  readonly #users: Users;
   readonly #report: (action: Action) => void;
   #last: Promise<unknown> = Promise.resolve();
 
-  constructor(layout: DemoLayout, fleet: Fleet, report: (action: Action) => void) {
+  constructor(layout: DemoLayout, fleet: Fleet, users: Users, report: (action: Action) => void) {
     this.#layout = layout;
     this.#fleet = fleet;
+    this.#users = users;
     this.#report = report;
   }
 
@@ -54,18 +61,50 @@ export class Controls {
   }
 
   running(): readonly DemoNode[] {
-    return this.#fleet.states().filter(({ state }) => state === "running");
+    return this.#fleet.running();
   }
 
   /** Throws `not-found`. */
   kill(name: string): Promise<void> {
-    this.#check("node", name, this.#layout.nodes.map((node) => node.name));
+    this.#checkNode(name);
     return this.#serialize(async () => {
       const { state, pid } = this.#fleet.states().find((node) => node.name === name)!;
       if (state === "killed") return;
       await this.#fleet.kill(name);
       this.#report({ kind: "killed", node: name, pid });
     });
+  }
+
+  /** Kills the coordinator of the region's group, and resolves once a write succeeds again. */
+  failOver(region: string): Promise<FailOver> {
+    this.checkRegion(region);
+    return this.#serialize(async () => {
+      const running = this.running().filter((node) => node.region === region).length;
+      if (running < nodesToFailOver) {
+        const remedy = this.#layout.nodes.length < nodesToFailOver * this.#layout.regions.length
+          ? `start the demo with --nodes-per-region ${nodesToFailOver}`
+          : "repair the demo first";
+        throw new CarillonError(
+          "bad-request",
+          `Cannot fail over in ${region}: that needs ${nodesToFailOver} running nodes, and it has ${running}; ${remedy}`,
+        );
+      }
+      const killed = await this.#users.coordinatorOf(region);
+      this.#checkNode(killed);
+      const started = performance.now();
+      await this.#fleet.kill(killed);
+      const coordinator = await this.#users.coordinatorOf(region);
+      const result = { region, killed, coordinator, ms: Math.round(performance.now() - started) };
+      this.#report({ kind: "failed-over", ...result });
+      return result;
+    });
+  }
+
+  async transfer(region: string): Promise<Transfer> {
+    this.checkRegion(region);
+    const result = await this.#users.transfer(region);
+    this.#report({ kind: "transferred", ...result });
+    return result;
   }
 
   /** Throws `not-found`. */
@@ -91,6 +130,10 @@ export class Controls {
     this.#check("region", name, this.#layout.regions);
   }
 
+  #checkNode(name: string): void {
+    this.#check("node", name, this.#layout.nodes.map((node) => node.name));
+  }
+
   #check(what: string, name: string, names: readonly string[]): void {
     if (names.includes(name)) return;
     throw new CarillonError(
@@ -102,7 +145,7 @@ export class Controls {
     );
   }
 
-  #serialize(work: () => void | Promise<void>): Promise<void> {
+  #serialize<T>(work: () => T | Promise<T>): Promise<T> {
     const result = this.#last.then(work);
     this.#last = result.catch(() => {});
     return result;

@@ -83,6 +83,10 @@ export class Fleet {
     return this.#members.map(({ node, state, child }) => ({ ...node, state, pid: child?.pid ?? 0 }));
   }
 
+  running(): readonly DemoNode[] {
+    return this.states().filter(({ state }) => state === "running");
+  }
+
   /** Kills the node with SIGKILL. Its files are kept. */
   async kill(name: string): Promise<void> {
     const member = this.#members.find(({ node }) => node.name === name)!;

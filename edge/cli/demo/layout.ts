@@ -1,8 +1,13 @@
 /**
- * Plans the demo's cluster: its nodes, ports, groups and distances. Each region has a group of its
- * own nodes, which owns the keys `region/…`.
+ * Plans the demo's cluster: its nodes, ports, groups and distances. Each region has a group of its own nodes, which owns
+ * the keys `region/…`. With three regions or more, the group `global` owns `global/…` and survives the loss of any one.
  */
+import { prefixRange } from "../../cluster/prefixes.ts";
+import { parseCluster } from "../../cluster/regions/input.ts";
+import { defaultPrefix, regionsToSurvive } from "../../cluster/regions/policy.ts";
 import { roundTripMs } from "./distances.ts";
+
+const globalGroup = "global";
 
 export interface DemoNode {
   readonly name: string;
@@ -21,6 +26,7 @@ export interface DemoLayout {
   readonly regions: readonly string[];
   readonly nodes: readonly DemoNode[];
   readonly groups: readonly DemoGroup[];
+  readonly replicas: "home" | "all";
   /** One-way delays in milliseconds, by pair of regions: `fra-iad`. */
   readonly delays: ReadonlyMap<string, number>;
 }
@@ -28,6 +34,8 @@ export interface DemoLayout {
 export interface DemoOptions {
   readonly regions: readonly string[];
   readonly nodesPerRegion: number;
+  /** Default `all`. */
+  readonly replicas?: DemoLayout["replicas"] | undefined;
   /** The HTTP ports of all nodes, then their link ports. */
   readonly ports: readonly number[];
   /** Round trips in milliseconds that replace the built-in ones, by `fra-iad` or, for all pairs, `all`. */
@@ -47,7 +55,8 @@ export function portsFrom(first: number, regions: number, nodesPerRegion: number
   return [...each(0), ...each(5)];
 }
 
-export function layOut({ regions, nodesPerRegion, ports, roundTrips }: DemoOptions): DemoLayout {
+export function layOut(options: DemoOptions): DemoLayout {
+  const { regions, nodesPerRegion, replicas = "all", ports, roundTrips } = options;
   const oneWay = (a: string, b: string): number =>
     (roundTrips.get(`${a}-${b}`) ?? roundTrips.get(`${b}-${a}`) ?? roundTrips.get("all") ??
       roundTripMs(a, b)) / 2;
@@ -68,26 +77,36 @@ export function layOut({ regions, nodesPerRegion, ports, roundTrips }: DemoOptio
       if (oneWay(a, b) > 0) delays.set(`${a}-${b}`, oneWay(a, b));
     }
   }
-  const groups = regions.map((region): DemoGroup => ({
-    name: region,
-    acceptors: nodes.filter((node) => node.region === region).map((node) => node.name),
-    keys: keysOf(region, regions),
+  const { groups: placed } = parseCluster({
+    nodes: nodes.map(({ name, region }) => ({ name, region })),
+    groups: globalOf({ regions, nodes }),
+    regions: regions.map((name, index) => ({ name, id: index + 1, replicas })),
+  });
+  const groups = placed.map(({ name, acceptors, keys }): DemoGroup => ({
+    name,
+    acceptors: acceptors.map((id) => nodes[id - 1]!.name),
+    keys,
   }));
-  return { regions, nodes, groups, delays };
+  return { regions, nodes, groups, replicas, delays };
 }
 
-/** The keys `region/…`. The first region also owns all keys that belong to no region. */
-function keysOf(
-  region: string,
-  regions: readonly string[],
-): { readonly from: string; readonly to: string | null }[] {
-  if (region !== regions[0]) return [{ from: `${region}/`, to: `${region}0` }];
-  const others = regions.slice(1).toSorted();
-  const from = ["", ...others.map((other) => `${other}0`)];
-  return from.map((start, index) => ({
-    from: start,
-    to: index < others.length ? `${others[index]}/` : null,
-  }));
+/**
+ * The group `global`, if there can be one. It has the last id, so that a new log prefers the group of its region. It votes
+ * on the last node of a region, which a fail-over in the region leaves running.
+ */
+function globalOf(
+  { regions, nodes }: Pick<DemoLayout, "regions" | "nodes">,
+): (DemoGroup & { readonly id: number })[] {
+  if (regions.length < regionsToSurvive || regions.includes(globalGroup)) return [];
+  const acceptors = regions.slice(0, regionsToSurvive).map((region) =>
+    nodes.findLast((node) => node.region === region)!.name
+  );
+  return [{
+    name: globalGroup,
+    id: regions.length + 1,
+    acceptors,
+    keys: [prefixRange(defaultPrefix(globalGroup))],
+  }];
 }
 
 /** The configuration file of one node. */
@@ -121,12 +140,17 @@ export function configText(
       `http = "http://127.0.0.1:${httpPort}"`,
     );
   }
-  for (const { name, acceptors, keys } of layout.groups) {
-    lines.push(`[groups.${name}]`, `acceptors = ${text(acceptors)}`);
-    const ranges = keys.map(({ from, to }) =>
-      `{ from = ${text(from)}${to === null ? "" : `, to = ${text(to)}`} }`
+  for (const { name, id, acceptors, keys: [range] } of globalOf(layout)) {
+    lines.push(
+      `[groups.${name}]`,
+      `id = ${id}`,
+      `acceptors = ${text(acceptors)}`,
+      ...layout.replicas === "home" ? [`learners = ${text(acceptors)}`] : [],
+      `keys = { from = ${text(range!.from)}, to = ${text(range!.to)} }`,
     );
-    if (ranges.length > 0) lines.push(`keys = [${ranges.join(", ")}]`);
+  }
+  for (const [index, region] of layout.regions.entries()) {
+    lines.push(`[regions.${region}]`, `id = ${index + 1}`, `replicas = ${text(layout.replicas)}`);
   }
   if (layout.delays.size > 0) {
     lines.push(

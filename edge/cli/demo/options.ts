@@ -7,6 +7,8 @@ import { type DemoLayout, layOut, portsFrom } from "./layout.ts";
 
 /** The port of the demo's page, counted from the first node's. */
 const pageOffset = 9;
+/** Each node is a process, so more regions get one node each unless the user asks for more. */
+const defaultNodesMax = 9;
 
 export interface DemoPlan {
   readonly layout: DemoLayout;
@@ -26,13 +28,15 @@ export async function planOf(call: Call): Promise<DemoPlan> {
     call.fail(`${variable} is set, and would apply to every node; try: env -u ${variable} carillon demo`);
   }
   const regions = regionsOf(call);
-  const nodesPerRegion = call.number("nodes-per-region", { min: 1, max: 3 }) ?? 1;
+  const nodesPerRegion = call.number("nodes-per-region", { min: 1, max: 3 }) ??
+    (regions.length * 3 <= defaultNodesMax ? 3 : 1);
+  const replicas = call.choice("replicas", ["all", "home"]);
   const durability = call.choice("durability", ["sync", "async", "memory"]) ?? "sync";
   const seconds = call.number("seconds", { min: 1 });
   const roundTrips = roundTripsOf(call, regions);
   const [pagePort, ...ports] = await choosePorts(call, regions.length, nodesPerRegion);
   return {
-    layout: layOut({ regions, nodesPerRegion, ports, roundTrips }),
+    layout: layOut({ regions, nodesPerRegion, replicas, ports, roundTrips }),
     pagePort: pagePort!,
     durability,
     seconds,

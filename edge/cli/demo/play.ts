@@ -31,10 +31,10 @@ interface Stage {
 export async function play(stage: Stage): Promise<number> {
   const { call: { output }, plan, stop, keeper: { directory } } = stage;
   const fleet = new Fleet(plan.layout, { directory, durability: plan.durability });
-  const controls = new Controls(plan.layout, fleet, (action) => {
+  const users = new Users(plan.layout, () => fleet.running());
+  const controls = new Controls(plan.layout, fleet, users, (action) => {
     if (output.format === "text") void output.line(sentenceOf(output, action));
   });
-  const users = new Users(plan.layout, () => controls.running());
   const httpClient = await newHttpClient(() => false);
   stage.answerWith(serveDemo(controls, users, httpClient.pass));
   let logsExplain = false;
@@ -109,9 +109,8 @@ async function hold({ call: { output }, plan, stop }: Stage, controls: Controls)
   let offKeys = (): void => {};
   if (isTerminal("stdin") && isTerminal("stdout")) {
     await output.line();
-    await output.line(
-      "keys: k = kill a node   p = cut off a region   r = repair   m = measure again   q = quit",
-    );
+    await output.line("keys: f = fail over in a region   t = transaction across regions   m = measure again");
+    await output.line("      k = kill a node   p = cut off a region   r = repair   q = quit");
     offKeys = onKey((key) => {
       if (key === "q") stop.ask(exits.fine);
       // In raw mode Ctrl-C is a key like any other.
@@ -133,6 +132,8 @@ async function pressed(key: string, controls: Controls, { layout }: DemoPlan, ou
   const last = running.at(-1);
   if (key === "k" && last !== undefined) await controls.kill(last.name);
   else if (key === "p" && last !== undefined) await controls.cut(last.region);
+  else if (key === "f") await controls.failOver(layout.regions[0]!);
+  else if (key === "t") await controls.transfer(layout.regions[0]!);
   else if (key === "r") await controls.repair();
   else if (key === "m") {
     await table(output, await measure(layout, new Set(running.map(({ name }) => name))));

@@ -1,4 +1,5 @@
 /** What the demo prints. */
+import { transferText } from "../../console/api/demo.ts";
 import { write } from "../../runtime/print.ts";
 import { columns } from "../../runtime/system.ts";
 import type { Output } from "../io/output.ts";
@@ -83,6 +84,8 @@ export function pasteable(layout: DemoLayout): string[] {
   return [
     ...lines,
     "",
+    `curl ${host(home)}/v1/txn -d '{"ops":[{"sum":"${home}/eur","by":-10},{"sum":"${away}/eur","by":10}]}'`,
+    "",
     `curl -N '${host(home)}/v1/deliveries?groups=${layout.regions.join(",")}'   # the same order here …`,
     `curl -N '${host(away)}/v1/deliveries?groups=${layout.regions.join(",")}'   # … and here`,
     `curl -X POST '${host(away)}/v1/multicast?groups=${home},${away}' -d 'to both'`,
@@ -97,6 +100,12 @@ export function sentenceOf(output: Output, action: Action): string {
       return `${
         output.paint("red", `killed ${action.node}`)
       } (kill -9 ${action.pid}); the other nodes keep running${press("start it again")}`;
+    case "failed-over":
+      return `${output.paint("red", `killed ${action.killed}`)}, the coordinator of ${action.region}; ${
+        output.paint("green", `${action.coordinator} took over`)
+      }, and writes resumed after ${action.ms} ms${press(`start ${action.killed} again`)}`;
+    case "transferred":
+      return transferText(action);
     case "cut":
       return `${
         output.paint("red", `cut off ${action.region}`)

@@ -49,6 +49,16 @@ export function serveDemo(controls: Controls, users: Users, pass: Pass): Fetch {
       needs: "region",
       answer: (_, region) => controls.cut(region).then(state),
     },
+    "/v1/demo/failover": {
+      method: "POST",
+      needs: "region",
+      answer: async (_, region) => envelope("json", 200, { ...await controls.failOver(region) }),
+    },
+    "/v1/demo/transfer": {
+      method: "POST",
+      needs: "region",
+      answer: async (_, region) => envelope("json", 200, { ...await controls.transfer(region) }),
+    },
     "/v1/demo/repair": { method: "POST", answer: () => controls.repair().then(state) },
     "/v1/demo/write": {
       method: "POST",

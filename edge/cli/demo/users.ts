@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Carillon } from "../../../services/api.ts";
-import type { WriteTimes, Written } from "../../console/api/demo.ts";
+import type { Transfer, WriteTimes, Written } from "../../console/api/demo.ts";
 import { open } from "../../open.ts";
 import type { DemoLayout, DemoNode } from "./layout.ts";
 
@@ -14,6 +14,9 @@ const writeTimeoutMs = 3_000;
 const secondMs = 900;
 /** Longer than the page's sampling period (see `periodMs` in edge/console/world/timeline.ts). */
 const apartMs = 5;
+/** Covers an election on a busy machine. */
+const failOverTimeoutMs = 20_000;
+const amount = 10;
 
 export class Users {
   readonly #layout: DemoLayout;
@@ -30,7 +33,7 @@ export class Users {
   /** A write to the region's own keys, one to those of the next region, and a message to all. */
   async write(region: string): Promise<Written> {
     const { regions } = this.#layout;
-    const next = regions[(regions.indexOf(region) + 1) % regions.length]!;
+    const next = this.#after(region);
     const name = `demo/${region}-${++this.#writes}`;
     const key = `${region}/${name}`;
     const user = await this.#userIn(region);
@@ -49,6 +52,45 @@ export class Users {
     return { region, key, ms, far: next === region ? null : { region: next, ms: farMs }, all: { ms: allMs } };
   }
 
+  /** Moves an amount from the region's account to that of the next region, in one transaction. */
+  async transfer(region: string): Promise<Transfer> {
+    const to = this.#after(region);
+    if (to === region) {
+      throw new CarillonError(
+        "bad-request",
+        "Cannot run a cross-region transaction: this demo has one region; start it with --regions fra,iad",
+      );
+    }
+    const user = await this.#userIn(region);
+    let balances: [number, number] = [0, 0];
+    const commit = async (): Promise<void> => {
+      const result = await user!.txn().sum(`${region}/demo/account`, -amount).sum(
+        `${to}/demo/account`,
+        amount,
+      )
+        .commit({ timeoutMs: writeTimeoutMs });
+      if (result.ok) balances = [Number(result.results[0].value), Number(result.results[1].value)];
+    };
+    const ms = await timed(user && commit);
+    return { region, to, amount, committed: ms === null ? null : { ms, balances } };
+  }
+
+  /** Writes a key of the region, and returns the coordinator of its group. Throws if the group has none in time. */
+  async coordinatorOf(region: string): Promise<string> {
+    const user = await this.#userIn(region);
+    if (user === null) {
+      throw new CarillonError("unreachable", `Cannot write in ${region}: no node is running`);
+    }
+    for (;;) {
+      await user.kv.put(`${region}/demo/failover`, "", { timeoutMs: failOverTimeoutMs });
+      const coordinator = (await user.status()).groups.find(({ name }) => name === region)?.coordinator;
+      if (coordinator === undefined) {
+        throw new CarillonError("not-found", `Cannot find the group ${region}: it has been removed`);
+      }
+      if (coordinator !== null) return coordinator;
+    }
+  }
+
   /** Returns each region's current write latency for its own keys. */
   async times(): Promise<WriteTimes["ms"]> {
     const times = this.#layout.regions.map(async (region): Promise<[string, number | null]> => {
@@ -61,6 +103,11 @@ export class Users {
 
   async close(): Promise<void> {
     for (const connection of this.#connections.values()) await (await connection).close();
+  }
+
+  #after(region: string): string {
+    const { regions } = this.#layout;
+    return regions[(regions.indexOf(region) + 1) % regions.length]!;
   }
 
   /** Null if no node of the region is running. */

@@ -1,4 +1,4 @@
-/** Response types of the `carillon demo` server, shared with that server. */
+/** The responses of the `carillon demo` server, shared with that server. */
 
 /** `starting`: the process is running but has not reported that it is ready. */
 export type NodeState = "starting" | "running" | "killed" | "frozen";
@@ -31,6 +31,33 @@ export interface Written {
   readonly far: { readonly region: string; readonly ms: number | null } | null;
   /** A message to all regions. */
   readonly all: { readonly ms: number | null };
+}
+
+/** The coordinator of a region's group was killed. */
+export interface FailOver {
+  readonly region: string;
+  readonly killed: string;
+  /** Its successor, and the time from the kill until a write was acknowledged. */
+  readonly coordinator: string;
+  readonly ms: number;
+}
+
+/** A transaction that moves an amount between the accounts of two regions. */
+export interface Transfer {
+  readonly region: string;
+  readonly to: string;
+  readonly amount: number;
+  /** Null if it was not acknowledged in time. It may still commit. */
+  readonly committed: { readonly ms: number; readonly balances: readonly [from: number, to: number] } | null;
+}
+
+export function transferText({ region, to, amount, committed }: Transfer): string {
+  const what = `transaction from ${region} to ${to}`;
+  if (committed === null) {
+    return `${what}: not acknowledged; it will be applied in both regions or in neither`;
+  }
+  const { ms, balances } = committed;
+  return `${what}: moved ${amount} in ${Math.round(ms)} ms; the balances are ${balances.join(" and ")}`;
 }
 
 /** A line of /v1/demo/times: each region's latency for a write to its own keys. */

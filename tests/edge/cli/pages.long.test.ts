@@ -117,6 +117,8 @@ withCurl("the lines demo prints can be pasted, in their order", async () => {
     "demo",
     "--regions",
     "fra,iad",
+    "--nodes-per-region",
+    "1",
     "--delay",
     "all=0",
     "--port",
@@ -168,6 +170,7 @@ const expected: readonly RegExp[] = [
   /"name":"audit"/,
   /"first":0/,
   /event: record\nid: 0\ndata: .*"from iad"/,
+  /"results":\[\{"value":-10\},\{"value":10\}\]/,
   /"text":"to both"/,
 ];
 

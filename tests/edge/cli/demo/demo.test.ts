@@ -6,6 +6,7 @@ import { parse } from "smol-toml";
 import { configText } from "../../../../edge/cli/demo/layout.ts";
 import { measure } from "../../../../edge/cli/demo/measure.ts";
 import { pasteable } from "../../../../edge/cli/demo/screen.ts";
+import { parseCluster } from "../../../../edge/cluster/regions/input.ts";
 import { checkSafety, loadConfig } from "../../../../edge/config.ts";
 import { newNodeKey } from "../../../../mod.ts";
 import { freePorts } from "../../../harness/real_cluster.ts";
@@ -25,17 +26,21 @@ function layout(
 }
 
 describe("layout", () => {
-  test("a group per region at home, and no other", () => {
-    const { groups, delays } = layout(["sin", "fra", "iad"]);
+  test("a group per region at home, and one with a voter in each of three regions", () => {
+    const { groups, delays } = layout(["sin", "fra", "iad"], 3);
     expect(groups.map(({ name, acceptors }) => [name, acceptors])).toEqual([
-      ["sin", ["sin-1"]],
-      ["fra", ["fra-1"]],
-      ["iad", ["iad-1"]],
+      ["sin", ["sin-1", "sin-2", "sin-3"]],
+      ["fra", ["fra-1", "fra-2", "fra-3"]],
+      ["iad", ["iad-1", "iad-2", "iad-3"]],
+      ["global", ["sin-3", "fra-3", "iad-3"]],
     ]);
+    for (const regions of [["fra", "iad"], ["fra", "global", "iad"]]) {
+      expect(layout(regions).groups.map(({ name }) => name)).toEqual(regions);
+    }
     expect([...delays]).toEqual([["sin-fra", 79], ["sin-iad", 110.5], ["fra-iad", 44]]);
   });
 
-  test("every key belongs to one region: its own name, or else the first", () => {
+  test("every key belongs to one group: that of its prefix, or else the first region's", () => {
     const { groups } = layout(["iad", "fra", "sin"]);
     const owners = (key: string): string[] =>
       groups.filter(({ keys }) => keys.some(({ from, to }) => from <= key && (to === null || key < to))).map((
@@ -46,6 +51,7 @@ describe("layout", () => {
         ["fra/a", "fra"],
         ["iad/a", "iad"],
         ["sin/a", "sin"],
+        ["global/a", "global"],
         ["a", "iad"],
         ["g", "iad"],
         ["zz", "iad"],
@@ -84,8 +90,8 @@ describe("layout", () => {
     ]);
   });
 
-  test("each node's configuration is one a node starts with", () => {
-    const plan = layout(["fra", "iad", "sin"], 3);
+  test.each([["all", 9], ["home", 3]] as const)("nodes can start with replicas %s", (replicas, copies) => {
+    const plan = { ...layout(["fra", "iad", "sin"], 3), replicas };
     const keys = new Map(plan.nodes.map(({ name }) => [name, newNodeKey().publicKey]));
     for (const node of plan.nodes) {
       const text = configText(plan, node, { data: `/tmp/"odd"/${node.name}`, durability: "sync", keys });
@@ -105,7 +111,10 @@ describe("layout", () => {
       ]);
       expect(config.keys.size).toBe(9);
       checkSafety(config, false);
-      expect(config.topology.groups!.map((group) => group.name)).toEqual(["fra", "iad", "sin"]);
+      expect(parseCluster(config.topology).groups.map(({ name, learners }) => [name, learners.length]))
+        .toEqual(
+          ["fra", "iad", "sin", "global"].map((name) => [name, copies]),
+        );
     }
   });
 
@@ -124,6 +133,8 @@ describe("running", () => {
         "demo",
         "--regions",
         "fra,iad,sin",
+        "--nodes-per-region",
+        "1",
         "--port",
         "0",
         "--seconds",

@@ -9,7 +9,9 @@ import { until } from "../../../harness/until.ts";
 const folder = mkdtempSync(join(tmpdir(), "carillon-ends-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-const small = ["demo", "--regions", "fra,iad", "--delay", "all=0", "--durability", "memory", "--port", "0"];
+const small = "demo --regions fra,iad --nodes-per-region 1 --delay all=0 --durability memory --port 0".split(
+  " ",
+);
 
 /** An empty place for what one demo writes. */
 function place(name: string): string {

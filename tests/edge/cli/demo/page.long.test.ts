@@ -12,7 +12,7 @@ import { Running } from "../../../harness/program.ts";
 let demo: Running;
 beforeAll(async () => {
   const flags = ["--regions", "fra,iad", "--delay", "fra-iad=30", "--durability", "async", "--port", "0"];
-  demo = await Running.start(["demo", ...flags]);
+  demo = await Running.start(["demo", "--nodes-per-region", "1", ...flags]);
 }, 60_000);
 afterAll(() => demo.stop());
 
@@ -139,6 +139,10 @@ test("an invalid request gets an error with a remedy", async () => {
     404,
     'Cannot find region "sin" in this demo: there are fra, iad',
   ]);
+  expect(await refused("/v1/demo/failover?region=fra")).toEqual([
+    400,
+    "Cannot fail over in fra: that needs 3 running nodes, and it has 1; start the demo with --nodes-per-region 3",
+  ]);
   expect(await refused("/v1/demo/repair", "GET")).toEqual([405, "Cannot GET here: this path accepts POST"]);
   expect((await refused("/v1/demo/explode"))[0]).toBe(404);
 });
@@ -162,4 +166,4 @@ withCurl("docs/demo.md shows what the routes answer", async () => {
   const reader = new Reader();
   expect(examples.flatMap((example, at) => reader.compare(example, printed[at]!) ?? [])).toEqual([]);
   expect(await three.stop()).toBe(0);
-}, 60_000);
+}, 120_000);
