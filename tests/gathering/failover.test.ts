@@ -1,5 +1,6 @@
 /** Calls and streams through a node without data, while replicas fail. In virtual time. */
 import { afterEach, expect, test } from "bun:test";
+import { replaceTopology } from "../../core/topology.ts";
 import type { Change } from "../../services/api.ts";
 import type { Services } from "../../services/services.ts";
 import { failure } from "../harness/failure.ts";
@@ -83,6 +84,18 @@ test("a write whose reply is lost is repeated only with an idempotency key", asy
   expect(await failure(bare.kv.increment("n", 1, { idempotencyKey: "twice" }))).toMatchObject({
     outcome: "unknown",
   });
+});
+
+test("a write is validated before it is routed, and runs here if this node has got the group meanwhile", async () => {
+  const { peers, sequencer: { topology }, bare } = cluster();
+  expect(await failure(bare.kv.put("zoe", "1", { ifEntry: undefined as never }))).toMatchObject({
+    code: "bad-request",
+  });
+  const put = bare.kv.put("zoe", "1");
+  const groups = topology.groups.map((group) => ({ ...group, learners: [...group.learners, 5] }));
+  replaceTopology(topology, { ...topology, groups });
+  bare.remap();
+  expect([await put, peers.requests]).toMatchObject([{ ok: true }, []]);
 });
 
 test("a read leaves a silent replica, and a long poll stays with one that responds to pings", async () => {

@@ -55,6 +55,14 @@ needsRelease("c2bd5cb")("nodes of c2bd5cb are reached in clear, until they are u
   await cluster.connected();
   expect(await visibleThrough(cluster, "n3")).toEqual(all(""));
   expect(await visibleThrough(cluster, "n2")).toEqual(all("token,key,value"));
+  // Services call each other only once all nodes are upgraded.
+  const { kv } = cluster.nodes.get("n3")!;
+  for (const call of [() => kv.get(secrets.key), () => kv.scan()]) {
+    await expect(call()).rejects.toMatchObject({
+      code: "unreachable",
+      facts: { group: "main", nodes: ["n1"] },
+    });
+  }
 
   // The cluster is not upgraded yet, but a current node whose link is blocked is not mistaken for an older one.
   cluster.links.cutBoth("n1", "n3");
