@@ -15,6 +15,7 @@ import type {
   Value,
 } from "../api.ts";
 import type { Context } from "../call/context.ts";
+import { carrying, Effects } from "../call/effects.ts";
 import { refuseIdempotencyKey, replayed, whyNotCreate } from "../call/idempotency.ts";
 import type { Content } from "../memory/content.ts";
 import { canForward, forwardedCall } from "../call/forwarded.ts";
@@ -83,7 +84,8 @@ export class Logs {
     }
     const home = options?.group === undefined ? defaultGroup(context, name) : this.#ordinary(options.group);
     // A log that exists is served by its own group, wherever a new one would be placed.
-    const known = options?.group === undefined ? context.replicas.catalog().machine.home(name) : undefined;
+    const asksOwnGroup = options?.group === undefined || context.peers.isReady;
+    const known = asksOwnGroup ? context.replicas.catalog().machine.home(name) : undefined;
     context.replicas.catalog();
     context.replicas.log(known !== undefined && isOpen(context.orderer.topology, known) ? known : home);
     const what = () => `create log "${name}"`;
@@ -102,7 +104,9 @@ export class Logs {
       await ready(context, there.replica, rest, what);
       if (there.machine.isDeleted(listed.name)) {
         // Another client is deleting the log, or was interrupted while doing so.
-        await removeFromCatalog(context, listed, what, rest);
+        // The removal changes nothing that callers see, so it must not keep the call from continuing on another node.
+        const uncounted = context.peers.has(home) ? rest : carrying({ ...rest }, new Effects());
+        await removeFromCatalog(context, listed, what, uncounted);
         return await this.create(name, options);
       }
     }

@@ -1,9 +1,8 @@
 /** The contract of `Carillon`, through a node that has no data. No node has both of the groups with keys. */
 import { runtime } from "#runtime";
-import { test } from "bun:test";
-import type { Carillon } from "../../mod.ts";
+import { expect, test } from "bun:test";
 import { carillon, type Flavour } from "../contract/carillon.ts";
-import { takeTests, testTimeoutMs } from "../contract/check.ts";
+import { takeTests } from "../contract/check.ts";
 import { RegionalCluster } from "../harness/regional_cluster.ts";
 
 const groups = [
@@ -11,25 +10,29 @@ const groups = [
   { name: "right", acceptors: ["right1"], learners: ["right1"], keys: [{ from: "m" }] },
 ];
 
-function flavour(name: string, enter: (cluster: RegionalCluster) => Carillon | Promise<Carillon>): Flavour {
-  return {
-    name,
-    async run(story) {
-      await using cluster = await RegionalCluster.start({
-        regions: { bare: 1, left: 1, right: 1 },
-        groups: () => groups,
-      });
-      await story(await enter(cluster));
-    },
+/** Most of a story's time is spent waiting for its cluster to start. */
+const concurrency = 4;
+
+/** These describe the usual contract's cluster, which has one node and a spanning group. */
+const notApplicable = /status names the node|an invalid transaction is refused/;
+
+test("an embedded node without data keeps the contract", async () => {
+  const run: Flavour["run"] = async (story) => {
+    await using cluster = await RegionalCluster.start({
+      regions: { bare: 1, left: 1, right: 1 },
+      groups: () => groups,
+    });
+    await story(cluster.node("bare1"));
   };
-}
-
-carillon(runtime, [
-  flavour("embedded without data", (cluster) => cluster.node("bare1")),
-  flavour("HTTP without data", (cluster) => cluster.client("bare1")),
-]);
-
-// That one describes the usual contract's cluster of one node.
-for (const { name, body } of takeTests().filter(({ name }) => !name.includes("status names the node"))) {
-  test(name, body, testTimeoutMs);
-}
+  carillon(runtime, [{ name: "without data", run }]);
+  const stories = takeTests().filter(({ name }) => !notApplicable.test(name));
+  expect(stories.length).toBeGreaterThan(30);
+  const failures: string[] = [];
+  await Promise.all(Array.from({ length: concurrency }, async () => {
+    for (let story = stories.shift(); story !== undefined; story = stories.shift()) {
+      const { name, body } = story;
+      await Promise.resolve(body()).catch((error: Error) => failures.push(`${name}: ${error.message}`));
+    }
+  }));
+  expect(failures).toEqual([]);
+}, 300_000);

@@ -115,6 +115,7 @@ test("every method works, and stores nothing on the node that is called", async 
     created: true,
   });
   expect(await log.create()).toMatchObject({ group: "us", created: false });
+  await expect(log.create({ group: "ap" })).rejects.toMatchObject({ code: "exists-differently" });
   expect(await log.retain({ records: 50 })).toMatchObject({ retention: { records: 50 } });
   await log.append("0");
   expect(await log.appendAll(["1", { json: 2 }, "3"], { expect: 1 })).toMatchObject({ first: 1, next: 4 });
