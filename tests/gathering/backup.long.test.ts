@@ -99,7 +99,9 @@ test("a restored cluster has the same keys, logs and queues", async () => {
     groups,
     writeEntries: (entries) => writeEntries(client, entries, { keep: false }),
   });
-  await restore.run(ReadableStream.from(parts));
+  await restore.run((async function* () {
+    yield* parts;
+  })());
   expect([restore.counts.keys, restore.counts.logs, restore.problems.size]).toEqual([123, 9, 0]);
   expect(await contentsOf(target.node("ap1"))).toEqual(await contentsOf(node));
 }, 90_000);
