@@ -22,7 +22,7 @@ export const probeMs: Millis = 250;
 /** Probing stops this long after the last command. The next one then takes an extra round trip. */
 const idleMs: Millis = 30_000;
 /** Without a delegate for this long, the group counts as unavailable. */
-const outageMs: Millis = 1_750;
+const unavailableMs: Millis = 1_750;
 /** A longer round trip was a stall, and does not extend the time for which a response is trusted. */
 const rttMsMax: Millis = 1_000;
 const marginMin: Micros = 500;
@@ -112,7 +112,7 @@ export class Contacts {
   /** `no-quorum` if the group has had no delegate for too long; otherwise null. */
   outage(group: GroupId, what: () => string): CarillonError | null {
     const { silentMs, missing } = this.of(group);
-    if (silentMs < outageMs) return null;
+    if (silentMs < unavailableMs) return null;
     const { topology } = this.#options.orderer;
     const lost = missing.length > 0 ? missing : this.replicasOf(group);
     const nodes = topology.nodes.filter(({ id }) => lost.includes(id)).map(({ name }) => name);

@@ -52,6 +52,9 @@ export interface ResolverOptions {
   readonly hasRelayed: (group: GroupId, command: CommandId) => boolean;
 }
 
+/** `atMs`: when another node has reported it. */
+type Received = VoteStatus & { readonly atMs?: number };
+
 type Causes = Map<Parked, readonly GroupId[]>;
 
 interface Announcement {
@@ -68,7 +71,7 @@ interface Watch {
   /** When to ask other nodes, or to propose the decision. */
   dueMs: number;
   /** The votes that other nodes have reported, by group. */
-  readonly reported: Map<GroupId, VoteStatus>;
+  readonly reported: Map<GroupId, Received>;
 }
 
 /** A position that a replica has passed although it has no command there. */
@@ -158,7 +161,7 @@ export class Resolver {
     if (this.#isPreferred(replica.home, parked)) this.#plan(replica, parked);
   }
 
-  #statusOf(group: GroupId, asker: Replica, parked: Parked): VoteStatus {
+  #statusOf(group: GroupId, asker: Replica, parked: Parked): Received {
     if (this.#isRemoved(group)) return { kind: "absent" };
     const own = this.#localStatus(group, parked, asker.home);
     const isOpen = own.kind === "unknown" || own.kind === "waiting";
@@ -373,11 +376,12 @@ export class Resolver {
       for (const earlier of parked.waitsFor) open.set(earlier, home);
       for (const group of willCommit(parked) === null ? parked.voters : []) {
         if (group === home.home) continue;
-        const { kind, blockedBy = [] } = this.#statusOf(group, home, parked);
+        const { kind, blockedBy = [], atMs = -Infinity } = this.#statusOf(group, home, parked);
         const other = this.#healthy(group, parked.service);
         const there = kind === "waiting" ? other?.parking.find(parked.name) : undefined;
         if (there !== undefined) open.set(there, other!);
-        else if (blockedBy.length > 0) { for (const cause of blockedBy) found.add(cause); }
+        // A group that still responds is not the cause.
+        else if (this.#nowMs - atMs < blockedMs) { for (const cause of blockedBy) found.add(cause); }
         else if (kind === "unknown" || kind === "waiting") found.add(group);
       }
     }
@@ -443,7 +447,7 @@ export class Resolver {
         if (reported === null || status.kind === "unknown") continue;
         // A lagging node must not override what another has reported.
         if (status.kind === "waiting" && (reported.get(group) ?? status).kind !== "waiting") continue;
-        reported.set(group, status);
+        reported.set(group, { ...status, atMs: this.#nowMs });
         if (parked !== undefined) this.changed(parked);
       }
     }

@@ -9,6 +9,14 @@ test.each([8743, 452836478, 4667, 5098, 9297])(
   },
 );
 
+test.each([1048, 10188])(
+  "a group that waits for a lost one is not reported as lost (seed %i)",
+  async (seed) => {
+    const { failure, counts } = await runSeed(seed, true);
+    expect([failure, counts["relayed"]! > 0]).toEqual([null, true]);
+  },
+);
+
 test("a seed always gives the same run", async () => {
   expect(await runSeed(7)).toEqual(await runSeed(7));
 });
