@@ -53,6 +53,8 @@ export type {
   LinkReport,
   LinkStatus,
   ListOptions,
+  LogMoveStatus,
+  MovedLogs,
   MoveRange,
   MoveStatus,
   NewRegion,

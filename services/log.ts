@@ -66,9 +66,8 @@ export class OneLog implements Log {
     await orderRetention(context, found, parsed, false, options);
     // If the log has been deleted in the meantime, the catalog or the log's group shows that by now.
     const log = await find(context, this.name, rest);
-    const hosted = context.replicas.log(log.home);
-    if (hosted.machine.isDeleted(log.name)) notFound(this.name);
-    return await this.#logs.changed({ ...log, ...hosted });
+    if (context.replicas.logs.get(log.home)?.machine.isDeleted(log.name)) notFound(this.name);
+    return await this.#logs.changed(log, rest);
   }
 
   async delete(options?: IdempotentOptions): Promise<LogDeleted> {
@@ -131,7 +130,13 @@ export class OneLog implements Log {
 
     const from = resolveOffset(this.name, machine.extent(log.name), wanted, clamp);
     if (waitMs > 0 && from === machine.extent(log.name).next) {
+      const before = formatPosition(replica.parking.executedUpTo(replica.applied, logClaim(log.name)));
       await this.#arrival(log, from, waitMs, options?.signal);
+      // The wait ends early, because it could outlast the caller's deadline if it began again in the new group.
+      if (machine.isElsewhere(log.name)) {
+        if (options?.strict) return await this.read({ ...options, from, waitMs: 0 });
+        return { records: [], next: from, tail: from, generation: generationOf(log.name), position: before };
+      }
     }
     // While this waited, the log may have been deleted, or trimmed beyond `from`.
     if (machine.isDeleted(log.name)) throw deleted(this.name);
@@ -145,6 +150,7 @@ export class OneLog implements Log {
       machine.read(log.name, at, limit, bytes),
     );
     if (machine.isDeleted(log.name)) throw deleted(this.name);
+    if (machine.isElsewhere(log.name)) return await this.read({ ...options, from: at, clamp, waitMs: 0 });
     const position = replica.parking.executedUpTo(replica.applied, logClaim(log.name));
     await passedByAll(context, position, "none", () => `read log "${this.name}"`, options);
     return {
@@ -157,7 +163,13 @@ export class OneLog implements Log {
   }
 
   tail(options?: TailOptions): AsyncIterable<LogRecord> {
-    return tailFeed(this.#logs, this.name, parseFrom(options?.from ?? "tail-0"), options ?? {});
+    return tailFeed(
+      this.#logs,
+      this.name,
+      parseFrom(options?.from ?? "tail-0"),
+      options ?? {},
+      (rest) => this.tail(rest),
+    );
   }
 
   async trim(
@@ -213,7 +225,7 @@ export class OneLog implements Log {
       .map(([name, state]) => infoOf(context, log, this.name, name, state));
   }
 
-  /** Resolves when the record at `offset` exists, or after `waitMs`. */
+  /** Resolves when the record at `offset` exists, the log has moved, or after `waitMs`. */
   async #arrival(
     { name, machine }: Found,
     offset: number,
@@ -229,7 +241,9 @@ export class OneLog implements Log {
         options,
       }, (request) => {
         cancel = machine.watch(name, () => {
-          if (machine.extent(name).next > offset) this.#logs.context.requests.settle(request, undefined);
+          if (machine.extent(name).next > offset || machine.isElsewhere(name)) {
+            this.#logs.context.requests.settle(request, undefined);
+          }
         });
       });
     } catch (error) {

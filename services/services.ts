@@ -22,6 +22,7 @@ import { checkServiceLimits, defaultServiceLimits, type ServiceLimits } from "./
 import { CatalogMove } from "./log/catalog_move.ts";
 import { OneLog } from "./log.ts";
 import { Logs } from "./log/logs.ts";
+import { LogMover } from "./log/mover.ts";
 import { parseLogName } from "./log/names.ts";
 import { applyRetention } from "./log/retain.ts";
 import { deliveries } from "./multicast/deliveries.ts";
@@ -106,6 +107,7 @@ export interface Services
   /** Undo a cancelled move in its source, and then in its target. */
   reclaimKeys(move: KeyMove): Promise<void>;
   discardKeys(move: KeyMove): Promise<void>;
+  readonly logMover: LogMover;
   /** Resolves when the local replicas have applied the commands in flight in their groups. */
   barrier(): Promise<void>;
   /** The store of the configuration group; null if the cluster has none. */
@@ -269,6 +271,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     clearKeys: (group, move) => clearKeys(context, group, move),
     reclaimKeys: (move) => reclaimKeys(context, move),
     discardKeys: (move) => discardKeys(context, move),
+    logMover: new LogMover(context),
     barrier: () => barrier(context),
     cluster,
     kv: kvOf(context, partitions, RoutedKv),

@@ -10,6 +10,7 @@ import * as moves from "./machines/kv/moves.ts";
 import * as catalog from "./machines/log/catalog.ts";
 import { retentionBytes } from "./machines/log/catalog_items.ts";
 import * as log from "./machines/log/command.ts";
+import * as logMove from "./machines/log/move_command.ts";
 import { readDate } from "./machines/log/time.ts";
 import { positionBytes, Reader } from "./memory/bytes.ts";
 import { skipType } from "./memory/content.ts";
@@ -41,7 +42,18 @@ export type Summary =
   /** `ops` has the first `operationsMax` of `count` checks and operations. */
   | { readonly kind: "txn"; readonly count: number; readonly ops: readonly OperationSummary[] }
   | { readonly kind: "append"; readonly records: number; readonly bytes: number } & Logs
-  | { readonly kind: "create" | "retain" | "trim" | "begin" | "delete-log" | "find-log" | "unlist" | "delay" }
+  | {
+    readonly kind:
+      | "create"
+      | "retain"
+      | "trim"
+      | "begin"
+      | "delete-log"
+      | "find-log"
+      | "unlist"
+      | "delay"
+      | "move-logs";
+  }
     & Logs
   | { readonly kind: "take" | "settle" | "seek" | "forget" | "create-consumer" } & Consumer
   | MessageSummary;
@@ -112,6 +124,28 @@ const catalogs = byOp(catalog, {
   opWhich: (reader) => ({ kind: "find-log", logs: [logName(reader)] }),
   opSeal: () => ({ kind: "move-catalog" }),
   opCopy: () => ({ kind: "move-catalog" }),
+  opRehome: (reader) => {
+    reader.skip(2);
+    const logs: string[] = [];
+    for (let left = Math.min(reader.u16(), operationsMax); left > 0; left--) {
+      logs.push(logName(reader));
+      reader.skip(4);
+    }
+    return { kind: "move-logs", logs };
+  },
+});
+
+const logMoves = byOp(logMove, {
+  opSelect: moveLogs,
+  opOpen: moveLogs,
+  opCopy: moveLogs,
+  opRemember: moveLogs,
+  opHandOver: moveLogs,
+  opOwn: moveLogs,
+  opClear: moveLogs,
+  opCancel: moveLogs,
+  opReclaim: moveLogs,
+  opDiscard: moveLogs,
 });
 
 const retentions = byOp(retention, {
@@ -150,6 +184,7 @@ const services = byNumber(
     parkingService: () => null,
     queueService: queues,
     retentionService: retentions,
+    logMoveService: logMoves,
   } satisfies Rows<typeof header, `${string}Service`>,
 );
 
@@ -199,6 +234,11 @@ function move(reader: Reader): Summary {
   const hasEnd = reader.u8() === 1;
   const to = reader.binary(reader.u16());
   return { kind: "move", ranges: [rangeOf({ from, to: hasEnd ? to : null })] };
+}
+
+function moveLogs(reader: Reader): Summary | null {
+  const logs = logMove.readStep(reader)?.logs.slice(0, operationsMax).map(({ name }) => log.plainName(name));
+  return logs === undefined ? null : { kind: "move-logs", logs };
 }
 
 function logName(reader: Reader): string {
@@ -288,6 +328,7 @@ const usesReserve: Readonly<Record<Summary["kind"], boolean>> = {
   "delay": true,
   // Only some of these; see `freesSpace`.
   "move": false,
+  "move-logs": false,
   "txn": false,
 };
 const endingMoves: ReadonlySet<number> = new Set([
@@ -296,6 +337,8 @@ const endingMoves: ReadonlySet<number> = new Set([
   moves.opReclaim,
   moves.opDiscard,
 ]);
+/** A log can leave a group whose disks are full. */
+const copyingLogs: ReadonlySet<number> = new Set([logMove.opOpen, logMove.opCopy, logMove.opRemember]);
 const storesNothing: ReadonlySet<string> = new Set(["check", "unchanged", "delete", "erase", "get", "list"]);
 
 /** Whether the command may use the reserve of a full disk. `command` includes its header. */
@@ -309,6 +352,8 @@ export function freesSpace(command: Uint8Array): boolean {
     return readTxn(reader)?.every(({ kind }) => storesNothing.has(kind)) ?? false;
   }
   if (service === header.kvService && endingMoves.has(reader.u8())) return true;
+  if (service === header.logMoveService) return !copyingLogs.has(reader.u8());
+  if (service === header.catalogService && reader.u8() === catalog.opRehome) return true;
   const summary = summarize(command, 0, command.byteLength, String);
   return summary !== null && usesReserve[summary.kind];
 }

@@ -19,6 +19,7 @@ import type { NodeEvent } from "../health/event.ts";
 export type {
   ClusterConfig,
   GroupConfig,
+  LogMoveStatus,
   MoveStatus,
   NodeConfig,
   QuorumLoss,
@@ -83,8 +84,17 @@ export interface GroupUpdate {
 export interface MoveRange {
   readonly from?: string | undefined;
   readonly to?: string | null | undefined;
-  /** Instead of the bounds: the keys that begin with it. */
+  /** Instead of the bounds: the keys that begin with it. The logs that begin with it move too. */
   readonly prefix?: string | undefined;
+}
+
+/** The logs that match all given fields; without any, all logs. `name` and `prefix` exclude each other. */
+export interface MovedLogs {
+  /** One log, with its default dead-letter log. */
+  readonly name?: string | undefined;
+  readonly prefix?: string | undefined;
+  /** The group or region that has the logs now. */
+  readonly source?: string | undefined;
 }
 
 /** An estimate of the writes of the last ten minutes to some keys of one group. */
@@ -224,6 +234,10 @@ export interface AdminChanges {
   moveKeys(group: string, range: MoveRange, options?: ChangeOptions): Promise<ClusterConfig>;
   /** Cancels every move to `group` that overlaps the range. Refused once the group may have accepted writes. */
   cancelMoves(group: string, range: MoveRange, options?: ChangeOptions): Promise<ClusterConfig>;
+  /** Moves logs, with their queues, to `group` or to the region of that name. */
+  moveLogs(group: string, logs: MovedLogs, options?: ChangeOptions): Promise<ClusterConfig>;
+  /** Cancels every log move to `group` that overlaps `logs`. Logs that have finished copying stay there. */
+  cancelLogMoves(group: string, logs: MovedLogs, options?: ChangeOptions): Promise<ClusterConfig>;
   /** Moves the keys from `key` to the end of its range to `group`. */
   splitKeys(key: string, group: string, options?: ChangeOptions): Promise<ClusterConfig>;
   /** Moves the range that starts at `key` to the group of the preceding range. */
@@ -255,6 +269,8 @@ export const adminChanges: Readonly<Record<keyof AdminChanges, true>> = {
   removeGroup: true,
   moveKeys: true,
   cancelMoves: true,
+  moveLogs: true,
+  cancelLogMoves: true,
   splitKeys: true,
   mergeKeys: true,
   forceRecovery: true,

@@ -40,6 +40,8 @@ const descriptions: {
   removeGroup: (name, options) => [name, {}, options],
   moveKeys: (group, { from, to, prefix }, options) => [group, { from, to, prefix }, options],
   cancelMoves: (group, { from, to, prefix }, options) => [group, { from, to, prefix }, options],
+  moveLogs: (group, { name, prefix, source }, options) => [group, { name, prefix, source }, options],
+  cancelLogMoves: (group, { name, prefix, source }, options) => [group, { name, prefix, source }, options],
   splitKeys: (key, group, options) => [group, { key }, options],
   mergeKeys: (key, options) => [key, {}, options],
   forceRecovery: (lost) => [lost.join(), {}, undefined],

@@ -38,6 +38,8 @@ export function embeddedAdmin(
     removeGroup: (name, options) => call(options, (o) => service.removeGroup(name, o)),
     moveKeys: (group, range, options) => call(options, (o) => service.moveKeys(group, range, o)),
     cancelMoves: (group, range, options) => call(options, (o) => service.cancelMoves(group, range, o)),
+    moveLogs: (group, logs, options) => call(options, (o) => service.moveLogs(group, logs, o)),
+    cancelLogMoves: (group, logs, options) => call(options, (o) => service.cancelLogMoves(group, logs, o)),
     splitKeys: (key, group, options) => call(options, (o) => service.splitKeys(key, group, o)),
     mergeKeys: (key, options) => call(options, (o) => service.mergeKeys(key, o)),
     recoveryStatus: (options) => call(options, (o) => service.recoveryStatus(o)),

@@ -5,11 +5,14 @@ import type { KeyRange } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { Carillon } from "../../services/api.ts";
 import { effectsOf } from "../../services/call/effects.ts";
+import { parseLogName } from "../../services/log/names.ts";
+import type { LogSelection } from "../../services/log/selection.ts";
 import { type Change, drainNode, removeNode, replaceNode, setGroup } from "../cluster/changes.ts";
 import type { ClusterControl } from "../cluster/control.ts";
 import { cancelMoves, mergeKeys, splitKeys, startMove } from "../cluster/keys.ts";
+import { cancelLogMoves } from "../cluster/log_moves.ts";
 import { prefixRange } from "../cluster/prefixes.ts";
-import { removeRegion, setRegion } from "../cluster/regions/changes.ts";
+import { setRegion } from "../cluster/regions/changes.ts";
 import type { AuditTrail } from "../credentials/audit.ts";
 import { describe, type NodeEvent } from "../health/event.ts";
 import type { Events } from "../health/events.ts";
@@ -36,6 +39,7 @@ import type {
   LinkReport,
   LinkStatus,
   ListOptions,
+  MovedLogs,
   MoveRange,
   NewRegion,
   RecoveryStatus,
@@ -140,8 +144,12 @@ export class LocalAdmin implements AdminService {
     return this.#change(setRegion(name, update), options);
   }
 
-  removeRegion(name: string, removal: RegionRemoval, options?: ChangeOptions): Promise<ClusterConfig> {
-    return this.#change(removeRegion(name, removal), options);
+  async removeRegion(
+    name: string,
+    removal: RegionRemoval,
+    options: ChangeOptions = {},
+  ): Promise<ClusterConfig> {
+    return await this.#control(options).removeRegion(name, removal, options.dryRun ?? false);
   }
 
   async addGroup(name: string, roles: GroupRoles, options: ChangeOptions = {}): Promise<ClusterConfig> {
@@ -158,12 +166,28 @@ export class LocalAdmin implements AdminService {
 
   async moveKeys(group: string, range: MoveRange, options?: ChangeOptions): Promise<ClusterConfig> {
     const { from, to } = boundsOf(range);
+    if (range.prefix !== undefined) {
+      return await this.#control(options ?? {}).movePrefix(range.prefix, group, options?.dryRun ?? false);
+    }
     return await this.#move((isConcurrent) => startMove(from, to, group, isConcurrent), options);
   }
 
   async cancelMoves(group: string, range: MoveRange, options?: ChangeOptions): Promise<ClusterConfig> {
     const { from, to } = boundsOf(range);
     return await this.#change(cancelMoves(from, to, group), options);
+  }
+
+  async moveLogs(group: string, logs: MovedLogs, options: ChangeOptions = {}): Promise<ClusterConfig> {
+    return await this.#control(options).moveLogs(
+      selectionOf(logs),
+      logs.source,
+      group,
+      options.dryRun ?? false,
+    );
+  }
+
+  async cancelLogMoves(group: string, logs: MovedLogs, options?: ChangeOptions): Promise<ClusterConfig> {
+    return await this.#change(cancelLogMoves(selectionOf(logs), group, logs.source), options);
   }
 
   splitKeys(key: string, group: string, options?: ChangeOptions): Promise<ClusterConfig> {
@@ -271,6 +295,14 @@ function boundsOf({ from, to, prefix }: MoveRange): KeyRange {
       facts: { parameter: "prefix" },
     },
   );
+}
+
+function selectionOf({ name, prefix }: MovedLogs): LogSelection {
+  if (name === undefined) return { prefix: prefix ?? "" };
+  if (prefix === undefined) return { name: parseLogName(name) };
+  throw new CarillonError("bad-request", "Cannot use a name together with a prefix: give one or the other", {
+    facts: { parameter: "prefix" },
+  });
 }
 
 async function* follow(

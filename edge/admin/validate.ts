@@ -98,6 +98,7 @@ const range = fields({
   to: optional(rule("a string or null", (value) => value === null || isText(value))),
   prefix: optional(nonEmpty),
 });
+const logs = fields({ name: optional(nonEmpty), prefix: optional(nonEmpty), source: optional(nonEmpty) });
 const policy = {
   survive: optional(rule("node or region", (value) => value === "node" || value === "region")),
   // Over HTTP, a list of one of these words would be taken for the word.
@@ -138,6 +139,8 @@ const signatures: Readonly<Record<keyof Admin, Readonly<Record<string, Rule>>>> 
   removeGroup: { name, ...change },
   moveKeys: { group: name, range, ...change },
   cancelMoves: { group: name, range, ...change },
+  moveLogs: { group: name, logs, ...change },
+  cancelLogMoves: { group: name, logs, ...change },
   splitKeys: { key: nonEmpty, group: nonEmpty, ...change },
   mergeKeys: { key: nonEmpty, ...change },
   recoveryStatus: call,

@@ -27,6 +27,7 @@ import {
   type IssuerTerms,
   type LinkReport,
   type ListOptions,
+  type MovedLogs,
   type MoveRange,
   type NewRegion,
   type Readiness,
@@ -134,6 +135,22 @@ export class RemoteAdmin implements Admin {
     options?: ChangeOptions,
   ): Promise<ClusterConfig> {
     return this.#change("DELETE", `${groupPath(group)}/keys`, { from: from || null, to, prefix }, options);
+  }
+
+  moveLogs(
+    group: string,
+    { name, prefix, source }: MovedLogs,
+    options?: ChangeOptions,
+  ): Promise<ClusterConfig> {
+    return this.#change("PUT", `${groupPath(group)}/logs`, { name, prefix, source }, options);
+  }
+
+  cancelLogMoves(
+    group: string,
+    { name, prefix, source }: MovedLogs,
+    options?: ChangeOptions,
+  ): Promise<ClusterConfig> {
+    return this.#change("DELETE", `${groupPath(group)}/logs`, { name, prefix, source }, options);
   }
 
   splitKeys(key: string, group: string, options?: ChangeOptions): Promise<ClusterConfig> {

@@ -17,6 +17,8 @@ export interface ClusterConfig {
   readonly configurationGroup?: GroupConfig;
   /** Key moves that have steps left, oldest first. */
   readonly moves?: readonly MoveStatus[];
+  /** Log moves that have steps left, oldest first. */
+  readonly logMoves?: readonly LogMoveStatus[];
   /** Every region that has a node or a policy. Absent in responses of earlier releases. */
   readonly regions?: readonly RegionConfig[];
   /** One sentence for each change that is committed but not complete. */
@@ -88,6 +90,12 @@ export interface MoveStatus extends KeyRange {
   readonly blockedBy: readonly string[];
   /** One sentence. It is also in `pending`, unless it describes a blocked cleanup. */
   readonly description: string;
+}
+
+/** It has either `name` or `prefix`. Its `number` is counted apart from key moves. */
+export interface LogMoveStatus extends Omit<MoveStatus, keyof KeyRange> {
+  readonly name?: string;
+  readonly prefix?: string;
 }
 
 /** A group that has no quorum. */

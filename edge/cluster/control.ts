@@ -6,17 +6,21 @@ import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { Effects } from "../../services/call/effects.ts";
 import { Partitions } from "../../services/call/partitions.ts";
 import { etcdKeys } from "../facades/etcd/prefix.ts";
+import type { LogSelection } from "../../services/log/selection.ts";
 import { type Change, invite, type Invited } from "./changes.ts";
 import type { ClusterConfig, GroupConfig, QuorumLoss } from "./config_view.ts";
 import { type ClusterDocument, initialDocument, type PublicKeys } from "./document.ts";
-import { addGroup, keepingTogether, type NewGroup } from "./keys.ts";
+import { addGroup, keepingTogether, type NewGroup, startMove } from "./keys.ts";
 import { learnersOf, newcomersOf } from "./learners.ts";
-import { isPending, moveStatuses } from "./move_status.ts";
+import { followKeys, startLogMoves } from "./log_moves.ts";
+import { isPending, logMoveStatuses, moveStatuses } from "./move_status.ts";
 import { removeGroup, unacknowledgedBy } from "./removal.ts";
 import { formatInvitation } from "./invitation.ts";
-import { checkNotPlaced, isInvited, refuse } from "./refusals.ts";
+import { checkNotPlaced, groupNamed, isInvited, quote, refuse } from "./refusals.ts";
 import { silentIn } from "./placement.ts";
-import { addRegion, type NewRegion } from "./regions/changes.ts";
+import { prefixRange } from "./prefixes.ts";
+import { addRegion, type NewRegion, type RegionRemoval, removeRegion } from "./regions/changes.ts";
+import { defaultPrefix } from "./regions/policy.ts";
 import { placed } from "./regions/roles.ts";
 import { regionConfigs } from "./regions/view.ts";
 import { hasBegun } from "./voters.ts";
@@ -56,6 +60,8 @@ export interface ControlOptions {
   readonly after?: (ms: number, callback: () => void) => unknown;
   /** The logs of a group, as far as this node can tell. */
   readonly logsIn: (group: string) => Promise<readonly string[]>;
+  /** The groups that have some of these logs. If absent, there are no logs. */
+  readonly homesOf?: (selection: LogSelection) => Promise<readonly GroupId[]>;
   /** Returns a new join token and its listing. */
   readonly newToken: () => { readonly token: string; readonly join: string };
   /** Whether this node has an etcd port, whose keys must not be split over groups. */
@@ -81,7 +87,7 @@ export class ClusterControl {
     const { configStore, topology, keys } = this.#options;
     const document = configStore?.newest ?? null;
     return document === null
-      ? { ...configOf(initialDocument(topology, keys())), moves: [], pending: [] }
+      ? { ...configOf(initialDocument(topology, keys())), moves: [], logMoves: [], pending: [] }
       : this.#configOf(document);
   }
 
@@ -112,14 +118,67 @@ export class ClusterControl {
     return await this.change(change(await this.#options.hasConcurrentMoves?.() ?? false), dryRun);
   }
 
+  /** Moves the keys and the logs that begin with a prefix. */
+  async movePrefix(prefix: string, target: string, dryRun: boolean): Promise<ClusterConfig> {
+    const { from, to } = prefixRange(prefix);
+    const follow = await this.#following(prefix, target);
+    return await this.move(
+      (isConcurrent) => (document) => follow(startMove(from, to, target, isConcurrent)(document)),
+      dryRun,
+    );
+  }
+
+  /** `source`: only the logs in this group. */
+  async moveLogs(
+    selection: LogSelection,
+    source: string | undefined,
+    target: string,
+    dryRun: boolean,
+  ): Promise<ClusterConfig> {
+    const isUpgraded = await this.#options.hasConcurrentMoves?.() ?? false;
+    const homes = await this.#options.homesOf?.(selection);
+    if ("name" in selection && homes?.length === 0) {
+      refuse(`there is no log ${quote(selection.name)}`, "log ls");
+    }
+    return await this.change((document) => {
+      const only = source === undefined ? undefined : groupNamed(document, source).id;
+      const next = startLogMoves(selection, homes?.filter((home) => home === (only ?? home)) ?? [], target)(
+        document,
+      );
+      return isUpgraded || next === document ? next : refuseBeforeUpgrade();
+    }, dryRun);
+  }
+
+  /** Returns the change that lets logs follow the keys with this prefix, once their move has been started. */
+  async #following(prefix: string, target: string): Promise<Change> {
+    const isUpgraded = await this.#options.hasConcurrentMoves?.() ?? false;
+    // Earlier releases have no log with a slash, and their catalog may be on other nodes.
+    if (!isUpgraded && prefix.includes("/")) return (document) => document;
+    const homes = await this.#options.homesOf?.({ prefix }) ?? [];
+    if (isUpgraded) return followKeys(prefix, homes, target);
+    return (document) =>
+      homes.every((home) => home === groupNamed(document, target).id) ? document : refuseBeforeUpgrade();
+  }
+
   /** Adds a group. It has no keys yet. */
   addGroup(name: string, roles: NewGroup, dryRun: boolean): Promise<ClusterConfig> {
     return this.change(addGroup(name, roles, this.#incarnations), dryRun);
   }
 
   /** Gives a region a policy, a group and a key prefix. */
-  addRegion(name: string, region: NewRegion, dryRun: boolean): Promise<ClusterConfig> {
-    return this.change(addRegion(name, region, this.#incarnations), dryRun);
+  async addRegion(name: string, region: NewRegion, dryRun: boolean): Promise<ClusterConfig> {
+    const follow = await this.#following(region.prefix ?? defaultPrefix(name), name);
+    const add = addRegion(name, region, this.#incarnations);
+    return await this.change((document, down) => {
+      const next = add(document, down);
+      return next === document ? document : follow(next);
+    }, dryRun);
+  }
+
+  async removeRegion(name: string, removal: RegionRemoval, dryRun: boolean): Promise<ClusterConfig> {
+    const needsHome = removal.to === undefined && !removal.keepGroup;
+    const homes = needsHome ? await this.#options.homesOf?.({ prefix: "" }) : [];
+    return await this.change(removeRegion(name, removal, homes), dryRun);
   }
 
   /** Returns a function from a key, as a binary string, to the name of its group; null if it has none. */
@@ -273,8 +332,9 @@ export class ClusterControl {
 
   #configOf(document: ClusterDocument): ClusterConfig {
     const moves = moveStatuses(document, this.#options.view());
-    const moving = moves.filter(isPending).map(({ description }) => description);
-    return { ...configOf(document), moves, pending: [...this.#pending(document), ...moving] };
+    const logMoves = logMoveStatuses(document, this.#options.view());
+    const moving = [...moves, ...logMoves].filter(isPending).map(({ description }) => description);
+    return { ...configOf(document), moves, logMoves, pending: [...this.#pending(document), ...moving] };
   }
 
   #pending(document: ClusterDocument): string[] {
@@ -324,7 +384,7 @@ export class ClusterControl {
     const down = silentIn(view);
     const regions = (document.regions ?? []).flatMap((policy) => {
       if (policy.successor !== undefined) {
-        return [`region ${policy.name} is removed as soon as its keys have moved`];
+        return [`region ${policy.name} is removed as soon as its keys and logs have moved`];
       }
       const isPlaced = document.groups.includes(placed(document, policy, down));
       return isPlaced ? [] : [`region ${policy.name} is adapting its group to the nodes that have changed`];
@@ -349,6 +409,10 @@ export class ClusterControl {
         .map(({ name }) => `${node.name} is handing over group ${name}`);
     });
   }
+}
+
+function refuseBeforeUpgrade(): never {
+  refuse("logs can move only when all nodes run this release", "nodes ls");
 }
 
 function configOf(document: ClusterDocument): Omit<ClusterConfig, "moves" | "pending"> {

@@ -11,6 +11,7 @@ import {
   type Topology,
 } from "../../core/topology.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
+import type { LogSelection } from "../../services/log/selection.ts";
 import type { RegionalTopology } from "./regions/policy.ts";
 
 /**
@@ -32,7 +33,7 @@ export interface ClusterNode extends NodeSpec {
   readonly isLeaving?: true;
 }
 
-export interface KeyMove extends KeyRange {
+export interface MoveProgress {
   readonly number: number;
   readonly source: GroupId;
   readonly target: GroupId;
@@ -43,6 +44,24 @@ export interface KeyMove extends KeyRange {
    * will, and the source has yet to reclaim them. `reclaimed`: the target has yet to discard its copies.
    */
   readonly stage?: "copying" | "committed" | "cancelled" | "reclaimed";
+}
+
+export interface KeyMove extends KeyRange, MoveProgress {}
+
+/** `number`, `stage` and `isOver` are those of the current batch. */
+export interface LogMove extends MoveProgress {
+  /** The number of its first batch. */
+  readonly id: number;
+  readonly selection: LogSelection;
+  /** It begins when the keys with its prefix have moved, and is cancelled with them. */
+  readonly withKeys?: true;
+  /** It has been cancelled, so no other batch follows. */
+  readonly isLast?: true;
+}
+
+/** Whether the move is neither complete nor cancelled. Otherwise only its cleanup is left. */
+export function isActive({ isOver, stage }: Pick<MoveProgress, "isOver" | "stage">): boolean {
+  return !isOver && stage !== "cancelled" && stage !== "reclaimed";
 }
 
 /** A node that is leaving or has left. */
@@ -65,6 +84,9 @@ export interface ClusterDocument extends RegionalTopology {
   readonly openMoves?: readonly KeyMove[];
   /** Number of moves so far. */
   readonly moves?: number;
+  /** The log moves that have steps left, oldest first, and the number of their batches so far. Command level 2. */
+  readonly logMoves?: readonly LogMove[];
+  readonly logBatches?: number;
   /** The latest departures, oldest first. They distinguish a repeated `nodes replace` from a conflicting one. */
   readonly departures?: readonly Departure[];
   /** The id of the next node. Ids are never reused, because peers remember a node's promises by its id. */
@@ -74,6 +96,13 @@ export interface ClusterDocument extends RegionalTopology {
 /** All moves that have steps left, oldest first. */
 export function movesOf({ move, openMoves = [] }: ClusterDocument): readonly KeyMove[] {
   return move === undefined ? openMoves : [move, ...openMoves];
+}
+
+/** Whether a key or log move has steps left that involve the group. */
+export function isMoving(document: ClusterDocument, id: GroupId): boolean {
+  return [...movesOf(document), ...document.logMoves ?? []].some(({ source, target }) =>
+    source === id || target === id
+  );
 }
 
 /** Builds the document from the configuration file. */

@@ -1,10 +1,11 @@
 /** Changes of key ownership: new groups and key moves. */
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { type Arrival, type GroupSpec, type KeyRange, metaId, nextGroupOf } from "../../core/topology.ts";
-import { textBinary } from "../../services/memory/text.ts";
 import type { Change } from "./changes.ts";
-import { type ClusterDocument, type KeyMove, movesOf } from "./document.ts";
+import { type ClusterDocument, isActive, type KeyMove, type MoveProgress, movesOf } from "./document.ts";
 import { isSame, learnersNamed, learnersOf } from "./learners.ts";
+import { cancelled, follows } from "./log_moves.ts";
+import { contains, isBefore, overlap } from "./ranges.ts";
 import { checkCanVote, groupNamed, namesOf, nodeNamed, quote, quoted, refuse } from "./refusals.ts";
 
 const nameRule = /^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$/;
@@ -161,7 +162,7 @@ export function startMove(from: string, to: string | null, targetName: string, i
   };
 }
 
-/** Cancels the moves to this group that overlap the range, if there are any. */
+/** Cancels the moves to this group that overlap the range, if there are any, and the logs that would follow them. */
 export function cancelMoves(from: string, to: string | null, targetName: string): Change {
   return (document) => {
     checkRange(from, to);
@@ -186,7 +187,8 @@ export function cancelMoves(from: string, to: string | null, targetName: string)
     if (moved !== undefined && cancellable.length === 0) {
       refuse(`${rangeText(moved)} have already moved to group ${targetName}`, "keys ls");
     }
-    return cancellable.reduce((next, move) => withMove(next, { ...move, stage: "cancelled" }), document);
+    const withoutLogs = cancelled(document, (logs) => cancellable.some((move) => follows(logs, move)));
+    return cancellable.reduce((next, move) => withMove(next, { ...move, stage: "cancelled" }), withoutLogs);
   };
 }
 
@@ -199,13 +201,8 @@ export function advanceMove({ number }: KeyMove, stage: "committed" | "reclaimed
   };
 }
 
-/** Whether the move is neither complete nor cancelled. Otherwise only its cleanup is left. */
-export function isActive({ isOver, stage }: KeyMove): boolean {
-  return !isOver && stage !== "cancelled" && stage !== "reclaimed";
-}
-
 /** The groups that the next step of the move needs. */
-export function groupsNeeded(move: KeyMove): readonly GroupId[] {
+export function groupsNeeded(move: MoveProgress): readonly GroupId[] {
   if (isActive(move)) return [move.source, move.target];
   return [move.stage === "reclaimed" ? move.target : move.source];
 }
@@ -338,21 +335,6 @@ export function endMove({ number }: KeyMove): Change {
     const { move: _, ...rest } = document;
     return rest;
   };
-}
-
-/** Keys are ordered by their bytes. */
-function isBefore(a: string, b: string, orEqual = false): boolean {
-  const [one, other] = [textBinary(a), textBinary(b)];
-  return one < other || orEqual && one === other;
-}
-
-export function contains(outer: KeyRange, inner: KeyRange): boolean {
-  return isBefore(outer.from, inner.from, true) &&
-    (outer.to === null || inner.to !== null && isBefore(inner.to, outer.to, true));
-}
-
-export function overlap(a: KeyRange, b: KeyRange): boolean {
-  return (a.to === null || isBefore(b.from, a.to)) && (b.to === null || isBefore(a.from, b.to));
 }
 
 function without(range: KeyRange, gone: KeyRange): KeyRange[] {

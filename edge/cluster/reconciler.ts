@@ -1,24 +1,20 @@
 /**
  * Carries out committed configuration changes in the background. It announces this node's keys and addresses, hands
- * over groups while the node is drained, reports when a new replica has caught up, removes leaving nodes, moves keys,
+ * over groups while the node is drained, reports when a new replica has caught up, removes leaving nodes, drives moves,
  * finishes group removals, and places the configuration group and the groups of regions.
  */
-import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { allGroups, type GroupSpec, metaId } from "../../core/topology.ts";
-import type { NodeView } from "../../core/view.ts";
 import type { Replica } from "../../services/replica/replica.ts";
 import type { Services } from "../../services/services.ts";
-import { textBinary } from "../../services/memory/text.ts";
 import { failureLog } from "../failure_log.ts";
 import { announce, dismiss, type NodeInfo, setMetaVoters } from "./changes.ts";
-import { type ClusterDocument, type KeyMove, movesOf } from "./document.ts";
-import { advanceMove, endMove, groupsNeeded, isActive, moveIn, switchKeys } from "./keys.ts";
+import type { ClusterDocument } from "./document.ts";
 import { markReady } from "./learners.ts";
+import { chosenAmong, MoveDriver, type MoveDriverOptions } from "./move_driver.ts";
 import { forcedGroups } from "./recovery.ts";
 import { closeGroup, endRemoval, unacknowledgedBy } from "./removal.ts";
 import { betterVoters, silentIn } from "./placement.ts";
-import type { ConfigStore } from "./config_store.ts";
 import { type KeeperOptions, RegionKeeper, sampleMs } from "./regions/keeper.ts";
 import { hasBegun } from "./voters.ts";
 
@@ -27,24 +23,15 @@ const pollMs = 250;
 /** Votes move only after this many consecutive polls have found the same better acceptors. */
 const stablePolls = 8;
 
-export interface ReconcilerOptions extends Pick<KeeperOptions, "survey"> {
-  readonly configStore: ConfigStore;
-  readonly self: NodeId;
+export interface ReconcilerOptions extends MoveDriverOptions, Pick<KeeperOptions, "survey"> {
   /** This node's current keys and addresses. */
   readonly facts: () => NodeInfo;
-  /** Includes the configuration group. */
-  readonly view: () => NodeView;
   readonly handOver: (group: GroupId) => void;
-  readonly services: Pick<
-    Services,
-    "moveKeys" | "clearKeys" | "reclaimKeys" | "discardKeys" | "barrier" | "replicas"
-  >;
+  readonly services: MoveDriverOptions["services"] & Pick<Services, "barrier" | "replicas">;
   /** Checkpoints every replica that has changed since its last checkpoint. */
   readonly makeCheckpoints: () => Promise<void>;
   /** The names of the logs in a group. Throws CarillonError `unreachable` if this node cannot tell. */
   readonly logsIn: (group: string) => Promise<readonly string[]>;
-  /** Returns an unpredictable number from 1 to 2^32 - 1. */
-  readonly newAttempt: () => number;
   readonly after: (ms: number, callback: () => void) => () => void;
   /** Reports unexpected failures. */
   readonly log: (sentence: string) => void;
@@ -58,8 +45,7 @@ export class Reconciler {
   readonly #closing = new AbortController();
   /** Tasks that outlast a poll. */
   readonly #inProgress = new Set<Replica | string>();
-  /** The moves that this node is copying, by number. */
-  readonly #copying = new Map<number, AbortController>();
+  readonly #moves: MoveDriver;
   /** The better acceptors that the latest polls have found, and how many polls agreed. */
   #planned = { voters: "", polls: 0 };
   readonly #onFailure = failureLog(
@@ -70,11 +56,12 @@ export class Reconciler {
   constructor(options: ReconcilerOptions) {
     this.#options = options;
     this.#keeper = new RegionKeeper(options);
+    this.#moves = new MoveDriver(options);
   }
 
   close(): void {
     this.#closing.abort();
-    for (const copying of this.#copying.values()) copying.abort();
+    this.#moves.close();
     this.#cancel?.();
     this.#cancelSample?.();
   }
@@ -83,13 +70,10 @@ export class Reconciler {
   wake(): void {
     const { configStore: { document }, self, after } = this.#options;
     if (document === null) return;
-    for (const [number, copying] of this.#copying) {
-      const move = moveIn(document, number);
-      if (move === undefined || !isActive(move)) copying.abort();
-    }
+    const hasMoves = this.#moves.review(document);
     this.#sampleLater(document);
     const own = document.nodes.find(({ id }) => id === self);
-    const isBusy = document.nodes.some(({ isLeaving }) => isLeaving) || movesOf(document).length > 0 ||
+    const isBusy = document.nodes.some(({ isLeaving }) => isLeaving) || hasMoves ||
       document.groups.some(({ next, closed }) => next !== undefined || closed !== undefined) ||
       own?.isDrained || this.#hasNewInfo(document) || this.#maySpread(document) ||
       this.#keeper.isBusy(document);
@@ -164,12 +148,7 @@ export class Reconciler {
       }
       if (closed !== undefined) this.#begin(`close ${id}`, () => this.#close(document, group));
     }
-    for (const move of movesOf(document)) {
-      const needed = groupsNeeded(move);
-      if (!this.#isChosen(document, document.groups.filter(({ id }) => needed.includes(id)))) continue;
-      // A cancel does not wait for a step that hangs in a lost group.
-      this.#begin(`move ${move.number} in ${needed}`, () => this.#move(document, move));
-    }
+    for (const [name, run] of this.#moves.tasks(document)) this.#begin(name, run);
     this.#begin("spread", () => this.#spread(document));
     this.#begin("regions", () => this.#keeper.poll(document));
     const leads = groups.some(({ group, coordinates }) => group === metaId && coordinates !== 0);
@@ -184,19 +163,11 @@ export class Reconciler {
     void act().catch(this.#onFailure).finally(() => this.#inProgress.delete(what));
   }
 
-  /**
-   * Whether this node runs a task that needs replicas of all these groups. One node is chosen, because two would
-   * interfere: the coordinator of the configuration group if it qualifies, otherwise the first node that does.
-   */
-  #isChosen({ nodes }: ClusterDocument, needed: readonly GroupSpec[]): boolean {
-    const { self, view } = this.#options;
-    const { groups, peers } = view();
-    const silent = peers.filter(({ suspected }) => suspected).map(({ node }) => node);
-    const able = nodes.map(({ id }) => id).filter((id) =>
-      !silent.includes(id) && needed.every(({ learners }) => learners.includes(id))
-    );
-    const leader = groups.find(({ group }) => group === metaId)?.coordinator ?? 0;
-    return leader !== 0 && (able.includes(leader) ? leader : able[0]) === self;
+  /** One node completes removals. Earlier releases cannot ask other nodes, so until all are upgraded it needs every group. */
+  #removes(document: ClusterDocument): boolean {
+    const { self, view, services } = this.#options;
+    const needed = services.isUpgraded() ? [] : document.groups.map(({ id }) => id);
+    return chosenAmong(document, view(), needed, metaId) === self;
   }
 
   /** Waits until this replica has caught up and is checkpointed, and reports that. */
@@ -218,45 +189,13 @@ export class Reconciler {
       if (both.every(({ pendingCommands }) => pendingCommands === 0)) {
         await configStore.change(closeGroup(id, self));
       }
-    } else if (unacknowledgedBy(document, closed).length === 0 && this.#isChosen(document, document.groups)) {
+    } else if (unacknowledgedBy(document, closed).length === 0 && this.#removes(document)) {
       // Only this group's log records the outcome of its multi-group commands, so the other groups must learn it
       // first.
       if (document.order.merge === "ts") await services.barrier();
-      const isEmpty = await logsIn(name).then(({ length }) => length === 0, (error: CarillonError) => {
-        // Listing fails with `joining` only if the closed group has a log.
-        if (error.code === "joining") return false;
-        throw error;
-      });
+      const isEmpty = (await logsIn(name)).length === 0;
       await configStore.change(endRemoval(id, isEmpty));
     }
-  }
-
-  /** Any step may fail, or race with another node. The next poll then starts over. */
-  async #move(document: ClusterDocument, move: KeyMove): Promise<void> {
-    const { configStore, services, newAttempt } = this.#options;
-    const { number, stage } = move;
-    const range = { from: textBinary(move.from), to: move.to === null ? null : textBinary(move.to) };
-    const concurrent = {
-      settled: movesOf(document)[0]!.number - 1,
-      commit: async () =>
-        moveIn(await configStore.change(advanceMove(move, "committed")), number)?.stage === "committed",
-    };
-    const task = { ...move, ...range, attempt: newAttempt(), ...stage !== undefined && { concurrent } };
-    if (stage === "cancelled") {
-      // The source goes first: a backup finds handed-over keys through the target's record of the move.
-      await services.reclaimKeys(task);
-      await configStore.change(advanceMove(move, "reclaimed"));
-      return;
-    }
-    if (isActive(move)) {
-      const copying = new AbortController();
-      this.#copying.set(number, copying);
-      if (this.#closing.signal.aborted) copying.abort();
-      await services.moveKeys(task, copying.signal).finally(() => this.#copying.delete(number));
-      if (!moveIn(await configStore.change(switchKeys(move)), number)?.isOver) return;
-    }
-    await (stage === "reclaimed" ? services.discardKeys(task) : services.clearKeys(move.source, task));
-    await configStore.change(endMove(move));
   }
 
   /** Returns the leaving nodes, once every group has reached the epoch without them and its new learners are ready. */

@@ -1,12 +1,12 @@
 /**
  * Removes an empty group in two phases. Every node first acknowledges that it creates no more logs in the group; then
- * a node that sees all logs checks again and deletes it. Its id is never reused, because journals still refer to it.
+ * one node checks the catalog again and deletes it. Its id is never reused, because journals still refer to it.
  */
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { type GroupSpec, nextGroupOf } from "../../core/topology.ts";
 import { isFirst } from "../../services/replica/replicas.ts";
 import type { Change } from "./changes.ts";
-import { type ClusterDocument, type ClusterNode, movesOf } from "./document.ts";
+import { type ClusterDocument, type ClusterNode, isMoving, movesOf } from "./document.ts";
 import { keysCommand } from "./keys.ts";
 import { mergedBy } from "./learners.ts";
 import { isInvited, quote, refuse } from "./refusals.ts";
@@ -30,9 +30,12 @@ export function removeGroup(name: string, logs: readonly string[] = []): Change 
         "keys ls",
       );
     }
+    if (isMoving(document, group.id)) {
+      refuse(`logs are moving from or to group ${quote(name)}; retry when that move is complete`, "keys ls");
+    }
     const [range] = group.keys;
+    const other = groups.find((one) => one !== group && one.spans.length === 0)!;
     if (range !== undefined) {
-      const other = groups.find((one) => one !== group && one.spans.length === 0)!;
       refuse(
         `group ${quote(name)} has keys, which have to move first`,
         keysCommand("move", other.name, range),
@@ -42,8 +45,8 @@ export function removeGroup(name: string, logs: readonly string[] = []): Change 
       refuse(
         `group ${quote(name)} has the log ${quote(logs[0]!)}${
           logs.length === 1 ? "" : ` and ${logs.length - 1} more`
-        }, and logs cannot move to another group`,
-        "log ls",
+        }, which ${logs.length === 1 ? "has" : "have"} to move first`,
+        `log move ${other.name} --source ${name}`,
       );
     }
     return replaced(document, { ...group, closed: [] });

@@ -1,6 +1,7 @@
 /** Keeps a node in step with the cluster's stored configuration, and lets operators change that configuration. */
 import { CarillonError } from "../../core/errors.ts";
 import { allGroups, replaceTopology } from "../../core/topology.ts";
+import { plainName } from "../../services/machines/log/command.ts";
 import type { Services } from "../../services/services.ts";
 import type { Checkpoints } from "../checkpoints/checkpoints.ts";
 import { ClusterControl } from "../cluster/control.ts";
@@ -56,8 +57,11 @@ export class ClusterAgent {
     const view = node.wholeView;
     const after = this.#after = (ms, callback) =>
       runtime.clock.wakeAt(runtime.clock.now().mono + ms, callback);
-    const logsIn = async (group: string): Promise<string[]> =>
-      (await services.logs()).filter((log) => log.group === group).map(({ name }) => name);
+    const logsIn = async (name: string): Promise<string[]> => {
+      const group = topology.groups.find((one) => one.name === name)?.id;
+      if (group === undefined) return [];
+      return (await services.logMover.list({ prefix: "" }, { group })).map((log) => plainName(log.name));
+    };
     this.#configStore = kv === null ? null : new ConfigStore({
       kv,
       topology,
@@ -106,6 +110,9 @@ export class ClusterAgent {
           throw error;
         }),
       servesEtcd: options.servesEtcd,
+      homesOf: async (
+        selection,
+      ) => [...new Set((await services.logMover.list(selection)).map(({ home }) => home))],
       newToken: () => newJoinToken(inviteMs),
     });
   }

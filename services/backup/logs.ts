@@ -2,11 +2,12 @@
  * The logs of a backup. A log's group has its records and knows whether it was deleted; only the catalog
  * knows of logs that were never written. The two may be briefly inconsistent.
  */
-import { groupName } from "../../core/topology.ts";
+import { groupName, type Topology } from "../../core/topology.ts";
 import type { LogInfo, LogRecord, Retention } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import type { Catalog } from "../machines/log/catalog.ts";
 import { generationOf, plainName, storedName } from "../machines/log/command.ts";
+import type { Holding } from "../machines/log/moves.ts";
 import { OneRecord } from "../log/record.ts";
 import type { BackedUpQueue } from "../queue/backup.ts";
 import type { GroupView, LogSummary } from "./view.ts";
@@ -44,19 +45,22 @@ export function listedIn({ orderer }: Context, catalog: Catalog): readonly Liste
 
 /** Returns the existing logs, sorted by name. Those in groups without a view are `absent`. */
 export function logsOf(
-  { cbor }: Context,
+  { cbor, orderer }: Context,
   views: readonly GroupView[],
-  { before, after }: Listing,
+  listing: Listing,
 ): { readonly logs: readonly BackedUpLog[]; readonly absent: readonly Listed[] } {
   const byGroup = new Map(views.filter(({ logs }) => logs !== null).map((one) => [one.group, one]));
+  const locate = locator(orderer.topology, byGroup);
+  const [before, after] = [listing.before.map(locate), listing.after.map(locate)];
   const newest = new Map(before.map((log) => [log.name, log]));
   const note = (log: Listed): void => {
     if (log.generation > (newest.get(log.name)?.generation ?? -1)) newest.set(log.name, log);
   };
   // A log may have records before the catalog lists it.
   for (const { group, logs } of byGroup.values()) {
-    for (const name of logs!.keys()) {
-      note({ name: plainName(name), group, generation: generationOf(name), retention: null });
+    for (const [name, { holding }] of logs!) {
+      if (holding?.data === "none") continue;
+      note(locate({ name: plainName(name), group, generation: generationOf(name), retention: null }));
     }
   }
   const partOf = ({ name, group, generation }: Listed): LogSummary | undefined =>
@@ -91,4 +95,31 @@ export function logsOf(
     };
   });
   return { logs, absent: existing.filter(({ group }) => !byGroup.has(group)) };
+}
+
+/**
+ * Returns a function that corrects a log's group to the one that had it at the backup position, which the catalog does not
+ * tell if the log was moving. It belongs to its source until the target owns it.
+ */
+function locator(topology: Topology, views: ReadonlyMap<string, GroupView>): (log: Listed) => Listed {
+  type Held = Holding & { readonly group: string };
+  const [holders, former] = [new Map<string, Held>(), new Map<string, Held>()];
+  for (const [group, { logs }] of views) {
+    for (const [name, { holding = { data: "live", moves: 0 } as const }] of logs!) {
+      const latest = holding.data === "none" ? former : holders;
+      if (holding.moves > (latest.get(name)?.moves ?? -1)) latest.set(name, { ...holding, group });
+    }
+  }
+  return (log) => {
+    const stored = storedName(log.name, log.generation);
+    const [holder, last] = [holders.get(stored), former.get(stored)];
+    const latest = (last?.moves ?? -1) > (holder?.moves ?? -1) ? last : holder;
+    if (latest === undefined) return log;
+    const other = latest.other === undefined ? undefined : groupName(topology, latest.other);
+    // A group without a view may own the log by now.
+    if (other !== undefined && !views.has(other)) {
+      return views.has(log.group) ? { ...log, group: other } : log;
+    }
+    return { ...log, group: holder?.group ?? other! };
+  };
 }

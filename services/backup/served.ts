@@ -163,13 +163,14 @@ async function take(part: Part, position: Position, hasEnded: () => boolean): Pr
 }
 
 function summarize(
-  [name, { log, queue, retention, bytes }]: readonly [string, LogSummary],
+  [name, { log, queue, retention, bytes, holding }]: readonly [string, LogSummary],
 ): [string, LogSummary] {
   return [name, {
     log: log && { first: log.first, next: log.next, isDeleted: log.isDeleted },
     queue,
     retention,
     bytes,
+    holding,
   }];
 }
 

@@ -6,6 +6,7 @@ import { groupById } from "../../core/topology.ts";
 import type { Retention } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
+import type { Holding, LogMoves } from "../machines/log/moves.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
 import { type LogView, recordsOf } from "../machines/log/view.ts";
 import type { Retentions } from "../machines/log/retentions.ts";
@@ -26,6 +27,8 @@ export interface LogSummary {
   readonly retention: Retention | null | undefined;
   /** The approximate size of its records. */
   readonly bytes: number;
+  /** Undefined if the log has not taken part in a move in this group. */
+  readonly holding: Holding | undefined;
 }
 
 interface LogPart extends LogSummary {
@@ -51,6 +54,7 @@ interface LogMachines {
   readonly logs: LogMachine;
   readonly queues: QueueMachine;
   readonly retentions: Retentions;
+  readonly moves: LogMoves | undefined;
 }
 
 export class ReplicaView implements GroupView {
@@ -70,9 +74,12 @@ export class ReplicaView implements GroupView {
       return hosted?.replica === replica ? hosted.machine : undefined;
     };
     const [kv, logs] = [machineOf(replicas.kvs), machineOf(replicas.logs)];
-    const machines = logs === undefined
-      ? null
-      : { logs, queues: machineOf(replicas.queues)!, retentions: machineOf(replicas.retentions)! };
+    const machines = logs === undefined ? null : {
+      logs,
+      queues: machineOf(replicas.queues)!,
+      retentions: machineOf(replicas.retentions)!,
+      moves: machineOf(replicas.logMoves),
+    };
     this.group = groupById(orderer.topology, replica.home).name;
     this.#replica = replica;
     this.#machines = machines;
@@ -106,13 +113,16 @@ export class ReplicaView implements GroupView {
   }
 
   #partOf(name: string, files: FilesView): LogPart {
-    const { logs, queues, retentions } = this.#machines!;
+    const { logs, queues, retentions, moves } = this.#machines!;
+    const holding = moves?.holding(name);
+    const isCopy = holding?.data === "none";
     return {
-      log: logs.viewOf(name),
+      holding,
+      log: isCopy ? undefined : logs.viewOf(name),
       files,
       queue: queueOf(queues, name, this.#now),
       retention: retentions.all.get(name),
-      bytes: logs.roughBytes(name),
+      bytes: isCopy ? 0 : logs.roughBytes(name),
     };
   }
 
@@ -124,6 +134,6 @@ export class ReplicaView implements GroupView {
   }
 }
 
-function namesIn({ logs, queues, retentions }: LogMachines): readonly string[] {
-  return [...new Set([...logs.names, ...queues.all.keys(), ...retentions.all.keys()])];
+function namesIn({ logs, queues, retentions, moves }: LogMachines): readonly string[] {
+  return [...new Set([...logs.names, ...queues.all.keys(), ...retentions.all.keys(), ...moves?.names ?? []])];
 }

@@ -20,7 +20,8 @@ export interface Route {
   readonly options: IdempotentOptions | undefined;
 }
 
-/** Whether this node can propose a command in the group, and gets the result from its own replica. */
+/**
+ * Whether this node can propose a command in the group, and gets the result from its own replica. */
 export function isLocal({ orderer: { topology, self } }: Context, id: GroupId): boolean {
   const { learners, proposers } = groupById(topology, id);
   return learners.includes(self) && proposers.includes(self);
@@ -34,27 +35,33 @@ export function canRelay(
   return relay !== null && orderer.topology.order.merge === "ts" && upgraded.supports(2, options);
 }
 
-/** Throws `no-spanning-group`, or `joining` while some nodes may not support multi-group commands. */
+/**
+ * Throws `no-spanning-group`, or `joining` while some nodes may not support multi-group commands. `origins`: the groups
+ * that the request would have addressed before its data moved, so that a retry has the same idempotency key.
+ */
 export async function routeTo(
   context: Context,
   ids: readonly GroupId[],
   what: () => string,
   options: IdempotentOptions | undefined,
+  origins: readonly GroupId[] = ids,
 ): Promise<Route> {
   const { topology } = context.orderer;
   const carrier = spanningGroup(topology, ids);
+  const scope = [...new Set(origins)].sort((a, b) => a - b);
+  const idempotencyKey = options?.idempotencyKey;
+  if (idempotencyKey !== undefined && scope.length > 1 && !carrier?.spans.length) {
+    options = { ...options, idempotencyKey: keyAmong(idempotencyKey, scope) };
+  }
   if (carrier !== null) return { group: carrier.id, groups: [carrier.id], isRelayed: false, options };
   if (topology.order.merge !== "ts") throw noSpanningGroup(context, ids);
   await context.upgraded.check(what, options);
   const groups = [...new Set(ids)].sort((a, b) => a - b);
-  const idempotencyKey = options?.idempotencyKey;
   return {
     group: groups[0]!,
     groups,
     isRelayed: !groups.every((id) => isLocal(context, id)) && await canRelay(context, options),
-    options: idempotencyKey === undefined
-      ? options
-      : { ...options, idempotencyKey: keyAmong(idempotencyKey, groups) },
+    options,
   };
 }
 

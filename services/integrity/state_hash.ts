@@ -21,7 +21,7 @@ import { FilesView } from "../machines/store/view.ts";
 import { type Crc32, shifted } from "./crc.ts";
 
 /** Only hashes of the same version are compared. It must change whenever an existing state gets another hash. */
-export const stateHashVersion = 1;
+export const stateHashVersion = 2;
 
 /** A hash for each part of the state, by a name that an operator can read. */
 export type StateHash = Readonly<Record<string, string>>;
@@ -36,6 +36,7 @@ const machineNames = [
   "queues",
   "parked commands",
   "retentions",
+  "log moves",
 ];
 /** Work between two pauses, in units of one stored checksum. That is about a millisecond. */
 const workPerStep = 50_000;

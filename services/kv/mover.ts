@@ -1,15 +1,18 @@
 /**
  * Moves a key range between groups while both serve requests; see moves.ts for the steps. It copies the
  * entries, then follows their changes, and blocks writers only for the final catch-up. A restarted move
- * copies only what still differs.
+ * copies only what still differs. It runs at a replica of the source, which need not replicate the target.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, parsePosition, type Position } from "../../core/position.ts";
 import type { Context } from "../call/context.ts";
 import { binaryString } from "../memory/bytes.ts";
-import { order } from "../call/order.ts";
-import { executed } from "../call/blocked.ts";
+import { orderAt } from "../call/order_at.ts";
+import { peerCall } from "../call/peers/operations.ts";
+import { ready } from "../call/ready.ts";
+import { executed, readable } from "../call/blocked.ts";
+import type { KeyRange } from "../machines/keys.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
 import { kvService } from "../machines/command.ts";
 import { Copies } from "./copies.ts";
@@ -20,7 +23,6 @@ import {
   type Copy,
   encodeAdopt,
   encodeConcurrentStep,
-  encodeRemember,
   encodeStep,
   type Move,
   type MoveResult,
@@ -32,15 +34,17 @@ import {
   opOpen,
   opOwn,
   opReclaim,
+  opRemember,
   opYield,
 } from "../machines/kv/moves.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
-import { IdempotencyCopier } from "./idempotency_copier.ts";
+import { IdempotencyCopier } from "../call/idempotency_copier.ts";
 import { watchGroup } from "./watch.ts";
 
 /** The number of keys compared at a time. */
 const pageKeys = 1_000;
 const earlyMs = 5;
+const what = "move keys";
 
 export interface KeyMove extends Move {
   readonly source: GroupId;
@@ -74,8 +78,11 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     }
   });
   const renewed = new RenewalCopier(context, move, copies, signal);
-  const idempotency = new IdempotencyCopier(context, move, async (records) => {
-    await step(context, target, encodeRemember(move, records));
+  const idempotency = new IdempotencyCopier(context, source, {
+    group: target,
+    service: kvService,
+    bytes: encodeStep(opRemember, move),
+    what,
   });
   try {
     const before = await follow(
@@ -126,9 +133,10 @@ async function syncRange(
   signal: AbortSignal,
 ): Promise<Position> {
   const { replica, machine } = context.replicas.kv(move.source);
-  const targetMachine = context.replicas.kv(move.target).machine;
+  // The target's list must include the copies in flight, or one of a deleted key could stay.
+  await copies.settle();
   const began = replica.applied;
-  await executed(context, replica, rangeClaim(move), began, { signal }, () => "move keys");
+  await executed(context, replica, rangeClaim(move), began, { signal }, () => what);
   for (let from = move.from, more = true; more;) {
     if (signal.aborted) {
       throw new CarillonError(
@@ -140,10 +148,7 @@ async function syncRange(
     const page = await keysOf(machine, from, move.to, pageKeys);
     more = page.more;
     const end = more ? `${page.entries.at(-1)!.key}\0` : move.to;
-    const copied = new Map<string, Stored>();
-    for (const entry of (await keysOf(targetMachine, from, end, Infinity)).entries) {
-      copied.set(entry.key, entry);
-    }
+    const copied = await copiesIn(context, move.target, { from, to: end });
     for (const entry of page.entries) {
       const copy = copied.get(entry.key);
       copied.delete(entry.key);
@@ -159,6 +164,40 @@ async function syncRange(
   }
   await copies.settle();
   return began;
+}
+
+type Listed = Pick<Stored, "key" | "version" | "deadline">;
+
+const listCall = peerCall(
+  "move-keys",
+  async (context, range: KeyRange & { readonly group: GroupId }, options) => {
+    const { replica, machine } = context.replicas.kv(range.group);
+    // Another replica may have ordered the copies.
+    await ready(context, replica, options, () => what);
+    await readable(context, replica, rangeClaim(range), options, () => what);
+    const { entries, more } = await keysOf(machine, range.from, range.to, pageKeys);
+    return {
+      entries: entries.map(({ key, version, deadline }) => ({ key, version, deadline }) as Listed),
+      more,
+    };
+  },
+);
+
+/** The entries that the target has of a range. */
+async function copiesIn(
+  context: Context,
+  group: GroupId,
+  { from, to }: KeyRange,
+): Promise<Map<string, Listed>> {
+  const copied = new Map<string, Listed>();
+  for (;;) {
+    const { entries, more } = await context.peers.call(listCall, [group], { group, from, to }, {
+      what: () => what,
+    });
+    for (const entry of entries) copied.set(entry.key, entry);
+    if (!more) return copied;
+    from = `${entries.at(-1)!.key}\0`;
+  }
 }
 
 /** A key that has been deleted in the meantime is skipped, because `follow` copies its deletion. */
@@ -256,13 +295,8 @@ interface Step {
 }
 
 async function step(context: Context, group: GroupId, bytes: Uint8Array): Promise<Step> {
-  const { result } = await order<MoveResult>(context, {
-    service: kvService,
-    group,
-    bytes,
-    what: () => "move keys",
-    options: undefined,
-  });
+  // A late duplicate of a copy could undo a later deletion. After a failure, the next attempt fences it off.
+  const { result } = await orderAt<MoveResult>(context, { service: kvService, group, bytes, what }, false);
   const none = { more: false, isDone: false, isEarly: false };
   switch (result.kind) {
     case "moving":

@@ -3,8 +3,7 @@ import type { GroupId } from "../../core/ids.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import type { Partitions } from "../call/partitions.ts";
-
-const pollMs = 10;
+import { polled } from "../call/polled.ts";
 
 /**
  * Resolves when the key no longer maps to `group`, or has returned to it. Throws `timeout`. `isDone`: the
@@ -21,18 +20,6 @@ export async function remapped(
     readonly isDone?: boolean;
   },
 ): Promise<void> {
-  let isOver = false;
-  try {
-    await context.requests.ask<void>({ what, options, write: isDone }, (request) => {
-      const poll = (): void => {
-        if (isOver) return;
-        const isBack = context.replicas.kvs.get(group)?.machine.moves.hasLeft(key) === false;
-        if (partitions.groupOf(key) === group && !isBack) context.after(pollMs, poll);
-        else context.requests.settle(request, undefined);
-      };
-      poll();
-    });
-  } finally {
-    isOver = true;
-  }
+  const isBack = (): boolean => context.replicas.kvs.get(group)?.machine.moves.hasLeft(key) === false;
+  await polled(context, what, options, () => partitions.groupOf(key) !== group || isBack(), isDone);
 }

@@ -2,11 +2,8 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { order } from "../call/order.ts";
-import { logService } from "../machines/command.ts";
-import { encodeBegin, type Homed, plainName } from "../machines/log/command.ts";
-import { deleted } from "./find.ts";
-import type { LogResult } from "../machines/log/outcome.ts";
+import { encodeBegin, generationOf, type Homed, plainName } from "../machines/log/command.ts";
+import { orderAnywhere } from "./find.ts";
 
 /** Throws `exists-differently` if the log has records and ends before `offset`. */
 export async function beginAt(
@@ -16,14 +13,11 @@ export async function beginAt(
   options: CallOptions | undefined,
 ): Promise<void> {
   const name = plainName(log.name);
-  const { result } = await order<LogResult>(context, {
-    service: logService,
-    group: log.home,
-    bytes: encodeBegin(log, offset),
+  const { result } = await orderAnywhere(context, name, {
+    encode: (log) => encodeBegin(log, offset),
     what: () => `start log "${name}" at offset ${offset}`,
-    options,
+    options: { ...options, generation: generationOf(log.name) },
   });
-  if (result.kind === "gone") throw deleted(name);
   if (result.kind !== "unexpected" || result.next >= offset) return;
   throw new CarillonError(
     "exists-differently",

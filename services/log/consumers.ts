@@ -3,8 +3,8 @@
  */
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { type Homed, plainName } from "../machines/log/command.ts";
-import { deleted } from "./find.ts";
+import { generationOf, type Homed, plainName } from "../machines/log/command.ts";
+import { orderAnywhere } from "./find.ts";
 import { order } from "../call/order.ts";
 import { queueService } from "../machines/command.ts";
 import { encodeCreateConsumer, encodeTrimFinished } from "../machines/queue/command.ts";
@@ -32,14 +32,12 @@ export async function createConsumers(
   options: CallOptions | undefined,
 ): Promise<void> {
   for (const name of names) {
-    const { result } = await order<QueueResult>(context, {
+    await orderAnywhere<QueueResult>(context, plainName(log.name), {
       service: queueService,
-      group: log.home,
-      bytes: encodeCreateConsumer(log.name, name),
+      encode: () => encodeCreateConsumer(log.name, name),
       what: () => `create consumer "${name}" of log "${plainName(log.name)}"`,
-      options,
+      options: { ...options, generation: generationOf(log.name) },
     });
-    if (result.kind === "gone") throw deleted(plainName(log.name));
   }
 }
 

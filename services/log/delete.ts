@@ -8,7 +8,7 @@ import type { Context } from "../call/context.ts";
 import { parseIdempotencyKey, replayed } from "../call/idempotency.ts";
 import { order } from "../call/order.ts";
 import { ready } from "../call/ready.ts";
-import { catalogService, logService } from "../machines/command.ts";
+import { catalogService } from "../machines/command.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
 import {
   encodeRemove,
@@ -19,7 +19,7 @@ import {
 } from "../machines/log/catalog.ts";
 import { catalogPosition, hasLeftFirstGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
 import { encodeDeleteLog, generationOf, type Homed, plainName, storedName } from "../machines/log/command.ts";
-import { withoutConsistency } from "./find.ts";
+import { knownLog, orderIn, relocated, withoutConsistency } from "./find.ts";
 import type { LogResult } from "../machines/log/outcome.ts";
 
 export async function deleteLog(
@@ -34,18 +34,19 @@ export async function deleteLog(
   if (log === undefined) {
     return { existed: false, position: formatPosition(catalogPosition(context, start)), ...wasReplayed };
   }
-  context.replicas.log(log.home);
-  const { result, position } = await order<LogResult>(context, {
-    service: logService,
-    group: log.home,
-    bytes: encodeDeleteLog(log),
-    what,
-    options: rest,
-  });
+  // The group that `which` names may be outdated.
+  let listed = knownLog(context, name);
+  let reply: Reply<LogResult> | undefined;
+  while (listed?.name === log.name) {
+    reply = await orderIn(context, listed, { encode: encodeDeleteLog, what, options: rest });
+    if (reply.result.kind !== "moved") break;
+    listed = await relocated(context, listed, rest);
+  }
+  const { result, position = start } = reply ?? {};
   const removed = await removeFromCatalog(context, log, what, rest);
   return {
     // A replayed deletion reports the result of the original.
-    existed: "replayed" in wasReplayed || result.kind === "deleted" && result.existed,
+    existed: "replayed" in wasReplayed || result?.kind === "deleted" && result.existed,
     position: formatPosition(comparePositions(removed, position) > 0 ? removed : position),
     ...wasReplayed,
   };

@@ -1,34 +1,49 @@
 /**
  * Resolves a log name for reads and writes. This node's catalog may be stale, in which case the log's group
- * reports the deletion. The log may have been recreated since, possibly in another group.
+ * reports that the log is deleted or has moved. It may have been recreated since, possibly in another group.
  */
 import { CarillonError } from "../../core/errors.ts";
-import { metaId } from "../../core/topology.ts";
+import { isOpen, metaId, nextGroupOf } from "../../core/topology.ts";
 import type { CallOptions, GenerationOptions, IdempotentOptions, ReadOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { carrying, effectsOf } from "../call/effects.ts";
 import { order } from "../call/order.ts";
+import { orderAt } from "../call/order_at.ts";
+import { peerCall } from "../call/peers/operations.ts";
+import { polled } from "../call/polled.ts";
 import { readable } from "../call/blocked.ts";
 import { logClaim } from "../machines/parking/claims.ts";
 import { ready } from "../call/ready.ts";
 import { logService } from "../machines/command.ts";
 import type { Hosted } from "../replica/replicas.ts";
 import { readCatalog } from "./catalog_calls.ts";
-import { generationOf, type Homed, plainName } from "../machines/log/command.ts";
+import { asCreated, generationOf, type Homed, plainName } from "../machines/log/command.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
-import type { LogResult } from "../machines/log/outcome.ts";
-import type { Reply } from "../machines/machine.ts";
+import type { LogResult, Refusal } from "../machines/log/outcome.ts";
+import type { BadRequest, Reply } from "../machines/machine.ts";
 
 /** A log, and this node's replica of its group. */
 export interface Found extends Homed, Hosted<LogMachine> {}
 
 /**
- * Finds a log in the catalog. An entry stays valid until the log is deleted, which its group detects, so only
+ * Finds a log in the catalog. An entry stays valid until the log is deleted or moves, which its group detects, so only
  * an unknown name has to wait for the catalog to catch up.
  */
 export async function find(context: Context, name: string, options: ReadOptions | undefined): Promise<Homed> {
-  return context.replicas.catalog().machine.find(name) ?? await lookUp(context, name, options) ??
-    notFound(name);
+  return await listed(context, name, options) ?? notFound(name);
+}
+
+function listed(
+  context: Context,
+  name: string,
+  options: ReadOptions | undefined,
+): Homed | Promise<Homed | undefined> {
+  const log = context.replicas.catalog().machine.find(name);
+  if (log === undefined) return lookUp(context, name, options);
+  // The catalog may be older or newer than the topology.
+  return isOpen(context.orderer.topology, log.home)
+    ? log
+    : lookUp(context, name, withoutConsistency(options));
 }
 
 /** The log as this node's catalog lists it now. Undefined also if this node has no catalog. */
@@ -45,7 +60,15 @@ async function lookUp(
   name: string,
   options: ReadOptions | undefined,
 ): Promise<Homed | undefined> {
-  return (await readCatalog(context, options, () => `find log "${name}"`)).find(name);
+  const what = finding(name);
+  const log = (await readCatalog(context, options, what)).find(name);
+  const isKnown = (): boolean => log === undefined || log.home < nextGroupOf(context.orderer.topology);
+  if (!isKnown()) await polled(context, what, withoutConsistency(options), isKnown);
+  return log;
+}
+
+function finding(name: string): () => string {
+  return () => `find log "${name}"`;
 }
 
 /**
@@ -65,7 +88,9 @@ async function findGeneration(
   }
   let log = context.replicas.catalog().machine.find(name);
   // The caller may have learned the generation from a node that is ahead of this one.
-  if (log === undefined || generationOf(log.name) < generation) {
+  if (
+    log === undefined || generationOf(log.name) < generation || !isOpen(context.orderer.topology, log.home)
+  ) {
     log = await lookUp(context, name, withoutConsistency(options));
   }
   if (log === undefined || generationOf(log.name) !== generation) throw deleted(name);
@@ -84,6 +109,97 @@ export async function findAgain(
   return found === undefined || found.name === predecessor.name ? notFound(name) : found;
 }
 
+/**
+ * For a log that its group has refused as moved. Waits until the catalog lists it anew or the move is cancelled, and
+ * returns what the name refers to then. Throws `timeout`.
+ */
+export async function relocated(
+  context: Context,
+  log: Homed,
+  options: CallOptions | undefined,
+): Promise<Homed | undefined> {
+  const name = plainName(log.name);
+  if (context.peers.has(log.home)) await moveEnded(context, log, options);
+  else if (!isListedAnew(context, log) && await refusalAt(context, log, options) !== null) {
+    return await lookUp(context, name, options);
+  }
+  return await listed(context, name, options);
+}
+
+function moveEnded(context: Context, log: Homed, options: CallOptions | undefined): Promise<void> {
+  const what = (): string => `use log "${plainName(log.name)}", which is moving to another group`;
+  const isBack = (): boolean => context.replicas.logs.get(log.home)?.machine.isElsewhere(log.name) !== true;
+  return polled(context, what, options, () => isBack() || isListedAnew(context, log));
+}
+
+function isListedAnew(context: Context, { name, moved }: Homed): boolean {
+  const now = knownLog(context, plainName(name));
+  return now?.name !== name || (now.moved?.count ?? 0) > (moved?.count ?? 0);
+}
+
+/** Waits for a move that is in its last steps. */
+const refusalCall = peerCall("log.refusal", async (context, log: Homed, options): Promise<Refusal | null> => {
+  const { replica, machine } = context.replicas.log(log.home);
+  await ready(context, replica, options, finding(plainName(log.name)));
+  if (machine.isElsewhere(log.name)) await moveEnded(context, log, options);
+  return machine.refusal(log.name);
+});
+
+function refusalAt(context: Context, log: Homed, options: CallOptions | undefined): Promise<Refusal | null> {
+  return context.peers.call(refusalCall, [log.home], log, { what: finding(plainName(log.name)), options });
+}
+
+/**
+ * For a command with several parts, whose result does not name the log that was refused. Returns the log, or what its
+ * name refers to after a deletion or move. Throws `not-found`.
+ */
+export async function checked(
+  context: Context,
+  log: Homed,
+  options: CallOptions | undefined,
+): Promise<Homed> {
+  const name = plainName(log.name);
+  if (isListedAnew(context, log)) return await find(context, name, options);
+  const isLocal = context.peers.has(log.home) || !context.peers.isReady;
+  const refusal = isLocal
+    ? context.replicas.log(log.home).machine.refusal(log.name)
+    : await refusalAt(context, log, options);
+  if (refusal === null) return log;
+  if (refusal.kind === "gone") return await findAgain(context, log, options);
+  return await (isLocal ? relocated(context, log, options) : lookUp(context, name, options)) ??
+    notFound(name);
+}
+
+/** Finds the log that a call is about. */
+function findWanted(
+  context: Context,
+  name: string,
+  generation: number | undefined,
+  options: ReadOptions | undefined,
+): Promise<Homed> {
+  return generation === undefined
+    ? find(context, name, options)
+    : findGeneration(context, name, generation, options);
+}
+
+/** The log with which a call continues after a refusal. `generation`: the only one that the caller accepts. */
+async function successor(
+  context: Context,
+  log: Homed,
+  { kind }: Refusal,
+  generation: number | undefined,
+  options: ReadOptions | undefined,
+): Promise<Homed> {
+  const name = plainName(log.name);
+  if (kind === "gone") {
+    if (generation !== undefined) throw deleted(name);
+    return await findAgain(context, log, options);
+  }
+  const next = await relocated(context, log, withoutConsistency(options));
+  if (generation !== undefined && next?.name !== log.name) throw deleted(name);
+  return next ?? notFound(name);
+}
+
 /** Returns the log once this node's replica may serve a read of this consistency. */
 export async function findToRead(
   context: Context,
@@ -92,46 +208,87 @@ export async function findToRead(
   what: () => string,
 ): Promise<Found> {
   const generation = options?.generation;
-  let log =
-    await (generation === undefined
-      ? find(context, name, options)
-      : findGeneration(context, name, generation, options));
-  for (;;) {
+  for (let log = await findWanted(context, name, generation, options);;) {
     const hosted = context.replicas.log(log.home);
     await ready(context, hosted.replica, options, what);
+    if (!hasArrived(context, log)) await ready(context, hosted.replica, withoutConsistency(options), what);
     await readable(context, hosted.replica, logClaim(log.name), options, what);
-    if (!hosted.machine.isDeleted(log.name)) return { ...log, ...hosted };
-    if (generation !== undefined) throw deleted(name);
-    log = await findAgain(context, log, options);
+    const refusal = hosted.machine.refusal(log.name);
+    if (refusal === null) return { ...log, ...hosted };
+    log = await successor(context, log, refusal, generation, options);
   }
 }
 
-/** Orders a command for one log. `service`: the log service, or another one of the same replica. */
+/** The catalog may list a log in a group before this node's replica has it, and that would report it as empty. */
+export function hasArrived({ replicas }: Context, { name, home, moved }: Homed): boolean {
+  return moved === undefined || replicas.logMoves.get(home)?.machine.hasReached(name, moved.count) === true;
+}
+
+export interface LogCommand {
+  /** The log service, or another one of the same replica. */
+  readonly service?: number;
+  readonly encode: (log: Homed) => Uint8Array;
+  readonly what: () => string;
+  readonly options: (IdempotentOptions & GenerationOptions) | undefined;
+}
+
+/** Orders a command for one log. Throws `unreachable` if this node lacks its group. */
 export async function orderFor<R extends { readonly kind: string } = LogResult>(
   context: Context,
   name: string,
-  { service = logService, encode, what, options }: {
-    readonly service?: number;
-    readonly encode: (log: Homed) => Uint8Array;
-    readonly what: () => string;
-    readonly options: (IdempotentOptions & GenerationOptions) | undefined;
-  },
+  command: LogCommand,
 ): Promise<{ readonly log: Found; readonly reply: Reply<Done<R>> }> {
-  const generation = options?.generation;
-  let log =
-    await (generation === undefined
-      ? find(context, name, withoutConsistency(options))
-      : findGeneration(context, name, generation, options));
-  for (;;) {
+  const { options } = command;
+  for (let log = await findWanted(context, name, options?.generation, withoutConsistency(options));;) {
     const hosted = context.replicas.log(log.home);
-    const reply = await order<R>(context, { service, group: log.home, bytes: encode(log), what, options });
-    if (reply.result.kind !== "gone") return { log: { ...log, ...hosted }, reply: reply as Reply<Done<R>> };
-    if (generation !== undefined) throw deleted(name);
-    log = await findAgain(context, log, withoutConsistency(options));
+    const reply = await orderIn<R>(context, log, command);
+    if (!isRefusal(reply.result)) return { log: { ...log, ...hosted }, reply: reply as Reply<Done<R>> };
+    log = await successor(context, log, reply.result, options?.generation, withoutConsistency(options));
   }
 }
 
-type Done<R> = Exclude<R, { readonly kind: "gone" | "bad-request" }>;
+/**
+ * Like `orderFor`, for an idempotent command in the middle of a call. It follows the log to a group that this node lacks,
+ * because the call could no longer be repeated there.
+ */
+export async function orderAnywhere<R extends { readonly kind: string } = LogResult>(
+  context: Context,
+  name: string,
+  command: LogCommand,
+): Promise<Reply<Done<R>>> {
+  const { options } = command;
+  for (let log = await findWanted(context, name, options?.generation, withoutConsistency(options));;) {
+    const reply = await orderIn<R>(context, log, command);
+    if (!isRefusal(reply.result)) return reply as Reply<Done<R>>;
+    log = await successor(context, log, reply.result, options?.generation, withoutConsistency(options));
+  }
+}
+
+/** Orders the command in `log.home`. It must be idempotent if this node lacks that group. */
+export function orderIn<R extends { readonly kind: string } = LogResult>(
+  context: Context,
+  log: Homed,
+  { service = logService, encode, what, options }: LogCommand,
+): Promise<Reply<Exclude<R, BadRequest>>> {
+  const { peers, replicas } = context;
+  const { home: group } = log;
+  const bytes = encode(log);
+  const identity = log.moved === undefined || options?.idempotencyKey === undefined
+    ? bytes
+    : encode(asCreated(log));
+  if (peers.isNeeded && !peers.has(group) && peers.isReady) {
+    const step = { service, group, bytes, what: what(), ...identity !== bytes && { identity } };
+    return orderAt<R>(context, step, true, options);
+  }
+  replicas.log(group);
+  return order<R>(context, { service, group, bytes, identity, what, options });
+}
+
+function isRefusal(result: { readonly kind: string }): result is Refusal {
+  return result.kind === "gone" || result.kind === "moved";
+}
+
+type Done<R> = Exclude<R, Refusal | BadRequest>;
 
 /**
  * Derives the options for looking up the log of a write. Without `consistency`, the lookup is linearizable.

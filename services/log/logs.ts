@@ -1,7 +1,7 @@
 /** All logs of a cluster: creates and finds them in the catalog, and appends to several in one call. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { formatPosition } from "../../core/position.ts";
+import { formatPosition, parsePosition } from "../../core/position.ts";
 import { groupById, groupsReaching, isOpen, spanningGroup } from "../../core/topology.ts";
 import type {
   Appended,
@@ -34,6 +34,7 @@ import { beginAt } from "./begin.ts";
 import { type CatalogResult, encodeCreate } from "../machines/log/catalog.ts";
 import { catalogPosition, hasLeftFirstGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
 import {
+  asCreated,
   encodeAppend,
   encodeAppendPart,
   generationOf,
@@ -43,8 +44,16 @@ import {
   storedName,
 } from "../machines/log/command.ts";
 import { removeFromCatalog } from "./delete.ts";
-import { isDeleted } from "./deleted.ts";
-import { find, findAgain, type Found, withoutConsistency } from "./find.ts";
+import {
+  checked,
+  find,
+  type Found,
+  hasArrived,
+  knownLog,
+  notFound,
+  relocated,
+  withoutConsistency,
+} from "./find.ts";
 import { tombstoneOffset } from "../machines/log/tombstone.ts";
 import { parseLogName } from "./names.ts";
 import { parseOffset } from "./offsets.ts";
@@ -94,7 +103,11 @@ export class Logs {
     const consumers = options?.consumers ?? [];
     await checkConsumers(context, name, consumers, options);
     const result = await this.#list(name, home, what, options);
-    const listed = { name: storedName(name, result.generation), home: result.home };
+    const stored = storedName(name, result.generation);
+    const now = knownLog(context, name);
+    const listed = now?.name === stored && now.home === result.home
+      ? now
+      : { name: stored, home: result.home };
     const rest = withoutConsistency(options);
     // Only a replica knows whether the log still exists.
     if (context.peers.isReady && !context.replicas.logs.has(result.home)) context.replicas.log(result.home);
@@ -107,6 +120,10 @@ export class Logs {
         // The removal changes nothing that callers see, so it must not keep the call from continuing on another node.
         const uncounted = context.peers.has(home) ? rest : carrying({ ...rest }, new Effects());
         await removeFromCatalog(context, listed, what, uncounted);
+        return await this.create(name, options);
+      }
+      if (there.machine.isElsewhere(listed.name)) {
+        await relocated(context, listed, rest);
         return await this.create(name, options);
       }
     }
@@ -130,7 +147,7 @@ export class Logs {
     if (hadRetention) await createConsumers(context, log, consumers, rest);
     // A log that has already reached `first` needs no command.
     if (log.machine.extent(log.name).next < first) await beginAt(context, log, first, rest);
-    return { ...await this.changed(log), created: isNew };
+    return { ...await this.changed(log, rest), created: isNew };
   }
 
   /**
@@ -150,7 +167,7 @@ export class Logs {
     const known = context.replicas.catalog().machine.find(name);
     const isUsable = known !== undefined &&
       (context.replicas.logs.has(known.home) || context.peers.isReady) &&
-      (!isChosen || known.home === home);
+      (!isChosen || known.home === home || known.moved?.origin === home);
     if (isUsable && hasLeftFirstGroup(context) && options?.strict !== true) {
       return { kind: "found", home: known.home, generation: generationOf(known.name), created: false };
     }
@@ -160,10 +177,22 @@ export class Logs {
     return (await orderInCatalog<CatalogResult>(context, { bytes, what, options, check })).result;
   }
 
+  /** Lists a log in a group, which this node need not replicate, unless it is listed in any. */
+  async listIn(name: string, home: GroupId, options: CallOptions | undefined): Promise<Homed> {
+    const result = await this.#list(name, home, () => `create log "${name}"`, options);
+    return knownLog(this.context, name) ?? { name: storedName(name, result.generation), home: result.home };
+  }
+
   /** Returns the log's info after a catalog change, with a position at which the change is visible. */
-  async changed(log: Found): Promise<LogInfo> {
-    const position = formatPosition(catalogPosition(this.context, log.replica.applied));
-    return { ...await this.info(log), position };
+  async changed(log: Homed, options: CallOptions | undefined): Promise<LogInfo> {
+    const { context } = this;
+    const hosted = context.peers.has(log.home) ? context.replicas.logs.get(log.home) : undefined;
+    if (hosted !== undefined && !hosted.machine.isElsewhere(log.name) && hasArrived(context, log)) {
+      const position = formatPosition(catalogPosition(context, hosted.replica.applied));
+      return { ...await this.info({ ...log, ...hosted }), position };
+    }
+    const [info = notFound(plainName(log.name))] = await this.#describeAll([log], options);
+    return { ...info, position: formatPosition(catalogPosition(context, parsePosition(info.position)!)) };
   }
 
   async all(options: LogsOptions | undefined): Promise<LogInfo[]> {
@@ -177,41 +206,67 @@ export class Logs {
       );
     }
     const machine = await readCatalog(this.context, options, what);
-    const { orderer, peers } = this.context;
-    const { signal: _, ...state } = options ?? {};
     const logs: LogInfo[] = [];
     for (let after = cursor; logs.length < limit;) {
       const listed = machine.all(after, limit - logs.length).map(({ name }) => machine.find(name)!);
       if (listed.length === 0) break;
       after = plainName(listed.at(-1)!.name);
-      const described = await Promise.all(
-        Array.from(Map.groupBy(listed, ({ home }) => home), ([home, logs]) => {
-          const groups = groupsReaching(orderer.topology, home);
-          return peers.call(describeCall, groups, { home, logs, state }, { what, options });
-        }),
-      );
-      for (const log of described.flat().sort((a, b) => a.name < b.name ? -1 : 1)) logs.push(log);
+      const described = await this.#describeAll(listed, options);
+      for (const log of described.sort((a, b) => a.name < b.name ? -1 : 1)) logs.push(log);
     }
     return logs;
   }
 
-  /** Describes those of the group's logs that have not been deleted. */
-  async describe(home: GroupId, logs: readonly Homed[], options: ReadOptions): Promise<LogInfo[]> {
+  /** Asks the group of each log. Omits those that have been deleted. */
+  async #describeAll(logs: readonly Homed[], options: ReadOptions | undefined): Promise<LogInfo[]> {
+    const { context } = this;
     const what = () => "list logs";
-    const hosted = this.context.replicas.log(home);
-    await ready(this.context, hosted.replica, options, what);
+    const { signal: _, ...state } = options ?? {};
+    const described = await Promise.all(
+      Array.from(Map.groupBy(logs, ({ home }) => home), ([home, logs]) => {
+        const groups = groupsReaching(context.orderer.topology, home);
+        return context.peers.call(describeCall, groups, { home, logs, state }, { what, options });
+      }),
+    );
+    const infos = described.flatMap(({ infos }) => infos);
+    const left = described.flatMap(({ left }) => left);
+    if (left.length === 0) return infos;
+    const found = await Promise.all(left.map((log) => relocated(context, log, withoutConsistency(options))));
+    return infos.concat(await this.#describeAll(found.filter((log) => log !== undefined), options));
+  }
+
+  /** Describes those of the group's logs that have not been deleted. `left`: those that it has no copy of any more. */
+  async describe(
+    home: GroupId,
+    logs: readonly Homed[],
+    options: ReadOptions,
+  ): Promise<{ readonly infos: LogInfo[]; readonly left: Homed[] }> {
+    const { context } = this;
+    const what = () => "list logs";
+    const hosted = context.replicas.log(home);
+    await ready(context, hosted.replica, options, what);
+    if (!logs.every((log) => hasArrived(context, log))) {
+      await ready(context, hosted.replica, withoutConsistency(options), what);
+    }
+    const left: Homed[] = [];
     // A log is deleted in its group before it is removed from the catalog.
-    return await Promise.all(
+    const infos = await Promise.all(
       logs.filter(({ name }) => !hosted.machine.isDeleted(name)).map(async (log) => {
-        await readable(this.context, hosted.replica, logClaim(log.name), options, what)?.catch(
+        await readable(context, hosted.replica, logClaim(log.name), options, what)?.catch(
           (error: CarillonError) => {
             // One blocked log must not hide the others. It is listed as it was before the undecided command.
             if (error.code !== "no-quorum") throw error;
           },
         );
-        return await this.info({ ...log, ...hosted });
+        // For the same reason, one that has been handed over is listed as it was then.
+        if (context.replicas.logMoves.get(home)?.machine.holding(log.name)?.data !== "none") {
+          return [await this.info({ ...log, ...hosted })];
+        }
+        left.push(log);
+        return [];
       }),
     );
+    return { infos: infos.flat(), left };
   }
 
   /** Returns the log's info from this node's replica. */
@@ -284,13 +339,11 @@ export class Logs {
       }
       const appended = await this.#appendTo(logs, records, options);
       if (appended !== null) return appended;
-      logs = await Promise.all(logs.map(async (log) => {
-        return await isDeleted(context, log, rest) ? await findAgain(context, log, rest) : log;
-      }));
+      logs = await Promise.all(logs.map((log) => checked(context, log, rest)));
     }
   }
 
-  /** Null if one of the logs has been deleted, and nothing was appended. */
+  /** Null if one of the logs has been deleted or has moved, and nothing was appended. */
   async #appendTo(
     logs: readonly Homed[],
     records: readonly Content[],
@@ -298,25 +351,41 @@ export class Logs {
   ): Promise<Appended[] | null> {
     const { context } = this;
     const homes = [...new Set(logs.map(({ home }) => home))];
+    const created = logs.map(asCreated);
+    // Only groups that vote can refuse a moved log in all of them.
+    if (homes.length > 1 && !context.upgraded.reached(2)) await context.upgraded.supports(2, options);
     const what = () => `append to logs ${logs.map(({ name }) => plainName(name)).join(", ")}`;
-    const route = await routeTo(context, homes, what, options);
+    const route = await routeTo(context, homes, what, options, [...new Set(created.map(({ home }) => home))]);
     if (!route.isRelayed) { for (const home of homes) context.replicas.log(home); }
     const partOf = (group: GroupId): Uint8Array => encodeAppendPart(logs, records, group);
     const command = { ...route, service: logService, bytes: encodeAppend(logs, records, null), partOf, what };
-    const replies = await orderParts<LogResult>(context, command, homes);
+    const needsIdentity = options?.idempotencyKey !== undefined &&
+      logs.some(({ moved }) => moved !== undefined);
+    const identity = needsIdentity ? encodeAppend(created, records, null) : command.bytes;
+    const replies = await orderParts<LogResult>(context, { ...command, identity }, homes);
+    if ([...replies.values()].some(({ result: { kind } }) => kind === "gone" || kind === "moved")) {
+      return null;
+    }
     const appended = new Map<Homed, Appended>();
     for (const [home, reply] of replies) {
       const { result } = reply;
-      if (result.kind === "gone") return null;
       if (result.kind !== "appended") throw unexpectedResult(what(), home, result);
       const position = formatPosition(reply.position);
-      logs.filter((log) => log.home === home).forEach((log, index) => {
+      // A replayed result has the logs that the group had at that time. Those of earlier releases do not list them.
+      const own = result.indices?.map((index) => logs[index]!) ??
+        logs.filter((_, index) => created[index]!.home === home || logs.length === 1);
+      if (own.length !== result.parts.length) continue;
+      own.forEach((log, index) => {
         const part = result.parts[index]!;
         if (part.first === tombstoneOffset) throw partlyAppended(plainName(log.name), what());
         appended.set(log, { log: plainName(log.name), ...part, position, ...replayed(reply) });
       });
     }
-    return logs.map((log) => appended.get(log)!);
+    if (appended.size === logs.length) return logs.map((log) => appended.get(log)!);
+    throw new CarillonError(
+      "key-reused",
+      `Cannot ${what()}: it was applied with this idempotency key, but not all groups remember the offsets; nothing was done now`,
+    );
   }
 
   /** Throws `bad-request` for an empty batch, `too-large` with the limit. */
@@ -394,7 +463,7 @@ function checkNames(names: readonly string[], max: number): void {
 function partlyAppended(name: string, what: string): CarillonError {
   return new CarillonError(
     "not-found",
-    `Cannot ${what}: log "${name}" has been deleted; the logs of other groups have the records`,
+    `Cannot ${what}: log "${name}" has been deleted or moved; the logs of other groups have the records`,
     { outcome: "applied", facts: { log: name } },
   );
 }

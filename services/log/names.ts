@@ -23,6 +23,11 @@ function parseName(name: string, what: string, rule: RegExp, more: string): stri
   );
 }
 
+/** The dead-letter log of a queue whose workers name none. */
+export function defaultFailures(log: string): string {
+  return `${log}-failed`.slice(0, 128);
+}
+
 const consumersMax = 64;
 
 /** Validates the consumers that a log is created with. Throws `bad-request` or `too-large`. */

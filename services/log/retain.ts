@@ -12,7 +12,7 @@ import { retentionText } from "./amounts.ts";
 import { encodeRetain, type Moved, type RetainResult } from "../machines/log/catalog.ts";
 import { hasLeftFirstGroup } from "./catalog_calls.ts";
 import { generationOf, type Homed, plainName } from "../machines/log/command.ts";
-import { type Found, orderFor } from "./find.ts";
+import { type Found, orderAnywhere } from "./find.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
 import { sameRetention } from "../machines/log/retention.ts";
 import { encodeSetRetention, type SetResult } from "../machines/log/retentions.ts";
@@ -67,7 +67,7 @@ export async function orderRetention(
   }
   // The log's group does not know about a policy stored in the catalog.
   if (ifUnset && retentionOf(context, log) !== null) return false;
-  const { reply } = await orderFor<SetResult>(context, name, {
+  const reply = await orderAnywhere<SetResult>(context, name, {
     service: retentionService,
     encode: (found) => encodeSetRetention(found.name, retention, ifUnset),
     what,
@@ -128,6 +128,7 @@ export async function applyRetention(
     const hosted = replicas.logs.get(home);
     const coordinator = coordinatorOf(home);
     if (hosted === undefined || coordinator === 0 || stuck.has(home)) continue;
+    if (hosted.machine.isElsewhere(stored)) continue;
     const name = plainName(stored);
     try {
       const retention = retentionOf(context, limited);
@@ -165,7 +166,8 @@ function limitedLogs({ replicas }: Context): readonly Homed[] {
     Array.from(catalog.retentions.keys(), (name) => catalog.find(name)!).map((log) => [log.name, log]),
   );
   for (const [home, { machine }] of replicas.retentions) {
-    for (const name of machine.all.keys()) logs.set(name, { name, home });
+    const served = replicas.logs.get(home)!.machine;
+    for (const name of machine.all.keys()) if (!served.isElsewhere(name)) logs.set(name, { name, home });
   }
   return [...logs.values()];
 }

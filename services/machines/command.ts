@@ -22,6 +22,7 @@ export const txnService = 4;
 export const queueService = 5;
 export const parkingService = 6;
 export const retentionService = 7;
+export const logMoveService = 8;
 
 export const headerBytes = 7;
 /** Set in the service number of a command that has an idempotency key. */

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Settlement, TakeOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { parseLogName } from "../log/names.ts";
+import { defaultFailures, parseLogName } from "../log/names.ts";
 import { parseOffset } from "../log/offsets.ts";
 import { parseCount } from "../call/parse.ts";
 import type { Disposition } from "../machines/queue/command.ts";
@@ -89,7 +89,7 @@ export function parseUnfinished(offsets: readonly number[] = []): readonly numbe
 
 type Leased = Pick<Disposition, "offset" | "lease">;
 
-function parseFailures(log: string, name: string = `${log}-failed`.slice(0, 128)): string {
+function parseFailures(log: string, name: string = defaultFailures(log)): string {
   if (parseLogName(name) !== log) return name;
   throw new CarillonError(
     "bad-request",

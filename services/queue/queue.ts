@@ -17,6 +17,7 @@ import type {
 } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { refuseIdempotencyKey, whyIdempotent } from "../call/idempotency.ts";
+import { isRedirect } from "../call/peers/redirects.ts";
 import { generationOf } from "../machines/log/command.ts";
 import { findToRead, type Found, orderFor, withoutConsistency } from "../log/find.ts";
 import type { Logs } from "../log/logs.ts";
@@ -68,10 +69,15 @@ export class OneConsumer implements Consumer {
     try {
       // This node may not know of the newest records yet, so the first attempt always orders a command.
       let once = await this.#takeOnce(taking, options.generation, options, what);
-      const { log } = once;
-      const generation = generationOf(log.name);
-      const again = (): Promise<Once> => this.#takeOnce(taking, generation, options, what);
+      const generation = generationOf(once.log.name);
+      const again = (): Promise<Once | null> =>
+        this.#takeOnce(taking, generation, options, what).catch((error: unknown) => {
+          // The log has moved to a group that this node lacks. The caller's next request goes there.
+          if (isRedirect(error)) return null;
+          throw error;
+        });
       while (once.jobs.length === 0 && (once.hasSkipped || !wait.isOver)) {
+        const { log } = once;
         const next = once.hasSkipped ? await again() : await wait.enqueue(log, waiter, again);
         if (next === null) return { jobs: [], generation, position: formatPosition(log.replica.applied) };
         once = next;
@@ -89,16 +95,19 @@ export class OneConsumer implements Consumer {
     const { dispositions, fail, reason, failures } = parseSettlement(name, settlement);
     const what = () => `settle records of log "${name}"`;
     await context.upgraded.check(what, settlement);
+    // Before the first command, so that the call can still be redirected.
+    const log = fail.length > 0
+      ? await findToRead(context, name, withoutConsistency(settlement), what)
+      : null;
     const lost: string[] = [];
     let position = "";
     if (dispositions.length > 0) {
       const all = dispositions.map(({ disposition }) => disposition);
-      const settled = await orderSettlement(this.#ref, all, "", settlement);
+      const settled = await orderSettlement(this.#ref, all, settlement);
       lost.push(...dispositions.flatMap(({ id }, index) => settled.results[index] === "lost" ? [id] : []));
       position = settled.position;
     }
-    if (fail.length > 0) {
-      const log = await findToRead(context, name, withoutConsistency(settlement), what);
+    if (log !== null) {
       const why = { reason: () => reason, failures };
       const settled = await deadLetter(this.#ref, log, fail.map(parseJobId), why, settlement);
       lost.push(...fail.filter((_, index) => settled.results[index] === "lost"));
@@ -207,7 +216,7 @@ export class OneConsumer implements Consumer {
 
   async #release(records: readonly LeasedRecord[], lease: number, options: CallOptions): Promise<void> {
     const dispositions = records.map(({ offset }) => ({ kind: "release" as const, offset, lease }));
-    if (dispositions.length > 0) await orderSettlement(this.#ref, dispositions, "", options);
+    if (dispositions.length > 0) await orderSettlement(this.#ref, dispositions, options);
   }
 
   /** Loads the records, up to the size limit of one response. */
@@ -224,9 +233,11 @@ export class OneConsumer implements Consumer {
       const { offset } = records[at]!;
       let count = 1;
       while (records[at + count]?.offset === offset + count) count++;
-      // Records may have been trimmed, or the log deleted, in the meantime.
-      const { first } = log.machine.extent(log.name);
-      const read = offset < first ? [] : await log.machine.read(log.name, offset, count, left);
+      // Records may have been trimmed, or the log deleted or moved, in the meantime.
+      const { first, next } = log.machine.extent(log.name);
+      const read = offset < first || offset >= next
+        ? []
+        : await log.machine.read(log.name, offset, count, left);
       for (const record of read) {
         jobs.push(
           new OneJob(record, { lease, tries: records[at + record.offset - offset]!.tries }, context.cbor),

@@ -1,13 +1,35 @@
 /** Orders the settlement of jobs, and moves failed ones to the dead-letter log. */
 import { CarillonError } from "../../core/errors.ts";
 import { formatPosition } from "../../core/position.ts";
-import { groupById } from "../../core/topology.ts";
+import { groupName } from "../../core/topology.ts";
 import type { CallOptions, Version } from "../api.ts";
-import { type Found, orderFor, withoutConsistency } from "../log/find.ts";
+import type { Context } from "../call/context.ts";
+import { type PeerCall, peerCall } from "../call/peers/operations.ts";
+import { followingRedirects } from "../call/peers/redirects.ts";
+import { removeFromCatalog } from "../log/delete.ts";
+import {
+  checked,
+  find,
+  findToRead,
+  type Found,
+  knownLog,
+  orderAnywhere,
+  withoutConsistency,
+} from "../log/find.ts";
 import type { Logs } from "../log/logs.ts";
+import { binaryBytes } from "../memory/bytes.ts";
 import type { Content } from "../memory/content.ts";
+import { Hash } from "../memory/hash.ts";
+import { toBase64Url } from "../memory/text.ts";
 import { queueService } from "../machines/command.ts";
-import { type Disposition, encodeSettle, opSettle, opSettleV2 } from "../machines/queue/command.ts";
+import { encodeAppend, generationOf, type Homed, plainName } from "../machines/log/command.ts";
+import {
+  deadLettersOf,
+  type Disposition,
+  encodeSettle,
+  opSettle,
+  opSettleV2,
+} from "../machines/queue/command.ts";
 import { failureOf, type JobId } from "./job.ts";
 import type { DispositionResult, QueueResult } from "../machines/queue/machine.ts";
 
@@ -23,17 +45,25 @@ export interface SettleResult {
   readonly position: Version;
 }
 
-/** `failures`: the stored name of the dead-letter log; "" if no job fails. */
+/** With `failures`, the dead-letter log, the results are empty if the queue is no longer in that log's group. */
 export async function orderSettlement(
   { logs, log, consumer }: ConsumerRef,
   dispositions: readonly Disposition[],
-  failures: string,
   options: CallOptions | undefined,
+  failures?: Homed,
 ): Promise<SettleResult> {
   const op = await logs.context.upgraded.supports(2, options) ? opSettleV2 : opSettle;
-  const { reply: { result, position } } = await orderFor<QueueResult>(logs.context, log, {
+  const { result, position } = await orderAnywhere<QueueResult>(logs.context, log, {
     service: queueService,
-    encode: ({ name }) => encodeSettle(name, consumer, failures, dispositions, op),
+    // A group would take a log that it has never had for an empty one.
+    encode: ({ name, home }) =>
+      encodeSettle(
+        name,
+        consumer,
+        failures?.name ?? "",
+        home === (failures?.home ?? home) ? dispositions : [],
+        op,
+      ),
     what: () => `settle records of log "${log}"`,
     options: withoutConsistency(options),
   });
@@ -48,29 +78,144 @@ export async function deadLetter(
   { reason, failures }: { readonly reason: (job: JobId) => string; readonly failures: string },
   options: CallOptions | undefined,
 ): Promise<SettleResult> {
-  const { logs, log, consumer } = ref;
-  const bytesMax = logs.context.limits.valueBytesMax;
+  const { logs: { context }, log, consumer } = ref;
+  const bytesMax = context.limits.valueBytesMax;
+  const rest = withoutConsistency(options);
   const results: DispositionResult[] = [];
   let position = "";
   for (const job of jobs) {
-    const content = await contentOf(from, job.offset);
-    const maySplit = await logs.context.upgraded.supports(2, options);
-    const letter = failureOf(job, { log, consumer, reason: reason(job), content, bytesMax, maySplit });
-    const disposition: Disposition = { kind: "fail", offset: job.offset, lease: job.lease, ...letter };
-    for (let isHomeless = true; isHomeless;) {
-      const target = await failuresIn(ref, from, failures, options);
-      const settled = await orderSettlement(ref, [disposition], target, options);
-      isHomeless = settled.results[0] === "no-dead-letter-log";
-      if (isHomeless) continue;
-      results.push(settled.results[0] ?? "lost");
-      position = settled.position;
+    let content = await contentOf(from, job.offset);
+    if (content === null && from.machine.isElsewhere(from.name)) {
+      ({ content } = await inspect(ref, from, job, rest));
     }
+    const maySplit = await context.upgraded.supports(2, options);
+    const letter = failureOf(job, { log, consumer, reason: reason(job), content, bytesMax, maySplit });
+    const settled = await fail(
+      ref,
+      from,
+      job,
+      { kind: "fail", offset: job.offset, lease: job.lease, ...letter },
+      failures,
+      rest,
+    );
+    results.push(settled.results[0]!);
+    position = settled.position;
   }
   return { results, position };
 }
 
+/** If the dead-letter log shares the queue's group, one command appends the record and finishes the job. */
+async function fail(
+  ref: ConsumerRef,
+  from: Homed,
+  job: JobId,
+  disposition: Disposition,
+  failures: string,
+  options: CallOptions | undefined,
+): Promise<SettleResult> {
+  const { logs, log } = ref;
+  const { context } = logs;
+  for (;;) {
+    const queue = await find(context, log, options);
+    const target = knownLog(context, failures) ?? await logs.listIn(failures, queue.home, options);
+    if (target.home === queue.home) {
+      const settled = await orderSettlement(ref, [disposition], options, target);
+      if (settled.results[0] === "no-dead-letter-log") await exists(context, target, options);
+      else if (settled.results.length > 0) return settled;
+    } else if (await exists(context, target, options)) {
+      if (queue.moved ?? target.moved) return await failApart(ref, from, job, disposition, failures, options);
+      const group = groupName(context.orderer.topology, queue.home);
+      throw new CarillonError(
+        "exists-differently",
+        `Cannot dead-letter records of log "${log}" to log "${failures}": it is not in group "${group}"; name another one`,
+        { facts: { log: failures, group } },
+      );
+    }
+  }
+}
+
+/** False if the log has been deleted or has moved. The catalog then shows that. */
+async function exists(context: Context, log: Homed, options: CallOptions | undefined): Promise<boolean> {
+  try {
+    const { name, home } = await checked(context, log, options);
+    return name === log.name && home === log.home;
+  } catch (error) {
+    if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
+    await removeFromCatalog(context, log, () => `create log "${plainName(log.name)}"`, options);
+    return false;
+  }
+}
+
 /**
- * Null if the record is trimmed or corrupt. Other errors are thrown, so that the record stays in the queue
+ * A move has separated the queue from its dead-letter log. The record is appended first, so a failure in between can
+ * repeat the job, but not lose it.
+ */
+async function failApart(
+  ref: ConsumerRef,
+  from: Homed,
+  job: JobId,
+  disposition: Disposition,
+  failures: string,
+  options: CallOptions | undefined,
+): Promise<SettleResult> {
+  const { offset, lease } = job;
+  if ((await inspect(ref, from, job, options)).isHeld) {
+    const hash = new Hash().text(from.name).text(ref.consumer).number(offset).number(lease).digest();
+    await orderAnywhere(ref.logs.context, failures, {
+      encode: (log) => encodeAppend([log], deadLettersOf(disposition), null),
+      what: () => `dead-letter a record of log "${ref.log}"`,
+      options: { ...options, idempotencyKey: `dead-letter ${toBase64Url(binaryBytes(hash))}` },
+    }).catch((error: unknown) => {
+      // An earlier attempt has appended it with another reason.
+      if (!(error instanceof CarillonError) || error.code !== "key-reused") throw error;
+    });
+  }
+  const record = { type: "", bytes: new Uint8Array(0) };
+  return await orderSettlement(ref, [{ kind: "fail", offset, lease, record }], options);
+}
+
+interface Inspected {
+  readonly content: Content | null;
+  /** The job is unfinished, and has not been delivered again. */
+  readonly isHeld: boolean;
+}
+
+const inspectCall: PeerCall<{ stored: string; consumer: string; job: JobId }, Inspected> = peerCall(
+  "queue.job",
+  async (context, args, options) => {
+    const { stored, consumer, job: { offset, lease } } = args;
+    const wanted = { ...options, generation: generationOf(stored) };
+    const log = await findToRead(context, plainName(stored), wanted, reading(stored));
+    const open = context.replicas.queue(log.home).machine.of(stored).get(consumer)?.open.get(offset);
+    const content = await contentOf(log, offset);
+    if (log.machine.isElsewhere(stored)) return await inspectCall.run(context, args, options);
+    return {
+      content: content && { type: content.type, bytes: content.bytes },
+      isHeld: open?.lease === lease,
+    };
+  },
+);
+
+/** Reads a job in whichever group has its log now. */
+function inspect(
+  { logs: { context }, log, consumer }: ConsumerRef,
+  { name: stored }: Homed,
+  job: JobId,
+  options: CallOptions | undefined,
+): Promise<Inspected> {
+  const what = reading(stored);
+  return followingRedirects(context, what, options, async () => {
+    const { home } = await find(context, log, options);
+    return await context.peers.call(inspectCall, [home], { stored, consumer, job }, { what, options });
+  });
+}
+
+function reading(stored: string): () => string {
+  return () => `read a record of log "${plainName(stored)}"`;
+}
+
+/**
+ * Null if the record is trimmed, has moved or is corrupt. Other errors are thrown, so that the record stays in the queue
  * intact.
  */
 async function contentOf({ name, machine }: Found, offset: number): Promise<Content | null> {
@@ -79,32 +224,8 @@ async function contentOf({ name, machine }: Found, offset: number): Promise<Cont
   try {
     return (await machine.read(name, offset, 1, Infinity))[0] ?? null;
   } catch (error) {
-    const isTrimmed = offset < machine.extent(name).first;
+    const isTrimmed = offset < machine.extent(name).first || machine.isElsewhere(name);
     if (isTrimmed || error instanceof CarillonError && error.code === "corrupt") return null;
     throw error;
   }
-}
-
-/**
- * Returns the stored name of the dead-letter log. It shares the queue's group, so that the move is atomic.
- */
-async function failuresIn(
-  { logs, log }: ConsumerRef,
-  { home, machine }: Found,
-  failures: string,
-  options: CallOptions | undefined,
-): Promise<string> {
-  const { replicas } = logs.context;
-  const group = groupById(logs.context.orderer.topology, home).name;
-  const known = replicas.catalog().machine.find(failures);
-  if (known === undefined || known.home === home && machine.isDeleted(known.name)) {
-    await logs.create(failures, { group, ...withoutConsistency(options) });
-  }
-  const found = replicas.catalog().machine.find(failures);
-  if (found?.home === home) return found.name;
-  throw new CarillonError(
-    "exists-differently",
-    `Cannot dead-letter records of log "${log}" to log "${failures}": it is not in group "${group}"; name another one`,
-    { facts: { log: failures, group } },
-  );
 }

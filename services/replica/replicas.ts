@@ -19,6 +19,7 @@ import { KvMachine } from "../machines/kv/machine.ts";
 import { defaultServiceLimits, type ServiceLimits } from "../limits.ts";
 import { Catalog } from "../machines/log/catalog.ts";
 import { LogMachine } from "../machines/log/machine.ts";
+import { LogMoves } from "../machines/log/moves.ts";
 import { Retentions } from "../machines/log/retentions.ts";
 import { MulticastMachine } from "../machines/multicast/machine.ts";
 import { QueueMachine, type QueueStats } from "../machines/queue/machine.ts";
@@ -85,6 +86,8 @@ export class Replicas {
   /** In the same replicas as the logs. */
   readonly queues = new Map<GroupId, Hosted<QueueMachine>>();
   readonly retentions = new Map<GroupId, Hosted<Retentions>>();
+  /** Absent for a group that others span, whose logs cannot move. */
+  readonly logMoves = new Map<GroupId, Hosted<LogMoves>>();
   /** The catalogs of the first group and of the cluster's own group. */
   readonly catalogs = new Map<GroupId, Hosted<Catalog>>();
   /** Called with a replica that is made while the node runs, before it starts. */
@@ -174,8 +177,8 @@ export class Replicas {
       this.decider.leave(replica.home);
       // The cluster's own group is never among them.
       for (const list of [this.all, this.ofUsers]) list.splice(list.indexOf(replica), 1);
-      const { kvs, logs, queues, retentions, catalogs } = this;
-      for (const hosts of [kvs, logs, queues, retentions, this.#txns, catalogs, this.#messages]) {
+      const { kvs, logs, queues, retentions, logMoves, catalogs } = this;
+      for (const hosts of [kvs, logs, queues, retentions, logMoves, this.#txns, catalogs, this.#messages]) {
         hosts.delete(replica.home);
       }
     }
@@ -250,6 +253,7 @@ export class Replicas {
     add("log", this.logs);
     add("queue", this.queues);
     add("retentions", this.retentions);
+    add("log-moves", new Map([...this.logMoves].filter(([, { machine }]) => !machine.isBlank)));
     add("txn", this.#txns);
     add("catalog", this.catalogs);
     add("messages", this.#messages);
@@ -303,6 +307,9 @@ export class Replicas {
         : null;
     const queue = log === null ? null : new QueueMachine(log);
     const retentions = log === null ? null : new Retentions(log);
+    const moves = apart || log === null
+      ? null
+      : new LogMoves({ logs: log, queues: queue!, retentions: retentions!, adopted: kv!.adopted });
     const catalog = group.id === this.firstGroup || group === topology.meta
       ? new Catalog(group.id !== this.firstGroup)
       : null;
@@ -321,7 +328,17 @@ export class Replicas {
       group.name,
       group.id,
       [group.id],
-      [kv, apart ? null : log, messages, catalog, txn, apart ? null : queue, null, apart ? null : retentions],
+      [
+        kv,
+        apart ? null : log,
+        messages,
+        catalog,
+        txn,
+        apart ? null : queue,
+        null,
+        apart ? null : retentions,
+        moves,
+      ],
       files,
     );
     this.#messages.set(group.id, { replica, machine: messages });
@@ -333,6 +350,7 @@ export class Replicas {
     }
     if (kv !== null) kv.isHeld = (key) => replica.parking.touches(keyClaim(key));
     if (kv !== null) this.kvs.set(group.id, { replica, machine: kv });
+    if (moves !== null) this.logMoves.set(group.id, { replica, machine: moves });
     if (catalog !== null) this.catalogs.set(group.id, { replica, machine: catalog });
     if (log !== null && queue !== null && retentions !== null) {
       const ofLogs = apart

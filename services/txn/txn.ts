@@ -9,14 +9,13 @@ import { replayed } from "../call/idempotency.ts";
 import { KvEntry } from "../kv/entry.ts";
 import { groupOfAdded } from "../kv/added.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
-import { find, findAgain, withoutConsistency } from "../log/find.ts";
+import { checked, find, withoutConsistency } from "../log/find.ts";
 import type { Homed } from "../machines/log/command.ts";
 import { binaryBytes, binaryString } from "../memory/bytes.ts";
 import { binaryText } from "../memory/text.ts";
 import { awaitMove, firstMoved, load, loadAnywhere } from "./lookups.ts";
 import { learns } from "../replica/replicas.ts";
 import { canRelay, isLocal } from "../call/route.ts";
-import { isDeleted } from "../log/deleted.ts";
 import { countSince, partsOf } from "./ranges.ts";
 import type { Content } from "../memory/content.ts";
 import { orderParts } from "../call/order.ts";
@@ -219,7 +218,7 @@ export class Transaction extends Steps {
       );
     }
     if (!isRetry && !learns(orderer, log.home)) return log;
-    return await isDeleted(this.#context, log, rest) ? await findAgain(this.#context, log, rest) : log;
+    return await checked(this.#context, log, rest);
   }
 
   /**

@@ -124,6 +124,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Node or group id": () => [find("core/", /id < 1 \|\| id > ([\d_]+)/)],
   "Acceptors": () => [constant("edge/", "metaAcceptorsMax")],
   "Unfinished key moves": () => [constant("edge/", "openMovesMax")],
+  "Unfinished log moves": () => [constant("edge/", "logMovesMax"), constant("services/log", "logsPerBatch")],
   "Writes that a node samples": () =>
     ["writeSamplesMax", "writeSampleMs", "sampledKeyBytesMax"].map((name) => constant("edge/access", name)),
   "Access tokens": () => [constant("edge/config", "secretsMax")],

@@ -6,6 +6,7 @@ import type { Prng } from "../sim/prng.ts";
 import { catalog, lostRegion } from "./catalog_plans.ts";
 import { quorumLoss } from "./disaster.ts";
 import { drawFaults, type Fault, type FaultKind } from "./fault.ts";
+import { withLogMoves } from "./log_moves.ts";
 import { addressOf } from "./network.ts";
 import { groupRemoval, membershipChanges, membershipWithDiskLoss } from "./membership_plans.ts";
 import type { LearnerChange, Plan } from "./plan.ts";
@@ -445,6 +446,17 @@ export const aims = {
     const base: Plan = prng.chance(0.5) ? aims.transfers(plan, prng) : aims["key-moves"](plan, prng);
     const work = { ...plan.work, registers: 1, appenders: 1, watchers: 0, listers: 0, outcomeCheckers: 4 };
     return withFaults({ ...base, learnerChanges: [], work }, prng, ["full-disk", "crash", "cut"]);
+  },
+  /** Logs and queues move constantly, beside key moves, backups, or changes of members and the removal of groups. */
+  "log-moves": (plan: Plan, prng: Prng): Plan => {
+    const base: Plan = [aims["key-moves"], aims["repeated-moves"], membershipChanges][plan.seed % 3]!(
+      plan,
+      prng,
+    );
+    const others = { registers: 1, roamingReaders: 0, listers: 0, watchers: 0, callers: 0, counters: 0 };
+    const saving = plan.seed % 2 === 0 && { backupUsers: 1, timeoutMs: 4_000 };
+    const work = { ...base.work, ...others, ...saving, thinkMs: 20 };
+    return withLogMoves({ ...base, moves: base.moves!.filter(() => prng.chance(0.2)), work }, prng);
   },
   /** Two partitions on three nodes, of which each lags behind the others in one of them. */
   lagging: (plan: Plan, prng: Prng): Plan => {

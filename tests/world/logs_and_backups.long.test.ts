@@ -1,5 +1,5 @@
 /**
- * Runs a few seeds of the aims for the catalog, backups and restores, and checks that they reach their target cases.
+ * Runs a few seeds of the aims for the catalog, log moves, backups and restores, and checks that they reach their target cases.
  */
 import { expect, test } from "bun:test";
 import { type Aim, aims } from "./aims.ts";
@@ -8,6 +8,7 @@ import { runSeed } from "./run.ts";
 const cases: readonly (readonly [Aim, seeds: readonly number[], reached: readonly string[]])[] = [
   ["catalog", [1, 2, 6], ["logsCreated", "deletionsRepeated", "callsInOutage"]],
   ["backups", [1, 2, 3, 5], ["backups", "partialBackups", "backupsWithUndecided"]],
+  ["log-moves", [1, 2, 3], ["logMoves", "backups"]],
   ["restores", [1, 3], ["restoresBegun"]],
 ];
 

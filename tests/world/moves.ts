@@ -77,12 +77,15 @@ export async function order(
   if (queue.now < world.plan.safetyMs) queue.after(retryMs, () => void order(world, what, give));
 }
 
+export async function provideGroup(control: ClusterControl, group: string): Promise<void> {
+  const { nodes, groups } = control.config();
+  if (groups.some(({ name }) => name === group)) return;
+  await control.addGroup(group, { acceptors: nodes.slice(0, 3).map(({ name }) => name) }, false);
+}
+
 async function move(world: World, control: ClusterControl, planned: PlannedMove): Promise<readonly string[]> {
   const { from, to, group, cancelAfterMs } = planned;
-  const { nodes, groups } = control.config();
-  if (!groups.some(({ name }) => name === group)) {
-    await control.addGroup(group, { acceptors: nodes.slice(0, 3).map(({ name }) => name) }, false);
-  }
+  await provideGroup(control, group);
   const { pending } = await control.move((isConcurrent) => startMove(from, to, group, isConcurrent), false);
   if (cancelAfterMs !== undefined) {
     const give = (control: ClusterControl) => cancel(world, control, planned);

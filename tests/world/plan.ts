@@ -12,6 +12,7 @@ import { defaultServiceLimits, type ServiceLimits } from "../../services/limits.
 import type { ClockFaults } from "../sim/clocks.ts";
 import { Prng } from "../sim/prng.ts";
 import type { DatagramFaults } from "./datagrams.ts";
+import type { LogSelection } from "../../services/log/selection.ts";
 import type { Loss } from "./disaster.ts";
 import type { DiskFaults } from "./disk.ts";
 import { drawFaults, type Fault } from "./fault.ts";
@@ -67,6 +68,14 @@ export interface PlannedMove extends KeyRange {
   readonly cancelAfterMs?: Millis;
 }
 
+export interface PlannedLogMove {
+  readonly at: Millis;
+  readonly selection: LogSelection;
+  /** The name of the target group. It is added if it is new. */
+  readonly group: string;
+  readonly cancelAfterMs?: Millis;
+}
+
 /** A change of a group's learners. */
 export interface LearnerChange {
   readonly at: Millis;
@@ -97,6 +106,8 @@ export interface Plan {
   readonly faults: readonly Fault[];
   /** Keys that an operator moves. Absent if the cluster's configuration is static. */
   readonly moves?: readonly PlannedMove[];
+  /** Logs that an operator moves. Needs `moves`. */
+  readonly logMoves?: readonly PlannedLogMove[];
   /** Replicas that an operator makes and removes meanwhile. In the end every node learns every group. */
   readonly learnerChanges?: readonly LearnerChange[];
   /** Machines that join and leave, and votes that move. */

@@ -27,6 +27,7 @@ import { Disaster } from "./disaster.ts";
 import { SimDisk } from "./disk.ts";
 import { Faults } from "./faults.ts";
 import { Loop } from "./loop.ts";
+import { beginLogMoves, checkLogsCleanedUp } from "./log_moves.ts";
 import { beginMoves, checkCleanedUp } from "./moves.ts";
 import { type Incarnation, Machine } from "./machine.ts";
 import { Members } from "./members.ts";
@@ -62,7 +63,16 @@ export class World {
   readonly work: Workload;
   readonly members: Members | null;
   readonly disaster: Disaster | null;
-  readonly counts = { moves: 0, cancels: 0, calls: 0, failedCalls: 0, starts: 0, messages: 0, bytes: 0 };
+  readonly counts = {
+    moves: 0,
+    cancels: 0,
+    logMoves: 0,
+    calls: 0,
+    failedCalls: 0,
+    starts: 0,
+    messages: 0,
+    bytes: 0,
+  };
   closing = false;
   /** Virtual time from healing until all work was complete. */
   healedMs: Millis = 0;
@@ -130,6 +140,7 @@ export class World {
     this.samples.begin();
     this.faults.begin();
     beginMoves(this);
+    beginLogMoves(this);
     this.members?.begin();
     this.disaster?.begin();
     await this.#until(this.plan.safetyMs);
@@ -159,11 +170,17 @@ export class World {
     if (this.faults.dataLoss.mayLoseWrites) return;
     this.samples.compare();
     this.work.check();
-    if (!this.plan.moves?.some(({ cancelAfterMs }) => cancelAfterMs !== undefined)) return;
+    if (this.plan.logMoves !== undefined) await this.#cleanedUp(checkLogsCleanedUp(this), "a log move");
+    if (this.plan.moves?.some(({ cancelAfterMs }) => cancelAfterMs !== undefined)) {
+      await this.#cleanedUp(checkCleanedUp(this), "a key move");
+    }
+  }
+
+  async #cleanedUp(check: Promise<void>, what: string): Promise<void> {
     let isClean = false;
-    checkCleanedUp(this).then(() => isClean = true, (error) => this.loop.fail(error));
-    await this.#until(queue.now + convergeMsMax, () => isClean);
-    if (!isClean) throw new Violation("liveness", "a key move has not completed");
+    check.then(() => isClean = true, (error) => this.loop.fail(error));
+    await this.#until(this.loop.queue.now + convergeMsMax, () => isClean);
+    if (!isClean) throw new Violation("liveness", `${what} has not completed`);
   }
 
   // ── For faults, users and checks ─────────────────────────────────────────────────────────────────────────

@@ -211,9 +211,11 @@ export function change(
   });
 }
 
-/** A key move may be stuck for as long as a region is down. */
-export function pendingButMoves({ pending, moves = [] }: ClusterConfig): readonly string[] {
-  return pending.filter((sentence) => moves.every(({ description }) => description !== sentence));
+/** A move may be stuck for as long as a region is down. */
+export function pendingButMoves({ pending, moves = [], logMoves = [] }: ClusterConfig): readonly string[] {
+  return pending.filter((sentence) =>
+    [...moves, ...logMoves].every(({ description }) => description !== sentence)
+  );
 }
 
 /** The node that received the change may be the one that leaves. */

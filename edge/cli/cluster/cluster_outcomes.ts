@@ -4,7 +4,8 @@
  */
 import type { KeyRange } from "../../../core/topology.ts";
 import type { ClusterConfig } from "../../cluster/control.ts";
-import { contains, rangeText } from "../../cluster/keys.ts";
+import { rangeText } from "../../cluster/keys.ts";
+import { contains } from "../../cluster/ranges.ts";
 import type { MoveStatus } from "../../cluster/config_view.ts";
 import { quote } from "../../cluster/refusals.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";

@@ -1,9 +1,9 @@
 /** carillon keys …: which group orders which keys, and the commands that change it. */
 import type { KeyRange } from "../../../core/topology.ts";
 import { textBinary } from "../../../services/memory/text.ts";
-import { overlap } from "../../cluster/keys.ts";
+import { overlap } from "../../cluster/ranges.ts";
 import { storedRange } from "../../facades/deno/keys.ts";
-import type { ClusterConfig, MoveRange, MoveStatus } from "../../admin/api.ts";
+import type { ClusterConfig, LogMoveStatus, MoveRange, MoveStatus } from "../../admin/api.ts";
 import { isPending } from "../../cluster/move_status.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";
@@ -15,7 +15,9 @@ import {
   keysMoved,
   keysSplit,
   movesCancelled,
+  type Outcome,
 } from "./cluster_outcomes.ts";
+import { logMovesTo, logsMoved, pendingAmong } from "./log_moves.ts";
 import { type Call, exits } from "../command.ts";
 import { withNode } from "../connect.ts";
 
@@ -30,7 +32,7 @@ export function keys(call: Call): Promise<number> {
         ["FROM", "BEFORE", "GROUP"],
         ranges.map(({ from, to, group }) => [from === "" ? null : from, to, group]),
       );
-      const moving = config.moves?.map(({ description }) => description) ?? [];
+      const moving = [...config.moves ?? [], ...config.logMoves ?? []].map(({ description }) => description);
       for (const sentence of new Set([...config.pending, ...moving])) {
         await call.output.note(`… ${sentence}`);
       }
@@ -42,11 +44,20 @@ export function keys(call: Call): Promise<number> {
 export function moveKeys(call: Call): Promise<number> {
   const [group] = call.operands as [string];
   const range = rangeOf(call);
+  const prefix = call.text("prefix");
+  const logsOf = (config: ClusterConfig): readonly LogMoveStatus[] =>
+    prefix === undefined ? [] : logMovesTo(config, group, { prefix });
   return changeKeys(
     call,
     (admin, options) => admin.moveKeys(group, askedRange(call), options),
-    keysMoved(range, group),
+    async (now, asked) => {
+      const keys = keysMoved(range, group)(now, asked);
+      if ("failed" in keys || logsOf(asked).length === 0) return keys;
+      const logs = await logsMoved(call, group, { prefix });
+      return "failed" in logs ? logs : keys;
+    },
     (move) => overlap(move, range),
+    logsOf,
   );
 }
 
@@ -82,16 +93,18 @@ export function mergeKeys(call: Call): Promise<number> {
 function changeKeys(
   call: Call,
   submit: Submit,
-  judge: Judge,
+  judge: (...configs: Parameters<Judge>) => Outcome | Promise<Outcome>,
   isOwn: IsOwn,
+  logsOf: (config: ClusterConfig) => readonly LogMoveStatus[] = () => [],
 ): Promise<number> {
-  const awaited = ({ moves, pending }: ClusterConfig, asked: ClusterConfig): readonly string[] => {
+  const awaited = (now: ClusterConfig, asked: ClusterConfig): readonly string[] => {
+    const { moves, pending } = now;
     // An earlier release has one move at a time.
     if (moves === undefined || asked.moves === undefined) return pending;
     const numbers = asked.moves.filter((move) => isOwn(move, asked)).map(({ number }) => number);
     return moves.filter((move) => numbers.includes(move.number) && isPending(move)).map(({ description }) =>
       description
-    );
+    ).concat(pendingAmong(now, logsOf(asked)));
   };
   const show = async ({ output }: Call, config: ClusterConfig): Promise<void> => {
     const sentences =
@@ -100,6 +113,7 @@ function changeKeys(
     for (const sentence of sentences.length > 0 ? sentences : ["no keys have to move"]) {
       await output.line(sentence);
     }
+    for (const { description } of logsOf(config)) await output.line(description);
   };
   return change(call, submit, judge, show, awaited);
 }

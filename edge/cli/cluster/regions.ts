@@ -1,7 +1,7 @@
 /** carillon regions …: show and change where each region's data lives, and what it survives. */
 import type { KeyRange } from "../../../core/topology.ts";
 import type { CarillonWithAdmin, ClusterConfig, RegionConfig, RegionUpdate } from "../../admin/api.ts";
-import { contains } from "../../cluster/keys.ts";
+import { contains } from "../../cluster/ranges.ts";
 import { isPending } from "../../cluster/move_status.ts";
 import { prefixOf, prefixRange } from "../../cluster/prefixes.ts";
 import { defaultPrefix } from "../../cluster/regions/policy.ts";
@@ -118,7 +118,7 @@ async function untilJoined({ output }: Call, carillon: CarillonWithAdmin, name: 
 function withMoves(name: string): (now: ClusterConfig, asked: ClusterConfig) => readonly string[] {
   return (now, asked) => {
     const group = regionIn(asked, name)?.policy?.group;
-    const own = (now.moves ?? []).filter((move) =>
+    const own = [...now.moves ?? [], ...now.logMoves ?? []].filter((move) =>
       [move.source, move.target].includes(group!) && isPending(move)
     );
     return [...new Set([...pendingButMoves(now), ...own.map(({ description }) => description)])];

@@ -21,6 +21,13 @@ const notes = [
   "The command reports what it is waiting for. It is safe to interrupt and repeat: the cluster continues the change.",
 ];
 
+const oneLog = { name: "LOG", help: "one log, with its dead-letter log LOG-failed", optional: true };
+const logFlags = [
+  { name: "prefix", value: "TEXT", help: "the logs that begin with this, instead of LOG" },
+  { name: "source", value: "GROUP", help: "only the logs that are in this group" },
+  dryRun,
+];
+
 export const clusterCommands: readonly Command[] = [
   {
     words: ["nodes", "ls"],
@@ -214,7 +221,7 @@ export const clusterCommands: readonly Command[] = [
       {
         name: "prefix",
         value: "PREFIX",
-        help: "the keys that begin with this, instead of --from and --before",
+        help: "the keys and logs that begin with this, instead of --from and --before",
       },
       { name: "from", value: "KEY", help: "start of the range, inclusive (default: the first key)" },
       { name: "before", value: "KEY", help: "end of the range, exclusive (default: unbounded)" },
@@ -252,6 +259,26 @@ export const clusterCommands: readonly Command[] = [
       "A move is cancelled as a whole. It cannot be cancelled after its final copy, because the target group may already be accepting writes.",
     ],
     run: async (call) => (await import("../cluster/key_ranges.ts")).cancelMoves(call),
+  },
+  {
+    words: ["log", "move"],
+    summary: "move logs and their queues to another group, without downtime",
+    operands: [{ name: "GROUP", help: "the target group or region" }, oneLog],
+    flags: logFlags,
+    client: true,
+    examples: ["log move asia jobs", "log move asia --prefix asia/ --dry-run", "log move main --source asia"],
+    notes,
+    run: async (call) => (await import("../cluster/log_moves.ts")).moveLogs(call),
+  },
+  {
+    words: ["log", "cancel"],
+    summary: "cancel log moves to a group, even if it is unreachable",
+    operands: [{ name: "GROUP", help: "the target group of the moves" }, oneLog],
+    flags: logFlags,
+    client: true,
+    examples: ["log cancel asia", "log cancel asia jobs"],
+    notes: ["Logs move in batches. Those that have finished copying stay in the target group."],
+    run: async (call) => (await import("../cluster/log_moves.ts")).cancelLogMoves(call),
   },
   {
     words: ["keys", "split"],

@@ -1,6 +1,6 @@
 /** Findings about keys that are mostly written from another region than the one that orders them. */
 import type { ClusterConfig, GroupConfig, PrefixWrites, WriteReport } from "../../admin/api.ts";
-import { contains } from "../../cluster/keys.ts";
+import { contains } from "../../cluster/ranges.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
 import { quote, quoted } from "../../cluster/refusals.ts";
 import { layoutOf } from "../../cluster/regions/view.ts";

@@ -1,10 +1,12 @@
 /** Adds, changes and removes the policies of regions. Like all changes, these are safe to repeat. */
-import type { NodeId } from "../../../core/ids.ts";
+import type { GroupId, NodeId } from "../../../core/ids.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
 import type { Change } from "../changes.ts";
-import { type ClusterDocument, movesOf } from "../document.ts";
-import { addGroup, contains, startMove } from "../keys.ts";
+import { type ClusterDocument, isMoving } from "../document.ts";
+import { addGroup, startMove } from "../keys.ts";
+import { contains } from "../ranges.ts";
 import { checkLearnersMutable, learnersOf } from "../learners.ts";
+import { startLogMoves } from "../log_moves.ts";
 import { prefixRange } from "../prefixes.ts";
 import { canVote, groupNamed, isInvited, namesOf, quote, quoted, refuse } from "../refusals.ts";
 import { removeGroup } from "../removal.ts";
@@ -34,9 +36,9 @@ export interface NewRegion extends RegionUpdate {
   readonly group?: string | undefined;
 }
 
-/** A region that owns keys needs one of these. */
+/** A region that has keys or logs needs one of these. */
 export interface RegionRemoval {
-  /** The region or group to which its keys move. */
+  /** The region or group to which its keys and logs move. */
   readonly to?: string | undefined;
   /** Removes only the policy. The group keeps its keys and roles, which `setGroup` can then change. */
   readonly keepGroup?: boolean | undefined;
@@ -76,8 +78,12 @@ export function setRegion(name: string, update: RegionUpdate): Change {
   };
 }
 
-/** Removing a region that has no policy is not an error. Its nodes stay in the cluster. */
-export function removeRegion(name: string, { to, keepGroup = false }: RegionRemoval): Change {
+/** Removing a region that has no policy is not an error. Its nodes stay in the cluster. `withLogs`: groups that have logs. */
+export function removeRegion(
+  name: string,
+  { to, keepGroup = false }: RegionRemoval,
+  withLogs: readonly GroupId[] = [],
+): Change {
   return (document) => {
     const policy = document.regions?.find((one) => one.name === name);
     if (policy === undefined) return document;
@@ -91,10 +97,14 @@ export function removeRegion(name: string, { to, keepGroup = false }: RegionRemo
     if (policy.successor !== undefined && (target === undefined || target.id === policy.successor)) {
       return document;
     }
-    if (isMoving(document, group)) {
-      refuse(`keys are moving from or to region ${quote(name)}; retry when that move is complete`, "keys ls");
+    if (isMoving(document, group.id)) {
+      refuse(
+        `keys or logs are moving from or to region ${quote(name)}; retry when that move is complete`,
+        "keys ls",
+      );
     }
-    if (target === undefined && group.keys.length === 0 && !isFirst(document, group)) {
+    const isEmpty = group.keys.length === 0 && !withLogs.includes(group.id);
+    if (target === undefined && isEmpty && !isFirst(document, group)) {
       return removeGroup(group.name)(withoutPolicy(document, policy));
     }
     if (target === undefined || target === group) {
@@ -112,7 +122,7 @@ export function removeRegion(name: string, { to, keepGroup = false }: RegionRemo
     const leaving = { ...document, regions: replaced(document, { ...policy, successor: target.id }) };
     return group.keys.reduce<ClusterDocument>(
       (next, range) => startMove(range.from, range.to, target.name, true)(next),
-      leaving,
+      startLogMoves({ prefix: "" }, [group.id], target.name, true)(leaving),
     );
   };
 }
@@ -123,7 +133,7 @@ export function endRegion(name: string): Change {
     const policy = document.regions?.find((one) => one.name === name);
     if (policy?.successor === undefined) return document;
     const group = groupOf(document, policy);
-    if (isMoving(document, group)) return document;
+    if (isMoving(document, group.id)) return document;
     const { successor, ...staying } = policy;
     const target = document.groups.find(({ id }) => id === successor);
     if (group.keys.length > 0 || target === undefined) {
@@ -282,10 +292,6 @@ function groupOf({ groups }: ClusterDocument, { group }: RegionPolicy): GroupSpe
 
 function isFirst({ groups }: ClusterDocument, group: GroupSpec): boolean {
   return group === groups.find(({ spans }) => spans.length === 0);
-}
-
-function isMoving(document: ClusterDocument, { id }: GroupSpec): boolean {
-  return movesOf(document).some(({ source, target }) => source === id || target === id);
 }
 
 function replaced({ regions = [] }: ClusterDocument, policy: RegionPolicy): readonly RegionPolicy[] {

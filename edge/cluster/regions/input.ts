@@ -6,7 +6,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import { type KeyRange, parseTopology, type TopologyInput } from "../../../core/topology.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import { didYouMean } from "../../suggest.ts";
-import { contains } from "../keys.ts";
+import { contains } from "../ranges.ts";
 import { prefixRange } from "../prefixes.ts";
 import { planRoles } from "./plan.ts";
 import {

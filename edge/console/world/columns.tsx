@@ -110,6 +110,8 @@ export function describe(command: Command): string {
       return "delete expired keys";
     case "move-catalog":
       return "move the log catalog";
+    case "move-logs":
+      return `move ${logs || "logs"}`;
     case "txn":
       return `txn ${[...new Set(ops.map(nameOf))].join(", ")}`;
     case "append":

@@ -21,6 +21,13 @@ const policy: Parameters = {
   ),
 };
 
+const movedLogs = {
+  name: parameter.text("One log, with its default dead-letter log.", "audit"),
+  prefix: parameter.text("Instead of `name`: the logs that begin with it.", "eu/"),
+  source: parameter.text("Only the logs in this group.", "main"),
+  ...dryRun,
+};
+
 export const clusterOperations: Readonly<Record<string, Operation>> = {
   "GET /v1/config": {
     id: "getConfig",
@@ -190,7 +197,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     summary: "Move keys to a group",
     details:
       "The keys must all belong to one group, which serves them until the copy is complete. Watches of them " +
-      "end with `compacted` and must be restarted.",
+      "end with `compacted` and must be restarted. With `prefix`, the logs that begin with it follow.",
     query: {
       from: parameter.text("The start of the range (inclusive); unbounded by default.", "asia/"),
       to: parameter.text("The end of the range (exclusive); unbounded by default.", "asia0"),
@@ -216,6 +223,28 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     answers: changed,
     errors,
     curl: 'curl -X DELETE "localhost:4100/v1/groups/eu/keys?from=asia/&to=asia0&dry-run"',
+  },
+  "PUT /v1/groups/{group}/logs": {
+    id: "moveLogs",
+    summary: "Move logs to a group",
+    details:
+      "The logs keep their records, offsets, retention and consumers, and stay in use. Without parameters, all " +
+      "logs move. `logMoves` shows the progress.",
+    query: movedLogs,
+    answers: changed,
+    errors,
+    curl: 'curl -X PUT "localhost:4100/v1/groups/eu/logs?prefix=eu/&dry-run"',
+  },
+  "DELETE /v1/groups/{group}/logs": {
+    id: "cancelLogMoves",
+    summary: "Cancel moves of logs to a group",
+    details:
+      "Each move to the group that includes some of these logs is cancelled. Logs that have finished copying stay in the " +
+      "group, which need not be reachable.",
+    query: movedLogs,
+    answers: changed,
+    errors,
+    curl: 'curl -X DELETE "localhost:4100/v1/groups/eu/logs?prefix=eu/&dry-run"',
   },
   "PUT /v1/splits": {
     id: "splitKeys",

@@ -201,6 +201,15 @@ const ownedKeys: Schema = {
   items: object({ from: text(), to: orNull(text()) }),
 };
 
+const moveProgress = {
+  source: text(),
+  target: text(),
+  state: one("moving", "moved", "cancelled"),
+  cancellable: boolean,
+  blockedBy: { ...nameList, description: "Groups without a quorum that its next step needs." },
+  description: text(),
+};
+
 const configuredRegion = object({
   name: text(),
   nodes: nameList,
@@ -264,13 +273,13 @@ const config = {
       number: count(),
       from: text(),
       to: orNull(text()),
-      source: text(),
-      target: text(),
-      state: one("moving", "moved", "cancelled"),
-      cancellable: boolean,
-      blockedBy: { ...nameList, description: "Groups without a quorum that its next step needs." },
-      description: text(),
+      ...moveProgress,
     }),
+  },
+  "logMoves?": {
+    type: "array",
+    description: "Unfinished log moves, oldest first.",
+    items: object({ number: count(), "name?": text(), "prefix?": text(), ...moveProgress }),
   },
   "regions?": { type: "array", items: configuredRegion },
   pending: { ...nameList, description: "Requested changes that are not complete." },
@@ -422,9 +431,9 @@ export const schemas = {
       }),
       command("delete", keyOrBytes),
       command("append", { logs: nameList, records: count(), bytes: count() }),
-      ...["create", "retain", "trim", "begin", "delete-log", "find-log", "unlist", "delay"].map((kind) =>
-        command(kind, { logs: nameList })
-      ),
+      ...["create", "retain", "trim", "begin", "delete-log", "find-log", "unlist", "delay", "move-logs"].map((
+        kind,
+      ) => command(kind, { logs: nameList })),
       ...["take", "settle", "seek", "forget", "create-consumer"].map((kind) =>
         command(kind, { logs: nameList, consumer: text() })
       ),

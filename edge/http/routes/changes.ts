@@ -1,7 +1,7 @@
 /** /v1/config and the routes that change the cluster's configuration. Every node serves them. */
 import type { Shape } from "../../../core/topology.ts";
 import { carrying } from "../../../services/call/effects.ts";
-import type { AdminService, ChangeOptions, MoveRange, RegionUpdate } from "../../admin/api.ts";
+import type { AdminService, ChangeOptions, MovedLogs, MoveRange, RegionUpdate } from "../../admin/api.ts";
 import { pathOf } from "../../formats/path.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
 import type { Method, ServerContext } from "../context.ts";
@@ -103,6 +103,16 @@ export function addChangesRoutes(server: ServerContext): void {
   );
   change(
     "PUT",
+    "/v1/groups/:group/logs",
+    (admin, { url, query, options }) => admin.moveLogs(named(url), logsIn(query), options),
+  );
+  change(
+    "DELETE",
+    "/v1/groups/:group/logs",
+    (admin, { url, query, options }) => admin.cancelLogMoves(named(url), logsIn(query), options),
+  );
+  change(
+    "PUT",
     "/v1/splits",
     (admin, { query, options }) => admin.splitKeys(needed(query, "key"), needed(query, "group"), options),
   );
@@ -118,6 +128,10 @@ export function addChangesRoutes(server: ServerContext): void {
     const [q1, q2] = ["q1", "q2"].map((name) => numberParameter(query, name, 1, acceptorsMax));
     return admin.setGroup(named(url), { acceptors, learners, q1, q2, shape }, options);
   });
+}
+
+function logsIn(query: Query): MovedLogs {
+  return { name: query.get("name"), prefix: query.get("prefix"), source: query.get("source") };
 }
 
 function rangeIn(query: Query): MoveRange {

@@ -22,7 +22,6 @@ import type { Position } from "../../../core/position.ts";
 import { positionBytes, type Reader, Writer } from "../../memory/bytes.ts";
 import { typeBytes, writeType } from "../../memory/content.ts";
 import { headerBytes } from "../command.ts";
-import { type KeyedRecord, keyedRecordBytes, writeKeyedRecord } from "../idempotency/record.ts";
 import { always, type OpsOf, ttlBytes } from "./command.ts";
 import { contains, type KeyRange, overlap } from "../keys.ts";
 
@@ -72,6 +71,8 @@ export type MoveResult =
  * The command for one step, with room for the header in front:
  *
  *   op u8 · condition u8 · from length u16 · from · has end u8 · to length u16 · to · number u32 · attempt u32
+ *
+ * `remember` is followed by idempotency records.
  */
 export function encodeStep(op: number, { from, to, number, attempt }: Move): Uint8Array {
   const end = to ?? "";
@@ -88,15 +89,6 @@ export function encodeStep(op: number, { from, to, number, attempt }: Move): Uin
 export function encodeConcurrentStep(op: number, move: Move, settled: number): Uint8Array {
   const step = encodeStep(op, move);
   return new Writer(step.byteLength + 4).bytes(step).u32(settled).out;
-}
-
-/** The command that copies idempotency records. */
-export function encodeRemember(move: Move, records: readonly KeyedRecord[]): Uint8Array {
-  const step = encodeStep(opRemember, move);
-  const size = records.reduce((sum, record) => sum + keyedRecordBytes(record), step.byteLength);
-  const writer = new Writer(size).bytes(step);
-  for (const record of records) writeKeyedRecord(writer, record);
-  return writer.out;
 }
 
 /** The command that copies one entry, or its deletion (`content` is null) at `version`. */

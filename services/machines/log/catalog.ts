@@ -1,6 +1,6 @@
 /**
- * The list of all logs, with each one's home group and retention. A log's home never changes, and the home group is
- * authoritative for whether the log exists, so a node with a stale catalog finds out there. The first group that
+ * The list of all logs, with each one's home group and retention. The home group is authoritative for whether the
+ * log exists and is still there, so a node with a stale catalog finds out there. The first group that
  * spans no others orders the catalog until it moves to the cluster's own group; see services/log/catalog_move.ts.
  *
  *   create: 1 · strict u8 · home group u16 · name length u8 · name
@@ -10,6 +10,7 @@
  *   which:  4 · name length u8 · name
  *   seal:   5
  *   copy:   6 · is the last u8 · length u8 · name of the entry before · entries as in a checkpoint
+ *   rehome: 7 · home group u16 · logs u16 · each: name length u8 · stored name · earlier moves u32
  *
  * `remove` follows the deletion in the home group, and `generation` identifies the log; see `storedName`. `which`
  * changes nothing. Its result is stored under the idempotency key of a deletion, so that a retry refers to the same
@@ -43,7 +44,8 @@ import {
   writeEntry,
   writeRetention,
 } from "./catalog_items.ts";
-import { type Homed, logName, storedName } from "./command.ts";
+import { type Homed, logName, plainName, type Relocation, storedName } from "./command.ts";
+import type { MovingLog } from "./move_command.ts";
 import { sameRetention } from "./retention.ts";
 
 export const opCreate = 1;
@@ -52,6 +54,7 @@ export const opRemove = 3;
 export const opWhich = 4;
 export const opSeal = 5;
 export const opCopy = 6;
+export const opRehome = 7;
 
 /** This group does not have the catalog. Nothing has changed. */
 export interface Moved {
@@ -85,7 +88,9 @@ export type WhichResult =
 /** The log is no longer listed; it may have been removed earlier. */
 export type RemoveResult = { readonly kind: "removed" } | BadRequest;
 
-/** Room for the header is left in front. `strict`: the log must be in this group. */
+export type RehomeResult = { readonly kind: "rehomed" } | BadRequest;
+
+/** Room for the header is left in front. `strict`: the log must be in this group, or have been created there. */
 export function encodeCreate(name: string, home: GroupId, strict: boolean): Uint8Array {
   const writer = new Writer(headerBytes + 5 + name.length);
   writer.at = headerBytes;
@@ -128,6 +133,15 @@ export function encodeCopy(after: string, entries: readonly CatalogEntry[], isLa
   return writer.out;
 }
 
+/** Lists logs in the group that has taken ownership of them. */
+export function encodeRehome(home: GroupId, logs: readonly MovingLog[]): Uint8Array {
+  const writer = new Writer(logs.reduce((sum, { name }) => sum + 5 + name.length, headerBytes + 5));
+  writer.at = headerBytes;
+  writer.u8(opRehome).u16(home).u16(logs.length);
+  for (const { name, moves } of logs) writer.u8(name.length).binary(name).u32(moves);
+  return writer.out;
+}
+
 /** Only `which` carries an idempotency key. */
 const outcomes: Outcomes = {
   write(result) {
@@ -152,7 +166,9 @@ export class Catalog implements Machine {
   #retentions = new Map<string, Retention>();
   /** The current generation by name, which is the number of deletions. */
   #generations = new Map<string, number>();
-  /** Whether a snapshot shares these three, up to the current end of `#homes`. */
+  /** By name; logs that have never moved are absent. */
+  #relocations = new Map<string, Relocation>();
+  /** Whether a snapshot shares these four, up to the current end of `#homes`. */
   #isShared = false;
   #hasMoved = false;
   readonly #isTarget: boolean;
@@ -180,7 +196,15 @@ export class Catalog implements Machine {
   apply(
     _position: Position,
     reader: Reader,
-  ): CatalogResult | RetainResult | RemoveResult | WhichResult | SealResult | CopyResult | Moved {
+  ):
+    | CatalogResult
+    | RetainResult
+    | RemoveResult
+    | WhichResult
+    | SealResult
+    | CopyResult
+    | RehomeResult
+    | Moved {
     const op = reader.u8();
     if (op === opSeal) return this.#seal(reader);
     if (op === opCopy) return this.#copy(reader);
@@ -188,6 +212,7 @@ export class Catalog implements Machine {
     if (op === opRetain) return this.#isTarget ? badRequest : this.#retain(reader);
     if (op === opRemove) return this.#remove(reader);
     if (op === opWhich) return this.#which(reader);
+    if (op === opRehome) return this.#rehome(reader);
     return this.#create(op, reader);
   }
 
@@ -256,7 +281,9 @@ export class Catalog implements Machine {
       }
       return { kind: "found", home, generation, created: true };
     }
-    if (strict === 1 && existing !== home) return { kind: "differs", home: existing, generation };
+    // A program that names the group at every start must keep working after an operator has moved its log.
+    const isThere = existing === home || this.#relocations.get(name)?.origin === home;
+    if (strict === 1 && !isThere) return { kind: "differs", home: existing, generation };
     return { kind: "found", home: existing, generation, created: false };
   }
 
@@ -268,9 +295,29 @@ export class Catalog implements Machine {
       this.#own();
       this.#homes[this.#names.get(name)] = 0;
       this.#retentions.delete(name);
+      this.#relocations.delete(name);
       this.#generations.set(name, generation + 1);
     }
     return { kind: "removed" };
+  }
+
+  #rehome(reader: Reader): RehomeResult {
+    const home = reader.u16();
+    const logs: MovingLog[] = [];
+    for (let left = reader.u16(); left > 0 && reader.ok; left--) {
+      logs.push({ name: reader.binary(reader.u8()), moves: reader.u32() });
+    }
+    if (!reader.done || home === 0) return badRequest;
+    for (const { name: stored, moves } of logs) {
+      const name = plainName(stored);
+      const listed = this.find(name);
+      // The command may be a late duplicate, and the log may have moved again or been recreated since.
+      if (listed?.name !== stored || (listed.moved?.count ?? 0) !== moves) continue;
+      this.#own();
+      this.#homes[this.#names.get(name)] = home;
+      this.#relocations.set(name, { origin: listed.moved?.origin ?? listed.home, count: moves + 1 });
+    }
+    return { kind: "rehomed" };
   }
 
   #which(reader: Reader): WhichResult {
@@ -288,6 +335,7 @@ export class Catalog implements Machine {
     this.#homes = this.#homes.slice();
     this.#retentions = new Map(this.#retentions);
     this.#generations = new Map(this.#generations);
+    this.#relocations = new Map(this.#relocations);
     this.#isShared = false;
   }
 
@@ -324,9 +372,20 @@ export class Catalog implements Machine {
   /** The log's stored name and home group. Undefined if there is no such log. */
   find(name: string): Homed | undefined {
     const home = this.home(name);
-    return home === undefined
-      ? undefined
-      : { name: storedName(name, this.#generations.get(name) ?? 0), home };
+    if (home === undefined) return undefined;
+    const log = { name: storedName(name, this.#generations.get(name) ?? 0), home };
+    const moved = this.#relocations.get(name);
+    return moved === undefined ? log : { ...log, moved };
+  }
+
+  /** Visits the logs with `from` ≤ name < `to`, sorted by name, until `visit` returns false. */
+  walk(from: string, to: string | null, visit: (name: string, home: GroupId) => boolean): void {
+    this.#names.walk(
+      from,
+      to,
+      false,
+      (name, index) => this.#homes[index] === 0 || visit(name, this.#homes[index]!),
+    );
   }
 
   /** The first `limit` logs whose names come after `cursor`, sorted by name. */
@@ -347,6 +406,8 @@ export class Catalog implements Machine {
       hash.text(name).number(home);
       const retention = this.retention(name);
       if (retention !== null) hash.text(JSON.stringify(retention));
+      const moved = this.#relocations.get(name);
+      if (moved !== undefined) hash.number(moved.origin).number(moved.count);
     }
     for (const name of [...this.#generations.keys()].sort()) {
       hash.text(name).number(this.#generations.get(name)!);
@@ -366,6 +427,7 @@ export class Catalog implements Machine {
       homes: this.#homes,
       retentions: this.#retentions,
       generations: this.#generations,
+      relocations: this.#relocations,
       hasMoved: this.#hasMoved,
     };
   }
@@ -378,11 +440,14 @@ export class Catalog implements Machine {
     return new CatalogLoader(true, this.#replace);
   }
 
-  readonly #replace = ({ names, homes, retentions, generations, hasMoved }: CatalogState): void => {
+  readonly #replace = (
+    { names, homes, retentions, generations, relocations, hasMoved }: CatalogState,
+  ): void => {
     this.#names = names;
     this.#homes = homes;
     this.#retentions = retentions;
     this.#generations = generations;
+    this.#relocations = relocations;
     this.#hasMoved = hasMoved;
     this.#isShared = false;
   };

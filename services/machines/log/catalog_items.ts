@@ -3,7 +3,8 @@
  *
  *   moved: 255 u8, first, if `Catalog.hasMoved`
  *   entry: name length u8 · name · home group u16 · what follows u8 ·
- *          (1: age, bytes, records that are kept, 7 bytes each) · (2: how often it was deleted, 7 bytes)
+ *          (1: age, bytes, records that are kept, 7 bytes each) · (2: how often it was deleted, 7 bytes) ·
+ *          (4: the group in which it was created u16 · how often it has moved u32)
  *   end:   0 u8
  *
  * A deleted log has home 0. In checkpoint version 2, an entry ends after the group.
@@ -14,11 +15,13 @@ import { Reader, type Writer } from "../../memory/bytes.ts";
 import { Tree } from "../../memory/tree.ts";
 import { corrupt, type Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
-import { logName } from "./command.ts";
+import { logName, type Relocation } from "./command.ts";
 
 export const retentionBytes: number = 3 * 7;
 const hasRetention = 1;
 const hasGeneration = 2;
+const hasRelocation = 4;
+const relocationBytes = 6;
 const movedMark = 255;
 
 export interface CatalogState {
@@ -27,11 +30,19 @@ export interface CatalogState {
   readonly homes: GroupId[];
   readonly retentions: Map<string, Retention>;
   readonly generations: Map<string, number>;
+  readonly relocations: Map<string, Relocation>;
   readonly hasMoved: boolean;
 }
 
 export function emptyCatalog(): CatalogState {
-  return { names: new Tree(), homes: [], retentions: new Map(), generations: new Map(), hasMoved: false };
+  return {
+    names: new Tree(),
+    homes: [],
+    retentions: new Map(),
+    generations: new Map(),
+    relocations: new Map(),
+    hasMoved: false,
+  };
 }
 
 export interface CatalogEntry {
@@ -40,10 +51,11 @@ export interface CatalogEntry {
   readonly home: GroupId;
   readonly retention: Retention | null;
   readonly generations: number;
+  readonly moved?: Relocation | undefined;
 }
 
 export function entryOf(
-  { homes, retentions, generations }: CatalogState,
+  { homes, retentions, generations, relocations }: CatalogState,
   name: string,
   index: number,
 ): CatalogEntry {
@@ -52,26 +64,39 @@ export function entryOf(
     home: homes[index]!,
     retention: retentions.get(name) ?? null,
     generations: generations.get(name) ?? 0,
+    moved: relocations.get(name),
   };
 }
 
 /** Adds an entry whose name is new. */
-export function addEntry(state: CatalogState, { name, home, retention, generations }: CatalogEntry): void {
+export function addEntry(
+  state: CatalogState,
+  { name, home, retention, generations, moved }: CatalogEntry,
+): void {
   state.names.set(name, state.homes.length);
   state.homes.push(home);
   if (retention !== null) state.retentions.set(name, retention);
   if (generations > 0) state.generations.set(name, generations);
+  if (moved !== undefined) state.relocations.set(name, moved);
 }
 
-export function entryBytes({ name, retention, generations }: CatalogEntry): number {
-  return 4 + name.length + (retention === null ? 0 : retentionBytes) + (generations === 0 ? 0 : 7);
+export function entryBytes({ name, retention, generations, moved }: CatalogEntry): number {
+  return 4 + name.length + (retention === null ? 0 : retentionBytes) + (generations === 0 ? 0 : 7) +
+    (moved ? relocationBytes : 0);
 }
 
-export function writeEntry(writer: Writer, { name, home, retention, generations }: CatalogEntry): void {
+export function writeEntry(
+  writer: Writer,
+  { name, home, retention, generations, moved }: CatalogEntry,
+): void {
   writer.u8(name.length).binary(name).u16(home)
-    .u8((retention === null ? 0 : hasRetention) + (generations === 0 ? 0 : hasGeneration));
+    .u8(
+      (retention === null ? 0 : hasRetention) + (generations === 0 ? 0 : hasGeneration) +
+        (moved ? hasRelocation : 0),
+    );
   if (retention !== null) writeRetention(writer, retention);
   if (generations > 0) writer.u53(generations);
+  if (moved !== undefined) writer.u16(moved.origin).u32(moved.count);
 }
 
 /** Null if it is malformed, or its name does not come after `last`. */
@@ -81,8 +106,9 @@ export function readEntry(reader: Reader, last: string, isOld = false): CatalogE
   const follows = isOld ? 0 : reader.u8();
   const retention = follows & hasRetention ? readRetention(reader) : null;
   const generations = follows & hasGeneration ? reader.u53() : 0;
+  const moved = follows & hasRelocation ? { origin: reader.u16(), count: reader.u32() } : undefined;
   const isValid = reader.ok && logName.test(name) && name > last && (home > 0 || generations > 0);
-  return isValid ? { name, home, retention, generations } : null;
+  return isValid ? { name, home, retention, generations, moved } : null;
 }
 
 export function writeRetention(writer: Writer, { ageMs = 0, bytes = 0, records = 0 }: Retention): Writer {
@@ -165,7 +191,8 @@ export class CatalogLoader implements Loader {
     const size = (this.#isOld ? 3 : 4) + bytes[at]!;
     if (this.#isOld || end - at < size) return size;
     const follows = bytes[at + size - 1]!;
-    return size + (follows & hasRetention ? retentionBytes : 0) + (follows & hasGeneration ? 7 : 0);
+    return size + (follows & hasRetention ? retentionBytes : 0) + (follows & hasGeneration ? 7 : 0) +
+      (follows & hasRelocation ? relocationBytes : 0);
   }
 
   take(bytes: Uint8Array, at: number, end: number): boolean {

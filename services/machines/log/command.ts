@@ -31,6 +31,19 @@ export interface Homed {
   /** The stored name; see `storedName`. */
   readonly name: string;
   readonly home: GroupId;
+  /** Absent if the log has never moved. */
+  readonly moved?: Relocation | undefined;
+}
+
+export interface Relocation {
+  /** The group in which the log was created. */
+  readonly origin: GroupId;
+  readonly count: number;
+}
+
+/** The log as it was created. Commands are fingerprinted in this form, so that a retry matches after a move. */
+export function asCreated(log: Homed): Homed {
+  return log.moved === undefined ? log : { name: log.name, home: log.moved.origin };
 }
 
 /** An offset, or how many records before the tail. */

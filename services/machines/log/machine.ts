@@ -3,7 +3,7 @@
  * logs exist. An append to several groups therefore cannot succeed in one and fail in another.
  */
 import type { GroupId, Micros } from "../../../core/ids.ts";
-import type { Position } from "../../../core/position.ts";
+import { comparePositions, type Position } from "../../../core/position.ts";
 import type { Retention } from "../../api.ts";
 import { Reader, Writer } from "../../memory/bytes.ts";
 import { type Content, skipType, typeBytes, writeType } from "../../memory/content.ts";
@@ -25,7 +25,7 @@ import {
   plainName,
 } from "./command.ts";
 import { tombstone, tombstoneOffset } from "./tombstone.ts";
-import { type Extent, logOutcomes, type LogResult, type Part } from "./outcome.ts";
+import { type Extent, logOutcomes, type LogResult, type Part, type Refusal } from "./outcome.ts";
 import { Records, type Run } from "./records.ts";
 import type { LogView } from "./view.ts";
 import { firstKept } from "./retention.ts";
@@ -51,6 +51,8 @@ export class LogMachine implements Machine {
   #snapshots = new Set<LogItems>();
   readonly #watchers = new Map<string, Set<() => void>>();
   readonly #onDelete: ((name: string) => void)[] = [];
+  /** Derived from the state of moves.ts. */
+  readonly #elsewhere = new Set<string>();
 
   constructor(home: GroupId, files: DataFiles = new DataFiles(), isTimed: boolean = false) {
     this.#home = home;
@@ -65,7 +67,7 @@ export class LogMachine implements Machine {
     if (!reader.ok || names.length === 0) return badRequest;
     if (mine.length === 0) return null;
     if (op === opAppend || op === opAppendDated) {
-      return this.#append(position, reader, mine, names.length, reply, op === opAppendDated);
+      return this.#append(position, reader, mine, names, reply, op === opAppendDated);
     }
     if (op === opTrim && names.length === 1) return this.#trim(reader, names[0]!);
     if (op === opBegin && names.length === 1) return this.#begin(reader, names[0]!);
@@ -94,24 +96,23 @@ export class LogMachine implements Machine {
   }
 
   /**
-   * Evaluates appends only. If a log is deleted, the vote on a multi-group append is no, so that nothing is appended.
+   * Evaluates appends only. If a log is deleted or has moved, the vote on a multi-group append is no, so that nothing is appended.
    */
   vote(position: Position, reader: Reader, draft: Draft | null): Vote | null {
     const op = reader.u8();
-    const { mine } = this.#readNames(reader);
+    const { names, mine } = this.#readNames(reader);
     if (op !== opAppend && op !== opAppendDated || reader.u8() !== 0) return null;
     const count = reader.u16();
     for (let i = 0; i < count && reader.ok; i++) takeRecord(null, position, reader, op === opAppendDated);
     if (!reader.done || count === 0 || mine.length === 0) return null;
-    if (mine.some((name) => this.isDeleted(name))) {
-      return draft === null ? { isYes: false, result: { kind: "gone" } } : null;
-    }
+    const refusal = this.#refusalOfAny(mine);
+    if (refusal !== null) return draft === null ? { isYes: false, result: refusal } : null;
     const parts = mine.map((name): Part => {
       const first = this.nextIn(draft, name);
       return { first, next: first + count };
     });
     const changes = mine.map((name, index) => [logClaim(name).from, { next: parts[index]!.next }] as const);
-    return { isYes: true, result: { kind: "appended", parts } satisfies LogResult, changes };
+    return { isYes: true, result: appended(parts, names, mine), changes };
   }
 
   commit(position: Position, reader: Reader): LogResult {
@@ -124,12 +125,12 @@ export class LogMachine implements Machine {
   }
 
   /**
-   * Appends records on behalf of another service's command, at that command's position. Returns null if the log is
-   * deleted, which `isDeleted` can check beforehand. No further call is needed: this notifies the log's readers, and
+   * Appends records on behalf of another service's command, at that command's position. Returns null if there is a
+   * `refusal`, which can be checked beforehand. No further call is needed: this notifies the log's readers, and
    * the replica settles the data files after every command. `name`: see `Homed`.
    */
   appendAt(position: Position, name: string, records: readonly Content[]): Part | null {
-    if (this.isDeleted(name)) return null;
+    if (this.refusal(name) !== null) return null;
     this.#keep(name);
     const log = this.#log(name);
     const first = log.next;
@@ -150,7 +151,73 @@ export class LogMachine implements Machine {
     this.#changed(name);
   }
 
-  /** Registers a callback for each deletion of a log, to remove dependent state. */
+  /**
+   * Adds the copied records of an item (see move_command.ts) that continue the log. Returns false if it is malformed.
+   * `now`: the position of the command.
+   */
+  adopt(now: Position, name: string, item: Reader): boolean {
+    const first = item.u53();
+    let offset = item.u53();
+    if (!item.ok || first >= tombstoneOffset) return false;
+    if (first > this.extent(name).next) this.#restart(name, first);
+    else this.trimTo(name, first);
+    for (; !item.done; offset++) {
+      const [length, position, start] = [item.u32(), item.position(), item.at];
+      readDate(item);
+      skipType(item);
+      const size = item.at - start + length;
+      if (!item.ok || length > item.left || comparePositions(position, now) >= 0) return false;
+      if (offset !== this.extent(name).next) {
+        item.skip(length);
+        continue;
+      }
+      item.rewind(start);
+      this.#log(name).append(position, item, size, length);
+    }
+    return true;
+  }
+
+  /** Frees the records and the dependent state of a log that another group has. A tombstone stays. */
+  drop(name: string): void {
+    if (this.isDeleted(name)) return;
+    if (this.#logs.has(name)) this.#restart(name, 0);
+    for (const deleted of this.#onDelete) deleted(name);
+  }
+
+  /** Replaces the log by a tombstone. It must not be deleted yet. */
+  delete(name: string): void {
+    this.#restart(name, 0);
+    this.#logs.set(name, tombstone);
+    this.#growing.delete(name);
+    for (const deleted of this.#onDelete) deleted(name);
+    this.#changed(name);
+  }
+
+  setElsewhere(name: string, isElsewhere: boolean): void {
+    if (isElsewhere) this.#elsewhere.add(name);
+    else this.#elsewhere.delete(name);
+    this.#changed(name);
+  }
+
+  /** Whether the log has been handed over to another group, or is still being copied from one. */
+  isElsewhere(name: string): boolean {
+    return this.#elsewhere.size > 0 && this.#elsewhere.has(name);
+  }
+
+  /** The result of every command for a log that this group does not serve; null if it does. */
+  refusal(name: string): Refusal | null {
+    return this.isDeleted(name) ? { kind: "gone" } : this.isElsewhere(name) ? { kind: "moved" } : null;
+  }
+
+  #refusalOfAny(names: readonly string[]): Refusal | null {
+    for (const name of names) {
+      const refusal = this.refusal(name);
+      if (refusal !== null) return refusal;
+    }
+    return null;
+  }
+
+  /** Registers a callback that removes the dependent state of a log that is deleted or dropped. */
   onDelete(deleted: (name: string) => void): void {
     this.#onDelete.push(deleted);
   }
@@ -219,8 +286,8 @@ export class LogMachine implements Machine {
     let bytes = 0;
     let heldBytes = 0;
     let logs = 0;
-    for (const log of this.#logs.values()) {
-      if (log === tombstone) continue;
+    for (const [name, log] of this.#logs) {
+      if (log === tombstone || log.next === 0 && this.isElsewhere(name)) continue;
       logs++;
       records += log.next - log.first;
       bytes += log.roughBytes;
@@ -307,11 +374,11 @@ export class LogMachine implements Machine {
     position: Position,
     reader: Reader,
     mine: readonly string[],
-    all: number,
+    names: readonly string[],
     reply: boolean,
     isDated: boolean,
   ): LogResult | null {
-    const alone = all === 1;
+    const alone = names.length === 1;
     const expecting = reader.u8();
     const expect = expecting === 1 ? reader.u53() : 0;
     const count = reader.u16();
@@ -320,7 +387,8 @@ export class LogMachine implements Machine {
     for (let i = 0; i < count && reader.ok; i++) takeRecord(null, position, reader, isDated);
     if (!reader.done || count === 0 || expecting > 1 || expecting === 1 && !alone) return badRequest;
     // Other groups append their part regardless, so the remaining logs of this group must get theirs too.
-    if (all === mine.length && mine.some((name) => this.isDeleted(name))) return { kind: "gone" };
+    const refusal = this.#refusalOfAny(mine);
+    if (refusal !== null && names.length === mine.length) return refusal;
 
     if (expecting === 1) {
       const { next } = this.extent(mine[0]!);
@@ -328,7 +396,7 @@ export class LogMachine implements Machine {
     }
     const parts: Part[] = [];
     for (const name of mine) {
-      if (this.isDeleted(name)) {
+      if (refusal !== null && this.refusal(name) !== null) {
         parts.push({ first: tombstoneOffset, next: tombstoneOffset + count });
         continue;
       }
@@ -340,13 +408,14 @@ export class LogMachine implements Machine {
       if (reply) parts.push({ first, next: log.next });
       this.#changed(name);
     }
-    return reply ? { kind: "appended", parts } : null;
+    return reply ? appended(parts, names, mine) : null;
   }
 
   #trim(reader: Reader, name: string): LogResult {
     const offset = reader.u53();
     if (!reader.done) return badRequest;
-    if (this.isDeleted(name)) return { kind: "gone" };
+    const refusal = this.refusal(name);
+    if (refusal !== null) return refusal;
     const { next } = this.extent(name);
     if (offset > next) return { kind: "past-tail", tail: next };
     this.trimTo(name, offset);
@@ -358,12 +427,11 @@ export class LogMachine implements Machine {
     const offset = reader.u53();
     // The offset must not be mistaken for a tombstone.
     if (!reader.done || offset >= tombstoneOffset) return badRequest;
-    if (this.isDeleted(name)) return { kind: "gone" };
+    const refusal = this.refusal(name);
+    if (refusal !== null) return refusal;
     const { first, next } = this.extent(name);
     if (first < next || offset < next) return { kind: "unexpected", next };
-    this.#keep(name);
-    this.#log(name);
-    this.#logs.set(name, new Records(name, this.#files, offset));
+    this.#restart(name, offset);
     this.#changed(name);
     return { kind: "trimmed", extent: this.extent(name) };
   }
@@ -371,14 +439,17 @@ export class LogMachine implements Machine {
   #delete(reader: Reader, name: string): LogResult {
     if (!reader.done) return badRequest;
     if (this.isDeleted(name)) return { kind: "deleted", existed: false };
+    if (this.isElsewhere(name)) return { kind: "moved" };
+    this.delete(name);
+    return { kind: "deleted", existed: true };
+  }
+
+  /** Frees all records. The next one gets this offset. */
+  #restart(name: string, offset: number): void {
     this.#keep(name);
     const log = this.#log(name);
     log.trim(log.next);
-    this.#logs.set(name, tombstone);
-    this.#growing.delete(name);
-    for (const deleted of this.#onDelete) deleted(name);
-    this.#changed(name);
-    return { kind: "deleted", existed: true };
+    this.#logs.set(name, new Records(name, this.#files, offset));
   }
 
   #log(name: string): Records {
@@ -400,6 +471,11 @@ export class LogMachine implements Machine {
     const watchers = this.#watchers.get(name);
     if (watchers !== undefined) { for (const changed of watchers) changed(); }
   }
+}
+
+function appended(parts: readonly Part[], names: readonly string[], mine: readonly string[]): LogResult {
+  if (names.length === 1) return { kind: "appended", parts };
+  return { kind: "appended", parts, indices: mine.map((name) => names.indexOf(name)) };
 }
 
 /**

@@ -2,7 +2,7 @@
  * The part of a log result that is stored under an idempotency key.
  *
  *   bad request: 0
- *   appended:    1 · records u16 · logs u8 · first offset 7 bytes each
+ *   appended:    1 · records u16 · logs u8 · first offset 7 bytes each · (several logs: index u8 each)
  *   unexpected:  2 · next 7 bytes
  *   trimmed:     3 · first, next 7 bytes each · 7 bytes without meaning
  *   past tail:   4 · tail 7 bytes
@@ -23,23 +23,28 @@ export interface Part {
   readonly next: number;
 }
 
+/** The log has been deleted, or another group has it. Nothing has changed. */
+export type Refusal = { readonly kind: "gone" } | { readonly kind: "moved" };
+
 export type LogResult =
-  /** One part for each log of the command that has its home here, in the command's order. */
-  | { readonly kind: "appended"; readonly parts: readonly Part[] }
+  /**
+   * One part for each log of the command that has its home here. `indices`: their places among the command's logs, which
+   * still identify them after they have moved. Absent for a single log, and in the records of earlier releases.
+   */
+  | { readonly kind: "appended"; readonly parts: readonly Part[]; readonly indices?: readonly number[] }
   /** The first record would not have had the expected offset. */
   | { readonly kind: "unexpected"; readonly next: number }
   | { readonly kind: "trimmed"; readonly extent: Extent }
   | { readonly kind: "past-tail"; readonly tail: number }
   | { readonly kind: "deleted"; readonly existed: boolean }
-  /** The log has been deleted. Nothing has changed. */
-  | { readonly kind: "gone" }
+  | Refusal
   | BadRequest;
 
 export const logOutcomes: Outcomes = {
   write(result) {
     const { kind } = result as LogResult;
-    // The log may have been recreated. The command is then proposed again with the same idempotency key.
-    return kind === "gone" ? null : binaryString(written(result as Kept).out);
+    // The log may have been recreated, or moved. The command is then proposed again with the same idempotency key.
+    return kind === "gone" || kind === "moved" ? null : binaryString(written(result as Kept).out);
   },
   read(reader): LogResult {
     switch (reader.u8()) {
@@ -60,20 +65,28 @@ export const logOutcomes: Outcomes = {
         return badRequest;
     }
   },
+  join(whole, part) {
+    const [a, b] = [whole as LogResult, part as LogResult];
+    if (a.kind !== "appended" || b.kind !== "appended" || !a.indices || !b.indices) return a;
+    return { kind: "appended", parts: [...a.parts, ...b.parts], indices: [...a.indices, ...b.indices] };
+  },
 };
 
-type Kept = Exclude<LogResult, { readonly kind: "gone" }>;
+type Kept = Exclude<LogResult, Refusal>;
 
 function written(result: Kept): Writer {
   switch (result.kind) {
     case "bad-request":
       return new Writer(1).u8(0);
     case "appended": {
-      const { parts } = result;
-      const writer = new Writer(4 + 7 * parts.length).u8(1).u16(parts[0]!.next - parts[0]!.first).u8(
+      const { parts, indices = [] } = result;
+      const writer = new Writer(4 + 7 * parts.length + indices.length).u8(1).u16(
+        parts[0]!.next - parts[0]!.first,
+      ).u8(
         parts.length,
       );
       for (const { first } of parts) writer.u53(first);
+      for (const index of indices) writer.u8(index);
       return writer;
     }
     case "unexpected":
@@ -90,11 +103,9 @@ function written(result: Kept): Writer {
 function appended(reader: Reader): LogResult {
   const records = reader.u16();
   const logs = reader.u8();
-  return {
-    kind: "appended",
-    parts: Array.from({ length: logs }, () => {
-      const first = reader.u53();
-      return { first, next: first + records };
-    }),
-  };
+  const parts = Array.from({ length: logs }, () => {
+    const first = reader.u53();
+    return { first, next: first + records };
+  });
+  return { kind: "appended", parts, ...!reader.done && { indices: parts.map(() => reader.u8()) } };
 }

@@ -17,12 +17,13 @@ import type { Items } from "../snapshot.ts";
 import { readRetention, retentionBytes, writeRetention } from "./catalog_items.ts";
 import { isStoredName } from "./command.ts";
 import type { LogMachine } from "./machine.ts";
+import type { Refusal } from "./outcome.ts";
 import { sameRetention } from "./retention.ts";
 
 export const opSet = 1;
 
 /** `kept`: a different retention is set, and the request was conditional. */
-export type SetResult = { readonly kind: "retained" | "kept" } | { readonly kind: "gone" } | BadRequest;
+export type SetResult = { readonly kind: "retained" | "kept" } | Refusal | BadRequest;
 
 /** `name`: see `Homed`. `retention`: null to keep everything. */
 export function encodeSetRetention(name: string, retention: Retention | null, ifUnset: boolean): Uint8Array {
@@ -51,11 +52,17 @@ export class Retentions implements Machine {
     const retention = readRetention(reader);
     const name = reader.binary(reader.u8());
     if (op !== opSet || ifUnset > 1 || !reader.done || !isStoredName(name)) return badRequest;
-    if (this.#logs.isDeleted(name)) return { kind: "gone" };
+    const refusal = this.#logs.refusal(name);
+    if (refusal !== null) return refusal;
     const existing = this.#all.get(name) ?? null;
     if (ifUnset === 1 && existing !== null && !sameRetention(existing, retention)) return { kind: "kept" };
     this.#all.set(name, retention);
     return { kind: "retained" };
+  }
+
+  /** Stores the policy of a log that is moving here. */
+  adopt(name: string, retention: Retention | null): void {
+    this.#all.set(name, retention);
   }
 
   claims(_position: Position, reader: Reader): readonly Claim[] {

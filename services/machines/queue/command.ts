@@ -12,7 +12,8 @@
  * Command level 2. The first three replace the ops above, whose effect must stay as it is for old journals:
  *
  *   take:    5 · as 1
- *   settle:  6 · as 2; a `fail` may be followed by a second record, and is disposition 5 then
+ *   settle:  6 · as 2; a `fail` may be followed by a second record, and is disposition 5 then. Without a
+ *            dead-letter log, it only counts the failure: the caller has appended the record in another group
  *   seek:    7 · as 4, with a due timestamp of 7 bytes after each offset
  *   create:  8 · names
  *   trim:    9 · log · offset 7 bytes

@@ -7,7 +7,7 @@ import type { Micros } from "../../../core/ids.ts";
 import type { Position } from "../../../core/position.ts";
 import { consumerName, generationOf } from "../log/command.ts";
 import type { LogMachine } from "../log/machine.ts";
-import { logOutcomes, type LogResult } from "../log/outcome.ts";
+import { logOutcomes, type LogResult, type Refusal } from "../log/outcome.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
 import { type Claim, logClaim } from "../parking/claims.ts";
@@ -35,6 +35,7 @@ import {
 import { Consumer, delayedMax, type Open, openMax } from "./consumer.ts";
 import { OffsetHeap } from "./heap.ts";
 import { bytesOf, ConsumersItems, ConsumersLoader, emptyState, type QueueState } from "./snapshot.ts";
+import { mergePiece, piecesOf } from "./transfer.ts";
 
 export interface LeasedRecord {
   readonly offset: number;
@@ -42,7 +43,7 @@ export interface LeasedRecord {
   readonly tries: number;
 }
 
-/** `lost`: another command has redelivered the record. `no-dead-letter-log`: the dead-letter log has been deleted. */
+/** `lost`: another command has redelivered the record. `no-dead-letter-log`: the dead-letter log is deleted or elsewhere. */
 export type DispositionResult = "fine" | "lost" | "no-dead-letter-log";
 
 export type QueueResult =
@@ -66,8 +67,7 @@ export type QueueResult =
   | TooManyDelays
   /** The result of a delayed append. */
   | Extract<LogResult, { readonly kind: "appended" | "unexpected" }>
-  /** The log has been deleted. */
-  | { readonly kind: "gone" }
+  | Refusal
   | BadRequest;
 
 /** The log would have more than `delayedMax` delayed records. Nothing was changed. */
@@ -136,6 +136,7 @@ export class QueueMachine implements Machine {
 
   #apply(op: number, position: Position, reader: Reader, log: string): QueueResult {
     const now = position.major;
+    if (this.#logs.isElsewhere(log)) return this.#logs.refusal(log)!;
     if (op === opTrimFinished) return this.#trim(reader, log);
     if (op === opAppendDelayed) return this.#append(position, reader, log);
     if (op === opDelay) return this.#delay(now, reader, log);
@@ -187,20 +188,32 @@ export class QueueMachine implements Machine {
 
   /**
    * How many records a take would find, not counting those that have become due since the last one. Infinity if the log
-   * has been deleted.
+   * has been deleted or has moved.
    */
   available(log: string, name: string): number {
-    if (this.#logs.isDeleted(log)) return Infinity;
+    if (this.#logs.refusal(log) !== null) return Infinity;
     const { first, next } = this.#logs.extent(log);
     const consumer = this.of(log).get(name);
     if (consumer === undefined) return next - first;
     return consumer.ready + Math.min(next - Math.max(consumer.next, first), this.#room(log, consumer));
   }
 
+  /** The consumers and delays of a log, for `adopt` in another group. */
+  pieces(log: string): readonly Uint8Array[] {
+    return piecesOf(this.#state, log);
+  }
+
+  /** Returns false if the piece is malformed. */
+  adopt(position: Position, log: string, piece: Reader): boolean {
+    this.#state.lastLease = position.major;
+    return mergePiece(this.#state, log, piece);
+  }
+
   /** Totals over all consumers. */
   stats(): QueueStats {
     const sum = { consumers: 0, unfinished: 0, retried: 0, failed: 0 };
     for (const [log, consumers] of this.#state.consumers) {
+      if (this.#logs.isElsewhere(log)) continue;
       const { first, next } = this.#logs.extent(log);
       for (const consumer of consumers.values()) {
         sum.consumers++;
@@ -308,7 +321,9 @@ export class QueueMachine implements Machine {
     const dispositions: Disposition[] = [];
     for (let left = reader.u16(); left > 0 && reader.ok; left--) {
       const disposition = readDisposition(reader, isV2);
-      if (disposition === null || disposition.kind === "fail" && deadLetterLog === "") return badRequest;
+      if (disposition === null || disposition.kind === "fail" && deadLetterLog === "" && !isV2) {
+        return badRequest;
+      }
       dispositions.push(disposition);
     }
     if (!reader.done) return badRequest;
@@ -343,7 +358,10 @@ export class QueueMachine implements Machine {
         consumer.done++;
         return "fine";
       case "fail":
-        if (this.#logs.appendAt(position, deadLetterLog, deadLettersOf(disposition)) === null) {
+        if (
+          deadLetterLog !== "" &&
+          this.#logs.appendAt(position, deadLetterLog, deadLettersOf(disposition)) === null
+        ) {
           return "no-dead-letter-log";
         }
         consumer.delete(offset);

@@ -10,7 +10,7 @@ export interface Failed {
 }
 
 /**
- * Why a transaction has no effect. `moved`: a key belongs to another group now. `gone`: a log has been deleted.
+ * Why a transaction has no effect. `moved`: a key or a log belongs to another group now. `gone`: a log has been deleted.
  * `stale`: a number has changed since the command was built, or it is no longer known which checks failed.
  * `repeated`: one of the groups has seen the idempotency key. `inexact`: the operation with this number would round.
  * `too-large`: the reads exceed their limit.

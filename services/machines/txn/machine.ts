@@ -162,7 +162,8 @@ export class TxnMachine implements Machine {
     for (const operation of operations) {
       const { kind, key, number } = operation;
       if (kind === "append") {
-        if (this.#logs === null || this.#logs.isDeleted(key)) return { kind: "gone" };
+        const refusal = this.#logs === null ? { kind: "gone" } as const : this.#logs.refusal(key);
+        if (refusal !== null) return refusal;
         continue;
       }
       if (movedKey(this.kv, operation) !== null) return { kind: "moved" };

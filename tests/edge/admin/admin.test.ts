@@ -291,6 +291,8 @@ describe("a client whose node misbehaves", () => {
     removeGroup: ["g"],
     moveKeys: ["g", {}],
     cancelMoves: ["g", {}],
+    moveLogs: ["g", { name: "jobs" }],
+    cancelLogMoves: ["g", {}],
     splitKeys: ["k", "g"],
     mergeKeys: ["k"],
     forceRecovery: [["n"]],

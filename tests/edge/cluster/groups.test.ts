@@ -141,7 +141,7 @@ test("a group that holds something, or that others need, stays", () => {
     'group "main" is the first group, which cannot be removed. try: carillon groups ls',
     'keys are moving from or to group "side"; retry when that move is complete. try: carillon keys ls',
     `group "side" has keys, which have to move first. try: carillon keys move main --from 'a b' --before c`,
-    'group "side" has the log "orders" and 1 more, and logs cannot move to another group. try: carillon log ls',
+    'group "side" has the log "orders" and 1 more, which have to move first. try: carillon log move main --source side',
     "not refused",
     'group "side" is being removed. try: carillon groups ls',
   ]);

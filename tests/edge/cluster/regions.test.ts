@@ -16,6 +16,7 @@ import {
 import { ConfigStore, type ConfigStoreOptions } from "../../../edge/cluster/config_store.ts";
 import { type ClusterDocument, movesOf, readDocument } from "../../../edge/cluster/document.ts";
 import { advanceMove, cancelMoves, endMove, switchKeys } from "../../../edge/cluster/keys.ts";
+import { endBatch } from "../../../edge/cluster/log_moves.ts";
 import { learnersOf, markReady } from "../../../edge/cluster/learners.ts";
 import { prefixRange } from "../../../edge/cluster/prefixes.ts";
 import { removeLost } from "../../../edge/cluster/recovery.ts";
@@ -65,6 +66,7 @@ const movesEnd: Change = (document) =>
   apply(
     document,
     ...movesOf(document).flatMap((move) => [advanceMove(move, "committed"), switchKeys(move), endMove(move)]),
+    ...(document.logMoves ?? []).map((move) => endBatch(move, false)),
   );
 
 describe("a configuration file", () => {
@@ -278,6 +280,7 @@ describe("the group of a region", () => {
       leaving,
       cancelMoves("", null, "iad"),
       endMove(movesOf(leaving)[0]!),
+      (document) => endBatch(document.logMoves![0]!, false)(document),
       endRegion("sin"),
     );
     expect(cancelled.regions).toEqual(local.regions!);

@@ -221,6 +221,8 @@ test("changes of the cluster that cannot be made now", async () => {
       change: wait,
       removeLost: wait,
       move: wait,
+      moveLogs: wait,
+      removeRegion: wait,
       recording: (): object => control,
     };
     await using cluster = await start({ cluster: control as unknown as ClusterControl });

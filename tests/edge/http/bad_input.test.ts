@@ -277,6 +277,8 @@ const table: readonly Row[] = [
   [400, "bad-request", "PUT", "/v1/logs/%00"],
   [400, "bad-request", "PUT", "/v1/logs/%ff"],
   [400, "bad-request", "PUT", "/v1/logs/a%2F%2Fb"],
+  [400, "bad-request", "PUT", "/v1/groups/main/logs?name=a&prefix=b"],
+  [400, "bad-request", "DELETE", "/v1/groups/main/logs?name=a%20b"],
   [400, "bad-request", "PUT", `/v1/logs/${"n".repeat(300)}`],
   [400, "bad-request", "PUT", "/v1/logs/new", json, "{"],
   [400, "bad-request", "PUT", "/v1/logs/new", json, "[]"],

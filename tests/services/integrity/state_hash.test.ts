@@ -109,12 +109,13 @@ test("releases with the same version of the hash compute the same", async () => 
   // If the hash has to change, raise its version too: otherwise an upgrade looks like a divergence.
   expect([stateHashVersion, hash]).toMatchInlineSnapshot(`
     [
-      1,
+      2,
       {
         "catalog": "d202ef8d",
         "idempotency keys of group 1": "546a722022ff6ae7",
         "key metadata": "e4d8fd4e",
         "keys": "b8423fe6ad16edaf",
+        "log moves": "fdd9ed0b",
         "logs": "4f547a6ef6a63f3d",
         "messages": "fd59b8d",
         "moved idempotency keys": "ab3e7c0b3a809898",

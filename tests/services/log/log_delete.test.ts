@@ -131,7 +131,7 @@ test("an append to groups of which one has deleted its log reports what has happ
     code: "not-found",
     outcome: "applied",
     message:
-      'Cannot append to logs l, m: log "l" has been deleted; the logs of other groups have the records',
+      'Cannot append to logs l, m: log "l" has been deleted or moved; the logs of other groups have the records',
   });
   catalog.start();
   expect(await a!.log("m").info()).toMatchObject({ next: 2 });

@@ -44,7 +44,7 @@ test("each command returns its result", () => {
     [encodeTrim(there("z"), 0), null],
     [
       encodeAppend([here("b"), there("z"), here("a")], texts("m", "n"), null),
-      { kind: "appended", parts: [{ first: 0, next: 2 }, { first: 4, next: 6 }] },
+      { kind: "appended", parts: [{ first: 0, next: 2 }, { first: 4, next: 6 }], indices: [0, 2] },
     ],
   ];
   expect(steps.map(([command], index) => apply(logs, at(index + 1), command))).toEqual(

@@ -5,6 +5,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis } from "../../../core/ids.ts";
 import { spanningGroup } from "../../../core/topology.ts";
+import type { Services } from "../../../services/services.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { demandAcyclic, type Transaction } from "../check/cycles.ts";
 import type { Client } from "../client.ts";
@@ -53,6 +54,8 @@ export class Logs implements Users {
   readonly #refused = new Map<string, string>();
   /** By log: the first offset that is kept and all records from there, as the nodes have them at the end. */
   readonly #finals = new Map<string, Final>();
+  /** What tails have delivered. */
+  readonly #tailed: Pick<Read, "who" | "log" | "from" | "values">[] = [];
   #trimmedTo = 0;
 
   constructor(kit: Kit) {
@@ -64,11 +67,12 @@ export class Logs implements Users {
   }
 
   begin(): Promise<void>[] {
-    const { work } = this.#kit.world.plan;
-    return Array.from(
+    const { work, logMoves } = this.#kit.world.plan;
+    const appenders = Array.from(
       { length: work.appenders },
       (_, index) => this.#use(this.#kit.client(`appender ${index + 1}`)),
     );
+    return logMoves === undefined ? appenders : [...appenders, this.#follow(this.#kit.client("follower"))];
   }
 
   async finish(client: Client): Promise<void> {
@@ -117,10 +121,44 @@ export class Logs implements Users {
     }
   }
 
+  /** Tails the first log, for a second at a time. */
+  async #follow(client: Client): Promise<void> {
+    const { name: log } = this.#names[0]!;
+    const { world } = this.#kit;
+    for (let from = 0; !client.closing; client.moveOn()) {
+      const [stop, values, who] = [
+        new AbortController(),
+        [] as string[],
+        `${client.name} at n${client.node}`,
+      ];
+      const tail = async (services: Services): Promise<void> => {
+        for await (const record of services.log(log).tail({ from, signal: stop.signal })) {
+          const due = from + values.length;
+          demand(
+            record.offset === due,
+            "log",
+            () => `${who} tailed ${log} and got ${record.offset} instead of ${due}`,
+          );
+          values.push(record.text());
+        }
+      };
+      const incarnation = client.incarnation();
+      incarnation?.now(() =>
+        void tail(incarnation.services!).catch((error: unknown) => {
+          if (!(error instanceof CarillonError) || error.code === "past-tail") world.loop.fail(error);
+        })
+      );
+      await world.loop.sleep(1_000);
+      stop.abort();
+      this.#tailed.push({ who, log, from, values });
+      from += values.length;
+    }
+  }
+
   /** Some logs that one append can reach. */
   #several(client: Client): string[] {
     const chosen = client.prng.sample(this.#names, client.prng.between(2, 3));
-    const reachable =
+    const reachable = this.#kit.world.plan.logMoves !== undefined ||
       spanningGroup(this.#kit.world.plan.topology, [...new Set(chosen.map(({ id }) => id))]) !== null;
     return (reachable ? chosen : chosen.filter(({ id }) => id === chosen[0]!.id)).map(({ name }) => name);
   }
@@ -306,7 +344,7 @@ export class Logs implements Users {
         );
       });
     }
-    for (const read of this.#reads) {
+    for (const read of [...this.#reads, ...this.#tailed]) {
       if (read.log !== log) continue;
       read.values.forEach((value, behind) => {
         const offset = read.from + behind;

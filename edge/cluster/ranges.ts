@@ -1,0 +1,18 @@
+/** Compares key ranges whose bounds are text. */
+import type { KeyRange } from "../../core/topology.ts";
+import { textBinary } from "../../services/memory/text.ts";
+
+/** Keys are ordered by their bytes. */
+export function isBefore(a: string, b: string, orEqual = false): boolean {
+  const [one, other] = [textBinary(a), textBinary(b)];
+  return one < other || orEqual && one === other;
+}
+
+export function contains(outer: KeyRange, inner: KeyRange): boolean {
+  return isBefore(outer.from, inner.from, true) &&
+    (outer.to === null || inner.to !== null && isBefore(inner.to, outer.to, true));
+}
+
+export function overlap(a: KeyRange, b: KeyRange): boolean {
+  return (a.to === null || isBefore(b.from, a.to)) && (b.to === null || isBefore(a.from, b.to));
+}

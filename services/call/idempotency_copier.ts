@@ -1,0 +1,85 @@
+/**
+ * Copies the idempotency keys of a move's source group to its target, so that a request retried after the
+ * move is not applied twice.
+ */
+import { CarillonError } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
+import { type Position, start } from "../../core/position.ts";
+import { type KeyedRecord, keyedRecordBytes, writeKeyedRecord } from "../machines/idempotency/record.ts";
+import { Writer } from "../memory/bytes.ts";
+import type { Context } from "./context.ts";
+import { order } from "./order.ts";
+import type { Step } from "./order_at.ts";
+import { peerCall } from "./peers/operations.ts";
+
+/** The size of one command. */
+const pageBytes = 128 << 10;
+
+/** Appends the records that the target lacks to the step, and orders it. Returns the kind of its result, if any. */
+const rememberCall = peerCall(
+  "move-idempotency",
+  async (context, { step, records }: { step: Step; records: readonly KeyedRecord[] }, options) => {
+    const { replica, machine } = context.replicas.kv(step.group);
+    const own = replica.idempotency.ofHome;
+    const missing = records.filter((record) =>
+      !machine.adopted.has(record) && own.outcomeAt(record.position, replica.applied) !== record.outcome
+    );
+    if (missing.length === 0) return null;
+    const size = missing.reduce((sum, record) => sum + keyedRecordBytes(record), step.bytes.byteLength);
+    const writer = new Writer(size).bytes(step.bytes);
+    for (const record of missing) writeKeyedRecord(writer, record);
+    return (await order(context, { ...step, bytes: writer.out, what: () => step.what, options })).result.kind;
+  },
+);
+
+export class IdempotencyCopier {
+  readonly #context: Context;
+  readonly #source: GroupId;
+  readonly #step: Step;
+  /** The idempotency keys of commands before this position have been copied. */
+  #next: Position = start;
+
+  /** `step`: the target's `remember` command without records. */
+  constructor(context: Context, source: GroupId, step: Step) {
+    this.#context = context;
+    this.#source = source;
+    this.#step = step;
+  }
+
+  /**
+   * Copies those added since the last call. The source cannot tell which belong to the moving data, so all
+   * are copied. Throws `in-progress` if the target no longer accepts them from this attempt.
+   */
+  async copy(): Promise<void> {
+    const from = this.#next;
+    const { parking, applied } = this.#context.replicas.kv(this.#source).replica;
+    this.#next = parking.executedUpTo(applied);
+    let page: KeyedRecord[] = [];
+    let bytes = 0;
+    for (const record of this.#records(from)) {
+      page.push(record);
+      bytes += keyedRecordBytes(record);
+      if (bytes < pageBytes) continue;
+      await this.#send(page);
+      [page, bytes] = [[], 0];
+    }
+    if (page.length > 0) await this.#send(page);
+  }
+
+  *#records(from: Position): Generator<KeyedRecord> {
+    const { replica, machine } = this.#context.replicas.kv(this.#source);
+    // Idempotency keys adopted in an earlier move are passed on too.
+    if (from === start) yield* machine.adopted;
+    yield* replica.idempotency.from(from);
+  }
+
+  async #send(records: readonly KeyedRecord[]): Promise<void> {
+    const step = this.#step;
+    const calling = { what: () => step.what, effect: "repeatable" } as const;
+    const kind = await this.#context.peers.call(rememberCall, [step.group], { step, records }, calling);
+    if (kind === null || kind === "moving" || kind === "applied") return;
+    throw new CarillonError("in-progress", `Cannot ${step.what}: another node has taken over the move`, {
+      retryable: true,
+    });
+  }
+}

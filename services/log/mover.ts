@@ -1,0 +1,256 @@
+/**
+ * Drives the move of a batch of logs from a replica of their group; see machines/log/moves.ts for the steps. It copies
+ * the records while clients use the logs, and blocks them only for the last records and the state of the queues. A
+ * restarted move continues where the copy ends.
+ */
+import { CarillonError } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
+import { type Position, start } from "../../core/position.ts";
+import type { Context } from "../call/context.ts";
+import { IdempotencyCopier } from "../call/idempotency_copier.ts";
+import { orderAt } from "../call/order_at.ts";
+import { passed } from "../call/ready.ts";
+import { logMoveService } from "../machines/command.ts";
+import type { Reply } from "../machines/machine.ts";
+import { encodeRehome } from "../machines/log/catalog.ts";
+import * as command from "../machines/log/move_command.ts";
+import type { LogMoveResult } from "../machines/log/moves.ts";
+import type { Extent } from "../machines/log/outcome.ts";
+import { tombstoneOffset } from "../machines/log/tombstone.ts";
+import { orderInCatalog } from "./catalog_calls.ts";
+import { type LogSelection, selectedLogs } from "./selection.ts";
+
+/** Bounds the size of a step, and the work while clients wait. */
+export const logsPerBatch = 100;
+const commandBytes = 1 << 20;
+const recordsPerItem = 1_000;
+const bytesPerItem = 256 << 10;
+/** The logs are handed over once catching up takes at most this many commands. */
+const lastCommands = 2;
+const earlyMs = 5;
+const what = "move logs";
+
+export interface LogMoveTask extends Pick<command.Step, "number" | "settled" | "epoch"> {
+  readonly source: GroupId;
+  readonly target: GroupId;
+  readonly selection: LogSelection;
+  /** Records that the move can no longer be cancelled. False if it has been cancelled, or completed. */
+  readonly commit: () => Promise<boolean>;
+}
+
+/** What the reconciler calls. Every method may fail or race with other nodes, and can be repeated. */
+export class LogMover {
+  readonly #context: Context;
+
+  constructor(context: Context) {
+    this.#context = context;
+  }
+
+  /**
+   * Resolves to `moved` when the catalog lists the logs in the target, and to `over` if the source has no such batch to
+   * move.
+   */
+  async move(task: LogMoveTask, signal: AbortSignal): Promise<"moved" | "over" | "cancelled"> {
+    const context = this.#context;
+    const listed = await selectedLogs(context, task.selection, { group: task.source, limit: logsPerBatch });
+    const wanted = listed.map(({ name, moved }) => ({ name, moves: moved?.count ?? 0 }));
+    const { result } = await step(context, task, "source", command.opSelect, { logs: wanted });
+    if (result.kind !== "batch") return "over";
+    const { logs } = result;
+    const copier = new Copier(context, task, logs, signal);
+    let after = start;
+    if (await copier.open() && await copier.copyWhileInUse()) {
+      const { kind } = (await step(context, task, "source", command.opHandOver, { logs })).result;
+      if (kind === "over") return "over";
+      // From here on, clients wait.
+      after = context.replicas.kv(task.source).replica.applied;
+      await copier.copyRest();
+    }
+    // After `own` the target accepts writes, so a cancel must be ruled out before it is even proposed.
+    if (!await task.commit()) return "cancelled";
+    const { position } = await step(context, task, "target", command.opOwn, { logs, after });
+    await orderInCatalog(context, {
+      bytes: encodeRehome(task.target, logs),
+      what: () => what,
+      options: undefined,
+    });
+    // A backup at a position before `own` takes the logs from the source, so `clear` must get a later one.
+    await passed(context, context.replicas.kv(task.source).replica, position, undefined, () => what);
+    return "moved";
+  }
+
+  /** Deletes the source's copies of logs that have moved. */
+  async clear(task: LogMoveTask): Promise<void> {
+    const { result } = await step(this.#context, task, "source", command.opSelect);
+    if (result.kind === "batch") await step(this.#context, task, "source", command.opClear, result);
+  }
+
+  /** Ends a cancelled move in its source, which serves the logs again if it had handed them over. */
+  async reclaim(task: LogMoveTask): Promise<void> {
+    const { result } = await step(this.#context, task, "source", command.opCancel);
+    if (result.kind !== "batch" || result.logs.length === 0) return;
+    await step(this.#context, task, "source", command.opReclaim, result);
+  }
+
+  /** Deletes the target's copies of a cancelled move. */
+  async discard(task: LogMoveTask): Promise<void> {
+    await step(this.#context, task, "target", command.opDiscard);
+  }
+
+  /** The names and groups of logs, from the catalog alone. */
+  list(...args: Tail<Parameters<typeof selectedLogs>>): ReturnType<typeof selectedLogs> {
+    return selectedLogs(this.#context, ...args);
+  }
+}
+
+type Tail<T> = T extends [unknown, ...infer Rest] ? Rest : never;
+
+/** Copies the state of a batch from this node's replica of the source. */
+class Copier {
+  readonly #context: Context;
+  readonly #task: LogMoveTask;
+  readonly #logs: readonly command.MovingLog[];
+  readonly #signal: AbortSignal;
+  readonly #idempotency: IdempotencyCopier;
+  /** What the target has of each log. Null once the move is over there. */
+  #copied: readonly Extent[] | null = null;
+  #items: Uint8Array[] = [];
+  #bytes = 0;
+  #commands = 0;
+
+  constructor(context: Context, task: LogMoveTask, logs: readonly command.MovingLog[], signal: AbortSignal) {
+    this.#context = context;
+    this.#task = task;
+    this.#logs = logs;
+    this.#signal = signal;
+    const bytes = command.encodeStep(command.opRemember, {
+      ...task,
+      other: task.source,
+      after: start,
+      logs: [],
+    });
+    const remember = { group: task.target, service: logMoveService, bytes, what };
+    this.#idempotency = new IdempotencyCopier(context, task.source, remember);
+  }
+
+  /** This and the next method return false if the move is over in the target. */
+  async open(): Promise<boolean> {
+    await this.#send(command.opOpen, { logs: this.#logs });
+    return this.#copied !== null;
+  }
+
+  async copyWhileInUse(): Promise<boolean> {
+    await this.#idempotency.copy();
+    do {
+      this.#commands = 0;
+      await this.#addRecords();
+      await this.#flush();
+    } while (this.#commands > lastCommands && this.#copied !== null);
+    if (this.#copied !== null) await this.#idempotency.copy();
+    return this.#copied !== null;
+  }
+
+  /** Call this once the logs have been handed over. */
+  async copyRest(): Promise<void> {
+    await Promise.all([this.#idempotency.copy(), this.#copyState()]);
+  }
+
+  async #copyState(): Promise<void> {
+    const { replicas } = this.#context;
+    const { source } = this.#task;
+    await this.#addRecords();
+    for (const { name } of this.#logs) {
+      const retention = replicas.retentions.get(source)!.machine.all.get(name);
+      if (retention !== undefined) await this.#add(command.retentionItem(name, retention));
+      for (const piece of replicas.queue(source).machine.pieces(name)) {
+        await this.#add(command.queueItem(name, piece));
+      }
+    }
+    await this.#flush();
+    const { machine } = replicas.log(source);
+    const isComplete = this.#copied?.every(({ first, next }, index) => {
+      const original = machine.extent(this.#logs[index]!.name);
+      return first === original.first && next === original.next;
+    });
+    if (isComplete === false) throw overtaken();
+  }
+
+  /** Adds what the target lacks of each log, up to its tail at that time. */
+  async #addRecords(): Promise<void> {
+    const { machine } = this.#context.replicas.log(this.#task.source);
+    for (const [index, { name }] of this.#logs.entries()) {
+      const end = machine.extent(name).next;
+      for (let copy = this.#copied?.[index]; copy !== undefined && copy.first !== tombstoneOffset;) {
+        if (machine.isDeleted(name)) {
+          await this.#add(command.deletedItem(name));
+          break;
+        }
+        const { first, next } = machine.extent(name);
+        const from = Math.max(first, copy.next);
+        const isWanted = from < Math.min(end, next);
+        if (!isWanted && copy.first >= first) break;
+        const records = isWanted ? await machine.read(name, from, recordsPerItem, bytesPerItem) : [];
+        await this.#add(command.recordsItem(name, first, records));
+        copy = this.#copied === null ? undefined : { first, next: from + records.length };
+      }
+    }
+  }
+
+  async #add(item: Uint8Array): Promise<void> {
+    if (this.#bytes + item.byteLength > commandBytes) await this.#flush();
+    this.#items.push(item);
+    this.#bytes += item.byteLength;
+  }
+
+  async #flush(): Promise<void> {
+    const items = this.#items;
+    [this.#items, this.#bytes] = [[], 0];
+    if (items.length === 0 || this.#copied === null) return;
+    this.#commands++;
+    const after = this.#context.replicas.kv(this.#task.source).replica.applied;
+    await this.#send(command.opCopy, { after, items });
+  }
+
+  async #send(op: number, fields: Fields): Promise<void> {
+    if (this.#signal.aborted) {
+      const why = "the move is cancelled, or this node is closing";
+      throw new CarillonError("cancelled", `Cannot move logs any further: ${why}`);
+    }
+    const { result } = await step(this.#context, this.#task, "target", op, fields);
+    this.#copied = result.kind === "copies" ? result.extents : null;
+  }
+}
+
+interface Fields {
+  readonly logs?: readonly command.MovingLog[];
+  readonly after?: Position;
+  readonly items?: readonly Uint8Array[];
+}
+
+async function step(
+  context: Context,
+  task: LogMoveTask,
+  side: "source" | "target",
+  op: number,
+  { logs = [], after = start, items }: Fields = {},
+): Promise<Reply<LogMoveResult>> {
+  const other = side === "source" ? task.target : task.source;
+  for (;;) {
+    const bytes = command.encodeStep(op, { ...task, other, after, logs }, items);
+    const reply = await orderAt<LogMoveResult>(context, {
+      group: task[side],
+      service: logMoveService,
+      bytes,
+      what,
+    }, true);
+    if (reply.result.kind === "conflict") throw overtaken();
+    if (reply.result.kind !== "early") return reply;
+    await new Promise<void>((resolve) => context.after(earlyMs, resolve));
+  }
+}
+
+function overtaken(): CarillonError {
+  return new CarillonError("in-progress", `Cannot ${what} yet: another move or node is working on them`, {
+    retryable: true,
+  });
+}
