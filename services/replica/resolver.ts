@@ -462,8 +462,9 @@ export class Resolver {
     return this.#early.get(name)!;
   }
 
-  /** Names the cause of the wait, so that the asking node does not blame this group. */
-  #waiting(replica: Replica, command: CommandId, known: Causes): VoteStatus {
+  /** Names the cause of the wait, which is this group only if it cannot log decisions. */
+  #waiting(replica: Replica, command: CommandId, known: Causes, isLeaderless: boolean): VoteStatus {
+    if (isLeaderless) return { kind: "waiting", blockedBy: [replica.home] };
     const causes = [...replica.parking.find(nameOf(command))!.waitsFor].flatMap((earlier) =>
       known.set(earlier, this.#missingFor(replica, earlier, known)).get(earlier)!
     );
@@ -477,7 +478,7 @@ export class Resolver {
     const statuses = commands.flatMap((command) => {
       const own = this.#localStatus(group, command, asker);
       const replica = this.#healthy(group, command.service);
-      const status = own.kind === "waiting" ? this.#waiting(replica!, command, known) : own;
+      const status = own.kind === "waiting" ? this.#waiting(replica!, command, known, isLeaderless) : own;
       if (status.kind === "unknown" && replica !== undefined && !isLeaderless) this.#await(replica, command);
       return status.kind === "unknown"
         ? []

@@ -9,8 +9,8 @@ test.each([8743, 452836478, 4667, 5098, 9297])(
   },
 );
 
-test.each([1048, 10188])(
-  "a group that waits for a lost one is not reported as lost (seed %i)",
+test.each([1048, 10188, 10651, 11250])(
+  "a blocked request fails promptly and names the lost group (seed %i)",
   async (seed) => {
     const { failure, counts } = await runSeed(seed, true);
     expect([failure, counts["relayed"]! > 0]).toEqual([null, true]);

@@ -1,5 +1,5 @@
 /** Checks that no group's log holds a part of another group. All other state of a replica is derived from its log. */
-import { catalogService } from "../../services/machines/command.ts";
+import { multiGroupBatch } from "../../core/multi_group.ts";
 import { binaryString } from "../../services/memory/bytes.ts";
 import { demand } from "../sim/oracle/violation.ts";
 import type { Regions } from "./order.ts";
@@ -7,10 +7,7 @@ import { logOf, registersOf } from "./users.ts";
 
 export function checkResidency({ logs }: Regions, groups: readonly number[]): void {
   for (const group of groups) {
-    // The catalog, which all nodes have, names every log.
-    const batches = logs.get(group)!.entries.flatMap(({ batches }) => batches).filter((
-      { bytes, isMultiGroup },
-    ) => isMultiGroup || bytes[4] !== catalogService);
+    const batches = logs.get(group)!.entries.flatMap((entry) => multiGroupBatch(entry) ?? []);
     const text = batches.map(({ bytes }) => binaryString(bytes)).join("");
     for (const other of groups.filter((other) => other !== group)) {
       const found = tracesOf(other).find((trace) => text.includes(trace));
