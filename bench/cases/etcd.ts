@@ -18,6 +18,7 @@ const options = parseFlags("etcd", {
   dir: flag.directory,
 });
 const { clients, keys } = options;
+const warmUpSeconds = 4;
 if (!etcdInstalled()) usageError("this case needs etcd (Debian: etcd-server)");
 
 const workOf = (operation: "put" | "get"): Work => ({
@@ -27,8 +28,8 @@ const workOf = (operation: "put" | "get"): Work => ({
   valueBytes: options.bytes,
 });
 
-async function sample(system: System, operation: "put" | "get"): Promise<Sample> {
-  const times = { warmUpMs: 750, measureMs: options.seconds * 1_000 };
+async function sample(system: System, operation: "put" | "get", seconds = options.seconds): Promise<Sample> {
+  const times = { warmUpMs: 300, measureMs: seconds * 1_000 };
   return await measure(system, { work: workOf(operation), clients, connections: 6, keys, ...times });
 }
 
@@ -40,6 +41,8 @@ try {
   systems.push(await startCarillon(options.dir, "sync", "auto", 3, { etcd: true }));
   for (const system of systems) await fill(system, workOf("put"), keys, 96);
   for (const [operation, label] of [["put", "puts"], ["get", "linearizable reads"]] as const) {
+    // The compiler needs some seconds on three nodes that share the cores.
+    for (const system of systems) await sample(system, operation, warmUpSeconds);
     const samples = systems.map((): Sample[] => []);
     for (let round = 0; round < options.rounds; round++) {
       progress(`${label}, round ${round + 1}`);

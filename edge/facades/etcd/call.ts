@@ -25,6 +25,8 @@ export interface FacadeOptions {
 
 /** Enough for the largest Txn, and for the keys of a lease that are deleted atomically. */
 const stepsMax = 16_384;
+const timeoutStepMs = 250;
+const scope = { kind: "keys", range: etcdKeys } as const;
 
 export class Facade {
   readonly options: FacadeOptions;
@@ -114,12 +116,18 @@ export class Call {
   /** For the next step of the call. Throws `timeout` once its time is up, which also ends retries. */
   options(): CallOptions {
     const timeoutMs = Math.ceil(this.#deadline - performance.now());
-    if (timeoutMs > 0) return { timeoutMs };
+    // The services keep a timer for each distinct timeout.
+    if (timeoutMs > 0) return { timeoutMs: Math.ceil(timeoutMs / timeoutStepMs) * timeoutStepMs };
     throw new CarillonError("timeout", "Cannot finish this call in time", { retryable: true });
   }
 
   txn(): ServiceTxn {
     return this.service.txn(stepsMax);
+  }
+
+  /** Routes the whole call once. Each step is still authorized. */
+  pin(kind: "read" | "write"): void {
+    this.session.route({ needs: [], scope, kind });
   }
 
   /** Checks rights ahead of the steps that need them. Throws `forbidden`. */

@@ -10,7 +10,7 @@
  *   etcd/leases/expired            empty; rewritten by each expiry
  */
 import { formatPosition } from "../../../core/position.ts";
-import type { Entry, Version } from "../../../services/api.ts";
+import type { Entry, Key, Version } from "../../../services/api.ts";
 import { type KeyRange, prefixEnd } from "../../../services/machines/keys.ts";
 import { binaryBytes, binaryString } from "../../../services/memory/bytes.ts";
 import type { KeyValue } from "./messages.ts";
@@ -47,6 +47,11 @@ export function ttlOf(granted: Entry | null): number {
 
 export function storedKey(key: Uint8Array): string {
   return keysPrefix + binaryString(key);
+}
+
+/** For a call to the services. ASCII needs no conversion. */
+export function asKey(binary: string): Key {
+  return /[\x80-\xff]/.test(binary) ? binaryBytes(binary) : binary;
 }
 
 export interface Span {
@@ -100,11 +105,11 @@ export function contentOf(
 }
 
 /** An entry that was written through Carillon's own API looks like a new key. */
-export function keyValueOf(entry: Entry): KeyValue {
+export function keyValueOf(entry: Entry, key = entry.keyBytes.subarray(keysPrefix.length)): KeyValue {
   const [, version = "1", create, lease] = typePattern.exec(entry.type) ?? [];
   const revision = revisionOf(entry.version);
   return {
-    key: entry.keyBytes.subarray(keysPrefix.length),
+    key,
     create_revision: create === undefined ? revision : Number(create),
     mod_revision: revision,
     version: Number(version),

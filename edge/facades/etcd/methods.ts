@@ -5,8 +5,9 @@ import type { Call, Duplex } from "./call.ts";
 import { codes, etcdError, hasCode, RpcError } from "./errors.ts";
 import { grant, keepAlive, listLeases, revoke, timeToLive } from "./leases.ts";
 import * as m from "./messages.ts";
+import { deleteRange, put, range } from "./single.ts";
 import { local, Snapshot } from "./snapshot.ts";
-import { compact, single, transact } from "./txn.ts";
+import { compact, transact } from "./txn.ts";
 import { WatchStream } from "./watch.ts";
 
 /** Kubernetes sends progress requests only to this version or a later one. */
@@ -60,12 +61,9 @@ function streaming<Request, Response>(
 
 // deno-fmt-ignore
 export const methods: readonly Method[] = [
-  unary(["KV/Range", "kv/range"], "read", [m.RangeRequest, m.RangeResponse],
-    async (call, request_range) => (await single(call, { request_range })).response_range!),
-  unary(["KV/Put", "kv/put"], "write", [m.PutRequest, m.PutResponse],
-    async (call, request_put) => (await single(call, { request_put })).response_put!),
-  unary(["KV/DeleteRange", "kv/deleterange"], "write", [m.DeleteRequest, m.DeleteResponse],
-    async (call, request_delete_range) => (await single(call, { request_delete_range })).response_delete_range!),
+  unary(["KV/Range", "kv/range"], "read", [m.RangeRequest, m.RangeResponse], range),
+  unary(["KV/Put", "kv/put"], "write", [m.PutRequest, m.PutResponse], put),
+  unary(["KV/DeleteRange", "kv/deleterange"], "write", [m.DeleteRequest, m.DeleteResponse], deleteRange),
   unary(["KV/Txn", "kv/txn"], "write", [m.TxnRequest, m.TxnResponse], transact),
   unary(["KV/Compact", "kv/compaction"], "write", [m.CompactRequest, m.HeaderResponse],
     async (call, { revision }) => ({ header: await compact(call, revision) })),

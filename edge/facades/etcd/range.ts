@@ -56,10 +56,8 @@ export async function range(
   const field = sortFields[request.sort_target]!;
   const keys = storedRange(request);
   const limit = request.limit > 0 ? request.limit : Infinity;
-  const isFiltered = request.min_mod_revision !== 0 || request.max_mod_revision !== 0 ||
-    request.min_create_revision !== 0 || request.max_create_revision !== 0;
   // Without a sort order, etcd applies the limit before it sorts by another field.
-  const wanted = !isFiltered && (order === unsorted || field === "key") ? limit + 1 : Infinity;
+  const wanted = !isFiltered(request) && (order === unsorted || field === "key") ? limit + 1 : Infinity;
   const reverse = field === "key" && order === descending;
   let kvs: KeyValue[] = [];
   let count: number | undefined;
@@ -82,7 +80,7 @@ export async function range(
   }
   count ??= kvs.length;
   if (request.count_only) return { kvs: [], more: false, count };
-  kvs = isFiltered ? kvs.filter((kv) => passes(kv, request)) : kvs.slice(0, wanted);
+  kvs = isFiltered(request) ? kvs.filter((kv) => passes(kv, request)) : kvs.slice(0, wanted);
   if (field !== "key") {
     kvs.sort((a, b) => compareValues(a[field], b[field]) * (order === descending ? -1 : 1));
   }
@@ -97,6 +95,11 @@ export function isWritten(writes: readonly Write[], { key }: KeyValue): boolean 
 
 function withoutValue(kv: KeyValue): KeyValue {
   return { ...kv, value: noBytes };
+}
+
+export function isFiltered(request: RangeRequest): boolean {
+  return request.min_mod_revision !== 0 || request.max_mod_revision !== 0 ||
+    request.min_create_revision !== 0 || request.max_create_revision !== 0;
 }
 
 function passes({ mod_revision: mod, create_revision: create }: KeyValue, request: RangeRequest): boolean {

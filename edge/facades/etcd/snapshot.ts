@@ -1,10 +1,9 @@
 /** Reads at one position, and the revisions that can be read. */
 import { formatPosition } from "../../../core/position.ts";
 import type { Entry, KvReadOptions, Version } from "../../../services/api.ts";
-import { binaryBytes } from "../../../services/memory/bytes.ts";
 import type { Call } from "./call.ts";
 import { etcdError, hasCode } from "./errors.ts";
-import { boundsOf, compactedKey, justBefore, revisionOf, type StoredRange } from "./layout.ts";
+import { asKey, boundsOf, compactedKey, justBefore, revisionOf, type StoredRange } from "./layout.ts";
 import type { Header } from "./messages.ts";
 
 export type Freshness = Pick<KvReadOptions, "consistency" | "after" | "at">;
@@ -33,7 +32,7 @@ export class Snapshot {
   }
 
   async get(key: string, kv = this.#call.kv): Promise<Entry | null> {
-    const { entry, position } = await kv.read(binaryBytes(key), this.#options());
+    const { entry, position } = await kv.read(asKey(key), this.#options());
     this.#freshness = { at: position };
     return entry;
   }

@@ -1,15 +1,15 @@
 /**
- * Txn, and with it Range, Put and DeleteRange. An attempt evaluates the compares on a snapshot, and commits the chosen
+ * Txn and Compact. An attempt evaluates the compares on a snapshot, and commits the chosen
  * writes with a check of everything that they depend on. The snapshot may therefore be stale, and a put costs one
  * round of consensus. Only an outcome without writes needs a linearizable read.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Entry, TxnOutcome, Version } from "../../../services/api.ts";
-import { binaryBytes } from "../../../services/memory/bytes.ts";
 import type { ServiceTxn } from "../../access/service.ts";
 import type { Call } from "./call.ts";
 import { etcdError, hasCode, RpcError } from "./errors.ts";
 import {
+  asKey,
   attachedKey,
   boundsOf,
   compactedKey,
@@ -48,12 +48,8 @@ export function transact(call: Call, request: m.TxnRequest): Promise<m.TxnRespon
     : call.facade.inTurn(written, () => attempts(call, request, local, true));
 }
 
-/** Runs one operation as a transaction. */
-export async function single(call: Call, op: m.RequestOp): Promise<m.ResponseOp> {
-  return (await transact(call, { compare: [], success: [op], failure: [] })).responses[0]!;
-}
-
-async function attempts(
+/** `isTentative`: the first snapshot may be stale. The caller must have its turn for the keys that are written. */
+export async function attempts(
   call: Call,
   request: m.TxnRequest,
   freshness: Freshness,
@@ -147,7 +143,7 @@ class Attempt {
   }
 
   commit(): ReturnType<ServiceTxn["commit"]> {
-    for (const [key, entry] of this.#entries) this.#txn.check(binaryBytes(key), entry);
+    for (const [key, entry] of this.#entries) this.#txn.check(asKey(key), entry);
     return this.#txn.commit(this.#call.options());
   }
 
@@ -201,7 +197,7 @@ class Attempt {
       value: request.ignore_value ? before.value : request.value,
       lease: request.ignore_lease ? before.lease : request.lease,
     };
-    this.#txn.put(binaryBytes(from), contentOf(kv));
+    this.#txn.put(asKey(from), contentOf(kv));
     if (kv.lease !== before.lease) {
       if (before.lease !== 0n) this.#txn.delete(attachedKey(before.lease, key));
       if (kv.lease !== 0n) this.#txn.put(attachedKey(kv.lease, key), noBytes);
@@ -227,7 +223,7 @@ class Attempt {
       };
     }
     for (const { key, lease } of found) {
-      this.#txn.delete(binaryBytes(keys.from));
+      this.#txn.delete(asKey(keys.from));
       if (lease !== 0n) this.#txn.delete(attachedKey(lease, key));
       this.#writes.push(keys);
     }

@@ -205,12 +205,18 @@ needs("etcdctl", Bun.which("etcdctl") !== null)(
 test("after an outage that is longer than their TTL, leases get their full time again", async () => {
   const ttl = 4;
   await using cluster = await startCluster();
+  const coordinator = await cluster.coordinator();
+  const others = cluster.nodes.filter((node) => node !== coordinator);
+  using watcher = new Client(`http://${cluster.endpoints[cluster.nodes.indexOf(coordinator)]}`);
+  const watch = watcher.watch({ hasleader: "true" }).send({ create_request: span("w") });
+  let status = "";
+  void watch.status.then((text) => status = text);
+  await watch.next();
   const outages = {
     "no quorum": async (): Promise<void> => {
-      const coordinator = await cluster.coordinator();
-      const others = cluster.nodes.filter((node) => node !== coordinator);
       for (const node of others) node.signal("SIGSTOP");
       await elapse(ttl * 1_000 + 500, "the outage");
+      await until("a watch that asks for a leader ends", () => status === "14 etcdserver: no leader");
       for (const node of others) node.signal("SIGCONT");
     },
     "all killed": async (): Promise<void> => {
@@ -273,13 +279,6 @@ test(
       await client.call("Lease/LeaseRevoke", { ID: lease });
       expect(await client.list("l/")).toEqual([]);
     }
-
-    // A watch that asks for a leader does not stay silent at a node that has none.
-    using alone = new Client(`http://${cluster.endpoints[0]}`);
-    const orphan = alone.watch({ hasleader: "true" }).send({ create_request: span("f/") });
-    await orphan.next();
-    await cluster.nodes[1]!.kill();
-    expect(await orphan.status).toBe("14 etcdserver: no leader");
   },
   240_000,
 );
