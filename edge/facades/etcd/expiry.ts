@@ -18,7 +18,7 @@ const tickMs = 500;
 export const outageMs = 2_000;
 /** Other nodes leave an expiry to the coordinator for this long. It may have no etcd port. */
 const deputyMs = 1_000;
-const concurrentMax = 64;
+const concurrentMax = 16;
 
 interface Renewal {
   readonly version: Version;

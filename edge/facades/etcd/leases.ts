@@ -33,6 +33,7 @@ export const atomicKeysMax = 5_000;
 export const atomicKeyBytesMax: number = 512 << 10;
 /** A transaction that is forwarded to another node has the limit of the HTTP API. */
 export const forwardedKeysMax = 990;
+const forwardedReadsMax = 32;
 const conflictsMax = 3;
 /** The keep-alives of one stream that are ordered concurrently. */
 const renewalsMax = 64;
@@ -98,7 +99,8 @@ export async function timeToLive(
   const startedAt = Math.max(...timers.map(([, entry]) => entry === null ? 0 : revisionOf(entry.version)));
   const elapsed = Math.max(0, call.facade.options.access.now().wall - startedAt) / 1e6;
   const keys: Uint8Array[] = [];
-  for await (const { key, isAttached } of wantsKeys ? attachments(snapshot, ID) : []) {
+  const noted = wantsKeys ? await notedKeys(snapshot, ID) : [];
+  for await (const { key, isAttached } of attachments(call, snapshot, ID, noted)) {
     if (isAttached) keys.push(binaryBytes(key));
   }
   return { header, ID, TTL: Math.max(0, Math.floor(ttl - elapsed)), grantedTTL: ttl, keys };
@@ -113,19 +115,34 @@ export async function listLeases(call: Call): Promise<Decoded<typeof m.LeasesRes
   return { header: await snapshot.header(), leases };
 }
 
+/** The keys that have the lease, or have had it. */
+async function notedKeys(snapshot: Snapshot, id: bigint, limit = Infinity): Promise<string[]> {
+  const prefix = attachedPrefix(id);
+  const keys: string[] = [];
+  for await (const note of snapshot.list(withPrefix(prefix), { limit })) {
+    keys.push(binaryString(note.keyBytes, prefix.length));
+  }
+  return keys;
+}
+
 async function* attachments(
+  { facade }: Call,
   snapshot: Snapshot,
   id: bigint,
+  keys: readonly string[],
 ): AsyncGenerator<{ readonly key: string; readonly version: Version | null; readonly isAttached: boolean }> {
-  const prefix = attachedPrefix(id);
-  for await (const note of snapshot.list(withPrefix(prefix))) {
-    const key = binaryString(note.keyBytes, prefix.length);
-    const entry = await snapshot.get(keysPrefix + key);
-    yield {
-      key,
-      version: entry?.version ?? null,
-      isAttached: entry !== null && keyValueOf(entry).lease === id,
-    };
+  const width = facade.hasReplica ? 1 : forwardedReadsMax;
+  for (let at = 0; at < keys.length; at += width) {
+    yield* await Promise.all(
+      keys.slice(at, at + width).map(async (key) => {
+        const entry = await snapshot.get(keysPrefix + key);
+        return {
+          key,
+          version: entry?.version ?? null,
+          isAttached: entry !== null && keyValueOf(entry).lease === id,
+        };
+      }),
+    );
   }
 }
 
@@ -170,20 +187,15 @@ async function revokeInSteps(
       // A full disk refuses keep-alives, but not deletions. This put makes it refuse expiry too.
       txn.put(expiredKey, noBytes);
     }
-    const batch = [];
-    let [bytes, end] = [0, notes.to];
-    for await (const attachment of attachments(snapshot, id)) {
-      if (batch.length === keysMax || (bytes += attachment.key.length) > atomicKeyBytesMax) {
-        end = notes.from + attachment.key;
-        break;
-      }
-      batch.push(attachment);
-    }
+    const batch = await notedKeys(snapshot, id, keysMax + 1);
+    let bytes = 0;
+    const excess = batch.findIndex((key, at) => at === keysMax || (bytes += key.length) > atomicKeyBytesMax);
+    const end = excess === -1 ? notes.to : notes.from + batch.splice(excess)[0];
     const endsFirst = isLive && (end !== notes.to || conflicts >= conflictsMax);
     const isLast = !endsFirst && end === notes.to;
     if (endsFirst) txn.put(grantedKey, { json: { ttl: 0 } });
     else {
-      for (const { key, version, isAttached } of batch) {
+      for await (const { key, version, isAttached } of attachments(call, snapshot, id, batch)) {
         txn.check(binaryBytes(keysPrefix + key), version);
         if (isAttached) txn.delete(binaryBytes(keysPrefix + key));
       }

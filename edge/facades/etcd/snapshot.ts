@@ -11,7 +11,7 @@ export type Freshness = Pick<KvReadOptions, "consistency" | "after" | "at">;
 export const linearizable: Freshness = {};
 export const local: Freshness = { consistency: "local" };
 
-/** The first read chooses the position, so reads must not overlap. A later one may throw `compacted`. */
+/** The first read chooses the position, so no other may overlap it. A later one may throw `compacted`. */
 export class Snapshot {
   readonly #call: Call;
   #freshness: Freshness;

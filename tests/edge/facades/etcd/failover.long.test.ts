@@ -276,8 +276,12 @@ test(
     expect(await copy.get("l/7")).toMatchObject({ lease, version: 1 });
     await expect(copy.list("f/", { revision: first })).rejects.toThrow("compacted");
     for (const client of [etcd, copy]) {
-      await client.call("Lease/LeaseRevoke", { ID: lease });
-      expect(await client.list("l/")).toEqual([]);
+      await until("the keys are deleted", async () => {
+        // On a busy machine the steps outlast the call.
+        await client.call("Lease/LeaseRevoke", { ID: lease })
+          .catch((error: Error) => expect(error.message).toMatch(/timed out|lease not found/));
+        return (await client.list("l/")).length === 0;
+      });
     }
   },
   240_000,

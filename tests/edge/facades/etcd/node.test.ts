@@ -109,7 +109,10 @@ test("all keys may move to another group, but not some of them", async () => {
 type Stored = readonly (readonly [key: string, type: string, value: string])[];
 
 async function storedIn({ kv }: Carillon): Promise<Stored> {
-  return (await kv.scan()).entries.map((entry) => [entry.key, entry.type, entry.text()]);
+  // Whether the leases have been extended depends on timing.
+  return (await kv.scan()).entries.filter(({ key }) => key !== "etcd/leases/extended").map((
+    entry,
+  ) => [entry.key, entry.type, entry.text()]);
 }
 
 test("the stored layout of version 1 is read and written, so a restored backup keeps its leases", async () => {
@@ -135,7 +138,7 @@ test("the stored layout of version 1 is read and written, so a restored backup k
   });
   await etcd.put("leased", "b", { lease: -2n });
   await etcd.put("new", "a");
-  expect((await storedIn(node)).filter(([key]) => key !== "etcd/leases/extended")).toEqual([...fixture]);
+  expect(await storedIn(node)).toEqual([...fixture]);
 });
 
 test("an import copies keys and leases, refuses existing data, and notices a difference", async () => {
