@@ -159,7 +159,7 @@ export function loadConfig(sources: ConfigSources): Config {
     tokenFiles: values.secretFiles("listen.token"),
     ...(file.tokens === undefined ? {} : { credentials: readTokens(file.tokens) }),
     keyFile: keyFileOf(values),
-    joinFile: inData(values, "node.join", "join.token"),
+    joinFile: joinFileOf(values),
     keys,
     links: {
       driver: values.text("link.driver") as LinkSettings["driver"],
@@ -266,6 +266,7 @@ export interface OwnSettings {
   readonly name: string;
   readonly data: string;
   readonly keyFile: string;
+  readonly joinFile: string;
   /** The node's entry in `[[nodes]]`: from the file, or else derived from the other settings. */
   readonly node: NodeInput;
   /** Its public keys as the file lists them. */
@@ -283,6 +284,7 @@ export function loadOwn(sources: ConfigSources): OwnSettings {
     name,
     data: values.text("node.data"),
     keyFile: keyFileOf(values),
+    joinFile: joinFileOf(values),
     node: nodes.find((node) => node.name === name) ?? {
       name,
       ...(region === "local" ? {} : { region }),
@@ -345,6 +347,10 @@ function asSeen({ host, port }: Address, name: string): Address {
 
 function keyFileOf(values: Values): string {
   return inData(values, "node.key", "node.key");
+}
+
+function joinFileOf(values: Values): string {
+  return inData(values, "node.join", "join.token");
 }
 
 /** A file in the data directory, unless its setting names another path. */

@@ -38,6 +38,10 @@ export function formatInvitation(document: ClusterDocument, self: string, token:
   return prefix + toBase64Url(new TextEncoder().encode(JSON.stringify({ self, token, document: seed })));
 }
 
+export function isInvitation(text: string): boolean {
+  return text.trimStart().startsWith(prefix);
+}
+
 /** Throws CarillonError `config`. The message does not contain the text, which is a secret. */
 export function parseInvitation(text: string): Invitation {
   const word = text.trim();

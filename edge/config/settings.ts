@@ -39,7 +39,7 @@ export const settings: readonly Setting[] = [
     kind: "path",
     fallback: null,
     help:
-      "file with this node's join token, needed until its key is listed (default: join.token in node.data)",
+      "file with this node's join token or invitation, needed until its key is listed (default: join.token in node.data)",
   },
   {
     key: "node.cacheMb",

@@ -1,10 +1,12 @@
 /** Loads a node's configuration for a command: from the file it names, its flags and the environment. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { ClusterNode } from "../../cluster/document.ts";
-import type { Invitation } from "../../cluster/invitation.ts";
+import { type Invitation, isInvitation, parseInvitation } from "../../cluster/invitation.ts";
+import { isInvited } from "../../cluster/refusals.ts";
 import { readSaved, type Saved } from "../../cluster/config_file.ts";
 import { type Config, type ConfigSources, loadConfig, loadOwn } from "../../config.ts";
 import { settings } from "../../config/settings.ts";
+import { readJoinFile } from "../../link/join/token_file.ts";
 import { removed } from "../../node/resolve.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { hostName, isDirectory, readTextIfThere, readTextNow } from "../../runtime/system.ts";
@@ -28,11 +30,24 @@ export async function configOf(
 /** Returns this node's entry in the stored configuration or in its invitation. No file needs to list such a node. */
 export async function ownIn(
   call: Call,
-  invitation: Invitation | null = null,
+  given: Invitation | null = null,
 ): Promise<ClusterNode | undefined> {
+  const invitation = given ?? await invitationIn(call);
   const saved = await savedIn(loadOwn(await sourcesOf(call)).data);
   const { nodes } = (saved ?? invitation)?.document ?? { nodes: [] };
   return nodes.find(({ id, name }) => saved === null ? name === invitation?.self : id === saved.self);
+}
+
+/** Returns the invitation in the node's join file, until the node has joined. Throws CarillonError `config`. */
+export async function invitationIn(call: Call): Promise<Invitation | null> {
+  const { data, joinFile } = loadOwn(await sourcesOf(call));
+  // A leftover file must not stop a node. One that needs its join token reports why it cannot read it.
+  if (!isInvitation(await readTextIfThere(joinFile).catch(() => null) ?? "")) return null;
+  const saved = await savedIn(data);
+  if (saved !== null && !saved.document.nodes.some((node) => node.id === saved.self && isInvited(node))) {
+    return null;
+  }
+  return parseInvitation(await readJoinFile(joinFile));
 }
 
 /** Throws if the data directory records that the node was removed, regardless of the configuration file. */

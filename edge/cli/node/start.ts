@@ -14,7 +14,7 @@ import type { Call } from "../command.ts";
 import { ignoreLostOutput, nodeHooks, serveUntilStopped } from "./serve.ts";
 import { followConfig } from "./reload.ts";
 import { afterRemoval } from "./removed.ts";
-import { checkNotRemoved, configOf, ownIn } from "./settings.ts";
+import { checkNotRemoved, configOf, invitationIn, ownIn } from "./settings.ts";
 
 export async function start(call: Call): Promise<number> {
   keepFreedMemory();
@@ -31,7 +31,7 @@ export async function start(call: Call): Promise<number> {
 async function run(call: Call): Promise<number> {
   const { output } = call;
   const invited = call.text("join") ?? (call.environment[invitationVariable] || undefined);
-  const invitation = invited === undefined ? null : parseInvitation(invited);
+  const invitation = invited === undefined ? await invitationIn(call) : parseInvitation(invited);
   const own = await ownIn(call, invitation);
   if (own === undefined) await checkNotRemoved(call);
   const { config, file } = await configOf(call, own);

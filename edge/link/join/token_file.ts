@@ -12,6 +12,11 @@ import type { JoinListing } from "../keys/joins.ts";
 
 /** Throws CarillonError `config`. */
 export async function readTokenFile(path: string, cryptography: Cryptography): Promise<KeyPair> {
+  return parseToken(await readJoinFile(path), path, cryptography);
+}
+
+/** Returns its text, which may also be an invitation. Throws CarillonError `config`. */
+export async function readJoinFile(path: string): Promise<string> {
   const found = await readPrivateText(path).catch((error: unknown) =>
     refuse(path, `it cannot be read (${describeSystemError(error)})`, error)
   );
@@ -27,7 +32,7 @@ export async function readTokenFile(path: string, cryptography: Cryptography): P
       `other users can read or write it; run "chmod 600 ${path}", and if it may have leaked, create a new one with "carillon init --token"`,
     );
   }
-  return parseToken(found.text, path, cryptography);
+  return found.text;
 }
 
 /** Throws CarillonError `config` unless the token is the one by which the node is listed. */

@@ -335,6 +335,7 @@ describe("a node's own settings", () => {
       name: "Box1",
       data: "./data",
       keyFile: "./data/node.key",
+      joinFile: "./data/join.token",
       node: { name: "Box1", link: "Box1:4101" },
       listed: [],
     });
@@ -349,6 +350,7 @@ describe("a node's own settings", () => {
       name: "c",
       data: "/d/",
       keyFile: "/d/node.key",
+      joinFile: "/d/join.token",
       node: { name: "c", region: "sin", link: "10.0.0.1:7", http: "http://c:80" },
       listed: [],
     });
