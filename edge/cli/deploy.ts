@@ -5,15 +5,25 @@
 import { checkSafety } from "../config.ts";
 import { isDirectory, joinPath, readTextIfThere } from "../runtime/system.ts";
 import { type Call, exits } from "./command.ts";
+import { type Addition, additionOf, addScripts, withAdded } from "./deploy/added.ts";
 import { certificatesOf } from "./deploy/certificates.ts";
+import { cliScript } from "./deploy/cli_script.ts";
 import { type Cluster, clusterOf, loadAsNode } from "./deploy/cluster.ts";
 import { compose } from "./deploy/compose.ts";
 import { configText } from "./deploy/config_text.ts";
 import { docker } from "./deploy/docker.ts";
-import { bring, commandHere, ownProgram } from "./deploy/executable.ts";
-import { configFile, secretsDirectory } from "./deploy/files.ts";
+import { bring, bringTo, commandHere, ownProgram, type Program } from "./deploy/executable.ts";
+import {
+  addedFile,
+  addScriptOf,
+  cliFile,
+  configFile,
+  secretPaths,
+  secretsDirectory,
+} from "./deploy/files.ts";
 import { fly } from "./deploy/fly.ts";
 import { kubernetes } from "./deploy/kubernetes.ts";
+import { layoutNotes, regroupingNotes } from "./deploy/layout_notes.ts";
 import type { Plan, Platform } from "./deploy/platform.ts";
 import { prometheusFile } from "./deploy/prometheus.ts";
 import { nodeKeysOf, writeSecrets } from "./deploy/secrets.ts";
@@ -22,6 +32,9 @@ import { plainHttpNotes } from "./deploy/tls.ts";
 import { tokensOf } from "./deploy/tokens.ts";
 import { compareFiles, writeFiles } from "./deploy/write.ts";
 import { word } from "./failure.ts";
+
+/** Contents by name. */
+type Files = Readonly<Record<string, string>>;
 
 const platforms: Readonly<Record<string, Platform>> = { systemd, docker, compose, kubernetes, fly };
 
@@ -33,12 +46,15 @@ export async function deploy(call: Call): Promise<number> {
   const listed = await clusterOf(call, platform, directory);
   const keys = await nodeKeysOf(listed, directory);
   const tokens = await tokensOf(listed, platform, directory);
-  const cluster = { ...listed, nodes: keys.nodes, credentials: tokens.credentials };
+  const configured = { ...listed, nodes: keys.nodes, credentials: tokens.credentials };
+  const before = await withAdded(configured, directory);
+  const addition = await additionOf(call, platform, before, directory);
+  const cluster = addition?.cluster ?? before;
   const isTls = cluster.tls.files !== null;
   // Later runs find the generated configuration, so they need no flags that describe the cluster.
   const later = commandLine(call, ["out", "image"]);
   const absent = await missing(cluster, directory);
-  if (absent.length > 0 && (call.on("renew") || call.on("tls"))) call.fail(absent[0]!);
+  if (absent.length > 0 && (call.on("renew") || call.on("tls") || addition !== null)) call.fail(absent[0]!);
   const certificates = await certificatesOf(cluster, platform, {
     directory,
     renews: call.on("renew"),
@@ -46,7 +62,7 @@ export async function deploy(call: Call): Promise<number> {
   });
   const config = cluster.isOwn
     ? cluster.file!.text
-    : configText(cluster, { platform: name, token: platform.token });
+    : configText(configured, { platform: name, token: platform.token });
   // Run a node's startup checks before writing anything.
   const loaded = loadAsNode({ path: cluster.file?.path ?? joinPath(directory, configFile), text: config });
   checkSafety(loaded, false);
@@ -58,34 +74,49 @@ export async function deploy(call: Call): Promise<number> {
     isTls,
     shipsCertificates: cluster.tls.certificates !== "elsewhere",
   };
+  const filesOf = (plan: Plan): Files => ({
+    ...platform.files(plan),
+    ...plan.regions.length > 0 && { [cliFile]: cliScript(plan, platform), ...addScripts(plan) },
+    ...tokens.hasMetricsToken && { "prometheus.yml": prometheusFile(plan, platform) },
+    ".gitignore": `# Keys and tokens, and the executable.\n/${secretsDirectory}/\n/carillon\n`,
+  });
+  const earlier = addition === null ? {} : {
+    ...filesOf({ ...plan, nodes: before.nodes, regions: before.regions }),
+    [addedFile]: await readTextIfThere(joinPath(directory, addedFile)) ?? "",
+    // A repeated command restores the script that it prints.
+    [addScriptOf(addition.region)]: "",
+  };
   const files = {
     ...(cluster.isOwn && config === await readTextIfThere(cluster.file!.path)
       ? {}
       : { [configFile]: config }),
-    ...platform.files(plan),
-    ...(tokens.hasMetricsToken ? { "prometheus.yml": prometheusFile(plan, platform) } : {}),
-    ".gitignore": `# Keys and tokens, and the executable.\n/${secretsDirectory}/\n/carillon\n`,
+    // An added region leaves the files that it does not affect as they are, edited or not.
+    ...differing({ ...filesOf(plan), ...addition !== null && { [addedFile]: addition.text } }, earlier),
   };
   if (call.on("print")) return await print(call, files);
 
   const again = commandLine(call, (command.flags ?? []).map(({ name }) => name));
-  const compared = await compareFiles(directory, files, { force: call.on("force"), again });
+  const compared = await compareFiles(directory, files, { force: call.on("force"), again, earlier });
+  const regrouping = await regroupingNotes(cluster, directory, config);
   // Write the secrets first: a configuration is useless without the private keys that it lists.
   const hidden = await writeSecrets(directory, [...keys.files, ...tokens.files, ...certificates.files]);
   const written = [...await writeFiles(directory, compared), ...hidden];
   const notes = [
     ...cluster.notes,
+    ...regrouping,
+    ...layoutNotes(cluster, directory, commandLine(call, ["name", "hosts", "no-tls", "out", "image"])),
+    ...platform.notesOf?.(plan) ?? [],
     ...keys.notes,
     ...tokens.notes,
     ...absent.length > 0 ? absent : certificates.notes,
     ...isTls || call.on("no-tls") ? [] : plainHttpNotes(cluster.nodes, later),
     ...loaded.warnings,
   ];
-  const go = plan.image === null ? bring(program, directory) : [`cd ${word(directory)}`];
-  const commands = [...go, ...platform.steps(plan)];
+  const commands = commandsOf(plan, platform, { program, directory, addition });
+  const urls = platform.urlsOf?.(plan) ?? plan.nodes.map(({ http }) => http);
   if (output.format !== "text") {
     const nodes = cluster.nodes.map(({ keys: _, ...node }) => node);
-    await output.json({ cluster: cluster.name, nodes, directory, files: written, notes, commands });
+    await output.json({ cluster: cluster.name, nodes, directory, files: written, notes, commands, urls });
     return exits.fine;
   }
   await output.note(described(cluster));
@@ -96,7 +127,46 @@ export async function deploy(call: Call): Promise<number> {
   }
   await output.note("\nreview and adjust the files, then run:\n");
   await output.line(commands.join("\n"));
+  const inside = (name: string): string => word(joinPath(directory, name));
+  if (plan.regions.length > 0) await output.note(`\nto see the regions: sh ${inside(cliFile)} regions ls`);
+  const hasApp = cluster.credentials.some(({ name }) => name === "app");
+  const needs = [
+    ...hasApp ? [`the token in ${inside(secretPaths.app)}`] : [],
+    ...plan.shipsCertificates ? [`the CA ${inside(secretPaths.ca)}`] : [],
+  ];
+  await output.note(
+    `\nclients connect to${needs.length === 0 ? "" : ` this, with ${needs.join(" and ")}`}:\n${urls.join()}`,
+  );
   return exits.fine;
+}
+
+function differing(files: Files, earlier: Files): Files {
+  return Object.fromEntries(Object.entries(files).filter(([name, text]) => text !== earlier[name]));
+}
+
+function commandsOf(
+  plan: Plan,
+  platform: Platform,
+  { program, directory, addition }: {
+    readonly program: Program;
+    readonly directory: string;
+    readonly addition: Addition | null;
+  },
+): string[] {
+  if (plan.regions.length === 0) {
+    return [
+      ...plan.image === null ? bring(program, directory) : [`cd ${word(directory)}`],
+      ...platform.steps(plan),
+    ];
+  }
+  const run = (script: string): string => `sh ${word(joinPath(directory, script))}`;
+  // The new nodes get the executable that is there already, which is the one that the others run.
+  if (addition !== null) return [run(addScriptOf(addition.region))];
+  return [
+    ...plan.image === null ? bringTo(program, directory) : [],
+    ...platform.stepsBefore?.(plan, directory) ?? [],
+    run("up.sh"),
+  ];
 }
 
 /** The command that was run, with only these of its flags. */
@@ -115,7 +185,7 @@ async function missing({ isOwn }: Cluster, directory: string): Promise<string[]>
   return [`there is no ${path}: copy it from where the files were first generated`];
 }
 
-async function print({ output }: Call, files: Readonly<Record<string, string>>): Promise<number> {
+async function print({ output }: Call, files: Files): Promise<number> {
   if (output.format !== "text") {
     await output.json({ files: Object.entries(files).map(([name, text]) => ({ name, text })) });
     return exits.fine;

@@ -1,6 +1,6 @@
 /** carillon regions …: show and change where each region's data lives, and what it survives. */
 import type { KeyRange } from "../../../core/topology.ts";
-import type { CarillonWithAdmin, ClusterConfig, RegionConfig, RegionUpdate } from "../../admin/api.ts";
+import type { CarillonWithAdmin, ClusterConfig, RegionConfig } from "../../admin/api.ts";
 import { contains } from "../../cluster/ranges.ts";
 import { isPending } from "../../cluster/move_status.ts";
 import { prefixOf, prefixRange } from "../../cluster/prefixes.ts";
@@ -8,6 +8,7 @@ import { defaultPrefix } from "../../cluster/regions/policy.ts";
 import { type Call, exits } from "../command.ts";
 import { withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
+import { policyIn } from "../policy.ts";
 import { askMs, change, pendingButMoves } from "./cluster.ts";
 import { type Judge, overwritten } from "./cluster_outcomes.ts";
 
@@ -188,16 +189,6 @@ function keysText(keys: readonly KeyRange[]): string | null {
   if (rest === 0) return shown || null;
   const ranges = rest === 1 ? "key range" : "key ranges";
   return shown === "" ? `${rest} ${ranges}` : `${shown} and ${rest} more ${ranges}`;
-}
-
-function policyIn(call: Call): RegionUpdate {
-  const replicas = call.text("replicas");
-  return {
-    survive: call.choice("survive", ["node", "region"]),
-    replicas: replicas === "home" || replicas === "all"
-      ? replicas
-      : replicas?.split(",").map((name) => name.trim()),
-  };
 }
 
 function regionIn({ regions }: ClusterConfig, name: string): RegionConfig | undefined {

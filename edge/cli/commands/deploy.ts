@@ -9,11 +9,32 @@ const flags: readonly Flag[] = [
       "configuration file (default: $CARILLON_CONFIG, else the previously generated one, else carillon.toml; without one, a new cluster is created)",
   },
   { name: "name", value: "NAME", help: "name of a new cluster (default: carillon)" },
-  { name: "nodes", value: "NAME,…", help: "node names of a new cluster" },
+  { name: "nodes", value: "NAME,…", help: "node names of a new cluster, or of an added region" },
   {
     name: "regions",
     value: "REGION,…",
-    help: "regions of a new cluster: one per node, or one for all",
+    help: "regions of a new cluster: one per node, one for all, or each once with --nodes-per-region",
+  },
+  {
+    name: "nodes-per-region",
+    value: "N",
+    help:
+      "nodes in each region; 3 survive the loss of one. Gives each region a group and the key prefix REGION/",
+  },
+  {
+    name: "survive",
+    value: "node|region",
+    help: "the failure after which each region's group still accepts writes (default: node)",
+  },
+  {
+    name: "replicas",
+    value: "home|all|REGION,…",
+    help: "where each region's data is stored, besides on its acceptors (default: home)",
+  },
+  {
+    name: "add-region",
+    value: "REGION",
+    help: "add a region to the running deployment (default: with 3 nodes)",
   },
   {
     name: "hosts",
@@ -53,6 +74,7 @@ const rows: readonly Row[] = [
     examples: [
       "deploy systemd  # one node, on this machine",
       "deploy systemd --nodes fra-1,iad-1,sin-1 --regions fra,iad,sin  # node names are ssh host names",
+      "deploy systemd --regions fra,iad,sin --nodes-per-region 3  # on fra-1, fra-2, fra-3, iad-1, …",
       "deploy systemd --config carillon.toml",
     ],
   },
@@ -72,13 +94,20 @@ const rows: readonly Row[] = [
     platform: "kubernetes",
     summary: "generate files that run a cluster in Kubernetes",
     flags: [image],
-    examples: ["deploy kubernetes --name orders --image registry.example.com/carillon:0.1.0"],
+    examples: [
+      "deploy kubernetes --name orders --image registry.example.com/carillon:0.1.0",
+      "deploy kubernetes --regions us-east-1,us-west-2,eu-west-1 --nodes-per-region 3 --survive region",
+    ],
   },
   {
     platform: "fly",
     summary: "generate files that run a cluster on Fly.io",
     flags: [image],
-    examples: ["deploy fly --regions fra,iad,sin", "deploy fly --no-tls  # Fly's proxy terminates TLS"],
+    examples: [
+      "deploy fly --regions fra,iad,sin --nodes-per-region 3",
+      "deploy fly --add-region syd",
+      "deploy fly --no-tls  # Fly's proxy terminates TLS",
+    ],
   },
 ];
 
@@ -89,6 +118,7 @@ export const deployCommands: readonly Command[] = rows.map((row) => ({
   examples: row.examples,
   notes: [
     "The command runs nothing. It prints the commands to run to standard output, and everything else to standard error.\nSecrets are written to a separate directory that only you can read. All other files are safe to commit.",
+    "Without --nodes-per-region, --survive and --replicas, all nodes form one group, and each stores everything.",
     "A new cluster gets TLS from a private CA, a root token, a token for applications and one for metrics.\nAn existing cluster keeps its tokens, keys and CA, and uses TLS only if it did before or you pass --tls.",
   ],
   run: async (call) => (await import("../deploy.ts")).deploy(call),

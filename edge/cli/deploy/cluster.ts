@@ -13,13 +13,13 @@ import { fileMark, hostName, isThere, joinPath, readTextIfThere } from "../../ru
 import type { Call } from "../command.ts";
 import { sourcesOf } from "../node/settings.ts";
 import { type ConfigFile, configFile } from "./files.ts";
-import { type Endpoint, ownEndpoint, type Platform, type TlsFiles } from "./platform.ts";
+import { listOf, newLayout, placementFlags } from "./layout.ts";
+import { type DeployNode, type Endpoint, ownEndpoint, type Platform, type TlsFiles } from "./platform.ts";
 import { checkNoProxy, chooseTls, type TlsChoice, withTls } from "./tls.ts";
 import { runtime } from "#runtime";
 
-export interface Member extends Endpoint {
+export interface Member extends DeployNode {
   readonly id?: number;
-  readonly region?: string;
   /** Its public keys, or its join token, as the file lists them. Null if it needs a new key. */
   readonly keys: readonly string[] | null;
 }
@@ -27,7 +27,7 @@ export interface Member extends Endpoint {
 interface Source {
   readonly name: string;
   readonly groups: NonNullable<TopologyInput["groups"]>;
-  readonly regions?: readonly RegionInput[];
+  readonly regions: readonly RegionInput[];
   /** Other settings that the file applies to all nodes. */
   readonly settings: readonly { readonly key: string; readonly value: string }[];
   /** The HTTP listen address of all nodes, if the file sets one and the nodes stay on their machines. */
@@ -55,16 +55,14 @@ type Listed = TopologyInput["nodes"][number] & Pick<Member, "keys">;
 export async function clusterOf(call: Call, platform: Platform, directory: string): Promise<Cluster> {
   const own = joinPath(directory, configFile);
   const file = await fileOf(call, own);
-  if (file === null) return newCluster(call, platform, directory);
-  const flag = ["name", "nodes", "regions", "hosts"].find((name) => call.text(name) !== undefined);
-  if (flag !== undefined) {
+  const isOwn = file !== null && await fileMark(file.path) === await fileMark(own);
+  if (call.text("add-region") !== undefined && !isOwn) {
     call.fail(
-      `--${flag} is for a new cluster, and ${file.path} describes one: change ${
-        flag === "hosts" ? "listen.hosts" : "it"
-      } there`,
+      `--add-region extends the deployment that ${own} describes, and needs that file; --out names its directory`,
     );
   }
-  const isOwn = await fileMark(file.path) === await fileMark(own);
+  if (file === null) return newCluster(call, platform, directory);
+  checkNoLayout(call, file);
   const config = loadAsNode(file);
   const before = tlsIn(config);
   const tls = await chooseTls(call, platform, directory, { file, isOwn, tls: before });
@@ -76,6 +74,17 @@ export async function clusterOf(call: Call, platform: Platform, directory: strin
   const note =
     `${own} takes precedence over ${configFile}: to regenerate it from that file, use --config ${configFile} --force`;
   return { ...cluster, notes: [note, ...cluster.notes] };
+}
+
+/** Flags never change the groups of a cluster that may be running. */
+function checkNoLayout(call: Call, { path }: ConfigFile): void {
+  const ofNodes = call.text("add-region") === undefined ? ["nodes", ...placementFlags] : [];
+  const flag = ["name", ...ofNodes, "regions", "hosts"].find((name) => call.text(name) !== undefined);
+  if (flag === undefined) return;
+  const remedy = flag === "regions" || placementFlags.includes(flag)
+    ? "change it there before the first start; afterwards, use --add-region or carillon regions"
+    : `change ${flag === "hosts" ? "listen.hosts" : "it"} there`;
+  call.fail(`--${flag} is for a new cluster, and ${path} describes one: ${remedy}`);
 }
 
 function isNamed(call: Call): boolean {
@@ -158,39 +167,12 @@ async function newCluster(call: Call, platform: Platform, directory: string): Pr
   const hosts = listOf(call, "hosts");
   const settings = hosts === undefined ? [] : [{ key: "listen.hosts", value: hosts.join() }];
   const tls = await chooseTls(call, platform, directory, { file: null, isOwn: false, tls: null });
+  const { nodes, regions } = newLayout(call, platform);
   return place(
     platform,
-    { name, groups: [], settings, listen: null, tls, credentials: [], file: null, isOwn: false },
-    newNodes(call, platform),
+    { name, groups: [], regions, settings, listen: null, tls, credentials: [], file: null, isOwn: false },
+    nodes.map((node) => ({ ...node, keys: null })),
   );
-}
-
-function newNodes(call: Call, { usual }: Platform): Listed[] {
-  const given = listOf(call, "nodes");
-  const regions = listOf(call, "regions") ?? (given === undefined ? usual.regions : undefined) ?? [];
-  const names = given ?? (regions.length > 1 ? namesFrom(regions) : usual.nodes);
-  if (regions.length > 1 && regions.length !== names.length) {
-    call.fail(
-      `--regions must name one region, or one for each node in turn: there are ${names.length} nodes and ${regions.length} regions`,
-    );
-  }
-  return names.map((name, index) => {
-    const region = regions[index] ?? regions[0];
-    return { name, ...(region === undefined ? {} : { region }), keys: null };
-  });
-}
-
-/** `fra,fra,iad` → `fra-1`, `fra-2`, `iad-1`. */
-function namesFrom(regions: readonly string[]): string[] {
-  return regions.map((region, index) =>
-    `${region}-${regions.slice(0, index + 1).filter((other) => other === region).length}`
-  );
-}
-
-function listOf(call: Call, flag: string): readonly string[] | undefined {
-  const names = call.text(flag)?.split(",").map((name) => name.trim());
-  if (names?.includes("")) call.fail(`--${flag} must be names separated by commas, not "${call.text(flag)}"`);
-  return names;
 }
 
 /** Gives the nodes their names and addresses on the platform. */
@@ -199,11 +181,11 @@ function place(platform: Platform, source: Source, nodes: readonly Listed[]): Cl
   parseTopology({ cluster: source.name, nodes: nodes.map(({ name }) => ({ name })) });
   const label = labelOf(source.name);
   const placed = nodes.map(({ keys, ...node }, index): Member => {
-    const options = { index, label, listen: source.listen };
+    const ordinal = nodes.slice(0, index).filter(({ region }) => region === node.region).length;
+    const options = { index, label, listen: source.listen, ...source.regions.length > 0 && { ordinal } };
     const there = source.isOwn ? ownEndpoint(node, options) : platform.place(node, options);
-    const http = source.tls.files === null ? there.http : there.http.replace(/^http:/, "https:");
     // A different address means a different machine, which needs its own key.
-    return { ...node, ...there, http, keys: node.link === there.link ? keys : null };
+    return { ...node, ...withScheme(source, there), keys: node.link === there.link ? keys : null };
   });
   const names = new Map(nodes.map(({ name }, index) => [name, placed[index]!.name]));
   const groups = source.groups.map((group) => {
@@ -213,6 +195,10 @@ function place(platform: Platform, source: Source, nodes: readonly Listed[]): Cl
     return { ...group, ...Object.fromEntries(roles) };
   });
   return { ...source, label, nodes: placed, groups, notes: [] };
+}
+
+export function withScheme({ tls }: Pick<Source, "tls">, node: Endpoint): Endpoint {
+  return tls.files === null ? node : { ...node, http: node.http.replace(/^http:/, "https:") };
 }
 
 function labelOf(name: string): string {

@@ -2,6 +2,7 @@
 import { configFile } from "./files.ts";
 import {
   copyCertificate,
+  copyInvitation,
   dockerfile,
   dockerignore,
   keepKey,
@@ -17,6 +18,7 @@ import {
   type Platform,
   portOf,
   ports,
+  schemeOf,
   stopSeconds,
 } from "./platform.ts";
 import { namesOf, oneByOne } from "./upgrade.ts";
@@ -26,6 +28,7 @@ export const compose: Platform = {
   token: "env:CARILLON_TOKEN",
   tlsDirectory: tlsInVolume,
   targetOf: (index) => `localhost:${publishedPort(index)}`,
+  urlsOf: (plan) => plan.nodes.map((_, index) => `${schemeOf(plan)}://localhost:${publishedPort(index)}`),
   // Containers resolve each other by service name.
   place: ({ name }): Endpoint => ({
     name,
@@ -42,6 +45,7 @@ export const compose: Platform = {
     "sh up.sh",
     `docker compose exec ${first!.name} carillon kv put hello world`,
   ],
+  runOnNode: () => 'exec docker compose exec -T "$node" carillon "$@"',
 };
 
 function publishedPort(index: number): number {
@@ -104,6 +108,7 @@ function word(name: string): string {
 }
 
 function upScript(plan: Plan): string {
+  const shell = 'docker compose run --rm --no-deps -T --entrypoint sh "$1"';
   return `#!/bin/sh
 # Starts the cluster. Run it again after an upgrade or a change to ${configFile}: it performs a rolling restart,
 # without downtime. For selected nodes only: sh up.sh NODE
@@ -114,11 +119,9 @@ ${namesOf(plan)}
 up() {
   # Copy the node's private key into its volume, unless the volume already has one.
   if [ -f "secrets/$1.key" ]; then
-    docker compose run --rm --no-deps -T --entrypoint sh "$1" -c '${keepKey}' < "secrets/$1.key"
+    ${shell} -c '${keepKey}' < "secrets/$1.key"
   fi
-${
-    copyCertificate(plan, 'docker compose run --rm --no-deps -T --entrypoint sh "$1"')
-  }  docker compose up --detach --no-deps "$1"
+${copyInvitation(plan, shell)}${copyCertificate(plan, shell)}  docker compose up --detach --no-deps "$1"
 }
 
 status() { docker compose exec -T "$1" carillon status --ndjson; }

@@ -2,6 +2,7 @@
 import { configFile } from "./files.ts";
 import {
   copyCertificate,
+  copyInvitation,
   dockerfile,
   dockerignore,
   keepKey,
@@ -40,25 +41,21 @@ export const docker: Platform = {
     const where = isThisMachine(machine) ? "" : `DOCKER_HOST=ssh://${inUrl(machine)} `;
     return ["sh up.sh", `${where}docker exec carillon-${first!.name} carillon kv put hello world`];
   },
+  runOnNode: (plan) =>
+    `${chooseFunction(plan)}\n\nchoose "$node"\nexec docker exec "carillon-$node" carillon "$@"`,
 };
 
-function upScript(plan: Plan): string {
+function chooseFunction(plan: Plan): string {
   const choices = plan.nodes.map((node) => {
     const machine = machineOf(node);
     return `    ${node.name}) port=${portOf(node, plan)} machine=${machine} url="ssh://${inUrl(machine)}" ;;`;
   });
-  const shell = `docker run --rm --interactive --volume "$container:${volume}" --entrypoint sh carillon-node`;
-  return `#!/bin/sh
-# Starts each node on its machine. Run it again after an upgrade or a change to ${configFile}: it performs a rolling
-# restart, without downtime. For selected nodes only: sh up.sh NODE
-set -eu
-cd "$(dirname "$0")"
-${namesOf(plan)}
-here=\${DOCKER_HOST-}
+  return `here=\${DOCKER_HOST-}
 
 ${isHere}
 
 # Selects a node's HTTP port and Docker host.
+# shellcheck disable=SC2034
 choose() {
   case $1 in
 ${choices.join("\n")}
@@ -66,7 +63,18 @@ ${choices.join("\n")}
   esac
   if is_here "$machine"; then url=$here; fi
   if [ -n "$url" ]; then export DOCKER_HOST="$url"; else unset DOCKER_HOST; fi
+}`;
 }
+
+function upScript(plan: Plan): string {
+  const shell = `docker run --rm --interactive --volume "$container:${volume}" --entrypoint sh carillon-node`;
+  return `#!/bin/sh
+# Starts each node on its machine. Run it again after an upgrade or a change to ${configFile}: it performs a rolling
+# restart, without downtime. For selected nodes only: sh up.sh NODE
+set -eu
+cd "$(dirname "$0")"
+${namesOf(plan)}
+${chooseFunction(plan)}
 
 up() {
   choose "$1"
@@ -76,7 +84,9 @@ up() {
     ${shell} \\
       -c '${keepKey}' < "secrets/$1.key"
   fi
-${copyCertificate(plan, shell)}  # Stop gracefully, so that the node transfers its leadership first.
+${copyInvitation(plan, shell)}${
+    copyCertificate(plan, shell)
+  }  # Stop gracefully, so that the node transfers its leadership first.
   if docker container inspect "$container" >/dev/null 2>&1; then
     docker stop "$container"
     docker rm "$container"

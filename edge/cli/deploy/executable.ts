@@ -25,16 +25,24 @@ function isRuntime({ path }: Program): boolean {
 /** Returns the commands that put a Linux executable in the output directory and change into it. */
 export function bring(program: Program, directory: string): string[] {
   const go = `cd ${word(directory)}`;
+  return program.origin.kind === "file"
+    ? [go, copyCommand(program, "carillon", "here")]
+    : [...bringTo(program, directory), go];
+}
+
+/** The same, without changing into the directory. */
+export function bringTo(program: Program, directory: string): string[] {
   const build = buildCommand(program.origin, directory);
-  if (build !== null) {
-    if (program.isForLinux) return [build, go];
-    return ["# for machines with ARM processors: bun-linux-arm64", `${build} --target bun-linux-x64`, go];
-  }
-  if (program.isForLinux && !isRuntime(program)) return [go, `cp ${word(program.path)} carillon`];
-  return [
-    go,
-    "# now put the executable here, from carillon-linux-x64.tar.gz or carillon-linux-arm64.tar.gz",
-  ];
+  if (build === null) return [copyCommand(program, joinPath(directory, "carillon"), "next to up.sh")];
+  return program.isForLinux
+    ? [build]
+    : ["# for machines with ARM processors: bun-linux-arm64", `${build} --target bun-linux-x64`];
+}
+
+function copyCommand(program: Program, path: string, where: string): string {
+  return program.isForLinux && !isRuntime(program)
+    ? `cp ${word(program.path)} ${word(path)}`
+    : `# now put the executable ${where}, from carillon-linux-x64.tar.gz or carillon-linux-arm64.tar.gz`;
 }
 
 /** Returns the command that builds an executable in the directory; null if there is no source to build from. */

@@ -1,6 +1,8 @@
 /** The names of the generated files, relative to the output directory. */
 
 export const configFile = "carillon.toml";
+export const addedFile = "added.toml";
+export const cliFile = "cli.sh";
 export const secretsDirectory = "secrets";
 
 /** Files directly in `secrets` may be sent to nodes as a whole. Those in its subdirectories never are. */
@@ -14,6 +16,14 @@ export const secretPaths = {
   app: `${secretsDirectory}/clients/app.token`,
   metrics: `${secretsDirectory}/clients/metrics.token`,
 } as const;
+
+export function invitationOf(node: string): string {
+  return `${secretsDirectory}/${node}.invitation`;
+}
+
+export function addScriptOf(region: string): string {
+  return `add-${region}.sh`;
+}
 
 export interface ConfigFile {
   readonly path: string;

@@ -3,11 +3,21 @@
  * different process groups at the same time, and gives none of them a stable name.
  */
 import { refuse } from "../../config/read.ts";
-import { configFile, secretPaths } from "./files.ts";
-import { configDirectory, dockerfile, dockerignore, tlsInVolume, volume, withConfig } from "./image.ts";
+import { quoteWords } from "./cli_script.ts";
+import { configFile, invitationOf, secretPaths } from "./files.ts";
+import {
+  configDirectory,
+  dockerfile,
+  dockerignore,
+  storeInvitation,
+  tlsInVolume,
+  volume,
+  withConfig,
+} from "./image.ts";
 import {
   type DeployNode,
   type Endpoint,
+  hasInvited,
   hostOf,
   openFiles,
   type Plan,
@@ -49,7 +59,11 @@ export const fly: Platform = {
     "sh up.sh",
     `fly ssh console --app ${appOf(first!)} --command "carillon kv put hello world"`,
   ],
+  runOnNode: () =>
+    `${appFunction}\n\n${quoteWords}\nexec fly ssh console --quiet --app "$(app_of "$node")" --command "carillon$words"`,
 };
+
+const appFunction = `app_of() { sed -n 's/^app = "\\(.*\\)"/\\1/p' "$1.toml"; }`;
 
 function appOf(node: Endpoint): string {
   return hostOf(node).replace(/\.internal$/, "");
@@ -150,7 +164,16 @@ unset TLS_CERT TLS_KEY TLS_CA
 chown -R carillon:carillon ${tlsInVolume}
 `;
 
-function startScript({ shipsCertificates }: Plan): string {
+const takeInvitation = `
+# A node of an added region has an invitation instead, and creates its own key.
+if [ -n "\${INVITATION:-}" ]; then
+  printf '%s\\n' "$INVITATION" | (${storeInvitation})
+  chown carillon:carillon data data/join.token
+fi
+unset INVITATION
+`;
+
+function startScript(plan: Plan): string {
   return `#!/bin/bash
 # Starts the node on its machine.
 set -eu
@@ -165,7 +188,7 @@ if [ ! -s node.key ] && [ -n "\${NODE_KEY:-}" ]; then
 fi
 unset NODE_KEY
 if [ -e node.key ]; then chown carillon:carillon node.key; fi
-${shipsCertificates ? storeCertificate : ""}
+${plan.shipsCertificates ? storeCertificate : ""}${hasInvited(plan) ? takeInvitation : ""}
 # Each connection uses a file descriptor.
 ulimit -n ${openFiles} 2>/dev/null || true
 exec setpriv --reuid carillon --regid carillon --clear-groups --no-new-privs carillon start
@@ -183,6 +206,15 @@ stage_certificate() {
 
 function upScript(plan: Plan): string {
   const stage = (indent: string): string => plan.shipsCertificates ? `${indent}stage_certificate "$1"\n` : "";
+  const key = `fly secrets set --app "$app" --stage NODE_KEY=- < "secrets/$1.key"`;
+  const invitation = `"${invitationOf("$1")}"`;
+  // An invitation is also set for an existing machine, because the earlier one may have expired.
+  const identity = hasInvited(plan)
+    ? `    [ -f ${invitation} ] || ${key}
+  fi
+  if [ -f ${invitation} ]; then
+    fly secrets set --app "$app" --stage INVITATION=- < ${invitation}`
+    : `    ${key}`;
   return `#!/bin/sh
 # Creates and starts an app for each node. Run it again after an upgrade or a change to ${configFile}: it performs a
 # rolling restart, without downtime. For selected nodes only: sh up.sh NODE
@@ -190,7 +222,7 @@ set -eu
 cd "$(dirname "$0")"
 ${namesOf(plan)}
 
-app_of() { sed -n 's/^app = "\\(.*\\)"/\\1/p' "$1.toml"; }
+${appFunction}
 
 status() { fly ssh console --quiet --app "$(app_of "$1")" --command "carillon status --ndjson"; }
 ${plan.shipsCertificates ? stageCertificate : ""}
@@ -206,7 +238,7 @@ ${stage("      ")}      fly deploy --app "$app" --config "$1.toml" --ha=false
     # App names are globally unique. If this one is taken, change cluster.name.
     fly status --app "$app" >/dev/null 2>&1 || fly apps create "$app"
     fly secrets import --app "$app" --stage < secrets/token.env
-    fly secrets set --app "$app" --stage NODE_KEY=- < "secrets/$1.key"
+${identity}
   fi
 ${stage("  ")}  # Do not wait for readiness: it may depend on nodes that do not exist yet.
   fly deploy --app "$app" --config "$1.toml" --ha=false --strategy immediate

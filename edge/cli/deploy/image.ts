@@ -1,6 +1,6 @@
 /** The container image of a node, which runs as an unprivileged user on a read-only root file system. */
-import { configFile, secretPaths } from "./files.ts";
-import { type Plan, ports, schemeOf, tlsFilesIn } from "./platform.ts";
+import { configFile, invitationOf, secretPaths } from "./files.ts";
+import { hasInvited, type Plan, ports, schemeOf, tlsFilesIn } from "./platform.ts";
 
 /** Where the volume of a node is mounted. It has the node's key, and the data below `data`. */
 export const volume = "/var/lib/carillon";
@@ -75,6 +75,22 @@ export function dockerignore(...names: readonly string[]): string {
  * it, and no other copy exists. A node refuses a key that others can read.
  */
 export const keepKey: string = `[ -s ${volume}/node.key ] || { umask 077; cat > ${volume}/node.key; }`;
+
+/** Reads an invitation from standard input into the data directory. A node ignores it once it has joined. */
+export const storeInvitation: string =
+  `umask 077; mkdir -p ${volume}/data && cat > ${volume}/data/join.token`;
+
+/** The lines of `up NODE` that copy an added node's invitation into its volume. `shell` starts a shell with that volume. */
+export function copyInvitation(plan: Plan, shell: string): string {
+  return !hasInvited(plan)
+    ? ""
+    : `  # A node of an added region has an invitation instead, and creates its own key.
+  if [ -f "${invitationOf("$1")}" ]; then
+    ${shell} \\
+      -c '${storeInvitation}' < "${invitationOf("$1")}"
+  fi
+`;
+}
 
 /**
  * The lines of `up NODE` that copy the node's certificate into its volume. `shell` is the command that starts a shell

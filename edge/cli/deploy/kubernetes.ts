@@ -1,6 +1,16 @@
 /** Kubernetes: a StatefulSet, whose pods keep their names and volumes. A node has the name of its pod. */
-import { configFile, secretPaths } from "./files.ts";
-import { configDirectory, dockerfile, dockerignore, user, volume } from "./image.ts";
+import { word } from "../failure.ts";
+import { addedFile, configFile, secretPaths } from "./files.ts";
+import { configDirectory, dockerfile, dockerignore, storeInvitation, user, volume } from "./image.ts";
+import {
+  labelsOf,
+  placement,
+  podName,
+  setOf,
+  setsOf,
+  type StatefulSet,
+  unplacedNotes,
+} from "./kubernetes_regions.ts";
 import {
   type Endpoint,
   hostOf,
@@ -8,9 +18,11 @@ import {
   type Plan,
   type Platform,
   ports,
+  schemeOf,
   stopSeconds,
   tlsFilesIn,
 } from "./platform.ts";
+import { namesOf, oneByOne } from "./upgrade.ts";
 
 const secretsDirectory = "/run/secrets/carillon";
 const tlsDirectory = "/run/carillon-tls";
@@ -22,10 +34,17 @@ export const kubernetes: Platform = {
   usual: { nodes: ["0", "1", "2"] },
   token: `file:${secretsDirectory}/token`,
   tlsDirectory,
-  hostsOf: (node, label) => [label, hostOf(node)].flatMap((host) => domains.map((domain) => host + domain)),
-  place(_, { index, label }): Endpoint {
-    const host = `${label}-${index}.${label}-nodes`;
-    return { name: `${label}-${index}`, link: `${host}:${ports.link}`, http: `http://${host}:${ports.http}` };
+  hostsOf: (node, label) =>
+    [label, setOf(node, label), hostOf(node)].flatMap((host) => domains.map((domain) => host + domain)),
+  urlsOf: (plan) => setsOf(plan).map(({ name }) => `${schemeOf(plan)}://${name}:${ports.http}`),
+  place(node, { index, ordinal, label }): Endpoint {
+    const at = (name: string): Endpoint => {
+      const host = `${name}.${label}-nodes`;
+      return { name, link: `${host}:${ports.link}`, http: `http://${host}:${ports.http}` };
+    };
+    if (ordinal === undefined) return at(`${label}-${index}`);
+    // A pod that is in an exported configuration keeps its name, and so its volume.
+    return at(node.link === at(node.name).link ? node.name : podName(label, node.region ?? "local", ordinal));
   },
   files: (plan) => ({
     "kustomization.yaml": kustomization(plan),
@@ -33,15 +52,38 @@ export const kubernetes: Platform = {
     ...(plan.image === null
       ? { Dockerfile: dockerfile({ image: null, isTls: false }), ".dockerignore": dockerignore("carillon") }
       : {}),
+    ...plan.regions.length > 0 && { "up.sh": upScript(plan) },
   }),
-  steps: ({ label, image, nodes, shipsCertificates }) => [
-    ...(image === null
-      ? [
-        `docker build --tag ${ownImage} .`,
-        "# now make the image available to Kubernetes: push it to a registry and name it in kustomization.yaml,",
-        `# or on one machine: kind load docker-image ${ownImage}`,
-      ]
-      : []),
+  steps: (plan) => [
+    ...buildImage(plan, "."),
+    ...apply(plan),
+    `kubectl rollout status statefulset/${plan.label}`,
+    `kubectl exec ${plan.nodes[0]!.name} -- sh -c '${withToken} carillon kv put hello world'`,
+  ],
+  stepsBefore: buildImage,
+  runOnNode: () => `exec ${inPod('"$node"')} "$@"`,
+  notesOf: unplacedNotes,
+};
+
+const withToken = `CARILLON_TOKEN=$(cat ${secretsDirectory}/token)`;
+
+/** The command that runs `carillon` in a pod, without its arguments. */
+function inPod(pod: string): string {
+  return `kubectl exec ${pod} --container carillon -- sh -c "${
+    withToken.replace("$", "\\$")
+  } carillon \\"\\$@\\"" sh`;
+}
+
+function buildImage({ image }: Plan, directory: string): string[] {
+  return image !== null ? [] : [
+    `docker build --tag ${ownImage} ${word(directory)}`,
+    "# now make the image available to Kubernetes: push it to a registry and name it in kustomization.yaml,",
+    `# or on one machine: kind load docker-image ${ownImage}`,
+  ];
+}
+
+function apply({ label, nodes, shipsCertificates }: Plan): string[] {
+  return [
     // This skips subdirectories, so the CA's key and the clients' tokens stay here.
     applySecret(`${label}-secrets`, ["secrets"]),
     ...shipsCertificates
@@ -51,12 +93,29 @@ export const kubernetes: Platform = {
       ])]
       : [],
     "kubectl apply --kustomize=.",
-    `kubectl rollout status statefulset/${label}`,
-    `kubectl exec ${
-      nodes[0]!.name
-    } -- sh -c 'CARILLON_TOKEN=$(cat ${secretsDirectory}/token) carillon kv put hello world'`,
-  ],
-};
+  ];
+}
+
+function upScript(plan: Plan): string {
+  return `#!/bin/sh
+# Applies the manifests. Run it again after an upgrade or a change to ${configFile}: it performs a rolling restart,
+# without downtime. For selected nodes only: sh up.sh NODE
+set -eu
+cd "$(dirname "$0")"
+${namesOf(plan)}
+
+existing=$(kubectl get pods --selector app=${plan.label} --output name)
+${apply(plan).join("\n")}
+
+# Its StatefulSet recreates the pod from the current manifest. A pod that has just been created is left alone.
+up() {
+  if printf '%s\\n' "$existing" | grep -qxF "pod/$1"; then kubectl delete pod "$1"; fi
+}
+
+status() { ${inPod('"$1"')} status --ndjson; }
+
+${oneByOne("kubectl logs $2")}`;
+}
 
 function applySecret(name: string, paths: readonly string[]): string {
   const files = paths.map((path) => `--from-file=${path}`).join(" ");
@@ -68,7 +127,8 @@ function kustomization({ label, image }: Plan): string {
   const which = `${mark === "@" ? "digest" : "newTag"}: ${JSON.stringify(version ?? "latest")}`;
   return `# kubectl apply --kustomize=.
 resources: [nodes.yaml]
-# The node image. A new name or tag triggers a rolling restart; an unchanged one restarts nothing.
+# The node image. A new name or tag triggers a rolling restart; an unchanged one restarts nothing. If there is an
+# up.sh, run that instead: with regions, only it restarts pods.
 images:
   - { name: carillon, newName: ${name}, ${which} }
 # The ConfigMap's name includes a hash of the file, so a configuration change also restarts the nodes.
@@ -106,8 +166,9 @@ const copyCertificate =
 
 /** The lines that TLS adds to the pod, by where they go. */
 function tlsParts(
-  { label, isTls, shipsCertificates }: Plan,
+  { label, isTls, shipsCertificates, regions }: Plan,
 ): Record<"probe" | "url" | "init" | "mount" | "volumes", string> {
+  const restart = regions.length > 0 ? "sh up.sh" : `kubectl rollout restart statefulset/${label}`;
   const ifShipped = (text: string): string => shipsCertificates ? text : "";
   return {
     // The kubelet does not verify certificates.
@@ -116,7 +177,7 @@ function tlsParts(
     init: ifShipped(copyCertificate),
     mount: ifShipped(`            - { name: tls, mountPath: ${tlsDirectory}, readOnly: true }\n`),
     volumes: ifShipped(
-      `        # Pods copy renewed certificates when they start: kubectl rollout restart statefulset/${label}
+      `        # Pods copy renewed certificates when they start: ${restart}
         - name: certificates
           secret: { secretName: ${label}-certificates }
         - name: tls
@@ -127,21 +188,25 @@ function tlsParts(
 }
 
 function manifest(plan: Plan): string {
-  const { label, nodes } = plan;
-  const { probe, url, init, mount, volumes } = tlsParts(plan);
-  const labels = `{ app: ${label} }`;
-  return `# For clients: routes to any ready node.
+  const { label } = plan;
+  const anywhere = { name: label, region: null };
+  const labels = labelsOf(label, anywhere);
+  const sets = setsOf(plan);
+  const services = [anywhere, ...sets.filter(({ region }) => region !== null)].map((set) =>
+    `# For clients: routes to any ready node${set.region === null ? "" : ` in ${set.region}`}.
 apiVersion: v1
 kind: Service
 metadata:
-  name: ${label}
+  name: ${set.name}
   labels: ${labels}
 spec:
-  selector: ${labels}
+  selector: ${labelsOf(label, set)}
   ports:
     - { name: http, port: ${ports.http} }
 ---
-# For the nodes: gives each pod a stable DNS name.
+`
+  );
+  return `${services.join("")}# For the nodes: gives each pod a stable DNS name.
 apiVersion: v1
 kind: Service
 metadata:
@@ -168,18 +233,45 @@ spec:
   maxUnavailable: 1
   selector: { matchLabels: ${labels} }
 ---
-apiVersion: apps/v1
+${sets.map((set) => statefulSet(plan, set)).join("---\n")}`;
+}
+
+function updates({ label, regions }: Plan): string {
+  if (regions.length > 0) {
+    return `  # Start all pods together, because none is ready without the others. up.sh restarts them: if each StatefulSet
+  # updated a pod at the same time, a group that spans regions could lose its quorum.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }`;
+  }
+  return `  # Start all pods together, because none is ready without the others. An upgrade is still a rolling restart, but it
+  # checks only the pod that it has just restarted. So wait until all pods are ready before you apply a change:
+  # kubectl wait --for=condition=Ready pod --selector app=${label} --timeout=10m`;
+}
+
+/** The script of the container that gives a node its key or, in an added region, its invitation. */
+function identityScript({ nodes }: StatefulSet): string {
+  const secret = `${secretsDirectory}/$CARILLON_NODE_NAME`;
+  return nodes.some(({ isInvited }) => isInvited)
+    ? `(${storeInvitation}) < "${secret}.invitation"`
+    : `[ -s ${volume}/node.key ] ||
+              install -m 600 "${secret}.key" ${volume}/node.key`;
+}
+
+function statefulSet(plan: Plan, set: StatefulSet): string {
+  const { label } = plan;
+  const { probe, url, init, mount, volumes } = tlsParts(plan);
+  const labels = labelsOf(label, set);
+  return `apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: ${label}
+  name: ${set.name}
   labels: ${labels}
 spec:
   serviceName: ${label}-nodes
-  # Must match the number of nodes in ${configFile}.
-  replicas: ${nodes.length}
-  # Start all pods together, because none is ready without the others. An upgrade is still a rolling restart, but it
-  # checks only the pod that it has just restarted. So wait until all pods are ready before you apply a change:
-  # kubectl wait --for=condition=Ready pod --selector app=${label} --timeout=10m
+  # Must match the number of nodes${set.region === null ? "" : " of the region"} in ${
+    set.nodes[0]!.isInvited ? addedFile : configFile
+  }.
+  replicas: ${set.nodes.length}
+${updates(plan)}
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector: { matchLabels: ${labels} }
@@ -198,16 +290,7 @@ spec:
         fsGroup: ${user}
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
-      # Spread the nodes, so that the failure of one machine or zone does not take down several.
-      topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector: { matchLabels: ${labels} }
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector: { matchLabels: ${labels} }
+${placement(label, set)}
       initContainers:
         # Kubernetes makes secrets group-readable, and a node refuses such a key file, so the node gets a private
         # copy. An existing key is kept, because "carillon init --rotate" may have changed it.
@@ -216,8 +299,7 @@ spec:
           command:
             - sh
             - -c
-            - '[ -s ${volume}/node.key ] ||
-              install -m 600 "${secretsDirectory}/$CARILLON_NODE_NAME.key" ${volume}/node.key'
+            - '${identityScript(set)}'
           env:
             - name: CARILLON_NODE_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }

@@ -1,4 +1,5 @@
 /** A deployment platform: how nodes address each other on it, and the files that run them. */
+import type { RegionInput } from "../../cluster/regions/input.ts";
 import { type Address, isLoopback, refuse } from "../../config/read.ts";
 import { hostName } from "../../runtime/system.ts";
 import { version } from "../../version.ts";
@@ -13,6 +14,8 @@ export interface Endpoint {
 
 export interface DeployNode extends Endpoint {
   readonly region?: string;
+  /** It was added to the running cluster, so it has an invitation instead of a key. */
+  readonly isInvited?: true;
 }
 
 /** The input from which the files are generated. */
@@ -20,6 +23,8 @@ export interface Plan {
   /** The cluster name in a form that every platform accepts. */
   readonly label: string;
   readonly nodes: readonly DeployNode[];
+  /** The regions that have a group of their own. */
+  readonly regions: readonly RegionInput[];
   /** The HTTP listen address of all nodes, if a file sets one. */
   readonly listen: Address | null;
   /** The command that runs Carillon on this machine, in the directory of the files. */
@@ -48,9 +53,15 @@ export function schemeOf({ isTls }: Pick<Plan, "isTls">): string {
   return isTls ? "https" : "http";
 }
 
+export function hasInvited({ nodes }: Pick<Plan, "nodes">): boolean {
+  return nodes.some(({ isInvited }) => isInvited);
+}
+
 export interface EndpointOptions {
   /** Index of the node in the list. */
   readonly index: number;
+  /** Its index among the nodes of its region, if regions have groups. */
+  readonly ordinal?: number;
   readonly label: string;
   readonly listen: Address | null;
 }
@@ -67,17 +78,25 @@ export interface Platform {
   /** A node can read files of its machine, because it runs in no container. */
   readonly seesHostFiles?: boolean;
   /** The names by which clients reach a node, besides those in its addresses. */
-  hostsOf?(node: Endpoint, label: string): readonly string[];
+  hostsOf?(node: DeployNode, label: string): readonly string[];
   /** The `host:port` at which Prometheus reaches a node, if it is not that of its URL. */
   targetOf?(index: number): string;
+  /** The URLs for clients, if they are not those of the nodes. */
+  urlsOf?(plan: Plan): readonly string[];
   /** `node` is the entry from the configuration. */
-  place(node: Pick<Endpoint, "name"> & Partial<Endpoint>, options: EndpointOptions): Endpoint;
+  place(node: Pick<Endpoint, "name"> & Partial<DeployNode>, options: EndpointOptions): Endpoint;
   /** The node's data directory on this platform, if the node stays on its machine. */
   dataOf?(name: string): string;
-  /** File contents by name. */
+  /** File contents by name. With regions, they include an `up.sh` that does everything. */
   files(plan: Plan): Readonly<Record<string, string>>;
   /** Shell commands, to be run in the directory of the files. */
   steps(plan: Plan): readonly string[];
+  /** With regions, `up.sh` replaces the steps, and these commands precede it. They run outside the directory. */
+  stepsBefore?(plan: Plan, directory: string): readonly string[];
+  /** Lines of a script that run `carillon` with the script's arguments on the node `$node`. */
+  runOnNode(plan: Plan): string;
+  /** Warnings about what the platform cannot provide. */
+  notesOf?(plan: Plan): readonly string[];
 }
 
 /** The ports of nodes that have an address of their own. */

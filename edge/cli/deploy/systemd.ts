@@ -1,8 +1,11 @@
 /** systemd: each node is a service on its machine, run by an unprivileged user. */
 import { hostName } from "../../runtime/system.ts";
 import { exits } from "../command.ts";
-import { configFile, secretPaths } from "./files.ts";
+import { word } from "../failure.ts";
+import { quoteWords } from "./cli_script.ts";
+import { configFile, invitationOf, secretPaths } from "./files.ts";
 import {
+  hasInvited,
   machineOf,
   openFiles,
   ownEndpoint,
@@ -26,7 +29,7 @@ export const systemd: Platform = {
   seesHostFiles: true,
   place: ownEndpoint,
   dataOf: (name) => `${dataPath}/${name}`,
-  files: (plan) => ({ [unitFile]: unit, "install.sh": installScript, "up.sh": upScript(plan) }),
+  files: (plan) => ({ [unitFile]: unit, "install.sh": installScript(plan), "up.sh": upScript(plan) }),
   steps: ({ nodes: [first], command, shipsCertificates }) => [
     "sh up.sh",
     `export CARILLON_TOKEN=$(cat secrets/token) CARILLON_URL=${first!.http}${
@@ -35,6 +38,7 @@ export const systemd: Platform = {
     `until ${command} status --quiet 2>/dev/null; do sleep 1; done`,
     `${command} kv put hello world`,
   ],
+  runOnNode,
 };
 
 const unit = `# Runs node %i of ${configPath}. install.sh copies this file to /etc/systemd/system.
@@ -77,7 +81,25 @@ WantedBy=multi-user.target
 
 const tls = tlsFilesIn(tlsDirectory);
 
-const installScript = `#!/bin/sh
+/** The configuration lists no added node, and tells such a node nothing of the others. */
+function settingsFunction(plan: Plan): string {
+  const show = `./carillon config show --config "$1" --node.name "$node" --listen.token unknown`;
+  if (!hasInvited(plan)) return `settings() { ${show}; }`;
+  return `settings() {
+  ${show} --node.join "${invitationOf("$node")}" &&
+    printf '%s\\t-\\t-\\t%s\\t-\\n' \\
+      ${plan.nodes.map(({ name, http }) => `${name} ${word(http)}`).join(" \\\n      ")}
+}`;
+}
+
+const installInvitation = `# A node of an added region has an invitation instead, and creates its own key.
+if [ -f "${invitationOf("$node")}" ]; then
+  install -m 600 "${invitationOf("$node")}" "${dataPath}/$node/join.token"
+fi
+`;
+
+function installScript(plan: Plan): string {
+  return `#!/bin/sh
 # Installs a node on this machine, or upgrades it: sh install.sh NODE
 # It needs ${configFile}, ${unitFile}, secrets/token and, on first install, secrets/NODE.key in its directory.
 # For TLS, it also needs ca.crt, NODE.crt and NODE.key in ${secretPaths.tls}.
@@ -87,7 +109,7 @@ node=\${1:?"specify the node: sh install.sh NODE"}
 cd "$(dirname "$0")"
 
 # Until it restarts, a running node still uses its previous addresses and access token.
-settings() { ./carillon config show --config "$1" --node.name "$node" --listen.token unknown; }
+${settingsFunction(plan)}
 new=$(settings ${configFile})
 old=$(settings ${configPath} 2>/dev/null) || old=$new
 tokens=$({ cat ${tokenPath} || true; echo; cat secrets/token; } 2>/dev/null | sort -u)
@@ -96,7 +118,7 @@ authorities=$(ls ${secretPaths.ca} ${tls.ca} 2>/dev/null) || true
 
 # In the output of "config show", only nodes have five columns. The fourth is the HTTP URL.
 others() {
-  printf '%s\\n' "$old" | awk -F '\\t' -v own="$node" 'NF == 5 && $1 != own && $4 != "" { print $1 }'
+  printf '%s\\n' "$old" | awk -F '\\t' -v own="$node" 'NF == 5 && $1 != own && $4 != "" && !seen[$1]++ { print $1 }'
 }
 # A certificate from a public CA does not list localhost, so this node is also queried at its URL.
 urls_of() {
@@ -147,7 +169,11 @@ install -d -m 700 "${dataPath}/$node"
 if [ -f "secrets/$node.key" ] && [ ! -s "${dataPath}/$node/node.key" ]; then
   install -m 600 "secrets/$node.key" "${dataPath}/$node/node.key"
 fi
-# Also covers files from elsewhere: a key created by root, or the data of a node that was run in another way.
+${
+    hasInvited(plan)
+      ? installInvitation
+      : ""
+  }# Also covers files from elsewhere: a key created by root, or the data of a node that was run in another way.
 chown -R carillon:carillon "${dataPath}/$node"
 if [ ! -f "${dataPath}/$node/node.key" ] && [ ! -f "${dataPath}/$node/join.token" ]; then
   echo "Cannot install $node: its private key is missing. Copy node.key from its data directory to secrets/$node.key" >&2
@@ -184,8 +210,26 @@ systemctl restart "carillon@$node"
 if [ $serves = yes ]; then wait_until is_well "$node"; fi
 case $known in ${knows("$node")}) wait_until is_ready "$node" ;; esac
 `;
+}
+
+/** The token is passed on standard input, because every user of a machine can read the arguments of its processes. */
+function runOnNode({ nodes, shipsCertificates }: Plan): string {
+  const choices = nodes.map((node) => `  ${node.name}) machine=${machineOf(node)} url=${word(node.http)} ;;`);
+  const ca = shipsCertificates ? ` CARILLON_CA=${tls.ca}` : "";
+  return `${isHere}
+
+case $node in
+${choices.join("\n")}
+  *) echo "there is no node $node" >&2 && exit 2 ;;
+esac
+${quoteWords}
+command="CARILLON_TOKEN=\\$(cat) CARILLON_URL='$url'${ca} /usr/local/bin/carillon$words"
+if is_here "$machine"; then set -- sh -c; else set -- ssh "$machine"; fi
+exec "$@" "$command" < secrets/token`;
+}
 
 function upScript(plan: Plan): string {
+  const invitation = hasInvited(plan) ? ` "${invitationOf("$node")}"` : "";
   const machines = plan.nodes.map((node) => `    ${node.name}) machine=${machineOf(node)} ;;`);
   return `#!/bin/sh
 # Installs each node on its machine. Run it again after an upgrade or a change to ${configFile}: it performs a rolling
@@ -208,7 +252,7 @@ ${machines.join("\n")}
   fi
   # Copy only what this node needs: no other node's key, and not the CA's.
   set -- carillon ${configFile} ${unitFile} install.sh secrets/token
-  for file in "secrets/$node.key" ${secretPaths.ca} "${secretPaths.tls}/$node.crt" "${secretPaths.tls}/$node.key"; do
+  for file in "secrets/$node.key"${invitation} ${secretPaths.ca} "${secretPaths.tls}/$node.crt" "${secretPaths.tls}/$node.key"; do
     if [ -f "$file" ]; then set -- "$@" "$file"; fi
   done
   tar -cf - "$@" | ssh "$machine" 'rm -rf carillon-install && mkdir -m 700 carillon-install && tar -xf - -C carillon-install'

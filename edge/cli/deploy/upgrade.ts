@@ -1,4 +1,5 @@
 /** Shared parts of the generated scripts that start nodes and perform rolling restarts. */
+import { addScriptOf, invitationOf } from "./files.ts";
 import type { Plan } from "./platform.ts";
 
 /**
@@ -12,7 +13,24 @@ is_here() {
 
 /** Sets $all to the names of all nodes, and $nodes to those that the script was called for. */
 export function namesOf({ nodes }: Pick<Plan, "nodes">): string {
-  return `all="${nodes.map(({ name }) => name).join(" ")}"\nnodes=\${*:-$all}`;
+  return `all="${nodes.map(({ name }) => name).join(" ")}"\nnodes=\${*:-$all}${checkInvited(nodes)}`;
+}
+
+/** A node without its invitation could not start, and the script would wait for it forever. */
+function checkInvited(nodes: Plan["nodes"]): string {
+  const invited = nodes.filter(({ isInvited }) => isInvited);
+  const cases = [...new Set(invited.map(({ region }) => region!))].map((region) => {
+    const names = invited.filter((node) => node.region === region).map(({ name }) => name);
+    return `    ${names.join(" | ")}) script=${addScriptOf(region)} ;;`;
+  });
+  return cases.length === 0 ? "" : `
+for node in $nodes; do
+  case $node in
+${cases.join("\n")}
+    *) continue ;;
+  esac
+  [ -s "${invitationOf("$node")}" ] || { echo "$node has not been invited; run: sh $script" >&2 && exit 2; }
+done`;
 }
 
 /**

@@ -18,21 +18,27 @@ interface Compared {
 
 /**
  * Compares `files` (contents by name) with those on disk. Throws CarillonError `exists-differently` if a file would
- * be replaced, unless `force` is set. `again` is the command that was run, without that flag.
+ * be replaced, unless `force` is set. `again` is the command that was run, without that flag. A file that
+ * still has its text in `earlier` has not been edited, and needs no `force`.
  */
 export async function compareFiles(
   directory: string,
   files: Readonly<Record<string, string>>,
-  { force, again }: { readonly force: boolean; readonly again: string },
+  { force, again, earlier = {} }: {
+    readonly force: boolean;
+    readonly again: string;
+    readonly earlier?: Readonly<Record<string, string>>;
+  },
 ): Promise<readonly Compared[]> {
   const found = await Promise.all(
-    Object.entries(files).map(async ([name, text]): Promise<Compared> => {
+    Object.entries(files).map(async ([name, text]): Promise<Compared & { readonly isEdited: boolean }> => {
       const path = joinPath(directory, name);
       const before = await readTextIfThere(path);
-      return { path, text, state: before === null ? "written" : before === text ? "unchanged" : "replaced" };
+      const state = before === null ? "written" : before === text ? "unchanged" : "replaced";
+      return { path, text, state, isEdited: state === "replaced" && before !== earlier[name] };
     }),
   );
-  const differing = found.filter(({ state }) => state === "replaced").map(({ path }) => path);
+  const differing = found.filter(({ isEdited }) => isEdited).map(({ path }) => path);
   if (differing.length === 0 || force) return found;
   throw new CarillonError(
     "exists-differently",

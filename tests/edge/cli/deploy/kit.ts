@@ -27,7 +27,7 @@ export async function deployment(
   folder: string,
   args: readonly string[],
   env: Readonly<Record<string, string>> = {},
-): Promise<{ readonly commands: readonly string[]; readonly notes: readonly string[] }> {
+): Promise<Readonly<Record<"commands" | "notes" | "urls", readonly string[]>>> {
   const { code, stdout, stderr } = await runProgram(["deploy", ...args, "--json"], { cwd: folder, env });
   if (code !== 0) throw new Error(`Cannot deploy: ${stderr}`);
   return JSON.parse(stdout);

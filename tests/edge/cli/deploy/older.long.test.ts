@@ -1,6 +1,8 @@
 /** carillon deploy over the files that an earlier release has generated. */
 import { expect } from "bun:test";
 import { rmSync } from "node:fs";
+import { loadAsNode } from "../../../../edge/cli/deploy/cluster.ts";
+import { parseCluster } from "../../../../edge/cluster/regions/input.ts";
 import { needsRelease, OlderRelease } from "../../../harness/older_release.ts";
 import { runProgram } from "../../../harness/program.ts";
 import { deployment, filesIn, newFolder, runHere } from "./kit.ts";
@@ -37,3 +39,23 @@ needsRelease("c2bd5cb")(
   },
   120_000,
 );
+
+needsRelease("c2bd5cb")("the flags of that release describe the same nodes and groups", async () => {
+  await using older = await OlderRelease.of("c2bd5cb");
+  for (const platform of ["systemd", "docker", "compose", "kubernetes", "fly"]) {
+    const cwd = newFolder();
+    try {
+      const flags = [platform, "--name", "orders", "--regions", "fra,fra,fra,iad,iad,iad,sin,sin,sin"];
+      runHere([...older.command, "deploy", ...flags, "--out", "old"], { cwd });
+      const { notes } = await deployment(cwd, [...flags, "--out", "new", "--no-tls"]);
+      expect(notes[0]).toStartWith("all 9 nodes vote in one group");
+      const [old, young] = ["old", "new"].map((directory) => {
+        const path = `${directory}/carillon.toml`;
+        return parseCluster(loadAsNode({ path, text: filesIn(cwd)[path]! }).topology);
+      });
+      expect(young).toEqual(old!);
+    } finally {
+      rmSync(cwd, { recursive: true, force: true });
+    }
+  }
+}, 120_000);

@@ -13,6 +13,7 @@ import { parse } from "smol-toml";
 const plan: Plan = {
   label: "shop",
   nodes: [{ name: "n1", region: "fra", link: "shop-n1.internal:4101", http: "http://shop-n1.internal:4100" }],
+  regions: [],
   listen: null,
   command: "./carillon",
   image: null,

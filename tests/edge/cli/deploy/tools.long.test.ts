@@ -11,6 +11,11 @@ afterAll(() => rmSync(root, { recursive: true, force: true }));
 for (const platform of platforms) {
   await deployed(root, [platform, "--nodes", "fra-1,iad-1,sin-1", "--regions", "fra,iad,sin"]);
 }
+const regional = (platform: string): string[] => [platform, "--out", `deploy/regional-${platform}`];
+for (const platform of platforms) {
+  await deployed(root, [...regional(platform), "--regions", "fra,iad,sin", "--nodes-per-region", "3"]);
+  await deployed(root, [...regional(platform), "--add-region", "syd"]);
+}
 
 const withProgram = (name: string) => needs(name, Bun.which(name) !== null);
 
@@ -42,6 +47,9 @@ withProgram("kubectl")("kustomize accepts the manifests", () => {
     "Service",
     "StatefulSet",
   ]);
+  const sets = runHere(["kubectl", "kustomize", "."], { cwd: join(root, "deploy/regional-kubernetes") });
+  // The null removes the default strategy from a set that exists.
+  expect(sets.match(/^ {2}updateStrategy:\n +rollingUpdate: null\n +type: OnDelete$/gm)).toHaveLength(4);
 });
 
 withProgram("shellcheck")("ShellCheck accepts the scripts", () => {

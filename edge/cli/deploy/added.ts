@@ -1,0 +1,146 @@
+/**
+ * Regions that are added to a running deployment. Their nodes join by invitation, and are listed in a file that no
+ * node reads: in the nodes' configuration, they would change the groups that follow from it.
+ */
+import { parseCluster, type RegionInput } from "../../cluster/regions/input.ts";
+import { defaultPolicy } from "../../cluster/regions/policy.ts";
+import { onlyKeys, refuse } from "../../config/read.ts";
+import { readNodes, readRegions } from "../../config/tables.ts";
+import { parseToml } from "../../config/toml.ts";
+import { joinPath, readTextIfThere } from "../../runtime/system.ts";
+import type { Call } from "../command.ts";
+import { word } from "../failure.ts";
+import { type Cluster, type Member, withScheme } from "./cluster.ts";
+import { regionSection } from "./config_text.ts";
+import { addedFile, addScriptOf, cliFile, type ConfigFile, invitationOf } from "./files.ts";
+import { addedLayout, placementFlags } from "./layout.ts";
+import { ownEndpoint, type Plan, type Platform } from "./platform.ts";
+import { section } from "./toml_text.ts";
+
+const heading =
+  `# The regions that "carillon deploy --add-region" has added. No node reads this file. After you change an address here,
+# or delete the entries of nodes that you have removed, run "carillon deploy" again.`;
+
+/** The cluster with the regions that earlier runs have added. */
+export async function withAdded(cluster: Cluster, directory: string): Promise<Cluster> {
+  const path = joinPath(directory, addedFile);
+  const text = await readTextIfThere(path);
+  return text === null ? cluster : extended(cluster, { path, text });
+}
+
+export interface Addition {
+  readonly region: string;
+  readonly cluster: Cluster;
+  /** The new text of the file that lists the added regions. */
+  readonly text: string;
+}
+
+/** Null without `--add-region`. `cluster` includes the regions that were added earlier. */
+export async function additionOf(
+  call: Call,
+  platform: Platform,
+  cluster: Cluster,
+  directory: string,
+): Promise<Addition | null> {
+  const region = call.text("add-region");
+  if (region === undefined) return null;
+  if (!/^[A-Za-z0-9][\w.-]*$/.test(region)) {
+    call.fail(`--add-region takes one name of letters, digits, "_", "." and "-", not "${region}"`);
+  }
+  const path = joinPath(directory, addedFile);
+  const before = await readTextIfThere(path) ?? `${heading}\n`;
+  const { nodes, regions: [policy] } = addedLayout(call, region);
+  const present = cluster.nodes.filter((node) => node.region === region);
+  const { label, listen } = cluster;
+  const placed = nodes.map((node, ordinal) =>
+    withScheme(
+      cluster,
+      platform.place(node, { index: cluster.nodes.length + ordinal, ordinal, label, listen }),
+    )
+  );
+  const entries = [
+    ...placed.flatMap(({ name, link, http }) => section("[[nodes]]", { name, region, link, http })),
+    ...regionSection(policy!),
+    "",
+  ].join("\n");
+  if (present.length === 0) {
+    const taken = placed.find(({ name }) => cluster.nodes.some((node) => node.name === name));
+    if (taken !== undefined) {
+      call.fail(`the cluster already has a node ${taken.name}; name others with --nodes`);
+    }
+    const text = `${before.trimEnd()}\n${entries}`;
+    return { region, cluster: extended(cluster, { path, text }), text };
+  }
+  if (!present.every(({ isInvited }) => isInvited)) {
+    call.fail(
+      `the cluster already has nodes in ${region}; to give it a group, use: carillon regions add ${region}`,
+    );
+  }
+  const isDescribed = ["nodes", ...placementFlags].some((flag) => call.text(flag) !== undefined);
+  if (isDescribed && !before.includes(entries)) {
+    call.fail(
+      `${path} has ${region} with other nodes or another policy; edit it there or, once the region runs, use: carillon regions set`,
+    );
+  }
+  return { region, cluster, text: before };
+}
+
+/** Ignores what the cluster has already, as it does after its configuration was exported. */
+function extended(cluster: Cluster, file: ConfigFile): Cluster {
+  const table = parseToml(file);
+  onlyKeys(table, ["nodes", "regions"], file.path);
+  const isNew = (known: readonly { readonly name: string }[]) => ({ name }: { readonly name: string }) =>
+    known.every((one) => one.name !== name);
+  const invited = readNodes(table.nodes ?? []).filter(isNew(cluster.nodes)).map((node): Member => ({
+    ...withScheme(cluster, ownEndpoint(node, cluster)),
+    region: node.region ?? refuse(`${file.path}: node "${node.name}" has no region`),
+    keys: [],
+    isInvited: true,
+  }));
+  const nodes = [...cluster.nodes, ...invited];
+  const regions = [...cluster.regions, ...readRegions(table.regions ?? []).filter(isNew(cluster.regions))];
+  // The cluster would refuse these only after the machines have been created.
+  parseCluster({
+    nodes: nodes.map(({ name, region = "local" }) => ({ name, region })),
+    regions: regions.map(({ name, survive = "node", replicas = "home" }) => ({ name, survive, replicas })),
+  });
+  return { ...cluster, nodes, regions };
+}
+
+/** A script for each added region. */
+export function addScripts(plan: Plan): Record<string, string> {
+  return Object.fromEntries(plan.regions.flatMap((region) => {
+    const nodes = plan.nodes.filter((node) => node.isInvited && node.region === region.name);
+    return nodes.length === 0 ? [] : [[addScriptOf(region.name), addScript(plan, region, nodes)]];
+  }));
+}
+
+function addScript(plan: Plan, region: RegionInput, nodes: Plan["nodes"]): string {
+  const { name, survive = defaultPolicy.survive, replicas = defaultPolicy.replicas } = region;
+  const invites = nodes.map((node) => `invite ${[node.name, node.link, node.http].map(word).join(" ")}`);
+  const first = plan.nodes.filter(({ isInvited }) => !isInvited).map((node) => node.name).join(" ");
+  return `#!/bin/sh
+# Adds the region ${name} to the running cluster, without restarting its nodes. It is safe to interrupt and repeat.
+set -eu
+cd "$(dirname "$0")"
+
+listed=$(sh ${cliFile} nodes ls)
+if ! sh ${cliFile} regions ls >/dev/null; then
+  echo "if the nodes run an earlier release, upgrade them first: sh up.sh ${first}" >&2
+  exit 1
+fi
+
+# Saves an invitation for node $1, unless it has joined. The invitation is valid for an hour.
+invite() {
+  if printf '%s\\n' "$listed" | awk -v node="$1" '$1 == node && $3 != "invited"' | grep -q .; then return; fi
+  said=$(sh ${cliFile} nodes invite "$1" --region ${word(name)} --link "$2" --http "$3" --ndjson)
+  (umask 077; printf '%s\\n' "$said" | sed -n 's/.*"invitation":"\\([^"]*\\)".*/\\1/p' > "${
+    invitationOf("$1")
+  }")
+}
+
+${invites.join("\n")}
+sh up.sh ${nodes.map((node) => node.name).join(" ")}
+sh ${cliFile} regions add ${word(name)} --survive ${survive} --replicas ${[replicas].flat().map(word).join()}
+`;
+}

@@ -1,0 +1,77 @@
+/** Warnings about layouts that defeat their purpose, and about files that would contradict a running cluster. */
+import { CarillonError } from "../../../core/errors.ts";
+import { parseCluster } from "../../cluster/regions/input.ts";
+import { regionsToSurvive } from "../../cluster/regions/policy.ts";
+import { isDirectory, joinPath, readTextIfThere } from "../../runtime/system.ts";
+import { word } from "../failure.ts";
+import { type Cluster, loadAsNode } from "./cluster.ts";
+import { type ConfigFile, configFile, secretsDirectory } from "./files.ts";
+import { usualPerRegion } from "./layout.ts";
+
+/** More acceptors than this survive no further region. */
+const acceptorsNeeded = 5;
+
+/** `anew` is the command without the flags that describe the cluster. */
+export function layoutNotes(cluster: Cluster, directory: string, anew: string): string[] {
+  const { nodes, groups, regions, file } = cluster;
+  const places = [...new Set(nodes.map(({ region = "local" }) => region))];
+  const countIn = (place: string): number => nodes.filter(({ region = "local" }) => region === place).length;
+  const startOver = `before the first start, remove ${directory} and run: ${anew} --regions ${
+    places.map(word).join()
+  } --nodes-per-region ${usualPerRegion}`;
+  if (regions.length > 0) {
+    const small = regions.filter(({ name, survive }) =>
+      survive !== "region" && countIn(name) < usualPerRegion
+    );
+    if (small.length === 0) return [];
+    const otherwise = places.length < regionsToSurvive ? "" : ", or the policy --survive region";
+    return [
+      `the keys of ${
+        small.map(({ name }) => name).join(", ")
+      } are unavailable while one node there is down: ` +
+      `surviving that takes ${usualPerRegion} nodes in the region${otherwise}`,
+    ];
+  }
+  if (groups.length > 0 || places.length < 2) return [];
+  const survivesRegion = places.every((place) => 2 * countIn(place) < nodes.length);
+  // That is a valid choice for an existing cluster, so only a new one is told its price.
+  if (file !== null && survivesRegion && nodes.length <= acceptorsNeeded) return [];
+  const cost = survivesRegion
+    ? "every write waits for another region"
+    : "writes cross regions, and yet it would not survive the loss of every region";
+  const remedy = file === null
+    ? startOver
+    : `see "carillon doctor", which has the commands that convert a running cluster`;
+  return [
+    `all ${nodes.length} nodes vote in one group, so ${cost}. For a group and a key prefix in each region, ${remedy}`,
+  ];
+}
+
+/** The first start fixes the groups, so `text` must not replace those of an earlier run unnoticed. */
+export async function regroupingNotes(cluster: Cluster, directory: string, text: string): Promise<string[]> {
+  if (cluster.isOwn) return [];
+  const path = joinPath(directory, configFile);
+  const earlier = await readTextIfThere(path);
+  const refusal =
+    "nodes that have run with other groups refuse to start, unless commands have changed the cluster since";
+  if (earlier === null) {
+    const isReused = cluster.file === null && cluster.regions.length > 0 &&
+      await isDirectory(joinPath(directory, secretsDirectory));
+    return isReused ? [`${directory} has the secrets of an earlier cluster: ${refusal}`] : [];
+  }
+  const before = groupsIn({ path, text: earlier });
+  return before === null || before === groupsIn({ path, text })
+    ? []
+    : [`the groups differ from those that ${path} had: ${refusal}`];
+}
+
+/** Null for a file with which no node could have started. */
+function groupsIn(file: ConfigFile): string | null {
+  try {
+    const { groups } = parseCluster(loadAsNode(file).topology);
+    return JSON.stringify(groups.map(({ name, id, acceptors, q2 }) => [name, id, acceptors.toSorted(), q2]));
+  } catch (error) {
+    if (error instanceof CarillonError) return null;
+    throw error;
+  }
+}

@@ -1,0 +1,13 @@
+/** Reads `--survive` and `--replicas`, which `regions` and `deploy` share. */
+import type { RegionUpdate } from "../admin/api.ts";
+import type { Call } from "./command.ts";
+
+export function policyIn(call: Call): RegionUpdate {
+  const replicas = call.text("replicas");
+  return {
+    survive: call.choice("survive", ["node", "region"]),
+    replicas: replicas === "home" || replicas === "all"
+      ? replicas
+      : replicas?.split(",").map((name) => name.trim()),
+  };
+}

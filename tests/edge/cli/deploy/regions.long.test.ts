@@ -1,0 +1,247 @@
+/** Generated regions on real processes, and a fourth region added by the generated scripts. */
+import { afterAll, expect, test } from "bun:test";
+import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { open, type RegionConfig } from "../../../../mod.ts";
+import { builtCommand, freePorts, RealNode } from "../../../harness/real_cluster.ts";
+import {
+  bring,
+  bringFiles,
+  deployed,
+  deployment,
+  dockerOfTheTest,
+  newFolder,
+  restarts,
+  runHere,
+  underLoad,
+} from "./kit.ts";
+import { Machine, withMachine } from "./machine.ts";
+
+const root = newFolder();
+afterAll(() => rmSync(root, { recursive: true, force: true }));
+
+const folder = (): string => mkdtempSync(join(root, "in-"));
+const oneEach = ["--regions", "fra,iad,sin", "--nodes-per-region", "1"];
+const fourth = ["--add-region", "syd", "--nodes-per-region", "1"];
+
+/** Gives the nodes of a generated file loopback addresses, in place of their host names. */
+async function onLoopback(path: string): Promise<void> {
+  const text = readFileSync(path, "utf8").replace('http = ":4100"\n', "");
+  const address = /[\w-]+:410[01]"/g;
+  const ports = await freePorts(text.match(address)!.length);
+  writeFileSync(path, text.replace(address, () => `127.0.0.1:${ports.pop()}"`));
+}
+
+test("nine generated nodes form three regions, each of which outlasts a node", async () => {
+  const cwd = folder();
+  const inside = (path: string): string => join(cwd, "deploy/systemd", path);
+  await deployed(cwd, ["systemd", "--regions", "fra,iad,sin", "--nodes-per-region", "3"]);
+  await onLoopback(inside("carillon.toml"));
+  const { urls } = await deployment(cwd, ["systemd", "--force"]);
+  const ca = readFileSync(inside("secrets/tls/ca.crt"), "utf8");
+  const command = builtCommand();
+  const nodes = urls.map((url, index) => {
+    const name = `${["fra", "iad", "sin"][Math.floor(index / 3)]}-${index % 3 + 1}`;
+    const node = new RealNode(name, [Number(new URL(url).port), 0], cwd, command, ca);
+    mkdirSync(node.directory);
+    copyFileSync(inside(`secrets/${name}.key`), node.keyFile);
+    // In place of the paths to which install.sh copies the secrets.
+    node.args = Object.entries({
+      config: inside("carillon.toml"),
+      "node.name": name,
+      "node.data": node.directory,
+      "listen.token": `file:${inside("secrets/token")}`,
+      "tls.cert": inside(`secrets/tls/${name}.crt`),
+      "tls.key": inside(`secrets/tls/${name}.key`),
+      "tls.ca": inside("secrets/tls/ca.crt"),
+    }).flatMap(([flag, value]) => [`--${flag}`, value]);
+    return node;
+  });
+  await using _ = {
+    [Symbol.asyncDispose]: async () => void await Promise.all(nodes.map((node) => node.kill())),
+  };
+  for (const node of nodes) node.start();
+  await Promise.all(nodes.map((node) => node.ready()));
+
+  const client = (token: string) =>
+    open([...urls], { ca, token: readFileSync(inside(token), "utf8").trim() });
+  await using operator = await client("secrets/token");
+  const { regions } = await operator.admin.config();
+  expect(regions).toMatchObject(["fra", "iad", "sin"].map((name) => ({
+    name,
+    storedIn: [name],
+    survives: { nodes: 1, region: false },
+    write: { region: name },
+  })));
+  expect(regions![1]!.keys).toEqual([{ from: "iad/", to: "iad0" }]);
+
+  await using app = await client("secrets/clients/app.token");
+  await app.txn().put("fra/a", "1").put("iad/a", "2").put("sin/a", "3").commit({ timeoutMs: 30_000 });
+  for (const index of [0, 4, 8]) await nodes[index]!.kill();
+  for (const [index, region] of ["fra", "iad", "sin"].entries()) {
+    const options = { idempotencyKey: region, timeoutMs: 30_000 };
+    await app.kv.put(`${region}/b`, "later", options);
+    expect((await app.kv.get(`${region}/a`, { timeoutMs: 30_000 }))?.text()).toBe(String(index + 1));
+  }
+}, 300_000);
+
+/** Starts three regions, and adds a fourth while users write. */
+async function grow(machine: Machine, platform: string, cwd: string, urls: readonly string[]): Promise<void> {
+  const [written, directory] = [join(cwd, "deploy", platform), "/root/deploy"];
+  const run = async (script: string): Promise<string> => {
+    const { code, stdout, stderr } = await machine.run(script, { directory });
+    expect([script, code, stderr]).toEqual([script, 0, expect.any(String)]);
+    return stdout;
+  };
+  bring(machine, written, directory);
+  await run(
+    "sh up.sh && until sh cli.sh status --quiet; do sleep 0.5; done && sh cli.sh kv put syd/early kept",
+  );
+
+  await deployed(cwd, [platform, "--add-region", "syd", "--nodes", "syd-1,syd-2"]);
+  if (platform !== "compose") {
+    await onLoopback(join(written, "added.toml"));
+    await deployed(cwd, [platform, "--force"]);
+  }
+  bringFiles(machine, written, directory);
+  const token = (await run("cat secrets/clients/app.token")).trim();
+  const { done, writes } = await underLoad(machine, { urls, token, script: "sh add-syd.sh", directory });
+  expect([done.code, done.stdout + done.stderr]).toEqual([0, expect.stringContaining("it owns syd/*")]);
+  expect(restarts(done).filter((name) => !name.startsWith("syd-"))).toEqual([]);
+  expect(writes).toBeGreaterThan(0);
+  const regions = JSON.parse(await run("VIA=syd-1 sh cli.sh regions ls --json")) as RegionConfig[];
+  expect(regions.map(({ storedIn }) => storedIn)).toEqual([["fra"], ["iad"], ["sin"], ["syd"]]);
+
+  // A repetition restarts the nodes, whose invitations have been used.
+  expect(await run("sh add-syd.sh")).toContain("restarting syd-1");
+  expect(await run("VIA=syd-1 sh cli.sh kv get syd/early")).toBe("kept");
+}
+
+withMachine("Compose: a fourth region joins under load", async () => {
+  await using machine = await Machine.make();
+  machine.write("/usr/local/bin/docker", dockerOfTheTest, 0o755);
+  const cwd = folder();
+  await deployed(cwd, ["compose", ...oneEach]);
+  await grow(machine, "compose", cwd, ["https://iad-1:4100"]);
+}, 300_000);
+
+withMachine("systemd: a fourth region joins under load", async () => {
+  await using machine = await Machine.make();
+  machine.write(
+    "/usr/local/bin/systemctl",
+    readFileSync(join(import.meta.dir, "systemctl.sh"), "utf8"),
+    0o755,
+  );
+  const cwd = folder();
+  await deployed(cwd, ["systemd", ...oneEach]);
+  await onLoopback(join(cwd, "deploy/systemd/carillon.toml"));
+  // The nodes now share a machine, and so a certificate.
+  const { urls } = await deployment(cwd, ["systemd", "--force", "--renew"]);
+  await grow(machine, "systemd", cwd, urls);
+}, 300_000);
+
+/** By platform: a program in place of its tool, which logs what starts a node. */
+const tools: Readonly<Record<string, readonly [name: string, script: string, log: readonly string[]]>> = {
+  docker: [
+    "docker",
+    `case $1-$2 in
+      exec-*) shift 2; exec "$@" ;;
+      run---rm) case "$*" in *join.token*) echo "$5 gets $(cat)" >> "$LOG" ;; esac ;;
+      run---detach) echo "start $4" >> "$LOG"; touch "$LOG.up" ;;
+    esac`,
+    ["carillon-syd-1:/var/lib/carillon gets ci1_secret", "start carillon-syd-1"],
+  ],
+  fly: [
+    "fly",
+    `case $1-$2 in
+      ssh-*) exec sh -c "$7" ;;
+      secrets-set) case $6 in INVITATION=-) echo "$4 gets $(cat)" >> "$LOG" ;; NODE_KEY=-) exit 1 ;; esac ;;
+      deploy-*) echo "start $3" >> "$LOG"; touch "$LOG.up" ;;
+    esac`,
+    ["c-syd-1 gets ci1_secret", "start c-syd-1"],
+  ],
+  kubernetes: [
+    "kubectl",
+    `case $1-$2 in
+      exec-*) shift 9; exec carillon "$@" ;;
+      get-pods) printf 'pod/%s\\n' c-fra-0 c-iad-0 c-sin-0 ;;
+      create-*) if [ "$4" = c-secrets ]; then echo "$4 gets $(cat secrets/c-syd-0.invitation)" >> "$LOG"; fi ;;
+      apply---kustomize=.) echo "start all" >> "$LOG"; touch "$LOG.up" ;;
+      delete-*) echo "$*" >> "$LOG" ;;
+    esac`,
+    ["c-secrets gets ci1_secret", "start all"],
+  ],
+};
+
+const carillon = `case "$1 $2" in
+  "nodes invite") echo "invite $3 in $5" >> "$LOG"; echo '{"version":1,"invitation":"ci1_secret"}' ;;
+  "regions add") echo "$*" >> "$LOG" ;;
+  status*) [ -e "$LOG.up" ] && echo '"notReady":[]' ;;
+esac`;
+
+test.each(Object.keys(tools))(
+  "%s: the script invites, starts and adds, and restarts nothing",
+  async (platform) => {
+    const cwd = folder();
+    await deployed(cwd, [platform, "--name", "c", ...oneEach]);
+    const commands = await deployed(cwd, [platform, ...fourth]);
+    const [name, script, starts] = tools[platform]!;
+    const [bin, log] = [join(cwd, "bin"), join(cwd, "log")];
+    mkdirSync(bin);
+    for (const [program, text] of [[name, script], ["carillon", carillon]]) {
+      writeFileSync(join(bin, program!), `#!/bin/sh\n${text}\n`, { mode: 0o755 });
+    }
+    runHere(["sh", "-c", commands.join("\n")], { cwd, bin, env: { LOG: log } });
+    expect(readFileSync(log, "utf8").trim().split("\n")).toEqual([
+      `invite ${platform === "kubernetes" ? "c-syd-0" : "syd-1"} in syd`,
+      ...starts,
+      "regions add syd --survive node --replicas home",
+    ]);
+  },
+);
+
+test("Kubernetes: up.sh restarts one pod at a time, across the StatefulSets", async () => {
+  const cwd = folder();
+  await deployed(cwd, ["kubernetes", "--name", "c", ...oneEach]);
+  const [bin, state] = [join(cwd, "bin"), join(cwd, "state")];
+  for (const directory of [bin, state]) mkdirSync(directory);
+  const pods = ["c-fra-0", "c-iad-0", "c-sin-0"];
+  const kubectl = `#!/bin/sh
+    case $1 in
+      get) printf 'pod/%s\\n' ${pods.join(" ")} ;;
+      exec) nodes status "$2" ;;
+      delete) nodes up "$3" ;;
+    esac`;
+  const nodes = readFileSync(join(import.meta.dir, "nodes.sh"), "utf8");
+  for (const [name, text] of Object.entries({ kubectl, nodes, sleep: "#!/bin/sh\n" })) {
+    writeFileSync(join(bin, name), text, { mode: 0o755 });
+  }
+  for (const pod of pods) writeFileSync(join(state, `node-${pod}`), "0");
+  runHere(["sh", "deploy/kubernetes/up.sh"], { cwd, bin, env: { STATE: state } });
+  expect(readFileSync(join(state, "log"), "utf8").trim().split("\n"))
+    .toEqual(pods.flatMap((pod) => [`up ${pod}`, `ready ${pod}`]));
+});
+
+withMachine("a pod and a Fly machine store their invitation where the node's user reads it", async () => {
+  await using machine = await Machine.make();
+  const cwd = folder();
+  for (const platform of ["kubernetes", "fly"]) {
+    await deployed(cwd, [platform, "--name", "c", "--no-tls", ...oneEach]);
+    await deployed(cwd, [platform, ...fourth]);
+  }
+  const manifests = Bun.YAML.parse(readFileSync(join(cwd, "deploy/kubernetes/nodes.yaml"), "utf8")) as {
+    spec: { template: { spec: { initContainers: { command: string[] }[] } } };
+  }[];
+  machine.write("/root/init.sh", manifests.at(-1)!.spec.template.spec.initContainers[0]!.command[2]!);
+  machine.write("/run/secrets/carillon/c-syd-0.invitation", "ci1_pod\n");
+  machine.copy(join(cwd, "deploy/fly/start.sh"), "/root/start.sh");
+  const file = "/var/lib/carillon/data/join.token";
+  machine.write("/usr/local/bin/carillon", `#!/bin/sh\ncat ${file}; stat -c '%U %a' ${file}\n`, 0o755);
+  const done = await machine.run(
+    `set -e; useradd carillon; install -d -o carillon /var/lib/carillon
+    CARILLON_NODE_NAME=c-syd-0 setpriv --reuid carillon sh -c "$(cat /root/init.sh) && carillon"
+    rm -r /var/lib/carillon; mkdir /var/lib/carillon
+    INVITATION=ci1_fly bash /root/start.sh`,
+  );
+  expect(done).toEqual({ code: 0, stdout: "ci1_pod\ncarillon 600\nci1_fly\ncarillon 600\n", stderr: "" });
+}, 60_000);
