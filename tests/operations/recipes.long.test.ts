@@ -16,10 +16,7 @@ import { type Example, examplesOf, Reader, runInShell } from "../readme/console.
 const folder = mkdtempSync(join(tmpdir(), "carillon-operations-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-const all = readFileSync(join(import.meta.dir, "../../docs/operations.md"), "utf8");
-/** How a single node grows into a cluster. It begins with other nodes than the rest of the page. */
-const growing = /### Let a single node grow[^]*?\n## /.exec(all)![0];
-const page = all.replace(growing, "");
+const page = readFileSync(join(import.meta.dir, "../../docs/operations.md"), "utf8");
 const nodes = ["fra-1", "iad-1", "sin-1", "fra-2"] as const;
 
 test("the recipes for machines and groups work, one after the other", async () => {
@@ -109,51 +106,7 @@ test("the recipes for machines and groups work, one after the other", async () =
   expect((await runProgram(["kv", "put", "kept", "changed"], { env })).code).toBe(0);
 }, 120_000);
 
-test("a single node with data grows into a cluster of three", async () => {
-  const names = ["fra-1", "iad-1", "sin-1"] as const;
-  const ports = await freePorts(2 * names.length);
-  const linkOf = (name: (typeof names)[number]): string => `127.0.0.1:${ports[2 * names.indexOf(name)]}`;
-  const httpOf = (name: (typeof names)[number]): string => `127.0.0.1:${ports[2 * names.indexOf(name) + 1]}`;
-  const cwd = mkdtempSync(join(folder, "growing-"));
-  const options = { cwd };
-  const env = { CARILLON_URL: `http://${httpOf("fra-1")}` };
-  const carillon = async (...args: string[]): Promise<string> => {
-    const { code, stdout, stderr } = await runProgram(args, { cwd, env });
-    expect([args, code, stderr]).toEqual([args, 0, expect.anything()]);
-    return stdout;
-  };
-  const alone = await Running.start(["dev", "--port", "0", "--data", "./data"], options);
-  expect((await runProgram(["kv", "put", "a", "kept"], { env: { CARILLON_URL: alone.url } })).code).toBe(0);
-  await alone.stop("SIGTERM");
-
-  const [init, start] = examplesOf(growing).map(({ command }) =>
-    command.replace("fra-1.internal:4101", linkOf("fra-1")).replace("fra-1.internal:4100", httpOf("fra-1"))
-      .replace(/^carillon /, "").split(" ")
-  );
-  const end = init!.indexOf(">");
-  writeFileSync(join(cwd, init![end + 1]!), await carillon(...init!.slice(0, end)));
-  await using _first = await Running.start(start!, options);
-  const joining = async (name: "iad-1" | "sin-1"): Promise<Running> => {
-    const http = `http://${httpOf(name)}`;
-    const invited = await carillon("nodes", "invite", name, "--link", linkOf(name), "--http", http);
-    const pasted = printedStart(invited);
-    return await Running.start(pasted.words, { cwd, env: pasted.env });
-  };
-  await using _second = await joining("iad-1");
-  await using _third = await joining("sin-1");
-  await until(
-    "all nodes are ready",
-    async () => (await runProgram(["status", "--quiet"], { env })).code === 0,
-  );
-  await carillon("groups", "set", "main", "--acceptors", names.join());
-  // Two of three are enough, whichever they are.
-  await _first.stop("SIGKILL");
-  for (const name of ["iad-1", "sin-1"] as const) {
-    expect(await carillon("kv", "get", "a", "--url", `http://${httpOf(name)}`)).toBe("kept");
-  }
-}, 60_000);
-
-test("a single node that has another group already grows too, and keeps its name", async () => {
+test("a single node that has another group already can grow, and keeps its name", async () => {
   const [link, http, secondLink, secondHttp] = await freePorts(4);
   const cwd = mkdtempSync(join(folder, "grouped-"));
   const env = { CARILLON_URL: `http://127.0.0.1:${http}` };

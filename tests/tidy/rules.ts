@@ -42,11 +42,14 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
   ["tests/", ["tests/", "tools/", "bench/", "edge/", "services/", "core/", "mod.ts", "#runtime"]],
   ["bench/", ["bench/", "tests/harness/", "tools/", "edge/", "services/", "core/", "mod.ts", "#runtime"]],
   ["compat/", ["compat/"]],
+  // People copy it, so it imports the package by name.
+  ["examples/", ["examples/"]],
 ];
 
 /** Each third party in one place, so that replacing it affects one folder. */
 const homes: readonly (readonly [name: string, homes: readonly string[]])[] = [
-  ["hono", ["edge/http/"]],
+  ["hono", ["edge/http/", "examples/"]],
+  ["@carillon/carillon", ["examples/"]],
   ["cbor-x", ["edge/codec/"]],
   ["undici", ["edge/client"]],
   ["@std/cli", ["edge/cli/"]],
@@ -306,7 +309,7 @@ const isOurs = (specifier: string): boolean => specifier.startsWith(".") || spec
 
 const mayNameRuntime = (path: string): boolean =>
   path.startsWith("edge/runtime/") || path.startsWith("tests/") || path.startsWith("bench/") ||
-  path.startsWith("compat/") || path.startsWith("tools/") ||
+  path.startsWith("compat/") || path.startsWith("tools/") || path.startsWith("examples/") ||
   runtimeAllowed.has(path);
 
 /** Where code uses any of these as a free name: not as a property, not as a key, not inside a longer word. */

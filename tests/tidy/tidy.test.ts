@@ -124,7 +124,7 @@ describe("tidy finds", () => {
         "edge/a.ts": '/** A. */\nimport { Hono } from "hono/tiny";\nimport "left-pad";\nimport "bun:test";\n',
       }),
     ).toEqual([
-      'edge/a.ts:2: Cannot import "hono/tiny" here: its one place is edge/http/',
+      'edge/a.ts:2: Cannot import "hono/tiny" here: its one place is edge/http/, examples/',
       'edge/a.ts:3: Cannot import "left-pad": a third party without a place in tests/tidy/rules.ts',
       'edge/a.ts:4: Cannot import "bun:test" here: its one place is tests/',
     ]);
