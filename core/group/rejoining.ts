@@ -64,7 +64,19 @@ export class Rejoining {
     this.isNew = false;
     this.#witnesses.clear();
     this.#reference = { ballot: 0, last: 0 };
-    this.#mayVote = this.#isAlone;
+    this.#mayVote = this.#mayContinueAlone;
+  }
+
+  /**
+   * A sole acceptor has nobody to rejoin. But if the acceptors have ever changed, a node without its
+   * journal may be replaying an epoch that is over. It first learns all that the other nodes have decided.
+   */
+  get #mayContinueAlone(): boolean {
+    if (!this.#isAlone) return false;
+    const { epochs, shape, log } = this.#group;
+    if (this.#memory === "truncated" || epochs.number === 0 && epochs.wanted === null) return true;
+    return shape.others.every((node) => this.#witnesses.has(node)) &&
+      [...this.#witnesses.values()].every(({ decided }) => decided <= log.decided);
   }
 
   /**
@@ -74,6 +86,7 @@ export class Rejoining {
   restored(): void {
     const { epochs: { ownIncarnation }, context: { incarnation } } = this.#group;
     if (this.#mayVote && !this.#remembersEpoch) this.forget("gone");
+    if (this.#memory !== "whole" && this.#isAlone) this.#mayVote = this.#mayContinueAlone;
     if (ownIncarnation === incarnation) this.#mayVote = true;
   }
 
@@ -143,9 +156,8 @@ export class Rejoining {
    */
   onBeat(from: NodeId, beat: Witness): void {
     const { spec, context, log } = this.#group;
-    if (this.#mayVote || !spec.acceptors.includes(from) || context.peers.sawUsAt(from) === -Infinity) {
-      return;
-    }
+    if (this.#mayVote || context.peers.sawUsAt(from) === -Infinity) return;
+    if (!spec.acceptors.includes(from) && !this.#isAlone) return;
     this.#witnesses.set(from, beat);
     if (beat.coordinates > this.#reference.ballot) {
       this.#reference = { ballot: beat.coordinates, last: beat.last };
@@ -153,6 +165,10 @@ export class Rejoining {
     if (this.#witnesses.size < spec.acceptors.length - 1) return;
     const witnesses = [...this.#witnesses.values()];
     const promised = Math.max(...witnesses.map((witness) => witness.promised), 0);
+    if (this.#isAlone) {
+      if (this.#mayContinueAlone) this.#regainVote(promised);
+      return;
+    }
     const isFresh = this.#memory === "empty" &&
       witnesses.every((witness) => witness.promised === 0 && witness.last === 0);
     const { ballot, last } = this.#reference;

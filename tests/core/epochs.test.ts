@@ -4,7 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import type { Limits } from "../../core/limits.ts";
-import { parseTopology } from "../../core/topology.ts";
+import { parseTopology, type Topology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
 import { JournalState } from "../sim/journal_state.ts";
 
@@ -26,7 +26,7 @@ function started(voters: number, limits: Partial<Limits> = {}): CoreEnv {
 }
 
 /** Configures these acceptors on all nodes. */
-function vote(env: CoreEnv, number: number, acceptors: readonly number[]): void {
+function vote(env: CoreEnv, number: number, acceptors: readonly number[]): Topology {
   const majority = Math.floor(acceptors.length / 2) + 1;
   const quorums = { acceptors, q1: majority, q2: majority };
   const { topology } = env;
@@ -34,12 +34,12 @@ function vote(env: CoreEnv, number: number, acceptors: readonly number[]): void 
   const { q1, q2 } = group!;
   const founders = { acceptors: group!.acceptors, q1, q2 };
   const changed = { ...group!, ...quorums, founders, epoch: { number, ...quorums } };
+  const next = { ...topology, groups: [changed] };
   for (const id of everybody) {
-    if (env.view(id, 1) !== null) {
-      env.input(id, { kind: "configure", topology: { ...topology, groups: [changed] } });
-    }
+    if (env.view(id, 1) !== null) env.input(id, { kind: "configure", topology: next });
   }
   env.tick(1_000);
+  return next;
 }
 
 const epochs = (env: CoreEnv): (number | undefined)[] => everybody.map((id) => env.view(id, 1)?.epoch);
@@ -153,4 +153,39 @@ test("a group can be recovered if one acceptor is lost while another waits for i
   env.tick(1_000);
   vote(env, 3, [2, 3]);
   expect(env.view(3, 1)).toMatchObject({ epoch: 3, voting: true });
+});
+
+/** n4 is the only acceptor in epoch 1. Epoch 2 has these, and then n4 loses its journal. */
+function wiped(acceptors: readonly number[]): CoreEnv {
+  const env = started(3, { fetchBytes: 1 });
+  vote(env, 1, [4]);
+  env.propose(1, 1, "alone");
+  env.tick(1_000);
+  const topology = vote(env, 2, acceptors);
+  env.crash(4);
+  Object.assign(env.nodes.get(4)!, { journal: [], state: new JournalState() });
+  env.start(4);
+  env.input(4, { kind: "configure", topology });
+  return env;
+}
+
+test("a node without its journal does not vote in a past epoch whose only acceptor it was", () => {
+  const env = wiped([1, 2, 3]);
+  const votes = new Set<boolean>();
+  env.tick(3_000, () => {
+    const { epoch, voting } = env.view(4, 1)!;
+    if (epoch === 1) votes.add(voting);
+    return false;
+  });
+  expect([...votes]).toEqual([false]);
+  expect(epochs(env)).toEqual([2, 2, 2, 2]);
+});
+
+test("a sole acceptor without its journal continues once it has learned what the others have", () => {
+  const env = wiped([4]);
+  env.tick(3_000);
+  env.take();
+  env.propose(1, 1, "after");
+  env.tick(2_000);
+  expect(env.take().filter((line) => line.includes('"after"') && line.includes("delivers"))).toHaveLength(4);
 });

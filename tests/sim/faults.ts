@@ -242,16 +242,18 @@ export class Faults {
 
   /**
    * Whether the node may crash. Without disks, only one acceptor of a group may be down or without a vote at
-   * a time, and the others must be able to begin a ballot without it. While acceptors change, none may crash.
+   * a time, and the others must be able to begin a ballot without it. While acceptors change, none may crash:
+   * until a new acceptor has entered the epoch, a former one may have the only copy of the log's end.
    * If logs have been trimmed, only one replica may be without a checkpoint, and never the only one.
    */
   #mayForget(node: NodeId): boolean {
     if (this.#plan.durability !== "memory") return true;
     if (!this.#mayLose(node)) return false;
-    return this.#electorates().every(({ group, voters: { acceptors, q1, number }, isChanging }) =>
-      !isChanging && (!acceptors.includes(node) ||
-        (q1 < acceptors.length && acceptors.every((other) => this.#remembers(other, group, number))))
-    );
+    return this.#electorates().every(({ group, voters: { acceptors, q1, number }, isChanging }) => {
+      const remembers = (other: NodeId): boolean => this.#remembers(other, group, number);
+      if (isChanging || number > 0 && !acceptors.some(remembers)) return false;
+      return !acceptors.includes(node) || q1 < acceptors.length && acceptors.every(remembers);
+    });
   }
 
   #remembers(node: NodeId, group: GroupId, epoch: number): boolean {

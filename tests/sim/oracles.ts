@@ -151,7 +151,9 @@ export class Oracles {
       () => `${who} had to promise ${promisedBefore} and now votes for ${view.voted} in ${view.logBallot}`,
     );
     this.#claims.get(node)!.durable(view.group, view.logBallot, view.voted);
-    this.groups.get(view.group)!.durable(node, view.logBallot, view.voted);
+    // A vote ends at an `epoch` entry, although the disk also holds the ballot's `start` entry after it.
+    const held = disk.get(view.voted)?.kind === "epoch" ? disk.last : view.voted;
+    this.groups.get(view.group)!.durable(node, view.logBallot, held);
   }
 
   #decided(node: NodeId, view: GroupView, before: Instance): void {
