@@ -7,6 +7,7 @@ export const cases = {
   systems: "comparison with etcd, NATS JetStream, ZooKeeper and Redis",
   clients: "puts and gets through each system's npm client, compared with etcd and NATS",
   etcd: "puts and linearizable reads of one etcd client, against etcd and our etcd port",
+  tail: "p99 of puts at a steady rate, while data files and checkpoints are written",
   txn: "transactions over one and two groups, compared with puts",
   scans: "scans over HTTP, compared with a bare server",
   large: "CPU time per KB of large puts",

@@ -50,6 +50,8 @@ export interface CheckpointEvents {
   onRemoved(): void;
   /** Called after every tick in which this node proposed commands. */
   onProposed(): void;
+  /** Whether more data waits to be written to data files than may stay in memory. */
+  isBacklogged?(): boolean;
 }
 
 export type CheckpointMessage = Seek | Offer | Pull | Piece;

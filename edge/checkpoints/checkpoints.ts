@@ -26,6 +26,7 @@ import { memoryFiles } from "./memory_files.ts";
 import { Reclaim } from "./reclaim.ts";
 import { reservedFiles } from "./reserved_files.ts";
 import { Restorer } from "./restorer.ts";
+import { staggeredFiles, turnOf } from "./staggered_files.ts";
 import { FullDiskRecovery } from "./full_disk_recovery.ts";
 import { CheckpointStore, type Stored } from "./store.ts";
 import { Maintenance } from "./maintenance.ts";
@@ -100,10 +101,17 @@ export class Checkpoints {
         return false;
       },
     });
-    this.#store = new CheckpointStore(files, topology.cluster, hash, options.log);
+    // Files fetched from peers have a rate limit of their own.
+    const ownFiles = node.disk === null ? files : staggeredFiles(files, {
+      clock,
+      turn: () => turnOf(topology, self),
+      journalBytes: () => node.journalBytesWritten(),
+      isUrgent: () => this.#closed || node.isDiskFull() || !this.#data.keepsUp || this.#journal.isPressing,
+    });
+    this.#store = new CheckpointStore(ownFiles, topology.cluster, hash, options.log);
     this.#data = new DataStore({
       ...options,
-      files,
+      files: ownFiles,
       cacheBytes: this.#limits.cacheBytes / 2,
       pause: () => new Promise((resolve) => clock.soon(resolve)),
       retry: () => new Promise((resolve) => clock.wakeAt(clock.now().mono + this.#limits.retryMs, resolve)),
@@ -177,6 +185,7 @@ export class Checkpoints {
       },
       onCheck: (from, bytes) => this.#integrity.onNote(from, bytes),
       onRemoved: () => this.#integrity.onRemoved(),
+      isBacklogged: () => this.#data.unwrittenBytes > this.#limits.unwrittenBytes,
       onProposed: () => {
         if (!this.#journal.hasGrown()) return;
         if (this.#isWaiting) this.#pollNow();

@@ -52,6 +52,13 @@ export class JournalWatch {
     return this.#throttled;
   }
 
+  /** Whether writes are refused for lack of a checkpoint, or the one being written is heading for that. */
+  get isPressing(): boolean {
+    const { node, limits } = this.#options;
+    return this.#reason !== null ||
+      this.#begunAt !== null && node.journalBytesWritten() - this.#begunAt > limits.everyBytes / 2;
+  }
+
   /** Call this when a checkpoint starts. Returns the bytes written to the journal since the process started. */
   begin(): number {
     const { node, limits } = this.#options;
@@ -85,7 +92,7 @@ export class JournalWatch {
   /** Whether enough has been written since the last call to shorten the polling interval. */
   isBusy(): boolean {
     const written = this.#poll();
-    const busy = this.#throttled || written - this.#polledAt > this.#options.limits.everyBytes / 4;
+    const busy = this.#reason !== null || written - this.#polledAt > this.#options.limits.everyBytes / 4;
     this.#polledAt = written;
     return busy;
   }
@@ -101,8 +108,9 @@ export class JournalWatch {
       this.#active = { at: clock.now().mono, bytes: bytesWritten };
     }
     const part = this.#throttled ? 0.9 : 1;
-    const throttled = bytes > part * journalBytesMax(limits, fileBytes()) ||
-      unwrittenBytes() > part * limits.unwrittenBytes;
+    const throttled = bytes > part * journalBytesMax(limits, fileBytes());
+    // This can come and go with every file, so it is not logged.
+    const isBacklogged = unwrittenBytes() > limits.unwrittenBytes;
     // A small checkpoint only waits for a few syncs, which does not justify rejecting writes.
     const late = this.#begunAt !== null && this.#checkpointBytes > limits.everyBytes / 8 &&
       bytesWritten - this.#begunAt > dueBytes(limits, fileBytes(), false) / 4;
@@ -115,8 +123,12 @@ export class JournalWatch {
       );
     }
     this.#throttled = throttled;
-    if ((throttled || late) !== (this.#reason !== null)) {
-      this.#reason = throttled || late ? `${size}, and a checkpoint has to be written first` : null;
+    if ((throttled || late || isBacklogged) !== (this.#reason !== null)) {
+      this.#reason = throttled || late
+        ? `${size}, and a checkpoint has to be written first`
+        : isBacklogged
+        ? "this node has to write its data files first"
+        : null;
       node.throttle(this.#reason);
     }
     // Rebase even if no checkpoint can be written here, because the checkpoints of peers also let this node trim.
