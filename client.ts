@@ -116,6 +116,7 @@ export type {
   LogRecord,
   LogSettings,
   LogsOptions,
+  MemoryStatus,
   Multicasted,
   Page,
   RangeDeleted,

@@ -58,8 +58,9 @@ export interface Limits {
   readonly holdBytes: number;
   /** From this size on, a log is trimmed without the checkpoints of replicas that cannot be reached. */
   readonly strandedBytes: number;
-  /** Out-of-order entries per group that an acceptor buffers until the gap is closed. */
+  /** Out-of-order entries per group that an acceptor buffers until the gap is closed, and their bytes. */
   readonly aheadEntries: number;
+  readonly aheadBytes: number;
   /**
    * Heartbeat interval while a merge may be waiting, and while idle. Without a merge, an active
    * node uses four times the first.
@@ -105,6 +106,7 @@ export const defaultLimits: Limits = {
   holdBytes: 192 << 20,
   strandedBytes: 16 << 20,
   aheadEntries: 512,
+  aheadBytes: 128 << 20,
   heartbeatMs: 10,
   heartbeatIdleMs: 250,
   stallMs: 150,

@@ -22,6 +22,7 @@ import {
   type Table,
 } from "./config/read.ts";
 import { settings } from "./config/settings.ts";
+import { memoryBytesOf } from "./config/memory.ts";
 import { storeLimits, type StoreSettings } from "./config/store.ts";
 import {
   checkDelays,
@@ -89,8 +90,9 @@ export interface Config {
   /** Public keys of the nodes that have any, by name. */
   readonly keys: NodeKeys;
   readonly links: LinkSettings;
-  /** Size of the cache for values and records. */
-  readonly cacheBytes: number;
+  /** The memory budget, and the size of the cache for values and records. Each is absent unless it is set. */
+  readonly memoryMb?: number;
+  readonly cacheBytes?: number;
   /** Absent if none of them is set. */
   readonly store?: StoreSettings;
   /** How often replicas are compared with those of other nodes; 0: never. */
@@ -166,7 +168,8 @@ export function loadConfig(sources: ConfigSources): Config {
       mtuBytesMax: mtuOf(values),
       trace: values.optional("link.trace"),
     },
-    cacheBytes: cacheOf(values),
+    ...memoryOf(values),
+    ...values.isGiven("node.cacheMb") && { cacheBytes: cacheOf(values) },
     ...storeOf(values),
     stateCheckMs: stateCheckOf(values),
     durability: values.text("durability.ack") as Durability,
@@ -358,6 +361,13 @@ function inData(values: Values, setting: string, file: string): string {
   return values.optional(setting) ?? `${values.text("node.data").replace(/\/+$/, "")}/${file}`;
 }
 
+function memoryOf(values: Values): Pick<Config, "memoryMb"> {
+  if (values.optional("node.memoryMb") === null) return {};
+  const memoryMb = values.number("node.memoryMb");
+  memoryBytesOf(memoryMb, values.place("node.memoryMb"));
+  return { memoryMb };
+}
+
 function cacheOf(values: Values): number {
   const megabytes = values.number("node.cacheMb");
   if (megabytes >= 0 && Number.isFinite(megabytes)) return Math.round(megabytes * 2 ** 20);
@@ -366,7 +376,10 @@ function cacheOf(values: Values): number {
 
 function storeOf(values: Values): Pick<Config, "store"> {
   if (!values.isGiven("store.valueKb") && !values.isGiven("store.historyMb")) return {};
-  const store = { valueKb: values.number("store.valueKb"), historyMb: values.number("store.historyMb") };
+  const store = {
+    valueKb: values.number("store.valueKb"),
+    ...values.isGiven("store.historyMb") && { historyMb: values.number("store.historyMb") },
+  };
   storeLimits(store, (key) => values.place(key));
   return { store };
 }

@@ -25,6 +25,10 @@ export interface ServiceLimits {
    */
   readonly pageBytes: number;
   readonly pageBytesMax: number;
+  /** A page of a scan ends after this many bytes, if that is less. */
+  readonly scanBytes: number;
+  /** Bytes of large reads that begin in one tick. */
+  readonly readBytes: number;
   /** The default and the maximum timeout of a call. */
   readonly timeoutMs: number;
   readonly timeoutMsMax: number;
@@ -79,6 +83,8 @@ export const defaultServiceLimits: ServiceLimits = {
   pageItemsMax: 10_000,
   pageBytes: 1 << 20,
   pageBytesMax: 16 << 20,
+  scanBytes: 16 << 20,
+  readBytes: Infinity,
   timeoutMs: 10_000,
   timeoutMsMax: 600_000,
   streamCommands: 64,
@@ -94,6 +100,11 @@ export const defaultServiceLimits: ServiceLimits = {
   commitsKept: 256,
   stalledMs: 1_000,
 };
+
+/** The bytes after which a page of a scan ends. */
+export function scanBytesOf({ pageBytesMax, scanBytes }: ServiceLimits): number {
+  return Math.min(pageBytesMax, scanBytes);
+}
 
 /** The highest setting of `valueBytesMax`. With its keys, the command must fit the 2 MiB that all releases order. */
 export const valueBytesCeiling: number = 1_792 << 10;

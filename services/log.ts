@@ -138,6 +138,10 @@ export class OneLog implements Log {
         return { records: [], next: from, tail: from, generation: generationOf(log.name), position: before };
       }
     }
+    const { first: oldest, next } = machine.extent(log.name);
+    const meanBytes = machine.roughBytes(log.name) / Math.max(next - oldest, 1);
+    const turn = context.readGate.pass(Math.min(bytes, Math.min(limit, next - from) * meanBytes));
+    if (turn !== null) await turn;
     // While this waited, the log may have been deleted, or trimmed beyond `from`.
     if (machine.isDeleted(log.name)) throw deleted(this.name);
     const { first } = machine.extent(log.name);

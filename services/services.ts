@@ -14,6 +14,8 @@ import { type CommandEvent, type CommandOptions, commands } from "./stream/comma
 import { barrier } from "./call/barrier.ts";
 import type { Context, Endable } from "./call/context.ts";
 import { trackWrites } from "./call/effects.ts";
+import { type KeySpace, unlimitedKeys } from "./call/key_space.ts";
+import { ReadGate } from "./call/read_gate.ts";
 import { Expiry } from "./kv/expiry.ts";
 import { KvStore } from "./kv/kv.ts";
 import { clearKeys, discardKeys, type KeyMove, moveKeys, reclaimKeys } from "./kv/mover.ts";
@@ -75,6 +77,8 @@ export interface ServiceOptions {
   readonly held?: boolean;
   /** Without it, calls for groups that this node lacks throw `unreachable`. */
   readonly peers?: PeerTransport;
+  /** Without it, new keys are never refused. */
+  readonly keySpace?: KeySpace;
   /** See `Activities`. */
   readonly warn?: (message: string) => void;
 }
@@ -156,6 +160,8 @@ export interface Services
   /** The commands at this node's replicas that are blocked by other groups. */
   blocked(): readonly Blocked[];
   stats(): ServiceStats;
+  /** The estimated memory of all key indexes. */
+  keyBytes(): number;
   /**
    * A hash of all replicated state by "group/machine": equal at nodes that have applied the same commands.
    */
@@ -217,6 +223,8 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     relay: relay?.proposer ?? null,
     isParking: () => resolver.isBusy,
     limits,
+    keySpace: options.keySpace ?? unlimitedKeys,
+    readGate: new ReadGate(limits.readBytes, options.after),
     cbor: options,
     after: options.after,
     now: options.now ?? (() => 0),
@@ -298,6 +306,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     whenUpgraded: (callback) => upgraded.whenCurrent(callback),
     blocked: () => blockedAt(context),
     stats: () => ({ waiting: requests.count, streams: feeds.size, replicas: replicas.stats() }),
+    keyBytes: () => [...replicas.kvs.values()].reduce((sum, { machine }) => sum + machine.keyBytes, 0),
     digest: () => replicas.digest(),
     endActivities: () => context.activities.close(options.after),
     finish: () => requests.finish(),

@@ -4,7 +4,7 @@
  * cumulative and are sent only once their records are durable.
  */
 import { assert } from "../assert.ts";
-import type { Entry } from "../entry.ts";
+import { type Entry, entryBytes } from "../entry.ts";
 import type { Ballot, Instance, Lsn, Millis, NodeId } from "../ids.ts";
 import { ballotNode } from "../ids.ts";
 import type { Accept, Prepare } from "../message.ts";
@@ -23,6 +23,12 @@ interface Unpersisted {
   readonly lsn: Lsn;
   readonly ballot: Ballot;
   readonly upTo: Instance;
+}
+
+function bytesOf({ entries }: Ahead): number {
+  let bytes = 0;
+  for (const entry of entries.values()) bytes += entryBytes(entry);
+  return bytes;
 }
 
 export class Acceptor {
@@ -179,7 +185,8 @@ export class Acceptor {
       const from = ballot === log.ballot ? log.last : log.decided;
       // A ballot is installed atomically, so keep everything up to its `start`, however many
       // `start` entries of undecided ballots precede it.
-      const most = Math.max(start, from + context.limits.aheadEntries);
+      const hasRoom = bytesOf(this.#ahead) < context.limits.aheadBytes;
+      const most = Math.max(start, from + (hasRoom ? context.limits.aheadEntries : 0));
       if (entry.instance > from && entry.instance <= most) this.#ahead.entries.set(entry.instance, entry);
     }
     this.#group.advance();

@@ -16,7 +16,7 @@ export interface AdmissionLimits {
   readonly streamsMax: number;
 }
 
-const defaultAdmissionLimits: AdmissionLimits = {
+export const defaultAdmissionLimits: AdmissionLimits = {
   requestsMax: 2_048,
   // Enough to keep every part of a node busy.
   requestsMin: 128,
@@ -25,8 +25,9 @@ const defaultAdmissionLimits: AdmissionLimits = {
 };
 
 /** Every stream may have its own connection, so streams get at most half of the files a process may open. */
-export function limitsWithin(openFiles: number): Partial<AdmissionLimits> {
-  return { streamsMax: Math.min(defaultAdmissionLimits.streamsMax, Math.ceil(openFiles / 2)) };
+export function limitsWithin(openFiles: number, limits?: AdmissionLimits): Partial<AdmissionLimits> {
+  const { streamsMax } = limits ?? defaultAdmissionLimits;
+  return { ...limits, streamsMax: Math.min(streamsMax, Math.ceil(openFiles / 2)) };
 }
 
 /** The current load. */
@@ -46,6 +47,10 @@ const lateMs = 50;
 const shrink = 0.75;
 const growth = 64;
 
+/** The limits while memory is short. The largest body still fits. */
+const restrictedRequests = 32;
+const restrictedBytes = 4 << 20;
+
 /** About the time that the node needs for the requests in flight. */
 const retryAfterMs = 1_000;
 
@@ -55,7 +60,8 @@ const slowBodyMs = 500;
 const pollMs = 250;
 
 export class Admission {
-  readonly #limits: AdmissionLimits;
+  readonly #usual: AdmissionLimits;
+  #limits: AdmissionLimits;
   #room: number;
   #requests = 0;
   #bytes = 0;
@@ -67,7 +73,7 @@ export class Admission {
   #isPolling = false;
 
   constructor(limits: Partial<AdmissionLimits> = {}) {
-    this.#limits = { ...defaultAdmissionLimits, ...limits };
+    this.#usual = this.#limits = { ...defaultAdmissionLimits, ...limits };
     this.#room = this.#limits.requestsMax;
   }
 
@@ -81,6 +87,17 @@ export class Admission {
     if (lateBy > lateMs) {
       this.#room = Math.max(Math.min(requestsMin, requestsMax), Math.floor(this.#room * shrink));
     } else this.#room = Math.min(requestsMax, this.#room + growth);
+  }
+
+  /** While memory is short, only a few requests are admitted at a time. Open streams stay. */
+  restrict(isOn: boolean): void {
+    const { requestsMax, requestBytesMax } = this.#usual;
+    this.#limits = !isOn ? this.#usual : {
+      ...this.#usual,
+      requestsMax: Math.min(requestsMax, restrictedRequests),
+      requestBytesMax: Math.min(requestBytesMax, restrictedBytes),
+    };
+    this.#room = Math.min(this.#room, this.#limits.requestsMax);
   }
 
   /** True while no further request can be admitted. */

@@ -9,6 +9,7 @@ import { configurationFindings } from "./doctor/configuration.ts";
 import { exposureFindings, listenerIn } from "./doctor/exposure.ts";
 import { type Finding, findingsOf, type Report } from "./doctor/findings.ts";
 import { invitedIn, membershipFindings, withoutExpected } from "./doctor/membership.ts";
+import { memoryFindings } from "./doctor/memory.ts";
 import { regionFindings } from "./doctor/regions.ts";
 import { certificateExpiryIn, isDiskFullIn, syncsIn } from "./doctor/samples.ts";
 import { statesIn } from "./doctor/states.ts";
@@ -35,6 +36,7 @@ export async function doctor(call: Call): Promise<number> {
   );
   const findings = [
     ...findingsOf(reports.map((report) => withoutExpected(report, cluster))),
+    ...memoryFindings(reports),
     ...exposureFindings(reports),
     ...certificateFindings(reports, Date.now()),
     ...(cluster === null ? [] : [
@@ -74,7 +76,9 @@ async function ask(carillon: CarillonWithAdmin, name: string, url: string): Prom
   const { admin } = carillon;
   const end = performance.now() + nodeMs;
   const timeLeft = (): AdminOptions => ({ timeoutMs: Math.max(1, end - performance.now()) });
-  const { node, durability, commandLevel, blocked = [] } = await carillon.status({ timeoutMs: nodeMs });
+  const { node, durability, commandLevel, blocked = [], memory } = await carillon.status({
+    timeoutMs: nodeMs,
+  });
   if (node !== name) return unanswered(name, url, `node ${node} responds at that address`);
   const askedAt = Date.now();
   const links = linksSeen(await admin.links(timeLeft()));
@@ -96,6 +100,7 @@ async function ask(carillon: CarillonWithAdmin, name: string, url: string): Prom
     listener: listenerIn(metrics),
     certificateExpiresAtMs: certificateExpiryIn(metrics),
     blocked,
+    ...memory && { memory },
     states: statesIn(metrics),
     writes: await writesOf(admin, timeLeft()),
     refusalsHaveStopped: await haveRefusalsStopped(admin, links.handshakesRefused ?? 0),

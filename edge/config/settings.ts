@@ -42,10 +42,17 @@ export const settings: readonly Setting[] = [
       "file with this node's join token or invitation, needed until its key is listed (default: join.token in node.data)",
   },
   {
+    key: "node.memoryMb",
+    kind: "number",
+    fallback: null,
+    help:
+      "megabytes of memory that the node may use (default: the container's limit, else the machine's memory)",
+  },
+  {
     key: "node.cacheMb",
     kind: "number",
     fallback: 64,
-    help: "megabytes of memory for caching values and records (default: 64)",
+    help: "megabytes of memory for caching values and records (default: 64, less in a small budget)",
   },
   {
     key: "node.whenRemoved",
@@ -70,7 +77,8 @@ export const settings: readonly Setting[] = [
     key: "store.historyMb",
     kind: "number",
     fallback: 8,
-    help: "megabytes of history for watches and snapshot reads, per partition (default: 8)",
+    help:
+      "megabytes of history for watches and snapshot reads, per partition (default: 8, less in a small budget)",
   },
   {
     key: "listen.http",

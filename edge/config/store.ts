@@ -5,7 +5,7 @@ import { refuse } from "./read.ts";
 export interface StoreSettings {
   /** The largest value, record or message that this node accepts, in KiB: 1 024 (the default) to 1 792. */
   readonly valueKb?: number;
-  /** MiB of recent changes that each partition keeps for watches, and again for snapshot reads. Default 8. */
+  /** MiB of recent changes that each partition keeps for watches, and again for snapshot reads. Default 8, less in a small budget. */
   readonly historyMb?: number;
 }
 
@@ -24,11 +24,11 @@ export function storeLimits(
     refuse(`${place(`store.${name}`)}: it must be a whole number from ${least} to ${most}, not ${given}`);
   };
   const value = bytesOf("valueKb", 2 ** 10, valueBytesMax >> 10, valueBytesCeiling >> 10) ?? valueBytesMax;
-  const history = bytesOf("historyMb", 2 ** 20, 1, historyMbMax) ?? historyBytes;
+  const history = bytesOf("historyMb", 2 ** 20, 1, historyMbMax);
   return {
     valueBytesMax: value,
     batchBytesMax: value,
-    historyBytes: history,
-    historiesBytes: history * (historiesBytes / historyBytes),
+    ...history !== null &&
+      { historyBytes: history, historiesBytes: history * (historiesBytes / historyBytes) },
   };
 }

@@ -31,6 +31,8 @@ const filePattern = /^data-([0-9a-f]{32})$/;
 const partPattern = /^data-.*\.part$/;
 /** Maximum number of open files. */
 const openMax = 64;
+/** A read allocates its memory when it starts, and more than this in flight makes no disk faster. */
+const readingBytesMax = 8 << 20;
 /** Items are read together up to this many bytes. */
 const stretchBytes = 1 << 20;
 
@@ -43,6 +45,9 @@ export class DataDirectory {
   readonly #holds = new Map<string, number>();
   /** Files that are known to be damaged or missing. */
   readonly #damaged = new Set<string>();
+  /** The bytes of the reads in progress, and the reads that wait for them. */
+  #readingBytes = 0;
+  readonly #reads: { readonly bytes: number; readonly start: () => void }[] = [];
   #found = 0;
   #naming: Promise<unknown> = Promise.resolve();
   #numbers = 0;
@@ -223,10 +228,19 @@ export class DataDirectory {
   /** Reads up to `length` bytes, or fewer at the end of the file. */
   async bytesOf(id: string, offset: number, length: number): Promise<Uint8Array> {
     const entry = this.#find(id);
+    const bytes = Math.min(length, entry.bytes - offset);
     entry.users++;
+    if (this.#readingBytes < readingBytesMax) this.#readingBytes += bytes;
+    else await new Promise<void>((start) => this.#reads.push({ bytes, start }));
     try {
-      return await (await this.#open(id, entry)).read(offset, Math.min(length, entry.bytes - offset));
+      return await (await this.#open(id, entry)).read(offset, bytes);
     } finally {
+      this.#readingBytes -= bytes;
+      while (this.#readingBytes < readingBytesMax && this.#reads.length > 0) {
+        const next = this.#reads.shift()!;
+        this.#readingBytes += next.bytes;
+        next.start();
+      }
       if (--entry.users === 0) entry.onIdle();
     }
   }

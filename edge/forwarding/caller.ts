@@ -16,7 +16,7 @@ import {
 import { type Growth, IncomingBody } from "./incoming_body.ts";
 import type { Outbox, Queued } from "./outbox.ts";
 
-const growthBytesMax = 32 << 20;
+export const growthBytesMax: number = 32 << 20;
 
 export function abortedBeforeSending({ reason }: AbortSignal): Error {
   return notSent(reason instanceof Error ? reason.message : "the request was cancelled");
@@ -36,13 +36,14 @@ interface Call {
 export class Caller {
   readonly #outbox: Outbox;
   readonly #calls = new Map<number, Call>();
-  readonly #growth: Growth = { spareBytes: growthBytesMax };
+  readonly #growth: Growth;
   #lastId = 0;
   /** Why no further requests are sent; null while they are. */
   #refusal: string | null = null;
   #owesFinished = false;
 
-  constructor(outbox: Outbox) {
+  constructor(outbox: Outbox, growthBytes: number = growthBytesMax) {
+    this.#growth = { spareBytes: growthBytes };
     this.#outbox = outbox;
   }
 

@@ -21,7 +21,14 @@ const pollMs: Millis = 5;
 /** How long a stopping node waits for a peer to confirm that it has all responses. */
 const confirmMs: Millis = 500;
 
+/** For each peer: how far the windows of forwarded streams may grow, and the responses that wait to be sent. */
+export interface ForwardingLimits {
+  readonly growthBytes: number;
+  readonly heldBytes: number;
+}
+
 export interface PeerRequestsOptions {
+  readonly limits?: ForwardingLimits | undefined;
   readonly clock: Clock;
   /** Null for a node without peers. */
   readonly link: () => Link | null;
@@ -82,10 +89,16 @@ export class PeerRequests {
 
   /** For the link's event of the same name. */
   onChannel(channel: Channel): ChannelListener {
-    const { clock } = this.#options;
+    const { clock, limits } = this.#options;
     const outbox = new Outbox(channel, clock);
-    const caller = new Caller(outbox);
-    const responder = new Responder(outbox, clock, () => this.#fetch, () => this.#callHandler);
+    const caller = new Caller(outbox, limits?.growthBytes);
+    const responder = new Responder(
+      outbox,
+      clock,
+      () => this.#fetch,
+      () => this.#callHandler,
+      limits?.heldBytes,
+    );
     const frames = new FrameReader((bytes) => {
       const frame = readFrame(bytes);
       if (isForResponder(frame.kind)) responder.receive(frame);

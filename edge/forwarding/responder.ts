@@ -18,7 +18,7 @@ import {
 import type { Outbox } from "./outbox.ts";
 
 /** A large response is one chunk, which stays in memory until it has been sent. Above this total, stalled ones are aborted. */
-const heldBytesMax = 128 << 20;
+export const heldBytesMax: number = 128 << 20;
 const stalledMs: Millis = 2_000;
 
 /** Serves a request for the services. It must end when the signal aborts. */
@@ -44,6 +44,7 @@ export class Responder {
   readonly #handler: () => Fetch | null;
   readonly #callHandler: () => CallHandler | null;
   readonly #served = new Map<number, Served>();
+  readonly #bytesMax: number;
   #heldBytes = 0;
   #isFinished = false;
 
@@ -53,7 +54,9 @@ export class Responder {
     clock: Clock,
     handler: () => Fetch | null,
     callHandler: () => CallHandler | null = () => null,
+    bytesMax: number = heldBytesMax,
   ) {
+    this.#bytesMax = bytesMax;
     this.#callHandler = callHandler;
     this.#outbox = outbox;
     this.#clock = clock;
@@ -152,7 +155,7 @@ export class Responder {
   async #send(served: Served, chunk: Uint8Array): Promise<void> {
     if (!this.#isActive(served)) return;
     this.#hold(served, chunk.byteLength);
-    if (this.#heldBytes > heldBytesMax) this.#abortStalled();
+    if (this.#heldBytes > this.#bytesMax) this.#abortStalled();
     for (let at = 0; at < chunk.byteLength && this.#isActive(served);) {
       if (served.credit === 0) {
         served.stalledSince = this.#clock.now().mono;
@@ -177,7 +180,7 @@ export class Responder {
   #abortStalled(): void {
     const now = this.#clock.now().mono;
     for (const served of this.#served.values()) {
-      if (this.#heldBytes <= heldBytesMax) return;
+      if (this.#heldBytes <= this.#bytesMax) return;
       if (served.heldBytes > dataBytesMax && now - served.stalledSince >= stalledMs) this.#abort(served);
     }
   }

@@ -3,6 +3,7 @@
  * absent one has no status, metrics or events. Each is polled several times per second and must be cheap.
  */
 import type { Blocked } from "../../services/api.ts";
+import type { MemoryStatus } from "../../services/api/status.ts";
 
 export interface CheckpointHealth {
   /** Name of the group. */
@@ -41,6 +42,7 @@ export interface NodeHealth {
   /** Takes time in proportion to the number of parked commands. */
   readonly blocked?: () => readonly Blocked[];
   readonly states?: () => readonly StateHealth[];
+  readonly memory?: () => MemoryStatus;
   readonly data?: () => DataHealth;
   readonly checkpoints?: () => readonly CheckpointHealth[];
   /** For each group, the entry up to which its log has been trimmed; 0 if it has not been. */

@@ -21,6 +21,8 @@ export interface HttpOptions {
   readonly limits?: Partial<HttpLimits>;
   /** Shared by all apps of a node, since its limit is the node's. */
   readonly responses?: LargeResponses;
+  /** The memory for requests that wait for the refusal of their token. */
+  readonly refusalBytes?: number;
   /**
    * The host names that the node accepts while it has no token, in lower case and without a port. IP addresses are
    * always accepted. This prevents DNS rebinding. Absent: any name.
@@ -92,7 +94,7 @@ export class ServerContext {
   readonly options: HttpOptions;
   readonly limits: HttpLimits;
   readonly responses: LargeResponses;
-  readonly refusals: TokenRefusals = new TokenRefusals(() => this.access.isDraining());
+  readonly refusals: TokenRefusals;
   readonly hono: Hono<AppEnv> = new Hono<AppEnv>({ getPath: routedPath });
   /** By method and Hono's path. */
   readonly #routes = new Map<string, Route>();
@@ -106,6 +108,7 @@ export class ServerContext {
     const growth = Math.max(1, access.limits.batchBytesMax / defaultHttpLimits.batchBytesMax);
     const batchBodyBytesMax = growth * defaultHttpLimits.batchBodyBytesMax;
     this.limits = { ...defaultHttpLimits, ...access.limits, batchBodyBytesMax, ...options.limits };
+    this.refusals = new TokenRefusals(() => this.access.isDraining(), options.refusalBytes);
     this.responses = options.responses ?? new LargeResponses();
   }
 

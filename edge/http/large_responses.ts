@@ -20,7 +20,7 @@ interface Sending {
   isCut?: boolean;
 }
 
-const responseBytesMax = 128 << 20;
+export const responseBytesMax: number = 128 << 20;
 
 export class LargeResponses {
   readonly #bytesMax: number;

@@ -5,7 +5,7 @@ import { Bucket } from "../link/bucket.ts";
 /** Further refusals wait in a queue, which is drained at the same rate. */
 export const promptRefusalsPerSecond = 1_000;
 /** The estimated memory of the requests in that queue. Beyond it, refusals are sent immediately again. */
-export const delayedBytesMax = 64 << 20;
+export const delayedBytesMax: number = 64 << 20;
 /** What a request takes besides its URL, headers and body. */
 const overheadBytes = 2_048;
 /** A runtime may buffer the body of a request that waits. */
@@ -28,13 +28,15 @@ interface Prepared {
 export class TokenRefusals {
   readonly #prompt = new Bucket({ perSecond: promptRefusalsPerSecond, burst: promptRefusalsPerSecond });
   readonly #isDraining: () => boolean;
+  readonly #bytesMax: number;
   readonly #queue: Delayed[] = [];
   #queuedBytes = 0;
   /** By message. */
   readonly #prepared = new Map<string, Prepared>();
   #preparedUntil = -Infinity;
 
-  constructor(isDraining: () => boolean) {
+  constructor(isDraining: () => boolean, bytesMax: number = delayedBytesMax) {
+    this.#bytesMax = bytesMax;
     this.#isDraining = isDraining;
   }
 
@@ -43,7 +45,7 @@ export class TokenRefusals {
    * flood would otherwise get CPU time in proportion to its open requests. The queue makes those wait instead.
    */
   delay(request: Request, now: number): Promise<void> | null {
-    if (this.#prompt.take(now) || this.#queuedBytes >= delayedBytesMax || this.#isDraining()) return null;
+    if (this.#prompt.take(now) || this.#queuedBytes >= this.#bytesMax || this.#isDraining()) return null;
     const { method, url, headers, signal } = request;
     const length = Number(headers.get("content-length") ?? (method === "GET" || method === "HEAD" ? 0 : NaN));
     if (!(length >= 0 && length <= delayedBodyBytesMax) || headers.has("transfer-encoding")) return null;

@@ -292,6 +292,10 @@ export class DiskJournal implements Journal {
     return await space.releaseReserve();
   }
 
+  get queuedBytes(): number {
+    return this.#pipeline.queuedBytes;
+  }
+
   get isStalled(): boolean {
     const { busy, end, written } = this.#pipeline;
     return this.#space.isWaiting && busy && end.segment > written.segment;

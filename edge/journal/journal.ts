@@ -78,6 +78,8 @@ export interface Journal {
   makeRoom(): Promise<boolean>;
   /** Appends are blocked because the disk is full and the reserve is exhausted. */
   readonly isStalled: boolean;
+  /** Appended records that are not written yet. */
+  readonly queuedBytes: number;
   /** Total since the journal was opened. */
   readonly bytesWritten: number;
   stats(): JournalStats;

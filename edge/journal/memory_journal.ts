@@ -50,6 +50,7 @@ export class MemoryJournal implements Journal {
   }
 
   readonly hasLevel2 = false;
+  readonly queuedBytes = 0;
 
   markLevel2(): Promise<void> {
     return Promise.resolve();

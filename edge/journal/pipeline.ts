@@ -98,6 +98,12 @@ export class Pipeline {
     return this.#failure;
   }
 
+  get queuedBytes(): number {
+    let bytes = 0;
+    for (const batch of this.#queue) bytes += batch.bytes;
+    return bytes;
+  }
+
   get busy(): boolean {
     return this.#queue.length > 0;
   }

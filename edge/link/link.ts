@@ -51,6 +51,8 @@ export interface LinkOptions {
   readonly delayMs?: (peer: NodeId) => Millis;
   /** The maximum datagram size; default the path MTU. */
   readonly mtuBytesMax?: number;
+  /** The send queue of each lane except the control lane. */
+  readonly laneBytes?: number;
   /** Receives the events of each UDP connection. Without it, tracing costs nothing. */
   readonly trace?: (peer: NodeId, event: TraceEvent) => void;
 }

@@ -15,11 +15,11 @@ interface Piece {
 const gatherBytesMax: number = 16 << 10;
 
 const controlBytesMax: number = 4 << 20;
-const payloadBytesMax: number = 32 << 20;
+export const payloadBytesMax: number = 32 << 20;
 
 /** Maximum bytes queued in a lane while its peer is not reading. */
-export function queueBytesMaxOf(lane: Lane): number {
-  return lane === controlLane ? controlBytesMax : payloadBytesMax;
+export function queueBytesMaxOf(lane: Lane, laneBytes: number = payloadBytesMax): number {
+  return lane === controlLane ? controlBytesMax : laneBytes;
 }
 
 export class Queue {

@@ -26,7 +26,7 @@ const lingerMs = 2_000;
 
 export interface ClusterAgentOptions {
   readonly runtime: Pick<Runtime, "clock" | "crc32" | "entropy">;
-  readonly resolved: ResolvedOptions;
+  readonly resolved: Omit<ResolvedOptions, "budget">;
   readonly identity: OwnIdentity | null;
   readonly node: RunningNode;
   readonly services: Services;

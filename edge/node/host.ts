@@ -38,12 +38,16 @@ export interface Outlets {
   behind(group: GroupId, isInvalid: boolean): void;
   /** Proposals up to this ticket have been stepped. Those not yet rejected will not be. */
   proposed(ticket: number): void;
+  /** Whether deliveries would add to data that already waits for the disk. Entries are not read back meanwhile. */
+  isBacklogged?(): boolean;
   /** The node has stopped after an invariant violation or a disk failure. This is the last call. */
   crash(error: Error): void;
 }
 
 /** Maximum inputs per tick. The rest wait for the next tick, so that other work is not starved. */
 const tickInputsMax = 2_048;
+
+const backlogPollMs: Millis = 10;
 
 interface Held {
   readonly lsn: Lsn;
@@ -231,7 +235,12 @@ export class Host {
     for (const envelope of envelopes) this.#outlets.send(envelope);
   }
 
-  #read({ request, group, from, to, bytesMax }: ReadRequest): void {
+  #read(wanted: ReadRequest): void {
+    if (this.#outlets.isBacklogged?.() === true) {
+      this.#clock.wakeAt(this.#clock.now().mono + backlogPollMs, () => this.#guard(() => this.#read(wanted)));
+      return;
+    }
+    const { request, group, from, to, bytesMax } = wanted;
     this.#journal.read(group, from, to, bytesMax).then(
       (entries) => this.submit({ kind: "read", request, entries }),
       (error: Error) => this.crash(error),

@@ -48,6 +48,7 @@ import { staggered } from "./gc.ts";
 import type { OwnIdentity } from "./identity.ts";
 import { ClusterAgent } from "./cluster_agent.ts";
 import { healthOf, lostReplicas, withheldReplicas } from "./health.ts";
+import { NodeMemory } from "./memory.ts";
 import { metricsOf } from "./metrics.ts";
 import type { LocalCarillon, NodeOptions, PublicKeys } from "./options.ts";
 import { PeerReads } from "./peer_reads.ts";
@@ -59,6 +60,7 @@ import type { Traces } from "./traces.ts";
 import { runtime } from "#runtime";
 import { Access, type AccessOptions } from "../access/access.ts";
 import { WriteSamples } from "../access/write_samples.ts";
+import { limitQueues } from "../http/streams/readers.ts";
 import { LargeResponses } from "../http/large_responses.ts";
 
 const pollMs = 2;
@@ -94,8 +96,9 @@ export class LocalNode implements LocalCarillon {
   readonly #services: Services;
   readonly #checkpoints: Checkpoints;
   readonly #peerReads: PeerReads;
-  readonly #admission = new Admission(limitsWithin(openFilesMax()));
-  readonly #responses = new LargeResponses();
+  readonly #admission: Admission;
+  readonly #responses: LargeResponses;
+  readonly #memory: NodeMemory;
   readonly #writes = new WriteSamples(
     () => runtime.clock.now().mono,
     () => this.#resolved.topology.nodes.some(({ region }, _, [first]) => region !== first!.region),
@@ -138,7 +141,14 @@ export class LocalNode implements LocalCarillon {
     this.#ownToken = [options.token ?? []].flat()[0];
     this.#resolved = resolved;
     this.#node = node;
-    this.#services = servicesOf(node, (message) => options.onNotice?.(message), resolved.serviceLimits);
+    const { budget } = resolved;
+    const log = (message: string): void => options.onNotice?.(message);
+    this.#admission = new Admission(limitsWithin(openFilesMax(), budget.admission));
+    this.#responses = new LargeResponses(budget.responseBytes);
+    limitQueues(budget.streamBytes);
+    const keyBytes = (): number => this.#services.keyBytes();
+    this.#memory = new NodeMemory({ ...resolved, node, admission: this.#admission, keyBytes, log });
+    this.#services = servicesOf(node, log, resolved.serviceLimits, this.#memory.indexes);
     this.#credentials = new CredentialStore({
       kv: this.#services.cluster,
       isUpgraded: () => this.#services.supports(2),
@@ -164,7 +174,7 @@ export class LocalNode implements LocalCarillon {
       crc32: runtime.crc32,
       tell: (event) => this.tell(event),
       collectGarbage: staggered(resolved.self, () => runtime.collectGarbage()),
-      ...(options.checkpoints === undefined ? {} : { limits: options.checkpoints }),
+      limits: { ...budget.checkpoints, ...options.checkpoints },
       log: (message) => options.onNotice?.(message),
     });
     let forPeers: App | null = null;
@@ -180,6 +190,7 @@ export class LocalNode implements LocalCarillon {
     this.#health = {
       ...healthOf(node, this.#checkpoints, resolved),
       blocked: () => this.#services.blocked(),
+      memory: () => this.#memory.status(),
     };
     this.#agent = new ClusterAgent({
       runtime,
@@ -267,7 +278,9 @@ export class LocalNode implements LocalCarillon {
 
   /** Restores every replica from its newest checkpoint, and resumes it with the commands ordered since. */
   async begin(): Promise<void> {
+    this.#memory.guard.start();
     await this.#checkpoints.restore();
+    this.#memory.indexes.start();
     this.#services.start();
     this.#checkpoints.start();
     this.#agent.start();
@@ -393,7 +406,11 @@ export class LocalNode implements LocalCarillon {
   }
 
   status(): Promise<ClusterStatus> {
-    return Promise.resolve({ ...this.#status(), blocked: this.#services.blocked() });
+    return Promise.resolve({
+      ...this.#status(),
+      blocked: this.#services.blocked(),
+      memory: this.#memory.status(),
+    });
   }
 
   /** The core has stopped. The node closes, because it can no longer guarantee what it serves. */
@@ -445,6 +462,7 @@ export class LocalNode implements LocalCarillon {
       this.#node.requests.finish(responsesWithinMs),
     ]);
     await this.#checkpoints.close();
+    this.#memory.close();
     await this.#node.close();
     await this.#resolved.traces?.close();
     await this.#resolved.httpClient.close();
@@ -496,6 +514,7 @@ export class LocalNode implements LocalCarillon {
       origins: this.#resolved.origins,
       denoKv: this.#options.denoKv ?? true,
       responses: this.#responses,
+      refusalBytes: this.#resolved.budget.refusalBytes,
       onCut: (path) => this.#events.tell({ kind: "slow-reader", path }),
       report: (error, route) =>
         onNotice?.(

@@ -39,7 +39,7 @@ export async function openNode(
     ? given
     : { ...given, keys: { ...given.keys, ...publicKeysOf(saved.document) } };
   const resolved = resolveOptions(options, saved);
-  const { durability, topology, self } = resolved;
+  const { durability, topology, self, budget } = resolved;
   const link = linkAddress(options, resolved);
   const identity = link === null ? null : await OwnIdentity.of(options, topology, self);
   const traces = identity === null ? null : await tracesOf(options, topology, self);
@@ -53,7 +53,10 @@ export async function openNode(
     ...(options.data === undefined ? {} : { data: options.data }),
     link,
     identity,
-    links: linksOf(options, traces),
+    links: { ...linksOf(options, traces), laneBytes: budget.laneBytes },
+    limits: budget.core,
+    backlogBytes: budget.backlogBytes,
+    forwarding: budget.forwarding,
     ...(options.delays === undefined ? {} : { delays: distances(topology, self, options.delays) }),
     log: (message) => options.onNotice?.(message),
     onFatal: (error) => {

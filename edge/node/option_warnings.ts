@@ -80,6 +80,7 @@ const known: Known<NodeOptions> = {
   credentials: true,
   delays: true,
   readyWithinMs: true,
+  memoryMb: true,
   checkpoints: nested<typeof checkpoints>("checkpoints", checkpoints),
   store: nested<NonNullable<NodeOptions["store"]>>("store", { valueKb: true, historyMb: true }),
   onEvent: true,

@@ -64,6 +64,11 @@ export interface NodeOptions {
    * edge/checkpoints/limits.ts.
    */
   readonly checkpoints?: Partial<CheckpointLimits>;
+  /**
+   * The memory that this process may use, in MiB, from 128. Caches and buffers are sized from it. Default: the
+   * container's limit, else the machine's memory.
+   */
+  readonly memoryMb?: number;
   /** The largest value, and the length of the history. */
   readonly store?: StoreSettings;
   /** Receives every node event, the same as `/v1/events`. */

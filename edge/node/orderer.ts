@@ -74,6 +74,8 @@ export class HostOrderer implements Orderer {
   disks: FullDisks | null = null;
   /** The reason for backpressure, as a clause for an error message, or null while new commands are accepted. */
   throttled: string | null = null;
+  /** Whether too much waits in memory for this node's disk. */
+  isBacklogged: () => boolean = () => false;
   readonly #now: () => number;
   readonly #cursor: (subscription: number) => Cursor | null;
   readonly #send: (envelope: Envelope) => void;
@@ -179,6 +181,7 @@ export class HostOrderer implements Orderer {
     } else if (noRoom !== null) refused(noRoom);
     // On a full disk, the awaited checkpoint may itself be waiting for a command that frees space.
     else if (this.throttled !== null && !this.full) refused(overloaded(this.throttled));
+    else if (this.isBacklogged()) refused(overloaded("the disk of this node is behind with its writes", 100));
     else {
       this.#proposals.push({ ticket: ++this.#lastTicket, refused });
       return this.#lastTicket;
@@ -417,9 +420,9 @@ function whenToRetry(code: ErrorCode): ErrorDetails {
   return code === "overloaded" || code === "no-quorum" ? { retryable: true, retryAfterMs: 100 } : {};
 }
 
-function overloaded(state: string): CarillonError {
+function overloaded(state: string, retryAfterMs = 1_000): CarillonError {
   return new CarillonError("overloaded", `Cannot order a command: ${state}`, {
     retryable: true,
-    retryAfterMs: 1_000,
+    retryAfterMs,
   });
 }

@@ -18,7 +18,9 @@ export interface PeerOptions {
   /** The node keys with which this node and its peers authenticate. Null for a node without peers. */
   readonly identity: Identity | null;
   /** Link settings. The default driver, `auto`, uses UDP for each peer where it works, otherwise HTTP/2. */
-  readonly links?: { readonly driver?: LinkDriver } & Pick<LinkOptions, "mtuBytesMax" | "trace">;
+  readonly links?:
+    & { readonly driver?: LinkDriver }
+    & Pick<LinkOptions, "mtuBytesMax" | "laneBytes" | "trace">;
   /** Simulated one-way latency to a peer, in milliseconds. */
   readonly delays?: (peer: NodeId) => Millis;
 }

@@ -12,6 +12,7 @@ import type { NodeInfo } from "../cluster/changes.ts";
 import { type ClusterDocument, withMeta } from "../cluster/document.ts";
 import type { Saved } from "../cluster/config_file.ts";
 import { parseCluster } from "../cluster/regions/input.ts";
+import { type Budget, budgetOf } from "./budget.ts";
 import type { NodeOptions } from "./options.ts";
 
 export interface ResolvedOptions {
@@ -25,6 +26,7 @@ export interface ResolvedOptions {
   /** Origins allowed to use the HTTP API, besides the node's own. */
   readonly origins: readonly string[];
   readonly serviceLimits: Partial<ServiceLimits>;
+  readonly budget: Budget;
 }
 
 /**
@@ -60,6 +62,10 @@ export function resolveOptions(options: NodeOptions, saved: Saved | null): Resol
     );
   }
   const origins = (options.origins ?? []).map((origin) => asOrigin(origin, "the option origins"));
+  const budget = budgetOf(
+    options.memoryMb,
+    topology.groups.filter(({ members }) => members.includes(own.id)).length,
+  );
   // The node's components share this object, which is updated when the cluster changes.
   return {
     durability,
@@ -68,7 +74,8 @@ export function resolveOptions(options: NodeOptions, saved: Saved | null): Resol
     self: own.id,
     advertised: advertisedOf(configured, own),
     origins,
-    serviceLimits: storeLimits(options.store),
+    serviceLimits: { ...budget.services, ...storeLimits(options.store) },
+    budget,
   };
 }
 

@@ -1,4 +1,5 @@
 /** Creates the services of a node in this process, and runs their timers for expiry and log retention. */
+import type { KeySpace } from "../../services/call/key_space.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { createServices, type Services } from "../../services/services.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
@@ -19,6 +20,7 @@ export function servicesOf(
   node: RunningNode,
   log: (message: string) => void,
   limits: Partial<ServiceLimits>,
+  keySpace: KeySpace,
 ): Services {
   const services = createServices(node.orderer, {
     after: later,
@@ -27,6 +29,7 @@ export function servicesOf(
     decodeCbor,
     checksum: runtime.crc32,
     limits,
+    keySpace,
     held: true,
     peers: node.peers,
     warn: warnOnce,

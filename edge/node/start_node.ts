@@ -1,6 +1,7 @@
 /** A node without services: core, journal and links, driven by a host, and the orderer that services use. */
 import { CarillonError } from "../../core/errors.ts";
 import { type GroupId, type Millis, type NodeId, origin } from "../../core/ids.ts";
+import type { Message, Seek } from "../../core/message.ts";
 import type { CoreNode } from "../../core/node.ts";
 import { groupById, hasGroup, metaId, type Topology } from "../../core/topology.ts";
 import { everyGroup, type NodeView, type PeerView } from "../../core/view.ts";
@@ -8,7 +9,7 @@ import type { PeerTransport } from "../../services/call/peers/transport.ts";
 import { type ClusterDocument, hasLeft } from "../cluster/document.ts";
 import type { CheckpointEvents, Checkpointing } from "../checkpoints/checkpointing.ts";
 import { peerTransport } from "../forwarding/peer_calls.ts";
-import { PeerRequests } from "../forwarding/peer_requests.ts";
+import { type ForwardingLimits, PeerRequests } from "../forwarding/peer_requests.ts";
 import { proximity } from "../forwarding/proximity.ts";
 import { isCheckNote } from "../integrity/messages.ts";
 import type { Journal, JournalEvents, Recovery } from "../journal/journal.ts";
@@ -38,6 +39,12 @@ const rejoinPollMs: Millis = 5;
 const replacedPollMs: Millis = 200;
 
 export interface StartNodeOptions extends RecoverOptions, PeerOptions {
+  /**
+   * While more than this waits for the journal, or too much for the data files, the node accepts no commands. Without
+   * it, there is no such limit.
+   */
+  readonly backlogBytes?: number;
+  readonly forwarding?: ForwardingLimits;
   /**
    * The node has stopped after an invariant violation or a disk failure. The process should exit, because the node
    * may have made promises that it cannot keep. Called at most once.
@@ -78,6 +85,8 @@ export class RunningNode {
   /** Excludes the configuration group. */
   readonly view = (): NodeView => withoutFormerNodes(forUsers(this.#host.view()), this.#options.topology);
   readonly wholeView = (): NodeView => withoutGone(this.#host.view(), this.#options.topology);
+  /** Receives `seek` messages first, and returns true for those that are reports. */
+  onReport: (from: NodeId, message: Seek) => boolean = () => false;
   readonly #options: StartNodeOptions;
   readonly #parts: Recovered;
   readonly #host: Host;
@@ -108,6 +117,7 @@ export class RunningNode {
     });
     this.#host = new Host({ core, journal, clock: runtime.clock, outlets: this.#outlets() });
     this.orderer.attach(this.#host);
+    this.orderer.isBacklogged = () => this.#isBacklogged();
     this.orderer.disks = this.disks = new FullDisks({
       self,
       topology,
@@ -122,6 +132,7 @@ export class RunningNode {
     this.requests = new PeerRequests({
       clock: runtime.clock,
       link: () => this.#link,
+      limits: options.forwarding,
       isSuspected: (peer) => !this.checkpointing.isReachable(peer),
     });
     this.peers = peerTransport(
@@ -259,6 +270,17 @@ export class RunningNode {
     await this.#parts.journal.close();
   }
 
+  /** A full disk has limits of its own, and needs the commands that free space. */
+  #isBacklogged(): boolean {
+    const { backlogBytes = Infinity } = this.#options;
+    return this.#parts.journal.queuedBytes > backlogBytes && !this.orderer.full || this.#hasDataBacklog();
+  }
+
+  #hasDataBacklog(): boolean {
+    return this.#options.backlogBytes !== undefined && !this.orderer.full &&
+      this.#checkpoints?.isBacklogged?.() === true;
+  }
+
   #outlets(): Outlets {
     const { orderer } = this;
     return {
@@ -277,6 +299,7 @@ export class RunningNode {
         orderer.onProposed(ticket);
         this.#checkpoints?.onProposed();
       },
+      isBacklogged: () => this.#hasDataBacklog(),
       crash: (error) => {
         orderer.close();
         this.#options.onFatal(error);
@@ -287,7 +310,11 @@ export class RunningNode {
   #linkEvents(): OnDemandEvents {
     return {
       onMessage: (from, message) => {
-        if (message.kind === "seek" && this.disks.onSeek(from, message)) return;
+        if (message.kind === "seek" && (this.disks.onSeek(from, message) || this.onReport(from, message))) {
+          return;
+        }
+        // A quorum does not wait for a slow disk. Dropped commands are fetched later, like lost ones.
+        if (hasCommands(message) && this.#isBacklogged()) return;
         switch (message.kind) {
           case "seek":
           case "offer":
@@ -386,6 +413,12 @@ export class RunningNode {
  */
 function knownRelease(topology: Topology | ClusterDocument, journal: Journal): "older" | "current" | null {
   return journal.hasLevel2 ? "current" : "version" in topology && topology.version > 0 ? "older" : null;
+}
+
+/** Whether the message brings commands for the journal. Those of the configuration group are few and small. */
+function hasCommands(message: Message): boolean {
+  return (message.kind === "propose" || message.kind === "entries" ||
+    message.kind === "accept" && message.entry.kind === "batch") && message.group !== metaId;
 }
 
 /** Hides groups that were just removed and that the core still lists. */

@@ -15,6 +15,7 @@ import { openFetchStream } from "./fetch_stream.ts";
 import { hasProxy } from "./proxy_variables.ts";
 import type { WholeBodies } from "./serve.ts";
 import { serveHttp } from "./serve_deno.ts";
+import { collectInV8 } from "./v8_gc.ts";
 
 export { clientAddress } from "./client_address.ts";
 export { directly } from "./deno_direct.ts";
@@ -47,9 +48,9 @@ export const runtime: Runtime = {
   cryptography,
   entropy: () => getRandomValues(new Uint32Array(1))[0]!,
   crc32: (bytes, seed) => crc32(bytes, seed),
-  // This needs a V8 flag that is not set in production.
+  // V8 counts the memory of arrays, and collects soon enough by itself.
   collectGarbage: () => {},
-  giveMemoryBack: () => {},
+  giveMemoryBack: collectInV8,
 };
 
 /** Deno trusts the CA in addition to its own. */

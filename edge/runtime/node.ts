@@ -12,6 +12,7 @@ import { connectHttp2 } from "./http2_client.ts";
 import { openStream } from "./http2_stream.ts";
 import type { WholeBodies } from "./serve.ts";
 import { serveHttp } from "./serve_node.ts";
+import { collectInV8 } from "./v8_gc.ts";
 
 export const runtime: Runtime = {
   name: "node",
@@ -26,9 +27,9 @@ export const runtime: Runtime = {
   cryptography,
   entropy: () => getRandomValues(new Uint32Array(1))[0]!,
   crc32: (bytes, seed) => crc32(bytes, seed),
-  // This needs a V8 flag that is not set in production.
+  // V8 counts the memory of arrays, and collects soon enough by itself.
   collectGarbage: () => {},
-  giveMemoryBack: () => {},
+  giveMemoryBack: collectInV8,
 };
 
 /** No options are needed: on Node, requests to other nodes go through undici, which uses no proxy. */

@@ -46,6 +46,22 @@ export interface Blocked {
   readonly messages: boolean;
 }
 
+/** A node's memory budget and its use. */
+export interface MemoryStatus {
+  readonly budgetBytes: number;
+  /** Where the budget comes from: `node.memoryMb`, the cgroup's limit, or the machine's memory. */
+  readonly source: "setting" | "container" | "machine";
+  /** Of the whole process. */
+  readonly residentBytes: number;
+  /** Whether the node admits fewer requests because it is close to its budget. */
+  readonly isUnderPressure: boolean;
+  /** The estimated size of the node's key indexes, and their share of the budget. */
+  readonly keyBytes: number;
+  readonly keyBytesMax: number;
+  /** Whether new keys are refused in the node's groups, because that share is used up. */
+  readonly refusesKeys: boolean;
+}
+
 export interface ClusterStatus {
   readonly cluster: string;
   readonly node: string;
@@ -71,6 +87,8 @@ export interface ClusterStatus {
   readonly blocked?: readonly Blocked[];
   /** The size of the responding node's journal, on disk or in memory. */
   readonly journalBytes: number;
+  /** Of the responding node. Older nodes omit it. */
+  readonly memory?: MemoryStatus;
   /** The uptime of the responding node. */
   readonly upMs: number;
   /**

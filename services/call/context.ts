@@ -2,6 +2,8 @@
 import type { Micros } from "../../core/ids.ts";
 import type { Activities } from "./activities.ts";
 import type { ServiceLimits } from "../limits.ts";
+import type { KeySpace } from "./key_space.ts";
+import type { ReadGate } from "./read_gate.ts";
 import type { Outages } from "./outages.ts";
 import type { Peers } from "./peers/peers.ts";
 import type { RelayProposer } from "../relay/proposer.ts";
@@ -26,6 +28,8 @@ export interface Context {
   /** False while no replica here has a parked command. */
   readonly isParking: () => boolean;
   readonly limits: ServiceLimits;
+  readonly keySpace: KeySpace;
+  readonly readGate: ReadGate;
   readonly cbor: Cbor;
   /** The command level that all nodes support. */
   readonly upgraded: Upgraded;

@@ -6,6 +6,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
 import type { CallOptions, KvReadOptions, ReadOptions, ScanOptions, Version } from "../api.ts";
+import { scanBytesOf } from "../limits.ts";
 import type { Context } from "../call/context.ts";
 import { parseAfter } from "../call/parse.ts";
 import { type Partition, type Partitions, partitionsOf } from "../call/partitions.ts";
@@ -180,7 +181,7 @@ export async function readParts(
 ): Promise<ScanPage> {
   const entries: Stored[] = [];
   let [bytes, position] = [0, start];
-  const isFull = (): boolean => entries.length === scan.limit || bytes >= context.limits.pageBytesMax;
+  const isFull = (): boolean => entries.length === scan.limit || bytes >= scanBytesOf(context.limits);
   const partial = (): ScanPage => ({
     entries,
     cursor: formatCursor(scan.reverse, entries.at(-1)!.key),

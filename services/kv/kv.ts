@@ -38,6 +38,8 @@ import type { Context } from "../call/context.ts";
 import { refuseIdempotencyKey, replayed, whyIdempotent, whyNotDeleteNothing } from "../call/idempotency.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import { binaryText } from "../memory/text.ts";
+import { refuseNewKey } from "../call/new_keys.ts";
+import { gatedBytes } from "../call/read_gate.ts";
 import { order } from "../call/order.ts";
 import { readable } from "../call/blocked.ts";
 import { keyClaim } from "../machines/parking/claims.ts";
@@ -133,11 +135,12 @@ export class KvStore implements Kv {
   async add(prefix: Key, value: Value, options?: LastingOptions): Promise<Added> {
     const { limits, cbor, upgraded } = this.#context;
     const binary = parseKey(prefix, limits.keyBytesMax - positionDigits);
-    groupOfAdded(this.#partitions, binary);
+    const group = groupOfAdded(this.#partitions, binary);
     const { type, bytes } = parseValue(value, cbor, limits);
     const what = (): string => `add to ${quoted(binary)}`;
     const ttl = await parseTtl(this.#context, options?.ttlMs, what, options);
     await upgraded.check(what, options);
+    if (this.#context.keySpace.isShort) await refuseNewKey(this.#context, group, null, what, options);
     const reply = await this.#order(
       addedRange(binary).from,
       "add to",
@@ -254,6 +257,10 @@ export class KvStore implements Kv {
     const ttl = options?.ttlMs === undefined
       ? null
       : await parseTtl(this.#context, options.ttlMs, () => `${verb} ${quoted(binary)}`, options);
+    if (this.#context.keySpace.isShort && (wanted === "always" || wanted === "absent")) {
+      const what = (): string => `${verb} ${quoted(binary)}`;
+      await refuseNewKey(this.#context, this.#partitions.groupOf(binary), binary, what, options);
+    }
     const command = ttl === null
       ? encodePut(binary, type, bytes, wanted)
       : encodePutFor(binary, type, bytes, wanted, ttl);
@@ -281,6 +288,10 @@ export class KvStore implements Kv {
       const group = this.#partitions.groupOf(key);
       const hosted = this.#context.replicas.kv(group);
       await ready(this.#context, hosted.replica, options, what);
+      if (hosted.machine.largestBytes >= gatedBytes) {
+        const turn = this.#context.readGate.pass(hosted.machine.sizeOf(key));
+        if (turn !== null) await turn;
+      }
       const arrival = arrived(this.#context, hosted, { from: key, to: `${key}\0` }, options, what);
       if (arrival !== null) await arrival;
       const { replica } = hosted;

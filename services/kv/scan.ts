@@ -7,7 +7,7 @@ import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, type Position, start } from "../../core/position.ts";
 import type { ScanOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import type { ServiceLimits } from "../limits.ts";
+import { scanBytesOf, type ServiceLimits } from "../limits.ts";
 import { executed, readable } from "../call/blocked.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
 import { parseCount } from "../call/parse.ts";
@@ -153,7 +153,7 @@ async function scanParts(
     const hosted = context.replicas.kv(group);
     for (let rest: KeyRange | null = part; rest !== null;) {
       const limit = scan.limit - entries.length;
-      const bytesLeft = context.limits.pageBytesMax - bytes;
+      const bytesLeft = scanBytesOf(context.limits) - bytes;
       // The page is full. The next page finds out whether the range has more entries.
       if (limit === 0 || bytesLeft <= 0) {
         return { entries, cursor: formatCursor(scan.reverse, entries.at(-1)!.key), position };
@@ -162,6 +162,10 @@ async function scanParts(
       if (rest !== part) await pause(context, options);
       if (!asked.has(group)) await wait(hosted.replica);
       asked.add(group);
+      const turn = scan.keysOnly
+        ? null
+        : context.readGate.pass(Math.min(bytesLeft, limit * hosted.machine.largestBytes));
+      if (turn !== null) await turn;
       const arrival = arrived(context, hosted, rest, options, what);
       if (arrival !== null) await arrival;
       const { machine, replica } = hosted;

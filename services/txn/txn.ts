@@ -18,6 +18,7 @@ import { learns } from "../replica/replicas.ts";
 import { canRelay, isLocal } from "../call/route.ts";
 import { countSince, partsOf } from "./ranges.ts";
 import type { Content } from "../memory/content.ts";
+import { refuseNewKey } from "../call/new_keys.ts";
 import { orderParts } from "../call/order.ts";
 import { type Partitions, partitionsOf } from "../call/partitions.ts";
 import { forwardedCall } from "../call/forwarded.ts";
@@ -113,11 +114,24 @@ export class Transaction extends Steps {
         refusal: null,
       };
       const operations = await this.#place(steps, attempt);
+      if (context.keySpace.isShort) await this.#refuseNewKeys(operations, options);
       const result = await this.#order(steps, operations, attempt);
       if (result !== null) return result;
       if (attempt.refusal !== null) throw attempt.refusal;
       // A key or a log has moved, or a number has changed since it was read.
     }
+  }
+
+  async #refuseNewKeys(
+    operations: readonly Operation[],
+    options: IdempotentOptions | undefined,
+  ): Promise<void> {
+    const writes = operations.filter(({ kind }) => kind === "put" || kind === "number");
+    await Promise.all(
+      writes.map((one) =>
+        refuseNewKey(this.#context, one.group, "suffix" in one ? null : one.key, this.#what, options)
+      ),
+    );
   }
 
   /** Finds the group of each step, and reads what the replicas cannot compare. */

@@ -110,6 +110,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Clients following events": () => [constant("edge/", "followersMax")],
   "Value cache": () => [field("edge/", "defaultCheckpointLimits", "cacheBytes")],
   "Data not yet written": () => [field("edge/", "defaultCheckpointLimits", "unwrittenBytes")],
+  "Records waiting": () => [constant("edge/node", "backlogBytesMax")],
   "Journal growth": () => [field("edge/", "defaultCheckpointLimits", "slackBytes")],
   "Replication lag": () => [constant("edge/", "readyLagEntries")],
 

@@ -86,6 +86,11 @@ async function show(
   for (const blocked of blockedIn(statuses.values())) {
     await output.line(`  ${output.paint("yellow", "!")} ${describeBlocked(blocked)}`);
   }
+  for (const [node, { memory }] of statuses) {
+    if (memory?.refusesKeys !== true) continue;
+    const what = `the key index of ${node} is full: new keys are refused; see carillon doctor`;
+    await output.line(`  ${output.paint("yellow", "!")} ${what}`);
+  }
   for (const [node, { waits, groups }] of statuses) {
     for (const { groups: merged, on, forMs } of waits) {
       const why = groups.find(({ name }) => name === on)?.coordinator === null
@@ -99,7 +104,7 @@ async function show(
   }
   await output.line();
   await output.table(
-    ["NODE", "REGION", "ROLES", "HTTP", "GROUPS", "RTT", "LAG", "DISK", "UP"],
+    ["NODE", "REGION", "ROLES", "HTTP", "GROUPS", "RTT", "LAG", "DISK", "MEMORY", "UP"],
     seen.nodes.map((node) => {
       const own = statuses.get(node.name);
       return [
@@ -119,6 +124,9 @@ async function show(
           : `${node.rttMs.toFixed(1)} ms`,
         own === undefined ? null : lagOf(own),
         own === undefined ? null : mebibytes(own.journalBytes),
+        own?.memory === undefined
+          ? null
+          : `${mebibytes(own.memory.residentBytes)} of ${mebibytes(own.memory.budgetBytes)}`,
         own === undefined ? null : span(own.upMs),
       ];
     }),

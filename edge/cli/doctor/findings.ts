@@ -8,6 +8,7 @@ import { span } from "../io/units.ts";
 import type { Quantiles } from "./samples.ts";
 import { ofStates, type States } from "./states.ts";
 import type { Blocked } from "../../../services/api.ts";
+import type { MemoryStatus } from "../../../services/api/status.ts";
 
 export interface Report {
   readonly name: string;
@@ -33,6 +34,8 @@ export interface Report {
   readonly certificateExpiresAtMs?: number | null;
   readonly blocked?: readonly Blocked[];
   readonly states?: States;
+  /** Absent for an older release. */
+  readonly memory?: MemoryStatus;
   readonly writes?: WriteReport | null;
   /** The node has refused no further connection while it was examined. */
   readonly refusalsHaveStopped?: boolean;

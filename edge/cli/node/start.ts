@@ -59,7 +59,11 @@ async function run(call: Call): Promise<number> {
     keyFile: config.keyFile,
     joinFile: config.joinFile,
     links: config.links,
-    checkpoints: { cacheBytes: config.cacheBytes, stateCheckMs: config.stateCheckMs },
+    ...config.memoryMb !== undefined && { memoryMb: config.memoryMb },
+    checkpoints: {
+      ...config.cacheBytes !== undefined && { cacheBytes: config.cacheBytes },
+      stateCheckMs: config.stateCheckMs,
+    },
     ...config.store && { store: config.store },
     token: config.tokens,
     credentials: config.credentials ?? [],

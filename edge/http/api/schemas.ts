@@ -485,6 +485,15 @@ export const schemas = {
     waits,
     "blocked?": blocked,
     journalBytes: count(),
+    "memory?": object({
+      budgetBytes: count(),
+      source: one("setting", "container", "machine"),
+      residentBytes: count(),
+      isUnderPressure: boolean,
+      keyBytes: count(),
+      keyBytesMax: count(),
+      refusesKeys: boolean,
+    }, "The memory budget of the responding node, and its use."),
     upMs: number(),
     "commandLevel?": count(
       "The newest command level that all nodes support. It rises when the last node is upgraded.",

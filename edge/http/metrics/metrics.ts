@@ -32,6 +32,7 @@ export function metricsText(telemetry: Telemetry, requests: Iterable<RequestSeri
   writeCredentials(page, telemetry);
   writeMachine(page, telemetry);
   writeHealth(page, telemetry);
+  writeMemory(page, telemetry);
   return page.toString();
 }
 
@@ -286,6 +287,20 @@ function writeHealth(page: Page, { health }: Telemetry): void {
     "1 while writes are refused because the disk is full.",
     some(disk === undefined ? undefined : Number(disk.full)),
   );
+}
+
+function writeMemory(page: Page, { health }: Telemetry): void {
+  const memory = health?.memory?.();
+  if (memory === undefined) return;
+  page.gauge("carillon_memory_budget_bytes", "Memory that the process may use.", some(memory.budgetBytes));
+  page.gauge(
+    "carillon_memory_pressure",
+    "1 while fewer requests are admitted because memory is short.",
+    some(Number(memory.isUnderPressure)),
+  );
+  page.gauge("carillon_key_index_bytes", "Estimated memory of the key indexes.", some(memory.keyBytes));
+  page.gauge("carillon_key_index_limit_bytes", "Their share of the memory budget.", some(memory.keyBytesMax));
+  page.gauge("carillon_key_index_full", "1 while new keys are refused.", some(Number(memory.refusesKeys)));
 }
 
 function writeMachine(page: Page, { metrics }: Telemetry): void {

@@ -19,18 +19,24 @@ export interface Reader {
 }
 
 /** Maximum bytes queued for all clients together. */
-const queuedBytesMax = 64 << 20;
+export const queuedBytesMax: number = 64 << 20;
 /** Each stream queues an equal share of half of that, within these bounds. */
 const shareMin = 4 << 10;
 const shareMax = 64 << 10;
 const pollMs = 250;
 
 const readers = new Set<Reader>();
+let limitBytes = queuedBytesMax;
 let pollTimer: ReturnType<typeof setInterval> | undefined;
+
+/** Sets the limit, which the nodes of a process share like their memory. */
+export function limitQueues(bytes: number): void {
+  limitBytes = bytes;
+}
 
 /** How many bytes a stream that begins now should queue before it waits for its client. */
 export function queueShare(): number {
-  return Math.max(shareMin, Math.min(shareMax, Math.floor(queuedBytesMax / 2 / (readers.size + 1))));
+  return Math.max(shareMin, Math.min(shareMax, Math.floor(limitBytes / 2 / (readers.size + 1))));
 }
 
 /** Watches a client until the returned function is called. */
@@ -52,12 +58,12 @@ function poll(): void {
     if (now - reader.stalledSince >= reader.stallMs) reader.cut();
     queued += reader.queued();
   }
-  if (queued <= queuedBytesMax) return;
+  if (queued <= limitBytes) return;
   const stalled = [...readers].filter(({ stalledSince }) => stalledSince < Infinity).sort((a, b) =>
     a.stalledSince - b.stalledSince
   );
   for (const reader of stalled) {
-    if (queued <= queuedBytesMax) return;
+    if (queued <= limitBytes) return;
     queued -= reader.queued();
     reader.drop();
   }

@@ -100,6 +100,7 @@ class Http2Link implements Driver {
       name: nameOf(peer),
       address,
       delayMs: this.#options.delayMs?.(peer) ?? 0,
+      laneBytes: this.#options.laneBytes,
       call,
       onOpen: () => this.#handshakes++,
       onUnreachable: () => this.#notices.later(() => this.#events.onUnreachable(peer)),

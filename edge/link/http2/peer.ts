@@ -19,6 +19,7 @@ export interface PeerOptions {
   readonly name: string;
   readonly address: string;
   readonly delayMs: Millis;
+  readonly laneBytes?: number | undefined;
   call(lane: Lane): StreamInitiator;
   /** The peer has accepted a stream. */
   onOpen(): void;
@@ -117,8 +118,8 @@ export class Peer {
   #lane(number: Lane): OutgoingLane {
     const existing = this.#lanes.get(number);
     if (existing !== undefined) return existing;
-    const { delayMs } = this.#options;
-    const options = { queueBytesMax: queueBytesMaxOf(number), delayMs, counts: this.#counts };
+    const { delayMs, laneBytes } = this.#options;
+    const options = { queueBytesMax: queueBytesMaxOf(number, laneBytes), delayMs, counts: this.#counts };
     const lane = new OutgoingLane(this.#runtime, this.#options.call(number), options, {
       onOpen: () => {
         this.#options.onOpen();

@@ -132,6 +132,7 @@ export class UdpLink implements Driver {
       name: topology.nodes.find(({ id }) => id === peer)?.name ?? String(peer),
       address,
       clock: runtime.clock,
+      laneBytes: this.#options.laneBytes,
       backoff: new Backoff(() => runtime.entropy(), retryMsMax),
       resolve: (host, attempt) => runtime.resolve(host, attempt),
       connect: (to) => {

@@ -24,6 +24,7 @@ export interface UdpPeerOptions {
   readonly address: string;
   readonly clock: Clock;
   readonly backoff: Backoff;
+  readonly laneBytes?: number | undefined;
   resolve(host: string, attempt: number): Promise<string | null>;
   /** Starts a handshake. The driver calls `opened` or `broken` when it ends. */
   connect(to: Address): void;
@@ -280,7 +281,11 @@ export class UdpPeer {
   #lane(lane: Lane): WaitingFrames {
     const existing = this.#lanes.get(lane);
     if (existing !== undefined) return existing;
-    const opened: WaitingFrames = { lane, queue: new Queue(queueBytesMaxOf(lane)), full: false };
+    const opened: WaitingFrames = {
+      lane,
+      queue: new Queue(queueBytesMaxOf(lane, this.#options.laneBytes)),
+      full: false,
+    };
     this.#lanes.set(lane, opened);
     return opened;
   }

@@ -29,6 +29,10 @@ export class Deadlines {
     return this.#byKey.size;
   }
 
+  get heldBytes(): number {
+    return this.#byKey.heldBytes + this.#byTime.heldBytes;
+  }
+
   /** The earliest deadline; null if there is none. */
   get first(): Micros | null {
     if (this.#isStale) {

@@ -42,6 +42,8 @@ export class Entries {
   readonly files: DataFiles;
   /** Total size of all keys and values. */
   bytes = 0;
+  /** No entry is larger. Deletions do not lower it. */
+  largestBytes = 0;
   readonly #content = new Reader();
 
   constructor(files: DataFiles) {
@@ -62,6 +64,7 @@ export class Entries {
       if (exists) this.#free(address);
       address = files.add(size);
       this.bytes += left;
+      if (left > this.largestBytes) this.largestBytes = left;
     }
     const { bytes, at } = files;
     const head = 1 + positionBytes + keyLength;
@@ -87,6 +90,7 @@ export class Entries {
     if (this.index.findBytes(head.bytes, head.at, head.left)) return false;
     this.index.copy(head.bytes, version, address);
     this.bytes += size - keyAt;
+    this.largestBytes = Math.max(this.largestBytes, size - keyAt);
     return true;
   }
 

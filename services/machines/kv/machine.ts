@@ -341,6 +341,22 @@ export class KvMachine implements Machine {
     return this.#entries.measure(range);
   }
 
+  /** The estimated memory of the key index and the expiry index. */
+  get keyBytes(): number {
+    return this.#entries.index.heldBytes + this.deadlines.heldBytes;
+  }
+
+  /** See `Entries.largestBytes`. */
+  get largestBytes(): number {
+    return this.#entries.largestBytes;
+  }
+
+  /** The stored size of an entry; 0 if there is none. */
+  sizeOf(key: string): number {
+    const { index, files } = this.#entries;
+    return index.find(key) ? files.size(index.address) : 0;
+  }
+
   get deadlines(): Deadlines {
     return this.#entries.deadlines;
   }

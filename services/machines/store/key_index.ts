@@ -44,10 +44,14 @@ const widthJoined = 96;
 const pageBytesMax = 1 << 16;
 const growthMin = 512;
 const fewKeys = 16;
+/** For each key: its offset, its share of the page's objects, and its item's end and checksum in the data file. */
+const overheadBytes = 18;
 
 export class KeyIndex {
   #root: Page = newPage(0, fewKeys);
   #size = 0;
+  /** The total length of the keys. */
+  #keyBytes = 0;
   /** The path from the root to the leaf that was searched last, and the child index taken at each page. */
   readonly #path: Page[] = [];
   readonly #childIndexes: number[] = [];
@@ -64,6 +68,14 @@ export class KeyIndex {
 
   get size(): number {
     return this.#size;
+  }
+
+  /**
+   * An estimate from the keys alone, so that it is equal on all replicas and falls with each removal. Pages are two
+   * thirds full on average.
+   */
+  get heldBytes(): number {
+    return Math.ceil(1.5 * (this.#keyBytes + keyAt * this.#size)) + overheadBytes * this.#size;
   }
 
   /**
@@ -165,6 +177,7 @@ export class KeyIndex {
   remove(): void {
     let page = this.#leaf;
     this.#isLast = false;
+    this.#keyBytes -= keyBytes(page.bytes, page.starts[this.#at]!);
     removeAt(page, this.#at);
     this.#size--;
     this.#found = false;
@@ -226,6 +239,7 @@ export class KeyIndex {
     }
     addKey(this.#leaf, this.#at, this.#key, this.#from, this.#length);
     this.#size++;
+    this.#keyBytes += this.#length;
     this.#found = true;
   }
 

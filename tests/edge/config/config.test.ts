@@ -86,7 +86,6 @@ describe("values", () => {
       joinFile: "./data/join.token",
       keys: new Map(),
       links: { driver: "auto", mtuBytesMax: null, trace: null },
-      cacheBytes: 64 << 20,
       stateCheckMs: 300_000,
       durability: "sync",
       topology: { cluster: "carillon", merge: "ts", nodes: [{ name: "box", region: "local" }] },

@@ -14,7 +14,7 @@ const load = (text: string) =>
 
 test("the settings are read, and values out of range are refused", async () => {
   expect(load('[store]\nvalueKb = 1536\n[listen]\ndenoKv = "off"')).toMatchObject({
-    store: { valueKb: 1_536, historyMb: 8 },
+    store: { valueKb: 1_536 },
     denoKv: false,
   });
   expect(() => load("[store]\nvalueKb = 2048")).toThrow("from 1024 to 1792, not 2048");

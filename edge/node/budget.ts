@@ -1,0 +1,97 @@
+/**
+ * Divides a node's memory budget among its caches and buffers (decision 0085). Each is a fraction of the budget, up to
+ * its default. They are rarely all full at once; memory_guard.ts handles the rest.
+ */
+import { defaultLimits as core, type Limits } from "../../core/limits.ts";
+import { defaultServiceLimits as services, type ServiceLimits } from "../../services/limits.ts";
+import { type AdmissionLimits, defaultAdmissionLimits as admission } from "../access/admission.ts";
+import { type CheckpointLimits, defaultCheckpointLimits as checkpoints } from "../checkpoints/limits.ts";
+import { memoryBytesOf } from "../config/memory.ts";
+import { growthBytesMax } from "../forwarding/caller.ts";
+import type { ForwardingLimits } from "../forwarding/peer_requests.ts";
+import { heldBytesMax } from "../forwarding/responder.ts";
+import { responseBytesMax } from "../http/large_responses.ts";
+import { queuedBytesMax } from "../http/streams/readers.ts";
+import { delayedBytesMax } from "../http/token_refusals.ts";
+import { payloadBytesMax } from "../link/queue.ts";
+import { memoryLimit } from "../runtime/memory_limit.ts";
+
+export interface Budget {
+  readonly bytes: number;
+  readonly source: "setting" | "container" | "machine";
+  /** For the key indexes of all groups. */
+  readonly keyBytes: number;
+  /** Records that wait to be written to the journal. */
+  readonly backlogBytes: number;
+  /** The send queue of each payload lane of a link. */
+  readonly laneBytes: number;
+  /** What clients have yet to read of large responses, and of streams. */
+  readonly responseBytes: number;
+  readonly streamBytes: number;
+  /** Requests with invalid tokens that wait for their refusal. */
+  readonly refusalBytes: number;
+  readonly core: Partial<Limits>;
+  readonly services: Partial<ServiceLimits>;
+  readonly checkpoints: Partial<CheckpointLimits>;
+  readonly admission: AdmissionLimits;
+  readonly forwarding: ForwardingLimits;
+}
+
+const mebibyte = 1 << 20;
+const backlogBytesMax = 64 << 20;
+const readBytesMax = 64 << 20;
+/** What the runtime and the buffers need, however many keys there are. */
+const workingBytes = 256 << 20;
+
+/** `memoryMb`: the option of that name. `groups`: how many the node is a member of. Throws `config`. */
+export function budgetOf(memoryMb: number | undefined, groups: number): Budget {
+  const { bytes, source } = memoryMb === undefined
+    ? memoryLimit()
+    : { bytes: memoryBytesOf(memoryMb, "the option memoryMb"), source: "setting" as const };
+  /** The budget divided by `parts`, but at most `most`, and at least `leastMb`. */
+  const share = (parts: number, most: number, leastMb = 0): number =>
+    Math.min(most, Math.max(leastMb * mebibyte, Math.floor(bytes / parts)));
+  const each = Math.max(groups, 1);
+  // Two of the largest commands.
+  const pendingBytes = share(32 * each, core.pendingBytes, 4);
+  return {
+    bytes,
+    source,
+    // A restore builds the new index beside the old one.
+    keyBytes: Math.floor(Math.max(bytes / 8, (bytes - workingBytes) / 2)),
+    backlogBytes: share(32, backlogBytesMax, 8),
+    laneBytes: Math.min(payloadBytesMax, 2 * pendingBytes),
+    // The largest page, in base64.
+    responseBytes: share(16, responseBytesMax, 24),
+    streamBytes: share(32, queuedBytesMax),
+    refusalBytes: share(32, delayedBytesMax),
+    core: {
+      pendingBytes,
+      windowBytes: share(64 * each, core.windowBytes, 2),
+      aheadBytes: share(32 * each, core.aheadBytes, 2),
+      suffixBytes: share(128, core.suffixBytes),
+      suffixesBytes: share(32, core.suffixesBytes),
+    },
+    services: {
+      historyBytes: share(128, services.historyBytes),
+      historiesBytes: share(32, services.historiesBytes),
+      // A power of two, so that nodes with about the same budget write identical files.
+      dataFilesBytes: Math.min(services.dataFilesBytes, 2 ** Math.round(Math.log2(bytes / 8))),
+      streamBytes: share(128, services.streamBytes, 2),
+      scanBytes: share(64, services.scanBytes),
+      readBytes: share(64, readBytesMax),
+    },
+    checkpoints: {
+      cacheBytes: share(16, checkpoints.cacheBytes),
+      // One full file must not cause backpressure.
+      unwrittenBytes: share(16, checkpoints.unwrittenBytes, 24),
+    },
+    admission: {
+      ...admission,
+      requestsMax: share(512 << 10, admission.requestsMax),
+      requestBytesMax: share(32, admission.requestBytesMax, 8),
+      streamsMax: share(256 << 10, admission.streamsMax),
+    },
+    forwarding: { growthBytes: share(64, growthBytesMax), heldBytes: share(16, heldBytesMax) },
+  };
+}

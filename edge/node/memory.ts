@@ -1,0 +1,78 @@
+/** Enforces a node's memory budget while it runs, and reports its use. */
+import type { MemoryStatus } from "../../services/api/status.ts";
+import type { Admission } from "../access/admission.ts";
+import { residentBytes } from "../runtime/usage.ts";
+import type { Budget } from "./budget.ts";
+import { FullIndexes } from "./full_indexes.ts";
+import { MemoryGuard } from "./memory_guard.ts";
+import type { ResolvedOptions } from "./resolve.ts";
+import type { RunningNode } from "./start_node.ts";
+import { runtime } from "#runtime";
+
+export interface NodeMemoryOptions extends Pick<ResolvedOptions, "self" | "topology" | "budget"> {
+  readonly node: RunningNode;
+  readonly admission: Admission;
+  /** The size of all key indexes. */
+  readonly keyBytes: () => number;
+  readonly log: (message: string) => void;
+}
+
+/** Pressure can come and go several times a second. */
+const noticeEveryMs = 60_000;
+
+export class NodeMemory {
+  readonly guard: MemoryGuard;
+  readonly indexes: FullIndexes;
+  readonly #budget: Budget;
+  readonly #keyBytes: () => number;
+
+  constructor({ self, topology, budget, node, admission, keyBytes, log }: NodeMemoryOptions) {
+    const { clock } = runtime;
+    this.#budget = budget;
+    this.#keyBytes = keyBytes;
+    this.indexes = new FullIndexes({
+      self,
+      topology,
+      clock,
+      limitBytes: budget.keyBytes,
+      usedBytes: keyBytes,
+      send: (to, message) => node.link?.send({ to, message }),
+      log,
+    });
+    node.onReport = (from, message) => this.indexes.onSeek(from, message);
+    let noticedAt = -Infinity;
+    this.guard = new MemoryGuard({
+      clock,
+      budgetBytes: budget.bytes,
+      residentBytes,
+      collect: () => runtime.giveMemoryBack(),
+      onPressure(isOn): void {
+        admission.restrict(isOn);
+        if (!isOn || clock.now().mono < noticedAt + noticeEveryMs) return;
+        noticedAt = clock.now().mono;
+        log(
+          `Memory is short: the process uses ${Math.round(residentBytes() / 2 ** 20)} of ${
+            Math.round(budget.bytes / 2 ** 20)
+          } MiB, so fewer requests are admitted; raise node.memoryMb or the container's limit`,
+        );
+      },
+    });
+  }
+
+  close(): void {
+    this.guard.close();
+    this.indexes.close();
+  }
+
+  status(): MemoryStatus {
+    return {
+      budgetBytes: this.#budget.bytes,
+      source: this.#budget.source,
+      residentBytes: residentBytes(),
+      isUnderPressure: this.guard.isUnderPressure,
+      keyBytes: this.#keyBytes(),
+      keyBytesMax: this.#budget.keyBytes,
+      refusesKeys: this.indexes.isFull,
+    };
+  }
+}

@@ -1,0 +1,176 @@
+/** The memory budget: where it comes from, how it is enforced, and what a full key index refuses. */
+import { expect, test } from "bun:test";
+import type { Seek } from "../../../core/message.ts";
+import { parseTopology } from "../../../core/topology.ts";
+import { Admission } from "../../../edge/access/admission.ts";
+import { defaultCheckpointLimits } from "../../../edge/checkpoints/limits.ts";
+import { memoryFindings } from "../../../edge/cli/doctor/memory.ts";
+import { budgetOf } from "../../../edge/node/budget.ts";
+import { FullIndexes } from "../../../edge/node/full_indexes.ts";
+import { MemoryGuard } from "../../../edge/node/memory_guard.ts";
+import { resolveOptions } from "../../../edge/node/resolve.ts";
+import { memoryLimit } from "../../../edge/runtime/memory_limit.ts";
+import { open } from "../../../mod.ts";
+import { ReadGate } from "../../../services/call/read_gate.ts";
+import { ManualClock } from "../../harness/manual_clock.ts";
+import { until } from "../../harness/until.ts";
+
+const mebibyte = 1 << 20;
+
+test.each(
+  [
+    ["v2", "0::/a/b\n", { "/a/b/memory.max": "max\n", "/a/memory.max": "268435456\n" }, 256, "container"],
+    [
+      "v2 with memory.high",
+      "0::/\n",
+      { "/memory.max": "536870912\n", "/memory.high": "268435456\n" },
+      256,
+      "container",
+    ],
+    [
+      "v1",
+      "5:cpu:/\n4:memory:/docker/1\n",
+      { "/memory/memory.limit_in_bytes": "536870912\n" },
+      512,
+      "container",
+    ],
+    [
+      "v1 without a limit",
+      "4:memory:/\n",
+      { "/memory/memory.limit_in_bytes": "9223372036854771712\n" },
+      4_096,
+      "machine",
+    ],
+    ["no cgroup", "", {}, 4_096, "machine"],
+  ] as const,
+)("the default budget: %s", (_, cgroups, limits, megabytes, source) => {
+  const files = new Map<string, string>([
+    ["/proc/meminfo", "MemTotal:        4194304 kB\n"],
+    ["/proc/self/cgroup", cgroups],
+    ...Object.entries(limits).map(([path, text]) => [`/sys/fs/cgroup${path}`, text] as const),
+  ]);
+  expect(memoryLimit((path) => files.get(path) ?? null)).toEqual({ bytes: megabytes * mebibyte, source });
+});
+
+test("a large budget keeps the defaults, and a setting overrides its part of a small one", () => {
+  expect(defaultCheckpointLimits).toMatchObject(budgetOf(8_192, 1).checkpoints);
+  const historyOf = (store = {}) => resolveOptions({ memoryMb: 256, store }, null).serviceLimits.historyBytes;
+  expect([historyOf(), historyOf({ valueKb: 1_100 }), historyOf({ historyMb: 8 })])
+    .toEqual([2 * mebibyte, 2 * mebibyte, 8 * mebibyte]);
+  for (const megabytes of [0, 127, 256.5, NaN]) expect(() => budgetOf(megabytes, 1)).toThrow("from 128");
+});
+
+test("the guard collects near the budget, and restricts admission only if that does not help", async () => {
+  const clock = new ManualClock();
+  const admission = new Admission();
+  const memory = { live: 100, garbage: 0, collections: 0 };
+  new MemoryGuard({
+    clock,
+    budgetBytes: 256 * mebibyte,
+    residentBytes: () => (memory.live + memory.garbage) * mebibyte,
+    collect: () => void Object.assign(memory, { garbage: 0, collections: memory.collections + 1 }),
+    onPressure: (isOn) => admission.restrict(isOn),
+  }).start();
+  const after = async (change: Partial<typeof memory>): Promise<number[]> => {
+    Object.assign(memory, change);
+    await clock.pass(200);
+    admission.adapt(0);
+    return [memory.collections, admission.stats().room];
+  };
+  expect(await after({ garbage: 50 })).toEqual([0, 2_048]);
+  expect(await after({ garbage: 120 })).toEqual([1, 2_048]);
+  expect(await after({ live: 220 })).toEqual([2, 32]);
+  // What is no longer used is found without further growth.
+  await after({ live: 100, garbage: 120 });
+  await clock.pass(500);
+  expect(await after({})).toEqual([3, 96]);
+});
+
+test("large reads are spread over ticks, in order", async () => {
+  const ticks: (() => void)[] = [];
+  const gate = new ReadGate(2 * mebibyte, (_, tick) => ticks.push(tick));
+  const begun: number[] = [];
+  for (let read = 0; read < 5; read++) void Promise.resolve(gate.pass(mebibyte)).then(() => begun.push(read));
+  expect(gate.pass(100)).toBeNull();
+  for (const expected of [[0, 1], [0, 1, 2, 3], [0, 1, 2, 3, 4]]) {
+    await Promise.resolve();
+    expect(begun).toEqual(expected);
+    ticks.shift()!();
+  }
+  expect(ticks).toEqual([]);
+});
+
+test("a full node makes the other replicas of its groups refuse new keys, until it has room or is gone", async () => {
+  const clock = new ManualClock();
+  const topology = parseTopology({
+    nodes: [{ name: "n1" }, { name: "n2" }],
+    groups: [{ name: "shared", acceptors: ["n1", "n2"] }, {
+      name: "own",
+      acceptors: ["n1"],
+      learners: ["n1"],
+    }],
+  });
+  let used = 0;
+  const node = (self: number, usedBytes: () => number, send: (message: Seek) => void): FullIndexes => {
+    const options = { self, topology, clock, limitBytes: 100, usedBytes, log: () => {} };
+    return new FullIndexes({ ...options, send: (_, message) => send(message) });
+  };
+  const n1 = node(1, () => 0, () => {});
+  const n2 = node(2, () => used, (message) => n1.onSeek(2, message));
+  n2.start();
+  const after = async (bytes: number, ms = 500): Promise<unknown[]> => {
+    used = bytes;
+    await clock.pass(ms);
+    return [n1.fullIndexOf(1)?.node, n1.fullIndexOf(2)?.node];
+  };
+  expect(await after(100, 5_000)).toEqual(["n2", undefined]);
+  expect(await after(97)).toEqual(["n2", undefined]);
+  expect(await after(90)).toEqual([undefined, undefined]);
+  expect(await after(100)).toEqual(["n2", undefined]);
+  n2.close();
+  expect(await after(100, 3_000)).toEqual([undefined, undefined]);
+  expect(n1.isShort).toBe(false);
+});
+
+test("a full key index refuses new keys, and nothing else", async () => {
+  await using node = await open({ memoryMb: 128 });
+  const { kv } = node;
+  const memory = async () => (await node.status()).memory!;
+  await Promise.all([kv.put("old", "1"), kv.increment("count"), node.log("events").create()]);
+  let keys = 0;
+  while ((await memory()).keyBytes < 16 * mebibyte) {
+    const key = (): string => `long/${keys++}`.padEnd(2_000, "k");
+    await Promise.allSettled(Array.from({ length: 500 }, () => kv.put(key(), "")));
+  }
+  await until("the index is full", async () => (await memory()).refusesKeys);
+
+  const refused = { code: "too-large", outcome: "none", retryable: false, facts: { fullNode: "local" } };
+  const before = (await kv.count()).count;
+  for (
+    const write of [
+      () => kv.put("new", ""),
+      () => kv.insert("new", ""),
+      () => kv.add("new/", ""),
+      () => kv.increment("new"),
+      () => node.txn().put("old", "lost").put("new", "").commit(),
+    ]
+  ) await expect(write()).rejects.toMatchObject(refused);
+  expect([(await kv.count()).count, (await kv.get("old"))!.text()]).toEqual([before, "1"]);
+
+  expect((await kv.put("old", "2")).ok).toBe(true);
+  expect((await kv.update("new", "")).ok).toBe(false);
+  expect((await kv.increment("count")).value).toBe(2);
+  expect((await node.txn().put("old", "3").delete("count").commit()).ok).toBe(true);
+  await node.log("events").append("record");
+  expect(await (await node.fetch(new Request("http://node/metrics"))).text()).toContain(
+    "carillon_key_index_full 1",
+  );
+  expect(memoryFindings([{ name: "n1", memory: await memory() }])[0]).toMatchObject({
+    level: "wrong",
+    remedy: "delete keys, or raise node.memoryMb of n1 and restart it",
+  });
+
+  await kv.deleteRange({ prefix: "long/" });
+  expect((await kv.put("new", "")).ok).toBe(true);
+  expect((await memory()).keyBytes).toBeLessThan(1_000);
+});
