@@ -374,6 +374,8 @@ const table: readonly Row[] = [
   [400, "bad-request", "POST", "/v1/append", json, '{"logs":["l","l"],"records":[{"text":"a"}]}'],
   [400, "bad-request", "POST", "/v1/append", json, '{"logs":["l"],"records":[]}'],
   [400, "bad-request", "POST", "/v1/append", json, '{"logs":["l"],"records":[{"text":"a"}],"x":1}'],
+  [400, "bad-request", "POST", "/v1/batch", json, "{"],
+  [400, "bad-request", "POST", "/v1/batch", json, "7"],
   [400, "bad-request", "POST", "/v1/txn", json, '{"ops":[]}'],
   [400, "bad-request", "POST", "/v1/txn", json, '{"ops":[{"deleteRange":{}}]}'],
   [400, "bad-request", "POST", "/v1/txn", json, '{"ops":[{"deleteRange":"a"}]}'],

@@ -134,7 +134,7 @@ describe("errors name the number of the check or the operation", () => {
     [ops({ sum: "a", by: "1" }), 400, 'Cannot read operation 1: "by" must be a number'],
     [ops({ min: "a" }), 400, 'Cannot read operation 1: "value" must be a number'],
     [ops({ put: "k".repeat(2_177), text: "x" }), 413, "this is operation 1"],
-    [ops({ append: "no/log", text: "x" }), 400, "this is operation 1"],
+    [ops({ append: "no log", text: "x" }), 400, "this is operation 1"],
     [ops({ list: "a", limit: 1_001 }), 413, "this is operation 1"],
     [ops({ put: "a", text: "x", ttl: 0 }), 400, "this is operation 1"],
     [ops({ put: "b", text: "x" }, { sum: "b" }), 400, 'it writes "b" twice'],

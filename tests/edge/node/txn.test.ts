@@ -157,9 +157,10 @@ describe.each(["embedded", "remote"])("%s", (flavour) => {
   test("all values of a transaction together are as large as a batch may be", async () => {
     const carillon = await node();
     const txn = carillon.txn().put("anna", new Uint8Array(1 << 19)).put("zoe", new Uint8Array(1 << 19));
-    expect(() => txn.put("more", "x")).toThrow(
-      "its values would have 1048577 bytes, and at most 1048576 are allowed",
-    );
+    const refusal = "its values would have 1048577 bytes, and at most 1048576 are allowed";
+    // The limit is a setting of the node, which a client does not know.
+    if (isRemote) await expect(txn.put("more", "x").commit()).rejects.toThrow(refusal);
+    else expect(() => txn.put("more", "x")).toThrow(refusal);
     expect((await carillon.txn().put("anna", new Uint8Array(1 << 20)).commit()).ok).toBe(true);
   });
 });

@@ -30,7 +30,11 @@ function losingReply(node: Carillon, later?: CarillonError): Parameters<typeof a
         async commit(options: Parameters<typeof commit>[0]) {
           if (commits++ > 0 && later !== undefined) throw later;
           const result = await commit(options);
-          if (commits === 1) throw new CarillonError("timeout", "Cannot commit", { outcome: "unknown" });
+          if (commits === 1) {
+            throw new CarillonError("timeout", "Cannot commit; it may have been applied", {
+              outcome: "unknown",
+            });
+          }
           return result;
         },
       }) as never;
