@@ -104,7 +104,7 @@ async function show(
   }
   await output.line();
   await output.table(
-    ["NODE", "REGION", "ROLES", "HTTP", "GROUPS", "RTT", "LAG", "DISK", "MEMORY", "UP"],
+    ["NODE", "REGION", "ROLES", "HTTP", "GROUPS", "RTT", "LAG", "DISK", "UP", "MEMORY"],
     seen.nodes.map((node) => {
       const own = statuses.get(node.name);
       return [
@@ -124,10 +124,10 @@ async function show(
           : `${node.rttMs.toFixed(1)} ms`,
         own === undefined ? null : lagOf(own),
         own === undefined ? null : mebibytes(own.journalBytes),
+        own === undefined ? null : span(own.upMs),
         own?.memory === undefined
           ? null
           : `${mebibytes(own.memory.residentBytes)} of ${mebibytes(own.memory.budgetBytes)}`,
-        own === undefined ? null : span(own.upMs),
       ];
     }),
   );

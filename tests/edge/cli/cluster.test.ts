@@ -26,7 +26,8 @@ test(
     expect(rows[0]!.join()).toContain("ready");
     for (const node of cluster.nodes) {
       const row = rows.find(([name]) => name === node.name)!;
-      const [, , roles, http, groups, rtt, lag, disk, up] = row;
+      const [, , roles, http, groups, rtt, lag, disk, up, memory] = row;
+      expect(memory).toMatch(/^\d+ MiB of [\d.]+ [MG]iB$/);
       expect([roles, http, groups]).toEqual([
         node === coordinator ? "coordinator(main)" : "acceptor",
         node.url,
@@ -77,7 +78,7 @@ test(
     const dead = later.stdout.split("\n").map((line) => line.split("\t")).find(([name]) =>
       name === coordinator.name
     )!;
-    expect(dead.slice(5)).toEqual(["cut off", "", "", ""]);
+    expect(dead.slice(5)).toEqual(["cut off", "", "", "", ""]);
 
     const lines = logged(other.output);
     expect(lines.map(({ kind }) => kind)).toEqual(
