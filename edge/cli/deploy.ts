@@ -104,7 +104,11 @@ export async function deploy(call: Call): Promise<number> {
   const notes = [
     ...cluster.notes,
     ...regrouping,
-    ...layoutNotes(cluster, directory, commandLine(call, ["name", "hosts", "no-tls", "out", "image"])),
+    ...layoutNotes(cluster, {
+      directory,
+      anew: commandLine(call, ["name", "hosts", "no-tls", "out", "image"]),
+      namesRegions: call.text("regions") !== undefined,
+    }),
     ...platform.notesOf?.(plan) ?? [],
     ...keys.notes,
     ...tokens.notes,

@@ -47,6 +47,15 @@ test("one node with data grows into three regions, and survives the loss of the 
     if (!command.startsWith("carillon nodes invite")) continue;
     const { words, env } = printedStart(printed!);
     nodes.push(stack.use(await Running.start(words, { cwd, env })));
+    // The new node votes in the configuration group, which accepts no change until the node has caught up.
+    for (const probe of ["status --quiet", "nodes invite probe --dry-run"]) {
+      await until(
+        `${probe} succeeds at the new node`,
+        async () =>
+          (await runProgram([...probe.split(" "), "--url", nodes.at(-1)!.first["http"] as string])).code ===
+            0,
+      );
+    }
   }
   expect(nodes).toHaveLength(3);
 

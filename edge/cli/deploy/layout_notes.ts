@@ -11,8 +11,15 @@ import { usualPerRegion } from "./layout.ts";
 /** More acceptors than this survive no further region. */
 const acceptorsNeeded = 5;
 
-/** `anew` is the command without the flags that describe the cluster. */
-export function layoutNotes(cluster: Cluster, directory: string, anew: string): string[] {
+/** `anew` is the command without the flags that describe the cluster. `namesRegions`: it had `--regions`. */
+export function layoutNotes(
+  cluster: Cluster,
+  { directory, anew, namesRegions }: {
+    readonly directory: string;
+    readonly anew: string;
+    readonly namesRegions: boolean;
+  },
+): string[] {
   const { nodes, groups, regions, file } = cluster;
   const places = [...new Set(nodes.map(({ region = "local" }) => region))];
   const countIn = (place: string): number => nodes.filter(({ region = "local" }) => region === place).length;
@@ -34,8 +41,8 @@ export function layoutNotes(cluster: Cluster, directory: string, anew: string): 
   }
   if (groups.length > 0 || places.length < 2) return [];
   const survivesRegion = places.every((place) => 2 * countIn(place) < nodes.length);
-  // That is a valid choice for an existing cluster, so only a new one is told its price.
-  if (file !== null && survivesRegion && nodes.length <= acceptorsNeeded) return [];
+  // That layout has a purpose, so its price is shown only to those who have just chosen it.
+  if (!namesRegions && survivesRegion && nodes.length <= acceptorsNeeded) return [];
   const cost = survivesRegion
     ? "every write waits for another region"
     : "writes cross regions, and yet it would not survive the loss of every region";
