@@ -283,3 +283,59 @@ test("a directory that is in use, foreign or unnecessary is rejected, and nothin
 function options(topology: Topology): Omit<StartNodeOptions, "durability"> {
   return { runtime, topology, self: 1, link: null, identity: null, log: () => {}, onFatal: failed };
 }
+
+test("a node whose disk hangs holds a bounded backlog, and catches up afterwards", () =>
+  inDirectory(async (directory) => {
+    const topology = await localTopology(3);
+    let resumed = Promise.resolve();
+    const openDisk: typeof runtime.openDisk = async (root) => {
+      const disk = await runtime.openDisk(root);
+      const open: typeof disk.open = async (name) => {
+        const file = await disk.open(name);
+        return {
+          ...file,
+          write: (...args) => void resumed.then(() => file.write(...args)),
+          commit: (...args) => void resumed.then(() => file.commit(...args)),
+        };
+      };
+      return { ...disk, open };
+    };
+    const nodes = [
+      await start(topology, 1, directory),
+      await start(topology, 2, directory),
+      await start(topology, 3, directory, { runtime: { ...runtime, openDisk }, backlogBytes: 50_000 }),
+    ] as const;
+    const { promise, resolve: resume } = Promise.withResolvers<void>();
+    try {
+      const [quick, slow] = [new Seen(), new Seen()];
+      hear(nodes[0], quick);
+      hear(nodes[2], slow);
+      const order = async (count: number): Promise<void> => {
+        nodes[0].orderer.propose(1, utf8.encode(`${count}`.padEnd(20_000)), failed);
+        await until("the command is delivered", () => quick.commands.length === count);
+      };
+      await until("all nodes vote", () => nodes.every((node) => node.view().groups[0]!.voting));
+      await until("n1 coordinates", () => {
+        for (const { orderer } of nodes.slice(1)) orderer.handover(1, 1);
+        return nodes[0].view().groups[0]!.coordinates !== 0;
+      });
+      await order(1);
+      await until("n3 follows", () => slow.commands.length === 1);
+      resumed = promise;
+      for (let count = 2; count <= 20; count++) await order(count);
+      await until("n3 is backlogged", () => nodes[2].orderer.isBacklogged());
+      const refusal = await new Promise((refused) =>
+        nodes[2].orderer.propose(1, utf8.encode("own"), refused)
+      );
+      expect(refusal).toMatchObject({ code: "overloaded", outcome: "none" });
+      expect(nodes[2].view().groups[0]!.suffix.filter(({ kind }) => kind === "batch").length).toBeLessThan(
+        10,
+      );
+      resume();
+      await until("n3 has caught up", () => slow.commands.length === 20);
+      expect(slow.commands).toEqual(quick.commands);
+    } finally {
+      resume();
+      await Promise.all(nodes.map((node) => node.close()));
+    }
+  }));
