@@ -48,11 +48,38 @@ const icon = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16" fill="
   `<rect x="1" y="2" width="3" height="12" rx="1"/><rect x="6.5" y="2" width="3" height="9" rx="1"/>` +
   `<rect x="12" y="2" width="3" height="6" rx="1"/></svg>`;
 
+/** The map is a few hundred pixels wide. This divisor of the atlas's grid leaves a seventh of a degree. */
+const gridDivisor = 41;
+
+/** Rounds the coastlines, whose digits would be the largest part of the compressed page. */
+const coarseMap: Bun.BunPlugin = {
+  name: "coarse map",
+  setup: (build) =>
+    void build.onLoad({ filter: /land-110m\.json$/ }, async ({ path }) => {
+      const atlas = await Bun.file(path).json();
+      atlas.transform.scale = atlas.transform.scale.map((step: number) => step * gridDivisor);
+      // The points of an arc are differences, so their sums are rounded.
+      atlas.arcs = atlas.arcs.map((arc: number[][]) => {
+        const sums = [0, 0];
+        const rounded = (axis: number): number => Math.round(sums[axis]! / gridDivisor);
+        return arc.map((point) =>
+          point.map((step, axis) => {
+            const before = rounded(axis);
+            sums[axis]! += step;
+            return rounded(axis) - before;
+          })
+        );
+      });
+      return { contents: JSON.stringify(atlas), loader: "json" };
+    }),
+};
+
 async function bundle(entry: string): Promise<string> {
   const { outputs } = await Bun.build({
     entrypoints: [root + entry],
     target: "browser",
     minify: true,
+    plugins: [coarseMap],
     define: { "process.env.NODE_ENV": '"production"' },
   });
   const text = await outputs[0]!.text();

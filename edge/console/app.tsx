@@ -4,6 +4,8 @@ import { useEffect, useState } from "preact/hooks";
 import { type Access, access, forgetToken, keepToken } from "./api/access.ts";
 import { type Cluster, problemMessages, useCluster } from "./api/cluster.ts";
 import { type Permissions, PermissionsContext, useCaller } from "./api/rights.ts";
+import { Activity } from "./activity/activity.tsx";
+import { ClusterView } from "./cluster/cluster.tsx";
 import { Keys } from "./data/keys.tsx";
 import { Logs } from "./data/logs.tsx";
 import { Health } from "./health/health.tsx";
@@ -19,6 +21,8 @@ const names: readonly (readonly [page: PageName, name: string])[] = [
   ["keys", "Keys"],
   ["logs", "Logs"],
   ["health", "Health"],
+  ["cluster", "Cluster"],
+  ["activity", "Activity"],
 ];
 
 export function App(): JSX.Element {
@@ -83,9 +87,18 @@ function Frame({ allowed }: { readonly allowed: Access }): JSX.Element {
   );
 }
 
-function mayOpen(page: PageName, { isAdmin, keyGrants, listsLogs, observes }: Permissions): boolean {
+function mayOpen(page: PageName, permissions: Permissions): boolean {
+  const { isAdmin, keyGrants, listsLogs, observes, homePrefix } = permissions;
   // The order of commands shows the keys of all callers.
-  return isAdmin || { world: false, keys: keyGrants.length > 0, logs: listsLogs, health: observes }[page];
+  return isAdmin ||
+    {
+      world: false,
+      keys: keyGrants.length > 0,
+      logs: listsLogs,
+      health: observes,
+      cluster: observes,
+      activity: observes || listsLogs || homePrefix !== null,
+    }[page];
 }
 
 function Page(
@@ -95,11 +108,15 @@ function Page(
     case "world":
       return <World cluster={cluster} />;
     case "keys":
-      return <Keys of={of} />;
+      return <Keys of={of} groups={cluster.status?.groups ?? []} />;
     case "logs":
       return <Logs of={of} />;
     case "health":
       return <Health cluster={cluster} />;
+    case "cluster":
+      return <ClusterView cluster={cluster} of={of} />;
+    case "activity":
+      return <Activity cluster={cluster} of={of} />;
   }
 }
 

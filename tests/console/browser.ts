@@ -47,6 +47,26 @@ export class Browser extends Page {
     return await this.value(`document.querySelector(${JSON.stringify(selector)})?.innerText ?? ""`);
   }
 
+  async texts(selector: string): Promise<string[]> {
+    return await this.value(
+      `[...document.querySelectorAll(${JSON.stringify(selector)})].map((one) => one.innerText)`,
+    );
+  }
+
+  /** Opens the view with this URL fragment. */
+  async show(hash: string): Promise<void> {
+    await this.value(`location.hash = ${JSON.stringify(hash)}`);
+  }
+
+  /** The parts of the page that have to be scrolled sideways. */
+  async clipped(): Promise<string[]> {
+    await this.rendered();
+    return await this.value(
+      `[...document.querySelectorAll("html, .top, main, main > section, .tables, .scrolls")]
+      .filter((one) => one.scrollWidth > one.clientWidth).map((one) => one.className || one.tagName)`,
+    );
+  }
+
   /** Waits until a part of the page shows this text. */
   async shows(selector: string, text: string | RegExp, withinMs?: number): Promise<string> {
     let last = "";

@@ -53,6 +53,13 @@ inChromium("the last rate of a dead node is discarded", async () => {
   await page.shows(".tables", /main\s+n1\s+0\s/);
 }, 120_000);
 
+inChromium("a cluster without recent commands is not called empty", async () => {
+  await using cluster = new FakeCluster(["fra"]);
+  cluster.answers.set("/v1/order", () => new Response(`{"kind":"caught-up"}\n`));
+  await using page = await Browser.open(cluster.url);
+  await page.shows(".order .empty", "No recent writes");
+}, 120_000);
+
 inChromium("a write in a demo with one region waits for no other", async () => {
   await using cluster = new FakeCluster(["fra"]);
   const nodes = [{ name: "n1", state: "running", url: cluster.url }];

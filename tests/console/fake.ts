@@ -14,6 +14,7 @@ export class FakeCluster implements AsyncDisposable {
   readonly answers = new Map<string, Answer>();
   /** The oldest position that is left at a node. */
   readonly oldest = new Map<string, string>();
+  readonly requests: URL[] = [];
   status: ClusterStatus;
   /** How many streams are open, as far as the server has noticed. */
   streams = 0;
@@ -44,8 +45,9 @@ export class FakeCluster implements AsyncDisposable {
 
   #answer(request: Request): Response | Promise<Response> {
     const { pathname, searchParams } = new URL(request.url);
+    this.requests.push(new URL(request.url));
     if (pathname === "/") return consoleResponse(request);
-    if (pathname === "/v1/order") return this.#order(searchParams);
+    if (pathname === "/v1/order" && !this.answers.has(pathname)) return this.#order(searchParams);
     return this.answers.get(pathname)?.(searchParams) ?? problem(404, "not-found", {});
   }
 

@@ -24,12 +24,13 @@ inChromium("the console shows only what the token may do", async () => {
     await signIn((await node.admin.createToken(name, { grants })).token!);
     await page.shows(".caller", name);
   };
-  const texts = (selector: string): Promise<string[]> =>
-    page.value(`[...document.querySelectorAll(${JSON.stringify(selector)})].map((one) => one.innerText)`);
+  const texts = (selector: string): Promise<string[]> => page.texts(selector);
 
   await signInAs("clerk", [{ kind: "keys", prefix: "shop/", rights: ["read"] }]);
   await page.shows(".rows", "shop/apple");
-  expect([await texts("nav a"), await texts(".rows tbody th")]).toEqual([["Keys"], ["shop/apple"]]);
+  expect([await texts("nav a"), await texts(".rows tbody th")]).toEqual([["Keys", "Activity"], [
+    "shop/apple",
+  ]]);
   await node.kv.put("shop/pear", "new");
   await page.shows(".rows", "shop/pear");
   await page.click("shop/apple");
@@ -40,19 +41,36 @@ inChromium("the console shows only what the token may do", async () => {
   await page.shows(".list .empty", "may list only");
   await page.value("location.hash = '#/world'");
   await page.shows(".rows", "shop/apple");
+  expect(await texts(".rows .group")).toEqual([]);
+  await using _own = await node.kv.lock("shop/stock");
+  await using _other = await node.kv.lock("secret/vault");
+  await page.click("Activity");
+  await page.shows(".facts", "shop/stock");
+  expect([await texts(".tabs a"), await texts(".facts tbody th")]).toEqual([["Locks"], ["shop/stock"]]);
+  await page.type(".tabs input", "secret/");
+  await page.shows(".empty", "may not list");
+  await page.click("Keys");
   expect(await node.admin.metrics()).not.toContain('code="403"');
 
   await node.admin.revokeCredential("clerk");
   await page.shows(".token p", "rejected that token");
   await signInAs("board", readOnlyGrants);
   await page.shows(".state", "1 node, healthy");
-  expect(await texts("nav a")).toEqual(["Keys", "Logs", "Health"]);
+  expect(await texts("nav a")).toEqual(["Keys", "Logs", "Health", "Cluster", "Activity"]);
   await page.click("Logs");
   await page.click("orders");
   await page.shows(".tail", "first order");
   expect(await texts("main button")).toEqual(["Close", "Copy"]);
   await page.click("Health");
   await page.shows("h1", "The cluster is healthy");
+  await page.click("Cluster");
+  await page.shows(".facts", "all keys");
+  await page.click("Activity");
+  await page.shows(".empty", "only an admin token");
+  await page.click("Queues");
+  await page.shows(".empty", "No log has a consumer");
+  await page.click("Keys");
+  await page.shows(".rows td.group", "main");
   expect(await node.admin.metrics()).not.toContain('code="403"');
 
   await page.click("Sign out");

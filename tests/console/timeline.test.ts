@@ -2,7 +2,8 @@
 import { expect, test } from "bun:test";
 import { placeOf } from "../../edge/places.ts";
 import { rowsOf } from "../../edge/console/world/rows.ts";
-import { type Command, Timeline } from "../../edge/console/world/timeline.ts";
+import type { Command } from "../../edge/console/api/order.ts";
+import { Timeline } from "../../edge/console/world/timeline.ts";
 
 const epoch = Date.UTC(2024, 0, 1);
 const noon = Date.UTC(2026, 6, 1, 12) - epoch;

@@ -1,10 +1,10 @@
 /** carillon regions …: show and change where each region's data lives, and what it survives. */
-import type { KeyRange } from "../../../core/topology.ts";
 import type { CarillonWithAdmin, ClusterConfig, RegionConfig } from "../../admin/api.ts";
 import { contains } from "../../cluster/ranges.ts";
 import { isPending } from "../../cluster/move_status.ts";
-import { prefixOf, prefixRange } from "../../cluster/prefixes.ts";
+import { prefixRange } from "../../cluster/prefixes.ts";
 import { defaultPrefix } from "../../cluster/regions/policy.ts";
+import { keysText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
 import { type Call, exits } from "../command.ts";
 import { withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
@@ -14,7 +14,6 @@ import { type Judge, overwritten } from "./cluster_outcomes.ts";
 
 /** How long `regions add` waits for the invited nodes of its region. */
 const joinMs = 60_000;
-const rangesShown = 3;
 
 export function regions(call: Call): Promise<number> {
   return withNode(call, async (carillon) => {
@@ -160,35 +159,6 @@ async function showRegions({ output }: Call, { regions = [] }: ClusterConfig): P
 function policyText({ policy }: RegionConfig): string | null {
   if (policy === null) return null;
   return policy.state === "leaving" ? "leaving" : `${policy.survive}, ${[policy.replicas].flat().join(" ")}`;
-}
-
-function writeText({ name, write }: RegionConfig): string | null {
-  if (write === null) return null;
-  if (write.region === name) return "a local round trip";
-  return write.roundTripMs === null
-    ? `a round trip to ${write.region}`
-    : `${write.roundTripMs} ms to ${write.region}`;
-}
-
-function survivesText({ survives }: RegionConfig): string | null {
-  if (survives === null) return null;
-  const nodes = `${survives.nodes} ${survives.nodes === 1 ? "node" : "nodes"}`;
-  return survives.region ? `any region or ${nodes}` : survives.nodes === 0 ? "no failure" : nodes;
-}
-
-function storedText({ storedIn }: RegionConfig, regions: number): string | null {
-  return storedIn.length === regions && regions > 3 ? "all regions" : storedIn.join(" ") || null;
-}
-
-/** Prefixes first. The ranges between the prefixes of other regions would fill the line, and `keys ls` lists them. */
-function keysText(keys: readonly KeyRange[]): string | null {
-  const prefixes = keys.flatMap((range) => prefixOf(range) ?? []);
-  if (prefixes.includes("")) return "all keys";
-  const shown = prefixes.slice(0, rangesShown).map((prefix) => `${prefix}*`).join(" ");
-  const rest = keys.length - Math.min(prefixes.length, rangesShown);
-  if (rest === 0) return shown || null;
-  const ranges = rest === 1 ? "key range" : "key ranges";
-  return shown === "" ? `${rest} ${ranges}` : `${shown} and ${rest} more ${ranges}`;
 }
 
 function regionIn({ regions }: ClusterConfig, name: string): RegionConfig | undefined {

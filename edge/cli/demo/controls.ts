@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { didYouMean } from "../../suggest.ts";
-import type { DemoState, FailOver, Transfer } from "../../console/api/demo.ts";
+import { type DemoState, type FailOver, nodesToFailOver, type Transfer } from "../../console/api/demo.ts";
 import type { Fleet } from "./fleet.ts";
 import type { DemoLayout, DemoNode } from "./layout.ts";
 import { urlOfNode } from "./measure.ts";
@@ -19,8 +19,6 @@ export type Action =
   | { readonly kind: "repaired"; readonly ms: number };
 
 const readyWithinMs = 30_000;
-/** Fewer voters have no quorum without their coordinator. */
-const nodesToFailOver = 3;
 
 export class Controls {
   readonly #layout: DemoLayout;

@@ -12,7 +12,7 @@ import type { DemoLayout, DemoNode } from "./layout.ts";
 const writeTimeoutMs = 3_000;
 /** Timeout of the writes that are made once per second. */
 const secondMs = 900;
-/** Longer than the page's sampling period (see `periodMs` in edge/console/world/timeline.ts). */
+/** Longer than the page's sampling period (see `periodMs` in edge/console/api/order.ts). */
 const apartMs = 5;
 /** Covers an election on a busy machine. */
 const failOverTimeoutMs = 20_000;

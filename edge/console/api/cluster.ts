@@ -1,13 +1,12 @@
-/** Polls the cluster status from each node in sequence. */
+/** Polls the cluster status from the node that served the page, and from a bounded number of others in each round. */
 import type { ClusterStatus } from "../../../services/api.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
-import { useState } from "preact/hooks";
+import { useMemo, useRef, useState } from "preact/hooks";
+import { useCell } from "./cell.ts";
 import { useLive } from "./live.ts";
 import { asProblem, type Problem, requestJson } from "./request.ts";
 import { pause } from "./follow.ts";
-
-export type Group = ClusterStatus["groups"][number];
-export type Node = ClusterStatus["nodes"][number];
+import { chosenRegions, type Group, type Node, type Scope, scopeOf } from "./scope.ts";
 
 export interface Cluster {
   /** The view of the node that served this page; null before its first response. */
@@ -16,19 +15,32 @@ export interface Cluster {
   readonly problem: Problem | null;
   /** Each node's own view, by name. Unreachable nodes are omitted. */
   readonly nodes: ReadonlyMap<string, ClusterStatus>;
+  /** Empty before the first response. */
+  readonly scope: Scope;
 }
 
-/** Polling interval per node. `pauseMs` caps the total at four requests per second. */
+/** The shortest round. `pauseMs` caps the total at four requests per second. */
 const roundMs = 2_000;
 const pauseMs = 250;
+/** A round asks this many nodes that are in scope or have reported a problem, and this many others. */
+const watchedPerRound = 8;
+const othersPerRound = 2;
 /** Timeout for the node that served this page. */
 const silenceMs = 5_000;
 /** Short, so that an unreachable node does not delay polling the others. */
 export const timeoutMs = 1_500;
 
 export function useCluster(ready: boolean): Cluster {
-  const [cluster, show] = useState<Cluster>({ status: null, problem: null, nodes: new Map() });
+  const [cluster, show] = useState<Omit<Cluster, "scope">>({ status: null, problem: null, nodes: new Map() });
+  const chosen = useCell(chosenRegions);
+  const scope = useMemo(
+    () => cluster.status === null ? { regions: [], nodes: [], groups: [] } : scopeOf(cluster.status, chosen),
+    [cluster.status, chosen],
+  );
+  const views = useRef(cluster.nodes);
+  views.current = cluster.nodes;
   useLive(async (signal) => {
+    const askedAt = new Map<string, number>();
     while (ready && !signal.aborted) {
       const status = await fetchCluster(signal).catch(asProblem);
       if (signal.aborted) return;
@@ -38,10 +50,11 @@ export function useCluster(ready: boolean): Cluster {
         continue;
       }
       show((before) => ({ status, problem: null, nodes: known(before.nodes, status) }));
-      const others = status.nodes.filter(({ name, connected }) => name !== status.node && connected);
+      const others = nextToAsk(status, views.current, askedAt);
       const waitMs = Math.max(pauseMs, roundMs / (others.length + 1));
       for (const { name } of others) {
         await pause(waitMs, signal);
+        askedAt.set(name, performance.now());
         const own = await requestJson<ClusterStatus>("/v1/cluster", {
           node: name,
           signal,
@@ -53,7 +66,26 @@ export function useCluster(ready: boolean): Cluster {
       await pause(waitMs, signal);
     }
   }, [ready]);
-  return cluster;
+  return { ...cluster, scope };
+}
+
+/** The nodes of the next round: those that have waited longest. */
+function nextToAsk(
+  status: ClusterStatus,
+  views: Cluster["nodes"],
+  askedAt: ReadonlyMap<string, number>,
+): Node[] {
+  const { nodes } = scopeOf(status, chosenRegions.value);
+  const isWatched = (node: Node): boolean => {
+    const { notReady = [], blocked = [] } = views.get(node.name) ?? {};
+    return nodes.includes(node) || notReady.length + blocked.length > 0;
+  };
+  const due = status.nodes.filter(({ name, connected }) => name !== status.node && connected)
+    .sort((a, b) => (askedAt.get(a.name) ?? 0) - (askedAt.get(b.name) ?? 0));
+  return [
+    ...due.filter(isWatched).slice(0, watchedPerRound),
+    ...due.filter((node) => !isWatched(node)).slice(0, othersPerRound),
+  ];
 }
 
 /** Fetches the status from the node that served this page. */
@@ -77,23 +109,6 @@ function replaced(nodes: Cluster["nodes"], name: string, status: ClusterStatus |
 /** Whether a group can order something now, as far as this node knows. */
 export function isAlive(group: Group, nodes: readonly Node[]): boolean {
   return nodes.some(({ name, connected }) => name === group.coordinator && connected);
-}
-
-export interface Region {
-  readonly name: string;
-  readonly nodes: readonly Node[];
-  /** Groups whose coordinator is in this region. */
-  readonly coordinates: readonly string[];
-}
-
-/** The regions in the order in which the cluster lists their nodes. */
-export function regionsOf({ nodes, groups }: ClusterStatus): Region[] {
-  const names = [...new Set(nodes.map(({ region }) => region))];
-  return names.map((name) => {
-    const own = nodes.filter(({ region }) => region === name);
-    const coordinates = groups.filter((group) => own.some((node) => node.name === group.coordinator));
-    return { name, nodes: own, coordinates: coordinates.map((group) => group.name) };
-  });
 }
 
 /** One message per problem. Empty while the cluster is healthy. */

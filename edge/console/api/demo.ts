@@ -33,6 +33,9 @@ export interface Written {
   readonly all: { readonly ms: number | null };
 }
 
+/** Fewer voters have no quorum without their coordinator. */
+export const nodesToFailOver = 3;
+
 /** The coordinator of a region's group was killed. */
 export interface FailOver {
   readonly region: string;

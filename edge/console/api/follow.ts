@@ -3,7 +3,8 @@ import { asProblem, type Problem } from "./request.ts";
 import { type Reading, readLines } from "./lines.ts";
 
 export interface Source<Line> {
-  readonly node: string;
+  /** By default, the node that served the page. */
+  readonly node?: string;
   /** Returns the path that resumes the stream. */
   readonly path: () => string;
   readonly onLines: (lines: Line[]) => void;
@@ -62,14 +63,17 @@ async function readTimeSlice<Line>(source: Source<Line>, signal: AbortSignal): P
   const turn = new AbortController();
   const end = (): void => turn.abort();
   let timer: ReturnType<typeof setTimeout> | undefined;
+  const begin = (): void => void (timer ??= setTimeout(end, sliceMs));
   const onLines = (lines: Line[]): void => {
+    begin();
     source.onLines(lines);
     if (source.isLast !== undefined && lines.some(source.isLast)) end();
   };
   await read({ ...source, onLines }, {
     signal: AbortSignal.any([signal, turn.signal]),
     silenceMs: responseMs,
-    onBegin: () => void (timer = setTimeout(end, sliceMs)),
+    // A stream that gathers far groups may need longer than a slice for its first line.
+    ...source.isLast === undefined && { onBegin: begin },
   });
   clearTimeout(timer);
 }

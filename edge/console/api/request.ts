@@ -22,7 +22,7 @@ export interface RequestOptions {
   readonly body?: string;
   readonly signal?: AbortSignal;
   /** The node to forward the request to. By default, the node that served the page handles it. */
-  readonly node?: string;
+  readonly node?: string | undefined;
   /** Timeout for the whole response. Null for a stream. */
   readonly withinMs?: number | null;
 }

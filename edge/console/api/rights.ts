@@ -22,6 +22,8 @@ export class Permissions {
   readonly createsLogs: boolean;
   readonly writesKeys: boolean;
   readonly keyGrants: readonly KeyGrant[];
+  /** A prefix whose keys it may list: the empty one if it may; null if there is none. */
+  readonly homePrefix: string | null;
   readonly #rights: Rights;
 
   constructor(grants: readonly Grant[]) {
@@ -34,6 +36,9 @@ export class Permissions {
     this.createsLogs = has("manage");
     this.writesKeys = has("write");
     this.keyGrants = grants.filter((grant) => grant.kind === "keys");
+    this.homePrefix = this.readsPrefix("")
+      ? ""
+      : this.keyGrants.find(({ name }) => name === undefined)?.prefix ?? null;
   }
 
   readsPrefix(prefix: string): boolean {

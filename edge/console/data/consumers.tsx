@@ -3,14 +3,15 @@ import type { JSX } from "preact";
 import type { ConsumerInfo } from "../../../services/api.ts";
 import { usePoll } from "../api/live.ts";
 
-const counts = ["waiting", "delayed", "leased", "done", "retried", "failed"] as const;
+export const counts = ["waiting", "delayed", "leased", "done", "retried", "failed"] as const;
+
+export function consumersPath(log: string): string {
+  return `/v1/logs/${encodeURIComponent(log)}/consumers`;
+}
 
 export function Consumers({ log }: { readonly log: string }): JSX.Element | null {
   // Errors are ignored: reading the records fails too, and the page reports that.
-  const { value } = usePoll<{ consumers: ConsumerInfo[] }>(
-    `/v1/logs/${encodeURIComponent(log)}/consumers`,
-    3_000,
-  );
+  const { value } = usePoll<{ consumers: ConsumerInfo[] }>(consumersPath(log), 3_000);
   if (value === null || value.consumers.length === 0) return null;
   return (
     <table>

@@ -4,7 +4,7 @@ import { asProblem, nodeNowMs, type Problem } from "../api/request.ts";
 import { pause } from "../api/follow.ts";
 import { readLines } from "../api/lines.ts";
 import { useLive } from "../api/live.ts";
-import { type KeyName, startAt } from "./key.ts";
+import { endAt, type KeyName, startAt } from "./key.ts";
 
 export interface Entry extends KeyName {
   readonly version: string;
@@ -99,7 +99,11 @@ async function changed(
   const seen = new AbortController();
   const dueMs = Math.min(...entries.map(({ expiresAtMs = Infinity }) => expiresAtMs)) - nodeNowMs();
   const timer = dueMs < timerMsMax ? setTimeout(() => seen.abort(), dueMs) : undefined;
-  const parameters = new URLSearchParams({ prefix, after: position });
+  // Watching only the page spares the groups of later keys.
+  const range = next === null
+    ? `prefix=${encodeURIComponent(prefix)}`
+    : `${startAt(from ?? { key: prefix })}&${endAt(next)}`;
+  const parameters = `${range}&after=${position}`;
   await readLines<{ readonly kind: string; readonly key?: string }>(`/v1/watch?${parameters}`, (lines) => {
     const isHere = ({ key }: { readonly key?: string }): boolean =>
       key !== undefined && key >= (from?.key ?? "") && (next === null || key < next.key);

@@ -36,6 +36,11 @@ export function scanFor(name: KeyName, isAlone: boolean): string {
   return bound("prefix", name) + (isAlone ? `&${bound("end", { key: `${name.key}\0` })}` : "");
 }
 
+/** The parameter for a range that ends before this key. */
+export function endAt(name: KeyName): string {
+  return bound("end", name);
+}
+
 function bound(parameter: string, { key, key64 }: KeyName): string {
   return key64 === undefined ? `${parameter}=${encodeURIComponent(key)}` : `${parameter}64=${key64}`;
 }

@@ -1,7 +1,9 @@
 /** Lists keys by prefix, with an editor for the selected one. */
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
+import { groupOf } from "../api/placement.ts";
 import { type KeyGrant, usePermissions } from "../api/rights.ts";
+import type { Group } from "../api/scope.ts";
 import { Curl } from "../parts/curl.tsx";
 import { addressOf, go } from "../parts/route.ts";
 import { useShortcuts } from "../parts/shortcuts.tsx";
@@ -12,10 +14,12 @@ import { Expiry } from "./expiry.tsx";
 import { isSame, type KeyName, pathOf } from "./key.ts";
 import { move } from "./rows.ts";
 
-export function Keys({ of }: { readonly of: URLSearchParams }): JSX.Element {
+/** `groups` is empty if the token may not see them. */
+export function Keys(
+  { of, groups }: { readonly of: URLSearchParams; readonly groups: readonly Group[] },
+): JSX.Element {
   const permissions = usePermissions();
-  const { keyGrants, writesKeys } = permissions;
-  const home = permissions.readsPrefix("") ? "" : keyGrants.find(({ name }) => name === undefined)?.prefix;
+  const { keyGrants, writesKeys, homePrefix: home } = permissions;
   const prefix = of.get("prefix") ?? home ?? "";
   const isReadable = permissions.readsPrefix(prefix);
   const open: KeyName | "new" | null = of.has("new") && writesKeys ? "new" : keyIn(of);
@@ -63,6 +67,7 @@ export function Keys({ of }: { readonly of: URLSearchParams }): JSX.Element {
               <tr>
                 <th>key</th>
                 <th>value</th>
+                {groups.length > 0 && <th class="group">group</th>}
                 {hasTtls && <th class="expires">expires</th>}
                 <th class="wide">type</th>
                 <th class="wide version">version</th>
@@ -75,6 +80,7 @@ export function Keys({ of }: { readonly of: URLSearchParams }): JSX.Element {
                   entry={entry}
                   prefix={prefix}
                   hasTtls={hasTtls}
+                  group={groups.length === 0 ? null : groupOf(groups, entry) ?? ""}
                   isOpen={open !== "new" && isSame(open, entry)}
                 />
               ))}
@@ -152,9 +158,11 @@ interface RowProps {
   readonly isOpen: boolean;
   /** Whether any entry on the page has a TTL, which adds a column. */
   readonly hasTtls: boolean;
+  /** Null without that column. */
+  readonly group: string | null;
 }
 
-function Row({ entry, prefix, isOpen, hasTtls }: RowProps): JSX.Element {
+function Row({ entry, prefix, isOpen, hasTtls, group }: RowProps): JSX.Element {
   const { key, key64, type, version, expiresAtMs, text, base64 = "" } = entry;
   const name = { key, ...(key64 === undefined ? {} : { key64 }) };
   return (
@@ -165,6 +173,7 @@ function Row({ entry, prefix, isOpen, hasTtls }: RowProps): JSX.Element {
         </a>
       </th>
       <td>{text?.slice(0, previewCharacters) ?? `${bytesIn(base64)} bytes`}</td>
+      {group !== null && <td class="group">{group}</td>}
       {hasTtls && <td class="expires">{expiresAtMs !== undefined && <Expiry atMs={expiresAtMs} />}</td>}
       <td class="wide">{type}</td>
       <td class="wide version">{version}</td>

@@ -13,7 +13,7 @@ import { NewLog } from "./new_log.tsx";
 import { move } from "./rows.ts";
 import { Tail } from "./tail.tsx";
 
-interface Log {
+export interface Log {
   readonly name: string;
   readonly group: string;
   readonly first: number;
@@ -22,7 +22,8 @@ interface Log {
   readonly firstAtMs?: number;
 }
 
-const logsMax = 1_000;
+export const logsMax = 1_000;
+export const logsPath = `/v1/logs?limit=${logsMax}`;
 
 export function Logs({ of }: { readonly of: URLSearchParams }): JSX.Element {
   const open = of.get("log");
@@ -30,7 +31,7 @@ export function Logs({ of }: { readonly of: URLSearchParams }): JSX.Element {
   const isNew = of.has("new") && createsLogs;
   const [filter, setFilter] = useState("");
   const [created, note] = useState<string | null>(null);
-  const { value, problem } = usePoll<{ logs: Log[] }>(`/v1/logs?limit=${logsMax}`, 3_000, created);
+  const { value, problem } = usePoll<{ logs: Log[] }>(logsPath, 3_000, created);
   const logs = value?.logs.filter(({ name }) => name.includes(filter));
   const field = useRef<HTMLInputElement | null>(null);
   const rows = useRef<HTMLTableSectionElement | null>(null);

@@ -1,4 +1,4 @@
-/** The events of all nodes, newest first. */
+/** The events of some nodes, newest first. */
 import type { JSX } from "preact";
 import { useMemo } from "preact/hooks";
 import { follow, streamsMax } from "../api/follow.ts";
@@ -37,7 +37,10 @@ export const troubleKinds: readonly string[] = [
   "disk-full",
 ];
 
-export function Events({ nodes }: { readonly nodes: readonly string[] }): JSX.Element {
+/** `nodes`: the reachable ones of `scope`. The last events of the others stay. */
+export function Events(
+  { nodes, scope }: { readonly nodes: readonly string[]; readonly scope: readonly string[] },
+): JSX.Element {
   const events = useMemo<NodeEvent[]>(() => [], []);
   const draw = useDraw();
   useLive((signal) => {
@@ -50,7 +53,8 @@ export function Events({ nodes }: { readonly nodes: readonly string[] }): JSX.El
           last.set(node, lines.at(-1)!.id);
           const seen = new Set(events.map(({ id, node }) => `${node} ${id}`));
           events.push(...lines.filter(({ id, node }) => !seen.has(`${node} ${id}`)));
-          events.sort((a, b) => a.at < b.at ? 1 : -1).splice(eventsMax);
+          const kept = events.filter(({ node }) => scope.includes(node)).sort((a, b) => a.at < b.at ? 1 : -1);
+          events.splice(0, events.length, ...kept.slice(0, eventsMax));
           draw();
         },
         onProblem: () => {},
@@ -59,12 +63,13 @@ export function Events({ nodes }: { readonly nodes: readonly string[] }): JSX.El
       signal,
     );
   }, [nodes.join()]);
+  const shown = events.filter(({ node }) => scope.includes(node));
   return (
     <section class="events">
       <h2>Events</h2>
-      {events.length === 0 && <Empty>No events yet.</Empty>}
+      {shown.length === 0 && <Empty>No events yet.</Empty>}
       <ol>
-        {events.map(({ id, at, node, kind, text }) => (
+        {shown.map(({ id, at, node, kind, text }) => (
           <li key={`${node} ${id}`} class={troubleKinds.includes(kind) ? "grave" : ""}>
             <time dateTime={at}>{new Date(at).toTimeString().slice(0, 8)}</time>
             <b>{node}</b> <span>{text}</span>

@@ -1,16 +1,19 @@
-/** The health view: groups, links, disks and events. */
+/** The health view: charts, groups, links, disks and events of the regions in scope, and the problems of all. */
 import type { JSX } from "preact";
 import { blockedIn } from "../../health/blocked_text.ts";
-import { type Cluster, type Group, isAlive, problemMessages } from "../api/cluster.ts";
+import { type Cluster, isAlive, problemMessages } from "../api/cluster.ts";
+import type { Group } from "../api/scope.ts";
 import { Curl } from "../parts/curl.tsx";
+import { RegionPicker } from "../parts/picker.tsx";
 import { Empty } from "../parts/states.tsx";
+import { Charts } from "./charts.tsx";
 import { Events } from "./events.tsx";
 import { Links } from "./links.tsx";
-import { rate, type Samples, sum, useSamples } from "./metrics.ts";
+import { commandRate, type Pair, rate, type Samples, sum, useSamples } from "./metrics.ts";
 
 export function Health({ cluster }: { readonly cluster: Cluster }): JSX.Element {
-  const { status } = cluster;
-  const reachable = status?.nodes.filter(({ connected }) => connected).map(({ name }) => name) ?? [];
+  const { status, scope } = cluster;
+  const reachable = scope.nodes.filter(({ connected }) => connected).map(({ name }) => name);
   const samples = useSamples(reachable);
   if (status === null) return <Empty>Loading cluster status…</Empty>;
   const wrong = problemMessages(cluster);
@@ -23,11 +26,17 @@ export function Health({ cluster }: { readonly cluster: Cluster }): JSX.Element 
             <ul class="wrong">{wrong.map((sentence) => <li key={sentence}>{sentence}</li>)}</ul>
           )}
         </section>
+        <RegionPicker cluster={cluster} />
+        <Charts
+          key={JSON.stringify(scope.regions.map(({ name }) => name))}
+          samples={samples}
+          groups={scope.groups.map(({ name }) => name)}
+        />
         <Groups cluster={cluster} samples={samples} />
-        <Links nodes={reachable} all={status.nodes.map(({ name }) => name)} />
+        <Links cluster={cluster} samples={samples} />
         <Disks cluster={cluster} samples={samples} />
       </div>
-      <Events nodes={reachable} />
+      <Events nodes={reachable} scope={scope.nodes.map(({ name }) => name)} />
       <Curl path="/v1/cluster" />
     </main>
   );
@@ -39,7 +48,8 @@ interface Shown {
 }
 
 function Groups({ cluster, samples }: Shown): JSX.Element {
-  const { groups, nodes } = cluster.status!;
+  const { nodes } = cluster.status!;
+  const { groups } = cluster.scope;
   return (
     <section>
       <h2>Groups</h2>
@@ -58,7 +68,7 @@ function Groups({ cluster, samples }: Shown): JSX.Element {
             <tr key={group.name} class={isAlive(group, nodes) ? "" : "broken"}>
               <th>{group.name}</th>
               <td>{isAlive(group, nodes) ? group.coordinator : "none"}</td>
-              <td class="number">{rateOf(group, samples)}</td>
+              <td class="number">{commandRate(samples, group.name)?.toFixed(0) ?? "…"}</td>
               <td>{waitFor(group, cluster)}</td>
               <td>{blockedOf(group, cluster)}</td>
             </tr>
@@ -67,15 +77,6 @@ function Groups({ cluster, samples }: Shown): JSX.Element {
       </table>
     </section>
   );
-}
-
-/** The highest apply rate of any node. */
-function rateOf({ name }: Group, samples: Samples): string {
-  const rates = [...samples.values()].map((pair) =>
-    rate(pair, "carillon_apply_commands_total", `group="${name}"`)
-  );
-  const known = rates.filter((value) => value !== null);
-  return known.length === 0 ? "…" : Math.max(...known).toFixed(0);
 }
 
 function waitFor({ name }: Group, { nodes }: Cluster): string {
@@ -111,7 +112,7 @@ function Disks({ cluster, samples }: Shown): JSX.Element {
           </tr>
         </thead>
         <tbody>
-          {cluster.status!.nodes.map(({ name, region, connected }) => {
+          {cluster.scope.nodes.map(({ name, region, connected }) => {
             const pair = samples.get(name);
             const own = cluster.nodes.get(name);
             const isFull = pair !== undefined && sum(pair[1], "carillon_disk_full") > 0;
@@ -137,7 +138,7 @@ function megabytes(bytes: number): string {
 }
 
 /** The mean sync latency between the two samples, or since the node started if there was no sync between them. */
-function syncOf(pair: Parameters<typeof rate>[0]): string {
+function syncOf(pair: Pair): string {
   const name = "carillon_journal_sync_duration_seconds";
   const count = rate(pair, `${name}_count`) ?? 0;
   const mean = count > 0

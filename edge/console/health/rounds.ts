@@ -1,4 +1,4 @@
-/** Polls all nodes in sequence while the page is visible. */
+/** Polls some nodes in sequence while the page is visible. */
 import { useState } from "preact/hooks";
 import { timeoutMs } from "../api/cluster.ts";
 import { requestText } from "../api/request.ts";
@@ -8,7 +8,9 @@ import { useLive } from "../api/live.ts";
 /** The last two responses of each node whose last poll succeeded. */
 export type Responses<Value> = ReadonlyMap<string, readonly [older: Value | null, newer: Value]>;
 
-const roundMs = 3_000;
+export const roundMs = 3_000;
+/** With many nodes, a round takes longer instead. */
+const pauseMsMin = 200;
 
 /** `read` parses the response to a GET of `path`. `nodes`: the reachable nodes. */
 export function useRounds<Value>(
@@ -31,7 +33,7 @@ export function useRounds<Value>(
           else next.set(node, [before.get(node)?.[1] ?? null, value]);
           return next;
         });
-        await pause(roundMs / nodes.length, signal);
+        await pause(Math.max(pauseMsMin, roundMs / nodes.length), signal);
       }
     }
   }, [nodes.join()]);

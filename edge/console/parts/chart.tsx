@@ -15,6 +15,21 @@ export interface ChartProps {
   readonly height: number;
 }
 
+/** The values between two gaps, which a line cannot show. */
+function isolated({ data: [, values = []] }: uPlot): number[] {
+  const isGap = (index: number): boolean => (values[index] ?? null) === null;
+  return Array.from(values, (_, index) => index).filter((index) =>
+    !isGap(index) && isGap(index - 1) && isGap(index + 1)
+  );
+}
+
+/** The next round number at or above all values, and at least 5. */
+export function scaleFor(values: readonly (number | null)[]): number {
+  const most = Math.max(5, ...values.map((value) => value ?? 0));
+  const power = 10 ** Math.floor(Math.log10(most));
+  return [1, 2, 5, 10].find((step) => step * power >= most)! * power;
+}
+
 export function Chart({ label, at, values, max, height }: ChartProps): JSX.Element {
   const [box, width] = useWidth();
   const plot = useRef<uPlot | null>(null);
@@ -39,8 +54,14 @@ export function Chart({ label, at, values, max, height }: ChartProps): JSX.Eleme
           grid: { stroke: color("--line"), width: 1 },
           ticks: { show: false },
           splits: () => [0, top.current],
+          values: (_, splits) => splits.map((value) => value < 1_000 ? value : `${value / 1_000}k`),
         }],
-        series: [{}, { stroke: color("--accent"), width: 1.5, points: { show: false }, spanGaps: false }],
+        series: [{}, {
+          stroke: color("--accent"),
+          width: 1.5,
+          points: { show: false, filter: isolated, size: 4, fill: color("--accent") },
+          spanGaps: false,
+        }],
       },
       [[], []],
       box.current,

@@ -1,14 +1,14 @@
 /** The current view is stored in the URL fragment, so that links and the back button work. */
 import { useEffect, useState } from "preact/hooks";
 
-export type PageName = "world" | "keys" | "logs" | "health";
+export type PageName = "world" | "keys" | "logs" | "health" | "cluster" | "activity";
 
 export interface Route {
   readonly page: PageName;
   readonly of: URLSearchParams;
 }
 
-const pages: readonly string[] = ["world", "keys", "logs", "health"];
+const pages: readonly string[] = ["world", "keys", "logs", "health", "cluster", "activity"];
 
 function routeIn(hash: string): Route {
   const [, page = "", query = ""] = /^#\/(\w*)\??(.*)$/.exec(hash) ?? [];

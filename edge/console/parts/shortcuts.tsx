@@ -26,13 +26,17 @@ export function useShortcuts(actions: Actions): void {
 
 const sheet: readonly (readonly [keys: string, what: string])[] = [
   ["1 2 3 4", "World, Keys, Logs, Health"],
-  ["/", "filter keys or logs"],
+  ["5 6", "Cluster, Activity"],
+  ["[ ]", "previous and next tab"],
+  ["/", "filter the list"],
   ["↑ ↓", "previous and next row"],
   ["Enter", "open the row"],
   ["n", "create a key or log"],
   ["Ctrl Enter", "save"],
   ["Esc", "leave a field, close this dialog"],
   ["w", "demo: write from the first region"],
+  ["t", "demo: run a cross-region transaction"],
+  ["f", "demo: fail over in the first region"],
   ["k", "demo: kill a node"],
   ["p", "demo: cut off a region"],
   ["r", "demo: repair everything"],

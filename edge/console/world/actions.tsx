@@ -1,6 +1,7 @@
 /** The demo's buttons, and the write latency of each region. */
 import type { JSX } from "preact";
-import type { Region } from "../api/cluster.ts";
+import type { Region } from "../api/scope.ts";
+import { nodesToFailOver } from "../api/demo.ts";
 import { Chart } from "../parts/chart.tsx";
 import { useShortcuts } from "../parts/shortcuts.tsx";
 import { type Demo, isBroken, type Times } from "./demo.ts";
@@ -14,6 +15,8 @@ export function Actions({ demo, regions }: { readonly demo: Demo; readonly regio
   const repair = (): void => demo.act("repair");
   useShortcuts({
     w: () => demo.act(`write?region=${regions[0]}`),
+    t: () => demo.act(`transfer?region=${regions[0]}`),
+    f: () => demo.act(`failover?region=${regions[0]}`),
     k: () => node !== undefined && demo.act(`kill?node=${node.name}`),
     p: () => last !== undefined && demo.act(`cut?region=${last.name}`),
     r: repair,
@@ -65,6 +68,26 @@ export function ColumnHeader(
             >
               Write
             </button>
+            {demo.state.regions.length > 1 && (
+              <button
+                type="button"
+                disabled={running.length === 0 || demo.busy !== null}
+                title="Moves an amount to an account in the next region, atomically"
+                onClick={() => demo.act(`transfer?region=${name}`)}
+              >
+                Transaction
+              </button>
+            )}
+            {simulated.nodes.length >= nodesToFailOver && (
+              <button
+                type="button"
+                disabled={running.length < nodesToFailOver || demo.busy !== null}
+                title="Kills the coordinator of the region's group"
+                onClick={() => demo.act(`failover?region=${name}`)}
+              >
+                Fail over
+              </button>
+            )}
             <button
               type="button"
               disabled={simulated.cut || running.length === 0 || demo.busy !== null}

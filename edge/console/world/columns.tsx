@@ -1,8 +1,9 @@
 /** The delivery order: one column per region, aligned by position. */
 import type { ComponentChildren, JSX } from "preact";
-import type { Region } from "../api/cluster.ts";
+import { type Command, nameOf } from "../api/order.ts";
+import type { Region } from "../api/scope.ts";
 import { type Row, rowsOf } from "./rows.ts";
-import type { Command, Timeline } from "./timeline.ts";
+import type { Timeline } from "./timeline.ts";
 
 export interface ColumnsProps {
   readonly timeline: Timeline;
@@ -140,10 +141,6 @@ export function describe(command: Command): string {
       // A node of a later release may know more kinds than this page.
       return kind satisfies never;
   }
-}
-
-function nameOf({ key, key64, log }: { key?: string; key64?: string; log?: string }): string {
-  return key ?? key64 ?? log ?? "";
 }
 
 /** The time of the first line in each second. */

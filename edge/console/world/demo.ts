@@ -1,7 +1,15 @@
 /** State that only `carillon demo` provides: fault injection and write latencies. */
 import { useState } from "preact/hooks";
 import { asProblem, type Problem, requestJson } from "../api/request.ts";
-import type { DemoRegion, DemoState, WriteTimes, Written } from "../api/demo.ts";
+import {
+  type DemoRegion,
+  type DemoState,
+  type FailOver,
+  type Transfer,
+  transferText,
+  type WriteTimes,
+  type Written,
+} from "../api/demo.ts";
 import { pause } from "../api/follow.ts";
 import { readLines } from "../api/lines.ts";
 import { useLive } from "../api/live.ts";
@@ -10,6 +18,8 @@ export interface Demo {
   readonly state: DemoState;
   /** The newest first. */
   readonly written: readonly Written[];
+  /** The results of fail-overs and transactions, the newest first. */
+  readonly reports: readonly string[];
   /** The action in progress, such as `cut?region=sin`. */
   readonly busy: string | null;
   readonly problem: Problem | null;
@@ -25,6 +35,8 @@ const timeoutMs = 40_000;
 export function useDemo(): Demo | null {
   const [state, show] = useState<DemoState | null>(null);
   const [written, add] = useState<readonly Written[]>([]);
+  const [reports, setReports] = useState<readonly string[]>([]);
+  const report = (text: string): void => setReports((before) => [text, ...before].slice(0, writtenMax));
   const [busy, begin] = useState<string | null>(null);
   const [problem, setProblem] = useState<Problem | null>(null);
   useLive(async (signal) => {
@@ -42,16 +54,25 @@ export function useDemo(): Demo | null {
     setProblem(null);
     try {
       const options = { method: "POST", withinMs: timeoutMs };
-      const response = await requestJson<DemoState | Written>(`/v1/demo/${what}`, options);
+      const response = await requestJson<DemoState | Written | FailOver | Transfer>(
+        `/v1/demo/${what}`,
+        options,
+      );
       if ("regions" in response) show(response);
-      else add((before) => [response, ...before].slice(0, writtenMax));
+      else if ("amount" in response) report(transferText(response));
+      else if ("killed" in response) {
+        const { region, killed, coordinator, ms } = response;
+        report(
+          `fail-over in ${region}: killed ${killed}; ${coordinator} took over, and writes resumed after ${ms} ms`,
+        );
+      } else add((before) => [response, ...before].slice(0, writtenMax));
     } catch (error) {
       setProblem(asProblem(error));
     } finally {
       begin(null);
     }
   };
-  return state === null ? null : { state, written, busy, problem, act };
+  return state === null ? null : { state, written, reports, busy, problem, act };
 }
 
 export function isBroken({ cut, nodes }: DemoRegion): boolean {

@@ -1,9 +1,11 @@
 /** The coordinator and acceptors of each group. */
 import type { JSX } from "preact";
 import { isAlive } from "../api/cluster.ts";
-import type { ClusterStatus } from "../../../services/api.ts";
+import type { Group, Node } from "../api/scope.ts";
 
-export function Groups({ status }: { readonly status: ClusterStatus }): JSX.Element {
+export function Groups(
+  { groups, nodes }: { readonly groups: readonly Group[]; readonly nodes: readonly Node[] },
+): JSX.Element {
   return (
     <table>
       <thead>
@@ -14,10 +16,10 @@ export function Groups({ status }: { readonly status: ClusterStatus }): JSX.Elem
         </tr>
       </thead>
       <tbody>
-        {status.groups.map((group) => (
-          <tr key={group.name} class={isAlive(group, status.nodes) ? "" : "broken"}>
+        {groups.map((group) => (
+          <tr key={group.name} class={isAlive(group, nodes) ? "" : "broken"}>
             <th>{group.name}</th>
-            <td>{isAlive(group, status.nodes) ? group.coordinator : "none"}</td>
+            <td>{isAlive(group, nodes) ? group.coordinator : "none"}</td>
             <td>{group.acceptors.join(", ")}</td>
           </tr>
         ))}

@@ -4,7 +4,7 @@ import { useMemo } from "preact/hooks";
 import { geoEqualEarth, geoPath, type GeoPermissibleObjects, type GeoProjection } from "d3-geo";
 import { feature } from "topojson-client";
 import land from "world-atlas/land-110m.json";
-import type { Region } from "../api/cluster.ts";
+import type { Region } from "../api/scope.ts";
 import { useWidth } from "../parts/width.ts";
 import { placeOf } from "../../places.ts";
 import { Pulses } from "./pulses.tsx";
@@ -14,7 +14,9 @@ import type { Timeline } from "./timeline.ts";
 const continents = feature(land as never, land.objects.land as never) as GeoPermissibleObjects;
 
 export interface MapProps {
+  /** These get names and arcs. The rest of `all` are only dots. */
   readonly regions: readonly Region[];
+  readonly all: readonly Region[];
   /** Milliseconds between two regions; null if it is not known. */
   readonly roundTrip: (a: string, b: string) => number | null;
   /** Why a region is unhealthy; null if it is healthy. */
@@ -24,17 +26,29 @@ export interface MapProps {
 
 const aspect = 0.56;
 
-export function WorldMap({ regions, roundTrip, trouble, timeline }: MapProps): JSX.Element {
+export function WorldMap({ regions, all, roundTrip, trouble, timeline }: MapProps): JSX.Element {
   const [box, width] = useWidth();
   const height = Math.round(width * aspect);
-  const names = JSON.stringify(regions.map(({ name }) => name));
-  const drawn = useMemo(() => width === 0 ? null : draw(JSON.parse(names), width, height), [names, width]);
+  const [names, everyName] = [regions.map(({ name }) => name), all.map(({ name }) => name)];
+  const drawn = useMemo(
+    () => width === 0 ? null : draw(names, everyName, width, height),
+    [JSON.stringify([names, everyName]), width],
+  );
   return (
     <div class="map" ref={box}>
       {drawn !== null && (
         <>
           <svg width={width} height={height} role="img" aria-label="Map of the regions">
             <path class="land" d={drawn.land} />
+            {all.filter(({ name }) => !names.includes(name) && drawn.points.has(name)).map((region) => {
+              const [x, y] = drawn.points.get(region.name)!;
+              return (
+                <g key={region.name} class={trouble(region) === null ? "region" : "region broken"}>
+                  <title>{region.name}</title>
+                  <circle cx={x} cy={y} r="3.5" />
+                </g>
+              );
+            })}
             {drawn.links.map(({ from, to, path, middle }) => {
               const ms = roundTrip(from, to);
               const broken = regions.some((region) =>
@@ -91,8 +105,8 @@ interface Drawn {
   readonly between: (from: string, to: string) => Point[];
 }
 
-function draw(names: readonly string[], width: number, height: number): Drawn {
-  const known = names.filter((name) => placeOf(name) !== null);
+function draw(names: readonly string[], everyName: readonly string[], width: number, height: number): Drawn {
+  const known = everyName.filter((name) => placeOf(name) !== null);
   const unlocated = names.filter((name) => placeOf(name) === null);
   const projection = projectionFor(known.map((name) => placeOf(name)!.at), width, height);
   const points = new Map<string, Point>();

@@ -1,11 +1,13 @@
-/** Streams the delivery order from every region into a timeline. */
+/** Streams the delivery order from every region in scope into a timeline. */
 import { useEffect, useMemo, useState } from "preact/hooks";
 import type { Problem } from "../api/request.ts";
-import { type Cluster, fetchCluster, isAlive, type Region } from "../api/cluster.ts";
+import { type Cluster, isAlive } from "../api/cluster.ts";
 import { follow, type Source } from "../api/follow.ts";
 import { useDraw } from "../parts/draw.ts";
 import { useLive } from "../api/live.ts";
-import { type Command, periodMs, Timeline } from "./timeline.ts";
+import { type Command, orderPath, presentOf } from "../api/order.ts";
+import type { Region } from "../api/scope.ts";
+import { Timeline } from "./timeline.ts";
 
 type Line = Command | { readonly kind: "caught-up" | "stalled" };
 
@@ -17,19 +19,9 @@ export interface Order {
   readonly problems: ReadonlyMap<string, Problem>;
 }
 
-/**
- * The path of the order stream, sampled to one command per period. With the merge `rr`, positions are not
- * timestamps, so the stream cannot be sampled.
- */
-export function orderPath(groups: readonly string[], merge: string): string {
-  return `/v1/order?groups=${groups.map(encodeURIComponent).join()}${
-    merge === "ts" ? `&every=${periodMs}ms` : ""
-  }`;
-}
-
-/** `regions` with at least one node. `streams`: how many connections this may take. */
-export function useOrder(cluster: Cluster, regions: readonly Region[], streams: number): Order | null {
-  const { status } = cluster;
+/** `streams`: how many connections this may take. */
+export function useOrder({ status, scope }: Cluster, streams: number): Order | null {
+  const { regions } = scope;
   // A string is a stable dependency for hooks. JSON, because region names may contain any character.
   const names = JSON.stringify(regions.map(({ name }) => name));
   const known = status !== null;
@@ -38,25 +30,24 @@ export function useOrder(cluster: Cluster, regions: readonly Region[], streams: 
     [names, known],
   );
   const groups = useDebounced(
-    status?.groups.filter((group) => isAlive(group, status.nodes)).map(({ name }) => name).join() ?? "",
+    scope.groups.filter((group) => isAlive(group, status!.nodes)).map(({ name }) => name).join(),
   );
   const nodes = regions.map(nodeOf).join();
   const problems = useMemo(() => new Map<string, Problem>(), [names]);
   const draw = useDraw();
   useLive(async (signal) => {
     if (timeline === null || groups === "") return;
-    // The cached status may be hours old if the page was hidden.
-    const { merge, position } = await fetchCluster(signal).catch(() => status!);
+    const position = await presentOf(status!, signal);
     if (signal.aborted) return;
     const start = timeline.begin(position);
-    const path = orderPath(groups.split(","), merge);
+    const path = orderPath(groups.split(","), status!.merge);
     const tell = (region: string, problem: Problem | null): void => {
       if (problem === null ? problems.delete(region) : problems.set(region, problem)) draw();
     };
     follow(regions.map((region) => sourceOf(region, timeline, { path, start, draw, tell })), streams, signal);
   }, [timeline, groups, nodes, streams]);
   if (timeline === null) return null;
-  const leftOut = status!.groups.map(({ name }) => name).filter((name) => !groups.split(",").includes(name));
+  const leftOut = scope.groups.map(({ name }) => name).filter((name) => !groups.split(",").includes(name));
   return { timeline, leftOut: groups === "" ? [] : leftOut, problems };
 }
 

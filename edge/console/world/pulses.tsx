@@ -4,7 +4,7 @@
  */
 import type { JSX } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import type { Region } from "../api/cluster.ts";
+import type { Region } from "../api/scope.ts";
 import { commandsOf, type Timeline } from "./timeline.ts";
 
 const flightMs = 700;

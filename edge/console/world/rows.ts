@@ -1,5 +1,6 @@
 /** The rows of the timeline: one per command at low rates, otherwise one per bucket. */
-import { type Bucket, type Command, commandsOf } from "./timeline.ts";
+import type { Command } from "../api/order.ts";
+import { type Bucket, commandsOf } from "./timeline.ts";
 
 export interface Row {
   readonly id: string;

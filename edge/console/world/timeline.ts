@@ -3,25 +3,15 @@
  * command's position determines its bucket, so a bucket has the same commands in every region that has
  * delivered it.
  */
-import type { OperationSummary, RangeSummary, Summary } from "../../../services/summary.ts";
-
-/** A line of /v1/order about a command. */
-export interface Command {
-  readonly kind: Summary["kind"];
-  readonly position: string;
-  readonly group?: string;
-  readonly key?: string;
-  readonly key64?: string;
-  readonly ranges?: readonly RangeSummary[];
-  readonly ops?: readonly OperationSummary[];
-  readonly consumer?: string;
-  readonly logs?: readonly string[];
-  readonly groups?: readonly string[];
-  readonly records?: number;
-  readonly bytes?: number;
-  /** How many commands before this one have been left out. */
-  readonly skipped?: number;
-}
+import {
+  type Command,
+  formatMajor,
+  majorOf,
+  periodMs,
+  secondsBefore,
+  timeFrom,
+  timeOf,
+} from "../api/order.ts";
 
 /** The commands of a bucket that one region has delivered, by position, with the last round that received them. */
 type Part = Map<string, Received>;
@@ -40,19 +30,12 @@ export interface Bucket {
   readonly parts: Map<string, Part>;
 }
 
-/** The sampling period: one command per period is shown. A bucket is a whole number of periods. */
-export const periodMs = 2;
+/** A whole number of sampling periods. */
 const bucketMicros = 250_000;
 /** A minute. */
 const bucketsMax = 240;
 /** The lag tolerated for a region whose stream is read round-robin with others. */
 const lateMs = 3_000;
-/** A major part at or above this is microseconds since 2024. A smaller one counts `rr` turns. */
-const timeFrom = 2 ** 44;
-const epochMs = Date.UTC(2024, 0, 1);
-/** The default `skipRate`: turns per second that an idle group fills. */
-const turnsPerSecond = 9_000;
-
 export class Timeline {
   readonly #regions: readonly string[];
   /** The newest first. */
@@ -147,7 +130,7 @@ export class Timeline {
     const at = this.buckets.findIndex((bucket) => bucket.number <= number);
     const found = this.buckets[at];
     if (found?.number === number) return found;
-    const time = majorOf(position) < timeFrom ? null : new Date(epochMs + number * bucketMicros / 1_000);
+    const time = majorOf(position) < timeFrom ? null : timeOf(formatMajor(number * bucketMicros));
     const bucket: Bucket = { number, at: time, seenMs: performance.now(), parts: new Map() };
     this.buckets.splice(at === -1 ? this.buckets.length : at, 0, bucket);
     if (this.buckets.length > bucketsMax) this.buckets.pop();
@@ -198,21 +181,8 @@ function periodOf(position: string): number | string {
   return major < timeFrom ? position : Math.floor(major / (periodMs * 1_000));
 }
 
-function majorOf(position: string): number {
-  return parseInt(position.slice(0, 14), 16);
-}
-
 /** The number of the bucket that contains a position. */
 function numberOf(position: string): number {
   const major = majorOf(position);
   return major < timeFrom ? major : Math.floor(major / bucketMicros);
-}
-
-function secondsBefore(position: string, seconds: number): string {
-  const major = majorOf(position);
-  return formatMajor(major - seconds * (major < timeFrom ? turnsPerSecond : 1e6));
-}
-
-function formatMajor(major: number): string {
-  return Math.max(0, major).toString(16).padStart(14, "0") + "000000";
 }

@@ -1,33 +1,32 @@
-/** The first view: the live delivery order in every region, and a map of the regions. */
+/** The first view: the live delivery order in every region in scope, and a map of the regions. */
 import type { JSX } from "preact";
-import { useMemo } from "preact/hooks";
-import { type Cluster, type Region, regionsOf } from "../api/cluster.ts";
+import type { Cluster } from "../api/cluster.ts";
 import { streamsMax } from "../api/follow.ts";
+import { orderPath } from "../api/order.ts";
+import { type Region, regionsOf } from "../api/scope.ts";
+import { scaleFor } from "../parts/chart.tsx";
 import { Curl } from "../parts/curl.tsx";
+import { RegionPicker } from "../parts/picker.tsx";
 import { Empty } from "../parts/states.tsx";
 import { Columns } from "./columns.tsx";
 import { type Demo, useDemo, useTimes } from "./demo.ts";
 import { Actions, ColumnHeader } from "./actions.tsx";
 import { Groups } from "./groups.tsx";
 import { WorldMap } from "./map.tsx";
-import { type Order, orderPath, useOrder } from "./order.ts";
+import { type Order, useOrder } from "./order.ts";
 import { Writes } from "./writes.tsx";
 
-/** Possible maximums of the latency charts, in milliseconds. */
-const scales = [5, 10, 20, 50, 100, 200, 500, 1_000];
-
 export function World({ cluster }: { readonly cluster: Cluster }): JSX.Element {
-  const { status } = cluster;
+  const { status, scope } = cluster;
   const demo = useDemo();
-  const regions = useMemo(() => status === null ? [] : regionsOf(status), [status]);
+  const regions = scope.regions;
   const times = useTimes(regions.map(({ name }) => name), demo !== null);
-  const order = useOrder(cluster, regions, demo === null ? streamsMax : streamsMax - 1);
+  const order = useOrder(cluster, demo === null ? streamsMax : streamsMax - 1);
   if (status === null || order === null) return <Empty>Loading cluster status…</Empty>;
   const trouble = (region: Region): string | null => troubleOf(region, demo);
-  const groups = status.groups.map(({ name }) => name);
+  const groups = scope.groups.map(({ name }) => name);
   const own = new Set(demo?.written.map(({ key }) => key));
-  const slowest = Math.max(...[...times.ms.values()].flat().map((ms) => ms ?? 0));
-  const most = scales.find((scale) => scale >= slowest) ?? slowest;
+  const most = scaleFor([...times.ms.values()].flat());
   return (
     <main class="world">
       <section class="order">
@@ -36,9 +35,10 @@ export function World({ cluster }: { readonly cluster: Cluster }): JSX.Element {
           <p aria-live="polite">{sentence(order, regions, trouble)}</p>
           {demo !== null && <Actions demo={demo} regions={regions.map(({ name }) => name)} />}
         </header>
+        <RegionPicker cluster={cluster} />
         {order.timeline.buckets.length === 0 && (
           <Empty>
-            Nothing has been written yet. Writes appear here as they are delivered:
+            No recent writes. New ones appear here as they are delivered:
             <Curl command="-X PUT" path="/v1/kv/hello" more="-d world" />
           </Empty>
         )}
@@ -56,12 +56,13 @@ export function World({ cluster }: { readonly cluster: Cluster }): JSX.Element {
       <aside>
         <WorldMap
           regions={regions}
+          all={regionsOf(status)}
           trouble={trouble}
           timeline={order.timeline}
           roundTrip={(a, b) => roundTrip(cluster, a, b)}
         />
-        {demo !== null && <Writes written={demo.written} />}
-        <Groups status={status} />
+        {demo !== null && <Writes demo={demo} />}
+        <Groups groups={scope.groups} nodes={status.nodes} />
       </aside>
       <Curl path={orderPath(groups, status.merge)} command="-N" />
     </main>

@@ -1,7 +1,7 @@
 /** /v1/order shows every kind of write, in the form that the API describes, and the console has a text for each. */
 import { expect, test } from "bun:test";
 import { describe } from "../../../edge/console/world/columns.tsx";
-import type { Command } from "../../../edge/console/world/timeline.ts";
+import type { Command } from "../../../edge/console/api/order.ts";
 import { schemas } from "../../../edge/http/api/schemas.ts";
 import { startNodes } from "./nodes.ts";
 

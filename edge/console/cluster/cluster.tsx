@@ -1,0 +1,61 @@
+/**
+ * The cluster view: changes in progress, and a table each of regions, members, groups and key ranges. It asks only the node
+ * that served the page.
+ */
+import type { JSX } from "preact";
+import type { ClusterConfig } from "../../cluster/config_view.ts";
+import type { Cluster } from "../api/cluster.ts";
+import { usePoll } from "../api/live.ts";
+import { Curl } from "../parts/curl.tsx";
+import { Empty, ProblemAlert } from "../parts/states.tsx";
+import { Table } from "../parts/table.tsx";
+import { tabIn, Tabs } from "../parts/tabs.tsx";
+import { listingsOf } from "./listings.tsx";
+
+const pollMs = 2_000;
+
+export function ClusterView(
+  { cluster: { status }, of }: { readonly cluster: Cluster; readonly of: URLSearchParams },
+): JSX.Element {
+  const { value: config, problem } = usePoll<ClusterConfig>("/v1/config", pollMs);
+  if (config === null || status === null) return <Empty>{problem?.message ?? "Loading…"}</Empty>;
+  const filter = of.get("filter") ?? "";
+  const tabs = listingsOf(config, status).map((one) => ({
+    ...one,
+    title: `${one.title} (${one.rows.length})`,
+  }));
+  const open = tabIn(of, tabs);
+  const rows = open.rows.filter(({ words, owns }) =>
+    words.some((word) => word.toLowerCase().includes(filter.toLowerCase())) || owns?.(filter)
+  );
+  return (
+    <main class="tabbed">
+      <section>
+        <h1>Cluster {config.cluster}</h1>
+        <ProblemAlert problem={problem} />
+        <Changes config={config} />
+        <Tabs page="cluster" tabs={tabs} open={open} filter={filter} hint={open.hint} />
+        <Table headings={open.headings} rows={rows} empty={`Nothing matches “${filter}”.`} />
+      </section>
+      <Curl path="/v1/config" />
+    </main>
+  );
+}
+
+function Changes({ config }: { readonly config: ClusterConfig }): JSX.Element {
+  const moves = config.moves ?? [];
+  // `pending` omits the cleanup of a move while it is blocked.
+  const changes = [...new Set([...config.pending, ...moves.map(({ description }) => description)])];
+  const blocked = moves.filter(({ blockedBy }) => blockedBy.length > 0).map(({ description }) => description);
+  if (changes.length === 0) return <p class="changes dim">No changes in progress.</p>;
+  return (
+    <div class="changes">
+      <h2>Changes in progress</h2>
+      <ul aria-live="polite">
+        {changes.map((change) => (
+          <li key={change} class={blocked.includes(change) ? "broken" : ""}>{change}</li>
+        ))}
+      </ul>
+    </div>
+  );
+}

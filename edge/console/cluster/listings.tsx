@@ -1,0 +1,193 @@
+/** The tables of the cluster view, from the configuration and the state of its nodes. */
+import type { JSX } from "preact";
+import type { KeyRange } from "../../../core/topology.ts";
+import type { ClusterStatus } from "../../../services/api.ts";
+import { textBinary } from "../../../services/memory/text.ts";
+import type { ClusterConfig, GroupConfig } from "../../cluster/config_view.ts";
+import { prefixOf } from "../../cluster/prefixes.ts";
+import { keysText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
+import { placeOf } from "../../places.ts";
+import { isAlive } from "../api/cluster.ts";
+import { holds } from "../api/placement.ts";
+import type { TableRow } from "../parts/table.tsx";
+import type { Tab } from "../parts/tabs.tsx";
+
+interface Row extends TableRow {
+  /** The filter matches a part of one of these, or a key that the row `owns`. */
+  readonly words: readonly string[];
+  readonly owns?: (key: string) => boolean;
+}
+
+export interface Listing extends Tab {
+  readonly hint: string;
+  readonly headings: readonly string[];
+  readonly rows: readonly Row[];
+}
+
+interface State {
+  readonly config: ClusterConfig;
+  /** With the configuration group. */
+  readonly groups: readonly GroupConfig[];
+  /** By group; null if it has none. Absent if the node does not report on the group. */
+  readonly coordinators: ReadonlyMap<string, string | null>;
+  readonly reachable: ReadonlySet<string>;
+}
+
+/** Longer lists are counted instead. */
+const namesMax = 9;
+
+export function listingsOf(config: ClusterConfig, status: ClusterStatus): Listing[] {
+  const state: State = {
+    config,
+    groups: config.groups.concat(config.configurationGroup ?? []),
+    coordinators: new Map(
+      status.groups.concat(status.configurationGroup ?? []).map((group) => [
+        group.name,
+        isAlive(group, status.nodes) ? group.coordinator : null,
+      ]),
+    ),
+    reachable: new Set(status.nodes.filter(({ connected }) => connected).map(({ name }) => name)),
+  };
+  // During an upgrade, a proxy may reach a node of an older release, which reports no regions.
+  return [...config.regions ? [regions(state)] : [], members(state), groups(state), ranges(state)];
+}
+
+function regions(state: State): Listing {
+  const all = state.config.regions!;
+  const rows = all.map((region): Row => {
+    const { name, nodes, groups, keys, policy } = region;
+    const city = placeOf(name)?.city ?? "";
+    const lost = groups.filter((group) => state.coordinators.get(group) === null);
+    return {
+      id: name,
+      isBroken: lost.length > 0,
+      words: [name, city, ...nodes, ...groups],
+      cells: [
+        <span key="name">
+          {name} <small>{policy?.state === "leaving" ? "leaving" : city}</small>
+        </span>,
+        nodeNames(state, nodes),
+        listed(groups, "groups"),
+        keysText(keys),
+        lost.length > 0 ? "unavailable: no coordinator" : writeText(region),
+        survivesText(region),
+        storedText(region, all.length),
+      ],
+    };
+  });
+  const headings = ["region", "nodes", "group", "owns", "a write takes", "survives", "stored in"];
+  return { name: "regions", title: "Regions", hint: "region, node or group", headings, rows };
+}
+
+function members({ config, groups, coordinators, reachable }: State): Listing {
+  const rows = config.nodes.map(({ name, region, state, http, link }): Row => {
+    const where = (test: (group: GroupConfig) => boolean): string[] =>
+      groups.filter(test).map((group) => group.name);
+    const votes = where(({ acceptors }) => acceptors.includes(name));
+    const replicates = where((group) => config.groups.includes(group) && group.learners.includes(name));
+    const isLost = state !== "invited" && !reachable.has(name);
+    const text = isLost ? `${state}, unreachable` : state;
+    return {
+      id: name,
+      isBroken: isLost,
+      words: [name, region, text, ...votes, ...replicates],
+      cells: [
+        name,
+        region,
+        text,
+        listed(where((group) => coordinators.get(group.name) === name), "groups"),
+        listed(votes, "groups"),
+        listed(replicates, "groups"),
+        http || link,
+      ],
+    };
+  });
+  const headings = ["node", "region", "state", "coordinates", "votes in", "replicates", "address"];
+  return { name: "members", title: "Members", hint: "node, region, state or group", headings, rows };
+}
+
+function groups(state: State): Listing {
+  const { nodes, configurationGroup } = state.config;
+  const rows = state.groups.map((group): Row => {
+    const { name, acceptors, learners, q2, keys, spans } = group;
+    const coordinator = state.coordinators.get(name);
+    const up = acceptors.filter((node) => state.reachable.has(node)).length;
+    return {
+      id: name,
+      isBroken: coordinator === null,
+      words: [name, ...acceptors, ...learners],
+      cells: [
+        name,
+        coordinator === null ? "none" : coordinator,
+        nodeNames(state, acceptors),
+        `${up} up, ${q2} needed`,
+        learners.length === nodes.length && nodes.length > 1 ? "all nodes" : nodeNames(state, learners),
+        group === configurationGroup
+          ? "the configuration"
+          : keysText(keys) ?? (spans.length > 0 ? `spans ${spans.join(", ")}` : null),
+      ],
+    };
+  });
+  const headings = ["group", "coordinator", "acceptors", "write quorum", "replicas", "owns"];
+  return { name: "groups", title: "Groups", hint: "group or node", headings, rows };
+}
+
+function ranges({ config, coordinators }: State): Listing {
+  const regionOf = new Map(config.nodes.map(({ name, region }) => [name, region]));
+  const owned = config.groups.flatMap((group) => group.keys.map((range) => ({ group, range })))
+    .sort((a, b) => textBinary(a.range.from) < textBinary(b.range.from) ? -1 : 1);
+  const rows = owned.map(({ group: { name, acceptors, learners }, range }): Row => {
+    const moves = (config.moves ?? []).filter((move) =>
+      move.state === "moving" && move.target !== name &&
+      (holds(range, { key: move.from }) || holds(move, { key: range.from }))
+    );
+    const stored = new Set([...acceptors, ...learners].flatMap((node) => regionOf.get(node) ?? []));
+    return {
+      id: range.from,
+      isBroken: coordinators.get(name) === null,
+      words: [],
+      owns: (key) => holds(range, { key }) || range.from.startsWith(key),
+      cells: [
+        <code key="range">{rangeText(range)}</code>,
+        name,
+        listed([...stored], "regions"),
+        moves.map((move) => `${rangeText(move)} to ${move.target}`).join(", ") || null,
+      ],
+    };
+  });
+  const headings = ["keys", "group", "stored in", "moving"];
+  return { name: "ranges", title: "Key ranges", hint: "key or prefix", headings, rows };
+}
+
+/** The end is exclusive. */
+function rangeText(range: KeyRange): string {
+  const prefix = prefixOf(range);
+  if (prefix !== null) return prefix === "" ? "all keys" : `${prefix}*`;
+  const [from, to] = [JSON.stringify(range.from), JSON.stringify(range.to)];
+  return range.from === ""
+    ? `before ${to}`
+    : range.to === null
+    ? `from ${from}`
+    : `from ${from}, before ${to}`;
+}
+
+function listed(names: readonly string[], noun: string): string | null {
+  return names.length > namesMax ? `${names.length} ${noun}` : names.join(", ") || null;
+}
+
+/** Unreachable nodes are struck through. */
+function nodeNames({ reachable }: State, names: readonly string[]): JSX.Element | string {
+  const down = names.filter((name) => !reachable.has(name));
+  if (names.length > namesMax) {
+    return `${names.length} nodes${down.length > 0 ? `, ${down.length} unreachable` : ""}`;
+  }
+  return (
+    <span class="names">
+      {names.map((name) =>
+        down.includes(name)
+          ? <s key={name} class="broken" title="unreachable">{name}</s>
+          : <span key={name}>{name}</span>
+      )}
+    </span>
+  );
+}
