@@ -47,8 +47,10 @@ await page.shows(".order header p", "none differs");
 await Bun.sleep(12_000);
 await page.click("Write", ".column[data-region=iad]");
 await page.shows(".writes tbody", "iad");
+await page.click("Transaction", ".column[data-region=fra]");
+await page.shows(".reports", "moved");
 await page.click("Cut off", sin);
-await page.shows(`${sin} .missing`, /1\d behind/);
+await page.shows(`${sin} .missing`, /\d\d behind/);
 await take(page, "world");
 await page.click("Repair");
 await page.shows(".order header p", "none differs");
@@ -60,5 +62,10 @@ await take(page, "keys");
 
 await page.value(`location.hash = "#/health"`);
 await page.shows(".matrix", /ms[^]*ms[^]*ms[^]*ms[^]*ms[^]*ms/);
-await write(demo.url, 8_000);
+await write(demo.url, 15_000);
 await take(page, "health");
+
+await page.look({ ...view, height: 320 });
+await page.show("#/cluster");
+await page.shows(".facts", "Singapore");
+await take(page, "cluster");

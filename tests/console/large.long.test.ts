@@ -33,7 +33,7 @@ inChromium("World and Health read only the chosen regions, and make no node surv
   expect(asked("/v1/order", "groups")).toEqual(["fra,iad,sin"]);
   await page.press("4");
   await page.shows(".matrix", /fra-1\s+0.4 ms\s+udp\s+no link\s+no link\s+no link/);
-  await page.shows(".charts", /Commands per second: (2[5-9]|3[0-4])\d\b/);
+  await page.shows(".charts", /Commands per second:\s+(2[5-9]|3[0-4])\d\b/);
   expect(asked("/metrics", "node").map((node) => node.slice(0, 3)).join()).toMatch(
     /^(fra,?|iad,?|sin,?){9}$/,
   );
@@ -69,17 +69,26 @@ inChromium("the cluster view lists everything, and works from the keyboard", asy
 
 inChromium("failures and changes in progress are shown, as text", async () => {
   const description = `keys <img src=x> are moving to group iad; group syd has no quorum`;
+  const cleanup = "logs syd/* have moved; group syd has no quorum";
   const move = { number: 1, from: "syd/<b>", to: "syd/<c>", source: "syd", target: "iad", description };
   cluster.config = {
     ...cluster.config,
     moves: [{ ...move, state: "moving", cancellable: true, blockedBy: ["syd"] }],
+    logMoves: [{
+      ...move,
+      prefix: "syd/",
+      state: "moved",
+      cancellable: false,
+      blockedBy: ["syd"],
+      description: cleanup,
+    }],
     pending: ["hel-3 leaves as soon as no group needs it", description],
   };
   cluster.lose("syd-1", "syd-2", "gru-3");
   await page.show("#/cluster?show=ranges&filter=syd/");
   await page.shows(".facts .broken", `from "syd/<b>", before "syd/<c>" to iad`);
-  expect(await page.texts(".changes li")).toEqual([...cluster.config.pending]);
-  expect(await page.texts(".changes .broken")).toEqual([description]);
+  expect(await page.texts(".changes li")).toEqual([...cluster.config.pending, cleanup]);
+  expect(await page.texts(".changes .broken")).toEqual([description, cleanup]);
   await page.show("#/cluster?show=members&filter=unreachable");
   await eventually(async () => (await rows()).join() === "syd-1,syd-2,gru-3");
   await page.click("Groups (30)");

@@ -1,4 +1,4 @@
-/** The console in a real demo of nine nodes, in which no node has all groups. */
+/** The console in a real demo of six nodes, in which no node has all groups. */
 import { afterAll, beforeAll, expect } from "bun:test";
 import { open } from "../../mod.ts";
 import { chromium, inChromium } from "../proxy/browser.ts";
@@ -10,7 +10,7 @@ let page: Browser;
 
 beforeAll(async () => {
   if (chromium === null) return;
-  demo = await DemoProcess.start("--replicas", "home", "--durability", "async");
+  demo = await DemoProcess.start("--regions", "fra,iad", "--replicas", "home", "--durability", "async");
   page = await Browser.open(demo.url);
 }, 120_000);
 
@@ -21,37 +21,37 @@ afterAll(async () => {
 
 inChromium("every region sees a cross-region transaction in the same order", async () => {
   await page.shows("h1 + p", /[1-9][\d,]* compared, none differs/);
-  await page.click("Transaction", ".column[data-region=iad]");
+  await page.click("Transaction", ".column[data-region=fra]");
   await page.shows(
     ".reports",
-    /transaction from iad to sin: moved 10 in \d+ ms; the balances are -10 and 10/,
+    /transaction from fra to iad: moved 10 in \d+ ms; the balances are -10 and 10/,
   );
   await eventually(async () => {
-    if ((await page.texts(".column ol")).every((text) => text.includes("txn iad/demo/account"))) return true;
+    if ((await page.texts(".column ol")).every((text) => text.includes("txn fra/demo/account"))) return true;
     // The sample may have another command of the same period instead.
-    await page.click("Transaction", ".column[data-region=iad]");
+    await page.click("Transaction", ".column[data-region=fra]");
     return false;
   });
   await page.shows("h1 + p", /[1-9][\d,]* compared, none differs/);
   await page.press("6");
-  await page.shows(".facts", /iad, sin\s+sum iad\/demo\/account, sum sin\/demo\/account/);
+  await page.shows(".facts", /fra, iad\s+sum fra\/demo\/account, sum iad\/demo\/account/);
 }, 120_000);
 
 inChromium("keys, rates and latencies of groups that the serving node lacks are shown", async () => {
-  await page.show("#/keys?prefix=sin/demo/acc");
-  await page.shows(".rows td.group", "sin");
+  await page.show("#/keys?prefix=iad/demo/acc");
+  await page.shows(".rows td.group", "iad");
   await page.show("#/health");
   await eventually(async () => {
-    await fetch(`${demo.url}/v1/kv/sin/visits?node=sin-1`, { method: "PUT", body: "1" });
+    await fetch(`${demo.url}/v1/kv/iad/visits?node=iad-1`, { method: "PUT", body: "1" });
     const text = await page.text(".tables");
-    return /median: [\d.]+ ms/.test(text) && /\nsin\s+sin-\d\s+[1-9]/.test(text);
+    return /median:\s+[\d.]+ ms/.test(text) && /\niad\s+iad-\d\s+[1-9]/.test(text);
   });
-  await page.shows(".matrix", /sin-2[^]*?[\d.]+ ms/);
+  await page.shows(".matrix", /iad-2[^]*?[\d.]+ ms/);
 }, 120_000);
 
 inChromium("the cluster view follows a key move", async () => {
   await page.show("#/cluster");
-  await page.shows(".facts", /sin\/\*\s+a local round trip\s+1 node\s+sin/);
+  await page.shows(".facts", /iad\/\*\s+a local round trip\s+1 node\s+iad/);
   await page.show("#/cluster?show=ranges&filter=tenant/42/a");
   await page.shows(".facts tbody td", "fra");
   await using carillon = await open(demo.url);

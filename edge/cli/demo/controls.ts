@@ -18,7 +18,9 @@ export type Action =
   | { readonly kind: "cut"; readonly region: string }
   | { readonly kind: "repaired"; readonly ms: number };
 
+/** The nodes share this machine's CPUs, so more of them take longer to start. */
 const readyWithinMs = 30_000;
+const readyMsPerNode = 10_000;
 
 export class Controls {
   readonly #layout: DemoLayout;
@@ -38,7 +40,7 @@ export class Controls {
   start(): Promise<void> {
     return this.#serialize(async () => {
       await this.#fleet.start();
-      await this.#fleet.ready(readyWithinMs);
+      await this.#fleet.ready(Math.max(readyWithinMs, readyMsPerNode * this.#layout.nodes.length));
     });
   }
 

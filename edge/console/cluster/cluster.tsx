@@ -43,7 +43,7 @@ export function ClusterView(
 }
 
 function Changes({ config }: { readonly config: ClusterConfig }): JSX.Element {
-  const moves = config.moves ?? [];
+  const moves = [...config.moves ?? [], ...config.logMoves ?? []];
   // `pending` omits the cleanup of a move while it is blocked.
   const changes = [...new Set([...config.pending, ...moves.map(({ description }) => description)])];
   const blocked = moves.filter(({ blockedBy }) => blockedBy.length > 0).map(({ description }) => description);

@@ -4,7 +4,7 @@ import { useMemo } from "preact/hooks";
 import { geoEqualEarth, geoPath, type GeoPermissibleObjects, type GeoProjection } from "d3-geo";
 import { feature } from "topojson-client";
 import land from "world-atlas/land-110m.json";
-import type { Region } from "../api/scope.ts";
+import { type Region, regionsShownMax } from "../api/scope.ts";
 import { useWidth } from "../parts/width.ts";
 import { placeOf } from "../../places.ts";
 import { Pulses } from "./pulses.tsx";
@@ -143,7 +143,9 @@ function projectionFor(places: readonly Point[], width: number, height: number):
   const projection = geoEqualEarth().clipExtent([[0, 0], [width, height]]);
   if (places.length === 0) return projection.fitSize([width, height], { type: "Sphere" });
   const side = width * 0.13;
-  projection.fitExtent([[side, height * 0.3], [width - side, height * 0.75]], {
+  // Few places get room for arcs above them. Many cover the world, and need the whole height.
+  const [top, bottom] = places.length > regionsShownMax ? [0.15, 0.85] : [0.3, 0.75];
+  projection.fitExtent([[side, height * top], [width - side, height * bottom]], {
     type: "MultiPoint",
     coordinates: [...places],
   });

@@ -32,7 +32,9 @@ export function World({ cluster }: { readonly cluster: Cluster }): JSX.Element {
       <section class="order">
         <header>
           <h1>Total order</h1>
-          <p aria-live="polite">{sentence(order, regions, trouble)}</p>
+          <p aria-live="polite">
+            {sentence(order, regions, trouble, scope.nodes.length === status.nodes.length)}
+          </p>
           {demo !== null && <Actions demo={demo} regions={regions.map(({ name }) => name)} />}
         </header>
         <RegionPicker cluster={cluster} />
@@ -83,6 +85,7 @@ function sentence(
   { timeline, leftOut, problems }: Order,
   regions: readonly Region[],
   trouble: (region: Region) => string | null,
+  isWhole: boolean,
 ): string {
   if (timeline.different > 0) {
     return `The regions differ in ${timeline.different} intervals. This must never happen.`;
@@ -101,7 +104,7 @@ function sentence(
     return `${late.name} is catching up: ${timeline.missing(late.name)} commands behind.`;
   }
   if (regions.length < 2) return "Every command, in the order in which it was delivered.";
-  return `Every region delivers the same commands in the same order. ${
+  return `Every region ${isWhole ? "" : "shown "}delivers the same commands in the same order. ${
     timeline.equal.toLocaleString("en")
   } compared, none differs.`;
 }

@@ -150,8 +150,17 @@ test("an invalid request gets an error with a remedy", async () => {
 const withCurl = needs("curl", Bun.which("curl") !== null);
 
 withCurl("docs/demo.md shows what the routes answer", async () => {
-  await using three = await Running.start(["demo", "--port", "0", "--durability", "async"]);
-  const { nodes, url } = three.first as { nodes: { httpPort: number }[]; url: string };
+  // The examples need only two of the regions.
+  await using six = await Running.start([
+    "demo",
+    "--regions",
+    "fra,iad",
+    "--port",
+    "0",
+    "--durability",
+    "async",
+  ]);
+  const { nodes, url } = six.first as { nodes: { httpPort: number }[]; url: string };
   const examples = examplesOf(readFileSync(join(import.meta.dir, "../../../../docs/demo.md"), "utf8"));
   expect(examples.length).toBeGreaterThan(4);
   const addresses = new Map([
@@ -165,5 +174,5 @@ withCurl("docs/demo.md shows what the routes answer", async () => {
   rmSync(home, { recursive: true });
   const reader = new Reader();
   expect(examples.flatMap((example, at) => reader.compare(example, printed[at]!) ?? [])).toEqual([]);
-  expect(await three.stop()).toBe(0);
+  expect(await six.stop()).toBe(0);
 }, 120_000);
