@@ -16,6 +16,7 @@ const secondMs = 900;
 const apartMs = 5;
 /** Covers an election on a busy machine. */
 const failOverTimeoutMs = 20_000;
+const transferTimeoutMs = 10_000;
 const amount = 10;
 
 export class Users {
@@ -68,7 +69,7 @@ export class Users {
         `${to}/demo/account`,
         amount,
       )
-        .commit({ timeoutMs: writeTimeoutMs });
+        .commit({ timeoutMs: transferTimeoutMs });
       if (result.ok) balances = [Number(result.results[0].value), Number(result.results[1].value)];
     };
     const ms = await timed(user && commit);
