@@ -36,6 +36,8 @@ export interface ConfigStoreOptions {
   readonly view: () => NodeView;
   /** Whether all nodes are known to keep to the policies of regions. Default true. */
   readonly supportsRegions?: () => boolean | Promise<boolean>;
+  /** Whether all nodes are known to run this release. Default false. */
+  readonly isUpgraded?: () => boolean;
   /** Applies the document to this node. */
   readonly adopt: (document: ClusterDocument) => Promise<void>;
   readonly after: (ms: number, callback: () => void) => () => void;
@@ -107,7 +109,9 @@ export class ConfigStore {
       // A recovery cannot wait for the lost nodes to report their release.
       if (next !== document && next.regions?.length && lost.length === 0) await this.#checkRegions();
       if (next === document || dryRun) return next;
-      const changed = { ...next, version: document.version + 1 };
+      const version = document.version + 1;
+      const isUnmixed = view.isSparse ?? this.#options.isUpgraded?.();
+      const changed = { ...next, version, ...isUnmixed && { unmixedVersion: version } };
       const result = await kv.put(
         documentKey,
         { json: changed },

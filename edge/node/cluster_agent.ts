@@ -69,6 +69,7 @@ export class ClusterAgent {
       keys: () => this.#keys,
       view,
       supportsRegions: () => services.supports(2),
+      isUpgraded: () => services.isUpgraded(),
       adopt: (next) => this.#adopt(next),
       after,
       log,

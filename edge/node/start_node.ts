@@ -412,7 +412,8 @@ export class RunningNode {
  * every proposer to follow the log, even while the nodes of that release are down.
  */
 function knownRelease(topology: Topology | ClusterDocument, journal: Journal): "older" | "current" | null {
-  return journal.hasLevel2 ? "current" : "version" in topology && topology.version > 0 ? "older" : null;
+  if (journal.hasLevel2) return "current";
+  return "version" in topology && topology.version > (topology.unmixedVersion ?? 0) ? "older" : null;
 }
 
 /** Whether the message brings commands for the journal. Those of the configuration group are few and small. */
