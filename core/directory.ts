@@ -186,11 +186,15 @@ export class Directory implements Hearsay {
     const ballot = Math.max(0, ...latest.map(({ coordinates }) => coordinates));
     const acceptors = latest[0]?.acceptors ?? spec.acceptors;
     const stalled = ballot === 0 ? latest.find(({ missing }) => missing.length > 0) : undefined;
+    const reports = this.#byGroup.get(spec.id) ?? [];
+    const epoch = latest[0]?.epoch ?? Math.max(0, ...reports.map((report) => report.epoch));
+    const isSettled = epoch === 0 || reports.some((report) => report.epoch === epoch && report.isSettled);
     return {
       group: spec.id,
       coordinator: ballotNode(ballot),
       ballot,
-      epoch: latest[0]?.epoch ?? Math.max(0, ...this.#byGroup.get(spec.id)?.map(({ epoch }) => epoch) ?? []),
+      epoch,
+      ...!isSettled && { isUnsettled: true as const },
       acceptors,
       missing: latest.length > 0
         ? stalled?.missing ?? []

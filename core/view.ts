@@ -54,6 +54,8 @@ export interface GroupView {
   readonly unseen: readonly NodeId[];
   /** Counts the changes of the group's acceptors that have been completed here. */
   readonly epoch: number;
+  /** The acceptors of this epoch have yet to decide an entry, so they may still need those of the one before. */
+  readonly isUnsettled?: true;
   /** The acceptors, as far as this node knows. */
   readonly acceptors: readonly NodeId[];
   /** Unreachable acceptors, if the others do not form a quorum. */
@@ -110,7 +112,15 @@ export interface OutsideView extends GroupSummary {
 /** Outside the group, `fullest` is 0 unless acceptors are missing and a member is up. `frontier` goes with it. */
 export type GroupSummary = Pick<
   GroupView,
-  "group" | "coordinator" | "epoch" | "acceptors" | "missing" | "fullest" | "frontier" | "pendingCommands"
+  | "group"
+  | "coordinator"
+  | "epoch"
+  | "isUnsettled"
+  | "acceptors"
+  | "missing"
+  | "fullest"
+  | "frontier"
+  | "pendingCommands"
 >;
 
 /** The groups of the cluster, whether or not this node hosts them. */

@@ -20,6 +20,7 @@ export function viewOf(group: Group): GroupView {
       );
     },
     epoch: group.epochs.number,
+    ...!group.epochs.isSettled && { isUnsettled: true as const },
     acceptors: group.spec.acceptors,
     get missing() {
       return missingIn(group);

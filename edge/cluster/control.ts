@@ -23,7 +23,7 @@ import { addRegion, type NewRegion, type RegionRemoval, removeRegion } from "./r
 import { defaultPrefix } from "./regions/policy.ts";
 import { placed } from "./regions/roles.ts";
 import { regionConfigs } from "./regions/view.ts";
-import { hasBegun } from "./voters.ts";
+import { hasSettled } from "./voters.ts";
 import {
   checkSilent,
   confirmedGroupsToForce,
@@ -342,7 +342,7 @@ export class ClusterControl {
     const seen = new Map(everyGroup(view).map((group) => [group.group, group]));
     const names = new Map(document.nodes.map(({ id, name }) => [id, name]));
     const groups = allGroups(document).flatMap((group) => {
-      if (hasBegun(group, view)) return [];
+      if (hasSettled(group, view)) return [];
       const { id, name, acceptors } = group;
       const { missing = [] } = seen.get(id) ?? {};
       const whose = id === metaId ? `the configuration group ${name}` : `group ${name}`;

@@ -16,7 +16,7 @@ import { forcedGroups } from "./recovery.ts";
 import { closeGroup, endRemoval, unacknowledgedBy } from "./removal.ts";
 import { betterVoters, silentIn } from "./placement.ts";
 import { type KeeperOptions, RegionKeeper, sampleMs } from "./regions/keeper.ts";
-import { hasBegun } from "./voters.ts";
+import { hasSettled } from "./voters.ts";
 
 /** The poll interval while there is work. */
 const pollMs = 250;
@@ -198,10 +198,10 @@ export class Reconciler {
     }
   }
 
-  /** Returns the leaving nodes, once every group has reached the epoch without them and its new learners are ready. */
+  /** Returns the leaving nodes, once every group has settled in the epoch without them and its new learners are ready. */
   #unneeded(document: ClusterDocument): NodeId[] {
     const view = this.#options.view();
-    const isDone = allGroups(document).every((group) => group.next === undefined && hasBegun(group, view));
+    const isDone = allGroups(document).every((group) => group.next === undefined && hasSettled(group, view));
     return isDone ? document.nodes.filter(({ isLeaving }) => isLeaving).map(({ id }) => id) : [];
   }
 }

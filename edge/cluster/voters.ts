@@ -31,3 +31,9 @@ export function withVoters(group: GroupSpec, quorums: Quorums): GroupSpec {
 export function hasBegun({ id, epoch }: GroupSpec, view: NodeView): boolean {
   return (everyGroup(view).find(({ group }) => group === id)?.epoch ?? 0) >= (epoch?.number ?? 0);
 }
+
+/** Whether they have also decided an entry. Until then, only their predecessors may know that they have taken over. */
+export function hasSettled(group: GroupSpec, view: NodeView): boolean {
+  return hasBegun(group, view) &&
+    !everyGroup(view).some((seen) => seen.group === group.id && seen.isUnsettled);
+}
