@@ -201,7 +201,9 @@ export class Gathering<E> {
         if (signal.aborted) return;
         // Only a replica can tell where "now" is. After that, the stream waits for the group.
         const hasBegun = member.passed !== "" || first !== undefined;
-        if (!isTransient(error) || !hasBegun || requests.closed || !peers.isReady) throw error;
+        if (!isTransient(error) || !hasBegun || requests.closed) throw error;
+        // Other errors leave open whether all nodes are upgraded.
+        if (error.code === "unreachable" && !peers.isReady) throw error;
       } finally {
         signal.removeEventListener("abort", abort);
         abort();
