@@ -3,7 +3,7 @@
  * uses a local checkpoint unless a peer has a newer one.
  */
 import { CarillonError } from "../../core/errors.ts";
-import type { GroupId, Millis } from "../../core/ids.ts";
+import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
 import { groupById, hasGroup, type Topology } from "../../core/topology.ts";
 import type { ReplicaRestore, Table } from "../../services/machines/checkpoint.ts";
@@ -24,6 +24,7 @@ import { type CheckpointStore, resumeOf, type Stored } from "./store.ts";
 export interface RestorerOptions {
   readonly node: Checkpointing;
   readonly topology: Topology;
+  readonly self: NodeId;
   readonly clock: Clock;
   readonly limits: CheckpointLimits;
   readonly store: CheckpointStore;
@@ -141,9 +142,14 @@ export class Restorer {
     });
   }
 
-  /** The node may have dropped the replica in the meantime, and its group may have been removed. */
-  #isOver({ replica }: TrackedReplica): boolean {
-    return this.#closed || !this.#options.replicas.includes(replica);
+  #isOver(tracked: TrackedReplica): boolean {
+    return this.#closed || this.#isGivenUp(tracked);
+  }
+
+  /** The node may have dropped the replica in the meantime or be about to, and its group may have been removed. */
+  #isGivenUp(tracked: TrackedReplica): boolean {
+    const { replicas, self } = this.#options;
+    return !replicas.includes(tracked.replica) || !tracked.members.includes(self);
   }
 
   async #tryToTake(tracked: TrackedReplica): Promise<boolean> {
@@ -262,7 +268,7 @@ export class Restorer {
         for (const _ of read.restore.take(tables)) await this.#pause();
       }
       for (const _ of read.restore.takeOwn()) await this.#pause();
-      if (own && tracked.invalidations !== invalidations || !this.#options.replicas.includes(replica)) {
+      if (own && tracked.invalidations !== invalidations || this.#isGivenUp(tracked)) {
         return false;
       }
       // Update the core first: everything in the checkpoint is decided, and the core's log must resume after it.
