@@ -10,6 +10,7 @@ import { withLogMoves } from "./log_moves.ts";
 import { addressOf } from "./network.ts";
 import { groupRemoval, membershipChanges, membershipWithDiskLoss } from "./membership_plans.ts";
 import type { LearnerChange, Plan } from "./plan.ts";
+import { sparse, sparseLarge } from "./sparse_plans.ts";
 
 export type Aim = keyof typeof aims;
 
@@ -458,6 +459,9 @@ export const aims = {
     const work = { ...base.work, ...others, ...saving, thinkMs: 20 };
     return withLogMoves({ ...base, moves: base.moves!.filter(() => prng.chance(0.2)), work }, prng);
   },
+  /** No node has all groups, while keys, logs and members move and backups are taken. */
+  sparse,
+  "sparse-large": sparseLarge,
   /** Two partitions on three nodes, of which each lags behind the others in one of them. */
   lagging: (plan: Plan, prng: Prng): Plan => {
     const work = { ...plan.work, registers: 4, watchers: 2, keys: 2, thinkMs: 5 };

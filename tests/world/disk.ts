@@ -39,6 +39,8 @@ export interface DiskFaults {
 export interface DiskEvents {
   /** These bytes of a file have become durable. */
   onSafe(bytes: Uint8Array): void;
+  /** A process has asked to write these bytes. */
+  onWritten?(bytes: Uint8Array): void;
 }
 
 export class SimDisk {
@@ -218,6 +220,7 @@ export class SimDisk {
 
   #replace(name: string, bytes: Uint8Array): void {
     if (this.full) throw noSpace();
+    this.#events.onWritten?.(bytes);
     const file = newFile(bytes.byteLength);
     writeTo(file, 0, bytes);
     for (const sector of file.dirty) file.safe.set(sector, sectorOf(file, sector));
@@ -228,6 +231,7 @@ export class SimDisk {
   #open(incarnation: Incarnation, name: string): DiskFile {
     const file = this.#file(name);
     const write: DiskFile["write"] = (offset, bytes, done) => {
+      this.#events.onWritten?.(bytes);
       incarnation.after(this.#writeMs(), () => {
         if (this.failWrite) {
           this.failWrite = false;

@@ -4,7 +4,7 @@ import type { ClusterControl } from "../../edge/cluster/control.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { Violation } from "../sim/oracle/violation.ts";
 import type { Prng } from "../sim/prng.ts";
-import { order, provideGroup } from "./moves.ts";
+import { order, provideGroup, replicaOfEach, retried } from "./moves.ts";
 import type { Plan, PlannedLogMove } from "./plan.ts";
 import type { World } from "./world.ts";
 
@@ -53,8 +53,8 @@ export async function checkLogsCleanedUp(world: World): Promise<void> {
   const incarnation = () => world.machines.get(world.reachable()[0]!)!.incarnation!;
   while (incarnation().member!.control.config().logMoves!.length > 0) await world.loop.sleep(50);
   const services = incarnation().services!;
-  const logs = await services.logs();
-  for (const { group, log } of services.stats().replicas) {
+  const logs = await retried(world, () => services.logs());
+  for (const { group, log } of replicaOfEach(world)) {
     const listed = logs.filter((one) => one.group === group).reduce(
       (sum, { first, next }) => sum + next - first,
       0,

@@ -109,7 +109,7 @@ export class Members {
       demand(loop.queue.now < deadline, "changes", () => `still waiting for ${this.#owed().join("; ")}`);
       await loop.run(loop.queue.now + lookMs);
     }
-    loop.queue.after(0, () => replicateEverywhere(this.#world));
+    if (!this.#world.plan.isSparse) loop.queue.after(0, () => replicateEverywhere(this.#world));
   }
 
   /** The incomplete changes, as the remaining nodes see them. */

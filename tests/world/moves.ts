@@ -2,12 +2,14 @@
  * An operator who moves keys between groups, cancels moves and changes learners, through the real administration code.
  */
 import { CarillonError } from "../../core/errors.ts";
-import type { Millis } from "../../core/ids.ts";
+import type { Millis, NodeId } from "../../core/ids.ts";
 import { type Change, setGroup } from "../../edge/cluster/changes.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
 import { cancelMoves, startMove } from "../../edge/cluster/keys.ts";
 import { canVote } from "../../edge/cluster/refusals.ts";
+import type { ReplicaStats } from "../../services/services.ts";
 import { Violation } from "../sim/oracle/violation.ts";
+import type { Incarnation } from "./machine.ts";
 import type { LearnerChange, PlannedMove } from "./plan.ts";
 import type { World } from "./world.ts";
 
@@ -117,11 +119,30 @@ export async function checkCleanedUp(world: World): Promise<void> {
   const incarnation = () => world.machines.get(world.reachable()[0]!)!.incarnation!;
   while (incarnation().member!.control.config().moves!.length > 0) await world.loop.sleep(50);
   const services = incarnation().services!;
-  const { entries, cursor } = await services.kv.scan({ keysOnly: true, limit: 1_000 });
-  const ofUsers = services.stats().replicas.filter(({ group }) => group !== world.plan.topology.meta!.name);
-  const stored = ofUsers.reduce((sum, { kv }) => sum + (kv?.entries ?? 0), 0);
-  if (cursor === null && stored === entries.length) return;
+  const entries = await retried(world, () => Array.fromAsync(services.kv.list({ keysOnly: true })));
+  const stored = replicaOfEach(world).reduce((sum, { kv }) => sum + (kv?.entries ?? 0), 0);
+  if (stored === entries.length) return;
   throw new Violation("moves", `the groups store ${stored} entries, but a scan finds ${entries.length}`);
+}
+
+/** Connections to other nodes may break even after healing. */
+export async function retried<T>(world: World, read: () => Promise<T>): Promise<T> {
+  for (;;) {
+    try {
+      return await read();
+    } catch (error) {
+      if (!(error instanceof CarillonError) || error.code !== "unreachable" || !error.retryable) throw error;
+      await world.loop.sleep(retryMs);
+    }
+  }
+}
+
+/** The statistics of one replica of each data group. */
+export function replicaOfEach(world: World): ReplicaStats[] {
+  const at = (node: NodeId): Incarnation => world.machines.get(node)!.incarnation!;
+  return at(world.reachable()[0]!).member!.control.config().groups.flatMap(({ name }) =>
+    at(world.learnersOf(name)[0]!).services!.stats().replicas.filter(({ group }) => group === name)
+  );
 }
 
 async function setLearners(

@@ -21,6 +21,7 @@ import { addressOf, type NetworkFaults } from "./network.ts";
 import { type Burst, stretched } from "./stretch.ts";
 import type { CatalogWork } from "./work/catalog.ts";
 import type { BackupFile } from "./work/saved.ts";
+import type { Kind } from "./work/workload.ts";
 
 export interface Work {
   /** Number of clients of each kind. */
@@ -43,12 +44,18 @@ export interface Work {
   readonly consumers?: number;
   /** Clients that verify the reported outcome of every kind of write; default none. */
   readonly outcomeCheckers?: number;
+  /** Clients that check and delete ranges in transactions; default none. */
+  readonly rangeUsers?: number;
   /** Clients that create and delete logs; default none. */
   readonly catalog?: CatalogWork;
   /** Clients that take backups; default none. */
   readonly backupUsers?: number;
   /** A backup that an operator restores. */
   readonly restore?: BackupFile;
+  /** The only kinds of clients that run, also in the final checks; default all. */
+  readonly kinds?: readonly Kind[];
+  /** The number of nodes at which the final checks read everything; default all. */
+  readonly visitors?: number;
   /** Mean pause between two calls of one client. */
   readonly thinkMs: Millis;
   /** Timeout of a call. */
@@ -118,7 +125,11 @@ export interface Plan {
   readonly loss?: Loss;
   /** Another cluster that runs first. Its last backup becomes `work.restore`. */
   readonly source?: Plan;
+  /** No node may ever have all groups, not even in the end. */
+  readonly isSparse?: true;
   readonly safetyMs: Millis;
+  /** How long clients continue after healing; default a second. */
+  readonly afterMs?: Millis;
   readonly permanentFault: PermanentFault;
   /**
    * Whether several journals may lose their tails together. Acknowledged writes may then be lost, so fewer checks

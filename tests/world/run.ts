@@ -61,6 +61,8 @@ function countsOf(world: World): Record<string, number> {
     ...counts,
     ...world.members?.counts,
     ...world.disaster?.counts,
+    ...world.residency?.counts,
+    ...world.plan.work.rangeUsers === undefined ? {} : work.ranges.counts,
     ...work.outcomes.refused > 0 ? { toldNone: work.outcomes.refused } : {},
     ...world.plan.work.catalog && work.catalog.counts,
     ...world.plan.work.backupUsers === undefined ? {} : work.backups.counts,

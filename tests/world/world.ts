@@ -22,6 +22,7 @@ import { Buggify } from "./buggify.ts";
 import type { Client } from "./client.ts";
 import { Acknowledged } from "./check/durable.ts";
 import { Promises } from "./check/promises.ts";
+import { Residency } from "./check/residency.ts";
 import { Samples } from "./check/samples.ts";
 import { Disaster } from "./disaster.ts";
 import { SimDisk } from "./disk.ts";
@@ -58,6 +59,7 @@ export class World {
   readonly network: Network;
   readonly faults: Faults;
   readonly acknowledged: Acknowledged;
+  readonly residency: Residency | null;
   readonly samples: Samples;
   readonly promises: Promises;
   readonly work: Workload;
@@ -89,7 +91,8 @@ export class World {
     const prng = new Prng(plan.seed);
     this.#buggify = new Buggify(prng.split("buggify"));
     this.promises = new Promises(plan.membership !== undefined || plan.loss !== undefined);
-    this.acknowledged = new Acknowledged(plan);
+    this.residency = plan.isSparse ? new Residency(plan) : null;
+    this.acknowledged = new Acknowledged(plan, this.residency);
     for (const { id } of plan.topology.nodes) {
       this.machines.set(id, this.#machine(id, prng.split(`node ${id}`)));
     }
@@ -152,7 +155,7 @@ export class World {
         this.faults.broken.size === 0 ? "nobody" : [...this.faults.broken].map((node) => `n${node}`).join(" ")
       } stays ${this.plan.permanentFault}`
     );
-    await this.#until(queue.now + afterMs);
+    await this.#until(queue.now + (this.plan.afterMs ?? afterMs));
     this.closing = true;
     if (this.members !== null) await this.members.complete(convergeMsMax);
     if (this.disaster !== null) await this.disaster.complete(convergeMsMax);
@@ -170,8 +173,9 @@ export class World {
     if (this.faults.dataLoss.mayLoseWrites) return;
     this.samples.compare();
     this.work.check();
+    this.residency?.check();
     if (this.plan.logMoves !== undefined) await this.#cleanedUp(checkLogsCleanedUp(this), "a log move");
-    if (this.plan.moves?.some(({ cancelAfterMs }) => cancelAfterMs !== undefined)) {
+    if (this.plan.isSparse || this.plan.moves?.some(({ cancelAfterMs }) => cancelAfterMs !== undefined)) {
       await this.#cleanedUp(checkCleanedUp(this), "a key move");
     }
   }
@@ -190,6 +194,11 @@ export class World {
     return this.#healed
       ? all.filter((node) => !this.faults.broken.has(node) && !this.members?.departs(node))
       : all;
+  }
+
+  /** The reachable nodes that must have a replica of the group once all changes are complete. */
+  learnersOf(group: string): readonly NodeId[] {
+    return this.residency?.learnersOf(group) ?? this.reachable();
   }
 
   /** Time until the next burst; 0 during a burst and after healing. */
@@ -321,6 +330,7 @@ export class World {
   ): Promise<void> {
     if (!incarnation.alive) return;
     if (this.plan.durability !== "memory") this.#listen(incarnation.machine.id, node);
+    this.residency?.started(node, topology);
     const { serviceLimits, checkpoints: limits } = this.plan;
     const { clock } = runtime;
     const after = (ms: Millis, callback: () => void): () => void =>
@@ -383,6 +393,7 @@ export class World {
     const { plan } = this;
     const disk = new SimDisk(`n${id}`, plan.disk, prng.split("disk"), this.#buggify, {
       onSafe: (bytes) => this.acknowledged.safe(id, bytes),
+      onWritten: (bytes) => this.residency?.written(id, bytes),
     });
     return new Machine({
       id,

@@ -6,6 +6,7 @@ import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { groupById } from "../../../core/topology.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Plan } from "../plan.ts";
+import type { Residency } from "./residency.ts";
 
 /** `#` and nine digits and `#`, somewhere in a value. */
 const digits = 9;
@@ -14,10 +15,12 @@ const hash = 0x23;
 export class Acknowledged {
   checked = 0;
   readonly #plan: Plan;
+  readonly #residency: Residency | null;
   readonly #safe = new Map<NodeId, Set<number>>();
   #last = 0;
 
-  constructor(plan: Plan) {
+  constructor(plan: Plan, residency: Residency | null) {
+    this.#residency = residency;
     this.#plan = plan;
     for (const { id } of plan.topology.nodes) this.#safe.set(id, new Set());
   }
@@ -48,10 +51,13 @@ export class Acknowledged {
     const { acceptors, q2, name } = groupById(this.#plan.topology, group);
     // During membership changes any machine may be an acceptor. No quorum is smaller than the initial one.
     const voters = this.#plan.membership === undefined ? acceptors : [...this.#safe.keys()];
+    const quorums = this.#residency?.quorumsOf(text, group) ?? [{ acceptors: voters, q2 }];
     const holders = voters.filter((node) => this.#safe.get(node)!.has(mark));
     this.checked++;
     demand(
-      holders.length >= q2,
+      quorums.some(({ acceptors, q2 }) =>
+        [...acceptors].filter((node) => holders.includes(node)).length >= q2
+      ),
       "durability",
       () =>
         `n${by} acknowledges ${text} of group ${name} while only ${

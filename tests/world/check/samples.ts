@@ -2,7 +2,7 @@
  * Samples the nodes periodically. The state of a replica must depend only on its position, across nodes and
  * incarnations, and no queue may grow without bound.
  */
-import type { GroupId, Instance } from "../../../core/ids.ts";
+import type { GroupId, Instance, NodeId } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, type Position } from "../../../core/position.ts";
 import { describe, type Happening } from "../../../edge/health/event.ts";
 import { demand, Violation } from "../../sim/oracle/violation.ts";
@@ -55,20 +55,32 @@ export class Samples {
   /** Whether all healthy nodes have caught up and hold the same state. */
   get converged(): boolean {
     const { groups } = this.#world.plan.topology;
-    const all = this.#world.reachable().map((node) => this.#world.machines.get(node)!.incarnation?.services);
+    const servicesOf = (node: NodeId) => this.#world.machines.get(node)!.incarnation?.services;
+    const nodes = this.#world.reachable();
+    if (!nodes.every((node) => servicesOf(node))) return false;
     // Positions are quick to compare, and digests are not.
-    const positions = new Map<string, Position[]>();
-    for (const { group, merges, position } of all.flatMap((services) => services?.stats().replicas ?? [])) {
-      // Other groups may have ordered nothing, so their replicas can be at any position.
-      if (!groups.some(({ name }) => name === group)) continue;
-      const replica = `${group} ${merges}`;
-      positions.set(replica, [...positions.get(replica) ?? [], position]);
+    const stats = new Map(nodes.map((node) => [node, servicesOf(node)!.stats().replicas]));
+    // Other groups may have ordered nothing, so their replicas can be at any position.
+    for (const { name } of groups) {
+      const learners = this.#world.learnersOf(name);
+      const replicas = learners.flatMap((node) => stats.get(node) ?? []).filter(({ group }) =>
+        group === name
+      );
+      if (replicas.length === 0) return false;
+      for (const merged of new Set(replicas.map(({ merges }) => merges.join()))) {
+        const found = replicas.filter(({ merges }) => merges.join() === merged);
+        if (found.length !== learners.length || !areCaughtUp(found.map(({ position }) => position))) {
+          return false;
+        }
+      }
     }
-    if (![...positions.values()].every((found) => found.length === all.length && areCaughtUp(found))) {
-      return false;
-    }
-    const digests = all.map((services) => JSON.stringify(Object.entries(services?.digest() ?? {}).sort()));
-    return digests.every((digest) => digest !== "[]" && digest === digests[0]);
+    const digests = new Map(nodes.map((node) => [node, Object.entries(servicesOf(node)!.digest()).sort()]));
+    const agree = (some: readonly NodeId[], prefix: string): boolean =>
+      new Set(some.map((node) => digests.get(node)!.filter(([name]) => name.startsWith(prefix)).join()))
+        .size === 1;
+    if (!this.#world.plan.isSparse) return agree(nodes, "");
+    return agree(nodes, `${this.#world.plan.topology.meta!.name}/`) &&
+      groups.every(({ name }) => agree(this.#world.learnersOf(name), `${name}/`));
   }
 
   /** How often a node has rolled back entries that only it had decided. */
@@ -108,6 +120,7 @@ export class Samples {
   #sample(incarnation: Incarnation): void {
     const { plan, disaster } = this.#world;
     if (disaster?.isGone(incarnation.machine.id)) return;
+    this.#world.residency?.sample(incarnation);
     const services = incarnation.services!;
     const { groups } = incarnation.node!.view();
     for (const { group, logBallot } of groups) if (logBallot !== 0) this.#begun.add(group);

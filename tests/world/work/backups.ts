@@ -31,6 +31,8 @@ interface Write {
   readonly isIn: (saved: Saved) => boolean;
   /** The key or log that a partial backup may lack. */
   readonly key?: string;
+  /** Set if a node may have repeated the call, so that `position` is that of its last attempt: when it was first made. */
+  readonly repeatableSince?: Millis;
 }
 
 export class Backups implements Users {
@@ -40,7 +42,12 @@ export class Backups implements Users {
   readonly #kit: Kit;
   readonly #users: number;
   readonly #writes: Write[] = [];
-  readonly #taken: { readonly saved: Saved; readonly calledAt: Millis; readonly who: string }[] = [];
+  readonly #taken: {
+    readonly saved: Saved;
+    readonly calledAt: Millis;
+    readonly answeredAt: Millis;
+    readonly who: string;
+  }[] = [];
   /** Of each value that was sent: whether it has a TTL. */
   readonly #expires = new Map<string, boolean>();
 
@@ -68,7 +75,7 @@ export class Backups implements Users {
   }
 
   check(): void {
-    for (const { saved, calledAt, who } of this.#taken) {
+    for (const { saved, calledAt, answeredAt, who } of this.#taken) {
       const { position } = saved.head;
       const say = (what: string) => () => `the backup of ${who} at ${position} ${what}`;
       const has = (key: string | undefined): boolean =>
@@ -81,6 +88,7 @@ export class Backups implements Users {
           "backup",
           say(`lacks ${write.what}, acknowledged before it began`),
         );
+        if (!isBefore && (write.repeatableSince ?? Infinity) < answeredAt) continue;
         demand(
           write.isIn(saved) === isBefore,
           "backup",
@@ -108,10 +116,13 @@ export class Backups implements Users {
     }
   }
 
+  get #group(): string {
+    return this.#kit.world.plan.topology.groups[1]!.name;
+  }
+
   /** The retention is never applied here, but after a restore. */
   async #create(client: Client): Promise<boolean> {
-    const group = this.#kit.world.plan.topology.groups[1]!.name;
-    const settings = { group, retention: { records: 2 }, consumers: [consumer] };
+    const settings = { group: this.#group, retention: { records: 2 }, consumers: [consumer] };
     return (await this.#ask(
       client,
       (services, options) => services.log(ledger).create({ ...settings, ...options }),
@@ -121,7 +132,11 @@ export class Backups implements Users {
   async #write(client: Client): Promise<void> {
     const chance = client.prng.unit();
     const key = client.prng.pick(keys);
-    const value = newValue(this.#kit.world);
+    const { world } = this.#kit;
+    const value = newValue(world, {
+      ...chance < 0.65 && { keys: [key] },
+      ...(chance < 0.35 || chance >= 0.65) && { logs: [ledger], groups: [this.#group] },
+    });
     const ending = client.prng.chance(0.4) ? { ttlMs } : {};
     this.#expires.set(value, "ttlMs" in ending);
     if (chance < 0.35) {
@@ -135,6 +150,7 @@ export class Backups implements Users {
             .commit(options),
       );
       if (!reply.ok || !reply.value.ok) return;
+      world.residency?.committed(tallies);
       this.#wrote(key, reply.value.position, reply);
       this.#appended(`txn ${value}`, reply.value.position, reply);
     } else if (chance < 0.65) {
@@ -177,7 +193,14 @@ export class Backups implements Users {
     );
     if (!done.ok || done.value.lost.length > 0) return;
     const isIn = (saved: Saved): boolean => isTaken(saved) && !stateIn(saved)!.unfinished.includes(offset);
-    this.#writes.push({ ...done, position: done.value.position, what: `the end of job ${offset}`, isIn });
+    this.#writes.push({
+      ...done,
+      position: done.value.position,
+      what: `the end of job ${offset}`,
+      isIn,
+      // A node without the log sends a settlement to the next replica if the first does not respond.
+      ...this.#kit.world.plan.isSparse && { repeatableSince: done.calledAt },
+    });
   }
 
   #wrote(key: string, position: string, { answeredAt }: Reply<unknown>): void {
@@ -200,7 +223,12 @@ export class Backups implements Users {
     const saved = await read(reply.value);
     const { missing } = saved.head;
     demand(partial || missing === undefined, "backup", () => `${client.name} has got a partial backup`);
-    this.#taken.push({ saved, calledAt: reply.calledAt, who: `${client.name} at n${reply.node}` });
+    this.#taken.push({
+      saved,
+      calledAt: reply.calledAt,
+      answeredAt: reply.answeredAt,
+      who: `${client.name} at n${reply.node}`,
+    });
     this.counts.backups++;
     if (missing === undefined) this.file = reply.value;
     else this.counts.partialBackups++;

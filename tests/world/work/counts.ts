@@ -50,6 +50,7 @@ export class Counts implements Users {
         "exactly-once",
         () => `${client.name} counts to ${count} in ${keys}, and is told ${JSON.stringify(made)}`,
       );
+      this.#kit.world.residency?.committed(keys);
       count++;
     }
   }

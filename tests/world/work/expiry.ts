@@ -67,7 +67,7 @@ export class ExpiringEntries implements Users {
     const options: CallOptions = { timeoutMs: client.timeoutMs };
     const ttlMs = prng.pick(ttlsMs);
     const written = await client.ask(({ kv }) =>
-      kv.put(key, newValue(this.#kit.world), { ...options, ttlMs })
+      kv.put(key, newValue(this.#kit.world, { keys: [key] }), { ...options, ttlMs })
     );
     if (!written.ok || !written.value.ok) return false;
     const { version } = written.value;

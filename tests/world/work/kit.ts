@@ -3,6 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import type { Services } from "../../../services/services.ts";
 import type { Prng } from "../../sim/prng.ts";
+import type { Destination } from "../check/residency.ts";
 import type { Client } from "../client.ts";
 import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
@@ -25,8 +26,10 @@ export interface Kit {
 }
 
 /** A unique value of the planned length. */
-export function newValue(world: World): string {
-  return world.acknowledged.newMark().padEnd(world.plan.work.valueBytes, ".");
+export function newValue(world: World, destination: Destination): string {
+  const value = world.acknowledged.newMark().padEnd(world.plan.work.valueBytes, ".");
+  world.residency?.destine(value, destination);
+  return value;
 }
 
 /** The group that orders a key. The plan's topologies split keys by their first letter. */

@@ -107,6 +107,7 @@ export class Lists implements Users {
     const before = await client.ask(({ kv }) => kv.get(key, { timeoutMs: client.timeoutMs }));
     if (!before.ok) return;
     const element = world.acknowledged.newMark();
+    world.residency?.destine(element, { keys: [key] });
     const value = before.value === null ? element : `${before.value.text()},${element}`;
     const { calledAt } = before;
     const reply = await client.ask(async ({ kv }) => {

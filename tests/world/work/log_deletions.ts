@@ -60,7 +60,7 @@ export class LogDeletions implements Users {
   }
 
   async #append(client: Client): Promise<void> {
-    const value = newValue(this.#kit.world);
+    const value = newValue(this.#kit.world, { groups: this.#groups });
     const reply = await client.ask((services) =>
       services.log(log).append(value, { timeoutMs: client.timeoutMs })
     );

@@ -176,7 +176,11 @@ export class Logs implements Users {
   async #append(client: Client, logs: readonly string[], expecting: boolean): Promise<void> {
     const { prng } = client;
     const { world, keys } = this.#kit;
-    const values = Array.from({ length: prng.pick([1, 1, 1, 2, 4]) }, () => newValue(world));
+    const groups = this.#names.filter(({ name }) => logs.includes(name)).map(({ group }) => group);
+    const values = Array.from(
+      { length: prng.pick([1, 1, 1, 2, 4]) },
+      () => newValue(world, { logs, groups }),
+    );
     using key = prng.chance(0.4) || client.pinned ? await keys.use(client) : null;
     const options = {
       timeoutMs: client.timeoutMs,

@@ -105,7 +105,7 @@ export class Messages implements Users {
    */
   async #send(client: Client, groups: readonly string[], answers: number | null = null): Promise<boolean> {
     const { world, keys } = this.#kit;
-    const value = newValue(world);
+    const value = newValue(world, { groups });
     const mark = value.slice(0, 11);
     const ids = groups.map((name): GroupId =>
       world.plan.topology.groups.find((group) => group.name === name)!.id

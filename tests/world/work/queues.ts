@@ -80,7 +80,10 @@ export class Queues implements Users {
   }
 
   async #append(client: Client): Promise<void> {
-    const values = Array.from({ length: client.prng.between(1, 5) }, () => newValue(this.#kit.world));
+    const values = Array.from(
+      { length: client.prng.between(1, 5) },
+      () => newValue(this.#kit.world, { logs: [log], groups: [this.#group] }),
+    );
     const reply = await client.ask((services) =>
       services.log(log).appendAll(values, { timeoutMs: client.timeoutMs })
     );

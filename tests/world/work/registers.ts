@@ -109,7 +109,7 @@ export class Registers implements Users {
   }
 
   async #put(client: Client, key: string): Promise<void> {
-    const value = newValue(this.#kit.world);
+    const value = newValue(this.#kit.world, { keys: [key] });
     const reply = await this.#write(client, key, value, (kv, options) => kv.put(key, value, options));
     if (reply === null) return;
     this.#record(client, key, { kind: "put", value }, reply, reply.ok ? { kind: "written" } : null);
@@ -126,7 +126,7 @@ export class Registers implements Users {
     const expected = entry?.text() ?? null;
     this.#record(client, key, { kind: "get" }, before, { kind: "value", value: expected });
     if (client.prng.chance(0.5)) await client.pause(5);
-    const value = newValue(this.#kit.world);
+    const value = newValue(this.#kit.world, { keys: [key] });
     const reply = await this.#write(
       client,
       key,
@@ -144,7 +144,7 @@ export class Registers implements Users {
 
   async #writeOrDelete(client: Client, key: string): Promise<void> {
     const { prng } = client;
-    const value = newValue(this.#kit.world);
+    const value = newValue(this.#kit.world, { keys: [key] });
     if (prng.chance(0.3)) return void await this.#read(client, key, await this.#anyConsistency(client, key));
     if (prng.chance(0.6)) {
       const verb = prng.pick(["put", "insert", "update"] as const);

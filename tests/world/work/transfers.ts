@@ -51,9 +51,10 @@ export class Transfers implements Users {
       else {
         const [from, to] = client.prng.shuffle(accounts);
         const amount = client.prng.between(1, 100);
-        await client.ask((services) =>
+        const reply = await client.ask((services) =>
           services.txn().sum(from!, -amount).sum(to!, amount).commit({ timeoutMs: client.timeoutMs })
         );
+        if (reply.ok && reply.value.ok) this.#kit.world.residency?.committed([from!, to!]);
       }
     }
   }

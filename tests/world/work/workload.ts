@@ -20,6 +20,7 @@ import { Messages } from "./messages.ts";
 import { ExpiringEntries } from "./expiry.ts";
 import { Outcomes } from "./outcomes.ts";
 import { Queues } from "./queues.ts";
+import { Ranges } from "./ranges.ts";
 import { Registers } from "./registers.ts";
 import { CatalogUsers } from "./catalog.ts";
 import { Restores } from "./restores.ts";
@@ -28,6 +29,23 @@ import { Watches } from "./watches.ts";
 
 /** Timeout of the clients that run the final checks. */
 const finalTimeoutMs = 5_000;
+
+export type Kind =
+  | "registers"
+  | "logs"
+  | "lists"
+  | "watches"
+  | "messages"
+  | "transfers"
+  | "counts"
+  | "ranges"
+  | "outcomes"
+  | "the catalog"
+  | "backups"
+  | "a restore"
+  | "queues"
+  | "logs that are deleted"
+  | "expiring entries";
 
 export class Workload implements Kit {
   readonly world: World;
@@ -41,6 +59,7 @@ export class Workload implements Kit {
   readonly messages: Messages;
   readonly transfers: Transfers;
   readonly counts: Counts;
+  readonly ranges: Ranges;
   readonly queues: Queues;
   readonly logDeletions: LogDeletions;
   readonly expiring: ExpiringEntries;
@@ -63,6 +82,7 @@ export class Workload implements Kit {
     this.messages = new Messages(this);
     this.transfers = new Transfers(this);
     this.counts = new Counts(this);
+    this.ranges = new Ranges(this, this.versions);
     this.queues = new Queues(this);
     this.logDeletions = new LogDeletions(this);
     this.expiring = new ExpiringEntries(this, this.versions);
@@ -84,7 +104,7 @@ export class Workload implements Kit {
   }
 
   started(incarnation: Incarnation): void {
-    this.messages.started(incarnation);
+    if (this.#runs("messages")) this.messages.started(incarnation);
   }
 
   finish(): void {
@@ -92,15 +112,11 @@ export class Workload implements Kit {
       await Promise.all(this.#loops);
       if (this.world.faults.dataLoss.mayLoseWrites) return await this.#finishAnew();
       // Writers finish first, because the other clients must see the final state.
-      const nodes = this.world.reachable();
-      await Promise.all(
-        nodes.map((node) =>
-          this.#finish(node, [["logs", this.logs], ["messages", this.messages], [
-            "transfers",
-            this.transfers,
-          ]])
-        ),
-      );
+      const { visitors } = this.world.plan.work;
+      const all = this.world.reachable();
+      const nodes = visitors === undefined ? all : this.prng.split("visitors").sample(all, visitors);
+      const writers = this.#kinds().filter(([kind]) => ["logs", "messages", "transfers"].includes(kind));
+      await Promise.all(nodes.map((node) => this.#finish(node, writers)));
       await this.#awaited("all nodes to converge", this.#converge());
       await Promise.all(nodes.map((node) => this.#finish(node, this.#kinds())));
       await this.#awaited("all nodes to converge again", this.#converge());
@@ -120,9 +136,13 @@ export class Workload implements Kit {
     for (const [, users] of this.#kinds()) users.check();
   }
 
-  #kinds(): (readonly [string, Users])[] {
+  #runs(kind: Kind): boolean {
+    return this.world.plan.work.kinds?.includes(kind) ?? true;
+  }
+
+  #kinds(): (readonly [Kind, Users])[] {
     const { consumers = 0 } = this.world.plan.work;
-    return [
+    const all: (readonly [Kind, Users])[] = [
       ["registers", this.registers],
       ["logs", this.logs],
       ["lists", this.lists],
@@ -130,6 +150,7 @@ export class Workload implements Kit {
       ["messages", this.messages],
       ["transfers", this.transfers],
       ["counts", this.counts],
+      ["ranges", this.ranges],
       ["outcomes", this.outcomes],
       ["the catalog", this.catalog],
       ["backups", this.backups],
@@ -142,6 +163,7 @@ export class Workload implements Kit {
         ] as const
         : [],
     ];
+    return all.filter(([kind]) => this.#runs(kind));
   }
 
   async #finish(node: NodeId, kinds: readonly (readonly [string, Users])[]): Promise<void> {

@@ -1,0 +1,191 @@
+/**
+ * Plans in which no node ever has all groups, while keys, logs, votes and members move, and clients take backups. Each
+ * machine is barred from at least one group.
+ */
+import { parseTopology, type Topology } from "../../core/topology.ts";
+import { withMeta } from "../../edge/cluster/document.ts";
+import type { LogSelection } from "../../services/log/selection.ts";
+import type { Prng } from "../sim/prng.ts";
+import { drawFaults, type FaultKind } from "./fault.ts";
+import type { Membership } from "./members.ts";
+import { addressOf } from "./network.ts";
+import type { Plan, Work } from "./plan.ts";
+import type { Kind } from "./work/workload.ts";
+
+const groups = [
+  { name: "g1", keys: [{ from: "", to: "m" }] },
+  { name: "g2", keys: [{ from: "m", to: "t" }] },
+  { name: "g3", keys: [{ from: "t" }] },
+];
+const groupNames = groups.map(({ name }) => name);
+/** Keys that clients scan together stay together. */
+const ranges = [
+  { from: "a-", to: "b" },
+  { from: "z-", to: null },
+  { from: "m", to: "o" },
+];
+/** Every plan has the log `saved-ledger`, at first in g2. */
+const selections: readonly LogSelection[] = [
+  { name: "saved-ledger" },
+  { prefix: "saved-" },
+  { prefix: "" },
+  { prefix: "" },
+  { prefix: "f" },
+];
+const otherFaults: readonly FaultKind[] = [
+  "break",
+  "slow-path",
+  "black-out",
+  "pause",
+  "clock-step",
+  "slow-disk",
+  "full-disk",
+  "failed-sync",
+  "failed-write",
+  "handover",
+];
+
+/** Sets of clients and their kinds, besides those that take backups. */
+const clients: readonly (readonly [readonly Kind[], Partial<Work>])[] = [
+  [["registers"], { registers: 2, roamingReaders: 1 }],
+  [["registers", "watches"], { registers: 2, watchers: 2 }],
+  [["logs"], { appenders: 2 }],
+  [["lists"], { listers: 2 }],
+  [["messages"], { callers: 2 }],
+  [["transfers"], { transferUsers: 2, singleKeyReaders: 1, scansAccounts: true }],
+  [["counts"], { counters: 2 }],
+  [["ranges"], { rangeUsers: 3 }],
+  [["queues", "logs that are deleted", "expiring entries"], { consumers: 2 }],
+  [["outcomes"], { outcomeCheckers: 1 }],
+];
+
+interface Size {
+  readonly founders: number;
+  /** The most changes of each kind. */
+  readonly changes: number;
+}
+
+/** A short run of a small cluster, with one or two kinds of clients besides the backups. */
+export function sparse(plan: Plan, prng: Prng): Plan {
+  const safetyMs = prng.range(1_000, 1_500);
+  const size = { founders: prng.pick([3, 3, 3, 4, 4, 5]), changes: 2 };
+  const chosen = prng.sample(clients, prng.chance(0.2) ? 2 : 1);
+  const changing = withChanges({ ...plan, safetyMs }, prng, size);
+  const often = [prng.pick(["crash", "cut"] as const), prng.pick(["crash", "cut", ...otherFaults] as const)];
+  // Little is left of a run whose faults begin before the groups have coordinators.
+  const calmMs = prng.chance(0.15) ? 0 : 350;
+  return {
+    ...changing,
+    sealing: "cheap",
+    // Heartbeats and checkpoints would otherwise take most of the time.
+    limits: { ...plan.limits, heartbeatMs: 100, heartbeatIdleMs: 200, leaseMs: 650 },
+    checkpoints: {
+      ...plan.checkpoints,
+      lookMs: 200,
+      everyMs: Math.max(700, plan.checkpoints.everyMs),
+      stateCheckMs: Math.max(500, plan.checkpoints.stateCheckMs),
+    },
+    faults: drawFaults(prng, changing.topology, "sync", safetyMs, often).filter(({ at }) =>
+      at > calmMs && prng.chance(0.5)
+    ),
+    afterMs: 0,
+    work: { ...workOf(plan, chosen), thinkMs: 120, visitors: 1 },
+  };
+}
+
+/** A longer run of a larger cluster, with all kinds of clients and faults. */
+export function sparseLarge(plan: Plan, prng: Prng): Plan {
+  const changing = withChanges(plan, prng, { founders: prng.between(5, 8), changes: 6 });
+  return {
+    ...changing,
+    limits: { ...plan.limits, heartbeatMs: 50, heartbeatIdleMs: 100, leaseMs: 400 },
+    faults: drawFaults(prng, changing.topology, "sync", plan.safetyMs)
+      // As in the plans of membership_plans.ts, a machine that loses its disk is `lost`.
+      .filter(({ kind }) => kind !== "wipe" && kind !== "flip"),
+    work: { ...workOf(plan, clients), thinkMs: 120, visitors: 2 },
+  };
+}
+
+function workOf({ work }: Plan, chosen: typeof clients): Work {
+  const none = { registers: 0, appenders: 0, listers: 0, watchers: 0, callers: 0 };
+  return {
+    ...chosen.reduce((all, [, some]) => ({ ...all, ...some }), { ...work, ...none }),
+    backupUsers: 1,
+    kinds: ["backups", ...chosen.flatMap(([kinds]) => kinds)],
+    keys: 2,
+    timeoutMs: Math.max(work.timeoutMs, 1_000),
+  };
+}
+
+function withChanges(plan: Plan, prng: Prng, size: Size): Plan {
+  const { safetyMs } = plan;
+  const names = Array.from({ length: size.founders + 1 }, (_, index) => `n${index + 1}`);
+  const founders = names.slice(0, -1);
+  const leaver = prng.int(founders.length);
+  // The groups that each machine may have. The newcomer succeeds the one that leaves.
+  const allowed = founders.map((_, index) => {
+    const home = index % groups.length;
+    const other = (home + prng.between(1, 2)) % groups.length;
+    return prng.chance(0.6) ? [groupNames[home]!, groupNames[other]!] : [groupNames[home]!];
+  });
+  allowed.push(allowed[leaver]!);
+  const eligible = (group: string, among: readonly string[]): string[] =>
+    prng.shuffle(among.filter((_, index) => allowed[index]!.includes(group)));
+  const first = groups.map((group) => {
+    const able = eligible(group.name, founders);
+    const acceptors = able.slice(0, able.length >= 3 ? 3 : prng.pick([1, 1, 2]));
+    return { ...group, acceptors, learners: acceptors };
+  });
+  const votesOf = (group: string): number => first.find(({ name }) => name === group)!.acceptors.length;
+  const regions = prng.pick([1, 3]);
+  const topologyOf = (some: readonly string[]): Topology =>
+    withMeta(parseTopology({
+      cluster: "world",
+      nodes: some.map((name, index) => ({ name, region: `r${index % regions}`, link: addressOf(index + 1) })),
+      groups: first,
+    }));
+  const times = (least: number): number[] =>
+    Array.from({ length: prng.between(least, size.changes) }, () => prng.range(100, safetyMs * 0.7));
+  const cancel = (): { cancelAfterMs?: number } =>
+    prng.chance(0.15) ? { cancelAfterMs: prng.range(0, 500) } : {};
+  // Without its successor's help, a group must keep an acceptor, and after a loss a quorum.
+  const fewest = Math.min(...allowed[leaver]!.map(votesOf));
+  const membership: Membership = {
+    founding: topologyOf(founders),
+    invitedAt: prng.range(50, safetyMs / 4),
+    orders: times(0).map((at) => {
+      const group = prng.pick(groupNames);
+      const shape = prng.pick(["star", "star", "ring"] as const);
+      return { at, kind: "votes", group, candidates: eligible(group, names), count: votesOf(group), shape };
+    }),
+    departure: {
+      at: prng.range(safetyMs / 4, safetyMs * 0.8),
+      node: leaver + 1,
+      how: prng.pick((["replaced", "removed", "lost"] as const).slice(0, fewest)),
+    },
+  };
+  return {
+    ...plan,
+    isSparse: true,
+    topology: topologyOf(names),
+    durability: "sync",
+    permanentFault: "none",
+    membership,
+    moves: times(1).map((at, turn) => {
+      const range = prng.pick(ranges);
+      const owner = groups.findLast(({ keys }) => keys[0]!.from <= range.from)!.name;
+      const others = groupNames.filter((name) => name !== owner);
+      return { at, ...range, group: prng.pick(turn === 0 ? others : groupNames), ...cancel() };
+    }),
+    logMoves: times(1).map((at) => ({
+      at: safetyMs * 0.4 + at * 0.7,
+      selection: prng.pick(selections),
+      group: prng.pick(["g1", "g3", ...groupNames]),
+      ...cancel(),
+    })),
+    learnerChanges: times(1).map((at) => {
+      const group = prng.pick(groupNames);
+      return { at, group, learners: eligible(group, names).slice(0, prng.between(0, 1)) };
+    }),
+  };
+}
