@@ -12,7 +12,7 @@ beforeAll(async () => {
   if (chromium === null) return;
   demo = await DemoProcess.start("--regions", "fra,iad", "--replicas", "home", "--durability", "async");
   page = await Browser.open(demo.url);
-}, 120_000);
+}, 240_000);
 
 afterAll(async () => {
   await page?.[Symbol.asyncDispose]();

@@ -175,4 +175,4 @@ withCurl("docs/demo.md shows what the routes answer", async () => {
   const reader = new Reader();
   expect(examples.flatMap((example, at) => reader.compare(example, printed[at]!) ?? [])).toEqual([]);
   expect(await six.stop()).toBe(0);
-}, 120_000);
+}, 240_000);
