@@ -63,6 +63,7 @@ export type {
   PublicKey,
   QuorumLoss,
   Readiness,
+  RecoveryOptions,
   RecoveryStatus,
   RegionConfig,
   RegionRemoval,

@@ -79,6 +79,14 @@ export interface GroupSpec extends Quorums {
   readonly arrivals?: readonly Arrival[];
 }
 
+/** A group that was removed after all its copies were lost. */
+export interface LostGroup {
+  readonly id: GroupId;
+  readonly name: string;
+  /** The nodes that have logged their commits with it, and decide no more. Absent once all have. */
+  readonly fenced?: readonly NodeId[];
+}
+
 export interface Topology {
   readonly cluster: string;
   readonly order: Order;
@@ -91,6 +99,8 @@ export interface Topology {
   readonly firstGroups?: number;
   /** The id of the next group, if some have been removed: ids are never reused. */
   readonly nextGroup?: GroupId;
+  /** Needs command level 2. Entries stay, because a replica may replay commands of these groups at any time. */
+  readonly lostGroups?: readonly LostGroup[];
   /** Whether acceptors may change while the cluster runs (default: no). */
   readonly changes?: boolean;
   /**

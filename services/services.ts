@@ -11,7 +11,7 @@ import type { Backup, BackupOptions } from "./backup/backup.ts";
 import { gatherBackup } from "./backup/gathered.ts";
 import type { Level } from "./call/command_levels.ts";
 import { type CommandEvent, type CommandOptions, commands } from "./stream/commands.ts";
-import { barrier } from "./call/barrier.ts";
+import { barrier, hasLoggedCommits } from "./call/barrier.ts";
 import type { Context, Endable } from "./call/context.ts";
 import { trackWrites } from "./call/effects.ts";
 import { type KeySpace, unlimitedKeys } from "./call/key_space.ts";
@@ -114,6 +114,8 @@ export interface Services
   readonly logMover: LogMover;
   /** Resolves when the local replicas have applied the commands in flight in their groups. */
   barrier(): Promise<void>;
+  /** Whether all commits that this node has decided with the vote of a lost group are in the logs. */
+  hasLoggedCommits(lost: GroupId): Promise<boolean>;
   /** The store of the configuration group; null if the cluster has none. */
   readonly cluster: Kv | null;
   /** Takes a point-in-time backup of all keys and logs; see `Backup`. */
@@ -281,6 +283,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     discardKeys: (move) => discardKeys(context, move),
     logMover: new LogMover(context),
     barrier: () => barrier(context),
+    hasLoggedCommits: (lost) => hasLoggedCommits(context, lost),
     cluster,
     kv: kvOf(context, partitions, RoutedKv),
     txn: () => new Transaction(context, partitions),

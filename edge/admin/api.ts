@@ -202,6 +202,11 @@ export interface BackupOptions extends AdminOptions {
   readonly partial?: boolean | undefined;
 }
 
+export interface RecoveryOptions extends AdminOptions {
+  /** The regions or groups that only the lost nodes had. They continue empty: all their keys and logs are lost. */
+  readonly giveUp?: readonly string[] | undefined;
+}
+
 /**
  * The methods that change the cluster. Except for `forceRecovery`, each resolves once the change is committed; the cluster
  * then carries it out, and `pending` lists what is left. All are safe to repeat. A change that would lose data or a quorum
@@ -248,10 +253,10 @@ export interface AdminChanges {
    */
   forceRecovery(
     lost: readonly string[],
-    options?: AdminOptions,
+    options?: RecoveryOptions,
   ): Promise<{ readonly groups: readonly string[] }>;
   /** Removes the lost nodes from the configuration, once every group has a quorum again. */
-  finishRecovery(lost: readonly string[], options?: AdminOptions): Promise<ClusterConfig>;
+  finishRecovery(lost: readonly string[], options?: RecoveryOptions): Promise<ClusterConfig>;
 }
 
 /** A record, so that the compiler reports a missing method. */

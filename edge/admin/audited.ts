@@ -44,8 +44,8 @@ const descriptions: {
   cancelLogMoves: (group, { name, prefix, source }, options) => [group, { name, prefix, source }, options],
   splitKeys: (key, group, options) => [group, { key }, options],
   mergeKeys: (key, options) => [key, {}, options],
-  forceRecovery: (lost) => [lost.join(), {}, undefined],
-  finishRecovery: (lost) => [lost.join(), {}, undefined],
+  forceRecovery: (lost, options) => [lost.join(), { giveUp: options?.giveUp }, undefined],
+  finishRecovery: (lost, options) => [lost.join(), { giveUp: options?.giveUp }, undefined],
   // These validate first, because malformed input could have a token in any field.
   createToken: (name, terms, options) => {
     const { grants, expiresAtMs, rate, streams } = tokenTerms(name, terms);

@@ -42,6 +42,7 @@ import type {
   MovedLogs,
   MoveRange,
   NewRegion,
+  RecoveryOptions,
   RecoveryStatus,
   RegionRemoval,
   RegionUpdate,
@@ -206,13 +207,16 @@ export class LocalAdmin implements AdminService {
 
   async forceRecovery(
     lost: readonly string[],
-    options?: AdminOptions,
+    options?: RecoveryOptions,
   ): Promise<{ readonly groups: readonly string[] }> {
-    return { groups: await this.#control(options).recover(lost) };
+    return { groups: await this.#control(options).recover(lost, options?.giveUp) };
   }
 
-  async finishRecovery(lost: readonly string[], options?: AdminOptions): Promise<ClusterConfig> {
-    return await this.#control(options).removeLost(lost);
+  async finishRecovery(lost: readonly string[], options?: RecoveryOptions): Promise<ClusterConfig> {
+    const control = this.#control(options);
+    return await (options?.giveUp === undefined
+      ? control.removeLost(lost)
+      : control.giveUp(lost, options.giveUp));
   }
 
   async links(): Promise<LinkReport> {

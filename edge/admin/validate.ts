@@ -93,6 +93,10 @@ function options(more: Readonly<Record<string, Rule>> = {}): Rule {
 
 const call = { options: options() };
 const change = { options: options({ dryRun: flag }) };
+const recovery = {
+  lost: names,
+  options: options({ giveUp: optional(rule("a list of one or more regions or groups", isList)) }),
+};
 const range = fields({
   from: optional(text),
   to: optional(rule("a string or null", (value) => value === null || isText(value))),
@@ -144,8 +148,8 @@ const signatures: Readonly<Record<keyof Admin, Readonly<Record<string, Rule>>>> 
   splitKeys: { key: nonEmpty, group: nonEmpty, ...change },
   mergeKeys: { key: nonEmpty, ...change },
   recoveryStatus: call,
-  forceRecovery: { lost: names, ...call },
-  finishRecovery: { lost: names, ...call },
+  forceRecovery: recovery,
+  finishRecovery: recovery,
   whoami: call,
   credentials: { options: options({ local: flag }) },
   audit: { options: options({ local: flag, limit: auditLimit, before: auditId }) },

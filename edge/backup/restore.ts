@@ -18,6 +18,8 @@ export interface RestoreOptions {
   /** The cluster's groups that can have logs. */
   readonly groups: readonly string[];
   readonly writeEntries: (entries: readonly SavedEntry[]) => Promise<Written>;
+  /** Restores only these keys, and the logs that the backup has in this group. */
+  readonly only?: { readonly group: string; readonly hasKey: (key: Uint8Array) => boolean } | undefined;
   /** Accept a backup that is partial. */
   readonly partial?: boolean;
   readonly timeoutMs?: number;
@@ -94,7 +96,11 @@ export class Restore {
     );
   }
 
-  async #writeKeys(entries: readonly SavedEntry[]): Promise<void> {
+  async #writeKeys(saved: readonly SavedEntry[]): Promise<void> {
+    const { only } = this.#options;
+    const entries = only === undefined ? saved : saved.filter(({ key }) => only.hasKey(key));
+    this.#confirmedKeys += saved.length - entries.length;
+    if (entries.length === 0) return;
     const { written, existing, ended = 0 } = await this.#options.writeEntries(entries);
     this.counts.keys += written;
     this.counts.existing += existing;
@@ -103,7 +109,8 @@ export class Restore {
   }
 
   async #openLog(saved: SavedLog): Promise<void> {
-    const { keep, timeoutMs } = this.#options;
+    const { keep, timeoutMs, only } = this.#options;
+    if (only !== undefined && only.group !== saved.group) return;
     this.#log = new LogRestore(this.#target.log(saved.name), saved, {
       keep,
       counts: this.counts,

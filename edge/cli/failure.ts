@@ -163,6 +163,7 @@ function resumeCommand(
 ): string | null {
   const command = words.join(" ");
   const flags = facts["partial"] === true ? ["--partial"] : [];
+  if (typeof facts["onlyGroup"] === "string") flags.push("--group", word(facts["onlyGroup"]));
   const again = `carillon ${[command, ...operands.map(word), ...flags].join(" ")}`;
   const isResumable = code === "cancelled" || outcome === "unknown" && code !== "corrupt";
   switch (command) {

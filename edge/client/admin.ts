@@ -31,6 +31,7 @@ import {
   type MoveRange,
   type NewRegion,
   type Readiness,
+  type RecoveryOptions,
   type RecoveryStatus,
   type RegionRemoval,
   type RegionUpdate,
@@ -172,15 +173,15 @@ export class RemoteAdmin implements Admin {
 
   forceRecovery(
     lost: readonly string[],
-    options: AdminOptions = {},
+    options: RecoveryOptions = {},
   ): Promise<{ readonly groups: readonly string[] }> {
-    return this.#write("POST", "/v1/recovery", { lost }, options, (document) => ({
+    return this.#write("POST", "/v1/recovery", { lost, "give-up": options.giveUp }, options, (document) => ({
       groups: textsOf(document, "groups"),
     }));
   }
 
-  finishRecovery(lost: readonly string[], options?: AdminOptions): Promise<ClusterConfig> {
-    return this.#change("DELETE", "/v1/recovery", { lost }, options);
+  finishRecovery(lost: readonly string[], options?: RecoveryOptions): Promise<ClusterConfig> {
+    return this.#change("DELETE", "/v1/recovery", { lost, "give-up": options?.giveUp }, options);
   }
 
   async whoami(options?: AdminOptions): Promise<Identity> {

@@ -15,6 +15,7 @@ import { learnersOf, newcomersOf } from "./learners.ts";
 import { followKeys, startLogMoves } from "./log_moves.ts";
 import { isPending, logMoveStatuses, moveStatuses } from "./move_status.ts";
 import { removeGroup, unacknowledgedBy } from "./removal.ts";
+import { pendingLosses } from "./give_up.ts";
 import { formatInvitation } from "./invitation.ts";
 import { checkNotPlaced, groupNamed, isInvited, quote, refuse } from "./refusals.ts";
 import { silentIn } from "./placement.ts";
@@ -25,9 +26,11 @@ import { placed } from "./regions/roles.ts";
 import { regionConfigs } from "./regions/view.ts";
 import { hasSettled } from "./voters.ts";
 import {
+  checkNamed,
   checkSilent,
   confirmedGroupsToForce,
   forcedGroups,
+  giveUpLost,
   lossesOf,
   removeLost,
   silentMembers,
@@ -276,11 +279,11 @@ export class ClusterControl {
    * Forces the groups of which this node has the longest log to continue without the `lost` nodes. Returns the names
    * of these groups, and of those that were forced earlier.
    */
-  async recover(lost: readonly string[]): Promise<readonly string[]> {
+  async recover(lost: readonly string[], giveUp: readonly string[] = []): Promise<readonly string[]> {
     const { topology, view, self, force, after = (ms, callback) => setTimeout(callback, ms) } = this.#options;
     const pause = (ms: number): Promise<void> => new Promise((resolve) => after(ms, resolve));
     await this.surveyLosses();
-    const groups = await confirmedGroupsToForce(self, lost, () => this.#situation, pause);
+    const groups = await confirmedGroupsToForce(self, lost, () => ({ ...this.#situation, giveUp }), pause);
     if (this.#options.signal?.aborted) {
       throw new CarillonError(
         "cancelled",
@@ -300,6 +303,21 @@ export class ClusterControl {
     checkSilent(lost, { topology, view: view() });
     const document = await this.#configStore.change(removeLost(lost, view()), { lost });
     return this.#configOf(document);
+  }
+
+  /** Like `removeLost`, but empty groups replace those that only the lost nodes had. `names`: these, or their regions. */
+  async giveUp(lost: readonly string[], names: readonly string[]): Promise<ClusterConfig> {
+    const { topology, view, self, hasConcurrentMoves, homesOf } = this.#options;
+    await this.surveyLosses();
+    checkSilent(lost, { topology, view: view() });
+    checkNamed(this.silent(), lost, names);
+    if (!await hasConcurrentMoves?.()) {
+      refuse("a region can be given up only if all nodes had been upgraded to this release", "nodes ls");
+    }
+    // This throws if the catalog is lost too, because it had not left the first group.
+    await homesOf?.({ prefix: "" });
+    const change = giveUpLost(lost, names, view(), { self, incarnations: this.#incarnations });
+    return this.#configOf(await this.#configStore.change(change, { lost }));
   }
 
   /** Of the nodes that can be reached. */
@@ -389,7 +407,15 @@ export class ClusterControl {
       const isPlaced = document.groups.includes(placed(document, policy, down));
       return isPlaced ? [] : [`region ${policy.name} is adapting its group to the nodes that have changed`];
     });
-    return [...regions, ...groups, ...learning, ...closing, ...leaving, ...this.#draining(document)];
+    return [
+      ...regions,
+      ...groups,
+      ...learning,
+      ...closing,
+      ...pendingLosses(document),
+      ...leaving,
+      ...this.#draining(document),
+    ];
   }
 
   /** Drained nodes that still coordinate a group which another acceptor could take over. */

@@ -46,7 +46,10 @@ export interface MoveProgress {
   readonly stage?: "copying" | "committed" | "cancelled" | "reclaimed";
 }
 
-export interface KeyMove extends KeyRange, MoveProgress {}
+export interface KeyMove extends KeyRange, MoveProgress {
+  /** Its source was given up. The empty group that stands in for it has nothing to clean up. */
+  readonly isSourceLost?: true;
+}
 
 /** `number`, `stage` and `isOver` are those of the current batch. */
 export interface LogMove extends MoveProgress {

@@ -337,7 +337,8 @@ export function endMove({ number }: KeyMove): Change {
   };
 }
 
-function without(range: KeyRange, gone: KeyRange): KeyRange[] {
+/** What is left of `range`, if it contains `gone`; otherwise all of it. */
+export function without(range: KeyRange, gone: KeyRange): KeyRange[] {
   if (!contains(range, gone)) return [range];
   return [
     ...(isBefore(range.from, gone.from) ? [{ from: range.from, to: gone.from }] : []),

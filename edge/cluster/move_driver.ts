@@ -97,7 +97,8 @@ export class MoveDriver {
       await this.#copy((now) => moveIn(now, number), (signal) => services.moveKeys(task, signal));
       if (!moveIn(await configStore.change(switchKeys(move)), number)?.isOver) return;
     }
-    await (stage === "reclaimed" ? services.discardKeys(task) : services.clearKeys(move.source, task));
+    if (stage === "reclaimed") await services.discardKeys(task);
+    else if (!move.isSourceLost) await services.clearKeys(move.source, task);
     await configStore.change(endMove(move));
   }
 

@@ -4,12 +4,13 @@
  * finishes group removals, and places the configuration group and the groups of regions.
  */
 import type { GroupId, NodeId } from "../../core/ids.ts";
-import { allGroups, type GroupSpec, metaId } from "../../core/topology.ts";
+import { allGroups, type GroupSpec, type LostGroup, metaId } from "../../core/topology.ts";
 import type { Replica } from "../../services/replica/replica.ts";
 import type { Services } from "../../services/services.ts";
 import { failureLog } from "../failure_log.ts";
 import { announce, dismiss, type NodeInfo, setMetaVoters } from "./changes.ts";
 import type { ClusterDocument } from "./document.ts";
+import { markFenced, settleLoss } from "./give_up.ts";
 import { markReady } from "./learners.ts";
 import { chosenAmong, MoveDriver, type MoveDriverOptions } from "./move_driver.ts";
 import { forcedGroups } from "./recovery.ts";
@@ -27,7 +28,9 @@ export interface ReconcilerOptions extends MoveDriverOptions, Pick<KeeperOptions
   /** This node's current keys and addresses. */
   readonly facts: () => NodeInfo;
   readonly handOver: (group: GroupId) => void;
-  readonly services: MoveDriverOptions["services"] & Pick<Services, "barrier" | "replicas">;
+  readonly services:
+    & MoveDriverOptions["services"]
+    & Pick<Services, "barrier" | "hasLoggedCommits" | "replicas">;
   /** Checkpoints every replica that has changed since its last checkpoint. */
   readonly makeCheckpoints: () => Promise<void>;
   /** The names of the logs in a group. Throws CarillonError `unreachable` if this node cannot tell. */
@@ -75,6 +78,7 @@ export class Reconciler {
     const own = document.nodes.find(({ id }) => id === self);
     const isBusy = document.nodes.some(({ isLeaving }) => isLeaving) || hasMoves ||
       document.groups.some(({ next, closed }) => next !== undefined || closed !== undefined) ||
+      document.lostGroups?.some(({ fenced }) => fenced !== undefined) ||
       own?.isDrained || this.#hasNewInfo(document) || this.#maySpread(document) ||
       this.#keeper.isBusy(document);
     if (!isBusy || this.#cancel !== null || this.#closing.signal.aborted) return;
@@ -148,6 +152,9 @@ export class Reconciler {
       }
       if (closed !== undefined) this.#begin(`close ${id}`, () => this.#close(document, group));
     }
+    for (const lost of document.lostGroups ?? []) {
+      if (lost.fenced !== undefined) this.#begin(`give up ${lost.id}`, () => this.#giveUp(document, lost));
+    }
     for (const [name, run] of this.#moves.tasks(document)) this.#begin(name, run);
     this.#begin("spread", () => this.#spread(document));
     this.#begin("regions", () => this.#keeper.poll(document));
@@ -196,6 +203,16 @@ export class Reconciler {
       const isEmpty = (await logsIn(name)).length === 0;
       await configStore.change(endRemoval(id, isEmpty));
     }
+  }
+
+  /** Every node acknowledges the loss. One deletes the group's logs, and settles the loss once all have. */
+  async #giveUp(document: ClusterDocument, { id, fenced = [] }: LostGroup): Promise<void> {
+    const { configStore, self, services } = this.#options;
+    const removes = this.#removes(document);
+    if (removes) await services.logMover.forget(id);
+    if (!fenced.includes(self)) {
+      if (await services.hasLoggedCommits(id)) await configStore.change(markFenced(id, self));
+    } else if (removes && settleLoss(id)(document) !== document) await configStore.change(settleLoss(id));
   }
 
   /** Returns the leaving nodes, once every group has settled in the epoch without them and its new learners are ready. */

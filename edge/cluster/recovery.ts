@@ -11,7 +11,9 @@ import { everyGroup, type NodeView } from "../../core/view.ts";
 import { type Change, dismiss } from "./changes.ts";
 import type { ClusterConfig, QuorumLoss } from "./config_view.ts";
 import type { ClusterDocument } from "./document.ts";
-import { quoted } from "./refusals.ts";
+import { giveUpGroups, type Heir } from "./give_up.ts";
+import { quote, quoted } from "./refusals.ts";
+import type { RegionalTopology } from "./regions/policy.ts";
 
 const settleMs = 1_000;
 
@@ -24,6 +26,8 @@ export interface Situation {
   readonly topology: Topology;
   readonly view: NodeView;
   readonly invited: readonly NodeId[];
+  /** The regions or groups that the operator gives up. */
+  readonly giveUp?: readonly string[];
 }
 
 /** The groups that cannot reach a quorum, and of which some node still has the log. */
@@ -60,7 +64,11 @@ export function silentMembers({ topology, view, invited }: Situation): readonly 
 }
 
 /** Throws CarillonError `bad-request` unless `lost` names all of `silent`. */
-export function checkNamed(silent: readonly string[], lost: readonly string[]): void {
+export function checkNamed(
+  silent: readonly string[],
+  lost: readonly string[],
+  giveUp: readonly string[] = [],
+): void {
   const unnamed = [...new Set(silent)].filter((name) => !lost.includes(name));
   if (unnamed.length === 0) return;
   const [them, they] = unnamed.length === 1 ? ["it", "it is"] : ["them", "they are"];
@@ -70,7 +78,7 @@ export function checkNamed(silent: readonly string[], lost: readonly string[]): 
       unnamed.join(", ")
     } cannot be reached either, and may hold writes that the other nodes lack. ` +
       `Nothing was changed. Start ${them} and repeat the command; only if ${they} permanently lost, run: ` +
-      `carillon recover --lose ${[...lost, ...unnamed].map(quoted).join(",")}`,
+      `carillon ${recoverCommand([...lost, ...unnamed], giveUp)}`,
     { facts: { nodes: unnamed } },
   );
 }
@@ -86,7 +94,7 @@ function groupsToForce(self: NodeId, lost: readonly string[], situation: Situati
     checkNamed([...losses.flatMap(({ missing }) => missing), ...silentMembers(situation)], lost);
   }
   checkSilent(lost, { topology, view });
-  checkSurvivors(topology, lost);
+  checkSurvivors(topology, lost, situation.giveUp);
   const name = topology.nodes.find(({ id }) => id === self)!.name;
   return losses.filter(({ by }) => by === name).map(({ id }) => id);
 }
@@ -123,20 +131,64 @@ export function checkSilent(
   }
 }
 
-/** Throws if only the lost nodes had a group. No other node could continue its log. Roles may be ids or names. */
-export function checkSurvivors({ nodes, groups }: Topology | ClusterConfig, lost: readonly string[]): void {
-  for (const { name, acceptors, learners } of groups) {
-    const holders = new Set<NodeId | string>([...acceptors, ...learners]);
-    const names = nodes.filter((node) => holders.has(node.id) || holders.has(node.name)).map((node) =>
+/** A group that only lost nodes had. No other node can continue its log. */
+export interface Uncopied extends Pick<GroupSpec, "id" | "name" | "keys"> {
+  /** The name of its region, or its own if it has none. */
+  readonly label: string;
+  readonly holders: readonly string[];
+}
+
+/** Roles may be ids or names. */
+export function uncopiedGroups(
+  { nodes, groups, regions = [] }: RegionalTopology | ClusterConfig,
+  lost: readonly string[],
+): readonly Uncopied[] {
+  return groups.flatMap(({ id, name, keys, acceptors, learners }) => {
+    const roles = new Set<NodeId | string>([...acceptors, ...learners]);
+    const holders = nodes.filter((node) => roles.has(node.id) || roles.has(node.name)).map((node) =>
       node.name
     );
-    if (names.some((holder) => !lost.includes(holder))) continue;
-    refuse(
-      `no other node has a copy of group ${name}. Start one of ${
-        names.join(", ")
-      }, or restore a backup into a new cluster`,
+    if (holders.some((holder) => !lost.includes(holder))) return [];
+    const region = regions.find((one) => "policy" in one ? one.policy?.group === name : one.group === id);
+    return { id, name, keys, label: region?.name ?? name, holders };
+  });
+}
+
+/** The command line, without the leading `carillon`. */
+export function recoverCommand(lost: readonly string[], giveUp: readonly string[]): string {
+  const list = (names: readonly string[]): string => names.map(quoted).join(",");
+  return `recover --lose ${list(lost)}${giveUp.length === 0 ? "" : ` --give-up ${list(giveUp)}`}`;
+}
+
+/**
+ * Returns the groups that only the lost nodes had. Throws unless `giveUp` names exactly these, by their own or their
+ * regions' names. Once the lost nodes have been removed there is nothing to name, so that a request can be repeated.
+ */
+export function checkSurvivors(
+  cluster: RegionalTopology | ClusterConfig,
+  lost: readonly string[],
+  giveUp: readonly string[] = [],
+): readonly Uncopied[] {
+  if (!cluster.nodes.some(({ name }) => lost.includes(name))) return [];
+  const uncopied = uncopiedGroups(cluster, lost);
+  const command = `carillon ${recoverCommand(lost, uncopied.map(({ label }) => label))}`;
+  const kept = uncopied.find(({ name, label }) => !giveUp.includes(name) && !giveUp.includes(label));
+  if (kept !== undefined) {
+    throw new CarillonError(
+      "bad-request",
+      `Cannot recover: no other node has a copy of group ${kept.name}. Nothing was changed. Start one of ${
+        kept.holders.join(", ")
+      }; only to continue without all its keys and logs, run: ${command}`,
     );
   }
+  const spare = giveUp.find((one) => !uncopied.some(({ name, label }) => one === name || one === label));
+  if (spare === undefined) return uncopied;
+  throw new CarillonError(
+    "bad-request",
+    `Cannot recover: ${
+      quote(spare)
+    } is not a region or group whose copies are all lost. Nothing was changed; try: ${command}`,
+  );
 }
 
 /**
@@ -163,6 +215,19 @@ export function withAcceptorsRestored(document: ClusterDocument, view: NodeView)
     return { ...group, founders, epoch: { number: epoch + 1, acceptors, q1, q2 } };
   };
   return { ...document, groups: document.groups.map(again), meta: again(document.meta) };
+}
+
+/** Like `removeLost`, but empty groups replace those that `giveUp` names. */
+export function giveUpLost(
+  lost: readonly string[],
+  giveUp: readonly string[],
+  view: NodeView,
+  heir: Heir,
+): Change {
+  return (document) => {
+    const ids = checkSurvivors(document, lost, giveUp).map(({ id }) => id);
+    return ids.length === 0 ? document : giveUpGroups(ids, heir, removeLost(lost, view))(document);
+  };
 }
 
 /** Removes lost nodes from the cluster. Each group continues with its surviving acceptors. */

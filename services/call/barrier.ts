@@ -26,6 +26,26 @@ export async function barrier(context: Context): Promise<void> {
   await Promise.all(remote.map(({ id }) => peers.call(barrierCall, [id], { group: id, last }, { what })));
 }
 
+/**
+ * Whether all commits that this node has decided with a lost group's vote are in the logs. The no-ops follow whatever an
+ * earlier incarnation has proposed.
+ */
+export async function hasLoggedCommits(context: Context, lost: GroupId): Promise<boolean> {
+  await orderNoOps(context);
+  return context.replicas.ofUsers.flatMap(({ parking }) => [...parking.all])
+    .every(({ voters, decision, outcome }) =>
+      !voters.includes(lost) || decision !== true || outcome !== null
+    );
+}
+
+function orderNoOps(context: Context): Promise<readonly { readonly position: Position }[]> {
+  return Promise.all(Array.from(
+    context.replicas.kvs.keys(),
+    (group) =>
+      order(context, { service: kvService, group, bytes: encodeExpire(0), what, options: undefined }),
+  ));
+}
+
 const barrierCall = peerCall(
   "barrier",
   async (context, { group, last }: { group: GroupId; last: Position }) => {
@@ -36,11 +56,7 @@ const barrierCall = peerCall(
 
 /** For this node's replicas. Returns the position that they have passed, which is not before `atLeast`. */
 async function localBarrier(context: Context, atLeast: Position): Promise<Position> {
-  const replies = await Promise.all(Array.from(
-    context.replicas.kvs.keys(),
-    (group) =>
-      order(context, { service: kvService, group, bytes: encodeExpire(0), what, options: undefined }),
-  ));
+  const replies = await orderNoOps(context);
   // Spanning groups accept no such command, but their clocks must reach the same position.
   const last = [atLeast, ...replies.map(({ position }) => position)].sort(comparePositions).at(-1)!;
   await Promise.all(

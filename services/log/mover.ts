@@ -18,6 +18,7 @@ import type { LogMoveResult } from "../machines/log/moves.ts";
 import type { Extent } from "../machines/log/outcome.ts";
 import { tombstoneOffset } from "../machines/log/tombstone.ts";
 import { orderInCatalog } from "./catalog_calls.ts";
+import { removeFromCatalog } from "./delete.ts";
 import { type LogSelection, selectedLogs } from "./selection.ts";
 
 /** Bounds the size of a step, and the work while clients wait. */
@@ -95,6 +96,17 @@ export class LogMover {
   /** Deletes the target's copies of a cancelled move. */
   async discard(task: LogMoveTask): Promise<void> {
     await step(this.#context, task, "target", command.opDiscard);
+  }
+
+  /** Removes the logs of a lost group from the catalog. */
+  async forget(group: GroupId): Promise<void> {
+    for (;;) {
+      const logs = await this.list({ prefix: "" }, { group, limit: logsPerBatch });
+      if (logs.length === 0) return;
+      await Promise.all(
+        logs.map((log) => removeFromCatalog(this.#context, log, () => "delete lost logs", undefined)),
+      );
+    }
   }
 
   /** The names and groups of logs, from the catalog alone. */

@@ -9,8 +9,10 @@ import { comparePositions, type Position, start } from "../../core/position.ts";
 import {
   allGroups,
   groupById,
+  groupName,
   type GroupSpec,
   groupsReaching,
+  isOpen,
   metaId,
   replicates,
   type Topology,
@@ -107,8 +109,6 @@ export class Replicas {
   readonly #limits: Limits;
   /** Bytes of newest changes that each partition keeps. */
   readonly #historyBytes: number;
-  /** The first group that spans no others. */
-  readonly firstGroup: GroupId | undefined;
   readonly #files: DataFilesOptions;
   /** The groups that this node served at the last call of `haveLeft`. */
   #served: readonly GroupId[];
@@ -122,7 +122,6 @@ export class Replicas {
     this.#orderer = orderer;
     this.#requests = requests;
     this.#limits = limits;
-    this.firstGroup = orderer.topology.groups.find(({ spans }) => spans.length === 0)?.id;
     const hosted = allGroups(orderer.topology).filter((group) => replicates(group, orderer.self));
     const partitions = hosted.filter(({ id, keys }) => id !== metaId && keys.length > 0).length;
     // Divides by the initial number of groups, because the files must be the same at every node.
@@ -138,6 +137,11 @@ export class Replicas {
     );
     for (const group of hosted) this.#host(group);
     this.#served = this.#learned();
+  }
+
+  /** The first group that spans no others. It changes only if that group is given up. */
+  get firstGroup(): GroupId | undefined {
+    return this.#orderer.topology.groups.find(({ spans }) => spans.length === 0)?.id;
   }
 
   /** Creates replicas for groups that are new to this node. */
@@ -195,8 +199,9 @@ export class Replicas {
 
   log(group: GroupId): Hosted<LogMachine> {
     // A log created here now would be lost with the group.
-    const { closed, name } = groupById(this.#orderer.topology, group);
-    if (closed !== undefined) {
+    const { topology } = this.#orderer;
+    if (!isOpen(topology, group)) {
+      const name = groupName(topology, group);
       throw new CarillonError("joining", `Cannot use logs of group "${name}": it is being removed`, {
         retryable: true,
       });

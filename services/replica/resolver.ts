@@ -8,6 +8,7 @@ import type { GroupId, NodeId } from "../../core/ids.ts";
 import { comparePositions, type Position, start } from "../../core/position.ts";
 import { groupById, groupName, hasGroup, nextGroupOf } from "../../core/topology.ts";
 import { parkingService, stamp } from "../machines/command.ts";
+import { LostGroups } from "./lost_groups.ts";
 import type { Orderer } from "./orderer.ts";
 import type { Replica } from "./replica.ts";
 import { encodeResolve } from "../machines/parking/command.ts";
@@ -92,6 +93,7 @@ export class Resolver {
   /** Votes that have arrived before their command, by home group and name, oldest first. */
   readonly #early = new Map<string, Watch["reported"]>();
   readonly #progress: GroupProgress;
+  readonly #lost: LostGroups;
   #nowMs = 0;
   #cancelTick: (() => void) | null = null;
   /** The next tick is a slow one, because everything that is parked is blocked. */
@@ -100,6 +102,7 @@ export class Resolver {
 
   constructor(options: ResolverOptions) {
     this.#options = options;
+    this.#lost = new LostGroups(options.orderer);
     this.#progress = new GroupProgress({
       orderer: options.orderer,
       commitsKept: options.commitsKept,
@@ -167,14 +170,16 @@ export class Resolver {
     const isOpen = own.kind === "unknown" || own.kind === "waiting";
     if (!isOpen) return own;
     const reported = this.#watches.get(parked)?.reported ?? this.#early.get(`${asker.home} ${parked.name}`);
-    return reported?.get(group) ?? own;
+    const status = reported?.get(group) ?? own;
+    // That group may have committed since, with a vote that only it has received from the lost one.
+    return status.kind === "yes" && this.#lost.includesAny(parked.voters) ? own : status;
   }
 
   #localStatus(group: GroupId, command: Asked, asker: GroupId): VoteStatus {
     const replica = this.#healthy(group, command.service);
-    return replica === undefined
-      ? unknown
-      : voteStatusOf(replica.parking, this.#passed(replica), command, asker);
+    if (replica === undefined) return unknown;
+    const status = voteStatusOf(replica.parking, this.#passed(replica), command, asker);
+    return status.kind === "yes" ? this.#lost.revise(replica, command, status) : status;
   }
 
   /** A replica that is withheld may have diverged. */

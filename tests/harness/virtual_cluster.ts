@@ -5,7 +5,9 @@
 import type { NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import { decodeCbor, encodeCbor } from "../../edge/codec/cbor.ts";
+import type { ClusterControl } from "../../edge/cluster/control.ts";
 import type { LinkDriver } from "../../edge/link/open.ts";
+import { ClusterAgent } from "../../edge/node/cluster_agent.ts";
 import { type RunningNode, startNode } from "../../edge/node/start_node.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { createServices, type Services } from "../../services/services.ts";
@@ -34,20 +36,22 @@ export class VirtualCluster {
   readonly #nodes = new Map<NodeId, RunningNode>();
   readonly #loop = new Loop();
   readonly #services = new Map<NodeId, Services>();
+  readonly #agents = new Map<NodeId, ClusterAgent>();
 
   #network!: Network;
 
-  /** The nodes' links must be those of `addressOf`. `delayMs`: one way. */
+  /** The nodes' links must be those of `addressOf`. `delayMs`: one way. `isGoverned`: the configuration can change. */
   static async start(
-    topology: Topology,
+    founding: Topology,
     delayMs: (from: NodeId, to: NodeId) => number,
     limits: Partial<ServiceLimits> = {},
     driver: LinkDriver = "udp",
+    isGoverned = false,
   ): Promise<VirtualCluster> {
     const cluster = new VirtualCluster();
     const [loop, prng] = [cluster.#loop, new Prng(1)];
     const buggify = new NoFaults(prng);
-    const machines = new Map(topology.nodes.map(({ id }) => {
+    const machines = new Map(founding.nodes.map(({ id }) => {
       const clock = new NodeClock({ offsetMs: 0, drift: 0, stepMs: 0, stepEveryMs: Infinity }, prng);
       const faults = { syncMinMs: 0, syncTypicalMs: 0, torn: 0, whole: 1 };
       const disk = new SimDisk(`n${id}`, faults, prng, buggify, { onSafe: () => {} });
@@ -66,6 +70,7 @@ export class VirtualCluster {
       Promise.all([...machines].map(async ([self, machine]) => {
         const runtime = simulatedRuntime(machine.begin(), network, { tickMs: 0, sealing: "cheap" }, buggify);
         const { clock } = runtime;
+        const topology = isGoverned ? { ...founding } : founding;
         const node = await startNode({
           runtime,
           topology,
@@ -84,6 +89,28 @@ export class VirtualCluster {
           self,
           createServices(node.orderer, { after, encodeCbor, decodeCbor, limits, peers: node.peers }),
         );
+        if (!isGoverned) return;
+        const agent = new ClusterAgent({
+          runtime,
+          resolved: {
+            topology,
+            document: null,
+            self,
+            advertised: {},
+            durability: "memory",
+            origins: [],
+            serviceLimits: {},
+          },
+          identity: null,
+          node,
+          services: cluster.at(self),
+          checkpoints: { makeAll: () => Promise.resolve(), forgetOthers: () => Promise.resolve() },
+          keys: {},
+          log: () => {},
+          onRemoved: () => {},
+        });
+        cluster.#agents.set(self, agent);
+        agent.start();
       }))
     );
     return cluster;
@@ -91,6 +118,10 @@ export class VirtualCluster {
 
   at(node: NodeId): Services {
     return this.#services.get(node)!;
+  }
+
+  control(node: NodeId): ClusterControl {
+    return this.#agents.get(node)!.control;
   }
 
   node(id: NodeId): RunningNode {
@@ -103,15 +134,16 @@ export class VirtualCluster {
 
   /** Nothing passes between these nodes and the others, until the returned function is called. */
   partition(nodes: readonly NodeId[]): () => void {
-    return this.#cut(nodes, this.ids.filter((node) => !nodes.includes(node)));
+    return this.cut(nodes, this.ids.filter((node) => !nodes.includes(node)));
   }
 
   /** Nothing reaches these nodes or leaves them, until the returned function is called. */
   isolate(nodes: readonly NodeId[]): () => void {
-    return this.#cut(nodes, this.ids);
+    return this.cut(nodes, this.ids);
   }
 
-  #cut(nodes: readonly NodeId[], others: readonly NodeId[]): () => void {
+  /** Nothing passes between the two sets, until the returned function is called. */
+  cut(nodes: readonly NodeId[], others: readonly NodeId[]): () => void {
     const paths = nodes.flatMap((node) => others.flatMap((other) => [[node, other], [other, node]] as const));
     for (const [from, to] of paths) this.#network.cut(from, to);
     return () => paths.forEach(([from, to]) => this.#network.mend(from, to));

@@ -1,9 +1,13 @@
 /** carillon backup restore: restores a backup into a running cluster of any topology. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Carillon } from "../../../services/api.ts";
+import { contains } from "../../../services/machines/keys.ts";
+import { binaryString } from "../../../services/memory/bytes.ts";
+import { textBinary } from "../../../services/memory/text.ts";
+import type { Admin } from "../../admin/api.ts";
 import { readBackup } from "../../backup/content.ts";
 import { refusePartial } from "../../backup/missing.ts";
-import { Restore } from "../../backup/restore.ts";
+import { Restore, type RestoreOptions } from "../../backup/restore.ts";
 import { writeEntries } from "../../backup/write_entries.ts";
 import { isReadOnce } from "../../runtime/pipes.ts";
 import { noteMissing, summaryOf } from "./save.ts";
@@ -16,6 +20,23 @@ import { Progress } from "../io/progress.ts";
 import { count } from "../io/units.ts";
 
 export async function restore(call: Call): Promise<number> {
+  const onlyGroup = call.text("group");
+  try {
+    return await restoreFile(call);
+  } catch (error) {
+    if (onlyGroup === undefined || !(error instanceof CarillonError)) throw error;
+    // A suggested command needs the flag too, or it would restore the other groups.
+    const { code, message, outcome, retryable, facts } = error;
+    throw new CarillonError(code, message, {
+      outcome,
+      retryable,
+      facts: { ...facts, onlyGroup },
+      cause: error,
+    });
+  }
+}
+
+async function restoreFile(call: Call): Promise<number> {
   const path = call.operands[0]!;
   const existing = call.choice("existing", ["keep", "replace"]);
   const partial = call.on("partial");
@@ -31,6 +52,7 @@ export async function restore(call: Call): Promise<number> {
     const restoring: Restore = new Restore(carillon, {
       keep,
       partial,
+      only: await selection(call, carillon.admin),
       groups: groups.filter(({ spans }) => spans.length === 0).map(({ name }) => name),
       writeEntries: (entries) => writeEntries(carillon, entries, { keep, ...options }),
       ...options,
@@ -49,6 +71,26 @@ export async function restore(call: Call): Promise<number> {
     await noteMissing(call, restoring.missing);
     return await report(call, restoring);
   });
+}
+
+/** The other groups' part of the backup would bring back what has been deleted there since. */
+async function selection(call: Call, admin: Admin): Promise<RestoreOptions["only"]> {
+  const group = call.text("group");
+  if (group === undefined) return undefined;
+  const { groups } = await admin.config(timeoutOf(call));
+  const keys = groups.find(({ name }) => name === group)?.keys;
+  if (keys === undefined) {
+    const names = groups.map(({ name }) => name).join(", ");
+    throw new CarillonError(
+      "bad-request",
+      `Cannot restore group ${JSON.stringify(group)}: the groups are ${names}; nothing was written`,
+    );
+  }
+  const ranges = keys.map(({ from, to }) => ({
+    from: textBinary(from),
+    to: to === null ? null : textBinary(to),
+  }));
+  return { group, hasKey: (key) => ranges.some((range) => contains(range, binaryString(key))) };
 }
 
 /** Guards against mixing the data of two clusters by mistake. */

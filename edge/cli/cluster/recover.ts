@@ -1,7 +1,15 @@
 /** carillon recover: restores a quorum after most acceptors of a group are permanently lost. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Admin } from "../../admin/api.ts";
-import { checkNamed, checkSurvivors } from "../../cluster/recovery.ts";
+import { givingUp } from "../../cluster/give_up.ts";
+import { rangeText } from "../../cluster/keys.ts";
+import {
+  checkNamed,
+  checkSurvivors,
+  recoverCommand,
+  type Uncopied,
+  uncopiedGroups,
+} from "../../cluster/recovery.ts";
 import { quoted } from "../../cluster/refusals.ts";
 import { type Call, exits } from "../command.ts";
 import { urlsOf, withNode } from "../connect.ts";
@@ -14,17 +22,21 @@ export function recover(call: Call): Promise<number> {
   return withNode(call, async ({ admin }) => {
     const { output } = call;
     const lost = call.text("lose");
+    const named = call.text("give-up");
+    const giveUp = named === undefined ? undefined : namesIn(named);
     const { losses, silent } = await admin.recoveryStatus();
-    if (losses.length === 0) checkSurvivors(await admin.config(), silent);
-    if (losses.length === 0 && !(lost !== undefined && await isUnfinished(admin, lost))) {
+    const config = await admin.config();
+    const uncopied = uncopiedGroups(config, silent);
+    if (losses.length + uncopied.length === 0 && !(lost !== undefined && await isUnfinished(admin, lost))) {
       throw new CarillonError(
         "bad-request",
         "Cannot recover: every group has a quorum, so nothing is lost. " +
           "To remove a node, run: carillon nodes remove NODE. Nothing was changed",
       );
     }
-    if (output.format !== "text") await output.json({ losses, silent });
-    else if (losses.length > 0) {
+    if (output.format !== "text") {
+      await output.json({ losses, silent, ...uncopied.length > 0 && { uncopied } });
+    } else if (losses.length > 0) {
       await output.table(
         ["GROUP", "MISSING", "COMPLETE UP TO", "SURVIVOR"],
         losses.map((
@@ -33,32 +45,78 @@ export function recover(call: Call): Promise<number> {
       );
     }
     if (lost === undefined) {
-      const missing = losses.flatMap((loss) => loss.missing);
+      const missing = [
+        ...losses.flatMap((loss) => loss.missing),
+        ...uncopied.flatMap(({ holders }) => holders),
+      ];
+      for (const group of uncopied) await output.note(lossText(group));
       const others = silent.filter((name) => !missing.includes(name));
       if (others.length > 0) {
         await output.note(
           `${others.join(", ")} cannot be reached either, and may hold writes that the other nodes lack.`,
         );
       }
-      const names = [...new Set([...missing, ...others])].join(",");
+      const command = recoverCommand(
+        [...new Set([...missing, ...others])],
+        uncopied.map(({ label }) => label),
+      );
       await output.note(
         `Nothing was changed. If you can restart these machines, nothing is lost. If they and their disks are permanently lost, ` +
-          `this command continues without the writes that only they stored:\n  carillon recover --lose ${names} --url ${
+          `this command continues without the writes that only they stored:\n  carillon ${command} --url ${
             urlsOf(call)[0]
           }`,
       );
       return exits.precondition;
     }
+    if (uncopied.length > 0) checkNamed(silent, namesIn(lost), giveUp);
+    const givenUp = uncopied.length > 0 || giveUp !== undefined
+      ? checkSurvivors(config, namesIn(lost), giveUp)
+      : [];
     const run = async (): Promise<void> => {
-      await regainQuorums(call, admin, lost);
-      await retry(() => admin.finishRecovery(namesIn(lost)));
+      await regainQuorums(call, admin, lost, giveUp);
+      await retry(() => admin.finishRecovery(namesIn(lost), { giveUp }));
+      if (givenUp.length > 0) await retry(() => checkGivenUp(admin));
     };
-    await interruptible("the recovery", run, `; try: carillon recover --lose ${quoted(lost)}`);
+    await interruptible(
+      "the recovery",
+      run,
+      `; try: carillon ${recoverCommand(namesIn(lost), giveUp ?? [])}`,
+    );
     if (output.format === "text") {
       await output.line(`The cluster continues without ${lost.split(",").join(", ")}`);
     }
+    for (const { name } of givenUp) {
+      const { acceptors } = (await admin.config()).groups.find((group) => group.name === name)!;
+      await output.note(
+        `Group ${name} continues empty on ${
+          acceptors.join(", ")
+        }. To restore its keys and logs from the file backup.carillon:\n` +
+          `  carillon backup restore backup.carillon --group ${quoted(name)} --existing keep --url ${
+            urlsOf(call)[0]
+          }`,
+      );
+    }
     return exits.fine;
   });
+}
+
+function lossText({ name, label, holders, keys }: Uncopied): string {
+  return `Data is at risk: no other node has a copy of group ${name}. Start one of ${
+    holders.join(", ")
+  } if you can. Giving up ${label} loses ${
+    ["all its logs and queues", ...keys.map(rangeText)].join(", and ")
+  }. Its transactions that no other group has executed are aborted, even if they were acknowledged.`;
+}
+
+/** Throws a retryable error while commands may still wait for a group that was given up. */
+async function checkGivenUp(admin: Admin): Promise<void> {
+  const pending = (await admin.config()).pending.find((sentence) => sentence.startsWith(givingUp));
+  if (pending === undefined) return;
+  throw new CarillonError(
+    "timeout",
+    `Cannot finish the recovery yet: ${pending}. It continues in the background; try: carillon doctor`,
+    { outcome: "applied", retryable: true },
+  );
 }
 
 /** Whether a recovery was interrupted: the groups have a quorum again, but still list the lost nodes. */
@@ -81,7 +139,12 @@ function namesIn(lost: string): readonly string[] {
  * Resolves when every group of the node has a quorum. A survivor does nothing if another one has caught up with it in
  * the meantime, so the request is repeated.
  */
-async function regainQuorums(call: Call, admin: Admin, lost: string): Promise<void> {
+async function regainQuorums(
+  call: Call,
+  admin: Admin,
+  lost: string,
+  giveUp?: readonly string[],
+): Promise<void> {
   const end = performance.now() + withinMs;
   let hasBegun = false;
   while (performance.now() < end) {
@@ -96,11 +159,11 @@ async function regainQuorums(call: Call, admin: Admin, lost: string): Promise<vo
       for (const urls of survivors) {
         unreachable.push(...(await withNode(call, (node) => node.admin.recoveryStatus(), urls)).silent);
       }
-      checkNamed(unreachable, namesIn(lost));
+      checkNamed(unreachable, namesIn(lost), giveUp);
       for (const urls of survivors) {
         const { groups } = await withNode(
           call,
-          (node) => node.admin.forceRecovery(namesIn(lost)),
+          (node) => node.admin.forceRecovery(namesIn(lost), { giveUp }),
           urls,
         );
         hasBegun ||= groups.length > 0;

@@ -33,10 +33,18 @@ export const backupCommands: readonly Command[] = [
     words: ["backup", "restore"],
     summary: "restore a backup into a running cluster, which may have different groups and nodes",
     operands: [file],
-    flags: [{
-      ...existing,
-      help: "how to handle existing keys (required if the cluster has data)",
-    }, { name: "partial", help: "accept a backup that lacks some groups" }],
+    flags: [
+      {
+        ...existing,
+        help: "how to handle existing keys (required if the cluster has data)",
+      },
+      { name: "partial", help: "accept a backup that lacks some groups" },
+      {
+        name: "group",
+        value: "GROUP",
+        help: "restore only the keys that this group owns, and the logs that it had",
+      },
+    ],
     client: true,
     examples: [
       "backup restore monday.carillon",

@@ -98,9 +98,17 @@ export const clusterCommands: readonly Command[] = [
       name: "lose",
       value: "NODE,…",
       help: "the lost nodes; writes that only they stored are lost too",
+    }, {
+      name: "give-up",
+      value: "REGION,…",
+      help: "regions or groups with no copy left; they continue empty",
     }],
     client: true,
-    examples: ["recover  # shows what is missing, and changes nothing", "recover --lose fra-1,fra-2"],
+    examples: [
+      "recover  # shows what is missing, and changes nothing",
+      "recover --lose fra-1,fra-2",
+      "recover --lose sin-1,sin-2,sin-3 --give-up sin",
+    ],
     notes: [
       "Recovery is refused while every group has a quorum.",
       "It is also refused while a node that --lose does not name is unreachable.",

@@ -11,6 +11,13 @@ const changed = {
   200: { description: "The target configuration, and the steps still pending.", body: { json: "Config" } },
 } as const;
 
+const giveUp: Parameters = {
+  "give-up": parameter.names(
+    "The regions or groups that only the lost nodes had. All their data is lost.",
+    "gone",
+  ),
+};
+
 const policy: Parameters = {
   survive: parameter.text("The failure after which the region's group still accepts writes.", "node", {
     enum: ["node", "region"],
@@ -112,6 +119,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
         ...parameter.names("All nodes that cannot be reached, separated by commas.", "gone-1,gone-2"),
         required: true,
       },
+      ...giveUp,
     },
     answers: { 200: { description: "The recovered groups.", body: { json: "Recovered" } } },
     errors: mutating,
@@ -122,6 +130,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     summary: "Remove the lost nodes after their groups have recovered",
     query: {
       lost: { ...parameter.names("The nodes, separated by commas.", "gone-1,gone-2"), required: true },
+      ...giveUp,
     },
     answers: changed,
     errors,

@@ -60,12 +60,14 @@ export function addChangesRoutes(server: ServerContext): void {
   change(
     "POST",
     "/v1/recovery",
-    (admin, { query, options }) => admin.forceRecovery(namesIn(query, "lost"), options),
+    (admin, { query, options }) =>
+      admin.forceRecovery(namesIn(query, "lost"), { ...options, giveUp: optionalNames(query, "give-up") }),
   );
   change(
     "DELETE",
     "/v1/recovery",
-    (admin, { query, options }) => admin.finishRecovery(namesIn(query, "lost"), options),
+    (admin, { query, options }) =>
+      admin.finishRecovery(namesIn(query, "lost"), { ...options, giveUp: optionalNames(query, "give-up") }),
   );
   change("POST", "/v1/regions", (admin, { query, options }) => {
     const [prefix, group] = [optional(query, "prefix"), optional(query, "group")];

@@ -16,10 +16,11 @@ import {
 import { ConfigStore, type ConfigStoreOptions } from "../../../edge/cluster/config_store.ts";
 import { type ClusterDocument, movesOf, readDocument } from "../../../edge/cluster/document.ts";
 import { advanceMove, cancelMoves, endMove, switchKeys } from "../../../edge/cluster/keys.ts";
+import { markFenced, pendingLosses, settleLoss } from "../../../edge/cluster/give_up.ts";
 import { endBatch } from "../../../edge/cluster/log_moves.ts";
 import { learnersOf, markReady } from "../../../edge/cluster/learners.ts";
 import { prefixRange } from "../../../edge/cluster/prefixes.ts";
-import { removeLost } from "../../../edge/cluster/recovery.ts";
+import { giveUpLost, removeLost } from "../../../edge/cluster/recovery.ts";
 import { namesOf } from "../../../edge/cluster/refusals.ts";
 import {
   addRegion,
@@ -256,6 +257,31 @@ describe("the group of a region", () => {
       "fra-1 fra-2 iad-1",
     ]);
     expect(voters(apply(recovered, joins("sin-4"), kept()), "sin")).toStartWith("sin-4");
+  });
+
+  test("continues empty where its region was given up, and returns home with new nodes", () => {
+    const giveUp = (...names: string[]): Change =>
+      giveUpLost(["sin-1", "sin-2", "sin-3"], names, { groups: [], outside: [] } as unknown as NodeView, {
+        self: idOf(local, "iad-2"),
+        incarnations: new Map(local.nodes.map(({ id }) => [id, 1])),
+      });
+    expect(() => giveUp("iad")(local)).toThrow("carillon recover --lose sin-1,sin-2,sin-3 --give-up sin");
+    expect(() => giveUp("sin", "iad")(local)).toThrow(
+      '"iad" is not a region or group whose copies are all lost',
+    );
+    const { id, keys } = groupIn(local, "sin");
+    const empty = apply(local, giveUp("sin"), kept());
+    expect(groupIn(empty, "sin")).toMatchObject({ id: 4, keys });
+    expect(learners(empty, "sin")).toBe("iad-1 iad-2 iad-3");
+    expect(giveUp("sin")(empty)).toBe(empty);
+
+    const [last, ...others] = empty.nodes.map((node) => markFenced(id, node.id));
+    const waiting = apply(empty, ...others, settleLoss(id));
+    expect(pendingLosses(waiting)).toEqual(["giving up group sin waits for fra-1"]);
+    expect(apply(waiting, last!, settleLoss(id)).lostGroups).toEqual([{ id, name: "sin" }]);
+
+    const back = apply(empty, joins("sin-1"), adds("sin"), kept());
+    expect([voters(back, "sin"), learners(back, "sin")]).toEqual(["sin-1", "sin-1"]);
   });
 
   test("keeps its coordinator at home through drains", () => {

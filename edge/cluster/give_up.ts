@@ -1,0 +1,147 @@
+/**
+ * Gives up groups of which no copy is left. An empty group with a new id takes the name, keys and policy of each, so
+ * nothing that the lost nodes have stored or sent applies to it. Every node then acknowledges that its commits with the
+ * lost group are logged. Only after that are the other commands aborted; see services/replica/lost_groups.ts.
+ */
+import type { GroupId, NodeId } from "../../core/ids.ts";
+import { type GroupSpec, type LostGroup, nextGroupOf } from "../../core/topology.ts";
+import { isFirst } from "../../services/replica/replicas.ts";
+import type { Change } from "./changes.ts";
+import { type ClusterDocument, isActive, type KeyMove, type LogMove } from "./document.ts";
+import { addGroup, without } from "./keys.ts";
+import { mergedBy } from "./learners.ts";
+import { canVote, quote, refuse } from "./refusals.ts";
+import { unacknowledgedBy } from "./removal.ts";
+
+/** The node that gives groups up. */
+export interface Heir {
+  readonly self: NodeId;
+  /** The current incarnation of each reachable node. */
+  readonly incarnations: ReadonlyMap<NodeId, number>;
+}
+
+/** How the sentences of `pendingLosses` begin. */
+export const givingUp = "giving up group ";
+
+/** `removeNodes`: removes the lost nodes from the other groups. */
+export function giveUpGroups(ids: readonly GroupId[], heir: Heir, removeNodes: Change): Change {
+  return (document) => {
+    const lost = document.groups.filter(({ id }) => ids.includes(id));
+    for (const group of lost) checkReplaceable(document, group);
+    const { firstGroups = document.groups.filter(isFirst).length, lostGroups = [] } = document;
+    const rest = removeNodes({
+      ...document,
+      firstGroups,
+      nextGroup: nextGroupOf(document),
+      groups: document.groups.filter((group) => !lost.includes(group)),
+      lostGroups: [...lostGroups, ...lost.map(({ id, name }) => ({ id, name, fenced: [] }))],
+    });
+    const acceptors = acceptorsNear(rest, heir.self);
+    const next = lost.reduce((before, group) => {
+      const added = addGroup(group.name, { acceptors, learners: acceptors }, heir.incarnations)(before);
+      return succeeded(added, group, ids);
+    }, rest);
+    // The first group stays the first.
+    const groups = document.groups.map(({ name }) => next.groups.find((group) => group.name === name)!);
+    return { ...next, groups };
+  };
+}
+
+function checkReplaceable(document: ClusterDocument, group: GroupSpec): void {
+  const { order, move } = document;
+  const why = order.merge !== "ts"
+    ? 'cluster.merge is not "ts"'
+    : move?.source === group.id || move?.target === group.id
+    ? "it is part of a key move that began before all nodes were upgraded"
+    : mergedBy(document, group);
+  if (why === null) return;
+  refuse(
+    `group ${quote(group.name)} cannot be given up, because ${why}. Restore a backup into a new cluster`,
+    "backup restore --help",
+  );
+}
+
+/** Those of a group in which this node votes, so that the operator chooses where the keys are stored. */
+function acceptorsNear({ nodes, groups }: ClusterDocument, self: NodeId): readonly string[] {
+  const own = groups.filter(({ acceptors }) => acceptors.includes(self));
+  const [{ acceptors } = { acceptors: [self] }] = (own.length > 0 ? own : groups)
+    .toSorted((a, b) => a.acceptors.length - b.acceptors.length);
+  return nodes.filter((node) => acceptors.includes(node.id) && canVote(node)).map(({ name }) => name);
+}
+
+/** Puts the last group in the place of `lost`. Moves are undone through it. `ids`: all groups that are given up. */
+function succeeded(document: ClusterDocument, lost: GroupSpec, ids: readonly GroupId[]): ClusterDocument {
+  const { groups, regions, openMoves, logMoves } = document;
+  const successor = groups.at(-1)!;
+  const mapped = (id: GroupId): GroupId => id === lost.id ? successor.id : id;
+  const redirected = <Move extends KeyMove | LogMove>(move: Move, isCancelled: boolean): Move[] =>
+    move.isOver && move.source === lost.id ? [] : [{
+      ...move,
+      source: mapped(move.source),
+      target: mapped(move.target),
+      ...isCancelled && isActive(move) && { stage: "cancelled" },
+    }];
+  const involves = ({ source, target }: KeyMove | LogMove): boolean => [source, target].includes(lost.id);
+  // A surviving target may own these keys already, so the move completes, and no other group may accept writes to them.
+  const leaving = (openMoves ?? []).filter((move) =>
+    isActive(move) && move.stage === "committed" && move.source === lost.id && !ids.includes(move.target)
+  );
+  const keys = leaving.reduce((left, move) => left.flatMap((range) => without(range, move)), lost.keys);
+  return {
+    ...document,
+    groups: groups.with(-1, { ...successor, keys }),
+    ...regions && {
+      regions: regions.map((policy) => ({
+        ...policy,
+        group: mapped(policy.group),
+        ...policy.successor !== undefined && { successor: mapped(policy.successor) },
+      })),
+    },
+    ...openMoves && {
+      openMoves: openMoves.flatMap((move) =>
+        leaving.includes(move)
+          ? redirected<KeyMove>({ ...move, isSourceLost: true }, false)
+          : involves(move)
+          ? redirected(move, true)
+          : move
+      ),
+    },
+    ...logMoves && {
+      logMoves: logMoves.flatMap((move) =>
+        involves(move) ? redirected<LogMove>({ ...move, isLast: true }, true) : move
+      ),
+    },
+  };
+}
+
+/** Records that the node has logged its commits with the lost group, and decides no more. */
+export function markFenced(id: GroupId, node: NodeId): Change {
+  return (document) => {
+    const lost = document.lostGroups?.find((one) => one.id === id);
+    if (lost?.fenced === undefined || lost.fenced.includes(node)) return document;
+    return replaced(document, { ...lost, fenced: [...lost.fenced, node] });
+  };
+}
+
+/** Lets the surviving groups abort what none of them has committed, if all nodes are fenced. */
+export function settleLoss(id: GroupId): Change {
+  return (document) => {
+    const lost = document.lostGroups?.find((one) => one.id === id);
+    if (lost?.fenced === undefined || unacknowledgedBy(document, lost.fenced).length > 0) return document;
+    return replaced(document, { id, name: lost.name });
+  };
+}
+
+export function pendingLosses(document: ClusterDocument): string[] {
+  return (document.lostGroups ?? []).flatMap(({ name, fenced }) => {
+    if (fenced === undefined) return [];
+    const left = unacknowledgedBy(document, fenced).map((node) => node.name);
+    return `${givingUp}${name} waits ${
+      left.length > 0 ? `for ${left.join(", ")}` : "until its logs are deleted"
+    }`;
+  });
+}
+
+function replaced(document: ClusterDocument, lost: LostGroup): ClusterDocument {
+  return { ...document, lostGroups: document.lostGroups!.map((one) => one.id === lost.id ? lost : one) };
+}

@@ -1,0 +1,55 @@
+/**
+ * Ends the commands that waited for a group which an operator has given up. That group counts as having missed them.
+ * But its vote may have reached some nodes, so a surviving group's yes no longer says whether it will commit. Each
+ * group instead reports `committed`, or `absent` once it can no longer decide to commit by itself.
+ */
+import type { GroupId } from "../../core/ids.ts";
+import type { LostGroup } from "../../core/topology.ts";
+import { type CommandId, nameOf } from "../machines/parking/parked.ts";
+import type { Orderer } from "./orderer.ts";
+import type { Replica } from "./replica.ts";
+import { unknown, type VoteStatus } from "./votes.ts";
+
+interface Confirmation {
+  /** The number of settled groups when it was requested. */
+  readonly settled: number;
+  isDone: boolean;
+}
+
+export class LostGroups {
+  readonly #orderer: Orderer;
+  readonly #confirmations = new WeakMap<Replica, Confirmation>();
+
+  constructor(orderer: Orderer) {
+    this.#orderer = orderer;
+  }
+
+  includesAny(voters: readonly GroupId[]): boolean {
+    return this.#orderer.topology.lostGroups?.some(({ id }) => voters.includes(id)) ?? false;
+  }
+
+  /** What a replica reports in place of its vote `yes` on a parked command. */
+  revise(replica: Replica, command: CommandId, yes: VoteStatus): VoteStatus {
+    const { lostGroups } = this.#orderer.topology;
+    if (lostGroups === undefined) return yes;
+    const { voters } = replica.parking.find(nameOf(command))!;
+    const lost = lostGroups.filter(({ id }) => voters.includes(id));
+    if (lost.length === 0) return yes;
+    const isFinal = lost.every(isSettled) && this.#isCurrent(replica, lostGroups.filter(isSettled).length);
+    return isFinal ? { kind: "absent" } : unknown;
+  }
+
+  /** Whether the replica has applied the commits that were logged before the groups were settled. */
+  #isCurrent(replica: Replica, settled: number): boolean {
+    const known = this.#confirmations.get(replica);
+    if (known?.settled === settled) return known.isDone;
+    const confirmation: Confirmation = { settled, isDone: false };
+    this.#confirmations.set(replica, confirmation);
+    replica.confirm(replica.groups, () => confirmation.isDone = true);
+    return false;
+  }
+}
+
+function isSettled({ fenced }: LostGroup): boolean {
+  return fenced === undefined;
+}
