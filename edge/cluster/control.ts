@@ -308,6 +308,7 @@ export class ClusterControl {
   /** Like `removeLost`, but empty groups replace those that only the lost nodes had. `names`: these, or their regions. */
   async giveUp(lost: readonly string[], names: readonly string[]): Promise<ClusterConfig> {
     const { topology, view, self, hasConcurrentMoves, homesOf } = this.#options;
+    if (!topology.nodes.some(({ name }) => lost.includes(name))) return await this.removeLost(lost);
     await this.surveyLosses();
     checkSilent(lost, { topology, view: view() });
     checkNamed(this.silent(), lost, names);
