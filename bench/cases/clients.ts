@@ -12,7 +12,7 @@ import { count, decimal, mebibytes, spread } from "../report/table.ts";
 import { carillon } from "../systems/carillon.ts";
 import { etcd } from "../systems/etcd.ts";
 import { nats } from "../systems/nats.ts";
-import { memoryBytes, type System } from "../systems/processes.ts";
+import { memoryBytes, syncDisk, type System } from "../systems/processes.ts";
 
 const all = [carillon, etcd, nats];
 
@@ -59,8 +59,7 @@ async function main(): Promise<void> {
     progress(`round ${round}`);
     for (const [index, { operation, calls }] of workloads.entries()) {
       for (const { application, results } of running) {
-        // One system's unsynced writes would slow down the syncs of the next.
-        if (operation === "put") await Bun.spawn(["sync", "--file-system", options.dir]).exited;
+        if (operation === "put") await syncDisk(options.dir);
         results[index]!.push(
           await application.run({ operation, forMs: options.seconds * 1_000, load: { calls } }),
         );

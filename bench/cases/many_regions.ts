@@ -1,9 +1,9 @@
 /** The CPU time that a put adds to an idle cluster, by the number of regions. */
-import { readdirSync, readFileSync } from "node:fs";
-import { builtCommand, RealCluster, type RealNode } from "../../tests/harness/real_cluster.ts";
+import { builtCommand, RealCluster } from "../../tests/harness/real_cluster.ts";
 import { flag, parseFlags } from "../command/flags.ts";
 import { printTable, progress } from "../report/results.ts";
-import { median } from "../report/statistics.ts";
+import { median, sum } from "../report/statistics.ts";
+import { cpuMeter } from "../systems/processes.ts";
 
 const options = parseFlags(
   "many-regions",
@@ -45,29 +45,12 @@ function start(regions: number): Promise<RealCluster> {
   });
 }
 
-/** The scheduler's count, by thread: the 10 ms ticks of `stat` are too coarse for an idle node. */
-function threadsMs({ pid }: RealNode): Map<string, number> {
-  return new Map(
-    readdirSync(`/proc/${pid}/task`).flatMap((thread) => {
-      try {
-        return [[thread, parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, "latin1")) / 1e6]];
-      } catch (error) {
-        // The thread has ended.
-        if (["ENOENT", "ESRCH"].includes((error as { code: string }).code)) return [];
-        throw error;
-      }
-    }),
-  );
-}
-
 /** Milliseconds of CPU time per second, for each node. */
 async function cpuDuring({ nodes }: RealCluster, act: () => Promise<unknown>): Promise<number[]> {
-  const [before, startedAt] = [nodes.map(threadsMs), performance.now()];
+  const [meters, startedAt] = [nodes.map(({ pid }) => cpuMeter(pid)), performance.now()];
   await act();
   const seconds = (performance.now() - startedAt) / 1_000;
-  return nodes.map((node, at) =>
-    sum([...threadsMs(node)].map(([thread, ms]) => ms - (before[at]!.get(thread) ?? 0))) / seconds
-  );
+  return meters.map((used) => used() * 1_000 / seconds);
 }
 
 async function load({ nodes }: RealCluster, forMs: number, rate: number): Promise<void> {
@@ -78,10 +61,6 @@ async function load({ nodes }: RealCluster, forMs: number, rate: number): Promis
     if (!response.ok) throw new Error(`Cannot put: ${text}`);
   });
   await Promise.all(puts);
-}
-
-function sum(values: readonly number[]): number {
-  return values.reduce((total, value) => total + value, 0);
 }
 
 function spread(values: readonly number[], digits: number): string {

@@ -4,7 +4,6 @@
  */
 export const cases = {
   cluster: "puts, linearizable gets and appends on three nodes, compared with etcd",
-  systems: "comparison with etcd, NATS JetStream, ZooKeeper and Redis",
   clients: "puts and gets through each system's npm client, compared with etcd and NATS",
   etcd: "puts and linearizable reads of one etcd client, against etcd and our etcd port",
   tail: "p99 of puts at a steady rate, while data files and checkpoints are written",
@@ -21,7 +20,6 @@ export const cases = {
   groups: "latency of a healthy group while another group fails",
   changes: "how long writes pause during membership and placement changes",
   "replace-node": "time to replace a lost node that held gigabytes",
-  regions: "latency between regions, on a virtual clock",
   traffic: "packets and bytes per put and idle node with 3 to 100 regions, on a virtual clock",
   "many-regions": "CPU time of a put with 1, 3 and 10 regions of real nodes",
   "cross-region": "local latency during cross-region transactions, on nine real nodes",
@@ -33,7 +31,6 @@ export const cases = {
   store: "a data set larger than memory",
   space: "how soon deleted values leave the disk",
   "journal-bound": "directory size under continuous 1 MiB writes",
-  order: "ordering alone, without HTTP or a store",
   link: "latency and throughput of a link between two nodes",
   journal: "durable appends and recovery of the journal alone",
   machine: "CPU time and memory of the state machines alone",

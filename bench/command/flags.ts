@@ -107,21 +107,40 @@ export const flag = {
   binary: path("the executable (default: dist/carillon, rebuilt if it is out of date)"),
 } as const;
 
-const common = {
-  save: toggle("also write the results as JSON to bench/results/"),
-  help: toggle("show this help"),
-};
+/** A command line, and how to describe it. */
+export interface Usage {
+  readonly command: string;
+  readonly summary: string;
+  readonly args: readonly string[];
+}
 
-/** Returns the values of the flags. With `--help`, prints the summary, `details` and the flags, and exits. */
+/** Returns the values of a case's flags. */
 export function parseFlags<Flags extends Record<string, Flag<unknown>>>(
   name: CaseName,
   flags: Flags,
   details = "",
 ): Values<Flags> {
-  const all: Record<string, Flag<unknown>> = { ...flags, ...common };
-  const given = readArguments(name, all);
+  const usage = {
+    command: `npm run bench -- ${name}`,
+    summary: `${name}: ${cases[name]}`,
+    args: process.argv.slice(process.argv[2] === name ? 3 : 2),
+  };
+  const save = toggle("also write the results as JSON to bench/results/");
+  const values = parseCommand(usage, { ...flags, save }, details);
+  if (values.save) saveOnExit(name, values);
+  return values as Values<Flags>;
+}
+
+/** Returns the values of the flags. With `--help`, prints the summary, `details` and the flags, and exits. */
+export function parseCommand<Flags extends Record<string, Flag<unknown>>>(
+  usage: Usage,
+  flags: Flags,
+  details: string,
+): Values<Flags> {
+  const all: Record<string, Flag<unknown>> = { ...flags, help: toggle("show this help") };
+  const given = readArguments(usage, all);
   if (given["help"]) {
-    console.log(helpOf(name, all, details));
+    console.log(helpOf(usage, all, details));
     process.exit(0);
   }
   const values = Object.fromEntries(
@@ -134,20 +153,17 @@ export function parseFlags<Flags extends Record<string, Flag<unknown>>>(
       }
     }),
   );
-  if (given["save"]) saveOnExit(name, values);
   return values as Values<Flags>;
 }
 
-function readArguments(name: CaseName, flags: Record<string, Flag<unknown>>): Record<string, unknown> {
-  const args = process.argv.slice(process.argv[2] === name ? 3 : 2).map((word) =>
-    word === "-h" ? "--help" : word
-  );
+function readArguments(usage: Usage, flags: Record<string, Flag<unknown>>): Record<string, unknown> {
+  const args = usage.args.map((word) => word === "-h" ? "--help" : word);
   const options = Object.fromEntries(
     Object.entries(flags).map((
       [key, { value }],
     ) => [key, { type: value === null ? "boolean" : "string" } as const]),
   );
-  const advice = `\nList the flags with: npm run bench -- ${name} --help`;
+  const advice = `\nList the flags with: ${usage.command} --help`;
   const known = Object.keys(flags).map((key) => `--${key}`);
   for (const word of args) {
     const key = word.split("=")[0]!;
@@ -162,7 +178,7 @@ function readArguments(name: CaseName, flags: Record<string, Flag<unknown>>): Re
   }
 }
 
-function helpOf(name: CaseName, flags: Record<string, Flag<unknown>>, details: string): string {
+function helpOf(usage: Usage, flags: Record<string, Flag<unknown>>, details: string): string {
   const rows = Object.entries(flags).flatMap(
     ([key, { value, help, fallback, quick }]): [string, string][] => {
       if (help === null) return [];
@@ -175,8 +191,8 @@ function helpOf(name: CaseName, flags: Record<string, Flag<unknown>>, details: s
     },
   );
   return [
-    `Usage: npm run bench -- ${name} [flags]`,
-    `${name}: ${cases[name]}`,
+    `Usage: ${usage.command} [flags]`,
+    usage.summary,
     details,
     `Flags:\n${columns(rows)}`,
   ]

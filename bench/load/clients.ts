@@ -4,12 +4,10 @@ import { connectHttp1 } from "../protocols/http1.ts";
 import { connectHttp2 } from "../protocols/http2.ts";
 import { type Operation, type Template, template, type Work } from "../protocols/request.ts";
 import { connectNats } from "../systems/nats.ts";
-import { connectRedis } from "../systems/redis.ts";
 import { connectZooKeeper } from "../systems/zookeeper.ts";
 
 const own: Partial<Record<Work["dialect"], Connect>> = {
   nats: connectNats,
-  redis: connectRedis,
   zookeeper: connectZooKeeper,
 };
 

@@ -6,7 +6,7 @@ import type { Endpoint, Send } from "../protocols/client.ts";
 import type { Work } from "../protocols/request.ts";
 import { Histogram, type HistogramData } from "../report/histogram.ts";
 import { connectClients } from "./clients.ts";
-import { type KeyOrder, RequestPicker } from "./picker.ts";
+import { type KeyOrder, keyPicker } from "./picker.ts";
 
 export interface OpenPlan {
   readonly work: Work;
@@ -64,17 +64,16 @@ class OpenLoad {
   readonly refused: Histogram[];
   readonly cpuSeconds: number[] = [];
   readonly #plan: OpenPlan;
-  readonly #picker: RequestPicker;
+  readonly #nextKey: () => number | null;
   readonly #channels: Channel[] = [];
   #next = 0;
 
   constructor(plan: OpenPlan) {
     this.#plan = plan;
-    this.#picker = new RequestPicker({
+    this.#nextKey = keyPicker({
       firstKey: 0,
       order: "random",
       ...plan,
-      operation: plan.work.operation,
     });
     this.done = plan.phases.map(() => new Histogram());
     this.refused = plan.phases.map(() => new Histogram());
@@ -143,7 +142,7 @@ class OpenLoad {
   }
 
   #start(channel: Channel, stream: number, phase: number, at: number): void {
-    const key = this.#picker.key();
+    const key = this.#nextKey();
     if (key === null) {
       throw new Error(`Cannot send more requests: all ${this.#plan.keys} keys have been used`);
     }

@@ -3,13 +3,13 @@
  * measured interval, then one line of JSON.
  */
 import type { Endpoint, Send } from "../protocols/client.ts";
-import type { Operation, Work } from "../protocols/request.ts";
+import type { Work } from "../protocols/request.ts";
 import { Histogram, type HistogramData } from "../report/histogram.ts";
 import { connectClients } from "./clients.ts";
-import { type KeyOrder, type Mix, type PickerPlan, RequestPicker } from "./picker.ts";
+import { type KeyOrder, keyPicker } from "./picker.ts";
 
 export interface Plan {
-  readonly work: Omit<Work, "operation"> & { readonly operation: Operation | Mix };
+  readonly work: Work;
   readonly targets: readonly Endpoint[];
   readonly clients: number;
   /** HTTP/2 only: connections per target. */
@@ -41,12 +41,12 @@ class Load {
   #stopped = false;
   #unfinished = 0;
   readonly #plan: Plan;
-  readonly #picker: RequestPicker;
+  readonly #nextKey: () => number | null;
   readonly #done: () => void;
 
   constructor(plan: Plan, done: () => void) {
     this.#plan = plan;
-    this.#picker = new RequestPicker({ ...plan, operation: plan.work.operation } satisfies PickerPlan);
+    this.#nextKey = keyPicker(plan);
     this.#done = done;
   }
 
@@ -76,25 +76,16 @@ class Load {
   async #connect(target: Endpoint, clients: number): Promise<(() => void)[]> {
     const { work, connections } = this.#plan;
     const sentAt = new Float64Array(clients);
-    const keys = new Float64Array(clients);
-    const left: (readonly Operation[])[] = [];
     const send: Send = await connectClients(work, target, { clients, connections }, (client, status) => {
-      const steps = left[client]!;
-      if (steps.length > 1 && status >= 200 && status <= 299) {
-        left[client] = steps.slice(1);
-        return send(client, steps[1]!, keys[client]!);
-      }
       this.#onResponse(status, (Bun.nanoseconds() - sentAt[client]!) / 1_000);
       if (this.#stopped || status === 0) return this.#finished();
       next(client);
     });
     const next = (client: number) => {
-      const key = this.#picker.key();
+      const key = this.#nextKey();
       if (key === null) return this.#finished();
-      const steps = left[client] = this.#picker.steps();
-      keys[client] = key;
       sentAt[client] = Bun.nanoseconds();
-      send(client, steps[0]!, key);
+      send(client, work.operation, key);
     };
     return Array.from({ length: clients }, (_, client) => () => next(client));
   }

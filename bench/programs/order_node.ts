@@ -1,6 +1,6 @@
 /**
- * One node of the `order` case: keeps a fixed number of messages in flight and counts deliveries.
- * Prints `ready`, waits for a line, prints `measuring`, and at the end one line of JSON.
+ * One node of the baseline experiment: keeps a number of messages in flight and counts deliveries. Prints `ready`, then
+ * reads an `OrderLoad` from each line of its input and responds with an `OrderOutcome`. The load continues in between.
  */
 import { runtime } from "#runtime";
 import type { Delivery } from "../../core/effects.ts";
@@ -18,6 +18,9 @@ export interface OrderPlan {
   readonly link: { readonly host: string; readonly port: number };
   readonly durability: Durability;
   readonly data: string;
+}
+
+export interface OrderLoad {
   readonly messageBytes: number;
   /** How many of its own messages may be undelivered here at any time. */
   readonly window: number;
@@ -31,8 +34,8 @@ export interface OrderOutcome {
   readonly seconds: number;
   /** Of this node's own messages, from propose to delivery here. */
   readonly latency: HistogramData;
-  /** Proposals rejected because of overload, and retried. */
-  readonly refused: number;
+  readonly cpuSeconds: number;
+  readonly isCoordinator: boolean;
 }
 
 /** A checkpoint is reported after this many bytes, so that the log can be truncated. */
@@ -40,15 +43,17 @@ const checkpointBytes = 64 << 20;
 /** The log is retained from the oldest of these, because a lagging node has no real checkpoint to install. */
 const checkpointsKept = 4;
 
+/** More than any window. */
+const slots = 8_192;
+
 /** Proposes into group 1; each delivery of one of its own messages makes room for the next. */
 class Proposer {
-  readonly latency = new Histogram();
+  latency = new Histogram();
   delivered = 0;
-  refused = 0;
-  measuring = false;
   readonly #orderer: Orderer;
-  readonly #plan: OrderPlan;
-  readonly #sentAt: Float64Array;
+  readonly #sentAt = new Float64Array(slots);
+  #load = { messageBytes: 0, window: 0 };
+  #inFlight = 0;
   #next = 0;
   /** Delivered since the last checkpoint. */
   #bytes = 0;
@@ -56,11 +61,9 @@ class Proposer {
   readonly #covered: number[] = [];
   readonly #checkpointed: (instance: number) => void;
 
-  constructor(orderer: Orderer, plan: OrderPlan, checkpointed: (instance: number) => void) {
+  constructor(orderer: Orderer, checkpointed: (instance: number) => void) {
     this.#checkpointed = checkpointed;
     this.#orderer = orderer;
-    this.#plan = plan;
-    this.#sentAt = new Float64Array(plan.window);
     orderer.subscribe({
       groups: [1],
       after: "now",
@@ -69,28 +72,30 @@ class Proposer {
     });
   }
 
-  start(): void {
-    for (let message = 0; message < this.#plan.window; message++) this.#propose();
+  offer(load: OrderLoad): void {
+    this.#load = load;
+    this.#fill();
+  }
+
+  #fill(): void {
+    for (; this.#inFlight < this.#load.window; this.#inFlight++) this.#propose();
   }
 
   /** Allocates a buffer per message, because the orderer retains it. It holds the message's number, then padding. */
   #propose(): void {
-    const payload = new Uint8Array(this.#plan.messageBytes);
+    const payload = new Uint8Array(this.#load.messageBytes);
     const number = this.#next++;
     payload[0] = number;
     payload[1] = number >>> 8;
     payload[2] = number >>> 16;
     payload[3] = number >>> 24;
-    this.#sentAt[number % this.#plan.window] = performance.now();
-    this.#orderer.propose(1, payload, () => {
-      this.refused++;
-      setTimeout(() => this.#propose(), 10);
-    });
+    this.#sentAt[number % slots] = performance.now();
+    this.#orderer.propose(1, payload, () => setTimeout(() => this.#propose(), 10));
   }
 
   #onDelivery({ entry, from, to, repeated }: Delivery): void {
-    if (this.measuring) this.delivered += to - from;
-    this.#bytes += (to - from) * this.#plan.messageBytes;
+    this.delivered += to - from;
+    this.#bytes += (to - from) * this.#load.messageBytes;
     if (this.#bytes > checkpointBytes) {
       this.#bytes = 0;
       if (this.#covered.push(entry.instance) > checkpointsKept) this.#checkpointed(this.#covered.shift()!);
@@ -101,16 +106,14 @@ class Proposer {
       index += batch.count;
       if (batch.origin !== this.#orderer.origin || repeated?.has(at)) return;
       const now = performance.now();
-      let mine = 0;
       eachCommand(batch.bytes, (payload, command) => {
         if (first + command < from || first + command >= to) return;
-        mine++;
-        if (!this.measuring) return;
+        this.#inFlight--;
         const number = (payload[0]! | payload[1]! << 8 | payload[2]! << 16 | payload[3]! << 24) >>> 0;
-        this.latency.record((now - this.#sentAt[number % this.#plan.window]!) * 1_000);
+        this.latency.record((now - this.#sentAt[number % slots]!) * 1_000);
       });
-      for (; mine > 0; mine--) this.#propose();
     });
+    this.#fill();
   }
 }
 
@@ -133,26 +136,30 @@ async function main(): Promise<void> {
   });
   const proposer = new Proposer(
     node.orderer,
-    plan,
     (instance) => node.checkpointing.submit({ kind: "checkpointed", groups: [{ group: 1, instance }] }),
   );
   while (node.view().groups[0]!.coordinator === 0) await Bun.sleep(10);
   console.log("ready");
-  for await (const _ of console) break;
-  proposer.start();
-  await Bun.sleep(plan.warmUpMs);
-  console.log("measuring");
-  const startedAt = performance.now();
-  proposer.measuring = true;
-  await Bun.sleep(plan.measureMs);
-  proposer.measuring = false;
-  const outcome: OrderOutcome = {
-    delivered: proposer.delivered,
-    seconds: (performance.now() - startedAt) / 1_000,
-    latency: proposer.latency.toJSON(),
-    refused: proposer.refused,
-  };
-  console.log(JSON.stringify(outcome));
+  for await (const line of console) {
+    if (line === "") break;
+    const load: OrderLoad = JSON.parse(line);
+    proposer.offer(load);
+    await Bun.sleep(load.warmUpMs);
+    const [startedAt, cpu] = [performance.now(), process.cpuUsage()];
+    proposer.delivered = 0;
+    proposer.latency = new Histogram();
+    await Bun.sleep(load.measureMs);
+    const { user, system } = process.cpuUsage(cpu);
+    const outcome: OrderOutcome = {
+      delivered: proposer.delivered,
+      seconds: (performance.now() - startedAt) / 1_000,
+      latency: proposer.latency.toJSON(),
+      cpuSeconds: (user + system) / 1e6,
+      isCoordinator: node.view().groups[0]!.coordinator === self,
+    };
+    console.log(JSON.stringify(outcome));
+  }
+  process.exit(0);
 }
 
 await main();

@@ -5,7 +5,7 @@
 
 /** `insert` puts a new key. `appendMany` appends `batchRecords` records in one request. */
 export type Operation = "put" | "insert" | "get" | "append" | "appendMany" | "echo";
-export type Dialect = "carillon" | "etcd" | "nats" | "zookeeper" | "redis" | "echo";
+export type Dialect = "carillon" | "etcd" | "nats" | "zookeeper" | "echo";
 /** `h1`: one HTTP/1.1 connection per client. `h2`: clients are streams of few connections; for etcd this is gRPC. */
 export type HttpTransport = "h1" | "h2";
 /** `own`: the system's native protocol. */

@@ -28,7 +28,6 @@ export const carillon: Contender = {
   notes: {
     durability: "a majority has synced the write to disk",
     reads: "linearizable",
-    appends: "appends to a log over HTTP; a batch is one atomic request",
   },
 };
 

@@ -16,7 +16,6 @@ export const etcd: Contender = {
   notes: {
     durability: "a majority has synced the write to disk",
     reads: "linearizable",
-    appends: "no logs: a record is a put of a new key, and a batch is one transaction of 32 puts",
   },
 };
 
@@ -24,12 +23,16 @@ export function etcdInstalled(): boolean {
   return existsSync(binary);
 }
 
-/** Stores its data below `directory`. */
-export async function startEtcd(directory: string): Promise<System> {
+/** Stores its data below `directory`. `advertise` maps the members' peer ports to those that the others dial. */
+export async function startEtcd(
+  directory: string,
+  advertise: (ports: readonly number[]) => Promise<readonly number[]> = (ports) => Promise.resolve(ports),
+): Promise<System> {
   const data = await scratchDirectory(directory);
   const ports = await freePorts(6);
   const names = ["e1", "e2", "e3"];
-  const cluster = names.map((name, index) => `${name}=http://127.0.0.1:${ports[index + 3]}`).join(",");
+  const advertised = (await advertise(ports.slice(3))).map((port) => `http://127.0.0.1:${port}`);
+  const cluster = names.map((name, index) => `${name}=${advertised[index]}`).join(",");
   const commands = names.map((name, index) => {
     const client = `http://127.0.0.1:${ports[index]}`;
     const peer = `http://127.0.0.1:${ports[index + 3]}`;
@@ -37,7 +40,7 @@ export async function startEtcd(directory: string): Promise<System> {
     const flags = [
       "--name", name, "--data-dir", join(data, name), "--log-level", "error",
       "--listen-client-urls", client, "--advertise-client-urls", client,
-      "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
+      "--listen-peer-urls", peer, "--initial-advertise-peer-urls", advertised[index]!,
       "--initial-cluster", cluster, "--initial-cluster-state", "new",
       // A long run exceeds the default quota of 2 GB.
       "--quota-backend-bytes", String(8 * 2 ** 30),

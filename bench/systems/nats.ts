@@ -21,7 +21,6 @@ export const nats: Contender = {
       "a majority has written a message to its files, but not synced them: JetStream does that every " +
       "two minutes. If machines lose power together, acknowledged writes may be lost",
     reads: "direct gets, the default of its clients: any replica responds, so they may be stale",
-    appends: "publishes to a stream; a batch is 32 pipelined publishes, and not atomic",
   },
 };
 

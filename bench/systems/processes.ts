@@ -5,6 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { until } from "../../tests/harness/until.ts";
 import type { Endpoint } from "../protocols/client.ts";
+import { sum } from "../report/statistics.ts";
 
 export { freePorts } from "../../edge/runtime/system.ts";
 
@@ -29,6 +30,31 @@ export function cpuSeconds(pids: readonly number[]): number {
     for (const field of fields.slice(11, 15)) ticks += Number(field);
   }
   return ticks / ticksPerSecond;
+}
+
+/** Returns a function that gives the CPU seconds of a process since this call, in nanosecond steps instead of 10 ms. */
+export function cpuMeter(pid: number): () => number {
+  const before = threadSeconds(pid);
+  return () => sum([...threadSeconds(pid)].map(([thread, seconds]) => seconds - (before.get(thread) ?? 0)));
+}
+
+function threadSeconds(pid: number): Map<string, number> {
+  return new Map(
+    readdirSync(`/proc/${pid}/task`).flatMap((thread) => {
+      try {
+        return [[thread, parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, "latin1")) / 1e9]];
+      } catch (error) {
+        // The thread has ended.
+        if (["ENOENT", "ESRCH"].includes((error as { code: string }).code)) return [];
+        throw error;
+      }
+    }),
+  );
+}
+
+/** Writes dirty pages, because one system's unsynced writes would slow down the syncs of the next. */
+export async function syncDisk(directory: string): Promise<void> {
+  await Bun.spawn(["sync", "--file-system", directory]).exited;
 }
 
 /** Returns resident bytes. `rss` counts a shared page for each process; `pss` divides it among them. */

@@ -23,7 +23,6 @@ export const zookeeper: Contender = {
     reads:
       "a sync before each read, which makes it linearizable as long as the leader does not change. A read " +
       "without it may be stale, and costs less",
-    appends: "it has no logs: a record is a sequential node, a batch a multi of 32 such creates, and atomic",
   },
 };
 

@@ -1,12 +1,11 @@
-/** The load generator: quantiles, response framing, key patching and key distributions. */
+/** The load generator: quantiles, response framing, key patching and key order. */
 import { expect, test } from "bun:test";
 import { Histogram } from "../../bench/report/histogram.ts";
 import { responseEnd, statusOf } from "../../bench/protocols/http1.ts";
 import { readStatus } from "../../bench/protocols/http2.ts";
-import { RequestPicker, zipfian } from "../../bench/load/picker.ts";
+import { keyPicker } from "../../bench/load/picker.ts";
 import { keyText, template } from "../../bench/protocols/request.ts";
 import { eachMessage } from "../../bench/systems/nats.ts";
-import { replyEnd } from "../../bench/systems/redis.ts";
 
 test("quantiles are within half a microsecond or 1.6 % of the true ones, also after a trip through JSON", () => {
   const a = new Histogram();
@@ -87,34 +86,9 @@ test("etcd's JSON gateway gets the key in base64", () => {
   expect(JSON.parse(body!)).toEqual({ key: btoa("key-00000000007"), value: btoa("car") });
 });
 
-test("zipfian draws cover all keys, and the hottest has the frequency that YCSB specifies", () => {
-  const draw = zipfian(1_000);
-  const times = new Array<number>(1_000).fill(0);
-  for (let n = 0; n < 200_000; n++) times[draw()]!++;
-  const expected = 200_000 / times.reduce((sum, _, rank) => sum + (rank + 1) ** -0.99, 0);
-  expect(Math.max(...times) / expected).toBeCloseTo(1, 1);
-  expect(times.filter((count) => count === 0)).toEqual([]);
-});
-
-test("new keys ascend and end, and a read-modify-write is a get and a put", () => {
-  const plan = { operation: "ycsb-f", order: "ascending", firstKey: 7, keys: 2 } as const;
-  const { key, steps } = new RequestPicker(plan);
+test("new keys ascend and end", () => {
+  const key = keyPicker({ order: "ascending", firstKey: 7, keys: 2 });
   expect([key(), key(), key()]).toEqual([7, 8, null]);
-  const seen = new Set(Array.from({ length: 100 }, () => steps().join(" ")));
-  expect([...seen].sort()).toEqual(["get", "get put"]);
-});
-
-test.each(
-  [
-    ["a status", "+OK\r\n", 5],
-    ["a value", "$5\r\nhello\r\n", 11],
-    ["a value that is not there", "$-1\r\n", 5],
-    ["a value, not complete", "$5\r\nhello\r", -1],
-    ["an array", "*2\r\n:1\r\n$1\r\nx\r\n", 15],
-    ["an array, not complete", "*2\r\n:1\r\n", -1],
-  ] as const,
-)("the end of a Redis reply: %s", (_name, response, end) => {
-  expect(replyEnd(Buffer.from(response), 0)).toBe(end);
 });
 
 test("messages of NATS are found between its other lines, and one that is not complete is left", () => {

@@ -42,13 +42,6 @@ test("the default case prints a row for every transport and operation, and no re
   for (const row of measured) expect(Number(row[5]!.replaceAll(" ", ""))).toBeGreaterThan(10);
 }, 60_000);
 
-test("raw ordering is measured in both shapes", async () => {
-  const rows = await run("order", "--quick", "--seconds", "0.3");
-  const measured = rows.filter(([storage]) => storage === "memory");
-  expect(measured.map((row) => row[1])).toEqual(["star", "ring"]);
-  for (const row of measured) expect(Number(row[3]!.replaceAll(" ", ""))).toBeGreaterThan(1_000);
-}, 120_000);
-
 test("the locks case gives each client its lock", async () => {
   const rows = await run("locks", "--clients", "40", "--locks", "1,4");
   const taken = rows.map((row) => row.filter((cell) => cell !== "").slice(0, 3));
@@ -58,54 +51,15 @@ test("the locks case gives each client its lock", async () => {
   ]);
 });
 
-test("the bare baseline is measured only for puts", async () => {
-  const rows = await run(
-    "systems",
-    "--quick",
-    "--systems",
-    "bare",
-    "--seconds",
-    "0.2",
-    "--warm-up",
-    "0.2",
-  );
-  const figure = (title: string) => rows.find((row) => row[0] === title)?.[1]?.replaceAll(" ", "");
-  expect(Number(figure("puts of new keys per second, 256 clients"))).toBeGreaterThan(0);
-  expect(Number(figure("median latency of a put, 1 client, ms"))).toBeGreaterThan(0);
-  expect(figure("requests that failed")).toBe("0");
-  expect(figure("records appended per second, one each")).toBeUndefined();
-}, 60_000);
-
-test("the comparison of systems has a figure in every row, and nothing fails", async () => {
-  const rows = await run(
-    "systems",
-    "--quick",
-    "--systems",
-    "carillon",
-    "--seconds",
-    "0.2",
-    "--warm-up",
-    "0.2",
-  );
-  const measured = rows.slice(rows.findIndex(([title]) => title!.startsWith("---")) + 1);
-  const figures = new Map(
-    measured.slice(0, measured.findIndex(([title]) => title === "")).map(([title, figure]) => [
-      title!,
-      Number(figure!.replaceAll(" ", "")),
-    ]),
-  );
-  expect(figures.get("requests that failed")).toBe(0);
-  expect(figures.size).toBe(18);
-  for (const [title, figure] of figures) {
-    if (!/idle|failed/.test(title)) expect(figure, title).toBeGreaterThan(0);
-  }
-}, 60_000);
-
-test("the clients case measures puts and gets through the library on Node, and the nodes' memory", async () => {
-  const short = ["--rounds", "1", "--seconds", "0.2", "--warm-up", "0.1"];
-  const rows = await run("clients", "--systems", "carillon", "--calls", "64", ...short);
-  const measured = rows.filter((row) => row[2] === "carillon");
-  expect(measured.map(([call]) => call)).toEqual(["put", "get"]);
-  for (const row of measured) expect(Number(row[3]!.replaceAll(" ", ""))).toBeGreaterThan(10);
-  expect(Number(rows.find(([name]) => name === "carillon")![1]!.replaceAll(" ", ""))).toBeGreaterThan(0);
-}, 120_000);
+test(
+  "the clients case measures puts and gets through the library on Node, and the nodes' memory",
+  async () => {
+    const short = ["--rounds", "1", "--seconds", "0.2", "--warm-up", "0.1"];
+    const rows = await run("clients", "--systems", "carillon", "--calls", "64", ...short);
+    const measured = rows.filter((row) => row[2] === "carillon");
+    expect(measured.map(([call]) => call)).toEqual(["put", "get"]);
+    for (const row of measured) expect(Number(row[3]!.replaceAll(" ", ""))).toBeGreaterThan(10);
+    expect(Number(rows.find(([name]) => name === "carillon")![1]!.replaceAll(" ", ""))).toBeGreaterThan(0);
+  },
+  120_000,
+);

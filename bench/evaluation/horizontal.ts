@@ -1,0 +1,228 @@
+/** Horizontal scaling: more regions, with the paper's merge and with ours. */
+import { lineChart, type Point } from "../report/chart.ts";
+import {
+  duration,
+  type Experiment,
+  figure,
+  type Report,
+  type Settings,
+  table,
+  verdict,
+} from "./experiment.ts";
+import {
+  calibrate,
+  type Calibration,
+  describeModel,
+  type Figures,
+  measured,
+  type Modelled,
+  modelled,
+  timingOf,
+} from "./scaling/figures.ts";
+import { type Merge, regionalLayout, regionNames } from "./scaling/layouts.ts";
+import {
+  describeRegionalLatency,
+  measureRegionalLatency,
+  type RegionalLatency,
+} from "./scaling/regional_latency.ts";
+
+const merges = ["ts", "rr"] as const;
+const titles = { ts: "our merge", rr: "global ring" } as const;
+const crossPercents = [0, 1, 10];
+
+type Row<T> = T & { readonly merge: Merge };
+
+interface Data {
+  readonly measureMs: number;
+  readonly calibration: Calibration;
+  readonly measured: readonly Row<Figures>[];
+  readonly modelled: readonly Row<Modelled>[];
+  readonly latency: RegionalLatency;
+}
+
+export const horizontal: Experiment<Data> = {
+  name: "horizontal",
+  title: "Horizontal scaling",
+  seconds: { full: 900, quick: 90 },
+  paper:
+    `With a ring in each of one to four regions and a global ring, throughput grows almost linearly. More regions do not hurt local latency,
+except for the wait for the global ring.`,
+  method:
+    `Each region has three \`async\` nodes and a group, with the load and the cost model of [vertical scaling](#vertical-scaling). Regions are added
+in the order ${
+      regionNames.join(", ")
+    }, with approximate round trips between those cloud regions. Of the commands, 0, 1 or 10 % also
+address another region; the rest are local appends, because here only logs merge the global ring. With **our merge** (\`ts\`), such a command is a transaction
+on a new key in each region, which only the two groups order. The paper's merge (\`rr\`, Δ = 20 ms, λ = 2 000) has no such transactions, so it is a
+message through a **global ring** of all nodes. This load favours our merge in one respect: its transactions do not conflict, whereas cross-region
+messages, or appends to one log, wait for each other and reach a much lower rate. Modelled latencies contain no CPU time.`,
+  measure,
+  report,
+};
+
+async function measure(settings: Settings): Promise<Data> {
+  const { quick, say } = settings;
+  const calibration = await calibrate(settings);
+  const real: Row<Figures>[] = [];
+  const model: Row<Modelled>[] = [];
+  const configurations = (sizes: readonly number[]) =>
+    sizes.flatMap((regions) =>
+      merges.map((merge) => ({
+        regions,
+        merge,
+        layout: regionalLayout(regions, merge),
+        percents: regions === 1 ? [0] : crossPercents,
+      }))
+    );
+  for (const { regions, merge, layout, percents } of configurations(quick ? [1, 3] : [1, 2, 3, 4])) {
+    say(`measuring ${regions} regions, ${titles[merge]}`);
+    real.push(...(await measured(settings, layout, percents)).map((row) => ({ merge, ...row })));
+  }
+  const latency = await measureRegionalLatency(settings);
+  for (
+    const { regions, merge, layout, percents } of configurations(
+      quick ? [1, 3, 10] : regionNames.map((_, at) => at + 1),
+    )
+  ) {
+    say(`simulating ${regions} regions, ${titles[merge]}`);
+    model.push(...(await modelled(calibration.costs, layout, percents)).map((row) => ({ merge, ...row })));
+  }
+  return { measureMs: timingOf(settings).measureMs, calibration, measured: real, modelled: model, latency };
+}
+
+/** One region has no cross-region commands, so its row stands for every percentage. */
+function find<T extends Figures>(
+  rows: readonly Row<T>[],
+  merge: Merge,
+  regions: number,
+  percent: number,
+): T | undefined {
+  return rows.find((row) =>
+    row.merge === merge && row.groups === regions && (regions === 1 || row.crossPercent === percent)
+  );
+}
+
+const sizesOf = (rows: readonly Figures[]): number[] => [...new Set(rows.map(({ groups }) => groups))];
+
+function chart<T extends Figures>(
+  title: string,
+  label: string,
+  rows: readonly Row<T>[],
+  pick: (row: T) => number,
+): string {
+  const sizes = sizesOf(rows);
+  return lineChart({
+    title,
+    x: { label: "regions", ticks: Array.from({ length: sizes.at(-1)! }, (_, at) => at + 1) },
+    y: { label },
+    series: crossPercents.flatMap((percent, colour) =>
+      merges.map((merge) => ({
+        name: `${titles[merge]}, ${percent} % cross-region`,
+        colour,
+        isDashed: merge === "rr",
+        points: sizes.map((regions): Point => [regions, pick(find(rows, merge, regions, percent)!)]),
+      }))
+    ),
+  });
+}
+
+function report({ measureMs, calibration, measured, modelled, latency }: Data): Report {
+  const [real, most] = [sizesOf(measured).at(-1)!, sizesOf(modelled).at(-1)!];
+  const linear = (merge: Merge, percent: number) =>
+    verdict(
+      `Throughput grows almost linearly (${titles[merge]}, ${percent} % cross-region)`,
+      `modelled: capacity of ${most} regions as a share of linear`,
+      find(modelled, merge, most, percent)!.capacity / find(modelled, merge, 1, 0)!.capacity / most,
+      "≥",
+      0.8,
+    );
+  const relieved = (merge: Merge) =>
+    verdict(
+      `Load per node falls almost linearly (${titles[merge]})`,
+      `measured, 0 %: CPU time with 1 region ÷ with ${real}, as a share of linear`,
+      find(measured, merge, 1, 0)!.busiestMicros / find(measured, merge, real, 0)!.busiestMicros / real,
+      "≥",
+      0.8,
+    );
+  const local = (merge: Merge, percent: number) =>
+    verdict(
+      `Local latency is unaffected (${titles[merge]}, ${percent} % cross-region)`,
+      `measured: ms that ${real} regions add to the median`,
+      Math.max(0, find(measured, merge, real, percent)!.localMs - find(measured, merge, 1, 0)!.localMs),
+      "≤",
+      5,
+    );
+  const twin = (row: Row<Figures>): Modelled => find(modelled, row.merge, row.groups, row.crossPercent)!;
+  const head = [
+    "merge",
+    "regions",
+    "cross-region, %",
+    "busiest node, µs",
+    "local p50 ms",
+    "cross-region p50 ms",
+    "failed",
+  ];
+  const cells = (row: Row<Figures>): string[] => [
+    titles[row.merge],
+    ...[row.groups, row.crossPercent].map(String),
+    ...[row.busiestMicros, row.localMs, row.crossMs].map(figure),
+    String(row.failed),
+  ];
+  const behind = modelled.filter((row) => row.merge === "rr" && row.groups === most).flatMap((ring) => {
+    const ratio = ring.capacity / find(modelled, "ts", most, ring.crossPercent)!.capacity;
+    return ratio > 1 ? [`${ring.crossPercent} % (${ratio.toFixed(2)}×)`] : [];
+  });
+  return {
+    run: `one measurement of ${duration(measureMs)} for each measured row.`,
+    verdicts: [
+      ...merges.map(relieved),
+      ...merges.flatMap((merge) => [linear(merge, 0), linear(merge, 10)]),
+      local("ts", 0),
+      local("ts", 10),
+      local("rr", 0),
+    ],
+    body: [
+      "### Measured",
+      {
+        name: "cpu",
+        svg: chart(
+          "CPU time of the busiest node for each command (measured)",
+          "microseconds",
+          measured,
+          (row) => row.busiestMicros,
+        ),
+      },
+      table(head, measured.map(cells)),
+      "### Modelled",
+      {
+        name: "capacity",
+        svg: chart(
+          "Capacity with a core for each node (modelled)",
+          "commands per second",
+          modelled,
+          (row) => row.capacity,
+        ),
+      },
+      {
+        name: "latency",
+        svg: chart(
+          "Median latency of local appends (modelled)",
+          "milliseconds",
+          modelled,
+          (row) => row.localMs,
+        ),
+      },
+      table(
+        [...head, "commands per second"],
+        modelled.filter(({ groups }) => [1, real, most].includes(groups)).map((
+          row,
+        ) => [...cells(row), figure(row.capacity)]),
+      ),
+      behind.length === 0
+        ? ""
+        : `**Our merge loses in capacity** to the global ring with ${most} regions at ${behind.join(", ")}.`,
+      describeModel(calibration, measured.map((row) => [row.busiestMicros, twin(row).busiestMicros])),
+      ...describeRegionalLatency(latency),
+    ],
+  };
+}

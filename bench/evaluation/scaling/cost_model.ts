@@ -1,0 +1,60 @@
+/** A node's CPU time as a linear function of its work, fitted to measurements. */
+import { sum } from "../../report/statistics.ts";
+
+/** `seconds` is always 1, for the fixed cost. Packets and their kilobytes count at the sender and at the receiver. */
+export const units = ["seconds", "requests", "calls", "packets", "kilobytes"] as const;
+type Unit = typeof units[number];
+
+/** What one node does in a second. */
+export type Work = Readonly<Record<Unit, number>>;
+/** CPU seconds for each unit. */
+export type Costs = Readonly<Record<Unit, number>>;
+
+export interface Observation {
+  readonly work: Work;
+  /** The share of a core. */
+  readonly cpu: number;
+}
+
+export function cpuOf(costs: Costs, work: Work): number {
+  return sum(units.map((unit) => costs[unit] * work[unit]));
+}
+
+/** The root mean square of the relative errors. */
+export function errorOf(costs: Costs, observations: readonly Observation[]): number {
+  return Math.sqrt(
+    sum(observations.map(({ work, cpu }) => (cpuOf(costs, work) / cpu - 1) ** 2)) / observations.length,
+  );
+}
+
+/** Minimizes `errorOf` with costs that are not negative, by coordinate descent. */
+export function fit(observations: readonly Observation[]): Costs {
+  const costs = { seconds: 0, requests: 0, calls: 0, packets: 0, kilobytes: 0 };
+  const columns = units.map((unit) => observations.map(({ work, cpu }) => work[unit] / cpu));
+  const residuals = observations.map(() => 1);
+  for (let sweep = 0; sweep < 20_000; sweep++) {
+    for (const [index, unit] of units.entries()) {
+      const column = columns[index]!;
+      const norm = sum(column.map((value) => value * value));
+      if (norm === 0) continue;
+      const step = Math.max(-costs[unit], sum(column.map((value, at) => value * residuals[at]!)) / norm);
+      costs[unit] += step;
+      column.forEach((value, at) => residuals[at]! -= step * value);
+    }
+  }
+  return costs;
+}
+
+/** A cluster's total rate, and the share of a core that each node then uses. */
+export interface OperatingPoint {
+  readonly perSecond: number;
+  readonly cpu: readonly number[];
+}
+
+/** The rate at which the first node fills its core, extrapolated from two rates so that fixed costs stay fixed. */
+export function capacityOf(low: OperatingPoint, high: OperatingPoint): number {
+  return Math.min(...high.cpu.map((cpu, node) => {
+    const each = (cpu - low.cpu[node]!) / (high.perSecond - low.perSecond);
+    return each > 0 ? high.perSecond + (1 - cpu) / each : Infinity;
+  }));
+}

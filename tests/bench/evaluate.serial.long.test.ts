@@ -1,0 +1,37 @@
+/** `npm run evaluate` runs the quick form of an experiment, and writes its data, charts and page. */
+import { expect, test } from "bun:test";
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+
+test("the recovery experiment kills and restarts a node under load, and reports it", async () => {
+  const out = mkdtempSync(join(tmpdir(), "carillon-evaluation-"));
+  try {
+    const args = ["--quick", "--only", "recovery", "--scale", "0.5", "--out", out];
+    const child = Bun.spawn([process.execPath, "bench/evaluate.ts", ...args], {
+      cwd: `${import.meta.dir}/../..`,
+      stdio: ["ignore", "ignore", "pipe"],
+    });
+    const [code, stderr] = await Promise.all([child.exited, new Response(child.stderr).text()]);
+    expect(code, stderr).toBe(0);
+    expect(stderr).toContain("[1/1] recovery");
+    const folder = join(out, "evaluation");
+    expect(readdirSync(folder).sort()).toEqual([
+      "recovery-latency.svg",
+      "recovery-throughput.svg",
+      "recovery.json",
+    ]);
+    const { data } = JSON.parse(readFileSync(join(folder, "recovery.json"), "utf8"));
+    expect(data.peak).toBeGreaterThan(0);
+    expect(data.slices).toHaveLength(25);
+    expect(data.slices.some(({ perSecond }: { perSecond: number }) => perSecond > 0)).toBe(true);
+    const page = readFileSync(join(out, "evaluation.md"), "utf8");
+    expect(page).toMatch(/^\|The kill goes unnoticed\|.*\|(yes|\*\*no\*\*)\|$/m);
+    for (const part of ["|K|", "|S|", "(evaluation/recovery-throughput.svg)", "quick, scale 0.5"]) {
+      expect(page).toContain(part);
+    }
+    expect(page).not.toMatch(/NaN|undefined|Infinity/);
+  } finally {
+    rmSync(out, { recursive: true });
+  }
+}, 180_000);
