@@ -41,7 +41,8 @@ export function timingOf({ ms }: Settings): Timing {
 export async function calibrate(settings: Settings): Promise<Calibration> {
   settings.say("calibrating the cost model");
   const layout = localLayout(1, false);
-  const loads = [[40, 32], [10, 32], [20, 1], [200, 1]].map(([burstsPerSecond, burst]): Load => ({
+  // The high rates lift the costs of calls and packets above the noise of the fixed cost.
+  const loads = [[100, 32], [20, 32], [300, 1], [20, 1]].map(([burstsPerSecond, burst]): Load => ({
     burstsPerSecond: burstsPerSecond!,
     burst: burst!,
     crossPercent: 0,
@@ -121,6 +122,7 @@ export function describeModel(
   { costs, observations }: Calibration,
   pairs: readonly (readonly [number, number])[],
 ): string {
+  const isPoor = errorOf(costs, observations) > 0.25 || costs.packets + costs.kilobytes === 0;
   const micros = (seconds: number): string => figure(seconds * 1e6);
   const ratios = pairs.map(([measured, modelled]) => modelled / measured).filter(Number.isFinite);
   return `The cost model of this run charges a node ${micros(costs.requests)} µs per request, ${
@@ -134,5 +136,6 @@ export function describeModel(
     } % (root mean square), ` +
     `and predicts ${figure(Math.min(...ratios))} to ${
       figure(Math.max(...ratios))
-    } times the CPU times measured above.`;
+    } times the CPU times measured above.` +
+    (isPoor ? " **This fit is poor, so do not rely on the modelled CPU times and capacities.**" : "");
 }
