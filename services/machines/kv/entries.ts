@@ -32,7 +32,7 @@ export interface KvPage {
   readonly rest?: KeyRange | null;
 }
 
-export const noBytes = new Uint8Array(0);
+export const noBytes: Uint8Array = new Uint8Array(0);
 export const versionAt = 3;
 export const keyAt = versionAt + positionBytes;
 
