@@ -48,9 +48,10 @@ export const vertical: Experiment<Data> = {
 others. Its coordinator gets ${
       count(rateOf(standardLoad))
     } appends of 1 KB per second, 32 at a time. One small machine cannot show throughput growing, so the **measured**
-figure is the CPU time of the busiest node for each append to the cluster: it halves when capacity doubles. The **modelled** figure comes from the same nodes and
+figure is the CPU time of the busiest node for each append to the cluster. It falls as the work is divided, and at this light load it includes
+much fixed cost, such as heartbeats. The **modelled** figure comes from the same nodes and
 load in the simulator, which counts each node's requests, packets and bytes. Their costs are fitted to three real nodes in the same run, and the load is
-extrapolated until one node fills a core. The model keeps the batch size, and has no disk or bandwidth limit
+extrapolated until one node fills a core. The model has a fixed batch size, loopback's 64 KB packets, and no disk or bandwidth limit
 ([decision 0086](decisions/0086-scaling-is-measured-and-modelled.md)).`,
   measure,
   report,

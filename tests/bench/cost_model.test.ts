@@ -58,4 +58,6 @@ test("the simulator counts a record once at each follower, and twice at the coor
   expect(local).toHaveLength(160);
   expect(metered.map(({ calls }) => calls)).toEqual([320, 0, 0]);
   expect(metered.map(({ kilobytes }) => Math.round(kilobytes / 320))).toEqual([2, 1, 1]);
+  // As on loopback, a burst fits into one packet.
+  expect(metered[1]!.kilobytes / metered[1]!.packets).toBeGreaterThan(1.5);
 });

@@ -46,6 +46,7 @@ export class VirtualCluster {
     delayMs: (from: NodeId, to: NodeId) => number,
     limits: Partial<ServiceLimits> = {},
     driver: LinkDriver = "udp",
+    mtuBytes?: number,
     isGoverned = false,
   ): Promise<VirtualCluster> {
     const cluster = new VirtualCluster();
@@ -57,7 +58,8 @@ export class VirtualCluster {
       const disk = new SimDisk(`n${id}`, faults, prng, buggify, { onSafe: () => {} });
       return [id, new Machine({ id, loop, clock, disk, prng: prng.split(`node ${id}`) })];
     }));
-    const faults = { delayMinMs: 0, delayTypicalMs: 0, loss: 0, bytesPerMs: 1e9, datagrams: harmless };
+    const datagrams = { ...harmless, bytesMax: mtuBytes ?? harmless.bytesMax };
+    const faults = { delayMinMs: 0, delayTypicalMs: 0, loss: 0, bytesPerMs: 1e9, datagrams };
     const events = {
       onArrival: (from: NodeId, to: NodeId, bytes: number) => cluster.onArrival(from, to, bytes),
     };
@@ -77,7 +79,7 @@ export class VirtualCluster {
           self,
           durability: "memory",
           link: { host: `10.0.0.${self}`, port: 4000 },
-          links: { driver },
+          links: { driver, ...mtuBytes !== undefined && { mtuBytesMax: mtuBytes } },
           identity: testIdentity(runtime.cryptography, topology, self),
           log: () => {},
           onFatal: (error) => loop.fail(error),

@@ -58,7 +58,7 @@ export async function startReal({ dir, command, ms }: Settings, layout: Layout):
       return () => meters.map((used) => used() * 1_000 / (performance.now() - startedAt));
     });
   await createLogs(site);
-  await run(standardLoad, { leadMs: 0, measureMs: ms(10, 0.5) });
+  await run(standardLoad, { leadMs: 0, measureMs: ms(10, 1.2) });
   const owned = stack.move();
   return { run, [Symbol.asyncDispose]: () => owned.disposeAsync() };
 }

@@ -11,6 +11,8 @@ import { createLogs, drive, type Driven, type Load, rateOf, type Site, type Timi
 /** One way, within a region. */
 const nearMs = 0.1;
 const startMs = 3_000;
+/** That of loopback, where the costs are calibrated. */
+const mtuBytes = 65_507;
 
 /** Meters the work of each node. */
 export type Simulation = (load: Load, timing: Timing) => Promise<Driven<Work[]>>;
@@ -20,10 +22,8 @@ export async function simulate(layout: Layout): Promise<Simulation> {
   const nodes = regions.map((region, at) => ({ name: nodeName(at), region, link: addressOf(at + 1) }));
   const delayMs = (from: NodeId, to: NodeId): number =>
     Math.max(nearMs, roundTripMs(regions[from - 1]!, regions[to - 1]!) / 2);
-  const cluster = await VirtualCluster.start(
-    withMeta(parseTopology({ ...layout.cluster, nodes, groups })),
-    delayMs,
-  );
+  const topology = withMeta(parseTopology({ ...layout.cluster, nodes, groups }));
+  const cluster = await VirtualCluster.start(topology, delayMs, {}, "udp", mtuBytes);
   const site: Site = {
     layout,
     clients: writers.map(({ node }) => cluster.at(node + 1)),
