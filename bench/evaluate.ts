@@ -19,7 +19,7 @@ const options = parseCommand(
   {
     command: "npm run evaluate --",
     summary:
-      "Repeats the experiments of the Multi-Ring Paxos paper. Takes about an hour, or five minutes with --quick.",
+      "Repeats the experiments of the Multi-Ring Paxos paper. Takes about an hour, or five to seven minutes with --quick.",
     args: process.argv.slice(2),
   },
   {

@@ -16,7 +16,6 @@ import {
   type Figures,
   measured,
   type Modelled,
-  modelled,
   timingOf,
 } from "./scaling/figures.ts";
 import { type Merge, regionalLayout, regionNames } from "./scaling/layouts.ts";
@@ -25,6 +24,7 @@ import {
   measureRegionalLatency,
   type RegionalLatency,
 } from "./scaling/regional_latency.ts";
+import { modelledWithin } from "./scaling/simulation_process.ts";
 
 const merges = ["ts", "rr"] as const;
 const titles = { ts: "our merge", rr: "global ring" } as const;
@@ -37,13 +37,15 @@ interface Data {
   readonly calibration: Calibration;
   readonly measured: readonly Row<Figures>[];
   readonly modelled: readonly Row<Modelled>[];
+  /** Why the simulations ended early; empty if they did not. */
+  readonly unfinished: string;
   readonly latency: RegionalLatency;
 }
 
 export const horizontal: Experiment<Data> = {
   name: "horizontal",
   title: "Horizontal scaling",
-  seconds: { full: 900, quick: 90 },
+  seconds: { full: 1_200, quick: 120 },
   paper:
     `With a ring in each of one to four regions and a global ring, throughput grows almost linearly. More regions do not hurt local latency,
 except for the wait for the global ring.`,
@@ -79,15 +81,34 @@ async function measure(settings: Settings): Promise<Data> {
     real.push(...(await measured(settings, layout, percents)).map((row) => ({ merge, ...row })));
   }
   const latency = await measureRegionalLatency(settings);
-  for (
-    const { regions, merge, layout, percents } of configurations(
-      quick ? [1, 3, 10] : regionNames.map((_, at) => at + 1),
-    )
-  ) {
-    say(`simulating ${regions} regions, ${titles[merge]}`);
-    model.push(...(await modelled(calibration.costs, layout, percents)).map((row) => ({ merge, ...row })));
+  // The work grows with the square of the nodes, so a slow machine stops before the largest size.
+  const endsAt = performance.now() + (quick ? 90_000 : 1_200_000);
+  let unfinished = "";
+  for (const size of quick ? [1, 3, 5, 10] : [1, 2, 3, 4, 6, 8, 10]) {
+    say(`simulating ${size} regions`);
+    const results = await Promise.all(
+      configurations([size]).map(async ({ merge, layout, percents }) => {
+        const rows = await modelledWithin(endsAt - performance.now(), calibration.costs, layout, percents);
+        if (typeof rows !== "string") return rows.map((row) => ({ merge, ...row }));
+        unfinished = `The simulation of ${size} regions (${
+          titles[merge]
+        }) ${rows}, so the modelled figures end before that size.`;
+        return [];
+      }),
+    );
+    if (unfinished !== "") break;
+    model.push(...results.flat());
   }
-  return { measureMs: timingOf(settings).measureMs, calibration, measured: real, modelled: model, latency };
+  if (model.length === 0) throw new Error(unfinished);
+  if (unfinished !== "") say(unfinished);
+  return {
+    measureMs: timingOf(settings).measureMs,
+    calibration,
+    measured: real,
+    modelled: model,
+    unfinished,
+    latency,
+  };
 }
 
 /** One region has no cross-region commands, so its row stands for every percentage. */
@@ -126,13 +147,15 @@ function chart<T extends Figures>(
   });
 }
 
-function report({ measureMs, calibration, measured, modelled, latency }: Data): Report {
+function report({ measureMs, calibration, measured, modelled, unfinished, latency }: Data): Report {
   const [real, most] = [sizesOf(measured).at(-1)!, sizesOf(modelled).at(-1)!];
   const linear = (merge: Merge, percent: number) =>
     verdict(
       `Throughput grows almost linearly (${titles[merge]}, ${percent} % cross-region)`,
       `modelled: capacity of ${most} regions as a share of linear`,
-      find(modelled, merge, most, percent)!.capacity / find(modelled, merge, 1, 0)!.capacity / most,
+      most === 1
+        ? NaN
+        : find(modelled, merge, most, percent)!.capacity / find(modelled, merge, 1, 0)!.capacity / most,
       "≥",
       0.8,
     );
@@ -152,7 +175,8 @@ function report({ measureMs, calibration, measured, modelled, latency }: Data): 
       "≤",
       5,
     );
-  const twin = (row: Row<Figures>): Modelled => find(modelled, row.merge, row.groups, row.crossPercent)!;
+  const predicted = (row: Row<Figures>): number =>
+    find(modelled, row.merge, row.groups, row.crossPercent)?.busiestMicros ?? NaN;
   const head = [
     "merge",
     "regions",
@@ -173,7 +197,7 @@ function report({ measureMs, calibration, measured, modelled, latency }: Data): 
     return ratio > 1 ? [`${ring.crossPercent} % (${ratio.toFixed(2)}×)`] : [];
   });
   return {
-    run: `one measurement of ${duration(measureMs)} for each measured row.`,
+    run: `one measurement of ${duration(measureMs)} for each measured row. ${unfinished}`.trim(),
     verdicts: [
       ...merges.map(relieved),
       ...merges.flatMap((merge) => [linear(merge, 0), linear(merge, 10)]),
@@ -221,7 +245,7 @@ function report({ measureMs, calibration, measured, modelled, latency }: Data): 
       behind.length === 0
         ? ""
         : `**Our merge loses in capacity** to the global ring with ${most} regions at ${behind.join(", ")}.`,
-      describeModel(calibration, measured.map((row) => [row.busiestMicros, twin(row).busiestMicros])),
+      describeModel(calibration, measured.map((row) => [row.busiestMicros, predicted(row)])),
       ...describeRegionalLatency(latency),
     ],
   };

@@ -80,7 +80,7 @@ Other figures are in [Measurements](measurements.md).`,
     `\`\`\`sh
 apt-get install etcd-server nats-server mariadb-server zookeeper  # optional; stop the services that this starts
 npm run evaluate                     # about an hour; rewrites this page, its data and its charts
-npm run evaluate -- --quick          # five minutes
+npm run evaluate -- --quick          # five to seven minutes
 npm run evaluate -- --only recovery  # keeps the results of the other experiments
 \`\`\``,
     ...runs.length === 0 ? [] : [
