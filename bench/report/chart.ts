@@ -179,5 +179,6 @@ const round = (pixel: number): number => Math.round(pixel * 10) / 10;
 
 function tickText(value: number): string {
   if (value >= 1e6) return `${value / 1e6} M`;
+  if (value >= 1e5) return `${value / 1e3} k`;
   return Number.isInteger(value) ? count(value) : String(value);
 }

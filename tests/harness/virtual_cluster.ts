@@ -46,8 +46,8 @@ export class VirtualCluster {
     delayMs: (from: NodeId, to: NodeId) => number,
     limits: Partial<ServiceLimits> = {},
     driver: LinkDriver = "udp",
-    mtuBytes?: number,
     isGoverned = false,
+    mtuBytes?: number,
   ): Promise<VirtualCluster> {
     const cluster = new VirtualCluster();
     const [loop, prng] = [cluster.#loop, new Prng(1)];

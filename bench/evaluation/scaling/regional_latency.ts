@@ -67,6 +67,8 @@ async function ofCarillon({ dir, command }: Settings, forMs: number): Promise<Re
       group(`all-${name}`, [0, 1, 2].map((step) => 3 * ((at + step) % 3))),
     ]),
   });
+  // New nodes are busy with their start for a moment.
+  await Bun.sleep(2_000);
   const rows = [];
   for (const [name, prefix] of [[homed, "home"], [spread, "all"]] as const) {
     const ms = await Promise.all(regions.map((region, at) => {

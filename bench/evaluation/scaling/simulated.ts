@@ -23,7 +23,7 @@ export async function simulate(layout: Layout): Promise<Simulation> {
   const delayMs = (from: NodeId, to: NodeId): number =>
     Math.max(nearMs, roundTripMs(regions[from - 1]!, regions[to - 1]!) / 2);
   const topology = withMeta(parseTopology({ ...layout.cluster, nodes, groups }));
-  const cluster = await VirtualCluster.start(topology, delayMs, {}, "udp", mtuBytes);
+  const cluster = await VirtualCluster.start(topology, delayMs, {}, "udp", false, mtuBytes);
   const site: Site = {
     layout,
     clients: writers.map(({ node }) => cluster.at(node + 1)),
