@@ -488,3 +488,14 @@ test("a stored configuration with regions keeps its meaning", () => {
   expect(voters(setRegion("fra", { survive: "node" })(stored), "fra")).toBe("fra-1");
   expect(apply(stored, movesEnd, endRegion("sin")).regions!.map(({ name }) => name)).toEqual(["fra", "iad"]);
 });
+
+test("a stored configuration with a group that is being given up keeps its meaning", () => {
+  const stored = readDocument(
+    JSON.parse(readFileSync(join(import.meta.dir, "../../data/lost_groups_1.json"), "utf8")),
+  )!;
+  const { id } = stored.lostGroups![0]!;
+  expect(pendingLosses(stored)).toEqual(["giving up group sin waits for fra-1"]);
+  expect(apply(stored, markFenced(id, idOf(stored, "fra-1")), settleLoss(id)).lostGroups).toEqual([
+    { id, name: "sin" },
+  ]);
+});
