@@ -83,7 +83,7 @@ export class Gathering<E> {
   /** The position of the next `caught-up`. Later requests collect in `#wanted`, so that they cannot postpone it. */
   #due: Version | null = null;
   #wanted: Version | null = null;
-  /** Where the groups have begun, until all have. */
+  /** Where the groups have begun, until the stream has. */
   #begun: Version[] | null = null;
   /** The reader waits for an event. */
   #isWaiting = false;
@@ -166,10 +166,10 @@ export class Gathering<E> {
   }
 
   /** One request covers everything that is buffered, so a busy group costs an idle one a request for each round trip. */
-  #ask(member: Member<E>): void {
+  #ask(member: Member<E>, least: Version = this.#due ?? ""): void {
     if (member.connection === null || member.asked !== null) return;
     const positions = this.#members.map(({ queue }) => queue.at(-1)?.position ?? "");
-    member.asked = boundary(this.#context, latestOf([...positions, this.#due ?? ""]));
+    member.asked = boundary(this.#context, latestOf([...positions, least]));
     member.connection.send(member.asked);
   }
 
@@ -230,13 +230,27 @@ export class Gathering<E> {
       if (!member.hasCaughtUp || this.#options.isWatch && position !== member.asked) this.catchUp(position);
       [member.connection, member.hasCaughtUp] = [connection, true];
       if (member.asked !== null && position >= member.asked) member.asked = null;
-    } else if (this.#begun?.push(position) === this.#members.length) {
-      // A reader that resumes from here must miss nothing, even if it then gets some events twice.
-      const earliest = this.#begun.reduce((a, b) => a < b ? a : b);
-      this.#begun = null;
-      this.#options.onBegin?.(earliest);
-    }
+    } else this.#begun?.push(position);
     if (position > member.passed) member.passed = position;
+    if (this.#begun?.length === this.#members.length) this.#begin(latestOf(this.#begun));
+  }
+
+  /**
+   * Groups begin at different positions. The stream begins after the latest, or it would have gaps. All groups must have
+   * passed that first, so that it has everything that is sent from then on.
+   */
+  #begin(position: Version): void {
+    for (const member of this.#members) {
+      while (member.queue.length > 0 && member.queue[0]!.position <= position) {
+        member.bytes -= member.queue.shift()!.bytes;
+      }
+      if (this.#hasRoom(member)) member.resume();
+      if (member.passed < position) this.#ask(member, position);
+    }
+    if (this.#members.some(({ passed }) => passed < position)) return;
+    this.#begun = null;
+    this.#emitted = position;
+    this.#options.onBegin?.(position);
   }
 
   /** The group that the merge waits for; undefined if there is merely nothing to emit. */
