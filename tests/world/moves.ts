@@ -125,13 +125,15 @@ export async function checkCleanedUp(world: World): Promise<void> {
   throw new Violation("moves", `the groups store ${stored} entries, but a scan finds ${entries.length}`);
 }
 
-/** Connections to other nodes may break even after healing. */
+/** Even after healing, a connection may break, and a node may not have noticed yet that its disk has space. */
 export async function retried<T>(world: World, read: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
       return await read();
     } catch (error) {
-      if (!(error instanceof CarillonError) || error.code !== "unreachable" || !error.retryable) throw error;
+      if (!(error instanceof CarillonError) || !["unreachable", "disk-full"].includes(error.code)) {
+        throw error;
+      }
       await world.loop.sleep(retryMs);
     }
   }

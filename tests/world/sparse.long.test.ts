@@ -54,6 +54,8 @@ test(
   120_000,
 );
 
+test("a gathered stream that begins now has no gap", async () => void await expectClean(701), 120_000);
+
 test("a group's only acceptor stays a member until its successor knows that it has taken over", async () => {
   // The node that leaves has no other group, and does not coordinate the configuration group.
   const [from, to] = [2, 4];

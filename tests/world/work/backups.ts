@@ -50,6 +50,7 @@ export class Backups implements Users {
   }[] = [];
   /** Of each value that was sent: whether it has a TTL. */
   readonly #expires = new Map<string, boolean>();
+  #firstTakeAt: Millis | undefined;
 
   constructor(kit: Kit) {
     this.#kit = kit;
@@ -171,6 +172,7 @@ export class Backups implements Users {
   /** Leases never expire here, so a record is taken once, and finished at most once. */
   async #work(client: Client): Promise<void> {
     const stateIn = ({ logs }: Saved) => logs.get(ledger)?.consumers.find(({ name }) => name === consumer);
+    this.#firstTakeAt ??= client.now;
     const taken = await this.#ask(
       client,
       (services, options) =>
@@ -185,6 +187,8 @@ export class Backups implements Users {
       position: taken.value.position,
       what: `the lease of ${offset}`,
       isIn: isTaken,
+      // A node that closes gives back what it has just taken for another node, which asks the next replica.
+      ...this.#kit.world.plan.isSparse && { repeatableSince: this.#firstTakeAt },
     });
     if (offset > 3 && client.prng.chance(0.2)) return;
     const done = await this.#ask(
