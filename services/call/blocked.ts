@@ -76,8 +76,8 @@ export function until(
 }
 
 /**
- * Throws `no-quorum` if the command would queue behind a blocked one. `bytes` must not include an idempotency
- * key.
+ * Throws `no-quorum` if the command would queue behind a blocked one, and `overloaded` behind a congested one. `bytes`
+ * must not include an idempotency key.
  */
 export function refuseBlocked(
   { replicas, orderer }: Context,
@@ -86,14 +86,17 @@ export function refuseBlocked(
   bytes: Uint8Array,
   what: () => string,
 ): void {
+  let isCongested = false;
   for (const group of groups) {
     const replica = replicas.replicaOf(group, service);
     if (replica === undefined || replica.parking.isEmpty) continue;
     const { parking, applied } = replica;
     for (const parked of parking.conflicts(parking.claimsOf(service, applied, bytes, headerBytes))) {
       if (parked.blockedBy !== null) throw blockedError(orderer.topology, parked, what());
+      isCongested ||= parked.isCongested;
     }
   }
+  if (isCongested) throw congestedError(what());
 }
 
 /** Like `refuseBlocked`, for one group's part of another node's command, which may have an idempotency key. */
@@ -109,10 +112,22 @@ export function refusalOfPart(
   const holder = keyed === null ? undefined : parking.holderOf(keyed.key);
   // That is an earlier attempt, which may yet commit.
   if (holder?.blockedBy) return withOutcome(blockedError(topology, holder, what), "unknown");
+  let isCongested = false;
   for (const parked of parking.conflicts(parking.claimsOf(part[0]! % keyedBit, applied, part, reader.at))) {
     if (parked.blockedBy !== null) return blockedError(topology, parked, what);
+    isCongested ||= parked.isCongested;
   }
-  return null;
+  if (!isCongested) return null;
+  return holder === undefined ? congestedError(what) : withOutcome(congestedError(what), "unknown");
+}
+
+function congestedError(what: string): CarillonError {
+  return new CarillonError(
+    "overloaded",
+    `Cannot ${what}: multi-group commands on the same data arrive faster than their groups can exchange votes; ` +
+      "nothing was written, so try again later, send fewer at a time, or spread them over more keys",
+    { retryable: true, retryAfterMs: 1_000 },
+  );
 }
 
 export function blockedError(

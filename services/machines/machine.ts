@@ -82,7 +82,7 @@ export interface Machine extends Partial<State> {
   passOver?(position: Position): void;
   /**
    * The command's read and write set in this group, derived only from its bytes and position. A command without
-   * claims is never parked. This and the next three methods are used by parking/.
+   * claims is never parked. This and the next four methods are used by parking/.
    */
   claims?(position: Position, reader: Reader, isForSeveral: boolean): readonly Claim[];
   /**
@@ -90,6 +90,8 @@ export interface Machine extends Partial<State> {
    * null if the result cannot be determined. Loads values only if `loadsValues` is set.
    */
   vote?(position: Position, reader: Reader, draft: Draft | null, loadsValues: boolean): Vote | null;
+  /** Whether the vote is yes now, and stays so after any commands that have a vote. The result may depend on them. */
+  isUnconditional?(position: Position, reader: Reader): boolean;
   /** Applies a command on which all groups have voted yes. No caller waits for the result. */
   commit?(position: Position, reader: Reader): object;
   /** Records that a command with voters was aborted. Later commands may already have been applied. */

@@ -8,6 +8,7 @@ import type { GroupId, NodeId } from "../../core/ids.ts";
 import { comparePositions, type Position, start } from "../../core/position.ts";
 import { groupById, groupName, hasGroup, nextGroupOf } from "../../core/topology.ts";
 import { parkingService, stamp } from "../machines/command.ts";
+import { EarlyVotes } from "./early_votes.ts";
 import { LostGroups } from "./lost_groups.ts";
 import type { Orderer } from "./orderer.ts";
 import type { Replica } from "./replica.ts";
@@ -69,6 +70,8 @@ interface Watch {
   readonly sinceMs: number;
   /** When a vote was last missing for it, at the earliest when it could be blocked. */
   missedMs: number;
+  /** When this node has found the decision. */
+  decidedMs: number;
   /** When to ask other nodes, or to propose the decision. */
   dueMs: number;
   /** The votes that other nodes have reported, by group. */
@@ -94,6 +97,7 @@ export class Resolver {
   readonly #early = new Map<string, Watch["reported"]>();
   readonly #progress: GroupProgress;
   readonly #lost: LostGroups;
+  readonly #unconditional: EarlyVotes;
   #nowMs = 0;
   #cancelTick: (() => void) | null = null;
   /** The next tick is a slow one, because everything that is parked is blocked. */
@@ -108,6 +112,20 @@ export class Resolver {
       commitsKept: options.commitsKept,
       healthy: (group, service) => this.#healthy(group, service),
       isRemoved: (group) => this.#isRemoved(group),
+    });
+    this.#unconditional = new EarlyVotes({
+      orderer: options.orderer,
+      healthy: (group, service) => this.#healthy(group, service),
+      passed: (replica) => this.#passed(replica),
+      pass: (replica, position) => {
+        if (!options.orderer.leaderless?.().includes(this.#nameOf(replica.home))) {
+          this.#await(replica, { position });
+        }
+      },
+      voted: ({ home }, parked) => {
+        this.changed(parked);
+        if (options.hasRelayed(home, parked)) this.announce(home, parked, false);
+      },
     });
     options.orderer.listen?.((from, bytes) => this.#onNote(from, bytes));
   }
@@ -160,7 +178,7 @@ export class Resolver {
     const decision = decisionOf(statuses);
     if (decision === null) return;
     replica.parking.decide(parked, decision, statuses.some(({ kind }) => kind === "absent"));
-    this.#watchOf(replica, parked).dueMs = this.#nowMs + stepInMs;
+    Object.assign(this.#watchOf(replica, parked), { decidedMs: this.#nowMs, dueMs: this.#nowMs + stepInMs });
     if (this.#isPreferred(replica.home, parked)) this.#plan(replica, parked);
   }
 
@@ -222,6 +240,7 @@ export class Resolver {
         watch = {
           sinceMs: this.#nowMs,
           missedMs: this.#nowMs + blockedMs,
+          decidedMs: Infinity,
           dueMs: this.#nowMs + stepInMs,
           reported: this.#early.get(name) ?? new Map(),
         },
@@ -276,20 +295,27 @@ export class Resolver {
     let isAllBlocked = true;
     for (const replica of replicas) {
       const queries = new Map<GroupId, Parked[]>();
+      const known: Causes = new Map();
+      // The group has not logged the decision of this command, or of an earlier one.
+      let isStuck = false;
       for (const parked of replica.parking.all) {
         const watch = this.#watchOf(replica, parked);
+        isStuck ||= parked.outcome === null && this.#nowMs - watch.decidedMs >= blockedMs;
         const isDue = watch.dueMs <= this.#nowMs;
         if (isDue) watch.dueMs = this.#nowMs + stepInMs;
         if (parked.blockedBy !== null && !isDue) continue;
         if (parked.voters.length > 0 && parked.outcome === null) {
           this.#pursue(replica, parked, isDue, leaderless, queries);
         }
+        parked.isCongested = false;
+        for (const earlier of parked.waitsFor) parked.isCongested ||= earlier.isCongested;
         if (parked.blockedBy !== null || this.#isOverdue(replica, parked, watch, leaderless)) {
-          this.#mark(replica, parked, watch, leaderless);
+          this.#mark(replica, parked, leaderless, isStuck, known);
         }
         isAllBlocked &&= parked.blockedBy !== null;
       }
       for (const [group, commands] of queries) this.#ask(replica.home, group, commands);
+      this.#unconditional.advance(replica, true);
     }
     for (const [replica, frontier] of this.#frontiers) {
       // A pending confirmation in a group without a quorum would keep all nodes' heartbeats frequent throughout the
@@ -343,7 +369,7 @@ export class Resolver {
   }
 
   /** A group that has missed a command may order nothing for long. Its clocks show that it has passed the position. */
-  #await(replica: Replica, command: Asked & Partial<Voted>): void {
+  #await(replica: Replica, command: Pick<Voted, "position"> & Partial<Voted>): void {
     if (comparePositions(this.#passed(replica), command.position) >= 0) return;
     let frontier = this.#frontiers.get(replica);
     if (frontier === undefined) this.#frontiers.set(replica, frontier = { passed: start, cancel: null });
@@ -355,12 +381,24 @@ export class Resolver {
     }, command.position);
   }
 
-  /** Once no vote is missing, the group gets a moment to log the decisions, unless it has no quorum itself. */
-  #mark(replica: Replica, parked: Parked, watch: Watch, leaderless: readonly string[]): void {
-    const missing = this.#missingFor(replica, parked);
+  /**
+   * Once no vote is missing, the group gets a moment to log the decisions, unless it has no quorum itself. If it does log
+   * them, the cause of a longer wait is the length of the queue.
+   */
+  #mark(
+    replica: Replica,
+    parked: Parked,
+    leaderless: readonly string[],
+    isStuck: boolean,
+    known: Causes,
+  ): void {
+    const watch = this.#watchOf(replica, parked);
+    const missing = this.#missingFor(replica, parked, known);
+    known.set(parked, missing);
     if (missing.length > 0) watch.missedMs = this.#nowMs;
-    const isOwn = leaderless.includes(this.#nameOf(replica.home)) ||
-      this.#nowMs - watch.missedMs >= blockedMs;
+    const isLate = this.#nowMs - watch.missedMs >= blockedMs;
+    const isOwn = leaderless.includes(this.#nameOf(replica.home)) || isLate && isStuck;
+    parked.isCongested ||= isLate && !isOwn;
     replica.parking.block(parked, missing.length > 0 ? missing : isOwn ? [replica.home] : null);
   }
 
@@ -404,10 +442,10 @@ export class Resolver {
     const { orderer } = this.#options;
     if (!hasGroup(orderer.topology, group)) return;
     const others = groupById(orderer.topology, group).learners.filter((node) => node !== orderer.self);
-    orderer.tell?.(
-      others,
-      encodeNote({ kind: "query", asker, group, commands: commands.slice(0, itemsMax) }),
-    );
+    for (let from = 0; from < commands.length; from += itemsMax) {
+      const some = commands.slice(from, from + itemsMax);
+      orderer.tell?.(others, encodeNote({ kind: "query", asker, group, commands: some }));
+    }
   }
 
   #sendAnnouncements(): void {
@@ -441,6 +479,14 @@ export class Resolver {
     if (note === null) return;
     const { asker, group } = note;
     if (note.kind === "query") return this.#respond(from, asker, group, note.commands);
+    if (note.kind === "frontier-query") return this.#unconditional.onQuery(from, note);
+    if (note.kind === "frontier") {
+      this.#unconditional.onFrontier(note);
+      for (const replica of this.#options.replicas()) {
+        if (replica.home === asker) this.#unconditional.advance(replica, false);
+      }
+      return;
+    }
     if (note.kind !== "response") return this.#progress.onNote(from, note);
     for (const replica of this.#options.replicas()) {
       if (replica.home !== asker) continue;

@@ -11,10 +11,15 @@
  *
  *   progress query:    21 u8 · asking group u16 · asked group u16 · service u8
  *   progress response: 22 u8 · asking group u16 · asked group u16 · progress, as in parking/command.ts
+ *
+ * And two tell it when it may vote early (see early_votes.ts):
+ *
+ *   frontier query:    23 u8 · asking group u16 · asked group u16 · position 10 bytes
+ *   frontier response: 24 u8 · asking group u16 · asked group u16 · passed 10 bytes · groups u16 · each u16
  */
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
-import { Reader, Writer } from "../memory/bytes.ts";
+import { positionBytes, Reader, Writer } from "../memory/bytes.ts";
 import {
   idBytes,
   progressBytes,
@@ -50,6 +55,13 @@ export interface Reported extends CommandId {
   readonly status: VoteStatus;
 }
 
+export interface GroupFrontier {
+  /** The group will deliver no further command up to here. */
+  readonly passed: Position;
+  /** The groups of all its commands up to there that may be undecided. */
+  readonly undecided: readonly GroupId[];
+}
+
 export const unknown: VoteStatus = { kind: "unknown" };
 
 /**
@@ -63,7 +75,8 @@ export function voteStatusOf(parking: Parking, passed: Position, command: Asked,
     if (outcome !== null) {
       return { kind: outcome === "commit" ? "committed" : outcome === "abort" ? "no" : "absent" };
     }
-    return vote === null ? { kind: "waiting" } : { kind: vote.isYes ? "yes" : "no", reads: vote.reads };
+    if (vote === null) return { kind: parked.isEarlyYes ? "yes" : "waiting" };
+    return { kind: vote.isYes ? "yes" : "no", reads: vote.reads };
   }
   const kept = parking.commits.get(name);
   if (kept !== undefined) return { kind: kept.isAbort ? "no" : "committed" };
@@ -85,6 +98,9 @@ const query = 18;
 const response = 19;
 const progressQuery = 21;
 const progressResponse = 22;
+const frontierQuery = 23;
+const frontierResponse = 24;
+const noteKinds = [query, response, progressQuery, progressResponse, frontierQuery, frontierResponse];
 const headBytes = 5;
 const readsBytes = 18;
 
@@ -100,7 +116,9 @@ export type Note =
     readonly statuses: readonly Reported[];
   }
   | Between & { readonly kind: "progress-query"; readonly service: number }
-  | Between & { readonly kind: "progress"; readonly progress: Progress };
+  | Between & { readonly kind: "progress"; readonly progress: Progress }
+  | Between & { readonly kind: "frontier-query"; readonly position: Position }
+  | Between & { readonly kind: "frontier"; readonly frontier: GroupFrontier };
 
 export function encodeNote(note: Note): Uint8Array {
   const head = (kind: number, size: number): Writer =>
@@ -110,6 +128,13 @@ export function encodeNote(note: Note): Uint8Array {
   if (note.kind === "progress") {
     const writer = head(progressResponse, progressBytes(note.progress));
     writeProgress(writer, note.progress);
+    return writer.out;
+  }
+  if (note.kind === "frontier-query") return head(frontierQuery, positionBytes).position(note.position).out;
+  if (note.kind === "frontier") {
+    const { passed, undecided } = note.frontier;
+    const writer = head(frontierResponse, positionBytes + 2 + 2 * undecided.length).position(passed);
+    for (const value of [undecided.length, ...undecided]) writer.u16(value);
     return writer.out;
   }
   if (note.kind === "query") {
@@ -138,13 +163,21 @@ function detailBytes({ kind, blockedBy = [] }: VoteStatus): number {
 export function decodeNote(bytes: Uint8Array): Note | null {
   const reader = new Reader().reset(bytes);
   const kind = reader.u8();
-  if (![query, response, progressQuery, progressResponse].includes(kind)) return null;
+  if (!noteKinds.includes(kind)) return null;
   const between = { asker: reader.u16(), group: reader.u16() };
   const each = <T>(read: () => T): T[] => readList(reader, reader.u16(), read);
   const note: Note = kind === progressQuery
     ? { kind: "progress-query", ...between, service: reader.u8() }
     : kind === progressResponse
     ? { kind: "progress", ...between, progress: readProgress(reader) }
+    : kind === frontierQuery
+    ? { kind: "frontier-query", ...between, position: reader.position() }
+    : kind === frontierResponse
+    ? {
+      kind: "frontier",
+      ...between,
+      frontier: { passed: reader.position(), undecided: each(() => reader.u16()) },
+    }
     : kind === query
     ? { kind: "query", ...between, commands: each(() => ({ ...readId(reader), service: reader.u8() })) }
     : {

@@ -106,7 +106,16 @@ export class User {
       } catch (error) {
         if (!(error instanceof CarillonError)) throw error;
         if (
-          !["timeout", "no-quorum", "closed", "in-progress", "behind", "compacted", "unreachable"].includes(
+          ![
+            "timeout",
+            "no-quorum",
+            "closed",
+            "in-progress",
+            "behind",
+            "compacted",
+            "unreachable",
+            "overloaded",
+          ].includes(
             error.code,
           )
         ) {

@@ -102,6 +102,8 @@ test("notes about votes", () => {
       ...between,
       progress: { group: 2, service: 4, upTo: id(3).position, open: [id(2).position] },
     },
+    frontierQuery: { kind: "frontier-query", ...between, position: id(1).position },
+    frontier: { kind: "frontier", ...between, frontier: { passed: id(2).position, undecided: [2, 3] } },
   } as const satisfies Record<string, Note>;
   for (const [name, note] of Object.entries(notes)) {
     expect(decodeNote(stored(name as keyof typeof notes, encodeNote(note)))).toEqual(note);

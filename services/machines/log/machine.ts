@@ -115,6 +115,10 @@ export class LogMachine implements Machine {
     return { isYes: true, result: appended(parts, names, mine), changes };
   }
 
+  isUnconditional(position: Position, reader: Reader): boolean {
+    return this.vote(position, reader, null)?.isYes === true;
+  }
+
   commit(position: Position, reader: Reader): LogResult {
     return this.apply(position, reader, true)!;
   }

@@ -49,6 +49,10 @@ export class MulticastMachine implements Machine {
     return { isYes: true, result: sent };
   }
 
+  isUnconditional(): boolean {
+    return true;
+  }
+
   commit(): MulticastResult {
     return sent;
   }

@@ -56,6 +56,8 @@ export interface Parked extends Taken {
 
   /** This group's vote. It may be known before the command is at the head: see speculation.ts. */
   vote: Vote | null;
+  /** This group's vote counts as yes, although its result may not be known yet: see replica/early_votes.ts. */
+  isEarlyYes: boolean;
   /** Whether all groups vote yes. This is known before the decision is logged. */
   decision: boolean | null;
   /** With a decision to abort: some group has not voted. */
@@ -64,6 +66,8 @@ export interface Parked extends Taken {
   isSpeculated: boolean;
   /** The groups that block it; null until it has waited too long. */
   blockedBy: readonly GroupId[] | null;
+  /** It, or a command that it waits for, has waited too long although all groups respond. */
+  isCongested: boolean;
 }
 
 /** How much a transaction reads in one group, and its overall limit. */

@@ -199,6 +199,12 @@ export class Parking implements Machine {
     return true;
   }
 
+  /** See `Machine.isUnconditional`. */
+  hasNoCondition({ service, position, bytes, bodyAt }: Parked): boolean {
+    return this.#host.machines[service]!.isUnconditional?.(position, this.#reader.reset(bytes, bodyAt)) ??
+      false;
+  }
+
   /** Records whether all groups vote yes. This changes no replicated state, but may allow more votes to be computed. */
   decide(parked: Parked, commits: boolean, isVoid: boolean): void {
     parked.decision = commits;
@@ -271,10 +277,12 @@ export class Parking implements Machine {
       holdsBack: new Set(),
       waiters: new Set(),
       vote: null,
+      isEarlyYes: false,
       decision: null,
       isVoid: false,
       isSpeculated: false,
       blockedBy: null,
+      isCongested: false,
     };
   }
 
@@ -287,6 +295,7 @@ export class Parking implements Machine {
       parked.waitsFor.add(earlier);
       earlier.holdsBack.add(parked);
       parked.blockedBy ??= earlier.blockedBy;
+      parked.isCongested ||= earlier.isCongested;
     }
     assert(!this.#parked.has(parked.name), "Cannot park a command twice");
     this.#parked.set(parked.name, parked);

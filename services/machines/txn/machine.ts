@@ -135,6 +135,13 @@ export class TxnMachine implements Machine {
     return { isYes: true, result, changes, ...bytesMax !== null && { reads: { ...budget.spent, bytesMax } } };
   }
 
+  isUnconditional(position: Position, reader: Reader): boolean {
+    const own = this.#own(readTxn(reader, position));
+    return own.length > 0 &&
+      own.every(({ kind }) => kind === "put" || kind === "delete" || kind === "append") &&
+      this.validate(position, own) === null;
+  }
+
   commit(position: Position, reader: Reader): TxnResult {
     this.#isBlank = false;
     const own = this.#own(readTxn(reader, position));
