@@ -56,8 +56,8 @@ in the order ${
     }, with approximate round trips between those cloud regions. Of the commands, 0, 1 or 10 % also
 address another region; the rest are local appends, because here only logs merge the global ring. With **our merge** (\`ts\`), such a command is a transaction
 on a new key in each region, which only the two groups order. The paper's merge (\`rr\`, Δ = 20 ms, λ = 2 000) has no such transactions, so it is a
-message through a **global ring** of all nodes. This load favours our merge in one respect: its transactions do not conflict, whereas cross-region
-messages, or appends to one log, wait for each other and reach a much lower rate. Modelled latencies contain no CPU time.`,
+message through a **global ring** of all nodes. This load favours our merge in one respect: its transactions do not conflict, whereas all cross-region
+messages conflict, and take longer. Modelled latencies contain no CPU time.`,
   measure,
   report,
 };
