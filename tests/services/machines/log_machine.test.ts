@@ -66,8 +66,8 @@ test("an append to several groups is one command whose parts fit together", () =
   const second = new LogMachine(2);
   const command = encodeAppend([there("z"), here("a"), there("y")], texts("m"), null);
   expect([apply(first, at(5, 9), command), apply(second, at(5, 9), command)]).toEqual([
-    { kind: "appended", parts: [{ first: 0, next: 1 }] },
-    { kind: "appended", parts: [{ first: 0, next: 1 }, { first: 0, next: 1 }] },
+    { kind: "appended", parts: [{ first: 0, next: 1 }], indices: [1] },
+    { kind: "appended", parts: [{ first: 0, next: 1 }, { first: 0, next: 1 }], indices: [0, 2] },
   ]);
   expect(read(second, "y", 0, 1, 1)[0]!.position).toEqual(at(5, 9));
 });
