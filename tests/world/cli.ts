@@ -27,7 +27,7 @@ import { coverageLines } from "./buggify.ts";
 import { optionsOf, type PlanSpec } from "./plan_shape.ts";
 import { describeFault } from "./fault.ts";
 import { drawPlan } from "./plan.ts";
-import { type Outcome, replay, runPlan } from "./run.ts";
+import { flagsOf, type Outcome, replay, runPlan } from "./run.ts";
 import { shrink } from "./shrink.ts";
 import { runSeeds } from "./workers.ts";
 
@@ -73,9 +73,7 @@ async function report(outcome: Outcome, options: Options): Promise<void> {
   console.log(`\nseed ${seed} violates "${failure.check}": ${failure.message}`);
   if (failure.check === "exception" || failure.check === "assertion") console.log(failure.stack);
   console.log(
-    `replay: ${replay(outcome)}${options.long ? " --long" : ""}${
-      options.seconds === null ? "" : ` --seconds ${options.seconds}`
-    }${options.aim === null ? "" : ` --aim ${options.aim}`}${
+    `replay: ${replay({ ...outcome, flags: flagsOf(optionsOf(options)) })}${
       options.planted === null ? "" : ` --planted ${options.planted}`
     }`,
   );

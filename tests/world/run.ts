@@ -2,6 +2,7 @@
 import { AssertionError } from "../../core/assert.ts";
 import type { LinkDriver } from "../../edge/link/open.ts";
 import { Violation } from "../sim/oracle/violation.ts";
+import { aims } from "./aims.ts";
 import { drawPlan, type Plan, type PlanOptions } from "./plan.ts";
 import { World } from "./world.ts";
 
@@ -12,6 +13,8 @@ export interface Outcome {
   readonly failure: Failure | null;
   readonly digest: string;
   readonly counts: Readonly<Record<string, number>>;
+  /** The command-line options that draw the same plan, besides the seed and the link. */
+  readonly flags?: readonly string[];
 }
 
 export interface Failure {
@@ -23,12 +26,21 @@ export interface Failure {
 
 export type Trace = (line: string) => void;
 
-export function runSeed(
+export async function runSeed(
   seed: number,
   options: PlanOptions = {},
   trace: Trace | null = null,
 ): Promise<Outcome> {
-  return runPlan(drawPlan(seed, options), trace);
+  return { ...await runPlan(drawPlan(seed, options), trace), flags: flagsOf(options) };
+}
+
+/** An aim that is not in `aims` has no flag. */
+export function flagsOf({ aim, seconds, longSeconds }: PlanOptions): string[] {
+  return [
+    ...Object.entries(aims).filter(([, one]) => one === aim).slice(0, 1).map(([name]) => `--aim ${name}`),
+    ...longSeconds !== undefined ? [`--long --seconds ${longSeconds}`] : [],
+    ...longSeconds === undefined && seconds !== undefined ? [`--seconds ${seconds}`] : [],
+  ];
 }
 
 export async function runPlan(plan: Plan, trace: Trace | null = null): Promise<Outcome> {
@@ -104,6 +116,6 @@ function countsOf(world: World): Record<string, number> {
 }
 
 /** The command that replays this run. */
-export function replay({ seed, link }: Outcome): string {
-  return `bun tests/world/cli.ts --seed ${seed} --link ${link} --trace`;
+export function replay({ seed, link, flags = [] }: Outcome): string {
+  return [`bun tests/world/cli.ts --seed ${seed} --link ${link}`, ...flags, "--trace"].join(" ");
 }
