@@ -262,6 +262,7 @@ export class Checkpoints {
   add(replica: Replica): void {
     const { topology, clock } = this.#options;
     replica.storeIn(this.#data);
+    this.#store.assign(replica.name, replica.home);
     this.#tracked.push(track(replica, topology, clock.now().mono));
     this.#integrity.update();
   }

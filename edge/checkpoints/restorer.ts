@@ -198,6 +198,12 @@ export class Restorer {
     const part = await exchange.download(replica.name, found);
     if (part === null || this.#isOver(tracked)) return false;
     const head = await store.headOfFile(part.name);
+    // The peer has another group of this name: one of the two nodes has not learned of a removal.
+    if (resumeOf(head.groups, replica.home) === undefined) {
+      exchange.distrust(replica.name, found);
+      await store.discard(part);
+      return false;
+    }
     if (replacesOwn) {
       Object.assign(tracked, { head: null, before: null });
       for (const own of store.of(replica.name)) await store.forget(own);

@@ -4,6 +4,7 @@
  */
 import type { Resume } from "../../core/effects.ts";
 import { CarillonError } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, formatPosition, parsePosition, type Position } from "../../core/position.ts";
 import { Writer } from "../codec/bytes.ts";
 import type { Hash } from "../data/table.ts";
@@ -20,6 +21,8 @@ export interface Stored {
   readonly bytes: number;
   /** The data files that it refers to. */
   readonly files: readonly string[];
+  /** Null if its head cannot be read. */
+  readonly groups: readonly GroupId[] | null;
   /** In the format of d04397d. */
   readonly isOld: boolean;
 }
@@ -56,6 +59,8 @@ export class CheckpointStore {
   readonly #hash: Hash;
   readonly #log: (message: string) => void;
   #all: Stored[] = [];
+  /** The group that each replica name currently denotes. */
+  readonly #homes = new Map<string, GroupId>();
   /** At most one per replica. */
   #fetched: Fetched[] = [];
   #damaged = 0;
@@ -86,7 +91,9 @@ export class CheckpointStore {
           return 0;
         });
         if (bytes > 0) {
-          this.#all.push(await this.#found({ replica, position, file, bytes, files: [], isOld: false }));
+          this.#all.push(
+            await this.#found({ replica, position, file, bytes, files: [], groups: null, isOld: false }),
+          );
         }
       } else if (position !== null && replicas.includes(replica)) {
         this.#fetched.push({ replica, position, name: file });
@@ -102,11 +109,16 @@ export class CheckpointStore {
     }
   }
 
+  /** A new group may have the name of a removed one. From now on, the checkpoints of that one are not used or offered. */
+  assign(replica: string, home: GroupId): void {
+    this.#homes.set(replica, home);
+  }
+
   /**
    * The checkpoints of a replica, newest first. Two at the same position have the same order after a restart.
    */
   of(replica: string): Stored[] {
-    return this.#all.filter((one) => one.replica === replica).sort((a, b) =>
+    return this.#all.filter((one) => one.replica === replica && !this.#isForeign(one)).sort((a, b) =>
       comparePositions(b.position, a.position) || a.file.length - b.file.length
     );
   }
@@ -172,7 +184,7 @@ export class CheckpointStore {
   /** Registers a complete file as a checkpoint. Deletes all but the two newest, and any partly fetched files. */
   async adopt(
     part: { readonly name: string; readonly bytes: number },
-    { replica, position, files, isOld }: Pick<Head, "replica" | "position" | "files" | "isOld">,
+    { replica, position, files, groups, isOld }: Omit<Head, "cluster">,
   ): Promise<Stored> {
     const file = fileName(replica, position);
     // Never overwrite the newest file: two are kept so that damage to one loses nothing.
@@ -184,7 +196,7 @@ export class CheckpointStore {
     }
     await this.#files.rename(part.name, file);
     this.#fetched = this.#fetched.filter(({ name }) => name !== part.name);
-    const stored = { replica, position, file, bytes: part.bytes, files, isOld };
+    const stored = { replica, position, file, bytes: part.bytes, files, groups: idsOf(groups), isOld };
     this.#all = [...this.#all, stored];
     for (const old of this.of(replica).slice(keptMax)) await this.forget(old);
     await this.#dropFetched(replica);
@@ -210,7 +222,14 @@ export class CheckpointStore {
   }
 
   async keepOnly(replicas: readonly string[]): Promise<void> {
-    for (const one of this.#all) if (!replicas.includes(one.replica)) await this.tryToForget(one);
+    for (const one of this.#all) {
+      if (!replicas.includes(one.replica) || this.#isForeign(one)) await this.tryToForget(one);
+    }
+  }
+
+  #isForeign({ replica, groups }: Stored): boolean {
+    const home = this.#homes.get(replica);
+    return home !== undefined && groups !== null && !groups.includes(home);
   }
 
   /** Deletes a file that `check` found damaged. Rethrows any error other than `corrupt`. */
@@ -256,11 +275,14 @@ export class CheckpointStore {
   }
 
   /**
-   * Adds the data files that the checkpoint references. If its head is damaged, the checkpoint and they are
+   * Adds the groups and the data files that the checkpoint references. If its head is damaged, the checkpoint and they are
    * unusable.
    */
   async #found(stored: Stored): Promise<Stored> {
-    return await this.head(stored).then(({ files, isOld }) => ({ ...stored, files, isOld }), () => stored);
+    return await this.head(stored).then(
+      ({ files, groups, isOld }) => ({ ...stored, files, groups: idsOf(groups), isOld }),
+      () => stored,
+    );
   }
 
   /** Reads the head of a complete file that does not have its final name yet. */
@@ -310,6 +332,10 @@ export class CheckpointStore {
 /** Returns a checkpoint's resume point in one group, or undefined if its replica does not include the group. */
 export function resumeOf(groups: readonly Resume[], id: number): Resume | undefined {
   return groups.find(({ group }) => group === id);
+}
+
+function idsOf(groups: readonly Resume[]): GroupId[] {
+  return groups.map(({ group }) => group);
 }
 
 /** Reads a file block by block. */

@@ -127,9 +127,11 @@ export class Checker {
   onMessage(from: NodeId, message: CheckMessage): void {
     const { self } = this.#options;
     if (!this.#checked.members.includes(from)) return;
-    const { replica, position, by, number } = message;
+    const { replica, home, position, by, number } = message;
     // The hash of a fast node may overtake the request.
-    if (by !== self && !this.#seen.has(`${by} ${number}`)) this.#join({ replica, position, by, number });
+    if (by !== self && !this.#seen.has(`${by} ${number}`)) {
+      this.#join({ replica, home, position, by, number });
+    }
     const round = this.#rounds.get(by);
     if (round?.id.number !== number || message.kind === "ask") return;
     if (message.kind === "skip" && message.applied !== null && by === self && this.#attempt < attemptsMax) {
@@ -187,7 +189,8 @@ export class Checker {
     this.#attempt++;
     // The wall clock keeps round numbers unique across restarts.
     this.#lastNumber = Math.max(this.#lastNumber + 1, Math.floor(clock.now().wall));
-    const id = { replica: this.#checked.replica.name, position, by: self, number: this.#lastNumber };
+    const { name, home } = this.#checked.replica;
+    const id = { replica: name, home, position, by: self, number: this.#lastNumber };
     this.#send({ ...id, kind: "ask" });
     this.#join(id);
   }

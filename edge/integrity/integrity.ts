@@ -56,8 +56,8 @@ export class Integrity {
   onNote(from: NodeId, bytes: Uint8Array): void {
     const message = this.#isRunning ? decodeCheck(bytes) : null;
     if (message === null) return;
-    for (const [{ name }, checker] of this.#checkers) {
-      if (name === message.replica) checker.onMessage(from, message);
+    for (const [{ name, home }, checker] of this.#checkers) {
+      if (name === message.replica && home === message.home) checker.onMessage(from, message);
     }
   }
 

@@ -2,13 +2,15 @@
  * The messages of state checks. They are sent as notes: a unique type byte followed by JSON. Nodes of c2bd5cb
  * ignore them.
  */
-import type { NodeId } from "../../core/ids.ts";
+import type { GroupId, NodeId } from "../../core/ids.ts";
 import { formatPosition, parsePosition, type Position } from "../../core/position.ts";
 import type { StateHash } from "../../services/integrity/state_hash.ts";
 
 /** One comparison of a replica at one position. */
 export interface RoundId {
   readonly replica: string;
+  /** The replica's group. A new group may have the name of a removed one, which a lagging node still has. */
+  readonly home: GroupId;
   readonly position: Position;
   /** The initiating node, and a number that is unique among its rounds. */
   readonly by: NodeId;
@@ -47,14 +49,15 @@ export function decodeCheck(bytes: Uint8Array): CheckMessage | null {
   } catch {
     return null;
   }
-  const { kind, replica, by, number, basis, hash } = fields;
+  const { kind, replica, home, by, number, basis, hash } = fields;
   const position = positionIn(fields["position"]);
   if (
-    typeof replica !== "string" || position === null || typeof by !== "number" || typeof number !== "number"
+    typeof replica !== "string" || typeof home !== "number" || position === null || typeof by !== "number" ||
+    typeof number !== "number"
   ) {
     return null;
   }
-  const id = { replica, position, by, number };
+  const id = { replica, home, position, by, number };
   if (kind === "ask") return { ...id, kind };
   if (kind === "skip") return { ...id, kind, applied: positionIn(fields["applied"]) };
   if (kind !== "hash" || typeof basis !== "string" || typeof hash !== "object" || hash === null) return null;

@@ -2,7 +2,7 @@
  * The local replicas that have diverged from the majority. They serve no requests, apply no commands and offer no
  * checkpoints until the restorer has replaced their state. The file "diverged" preserves this across restarts.
  */
-import type { NodeId } from "../../core/ids.ts";
+import type { GroupId, NodeId } from "../../core/ids.ts";
 import { formatPosition, parsePosition, type Position } from "../../core/position.ts";
 import type { Replica } from "../../services/replica/replica.ts";
 import { checkedText, readCheckedText } from "../journal/checked_text.ts";
@@ -27,6 +27,8 @@ export interface QuarantineOptions {
 
 interface Saved {
   readonly replica: string;
+  /** Distinguishes a later group of the same name. Optional in format 1. */
+  readonly home?: GroupId;
   readonly position: string;
   readonly sources: readonly NodeId[];
 }
@@ -54,8 +56,8 @@ export class Quarantine {
     if (!isReadable) {
       log(`Cannot read the file "${file}"; the next state check will detect any divergence again`);
     }
-    for (const { replica: name, position, sources } of isReadable ? facts["replicas"] as Saved[] : []) {
-      const replica = replicas.find((one) => one.name === name);
+    for (const { replica: name, home, position, sources } of isReadable ? facts["replicas"] as Saved[] : []) {
+      const replica = replicas.find((one) => one.name === name && (home === undefined || one.home === home));
       if (replica !== undefined) this.#hold(replica, { position: parsePosition(position)!, sources });
     }
     await this.#save();
@@ -105,8 +107,9 @@ export class Quarantine {
     return this.#saving = this.#saving.then(async () => {
       const replicas = Array.from(
         this.#held,
-        ([{ name }, { position, sources }]): Saved => ({
+        ([{ name, home }, { position, sources }]): Saved => ({
           replica: name,
+          home,
           position: formatPosition(position),
           sources,
         }),

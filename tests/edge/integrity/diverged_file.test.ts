@@ -8,13 +8,14 @@ import { FaultyDisk } from "../../harness/faulty_disk.ts";
 
 const fixture = new Uint8Array(readFileSync(new URL("../../data/diverged_1.bin", import.meta.url)));
 
-async function openWith(bytes: Uint8Array) {
+async function openWith(bytes: Uint8Array, home?: number) {
   const disk = new FaultyDisk();
   await disk.replace("diverged", bytes);
   const calls: string[] = [];
   const replicas = ["main", "other"].map((name) =>
     ({
       name,
+      home,
       withhold() {
         calls.push(`withhold ${name}`);
         return () => {};
@@ -45,4 +46,12 @@ test("a damaged file is reported and deleted", async () => {
   expect(notices).toEqual([
     'Cannot read the file "diverged"; the next state check will detect any divergence again',
   ]);
+});
+
+test("a later group with the same name is not quarantined", async () => {
+  const { disk } = await openWith(fixture, 1);
+  const saved = await disk.read("diverged", 0, await disk.size("diverged"));
+  expect((await openWith(saved, 1)).calls).toEqual(["withhold main", "suspend main"]);
+  const later = await openWith(saved, 2);
+  expect([later.calls, await later.disk.list()]).toEqual([[], []]);
 });

@@ -192,7 +192,7 @@ test("a majority is counted among all replicas, not among those that responded",
 });
 
 test("notes that cannot be read are ignored", () => {
-  const id = `"replica":"main","by":1,"number":1,"position":"${"0".repeat(20)}"`;
+  const id = `"replica":"main","home":1,"by":1,"number":1,"position":"${"0".repeat(20)}"`;
   const decode = (text: string) => decodeCheck(new TextEncoder().encode(` ${text}`));
   expect(decode(`{"kind":"ask",${id}}`)?.kind).toBe("ask");
   for (
