@@ -187,9 +187,11 @@ class Commands implements Filter<CommandInfo> {
       });
     }
     eachDelivered(delivery, order, (position, bytes, at, end) => {
-      if (periods?.begins(position) === false) return;
+      if (periods?.omits(position) === true) return;
       const own = summarize(bytes, at, end, nameOf);
+      // A command that is never shown must not use up the period, or groups sampled separately would disagree.
       if (own === null) return;
+      periods?.begins(position);
       const summary = otherParts?.get(position.major)?.reduce(joinSummaries, own) ?? own;
       const { kind, ...facts } = summary;
       const skipped = periods === null ? {} : { skipped: periods.countSkipped() };
@@ -227,14 +229,17 @@ class Periods {
     return true;
   }
 
+  /** Whether the command's period has had its sample. If so, the command is counted as skipped. */
+  omits({ major }: Position): boolean {
+    if (this.#of(major) !== this.#emitted) return false;
+    this.#skipped++;
+    return true;
+  }
+
   /** Whether this is the first command of its period. */
-  begins({ major }: Position): boolean {
-    const period = this.#of(major);
-    if (period === this.#emitted) {
-      this.#skipped++;
-      return false;
-    }
-    this.#emitted = period;
+  begins(position: Position): boolean {
+    if (this.omits(position)) return false;
+    this.#emitted = this.#of(position.major);
     return true;
   }
 

@@ -6,6 +6,7 @@ import { until } from "../harness/until.ts";
 import { Transfers } from "./transfers.ts";
 
 const groups = ["ap", "eu", "us"];
+const sampleMicros = 10_000;
 
 /** Reads a stream in the background. */
 class Reader<T> {
@@ -70,7 +71,7 @@ test(
     const after = transfers.openedAt;
     const watches = entrances.map(({ kv }) => new Reader(kv.watch({}, { after }), showChange));
     const messages = entrances.map((one) => new Reader(one.deliveries(groups), showMessage));
-    const [commands, samples] = ["", "&every=200ms"].map((more) =>
+    const [commands, samples] = ["", `&every=${sampleMicros / 1_000}ms`].map((more) =>
       ["all", "us1"].map((name) =>
         new Reader(
           commandsAt(cluster.url(name), `after=${after}${more}`),
@@ -107,9 +108,16 @@ test(
     const upToLast = ({ lines }: Reader<unknown>): string[] =>
       lines.filter((line) => line.slice(0, 20) <= position);
     expect(upToLast(commands![1]!)).toEqual(upToLast(commands![0]!));
-    const firstTwo = ({ lines }: Reader<unknown>): string[] => lines.slice(0, 2);
-    await until("both have sampled", () => samples!.every((reader) => firstTwo(reader).length === 2));
-    expect(firstTwo(samples![1]!)).toEqual(firstTwo(samples![0]!));
+    // Decisions are not shown, and often begin a period here.
+    const periodOf = (position: string): number =>
+      Math.floor(parseInt(position.slice(0, 14), 16) / sampleMicros);
+    const firstOfPeriod = upToLast(commands![0]!).filter((line, index, lines) =>
+      periodOf(line) !== periodOf(lines[index - 1] ?? after)
+    );
+    for (const reader of samples!) {
+      await reader.reaches(firstOfPeriod.at(-1)!.slice(0, 20));
+      expect(upToLast(reader)).toEqual(firstOfPeriod);
+    }
   },
   90_000,
 );
