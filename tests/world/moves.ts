@@ -119,10 +119,16 @@ export async function checkCleanedUp(world: World): Promise<void> {
   const incarnation = () => world.machines.get(world.reachable()[0]!)!.incarnation!;
   while (incarnation().member!.control.config().moves!.length > 0) await world.loop.sleep(50);
   const services = incarnation().services!;
-  const entries = await retried(world, () => Array.fromAsync(services.kv.list({ keysOnly: true })));
-  const stored = replicaOfEach(world).reduce((sum, { kv }) => sum + (kv?.entries ?? 0), 0);
-  if (stored === entries.length) return;
-  throw new Violation("moves", `the groups store ${stored} entries, but a scan finds ${entries.length}`);
+  // A late write or an expiry may fall between the scan and the counts. A copy that was left behind stays.
+  for (let tries = 1;; tries++) {
+    const entries = await retried(world, () => Array.fromAsync(services.kv.list({ keysOnly: true })));
+    const stored = replicaOfEach(world).reduce((sum, { kv }) => sum + (kv?.entries ?? 0), 0);
+    if (stored === entries.length) return;
+    if (tries === 5) {
+      throw new Violation("moves", `the groups store ${stored} entries, but a scan finds ${entries.length}`);
+    }
+    await world.loop.sleep(100);
+  }
 }
 
 /** Even after healing, a connection may break, and a node may not have noticed yet that its disk has space. */
