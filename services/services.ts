@@ -107,7 +107,7 @@ export interface Services
   /** Moves keys between groups, up to the point where only the topology remains to be updated. */
   moveKeys(move: KeyMove, signal: AbortSignal): Promise<void>;
   /** Deletes the entries that a group has handed over. */
-  clearKeys(group: GroupId, move: Move): Promise<void>;
+  clearKeys(group: GroupId, move: Move & { readonly target?: GroupId }): Promise<void>;
   /** Undo a cancelled move in its source, and then in its target. */
   reclaimKeys(move: KeyMove): Promise<void>;
   discardKeys(move: KeyMove): Promise<void>;

@@ -39,6 +39,7 @@ import {
 } from "../machines/kv/moves.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import { IdempotencyCopier } from "../call/idempotency_copier.ts";
+import { orderAfter } from "./step_order.ts";
 import { watchGroup } from "./watch.ts";
 
 /** The number of keys compared at a time. */
@@ -94,9 +95,14 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     );
     await renewed.copy();
     await idempotency.copy();
+    await orderAfter(context, target, source);
     if ((await step(context, source, handOver!)).isDone) return;
     // From here on, writers wait.
-    await Promise.all([idempotency.copy(), follow(context, move, copies, before, signal)]);
+    await Promise.all([
+      idempotency.copy(),
+      follow(context, move, copies, before, signal),
+      orderAfter(context, source, target),
+    ]);
     await renewed.copy();
   } finally {
     renewed.close();
@@ -115,13 +121,19 @@ export async function reclaimKeys(context: Context, move: KeyMove): Promise<void
 
 /** Deletes the target's copies of a cancelled move. */
 export async function discardKeys(context: Context, move: KeyMove): Promise<void> {
+  await orderAfter(context, move.source, move.target);
   while (
     (await step(context, move.target, encodeConcurrentStep(opDiscard, move, move.concurrent!.settled))).more
   );
 }
 
 /** Deletes the entries that a group still stores but no longer owns. */
-export async function clearKeys(context: Context, group: GroupId, move: Move): Promise<void> {
+export async function clearKeys(
+  context: Context,
+  group: GroupId,
+  move: Move & { readonly target?: GroupId },
+): Promise<void> {
+  if (move.target !== undefined) await orderAfter(context, move.target, group);
   while ((await step(context, group, encodeStep(opClear, move))).more);
 }
 

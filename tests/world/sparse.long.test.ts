@@ -56,6 +56,12 @@ test(
 
 test("a gathered stream that begins now has no gap", async () => void await expectClean(701), 120_000);
 
+test(
+  "a backup has the keys of a cancelled move, although the target's clock is behind",
+  async () => void await expectClean(1973),
+  120_000,
+);
+
 test("a group's only acceptor stays a member until its successor knows that it has taken over", async () => {
   // The node that leaves has no other group, and does not coordinate the configuration group.
   const [from, to] = [2, 4];
