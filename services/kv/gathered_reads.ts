@@ -21,6 +21,7 @@ import { parseAt } from "./at.ts";
 import { count } from "./count.ts";
 import { formatCursor } from "./cursor.ts";
 import { type Scan, type ScanPage, scanPage } from "./scan.ts";
+import { groupedBy } from "../memory/grouped.ts";
 
 /** Once the first partition has not filled a page, this many are read concurrently. */
 const readAhead = 8;
@@ -79,7 +80,7 @@ export async function positionOf(
 ): Promise<Version> {
   const [state, calling] = [stateOf(options), { what, options: limitsOf(options) }];
   const positions = Array.from(
-    Map.groupBy(parts, ({ group }) => group),
+    groupedBy(parts, ({ group }) => group),
     ([group, ranges]) => context.peers.call(positionCall, [group], { group, ranges, state }, calling),
   );
   return latestOf(await Promise.all(positions));

@@ -62,6 +62,7 @@ import { defaultGroup } from "./placement.ts";
 import { retainCreated, retentionOf } from "./retain.ts";
 import { timeOfMajor } from "../machines/log/time.ts";
 import { parseRetention } from "./arguments.ts";
+import { groupedBy } from "../memory/grouped.ts";
 
 const describeCall = peerCall(
   "logs",
@@ -223,7 +224,7 @@ export class Logs {
     const what = () => "list logs";
     const { signal: _, ...state } = options ?? {};
     const described = await Promise.all(
-      Array.from(Map.groupBy(logs, ({ home }) => home), ([home, logs]) => {
+      Array.from(groupedBy(logs, ({ home }) => home), ([home, logs]) => {
         const groups = groupsReaching(context.orderer.topology, home);
         return context.peers.call(describeCall, groups, { home, logs, state }, { what, options });
       }),

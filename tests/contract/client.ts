@@ -53,7 +53,9 @@ export function client(runtime: Runtime): void {
       socket.once("data", () => seen++);
     });
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
-    await using carillon = await open(`http://127.0.0.1:${(server.address() as { port: number }).port}`);
+    const url = `http://127.0.0.1:${(server.address() as { port: number }).port}`;
+    // Batches would need too few connections for any to wait.
+    await using carillon = await open(url, { batch: false });
     const outcomes = await Promise.all(
       Array.from(
         { length: 100 },

@@ -1,5 +1,6 @@
 /** Applies the tidy rules to the checkout, and tests the rules on small examples. */
 import { describe, expect, test } from "bun:test";
+import { readFileSync } from "node:fs";
 import { rules } from "./rules.ts";
 import { blank, parseSource, readTree, type Tree, type Violation } from "./sources.ts";
 
@@ -283,4 +284,13 @@ describe("tidy ignores", () => {
       ]);
     }
   });
+});
+
+test("the product calls no built-in that Node 20 lacks", () => {
+  const newer =
+    /\b((Map|Object)\.groupBy|Promise\.(withResolvers|try)|Array\.fromAsync|Iterator\.from)\s*[(<]/;
+  const product = new Bun.Glob("{core,services,edge}/**/*.ts");
+  const paths = [...product.scanSync(root)];
+  expect(paths.length).toBeGreaterThan(500);
+  expect(paths.filter((path) => newer.test(readFileSync(`${root}/${path}`, "utf8")))).toEqual([]);
 });
