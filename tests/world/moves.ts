@@ -131,13 +131,18 @@ export async function checkCleanedUp(world: World): Promise<void> {
   }
 }
 
-/** Even after healing, a connection may break, and a node may not have noticed yet that its disk has space. */
+/**
+ * Even after healing, a connection may break or wait for a retransmission, and a node may not have noticed yet that its disk
+ * has space. The caller's deadline bounds the retries.
+ */
 export async function retried<T>(world: World, read: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
       return await read();
     } catch (error) {
-      if (!(error instanceof CarillonError) || !["unreachable", "disk-full"].includes(error.code)) {
+      if (
+        !(error instanceof CarillonError) || !["unreachable", "no-quorum", "disk-full"].includes(error.code)
+      ) {
         throw error;
       }
       await world.loop.sleep(retryMs);
