@@ -4,7 +4,7 @@
  */
 import type { Entry } from "../entry.ts";
 import { type BegunEpoch, type Epoch, epochOf, type EpochStart, packEpoch } from "../epoch.ts";
-import { type Ballot, ballot, ballotRound, type Instance } from "../ids.ts";
+import { type Ballot, ballot, ballotRound, type Instance, type NodeId } from "../ids.ts";
 import { endOf, type Position, start as beforeAll } from "../position.ts";
 import type { GroupSpec } from "../topology.ts";
 import type { Group } from "./group.ts";
@@ -54,8 +54,12 @@ export class Epochs {
 
   /** This node's incarnation as named by the current epoch; null if it names none. */
   get ownIncarnation(): number | null {
+    return this.incarnationOf(this.#group.context.self);
+  }
+
+  incarnationOf(node: NodeId): number | null {
     const epoch = this.#begun.at(-1) ?? this.#given.founders;
-    const index = epoch?.acceptors.indexOf(this.#group.context.self) ?? -1;
+    const index = epoch?.acceptors.indexOf(node) ?? -1;
     return index === -1 ? null : epoch!.lives?.[index] ?? null;
   }
 

@@ -212,10 +212,17 @@ export class Rejoining {
     if (lease.holder !== 0) return [];
     const beatOf = (node: NodeId): Beat | null => this.#group.beatOf(node);
     const recovering = acceptors.filter((node) =>
-      node === context.self ? !this.voting : beatOf(node)?.voting === false
+      node === context.self ? !this.voting : beatOf(node)?.voting === false && !this.#isEntering(node)
     );
     if (acceptors.length - recovering.length >= q1) return [];
     const promised = [acceptor.promised, ...acceptors.map((node) => beatOf(node)?.promised ?? 0)];
     return this.#memory === "gone" || Math.max(...promised) > 0 ? recovering : [];
+  }
+
+  /** A new acceptor votes as soon as it learns of the epoch. Until then, its beats are those of a learner. */
+  #isEntering(node: NodeId): boolean {
+    const { epochs, context: { peers } } = this.#group;
+    return this.#group.beatOf(node)!.decided < epochs.start.instance &&
+      epochs.incarnationOf(node) === peers.incarnationOf(node);
   }
 }

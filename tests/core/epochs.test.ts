@@ -26,7 +26,7 @@ function started(voters: number, limits: Partial<Limits> = {}): CoreEnv {
 }
 
 /** Configures these acceptors on all nodes. */
-function vote(env: CoreEnv, number: number, acceptors: readonly number[]): Topology {
+function vote(env: CoreEnv, number: number, acceptors: readonly number[], until?: () => boolean): Topology {
   const majority = Math.floor(acceptors.length / 2) + 1;
   const quorums = { acceptors, q1: majority, q2: majority };
   const { topology } = env;
@@ -38,7 +38,7 @@ function vote(env: CoreEnv, number: number, acceptors: readonly number[]): Topol
   for (const id of everybody) {
     if (env.view(id, 1) !== null) env.input(id, { kind: "configure", topology: next });
   }
-  env.tick(1_000);
+  env.tick(1_000, until);
   return next;
 }
 
@@ -188,4 +188,15 @@ test("a sole acceptor without its journal continues once it has learned what the
   env.propose(1, 1, "after");
   env.tick(2_000);
   expect(env.take().filter((line) => line.includes('"after"') && line.includes("delivers"))).toHaveLength(4);
+});
+
+test("learners that become acceptors are never reported as having lost their promises", () => {
+  const env = started(1);
+  const reported = new Set<number>();
+  vote(env, 1, [1, 2, 3], () => {
+    for (const id of everybody) for (const node of env.view(id, 1)!.recovering) reported.add(node);
+    return false;
+  });
+  expect(epochs(env)).toEqual([1, 1, 1, 1]);
+  expect([...reported]).toEqual([]);
 });
