@@ -11,6 +11,7 @@ import type { NodeId } from "../../../core/ids.ts";
 import type { Durability } from "../../../core/node.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
 import { parseTopology, type Topology, type TopologyInput } from "../../../core/topology.ts";
+import { readDocument } from "../../../edge/cluster/document.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { type RunningNode, startNode, type StartNodeOptions } from "../../../edge/node/start_node.ts";
 import type { SubscribeOptions, Subscription } from "../../../services/replica/orderer.ts";
@@ -339,3 +340,22 @@ test("a node whose disk hangs holds a bounded backlog, and catches up afterwards
       await Promise.all(nodes.map((node) => node.close()));
     }
   }));
+
+test("a new node follows every group only if an earlier release made the last change of its configuration", async () => {
+  const stored = readDocument(await Bun.file(join(import.meta.dir, "../../data/unmixed_1.json")).json())!;
+  const hostedGroups = async (version: number) => {
+    const ports = await freePorts(stored.nodes.length);
+    const nodes = stored.nodes.map((node, index) => ({ ...node, link: `127.0.0.1:${ports[index]}` }));
+    const document = { ...stored, nodes, version };
+    const node = await start(document, 1, "", { durability: "memory" });
+    try {
+      await until("the core has started", () => node.view().groups[0]!.coordinator !== 0);
+      return node.view().groups.map(({ group }) => group);
+    } finally {
+      await node.close();
+    }
+  };
+  expect(await hostedGroups(stored.version)).toEqual([1]);
+  // An earlier release increments the version, and copies `unmixedVersion` unchanged.
+  expect(await hostedGroups(stored.version + 1)).toEqual([1, 2]);
+});
