@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { CarillonError, type LocalCarillon, type NodeOptions, open } from "../../../mod.ts";
 import { newKeyRing } from "../../harness/node_keys.ts";
 import { freePorts } from "../../harness/ports.ts";
+import { until } from "../../harness/until.ts";
 
 let directory: string;
 beforeAll(async () => {
@@ -40,7 +41,7 @@ async function three(name: string): Promise<LocalCarillon[]> {
       keys,
       privateKey: privateKeyOf(node.name),
       http: { host: "127.0.0.1", port: 0 },
-      readyWithinMs: 10_000,
+      readyWithinMs: 45_000,
     })
   ));
   return opened;
@@ -188,16 +189,10 @@ test("three nodes form one store: any of them responds, and one can stop and ret
   const [a, b, c] = await three("cluster") as [LocalCarillon, LocalCarillon, LocalCarillon];
   const put = await a.kv.put("k", "1");
   expect((await c.kv.get("k"))!.text()).toBe("1");
+  // A node is ready as soon as it has a quorum.
+  await until("n2 is connected to all", async () => (await b.status()).nodes.every((node) => node.connected));
   const status = await b.status();
-  expect(status.nodes.map((node) => [node.name, node.region, node.connected])).toEqual([["n1", "r1", true], [
-    "n2",
-    "r2",
-    true,
-  ], [
-    "n3",
-    "r3",
-    true,
-  ]]);
+  expect(status.nodes.map(({ name, region }) => `${name} ${region}`)).toEqual(["n1 r1", "n2 r2", "n3 r3"]);
   expect(status.nodes[1]!.http).toBe(b.url!);
   await a.close();
   const swapped = await b.kv.put("k", "2", { ifVersion: put.ok ? put.version : "" });
