@@ -2,7 +2,7 @@
 import { guarded } from "./failures.ts";
 import type { Operation, Schema } from "./operation.ts";
 import * as parameter from "./parameters.ts";
-import { object } from "./schemas.ts";
+import { object } from "./schema_fields.ts";
 
 const { "idempotency-key": _, ...headers } = parameter.writeHeaders;
 const noVersions = "each call has a condition of its own, `ifVersion`";

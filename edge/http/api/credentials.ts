@@ -3,7 +3,7 @@ import { auditIdPattern, auditPageMax } from "../../credentials/audit_record.ts"
 import { guarded } from "./failures.ts";
 import type { Failure, Operation, Parameters } from "./operation.ts";
 import * as parameter from "./parameters.ts";
-import { ref } from "./schemas.ts";
+import { ref } from "./schema_fields.ts";
 
 const dryRun: Parameters = { "dry-run": parameter.flag("Return the result without applying the change.") };
 const local: Parameters = { local: parameter.flag("Read this node's replica, without a quorum.") };

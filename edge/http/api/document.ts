@@ -7,7 +7,8 @@ import { families, isGuarded } from "./operations.ts";
 import { node, paths } from "./parameters.ts";
 import { bytesSchema, bytesType } from "./raw_body.ts";
 import { commonHeaders, failureHeaders, type ResponseHeader, responseHeaders } from "./response_headers.ts";
-import { ref, type SchemaName, schemas } from "./schemas.ts";
+import { ref } from "./schema_fields.ts";
+import { type SchemaName, schemas } from "./schemas.ts";
 
 interface About {
   readonly version: string;

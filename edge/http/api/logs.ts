@@ -5,7 +5,7 @@ import { reading, receiving, repeating, writing } from "./failures.ts";
 import type { Operation } from "./operation.ts";
 import { rawBody } from "./raw_body.ts";
 import * as parameter from "./parameters.ts";
-import { object, ref } from "./schemas.ts";
+import { object, ref } from "./schema_fields.ts";
 
 const noVersions = "records have no versions";
 

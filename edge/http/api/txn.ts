@@ -2,7 +2,7 @@
 import { receiving, repeating } from "./failures.ts";
 import type { Operation, Schema } from "./operation.ts";
 import * as parameter from "./parameters.ts";
-import { object } from "./schemas.ts";
+import { object } from "./schema_fields.ts";
 
 const noVersions = "each entry has a version of its own; send it in `checks`";
 const key: Schema = { type: "string" };
