@@ -29,7 +29,6 @@ import { formatAddress, isLoopback } from "../config/read.ts";
 import { Admission, limitsWithin } from "../access/admission.ts";
 import { type App, createApp } from "../http/app.ts";
 import type { HttpOptions } from "../http/context.ts";
-import { hostNames } from "../http/guard.ts";
 import { JwtVerifier } from "../jwt/verifier.ts";
 import { locator, lostWith } from "../access/routing.ts";
 import { checkedTokens, checkRootToken } from "../config/tokens.ts";
@@ -45,6 +44,7 @@ import { keyText } from "../link/keys/key.ts";
 import { type EtcdServer, openEtcdPort } from "./etcd_port.ts";
 import { passToPeers } from "./forwarding.ts";
 import { staggered } from "./gc.ts";
+import { openHttpPort } from "./http_port.ts";
 import type { OwnIdentity } from "./identity.ts";
 import { ClusterAgent } from "./cluster_agent.ts";
 import { healthOf, lostReplicas, withheldReplicas } from "./health.ts";
@@ -52,6 +52,7 @@ import { NodeMemory } from "./memory.ts";
 import { metricsOf } from "./metrics.ts";
 import type { LocalCarillon, NodeOptions, PublicKeys } from "./options.ts";
 import { PeerReads } from "./peer_reads.ts";
+import { Poller } from "./poller.ts";
 import { servicesOf } from "./services.ts";
 import type { ResolvedOptions } from "./resolve.ts";
 import { clusterStatus, nameOf } from "../health/status.ts";
@@ -65,11 +66,6 @@ import { LargeResponses } from "../http/large_responses.ts";
 
 const pollMs = 2;
 const slowPollMs = 50;
-/** Polling interval for node events. */
-const pollIntervalMs = 100;
-/** The interval while nothing is ordered, so that an idle node is not woken just for this. */
-const idlePollMs = 400;
-const idleGraceMs = 250;
 /**
  * Shutdown timeouts: for writes and reads in progress, and then for sending responses. Their sum is below the grace
  * period of container runtimes.
@@ -108,14 +104,9 @@ export class LocalNode implements LocalCarillon {
   readonly #audit: AuditTrail;
   readonly #verifier: JwtVerifier;
   readonly #events: Events;
-  readonly #observer: Observer;
+  readonly #poller: Poller;
   readonly #agent: ClusterAgent;
-  /** Does nothing before `watch`: a node that cannot start reports no events. */
-  #poll: () => void = () => {};
-  #cancelPoll: () => void = () => {};
   readonly #startedAt = performance.now();
-  /** The event loop delay. */
-  #lateMs = 0;
   readonly #health: NodeHealth;
   /** Looks names up on every call, because nodes and groups can be added at any time. */
   readonly #names = {
@@ -206,7 +197,7 @@ export class LocalNode implements LocalCarillon {
     });
     this.#events = new Events(this.#names.node(resolved.self));
     if (options.onEvent !== undefined) this.#events.listen(options.onEvent);
-    this.#observer = new Observer({
+    const observer = new Observer({
       self: resolved.self,
       names: this.#names,
       view: () => node.view(),
@@ -217,27 +208,17 @@ export class LocalNode implements LocalCarillon {
       health: this.#health,
       links: () => node.link?.stats() ?? [],
     }, (event) => this.#events.tell(event));
+    this.#poller = new Poller({
+      clock: runtime.clock,
+      records: () => node.journalStats().records,
+      onDelay: (lateMs) => this.#admission.adapt(lateMs),
+      poll: () => observer.poll(),
+    });
   }
 
   /** Starts reporting node events. */
   watch(): void {
-    this.#poll = () => this.#observer.poll();
-    let due = performance.now();
-    let written = -1;
-    const look = (): void => {
-      const now = performance.now();
-      const lateBy = Math.max(0, now - due);
-      this.#admission.adapt(lateBy);
-      // Track the worst recent delay. It decays slowly, because metrics are read infrequently.
-      this.#lateMs = Math.max(lateBy, this.#lateMs * 0.98);
-      this.#observer.poll();
-      const { records } = this.#node.journalStats();
-      const [waitMs, graceMs] = records === written ? [idlePollMs, idleGraceMs] : [pollIntervalMs, 0];
-      written = records;
-      due = now + waitMs + graceMs;
-      this.#cancelPoll = runtime.clock.wakeAt(now + waitMs, look, graceMs);
-    };
-    look();
+    this.#poller.start();
   }
 
   get kv(): Carillon["kv"] {
@@ -293,7 +274,9 @@ export class LocalNode implements LocalCarillon {
   }
 
   async listen(): Promise<void> {
-    await this.#listenHttp();
+    const newApp = (more: Pick<HttpOptions, "hosts">): App =>
+      this.#listener = this.#newApp(this.#access, more);
+    this.#server = await openHttpPort(this.#options, this.#resolved, newApp);
     const ownToken = (): string | null => this.#ownToken ?? null;
     this.#etcd = await openEtcdPort(this.#options, this.#resolved, () => this.#access, ownToken);
     const servers = [this.#server, this.#etcd].filter((server) => server !== null);
@@ -302,28 +285,6 @@ export class LocalNode implements LocalCarillon {
     if (certificate?.dateProblem) {
       this.#options.onNotice?.(`Clients will refuse the certificate of tls.cert: ${certificate.dateProblem}`);
     }
-  }
-
-  async #listenHttp(): Promise<void> {
-    const { http, hosts = [] } = this.#options;
-    if (http === undefined || http === false) return;
-    const { topology, self, certificate } = this.#resolved;
-    const own = topology.nodes.find(({ id }) => id === self)!;
-    const isGuarded = isLoopback(http.host) || hosts.length > 0;
-    const names = hostNames(http.host, own, hosts);
-    const includes = (name: string): boolean => names.includes(name) || certificate?.covers(name) === true;
-    const app = this.#listener = this.#newApp(
-      this.#access,
-      isGuarded ? { hosts: { includes } } : {},
-    );
-    const address = { host: http.host, port: http.port, ...certificate && { tls: certificate.current.pair } };
-    this.#server = await runtime.serveHttp(address, app.fetch, {
-      onFilesShort: () =>
-        this.#options.onNotice?.(
-          `Cannot keep idle connections: this process may open ${openFilesMax()} files, and has nearly reached that number. Raise that limit (LimitNOFILE= of ` +
-            "systemd, ulimit -n), or let a proxy hold the clients' connections",
-        ),
-    });
   }
 
   /** Serves the requests that peers forward like those of clients, whether or not this node has an HTTP port. */
@@ -440,15 +401,15 @@ export class LocalNode implements LocalCarillon {
     this.#etcd?.drain();
     this.#resolved.certificate?.stop();
     this.#audit.close();
-    this.#poll();
+    this.#poller.pollNow();
     // Releasing locks and leases needs a node that still works. After a crash they expire.
     const released = this.#services.endActivities();
     if (this.#failed === null) await released;
     await this.#node.transferLeadership();
     await this.#drainRequests();
     // Report the leadership transfers as the last events.
-    this.#poll();
-    this.#cancelPoll();
+    this.#poller.pollNow();
+    this.#poller.stop();
     this.#events.close();
     this.#agent.close();
     this.#credentials.close();
@@ -556,7 +517,7 @@ export class LocalNode implements LocalCarillon {
         topology,
         clock: runtime.clock,
         failed: () => this.#failed?.message ?? null,
-        eventLoopDelayMs: () => this.#lateMs,
+        eventLoopDelayMs: () => this.#poller.delayMs,
         certificate: this.#resolved.certificate,
         listener: () =>
           this.#server && {

@@ -1,0 +1,33 @@
+/** Opens a node's HTTP port, and decides which host names it accepts. */
+import { isLoopback } from "../config/read.ts";
+import type { App } from "../http/app.ts";
+import type { HttpOptions } from "../http/context.ts";
+import { hostNames } from "../http/guard.ts";
+import type { HttpServer } from "../runtime.ts";
+import { openFilesMax } from "../runtime/files.ts";
+import type { ServedCertificate } from "../tls/served.ts";
+import type { NodeOptions } from "./options.ts";
+import type { ResolvedOptions } from "./resolve.ts";
+import { runtime } from "#runtime";
+
+/** Null if the port is off. Throws `config`. */
+export async function openHttpPort(
+  { http, hosts = [], onNotice }: NodeOptions,
+  { topology, self, certificate }: ResolvedOptions & { readonly certificate: ServedCertificate | null },
+  newApp: (options: Pick<HttpOptions, "hosts">) => App,
+): Promise<HttpServer | null> {
+  if (http === undefined || http === false) return null;
+  const own = topology.nodes.find(({ id }) => id === self)!;
+  const isGuarded = isLoopback(http.host) || hosts.length > 0;
+  const names = hostNames(http.host, own, hosts);
+  const includes = (name: string): boolean => names.includes(name) || certificate?.covers(name) === true;
+  const app = newApp(isGuarded ? { hosts: { includes } } : {});
+  const address = { host: http.host, port: http.port, ...certificate && { tls: certificate.current.pair } };
+  return await runtime.serveHttp(address, app.fetch, {
+    onFilesShort: () =>
+      onNotice?.(
+        `Cannot keep idle connections: this process may open ${openFilesMax()} files, and has nearly reached that number. Raise that limit (LimitNOFILE= of ` +
+          "systemd, ulimit -n), or let a proxy hold the clients' connections",
+      ),
+  });
+}
