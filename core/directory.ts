@@ -10,7 +10,7 @@ import type { Group } from "./group/group.ts";
 import { reportOf } from "./group/view.ts";
 import { type Ballot, ballotNode, type GroupId, type Millis, type NodeId } from "./ids.ts";
 import type { GroupReport, Reports } from "./message.ts";
-import { type Hearsay, startingMs } from "./peers.ts";
+import { type IndirectLiveness, startingMs } from "./peers.ts";
 import { start } from "./position.ts";
 import type { GroupSpec, Topology } from "./topology.ts";
 import type { OutsideView, PeerView } from "./view.ts";
@@ -26,7 +26,7 @@ interface Reported extends GroupReport {
   readonly node: NodeId;
 }
 
-export class Directory implements Hearsay {
+export class Directory implements IndirectLiveness {
   readonly flooding: Flooding;
   readonly #context: Context;
   readonly #groups: ReadonlyMap<GroupId, Group>;
@@ -77,11 +77,11 @@ export class Directory implements Hearsay {
     const { now, isSparse, peers } = this.#context;
     if (!isSparse) {
       this.#since = Infinity;
-      peers.hearsay = null;
+      peers.indirect = null;
       return false;
     }
     this.#since = Math.min(this.#since, now);
-    peers.hearsay = this;
+    peers.indirect = this;
     if (now >= this.#refreshAt) {
       this.#refreshAt = now + refreshMs;
       this.#publish();
@@ -208,7 +208,7 @@ export class Directory implements Hearsay {
   peers(): PeerView[] {
     const { peers, now, self, topology } = this.#context;
     const direct = peers.view(now);
-    if (peers.hearsay === null) return direct;
+    if (peers.indirect === null) return direct;
     const reported = (node: NodeId): Pick<PeerView, "lastSeenAt" | "incarnation"> => ({
       lastSeenAt: this.#reachable.has(node) ? now : this.#lostAt.get(node) ?? -Infinity,
       incarnation: this.flooding.reportOf(node)?.incarnation ?? 0,

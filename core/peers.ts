@@ -21,7 +21,7 @@ interface Incarnation {
 }
 
 /** What other nodes say about one from which this node receives no heartbeats. See the methods of `Peers`. */
-export interface Hearsay {
+export interface IndirectLiveness {
   suspectAt(node: NodeId): Millis;
   /** Infinity while the node is up. */
   silentSince(node: NodeId): Millis;
@@ -77,7 +77,7 @@ const nextInMsMax = 60_000;
 
 export class Peers {
   /** Null if all nodes exchange heartbeats. */
-  hearsay: Hearsay | null = null;
+  indirect: IndirectLiveness | null = null;
   /** The last round-trip times to nodes that are no longer contacts. */
   readonly #formerRtts = new Map<NodeId, Millis>();
   readonly #limits: Limits;
@@ -223,8 +223,9 @@ export class Peers {
     if (!(echoHeldMs >= 0) || echoSentAt < this.#resumedAt) return;
     const rtt = Math.max(0, now - echoSentAt - echoHeldMs);
     if (peer.rttMs === null) peer.rttMs = rtt;
-    else if (this.hearsay !== null && ++peer.samples < connectSamples) peer.rttMs = Math.min(peer.rttMs, rtt);
-    else peer.rttMs = peer.rttMs * 0.875 + rtt * 0.125;
+    else if (this.indirect !== null && ++peer.samples < connectSamples) {
+      peer.rttMs = Math.min(peer.rttMs, rtt);
+    } else peer.rttMs = peer.rttMs * 0.875 + rtt * 0.125;
   }
 
   /** The link to this peer broke. This applies until its next heartbeat. */
@@ -244,10 +245,10 @@ export class Peers {
    */
   silentSince(node: NodeId): Millis {
     const peer = this.#peers.get(node);
-    if (!peer) return this.hearsay?.silentSince(node) ?? Infinity;
+    if (!peer) return this.indirect?.silentSince(node) ?? Infinity;
     if (peer.lastSeenAt !== -Infinity) return peer.lastSeenAt;
     if (this.#isConnecting(peer)) {
-      const reported = this.hearsay!.silentSince(node);
+      const reported = this.indirect!.silentSince(node);
       const isStarting = reported !== Infinity && peer.expectedSince < this.#startedAt + startingMs;
       return isStarting ? reported : Math.min(reported, peer.expectedSince);
     }
@@ -264,10 +265,10 @@ export class Peers {
   /** The same, whether or not the link broke. */
   overdueAt(node: NodeId): Millis {
     const peer = this.#peers.get(node);
-    if (!peer) return this.hearsay?.suspectAt(node) ?? Infinity;
+    if (!peer) return this.indirect?.suspectAt(node) ?? Infinity;
     if (this.#isConnecting(peer)) {
       return Math.min(
-        this.hearsay!.suspectAt(node),
+        this.indirect!.suspectAt(node),
         Math.max(peer.expectedSince, peer.excusedAt) + connectMs,
       );
     }
@@ -278,7 +279,7 @@ export class Peers {
 
   /** Whether the peer became a contact on demand, and has not responded yet. */
   #isConnecting({ current, expectedSince }: Peer): boolean {
-    return current === null && expectedSince !== -Infinity && this.hearsay !== null;
+    return current === null && expectedSince !== -Infinity && this.indirect !== null;
   }
 
   /**

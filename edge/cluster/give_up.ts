@@ -14,7 +14,7 @@ import { canVote, quote, refuse } from "./refusals.ts";
 import { unacknowledgedBy } from "./removal.ts";
 
 /** The node that gives groups up. */
-export interface Heir {
+export interface Survivor {
   readonly self: NodeId;
   /** The current incarnation of each reachable node. */
   readonly incarnations: ReadonlyMap<NodeId, number>;
@@ -24,7 +24,7 @@ export interface Heir {
 export const givingUp = "giving up group ";
 
 /** `removeNodes`: removes the lost nodes from the other groups. */
-export function giveUpGroups(ids: readonly GroupId[], heir: Heir, removeNodes: Change): Change {
+export function giveUpGroups(ids: readonly GroupId[], survivor: Survivor, removeNodes: Change): Change {
   return (document) => {
     const lost = document.groups.filter(({ id }) => ids.includes(id));
     for (const group of lost) checkReplaceable(document, group);
@@ -36,9 +36,9 @@ export function giveUpGroups(ids: readonly GroupId[], heir: Heir, removeNodes: C
       groups: document.groups.filter((group) => !lost.includes(group)),
       lostGroups: [...lostGroups, ...lost.map(({ id, name }) => ({ id, name, fenced: [] }))],
     });
-    const acceptors = acceptorsNear(rest, heir.self);
+    const acceptors = acceptorsNear(rest, survivor.self);
     const next = lost.reduce((before, group) => {
-      const added = addGroup(group.name, { acceptors, learners: acceptors }, heir.incarnations)(before);
+      const added = addGroup(group.name, { acceptors, learners: acceptors }, survivor.incarnations)(before);
       return succeeded(added, group, ids);
     }, rest);
     // The first group stays the first.

@@ -11,7 +11,7 @@ import { everyGroup, type NodeView } from "../../core/view.ts";
 import { type Change, dismiss } from "./changes.ts";
 import type { ClusterConfig, QuorumLoss } from "./config_view.ts";
 import type { ClusterDocument } from "./document.ts";
-import { giveUpGroups, type Heir } from "./give_up.ts";
+import { giveUpGroups, type Survivor } from "./give_up.ts";
 import { quote, quoted } from "./refusals.ts";
 import type { RegionalTopology } from "./regions/policy.ts";
 
@@ -222,11 +222,11 @@ export function giveUpLost(
   lost: readonly string[],
   giveUp: readonly string[],
   view: NodeView,
-  heir: Heir,
+  survivor: Survivor,
 ): Change {
   return (document) => {
     const ids = checkSurvivors(document, lost, giveUp).map(({ id }) => id);
-    return ids.length === 0 ? document : giveUpGroups(ids, heir, removeLost(lost, view))(document);
+    return ids.length === 0 ? document : giveUpGroups(ids, survivor, removeLost(lost, view))(document);
   };
 }
 
