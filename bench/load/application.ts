@@ -20,7 +20,7 @@ export interface Application extends Disposable {
 
 const source = join(import.meta.dirname!, "../programs/application.ts");
 
-/** Node 20 cannot run TypeScript. The bundle lies in the checkout, where it finds the other systems' clients. */
+/** Node 20 cannot run TypeScript. The bundle is stored in the checkout, where it finds the other systems' clients. */
 async function bundled(): Promise<string> {
   const outdir = join(import.meta.dirname!, "../../dist/bench");
   const { outputs } = await Bun.build({

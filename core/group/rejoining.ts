@@ -68,7 +68,7 @@ export class Rejoining {
   }
 
   /**
-   * A sole acceptor has nobody to rejoin. But if the acceptors have ever changed, a node without its
+   * A sole acceptor has no peers to rejoin. But if the acceptors have ever changed, a node without its
    * journal may be replaying an epoch that is over. It first learns all that the other nodes have decided.
    */
   get #mayContinueAlone(): boolean {

@@ -352,7 +352,7 @@ export interface AuditPage {
 
 /** The methods that change credentials. Adding one needs a root token at the node, and all nodes upgraded. */
 export interface CredentialChanges {
-  /** The token works at every node at once. Throws `exists-differently` if the name is taken. */
+  /** The token works at every node immediately. Throws `exists-differently` if the name is taken. */
   createToken(name: string, terms: TokenTerms, options?: ChangeOptions): Promise<CreatedToken>;
   /** Adds exported tokens or issuers atomically, or replaces their terms. Safe to repeat. */
   importCredentials(credentials: readonly Credential[], options?: ImportOptions): Promise<ImportResult>;

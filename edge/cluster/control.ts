@@ -243,7 +243,7 @@ export class ClusterControl {
     };
   }
 
-  /** Call before `losses` and `silent`. A recovery rests on what this node hears itself, so it contacts all nodes. */
+  /** Call before `losses` and `silent`. A recovery needs first-hand knowledge of liveness, so it contacts all nodes. */
   async surveyLosses(): Promise<void> {
     const { view, survey } = this.#options;
     if (everyGroup(view()).some(({ missing }) => missing.length > 0)) await survey?.();

@@ -71,7 +71,7 @@ export class FullIndexes implements KeySpace {
     const group = id === metaId ? undefined : topology.groups.find((one) => one.id === id);
     if (group === undefined || !group.learners.includes(self)) return null;
     const name = nameOf(topology.nodes);
-    // Deletions count at once.
+    // Deletions take effect immediately.
     if (this.isFull && !this.#isOver()) this.#poll();
     if (this.isFull) return { node: name(self), limitBytes };
     for (const [node, { limitBytes }] of this.#peers) {

@@ -1,7 +1,7 @@
 /**
  * Ends the commands that waited for a group which an operator has given up. That group counts as having missed them.
  * But its vote may have reached some nodes, so a surviving group's yes no longer says whether it will commit. Each
- * group instead reports `committed`, or `absent` once it can no longer decide to commit by itself.
+ * group instead reports `committed`, or `absent` once it can no longer decide to commit on its own.
  */
 import type { GroupId } from "../../core/ids.ts";
 import type { LostGroup } from "../../core/topology.ts";

@@ -92,7 +92,7 @@ export async function removeRegion(call: Call): Promise<number> {
   );
 }
 
-/** Lets the command follow the start of the region's nodes at once. If some are late, it goes on with the others. */
+/** Lets the command directly follow the start of the region's nodes. If some are late, it continues with the others. */
 async function untilJoined({ output }: Call, carillon: CarillonWithAdmin, name: string): Promise<void> {
   const end = performance.now() + joinMs;
   const wait = async (): Promise<void> => {

@@ -85,7 +85,7 @@ function ofCoordinator(
   return [warning(
     `region ${name}`,
     `is coordinated by ${away.name}, so its writes travel to ${away.region} first`,
-    `it returns by itself once an acceptor in ${name} is up, caught up and not drained: carillon nodes ls`,
+    `it returns automatically once an acceptor in ${name} is up, caught up and not drained: carillon nodes ls`,
   )];
 }
 

@@ -122,7 +122,7 @@ export const dataSchemas = {
   },
   Log: object(logInfo),
   CreatedLog: object({ ...logInfo, created: boolean }),
-  LogList: object({ logs: list("Log"), "cursor?": orNull(text("Present if the answer is a page.")) }),
+  LogList: object({ logs: list("Log"), "cursor?": orNull(text("Present if the response is a page.")) }),
   Record: object({ offset: count(), position, ...appendedAt, ...payload }),
   NewRecord: object({
     "text?": text(),
