@@ -239,6 +239,9 @@ test("changes of the cluster that cannot be made now", async () => {
     headers: { "content-type": "application/vnd.carillon.records+json" },
     body: '{"records":[{"text":"x","appendedAtMs":1}]}',
   });
+  // Nothing but the gate that all commands pass holds this append back.
+  expect(await dated.clone().json()).toMatchObject({ code: "joining", outcome: "none" });
+  expect((await cluster.node.services.log("copy").info()).next).toBe(0);
   seen.add(`appendRecords ${await answerOf(dated)}`);
 });
 
