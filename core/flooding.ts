@@ -98,7 +98,7 @@ export class Flooding {
   /** Heartbeats wake the node often enough for the resends. */
   flush(): void {
     const { peers, now } = this.#context;
-    if (peers.hearsay === null) return;
+    if (peers.indirect === null) return;
     for (const node of this.#receivers.keys()) if (!peers.has(node)) this.#receivers.delete(node);
     for (const node of peers.nodes) {
       if (!peers.isCurrent(node)) continue;
