@@ -1,6 +1,6 @@
 /** Two groups, each with a node of its own that votes. The second node's clock is two seconds behind. */
 import { runtime } from "#runtime";
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { NodeId } from "../../../core/ids.ts";
 import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
 import { decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
@@ -31,7 +31,7 @@ const groups: NonNullable<TopologyInput["groups"]> = [
 ];
 
 async function withNodes(
-  use: (one: Services, two: Services) => Promise<void>,
+  use: (one: Services, two: Services, running: readonly RunningNode[]) => Promise<void>,
   more: readonly NonNullable<TopologyInput["groups"]>[number][] = [],
 ): Promise<void> {
   const nodes = (await freePorts(2)).map((port, at) => ({ name: `n${at + 1}`, link: `127.0.0.1:${port}` }));
@@ -67,7 +67,7 @@ async function withNodes(
       "every group has a coordinator",
       () => running.every((node) => node.view().groups.every(({ coordinator }) => coordinator !== 0)),
     );
-    await use(services[0]!, services[1]!);
+    await use(services[0]!, services[1]!, running);
   } finally {
     for (const each of services) await each.close();
     for (const node of running) await node.close();
@@ -84,6 +84,20 @@ test("a write that starts after a strict write has a later position, in any grou
       expect([first, second].toSorted()).toEqual([first, second]);
       await elapse(n % 5 * 10, "idle groups exchange their clocks, so the pace varies");
     }
+  });
+});
+
+test("a strict write is applied, but not answered, while another group has not passed its position", async () => {
+  await withNodes(async (one, _two, [, n2]) => {
+    await one.kv.put("a", "before", { strict: true });
+    const silence = spyOn(n2!.link!, "send").mockImplementation(() => {});
+    let isAnswered = false;
+    const strict = one.kv.put("a", "strict", { strict: true }).finally(() => isAnswered = true);
+    await until("it is applied", async () => (await one.kv.get("a"))?.text() === "strict");
+    await one.kv.put("b", "ordinary");
+    expect(isAnswered).toBeFalse();
+    silence.mockRestore();
+    expect((await strict).ok).toBeTrue();
   });
 });
 
