@@ -3,6 +3,8 @@
  * `voters` has the hard ones.
  */
 import { expect, test } from "bun:test";
+import type { EpochStart } from "../../core/epoch.ts";
+import { ballot, ballotRound } from "../../core/ids.ts";
 import type { Limits } from "../../core/limits.ts";
 import { parseTopology, type Topology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
@@ -199,4 +201,26 @@ test("learners that become acceptors are never reported as having lost their pro
   });
   expect(epochs(env)).toEqual([1, 1, 1, 1]);
   expect([...reported]).toEqual([]);
+});
+
+test("an acceptor promises only to candidates of its own epoch", () => {
+  const env = started(3);
+  vote(env, 1, [1, 2, 4]);
+  const { promised, suffix } = env.view(2, 1)!;
+  const began = suffix.find(({ kind }) => kind === "epoch")!;
+  const higher = ballot(ballotRound(promised) + 1, 4);
+  const promisedAfter = (more: { epoch?: EpochStart }): number => {
+    const prepare = {
+      kind: "prepare",
+      group: 1,
+      ballot: higher,
+      preVote: false,
+      released: promised,
+    } as const;
+    env.input(2, { kind: "receive", from: 4, message: { ...prepare, ...more } });
+    return env.view(2, 1)!.promised;
+  };
+  expect(promisedAfter({})).toBe(promised);
+  expect(promisedAfter({ epoch: { instance: began.instance + 10, ballot: promised } })).toBe(promised);
+  expect(promisedAfter({ epoch: { instance: began.instance, ballot: began.ballot } })).toBe(higher);
 });

@@ -129,20 +129,24 @@ test("a transaction with a failed check holds its keys until every group has vot
   });
 }, 60_000);
 
-test("a message is not acknowledged while an earlier one of its group is undecided", async () => {
-  const cluster = await start();
-  const node = cluster.at(1);
-  await cluster.run(async () => {
-    const reconnect = await undecided(cluster, () => node.multicast(["fra", "sin"], "first"));
-    // If it were, a message that its sender causes in Singapore could still be ordered before the first.
-    let isAcknowledged = false;
-    const second = node.multicast(["fra", "iad"], "second").then(() => isAcknowledged = true);
-    await cluster.sleep(500);
-    expect(isAcknowledged).toBe(false);
-    reconnect();
-    await second;
-  });
-}, 60_000);
+test.each(["fra", "fra,iad"])(
+  "a message to %s is not acknowledged while an earlier one is undecided",
+  async (to) => {
+    const cluster = await start();
+    const node = cluster.at(1);
+    await cluster.run(async () => {
+      const reconnect = await undecided(cluster, () => node.multicast(["fra", "sin"], "first"));
+      // If it were, a message that its sender causes in Singapore could still be ordered before the first.
+      let isAcknowledged = false;
+      const second = node.multicast(to.split(","), "second").then(() => isAcknowledged = true);
+      await cluster.sleep(500);
+      expect(isAcknowledged).toBe(false);
+      reconnect();
+      await second;
+    });
+  },
+  60_000,
+);
 
 test("a session continues from the position of a command that its lead group has missed", async () => {
   const cluster = await start();
