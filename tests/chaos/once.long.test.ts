@@ -84,6 +84,8 @@ test(
         if (heard.at(-1)?.[0] === "end") return;
       }
     })();
+    // It is awaited below. If the test fails earlier, closing the listener must not replace that error.
+    listening.catch(() => {});
     const clients = await Promise.all(
       Array.from({ length: writers }, (_, n) => open([...urls.slice(n % 3), ...urls.slice(0, n % 3)])),
     );
@@ -97,7 +99,7 @@ test(
     );
     const more = async (count: number): Promise<void> => {
       const goal = notes.appended.size + count;
-      await until(`${count} more appends`, () => notes.appended.size >= goal || fault !== null, 20_000);
+      await until(`${count} more appends`, () => notes.appended.size >= goal || fault !== null);
     };
     await more(50);
     const coordinator = await cluster.coordinator();
