@@ -169,12 +169,12 @@ export async function again<T>(write: () => Promise<T>): Promise<T> {
 }
 
 /**
- * Keeps writing, starting at `from`, until each of these nodes has trimmed its log. The bound is a time, because a
- * fast disk takes any number of writes between two polls.
+ * Keeps writing, starting at `from`, until each of these nodes has trimmed its log past the instance `beyond`. The bound
+ * is a time, because a fast disk takes any number of writes between two polls.
  */
-export async function forget(nodes: readonly Node[], from: number): Promise<void> {
+export async function forget(nodes: readonly Node[], from: number, beyond = 0): Promise<void> {
   const end = performance.now() + waitMs;
-  for (let at = from; !nodes.every(({ trimmed }) => trimmed > 0); at += 20) {
+  for (let at = from; !nodes.every(({ trimmed }) => trimmed > beyond); at += 20) {
     if (performance.now() > end) throw new Error("Timed out waiting for a trim");
     await write(nodes[0]!, at, 20);
   }

@@ -126,10 +126,11 @@ test.each([true, false])("after a long outage it resumes from a checkpoint (vote
       );
     for (let index = 0; index < 10; index++) await commit(index);
     await n3.stop();
+    const { last } = n3.running.view().groups[0]!;
     await again(() => n2.services.kv.put("zed", "there"));
     for (let index = 10; index < 20; index++) await commit(index);
     await again(() => n1.services.log("audit").create());
-    await forget([n1, n2], 20);
+    await forget([n1, n2], 20, last);
     await again(() => n2.services.kv.delete("zed"));
     for (let index = 20; index < 30; index++) await commit(index);
     const { services: c, checkpoints } = await restart();
