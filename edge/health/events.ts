@@ -81,8 +81,8 @@ export class Events {
           yield event;
           last = event.id;
         }
-        // More events may have arrived while the reader processed these.
-        if (this.after(last).length > 0) continue;
+        // While the reader processed these, it may have cancelled, or more events may have arrived.
+        if (signal.aborted || this.after(last).length > 0) continue;
         last = this.last;
         if (this.#closed) {
           throw new CarillonError("closed", "Cannot continue the event stream: this node is closing");
