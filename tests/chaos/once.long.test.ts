@@ -99,7 +99,7 @@ test(
     );
     const more = async (count: number): Promise<void> => {
       const goal = notes.appended.size + count;
-      await until(`${count} more appends`, () => notes.appended.size >= goal || fault !== null);
+      await until(`${count} more appends`, () => notes.appended.size >= goal || fault !== null, 20_000);
     };
     await more(50);
     const coordinator = await cluster.coordinator();

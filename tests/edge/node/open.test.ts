@@ -41,7 +41,7 @@ async function three(name: string): Promise<LocalCarillon[]> {
       keys,
       privateKey: privateKeyOf(node.name),
       http: { host: "127.0.0.1", port: 0 },
-      readyWithinMs: 45_000,
+      readyWithinMs: 10_000,
     })
   ));
   return opened;
