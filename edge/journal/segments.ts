@@ -149,6 +149,8 @@ export class Segments {
   }
 
   #make(number: number, bytes: number): Promise<void> {
+    // A journal that grows this early could fill the disk before the reserve exists.
+    if (number > 1) this.#space.reserveNow();
     const before = this.#making.get(number) ?? Promise.resolve();
     const file = segmentName(number);
     const made = before.catch(() => {}).then(() =>

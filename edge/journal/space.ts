@@ -35,6 +35,8 @@ export class Space {
   readonly #options: SpaceOptions;
   readonly #spares: Spares;
   #reserved = false;
+  /** The first attempt to create the reserve has not started yet. */
+  #isDelayed = false;
   #pieces: string[] = [];
   #wanted = 0;
   /** Files are created one at a time, because concurrent attempts would compete for the space. */
@@ -74,7 +76,17 @@ export class Space {
       else this.#pieces.push(name);
     }
     this.#wanted = this.#pieces.length;
-    if (!this.#reserved && reserveBytes > 0) this.#probeAfter(isUsed ? 0 : reserveAfterMs);
+    if (this.#reserved || reserveBytes === 0) return;
+    this.#isDelayed = true;
+    this.#probeAfter(isUsed ? 0 : reserveAfterMs);
+  }
+
+  /** Ends the delay after startup. The reserve is created before any file that is requested later. */
+  reserveNow(): void {
+    if (!this.#isDelayed) return;
+    this.#isDelayed = false;
+    this.#cancel();
+    this.#serialized(() => this.#probe()).catch(this.#options.onFailure);
   }
 
   /** Reserves this much additional space for the store, rounded down to whole pieces. */
@@ -199,6 +211,7 @@ export class Space {
   /** Creates or deletes one reserve file, so that segments can be created between two steps. */
   async #probe(): Promise<void> {
     const { disk, reserveBytes, pieceBytes } = this.#options;
+    this.#isDelayed = false;
     if (this.#closed || reserveBytes === 0) return;
     if (this.#isWaiting) return this.#probeAfter(probeMs);
     try {

@@ -64,6 +64,20 @@ test("the reserve is created after startup, and is released for segments when th
   await first.journal.close();
 });
 
+test("a disk that fills up right after startup already has its reserve", async () => {
+  const disk = new FaultyDisk();
+  const first = await open(disk, { segmentBytes, reserveBytes, clock: new HandClock() });
+  disk.room = disk.used + reserveBytes + 3 * segmentBytes;
+  const next = await fill(first);
+  expect(disk.room - disk.used).toBeGreaterThanOrEqual(reserveBytes - segmentBytes);
+  // More than the rest of the current segment.
+  for (let instance = next; instance < next + 8; instance++) {
+    await append(first.journal, accept(1, instance, 1, 3_000));
+  }
+  expect(first.failures).toEqual([]);
+  await first.journal.close();
+});
+
 test("a journal that waits for space can be closed, and its unwritten records are absent afterwards", async () => {
   const disk = new FaultyDisk();
   const clock = new HandClock();
