@@ -7,10 +7,10 @@ import type { Output } from "./io/output.ts";
 
 const families: readonly (readonly [title: string, names: readonly string[]])[] = [
   ["Start", ["dev", "demo", "init", "cert", "start", "deploy"]],
-  ["Data", ["kv", "lock", "log", "queue", "txn", "multicast", "backup"]],
+  ["Data", ["kv", "lock", "log", "queue", "txn", "multicast", "backup", "etcd"]],
   ["Inspect", ["status", "links", "doctor", "events", "config", "journal", "version"]],
   ["Operate", ["nodes", "regions", "groups", "keys", "recover"]],
-  ["Access", ["token", "audit"]],
+  ["Access", ["token", "issuer", "audit"]],
   ["Shell", ["completion"]],
 ];
 

@@ -3,6 +3,7 @@ import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { commands } from "../../../edge/cli/commands.ts";
 import { version } from "../../../edge/version.ts";
 import { type Ended, fromSource, Running, runProgram } from "../../harness/program.ts";
 import { testedBinary } from "../../harness/tested_binary.ts";
@@ -280,6 +281,11 @@ describe("inspection", () => {
       "",
     ]);
     expect((await runProgram(["--version"])).stdout).toBe(`${version}\n`);
+  });
+
+  test("the overview lists every command", async () => {
+    const listed = [...(await runProgram([])).stdout.matchAll(/^ {2}.{9}(\S+)/gm)].map(([, name]) => name);
+    expect(listed.sort()).toEqual([...new Set(commands.map(({ words }) => words[0]))].sort());
   });
 
   test("help shows examples first", async () => {
