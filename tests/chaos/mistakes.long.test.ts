@@ -66,7 +66,14 @@ test(
           "its handshake is for another node or cluster, or for a key that this node does not hold",
         ),
     );
-    expect((await fetch(`${third.url}/readyz`)).status).toBe(503);
+    // Its links start before its HTTP port listens.
+    const readiness = (): Promise<number | null> =>
+      fetch(`${third.url}/readyz`).then(({ status }) => status, () => null);
+    await until(
+      () => `the foreign node's HTTP port:\n${third.output}`,
+      async () => await readiness() !== null,
+    );
+    expect(await readiness()).toBe(503);
     await third.kill();
 
     rmSync(third.directory, { recursive: true });
