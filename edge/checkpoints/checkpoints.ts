@@ -116,7 +116,8 @@ export class Checkpoints {
       pause: () => new Promise((resolve) => clock.soon(resolve)),
       retry: () => new Promise((resolve) => clock.wakeAt(clock.now().mono + this.#limits.retryMs, resolve)),
       repair: (id) => this.#repairFile(id),
-      onProgress: () => clock.soon(() => this.#pollNow()),
+      // The poll in progress may wait for these very files, and the reserve must keep up with them.
+      onProgress: () => clock.soon(() => this.#isWaiting ? this.#pollNow() : this.#reserve()),
     });
     this.#quarantine = new Quarantine({ ...options, disk: node.disk });
     this.#integrity = new Integrity({
@@ -314,11 +315,16 @@ export class Checkpoints {
     this.#poll();
   }
 
+  #reserve(): void {
+    if (this.#closed) return;
+    this.#options.node.reserve(this.#reclaim.reserveBytes(this.#tracked, this.#journal.isQuiet));
+  }
+
   #poll(): void {
     if (this.#closed) return;
     this.#isWaiting = false;
     const { clock, node } = this.#options;
-    node.reserve(this.#reclaim.reserveBytes(this.#tracked, this.#journal.isQuiet));
+    this.#reserve();
     const { reads } = this.#store;
     this.#served = { reads, isServing: reads > this.#served.reads };
     this.#round = this.#round.then(() => this.#make((tracked) => this.#isDue(tracked))).then(() =>

@@ -1,5 +1,5 @@
 /** Complete nodes that write checkpoints, restart from them, trim their logs, and transfer checkpoints to peers. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -402,3 +402,33 @@ test(
   },
   120_000,
 );
+
+test("the store's reserve grows with unwritten data files while a checkpoint waits for them", async () => {
+  await inDirectory(async (directory) => {
+    const gate = Promise.withResolvers<void>();
+    const machine: Runtime = {
+      ...runtime,
+      openDisk: async (path) => {
+        const disk = await runtime.openDisk(path);
+        const open: Disk["open"] = async (name) => {
+          if (/^(data|checkpoint)/.test(name)) await gate.promise;
+          return await disk.open(name);
+        };
+        return { ...disk, open };
+      },
+    };
+    const node = await Node.start(await topologyOf(1), 1, directory, "sync", {}, undefined, machine);
+    const reserves = spyOn(node.running.checkpointing, "reserve");
+    try {
+      for (let index = 0; index < 100; index++) await node.services.kv.put(`key/${index}`, "x".repeat(1_000));
+      await until(
+        "the reserve covers the values",
+        () => reserves.mock.calls.some(([bytes]) => bytes > 90_000),
+      );
+      expect([node.checkpoints.stats().made, node.checkpoints.stats().data.bytes]).toEqual([0, 0]);
+    } finally {
+      gate.resolve();
+      await node.stop();
+    }
+  });
+}, 30_000);
