@@ -100,8 +100,10 @@ export interface Services
   commands(groups: readonly string[], options?: CommandOptions): AsyncIterable<CommandEvent>;
   /** Call when the topology has changed: there may be new groups, and keys may have moved. */
   remap(): void;
-  /** Closes the replicas of groups that this node no longer replicates. Returns false if there are none. */
-  dropReplicas(): boolean;
+  /** Closes the replicas of groups that this node no longer replicates, except `kept`. Returns false if there are none. */
+  dropReplicas(kept?: readonly GroupId[]): boolean;
+  /** Returns a function that tells whether any of the reads and writes that are waiting now still waits. */
+  callsInFlight(): () => boolean;
   /** `made` is called with each replica of a new group, before it receives any command. */
   onNewReplica(made: (replica: Replica) => void): void;
   /** Moves keys between groups, up to the point where only the topology remains to be updated. */
@@ -270,10 +272,11 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
       endStreams();
       for (const remapped of context.remaps) remapped();
     },
-    dropReplicas: () => {
+    dropReplicas: (kept) => {
       endStreams();
-      return replicas.drop();
+      return replicas.drop(kept);
     },
+    callsInFlight: () => requests.inFlight(),
     onNewReplica: (made) => {
       replicas.onNew = made;
     },

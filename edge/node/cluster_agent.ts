@@ -1,6 +1,6 @@
 /** Keeps a node in step with the cluster's stored configuration, and lets operators change that configuration. */
 import { CarillonError } from "../../core/errors.ts";
-import { allGroups, replaceTopology } from "../../core/topology.ts";
+import { replaceTopology } from "../../core/topology.ts";
 import { plainName } from "../../services/machines/log/command.ts";
 import type { Services } from "../../services/services.ts";
 import type { Checkpoints } from "../checkpoints/checkpoints.ts";
@@ -13,6 +13,7 @@ import { ConfigStore } from "../cluster/config_store.ts";
 import { nameOf } from "../health/status.ts";
 import { keyText } from "../link/keys/key.ts";
 import { newJoinToken, type OwnIdentity } from "./identity.ts";
+import { LeftReplicas } from "./left_replicas.ts";
 import type { PublicKeys } from "./options.ts";
 import { removed, type ResolvedOptions } from "./resolve.ts";
 import type { RunningNode } from "./start_node.ts";
@@ -21,8 +22,6 @@ import type { Runtime } from "../runtime.ts";
 /** How long an invitation is valid. */
 const inviteMs = 3_600_000;
 const pollMs = 50;
-/** How long a dropped replica keeps serving requests that arrived earlier. */
-const lingerMs = 2_000;
 
 export interface ClusterAgentOptions {
   readonly runtime: Pick<Runtime, "clock" | "crc32" | "entropy">;
@@ -44,9 +43,8 @@ export class ClusterAgent {
   readonly #options: ClusterAgentOptions;
   readonly #configStore: ConfigStore | null;
   readonly #reconciler: Reconciler | null;
-  readonly #after: (ms: number, callback: () => void) => () => void;
+  readonly #leftReplicas: LeftReplicas;
   #keys: PublicKeys;
-  #isClosed = false;
 
   constructor(options: ClusterAgentOptions) {
     const { resolved: { topology, self, document }, identity, node, services, checkpoints, log } = options;
@@ -55,8 +53,10 @@ export class ClusterAgent {
     this.#options = options;
     this.#keys = options.keys;
     const view = node.wholeView;
-    const after = this.#after = (ms, callback) =>
+    const after = (ms: number, callback: () => void): () => void =>
       runtime.clock.wakeAt(runtime.clock.now().mono + ms, callback);
+    const onDropped = (): void => void checkpoints.forgetOthers();
+    this.#leftReplicas = new LeftReplicas({ topology, self, services, after, onDropped });
     const logsIn = async (name: string): Promise<string[]> => {
       const group = topology.groups.find((one) => one.name === name)?.id;
       if (group === undefined) return [];
@@ -128,7 +128,7 @@ export class ClusterAgent {
   }
 
   close(): void {
-    this.#isClosed = true;
+    this.#leftReplicas.close();
     this.#reconciler?.close();
     this.#configStore?.close();
   }
@@ -185,21 +185,13 @@ export class ClusterAgent {
       return onRemoved(removed(nameOf(topology.nodes)(self), disk?.root));
     }
     replaceTopology(topology, document);
-    // Drop the replicas of removed groups first, so that they do not query the core for a group it no longer has.
-    const groups = new Set(allGroups(topology).map(({ id }) => id));
-    if (services.replicas.some(({ home }) => !groups.has(home))) this.#dropReplicas();
+    this.#leftReplicas.adopt();
     node.configure();
     services.remap();
     await identity?.change({ ...this.#keys, ...publicKeysOf(document) });
     node.connect();
     await keep();
-    this.#after(lingerMs, () => this.#dropReplicas());
+    this.#leftReplicas.linger();
     this.#reconciler?.wake();
-  }
-
-  /** Frees the memory and disk space of groups that this node no longer replicates. */
-  #dropReplicas(): void {
-    const { services, checkpoints } = this.#options;
-    if (!this.#isClosed && services.dropReplicas()) void checkpoints.forgetOthers();
   }
 }

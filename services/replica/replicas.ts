@@ -169,13 +169,13 @@ export class Replicas {
     return allGroups(topology).filter(({ learners }) => learners.includes(self)).map(({ id }) => id);
   }
 
-  /** Closes the replicas of groups that this node no longer learns. Returns false if there are none. */
-  drop(): boolean {
+  /** Closes the replicas of groups that this node no longer learns, except `kept`. Returns false if there are none. */
+  drop(kept: readonly GroupId[] = []): boolean {
     const { topology, self } = this.#orderer;
     const replicated = new Set(
       allGroups(topology).filter((group) => replicates(group, self)).map(({ id }) => id),
     );
-    const gone = this.ofUsers.filter(({ home }) => !replicated.has(home));
+    const gone = this.ofUsers.filter(({ home }) => !replicated.has(home) && !kept.includes(home));
     for (const replica of gone) {
       replica.close();
       this.decider.leave(replica.home);

@@ -139,6 +139,12 @@ export class Requests {
     return [...this.#waiting.values()].filter(({ call }) => call.replica !== undefined);
   }
 
+  /** Returns a function that tells whether any of the current writes, or calls that wait for a replica, still waits. */
+  inFlight(): () => boolean {
+    const calls = [...this.#waiting.values()].filter(({ call }) => call.write || call.replica !== undefined);
+    return () => calls.some(({ request }) => this.#waiting.has(request));
+  }
+
   /** Gives a call its response, or one part of it. Does nothing if the call is no longer waiting. */
   settle(request: number, value: unknown, part = 0): void {
     const waiting = this.#waiting.get(request);
