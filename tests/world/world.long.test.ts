@@ -230,9 +230,14 @@ suite("journals lose their tails", () => {
   test(
     "several at once, and the others continue without the entries that only one node still has",
     async () => {
-      const outcome = await runSeed(3, { aim: aims["async-write-loss"] });
-      expectClean(outcome);
-      expect(outcome.counts["abandoned"]).toBeGreaterThan(0);
+      // About one seed in four gets there, and any change of timing shifts which ones.
+      let abandoned = 0;
+      for (let seed = 3; seed < 33 && abandoned === 0; seed++) {
+        const outcome = await runSeed(seed, { aim: aims["async-write-loss"] });
+        expectClean(outcome);
+        abandoned = outcome.counts["abandoned"] ?? 0;
+      }
+      expect(abandoned).toBeGreaterThan(0);
     },
     240_000,
   );
