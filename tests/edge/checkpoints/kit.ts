@@ -145,7 +145,7 @@ export async function polled({ running }: Node): Promise<void> {
 /** Values, overwrites, deletions, records of a log and keyed writes, numbered from `from`. */
 export async function write({ services }: Node, from: number, count: number): Promise<void> {
   const log = services.log("audit");
-  if (from === 0) await log.create();
+  if (from === 0) await again(() => log.create());
   for (let at = from; at < from + count; at += 20) {
     await Promise.all(Array.from({ length: 20 }, async (_, index) => {
       const number = at + index;
