@@ -186,9 +186,7 @@ export class Load {
         body: value,
         headers: { "idempotency-key": value },
       });
-      // An attempt that timed out here may still be running at the node.
-      const isRunning = reply.kind === "answer" && reply.body.includes('"code":"in-progress"');
-      if (reply.kind === "answer" && !isRunning) answer = registerAnswer({ kind: "put", value }, reply);
+      if (reply.kind === "answer") answer = registerAnswer({ kind: "put", value }, reply);
       else await elapse(10, "back-off");
     }
     this.#historyOf(key).push({

@@ -13,7 +13,9 @@ export async function request(url: string, init: RequestInit = {}): Promise<Repl
     const response = await fetch(url, { ...init, signal: AbortSignal.timeout(timeoutMs) });
     const body = await response.text();
     const { status, headers } = response;
-    if (status < 500 && status !== 429) return { kind: "answer", status, headers, body };
+    // An earlier attempt with this idempotency key timed out here, but is still running at the node.
+    const isRunning = status === 409 && body.includes('"code":"in-progress"');
+    if (status < 500 && status !== 429 && !isRunning) return { kind: "answer", status, headers, body };
     // Only a problem document specifies whether the write may have been applied.
     const outcome = headers.get("content-type")?.startsWith("application/problem+json")
       ? JSON.parse(body).outcome
