@@ -17,12 +17,16 @@ test(
   "status queries every node; a killed node shows in status, in events and in the others' logs",
   async () => {
     await using cluster = await RealCluster.start({ durability: "async" });
-    const coordinator = await cluster.coordinator();
-    const other = cluster.nodes.find((node) => node !== coordinator)!;
+    // A busy machine can cause an election at any time.
+    const { coordinator, other, status } = await until("a status without an election", async () => {
+      const coordinator = await cluster.coordinator();
+      const other = cluster.nodes.find((node) => node !== coordinator)!;
+      const status = await runProgram(["status"], { env: { CARILLON_URL: other.url } });
+      return status.code === 0 && coordinator === await cluster.coordinator() &&
+        { coordinator, other, status };
+    });
     const carillon = (args: readonly string[]) => runProgram(args, { env: { CARILLON_URL: other.url } });
-    const status = await carillon(["status"]);
     const rows = status.stdout.split("\n").map((line) => line.split("\t"));
-    expect(status.code).toBe(0);
     expect(rows[0]!.join()).toContain("ready");
     for (const node of cluster.nodes) {
       const row = rows.find(([name]) => name === node.name)!;

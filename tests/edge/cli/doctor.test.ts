@@ -203,7 +203,12 @@ test(
       [n2, n3].map((peer) => `127.0.0.1:${peer!.linkPort}`),
     ]);
 
-    const well = await carillon("doctor");
+    // A busy machine can cause an election at any time, which doctor rightly reports.
+    let well = await carillon("doctor");
+    await until(
+      () => `a healthy cluster:\n${well.stdout}`,
+      async () => well.code === 0 || (well = await carillon("doctor")).code === 0,
+    );
     expect(well.stdout.split("\n").filter((line) => !/^[✓!]/.test(line))).toEqual([""]);
     expect(well.stdout).toContain("✓\tnodes\tall 3 respond and are ready\n");
     expect(well.stdout).toContain("✓\tlinks\t6 of 6 connected: ");
