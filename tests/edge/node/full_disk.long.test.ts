@@ -123,7 +123,13 @@ test("three nodes that are all full order a deletion after a restart, and recove
     for (const node of before) await node.stop();
     for (const machine of machines) machine.room -= unit;
     const nodes = await all();
-    await until("no quorum has room", () => nodes.filter(isFull).length >= 2);
+    await until("no quorum has room", async () => {
+      if (nodes.filter(isFull).length >= 2) return true;
+      // A restart can free more than the other program took: spare segments, and a reserve that grew under load.
+      await nodes.find((node) => !isFull(node))!.services.log("events").append(value).catch((error) => {
+        if (!(error instanceof CarillonError) || !error.retryable) throw error;
+      });
+    });
     await again(() =>
       nodes.find(({ running }) => !running.disks.isLeftBehind(1))!.services.log("events").delete()
     );
