@@ -65,7 +65,11 @@ test("the replica stays open for calls that a network outage delays", async () =
     await cluster.sleep(3_000);
     mend();
   };
-  expect((await errorsOf({ after })).filter((error) => error.includes("no response"))).toEqual([]);
+  // Reads may fail early for lack of a quorum. Writes that were proposed must succeed.
+  const errors = await errorsOf({ after });
+  expect(errors.filter((error) => !error.startsWith("Cannot read") || error.includes("no response"))).toEqual(
+    [],
+  );
 });
 
 test("a removed group is dropped at once and alone, and a group that returns is not dropped", () => {
