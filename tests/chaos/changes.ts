@@ -189,7 +189,8 @@ class RandomOperator {
   }
 
   async #remove(): Promise<Made> {
-    if (this.#members.length < 3) await this.#newNode();
+    // Small groups can need every member between them. A new node has no votes, so it is always dispensable.
+    if (this.#members.length < 3 || (await this.#dispensable()).length === 0) await this.#newNode();
     const node = this.#random.pick(await this.#dispensable());
     await this.#ask("DELETE", `/v1/nodes/${node.name}`);
     await this.#gone(node);
