@@ -7,10 +7,18 @@ import { elapse, until } from "../../harness/until.ts";
 
 const utf8 = new TextEncoder();
 
+/**
+ * Neither evicts nor times out a body that is arriving (slow_bodies.test.ts covers both). Otherwise an upload would hold
+ * its slot for only half a second, which a busy machine exceeds.
+ */
+class WithoutEviction extends Admission {
+  override receive(): void {}
+}
+
 async function withAdmission(
   limits: Partial<AdmissionLimits>,
 ): Promise<{ cluster: TestCluster; node: TestNode; admission: Admission }> {
-  const admission = new Admission(limits);
+  const admission = new WithoutEviction(limits);
   const cluster = await startNodes(
     { nodes: [{ name: "n1" }] },
     () => ({ admission, limits: { heartbeatMs: 20 } }),
@@ -84,7 +92,6 @@ describe("a full house", () => {
     const { cluster, node, admission } = await withAdmission({ requestsMax: 1 });
     await using _ = cluster;
     const server = await runtime.serveHttp({ host: "127.0.0.1", port: 0 }, node.app.fetch);
-    // With the default timeout, a busy machine would free its slot before all connections are made.
     const inside = new Upload(node, "inside", { "carillon-timeout": "60s" });
     await until("requests = 1", () => admission.stats().requests === 1);
     const asked = Array.from({ length: 100 }, (_, index) => {

@@ -1,7 +1,7 @@
 /**
  * Clients that send a body slowly, over real connections: they get their timeout, and block no other request.
  */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
 import { Admission, type AdmissionLimits } from "../../../edge/access/admission.ts";
 import { Connection } from "../../contract/connection.ts";
@@ -57,8 +57,12 @@ test("a body that does not come within the request's time gets 408, and its conn
 test("slow bodies are evicted when slots or bytes run out", async () => {
   for (const limits of [{ requestsMax: 40 }, { requestBytesMax: 400 }]) {
     await withServer(limits, async ({ admission, put, slow }) => {
+      // The clock stands still, so that no body becomes slow while a busy machine makes the connections.
+      const now = performance.now();
+      using stopped = spyOn(performance, "now").mockReturnValue(now);
       const connections = await slow(40, "content-length: 10\r\n\r\na");
       expect(await put("early")).toBe(429);
+      stopped.mockRestore();
       await elapse(600, "a body counts as slow after half a second");
       for (let index = 0; index < 10; index++) expect(await put(`quick${index}`)).toBe(201);
       await until("a connection is closed", () => connections.some(({ closed }) => closed));
