@@ -3,6 +3,11 @@
  * replicates. Any node that sees such commands forwards them to the groups that lack them, so that
  * they complete even if their proposer has crashed. A node that skipped part of a log by installing
  * a checkpoint queries its peers.
+ *
+ * A node trims no copy of a command before it has written `settled` for all its groups, and its
+ * `base` records reach back to the first unsettled one. If peers have trimmed all traces of a
+ * command, the node's replicas resume from a checkpoint (`#forget`). It then writes a `base`, so
+ * that no restart finds the command again.
  */
 import type { Context } from "./context.ts";
 import type { JournalRecord } from "./effects.ts";

@@ -1,8 +1,12 @@
 /**
  * The `members` file, which records the groups and acceptors that a directory is used with. Promises and votes are
  * valid only within the acceptor set in which they were given, so a start with a different set is rejected.
- * "Members" in docs/journal.md lists the allowed changes, and explains why a rolling restart cannot change the set
- * safely.
+ * "Members" in docs/journal.md lists the allowed changes.
+ *
+ * A rolling restart cannot change the set safely. During one, nodes use both the old configuration (n acceptors, q2)
+ * and the new one (n′, q2′). A write needs q2 acceptors and a linearizable read n − q2 + 1, and these quorums must
+ * intersect across configurations. With u acceptors in the union, that requires (n − q2 + 1) + q2′ > u and
+ * (n′ − q2′ + 1) + q2 > u. The sum gives n + n′ ≥ 2u, so the sets are equal, and then q2′ = q2.
  */
 import type { JournalRecord } from "../../core/effects.ts";
 import type { Entry } from "../../core/entry.ts";

@@ -1,7 +1,8 @@
 /**
  * Sends small pieces of the control and ordering lanes a second time, shortly after the first, on lossy paths
  * with a long RTT. A lost packet then delays its stream by milliseconds instead of an RTT. This simplest form
- * of forward error correction suffices, because such traffic is small and latency-sensitive.
+ * of forward error correction suffices, because such traffic is small and latency-sensitive. Parity would need
+ * fewer bytes, but repairs sparse traffic too late (tests/wire/stalls.ts).
  */
 import type { Millis } from "../../../core/ids.ts";
 import { isBulk } from "./lanes.ts";
