@@ -10,7 +10,9 @@ import type { Cursor, Effects, Input, Resume } from "../../core/effects.ts";
 import type { GroupId, Instance, Millis, NodeId } from "../../core/ids.ts";
 import { majority } from "../../core/quorum.ts";
 import { groupById, groupsReaching, hasRole, replicates, type Topology } from "../../core/topology.ts";
+import type { NodeView } from "../../core/view.ts";
 import type { Host } from "./host.ts";
+import { LostCheckpoints } from "./lost_checkpoints.ts";
 import type { Oracles } from "./oracles.ts";
 import { behind, compareReach, resumeOf, Trims } from "./oracle/trims.ts";
 import { demand } from "./oracle/violation.ts";
@@ -44,6 +46,7 @@ class Replica {
   /** Number of the running subscription; 0 while there is none. */
   subscription = 0;
   durable: Cursor | null = null;
+  readonly lost: LostCheckpoints;
   writing = false;
   fetching = false;
   /** Its node has removed it. */
@@ -53,6 +56,7 @@ class Replica {
     this.node = node;
     this.groups = groups;
     this.name = groups.join("+");
+    this.lost = new LostCheckpoints(node);
   }
 }
 
@@ -69,6 +73,10 @@ export class Replicas {
   readonly trimmed = new Trims((node) => this.#all.get(node)!);
   /** Each node's topology after its last tick. */
   readonly #known = new Map<NodeId, Topology>();
+  /** The furthest that any member has trimmed each group. */
+  readonly #trimmedTo = new Map<GroupId, Instance>();
+  /** Each node's view after its last tick. */
+  readonly #views = new Map<NodeId, NodeView>();
   /** Whether a node knows the newest change of the cluster. */
   isKnownTo: (host: Host) => boolean = () => true;
   /** Called when a new learner has caught up. */
@@ -162,7 +170,9 @@ export class Replicas {
   crashed(host: Host): void {
     for (const replica of this.#all.get(host.id)!) {
       replica.subscription = 0;
-      if (this.#plan.durability === "memory") replica.durable = null;
+      if (this.#plan.durability !== "memory" || replica.durable === null) continue;
+      replica.lost.add(replica.durable, this.#views.get(host.id)!.incarnation);
+      replica.durable = null;
     }
   }
 
@@ -173,6 +183,8 @@ export class Replicas {
       ...inputs.flatMap((input) => input.kind === "configure" ? [input.topology] : []),
     ];
     this.#known.set(host.id, topologies.at(-1)!);
+    const before = this.#views.get(host.id);
+    this.#views.set(host.id, host.view!);
     const holds = inputs.filter((input) => input.kind === "hold");
     for (const { holder, groups } of holds) if (groups.length === 0) this.#holds.delete(holder);
     for (const { group, upTo } of effects.trims) {
@@ -188,6 +200,10 @@ export class Replicas {
       if (this.#plan.durability !== "memory" && !hasLeft) {
         this.trimmed.trim(host.id, { group, upTo }, { topologies, isLate: !this.isKnownTo(host) });
       }
+      if (!hasLeft) this.#trimmedTo.set(group, Math.max(upTo, this.#trimmedTo.get(group) ?? 0));
+      // The trim may have come before or after a peer's restart became known in this tick.
+      const peers = [...before?.peers ?? [], ...host.view!.peers];
+      for (const { lost } of [...this.#all.values()].flat()) lost.onTrim(peers, group, upTo);
       this.#checkHolds(host, group, upTo);
       host.disk.trim(group, upTo);
     }
@@ -212,14 +228,16 @@ export class Replicas {
   }
 
   /**
-   * Whether no replica would have to begin at the start of a trimmed log, and other nodes have the same
-   * replicas of trimmed logs as this one.
+   * Whether no replica would have to begin at the start of a trimmed log, and for each replica of this node,
+   * another node has a checkpoint that covers what has been trimmed.
    */
   mayLose(node: NodeId): boolean {
     const trimmed = new Set<GroupId>();
     for (const { disk } of this.#hosts.values()) {
       for (const [group, { floor }] of disk.state.groups) if (floor > 0) trimmed.add(group);
     }
+    const covers = (durable: Cursor | null, groups: readonly GroupId[]): boolean =>
+      groups.every((group) => behind(durable, group) >= (this.#trimmedTo.get(group) ?? 0));
     for (const replicas of this.#all.values()) {
       for (const { durable, groups } of replicas) {
         if (durable === null && groups.some((group) => trimmed.has(group))) return false;
@@ -227,7 +245,7 @@ export class Replicas {
     }
     const others = [...this.#all.values()].flat().filter((replica) => replica.node !== node);
     return this.#all.get(node)!.every(({ name, groups }) =>
-      !groups.some((group) => trimmed.has(group)) || others.some((other) => other.name === name)
+      covers(null, groups) || others.some((other) => other.name === name && covers(other.durable, groups))
     );
   }
 
@@ -357,7 +375,10 @@ export class Replicas {
       if (replica.isGone) return;
       if (best === undefined || !isBehind(replica, best.durable!)) {
         replica.fetching = false;
-        if (replica.subscription === 0) this.#subscribe(host, replica);
+        const copies = [...this.#all.values()].flat().filter(({ name }) => name === replica.name);
+        const lost = replica.lost.irreplaceable(copies.map(({ durable }) => durable));
+        if (lost !== null) this.#install(host, replica, lost);
+        else if (replica.subscription === 0) this.#subscribe(host, replica);
         return;
       }
       const cursor = best.durable!;

@@ -27,6 +27,7 @@ const regressions: readonly (readonly [seed: number, what: string])[] = [
   [20_500, "a response to a node's previous incarnation confirmed a read"],
   [80_260_022, "a coordinator received nothing from the group that its own was merged with"],
   [235_968_031, "commands waited behind skips for ever"],
+  [610_004_194, "the simulator crashed the only diskless replica just before its peers trimmed"],
 ];
 
 function expectClean(outcome: Outcome): void {
@@ -65,6 +66,18 @@ suite("regressions", () => {
   for (const [seed, what] of regressions) {
     test(`seed ${seed}: ${what}`, () => expectClean(runSeed(seed)), 120_000);
   }
+
+  test("the simulator spares the last diskless replica whose checkpoint covers the trimmed log", () => {
+    const plan = drawPlan(1314);
+    expectClean(runPlan({
+      ...plan,
+      durability: "memory",
+      safetyMs: 1_500,
+      limits: { ...plan.limits, sparseIndexEvery: 5, retainBytes: 8_000 },
+      checkpoints: { ...plan.checkpoints, everyMs: 20, writeMs: 1 },
+      faultRates: { ...plan.faultRates, crashEveryMs: 150, downMs: 50 },
+    }));
+  });
 
   for (
     const aim of [
