@@ -50,6 +50,7 @@ export class ConfigStore {
   #document: ClusterDocument | null;
   /** The last version that was adopted completely. Adoption can fail, for example on a full disk, and is retried. */
   #adopted: number;
+  #adopting: Promise<void> = Promise.resolve();
   /** This node's last write. The watch may deliver it late, for example during a back-off. */
   #written: ClusterDocument | null = null;
 
@@ -64,6 +65,11 @@ export class ConfigStore {
     return this.#document;
   }
 
+  /** Whether that document has also been adopted completely, so that the next start will find it. */
+  get isAdopted(): boolean {
+    return this.#adopted === this.#document?.version;
+  }
+
   /** The newest known document. It includes changes made through this node, so callers read their own writes. */
   get newest(): ClusterDocument | null {
     return (this.#written?.version ?? 0) > (this.#document?.version ?? 0) ? this.#written : this.#document;
@@ -73,8 +79,10 @@ export class ConfigStore {
     void this.#follow();
   }
 
-  close(): void {
+  /** Waits for an adoption in progress, which writes to the data directory. */
+  async close(): Promise<void> {
     this.#closing.abort();
+    await Promise.allSettled([this.#adopting]);
   }
 
   /**
@@ -177,6 +185,7 @@ export class ConfigStore {
     while (!signal.aborted) {
       try {
         for await (const change of kv.watch({ key: documentKey }, { signal })) {
+          if (signal.aborted) return;
           if (change.kind === "put") await this.#take(readDocument(change.entry.json()));
         }
       } catch (error) {
@@ -194,7 +203,8 @@ export class ConfigStore {
     }
     if (document.version <= this.#adopted || document.version < (this.#document?.version ?? 0)) return;
     this.#document = document;
-    await this.#options.adopt(document);
+    this.#adopting = this.#options.adopt(document);
+    await this.#adopting;
     this.#adopted = document.version;
   }
 

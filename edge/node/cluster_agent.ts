@@ -127,10 +127,10 @@ export class ClusterAgent {
     this.#reconciler?.wake();
   }
 
-  close(): void {
+  async close(): Promise<void> {
     this.#leftReplicas.close();
     this.#reconciler?.close();
-    this.#configStore?.close();
+    await this.#configStore?.close();
   }
 
   /** Whether an operator has drained the node. */
@@ -150,12 +150,12 @@ export class ClusterAgent {
     return changed;
   }
 
-  /** Resolves when this node has received the full cluster configuration, and that lists its key. */
+  /** Resolves when this node has stored the full cluster configuration, and that lists its key. */
   async joined(withinMs: number): Promise<ClusterDocument> {
     const { topology: { nodes }, self } = this.#options.resolved;
     const end = performance.now() + withinMs;
     while (performance.now() < end) {
-      const document = this.#configStore?.document ?? null;
+      const document = this.#configStore?.isAdopted ? this.#configStore.document : null;
       const own = document?.nodes.find(({ id }) => id === self);
       if (document !== null && document.version > 0 && own?.keys.every((key) => !isListing(key))) {
         return document;

@@ -411,7 +411,7 @@ export class LocalNode implements LocalCarillon {
     this.#poller.pollNow();
     this.#poller.stop();
     this.#events.close();
-    this.#agent.close();
+    await this.#agent.close();
     this.#credentials.close();
     this.#verifier.close();
     await this.#boundary?.close();

@@ -1,0 +1,69 @@
+/** The stored cluster configuration is on disk before a join continues, and before a node has closed. */
+import { expect, spyOn, test } from "bun:test";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join as joinPath } from "node:path";
+import { runtime } from "#runtime";
+import { parseInvitation } from "../../../edge/cluster/invitation.ts";
+import { join } from "../../../edge/node/join.ts";
+import { readIfThere } from "../../../edge/node/open.ts";
+import { newNodeKey, open } from "../../../mod.ts";
+import { freePorts } from "../../harness/ports.ts";
+import { elapse, until } from "../../harness/until.ts";
+
+/** A standalone node that accepts peers, on disks that take long to write the file `cluster`. */
+async function withSlowDisks() {
+  const folder = mkdtempSync(joinPath(tmpdir(), "carillon-join-"));
+  const writes = { pending: 0 };
+  const openDisk = runtime.openDisk.bind(runtime);
+  const spy = spyOn(runtime, "openDisk").mockImplementation(async (root) => {
+    const disk = await openDisk(root);
+    return {
+      ...disk,
+      async replace(file, bytes) {
+        if (file !== "cluster") return await disk.replace(file, bytes);
+        writes.pending++;
+        await elapse(1_000, "a slow disk");
+        await disk.replace(file, bytes).finally(() => writes.pending--);
+      },
+    };
+  });
+  const [own, other] = await freePorts(2);
+  const { privateKey, publicKey } = newNodeKey();
+  const first = await open({
+    data: joinPath(folder, "n1"),
+    topology: { nodes: [{ name: "n1", link: `127.0.0.1:${own}` }] },
+    link: { host: "127.0.0.1", port: own! },
+    privateKey,
+    keys: { n1: publicKey },
+  });
+  return {
+    folder,
+    first,
+    writes,
+    invite: () => first.admin.inviteNode("n2", { link: `127.0.0.1:${other}` }),
+    async [Symbol.asyncDispose]() {
+      await first.close();
+      spy.mockRestore();
+      rmSync(folder, { recursive: true });
+    },
+  };
+}
+
+test("a machine joins although its disk is slow, and needs no invitation afterwards", async () => {
+  await using cluster = await withSlowDisks();
+  const { invitation } = await cluster.invite();
+  const data = joinPath(cluster.folder, "n2");
+  await using joined = await join({ data }, parseInvitation(invitation!));
+  const { document } = (await readIfThere({ data }))!;
+  expect(document.nodes.find(({ name }) => name === "n2")!.keys).toEqual([expect.stringMatching(/^ck1_/)]);
+  await joined.ready(30_000);
+});
+
+test("closing waits for a configuration that is being stored", async () => {
+  await using cluster = await withSlowDisks();
+  await cluster.invite();
+  await until("the configuration is being written", () => cluster.writes.pending > 0);
+  await cluster.first.close();
+  expect(cluster.writes.pending).toBe(0);
+});
