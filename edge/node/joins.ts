@@ -1,4 +1,5 @@
 /** The join tokens of the nodes that are listed by one, and the node keys learned through them. */
+import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import { joinOf, type NodeKeys } from "../config/keys.ts";
@@ -23,6 +24,7 @@ export class OwnJoins implements Joins {
   #learned: readonly LearnedKey[];
   /** Serializes the learning of keys. */
   #busy: Promise<unknown> = Promise.resolve();
+  #isClosed = false;
   /** Called when a key has been learned, so that its node is admitted. */
   onLearned: () => void = () => {};
   onEvent: (event: JoinEvent) => void = () => {};
@@ -73,11 +75,18 @@ export class OwnJoins implements Joins {
     this.onEvent(event);
   }
 
+  /** Waits for a key that is being stored, and stores no more, because the directory is about to be unlocked. */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await this.#busy;
+  }
+
   async #learn(node: NodeId, listing: JoinListing, key: Uint8Array): Promise<LearnResult> {
     if (this.listingOf(node)?.text !== listing.text) return "unlisted";
     const known = this.learnedOf(node);
     if (known !== null) return keyText(known) === keyText(key) ? "known" : "another";
     if (this.#isTaken(keyText(key))) return "taken";
+    if (this.#isClosed) throw new CarillonError("closed", "this node is closing; the peer will try again");
     const current = this.#learned.filter(({ node: name, join }) =>
       this.#facts.listed.get(name)?.[0] === join
     );

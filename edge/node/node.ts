@@ -424,6 +424,7 @@ export class LocalNode implements LocalCarillon {
     ]);
     await this.#checkpoints.close();
     this.#memory.close();
+    await this.#resolved.identity?.joins.close();
     await this.#node.close();
     await this.#resolved.traces?.close();
     await this.#resolved.httpClient.close();

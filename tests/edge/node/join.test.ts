@@ -1,4 +1,4 @@
-/** The stored cluster configuration is on disk before a join continues, and before a node has closed. */
+/** What a join writes is on disk before the join continues, and before a node has closed. */
 import { expect, spyOn, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -6,13 +6,13 @@ import { join as joinPath } from "node:path";
 import { runtime } from "#runtime";
 import { parseInvitation } from "../../../edge/cluster/invitation.ts";
 import { join } from "../../../edge/node/join.ts";
-import { readIfThere } from "../../../edge/node/open.ts";
+import { openNode, readIfThere } from "../../../edge/node/open.ts";
 import { newNodeKey, open } from "../../../mod.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { elapse, until } from "../../harness/until.ts";
 
-/** A standalone node that accepts peers, on disks that take long to write the file `cluster`. */
-async function withSlowDisks() {
+/** A standalone node that accepts peers, on disks that take long to write the given file. */
+async function withSlowDisks(slowFile: string) {
   const folder = mkdtempSync(joinPath(tmpdir(), "carillon-join-"));
   const writes = { pending: 0 };
   const openDisk = runtime.openDisk.bind(runtime);
@@ -21,7 +21,7 @@ async function withSlowDisks() {
     return {
       ...disk,
       async replace(file, bytes) {
-        if (file !== "cluster") return await disk.replace(file, bytes);
+        if (file !== slowFile) return await disk.replace(file, bytes);
         writes.pending++;
         await elapse(1_000, "a slow disk");
         await disk.replace(file, bytes).finally(() => writes.pending--);
@@ -51,7 +51,7 @@ async function withSlowDisks() {
 }
 
 test("a machine joins although its disk is slow, and needs no invitation afterwards", async () => {
-  await using cluster = await withSlowDisks();
+  await using cluster = await withSlowDisks("cluster");
   const { invitation } = await cluster.invite();
   const data = joinPath(cluster.folder, "n2");
   await using joined = await join({ data }, parseInvitation(invitation!));
@@ -61,9 +61,20 @@ test("a machine joins although its disk is slow, and needs no invitation afterwa
 });
 
 test("closing waits for a configuration that is being stored", async () => {
-  await using cluster = await withSlowDisks();
+  await using cluster = await withSlowDisks("cluster");
   await cluster.invite();
   await until("the configuration is being written", () => cluster.writes.pending > 0);
+  await cluster.first.close();
+  expect(cluster.writes.pending).toBe(0);
+});
+
+test("closing waits for a learned key that is being stored", async () => {
+  await using cluster = await withSlowDisks("learned.keys");
+  const { self, token, document } = parseInvitation((await cluster.invite()).invitation!);
+  const { id } = document.nodes.find(({ name }) => name === self)!;
+  const options = { data: joinPath(cluster.folder, "n2"), self, joinToken: token, readyWithinMs: 0 };
+  await using _joining = await openNode(options, { document, self: id });
+  await until("the key is being written", () => cluster.writes.pending > 0);
   await cluster.first.close();
   expect(cluster.writes.pending).toBe(0);
 });
