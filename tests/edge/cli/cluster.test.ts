@@ -13,20 +13,27 @@ function logged(output: string): Record<string, unknown>[] {
   ) => kind !== "notice");
 }
 
+const rowsOf = (table: string): string[][] => table.trimEnd().split("\n").map((line) => line.split("\t"));
+
+const isAboutRole = ({ kind }: Record<string, unknown>): boolean =>
+  kind === "follows" || kind === "coordinates" || kind === "leaderless";
+
 test(
   "status queries every node; a killed node shows in status, in events and in the others' logs",
   async () => {
     await using cluster = await RealCluster.start({ durability: "async" });
-    // A busy machine can cause an election at any time.
-    const { coordinator, other, status } = await until("a status without an election", async () => {
+    // A busy machine can cause an election at any time, and make a node miss the command's timeout.
+    const { coordinator, other, rows } = await until("a full status without an election", async () => {
       const coordinator = await cluster.coordinator();
       const other = cluster.nodes.find((node) => node !== coordinator)!;
-      const status = await runProgram(["status"], { env: { CARILLON_URL: other.url } });
-      return status.code === 0 && coordinator === await cluster.coordinator() &&
-        { coordinator, other, status };
+      const { code, stdout } = await runProgram(["status"], { env: { CARILLON_URL: other.url } });
+      const rows = rowsOf(stdout);
+      const rowOf = (name: string) => rows.find((row) => row[0] === name)!;
+      return code === 0 && rowOf("main")[3] === coordinator.name &&
+        cluster.nodes.every(({ name }) => rowOf(name).length === 10 && !rowOf(name).includes("")) &&
+        { coordinator, other, rows };
     });
     const carillon = (args: readonly string[]) => runProgram(args, { env: { CARILLON_URL: other.url } });
-    const rows = status.stdout.split("\n").map((line) => line.split("\t"));
     expect(rows[0]!.join()).toContain("ready");
     for (const node of cluster.nodes) {
       const row = rows.find(([name]) => name === node.name)!;
@@ -54,42 +61,49 @@ test(
     await until("its start is reported", () => other.output.includes('"kind":"ready"'));
     const before: string = JSON.parse((await carillon(["events", "--json"])).stdout).next;
     const following = carillon(["events", "--follow", "--after", before, "-n", "2"]);
+    // Otherwise the third node may take over before `other` has noticed that the coordinator is gone.
+    const third = cluster.nodes.find((node) => node !== coordinator && node !== other)!;
+    third.signal("SIGSTOP");
     await coordinator.kill();
-    const followed = (await following).stdout.trimEnd().split("\n");
-    expect(followed.length).toBe(2);
-    // Wait for the failover.
-    let told: string[][] = [];
-    while (!told.some(([, , kind]) => kind === "follows" || kind === "coordinates")) {
-      told = (await carillon(["events", "--after", before])).stdout.trimEnd().split("\n").map((line) =>
-        line.split("\t")
+    const [led, { group, lost, why }] = await until("the loss of the coordinator is logged", () => {
+      const lines = logged(other.output);
+      const roles = lines.filter(isAboutRole).slice(-2);
+      const peer = lines.findLast(({ kind, peer }) =>
+        peer === coordinator.name && (kind === "suspected" || kind === "returned")
       );
-    }
-    expect(told.slice(0, 2).map((cells) => cells.join("\t"))).toEqual(followed);
+      return peer?.["kind"] === "suspected" && roles[1]?.["kind"] === "leaderless" &&
+        [roles[0]!, roles[1]] as const;
+    });
+    // It is the killed node, unless there was an election after the status.
+    expect([group, lost, typeof why]).toEqual(["main", led["coordinator"] ?? other.name, "string"]);
+    third.signal("SIGCONT");
+    await until("the failover", () => logged(other.output).findLast(isAboutRole)!["kind"] !== "leaderless");
+
+    const followed = rowsOf((await following).stdout);
+    expect(followed.length).toBe(2);
+    expect(rowsOf((await carillon(["events", "--after", before])).stdout).slice(0, 2)).toEqual(followed);
+    const told = rowsOf((await carillon(["events"])).stdout);
     expect(new Set(told.map(([, node]) => node))).toEqual(new Set([other.name]));
     expect(told.map(([, , kind]) => kind)).toEqual(expect.arrayContaining(["suspected", "leaderless"]));
-    expect(told.find(([, , kind]) => kind === "leaderless")![3]).toContain(
-      `lost the coordinator of group main, ${coordinator.name}: `,
+    expect(told.map(([, , kind, text]) => `${kind} ${text}`)).toContainEqual(
+      expect.stringContaining(`leaderless lost the coordinator of group main, ${lost}: `),
     );
 
-    const later = await carillon(["status"]);
-    expect([later.code, later.stdout.split("\n")[0]]).toEqual([
-      5,
-      expect.stringContaining("ready, but nodes are missing · 2 of 3 nodes"),
-    ]);
+    const later = await until("the two remaining nodes are ready", async () => {
+      const status = await carillon(["status"]);
+      return status.stdout.split("\n")[0]!.includes("ready, but nodes are missing · 2 of 3 nodes") && status;
+    });
+    expect(later.code).toBe(5);
     expect(later.stdout).toContain(
       `${other.name} has no connection to node ${coordinator.name}: is it running?`,
     );
-    const dead = later.stdout.split("\n").map((line) => line.split("\t")).find(([name]) =>
-      name === coordinator.name
-    )!;
+    const dead = rowsOf(later.stdout).find(([name]) => name === coordinator.name)!;
     expect(dead.slice(5)).toEqual(["cut off", "", "", "", ""]);
 
     const lines = logged(other.output);
     expect(lines.map(({ kind }) => kind)).toEqual(
       expect.arrayContaining(["ready", "follows", "suspected", "leaderless"]),
     );
-    const { group, lost, why } = lines.find(({ kind }) => kind === "leaderless")!;
-    expect([group, lost, typeof why]).toEqual(["main", coordinator.name, "string"]);
     for (const { at, node, text } of lines) {
       expect([new Date(String(at)).toISOString(), node, typeof text]).toEqual([at, other.name, "string"]);
     }
