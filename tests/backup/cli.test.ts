@@ -283,17 +283,26 @@ test("what is saved while others write is a consistent snapshot after the restor
   const { nodes } = source.cluster;
   await nodes[0]!.services.log("a").create({ group: "eu" });
   await nodes[0]!.services.log("z").create({ group: "us" });
-  let isOver = false;
-  const write = async (writer: number): Promise<void> => {
-    for (let n = 1; !isOver; n++) {
-      const { kv, append, log } = nodes[(writer + n) % 3]!.services;
-      await kv.put(`a${writer}`, String(n));
-      await kv.put(`z${writer}`, String(n));
-      await append(["a", "z"], [`${writer}`]);
-      await log("z").append(`${writer} alone`);
-    }
+  const write = async (writer: number, n: number): Promise<void> => {
+    const { kv, append, log } = nodes[(writer + n) % 3]!.services;
+    await kv.put(`a${writer}`, String(n));
+    await kv.put(`z${writer}`, String(n));
+    await append(["a", "z"], [`${writer}`]);
+    await log("z").append(`${writer} alone`);
   };
-  const writing = [0, 1, 2, 3].map(write);
+  const writers = [0, 1, 2, 3];
+  // The binary can save before the first write, so the keys are created beforehand.
+  await Promise.all(writers.map((writer) => write(writer, 1)));
+  let isOver = false;
+  const writing = Promise.all(writers.map(async (writer) => {
+    for (let n = 2; !isOver; n++) await write(writer, n);
+  }));
+  await using _stopped = {
+    async [Symbol.asyncDispose]() {
+      isOver = true;
+      await writing;
+    },
+  };
   for (const shape of [threeGroups, { nodes: [{ name: "n1" }] }]) {
     expect((await source.carillon(["backup", "save", "busy.carillon"])).code).toBe(0);
     await using target = await serve(shape);
@@ -302,7 +311,7 @@ test("what is saved while others write is a consistent snapshot after the restor
     const textsOf = async (name: string): Promise<string[]> =>
       (await log(name).read({ limit: 10_000 })).records.map((record) => record.text());
     const [inA, inZ] = [await textsOf("a"), await textsOf("z")];
-    for (const writer of writing.keys()) {
+    for (const writer of writers) {
       const count = (texts: readonly string[], text: string): number =>
         texts.filter((one) => one === text).length;
       const chain = [
@@ -316,8 +325,6 @@ test("what is saved while others write is a consistent snapshot after the restor
       expect(chain[2]).toBe(chain[3]);
     }
   }
-  isOver = true;
-  await Promise.all(writing);
 });
 
 test("a symbolic link is preserved, a pipe stays a pipe, and a directory is refused", async () => {

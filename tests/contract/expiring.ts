@@ -46,13 +46,22 @@ export function expiring(fact: Fact): void {
   });
 
   fact("a renewed entry outlives its first TTL, and an overwritten one loses it", async ({ kv }) => {
-    const put = await kv.put("a", "lives", { ttlMs: 2_000 });
-    const version = put.ok ? put.version : "";
-    await kv.insert("b", "stays", { ttlMs: 2_000 });
-    await kv.update("b", "stays");
-    const renewed = await kv.renew("a", version, 600_000);
+    const renewWithin = async (ttlMs: number) => {
+      const deadline = Date.now() + ttlMs - 50;
+      const put = await kv.put("a", "lives", { ttlMs });
+      const version = put.ok ? put.version : "";
+      await kv.delete("b");
+      await kv.insert("b", "stays", { ttlMs });
+      await kv.update("b", "stays");
+      const renewed = await kv.renew("a", version, 600_000);
+      return { ttlMs, version, renewed, isInTime: Date.now() < deadline };
+    };
+    let attempt = await renewWithin(2_000);
+    // On a very slow machine, the first TTL may be over before the renewal.
+    while (!attempt.isInTime) attempt = await renewWithin(2 * attempt.ttlMs);
+    const { ttlMs, version, renewed } = attempt;
     ok(renewed.ok && renewed.expiresAtMs! > Date.now() + 500_000, "the new expiry time");
-    await kv.put("d", "expires last", { ttlMs: 2_000 });
+    await kv.put("d", "expires last", { ttlMs });
     await until("a later entry with the same TTL has expired", async () => await kv.get("d") === null);
     equal([(await kv.get("a"))?.version, (await kv.get("b"))?.text()], [version, "stays"]);
     const again = await kv.put("a", "other");

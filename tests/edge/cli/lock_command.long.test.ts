@@ -138,8 +138,9 @@ describe.each([
   });
 
   test("on a terminal, the command can prompt and handle Ctrl-C, and SIGTERM ends all processes", async () => {
-    const script = `trap 'echo interrupted' INT; echo name?; read -r name < /dev/tty; echo "hello $name"
-      sleep 60 & echo ready; wait; ${family}`;
+    // `wait` would miss a Ctrl-C that arrives just before it.
+    const script = `trap 'echo interrupted; seen=1' INT; echo name?; read -r name < /dev/tty
+      echo "hello $name"; sleep 60 & echo ready; until [ "$seen" ]; do sleep 0.05; done; ${family}`;
     const holder = new Holder(command, ["--kill-after", "200ms", "--", "sh", "-c", script], true);
     await until("the command prompts", () => holder.screen.includes("name?"));
     holder.child.terminal!.write("ada\n");
