@@ -1,4 +1,7 @@
 /** A real `carillon demo` in a process of its own, on free ports. */
+import { fromSource } from "../harness/program.ts";
+import { testedBinary } from "../harness/tested_binary.ts";
+
 export class DemoProcess implements AsyncDisposable {
   readonly #process: Bun.Subprocess;
   /** Of its page. */
@@ -11,8 +14,7 @@ export class DemoProcess implements AsyncDisposable {
 
   /** Resolves once all nodes are ready, and the first writes have been measured. */
   static async start(...flags: string[]): Promise<DemoProcess> {
-    const main = new URL("../../edge/main.ts", import.meta.url).pathname;
-    const child = Bun.spawn([process.execPath, main, "demo", "--port", "0", "--ndjson", ...flags], {
+    const child = Bun.spawn([...testedBinary ?? fromSource, "demo", "--port", "0", "--ndjson", ...flags], {
       stdin: "ignore",
       stderr: "inherit",
     });
