@@ -45,6 +45,7 @@ export interface OutageReport {
 const servedMsMax = 1_000;
 const refusedMsMax = 2_000;
 const probeEveryMs = 250;
+const attemptsMax = 5;
 /** The pause of cross-region senders in the middle of the outage, which keeps the load light. */
 const calmMs = 300;
 
@@ -75,7 +76,57 @@ export async function rideOut(
     ),
   );
   let restarting: RealNode | null = null;
-  let [isOut, journalBytesMax, restartMsMax] = [true, 0, 0];
+  let [isOut, journalBytesMax, restartMsMax] = [false, 0, 0];
+
+  async function probe(region: string, began: number): Promise<void> {
+    const load = pairs.find(({ pair }) => pair.includes(region) && pair.includes(lost))!;
+    for (let turn = 0; isOut; turn++) {
+      await elapse(probeEveryMs, "probe interval");
+      const nodes = regions.nodesOf(region).filter((node) => node !== restarting);
+      const node = nodes[turn % nodes.length]!;
+      const client = clients.get(node)!;
+      // Until a key counts as blocked, a write to it is parked and has an unknown outcome.
+      const probes = probesOf(client, load, region, lost, performance.now() - began > refusedMsMax);
+      await Promise.all(
+        probes.map((probe) => expectRefusal(refused, probe, region, lost, () => node === restarting)),
+      );
+      const status = await client.status().catch(() => null);
+      journalBytesMax = Math.max(journalBytesMax, status?.journalBytes ?? 0);
+    }
+  }
+
+  /** `end` waits until commands of every kind succeed again, and returns the time of the region's return. */
+  async function begin(): Promise<{ began: number; end: () => Promise<number> }> {
+    enter(`${lost} is ${mode}`);
+    const began = performance.now();
+    const bringBack = await takeAway(regions, lost, mode);
+    isOut = true;
+    const probers = healthy.map((region) => probe(region, began));
+    const end = async (): Promise<number> => {
+      isOut = false;
+      await Promise.all(probers);
+      enter(`${lost} returns`);
+      const returned = performance.now();
+      await bringBack();
+      await Promise.all(pairs.map((load) => load.progress(2)));
+      return returned;
+    };
+    return { began, end };
+  }
+
+  /** False only if no healthy region reports a blocked key. Throws if one does, and yet refuses no write to it. */
+  async function refusesBlockedWrite(began: number): Promise<boolean> {
+    const blocksKeys = async (region: string): Promise<boolean> =>
+      (await clients.get(regions.nodesOf(region)[0]!)!.status()).blocked!
+        .some(({ group, keys }) => group === region && keys.length > 0);
+    await until("a write to a blocked key is refused", async () => {
+      if (refused.durations.has(blockedWrite)) return true;
+      if (performance.now() - began < 2 * refusedMsMax) return false;
+      return !(await Promise.all(healthy.map(blocksKeys))).includes(true);
+    }, 30_000);
+    return refused.durations.has(blockedWrite);
+  }
+
   try {
     await Promise.all(pairs.map((load) => load.progress(4)));
     for (const load of pairs.filter(({ pair }) => !pair.includes(lost))) {
@@ -88,27 +139,16 @@ export async function rideOut(
       };
     }
 
-    enter(`${lost} is ${mode}`);
-    const began = performance.now();
-    const bringBack = await takeAway(regions, lost, mode);
+    let taken = await begin();
     for (const load of locals) load.write(bytes / locals.length, forMs);
-    const probers = healthy.map(async (region) => {
-      const load = pairs.find(({ pair }) => pair.includes(region) && pair.includes(lost))!;
-      for (let turn = 0; isOut; turn++) {
-        await elapse(probeEveryMs, "probe interval");
-        const nodes = regions.nodesOf(region).filter((node) => node !== restarting);
-        const node = nodes[turn % nodes.length]!;
-        const client = clients.get(node)!;
-        // Until a key counts as blocked, a write to it is parked and has an unknown outcome.
-        const probes = probesOf(client, load, region, lost, performance.now() - began > refusedMsMax);
-        await Promise.all(
-          probes.map((probe) => expectRefusal(refused, probe, region, lost, () => node === restarting)),
-        );
-        const status = await client.status().catch(() => null);
-        journalBytesMax = Math.max(journalBytesMax, status?.journalBytes ?? 0);
-      }
-    });
-    await until("a write to a blocked key is refused", () => refused.durations.has(blockedWrite), 30_000);
+    // It is chance whether a transfer is undecided at that moment: its group may miss the timestamp, or the node may still
+    // hold it back. An outage that blocks no key is repeated.
+    for (let attempt = 1; !await refusesBlockedWrite(taken.began); attempt++) {
+      if (attempt === attemptsMax) throw new Error(`none of ${attempt} outages has blocked a key`);
+      await taken.end();
+      taken = await begin();
+    }
+    const { began } = taken;
     for (const [index, node] of restarted.entries()) {
       const dueAt = began + forMs * (index + 1) / (restarted.length + 1);
       await elapse(Math.max(0, dueAt - performance.now()), "restarts are spread over the outage");
@@ -125,13 +165,7 @@ export async function rideOut(
       () => performance.now() >= began + forMs && written() >= bytes,
       2 * forMs + 60_000,
     );
-    isOut = false;
-    await Promise.all(probers);
-
-    enter(`${lost} returns`);
-    const returned = performance.now();
-    await bringBack();
-    await Promise.all(pairs.map((load) => load.progress(2)));
+    const returned = await taken.end();
     const recoveryMs = performance.now() - returned;
     await Promise.all([...locals, ...pairs].map((load) => load.stop()));
     enter(null);
