@@ -25,9 +25,13 @@ test("keys expire soon after their TTL, at any node, and also without the coordi
   const { groups } = await clients[0]!.status();
   const coordinator = cluster.nodes.findIndex(({ name }) => name === groups[0]!.coordinator);
   const left = clients[(coordinator + 1) % 3]!;
-  await left.kv.put("orphan", "", { ttlMs: 1_000 });
+  const orphan = await left.kv.put("orphan", "", { ttlMs: 1_000 });
+  if (!orphan.ok) throw new Error("refused");
   await cluster.nodes[coordinator]!.kill();
-  for await (const { kind } of left.kv.watch({ key: "orphan" })) if (kind === "delete") break;
+  // After a slow election, the key expires before the watch begins.
+  for await (const { kind } of left.kv.watch({ key: "orphan" }, { after: orphan.version })) {
+    if (kind === "delete") break;
+  }
   expect(await left.kv.get("orphan")).toBe(null);
   await Promise.all(clients.map((client) => client.close()));
 }, 60_000);
