@@ -12,6 +12,7 @@ import type { NodeId } from "../../core/ids.ts";
 import { metaId, type NodeSpec } from "../../core/topology.ts";
 import type { CallOptions, Kv } from "../api.ts";
 import { currentLevel, type Level } from "./command_levels.ts";
+import { outageMs } from "./outages.ts";
 import type { Orderer } from "../replica/orderer.ts";
 
 const request = 16;
@@ -126,10 +127,14 @@ export class Upgraded {
     });
     try {
       for (;;) {
-        await this.#raise(options);
-        if (this.reached(level)) return true;
-        if (this.#below(level).length === 0) continue;
-        if (isLate || this.#hasWaited || this.#closed) break;
+        try {
+          await this.#raise(options);
+          if (this.reached(level)) return true;
+          if (this.#below(level).length === 0) continue;
+          if (isLate || this.#hasWaited || this.#closed) break;
+        } catch (error) {
+          if (isLate || this.#closed || !this.#isElecting(error)) throw error;
+        }
         await new Promise<void>((resolve) => this.#waiting.add(resolve));
       }
     } catch (error) {
@@ -142,6 +147,12 @@ export class Upgraded {
     }
     this.#hasWaited = true;
     return false;
+  }
+
+  /** A node is ready before the configuration group has a coordinator, and may refuse writes to it until then. */
+  #isElecting(error: unknown): boolean {
+    if (!(error instanceof CarillonError) || error.code !== "no-quorum") return false;
+    return (this.#orderer.outage?.(metaId)?.forMs ?? 0) < outageMs;
   }
 
   /** Adopts the recorded levels and, if `records`, records those that all nodes have. */

@@ -5,6 +5,7 @@
 import { roundTripMs } from "../../edge/cli/demo/distances.ts";
 import { type Carillon, open } from "../../mod.ts";
 import { type ClusterOptions, RealCluster, type RealNode } from "./real_cluster.ts";
+import { until } from "./until.ts";
 
 const nodesEach = 3;
 
@@ -36,7 +37,22 @@ export class Regions implements AsyncDisposable {
       delays: new Map(pairsOf(names).map(([a, b]) => [`${a}-${b}`, roundTripMs(a, b) / 2])),
       groups,
     });
-    return new Regions(names, cluster);
+    const regions = new Regions(names, cluster);
+    try {
+      // Readiness does not include this group, whose election across regions ends last.
+      for (const node of cluster.nodes) {
+        const client = await regions.client([node]);
+        await until(
+          `${node.name} knows the coordinator of the configuration group`,
+          async () => (await client.status()).configurationGroup?.coordinator !== null,
+          30_000,
+        );
+      }
+    } catch (error) {
+      await regions[Symbol.asyncDispose]();
+      throw error;
+    }
+    return regions;
   }
 
   nodesOf(region: string): readonly RealNode[] {

@@ -1,0 +1,74 @@
+/** The first command that needs a level records it in the configuration group, which may still be electing its coordinator. */
+import { expect, test } from "bun:test";
+import { CarillonError } from "../../../core/errors.ts";
+import { outageMs } from "../../../services/call/outages.ts";
+import { Upgraded } from "../../../services/call/upgraded.ts";
+
+/** One of two current nodes. Its writes to the configuration group are refused until `group.isElected`. */
+function start(outage = null as { missing: number[]; forMs: number } | null) {
+  const group = { isElected: false, keys: new Map<string, string>() };
+  const kv = {
+    get: (key: string) => Promise.resolve(group.keys.get(key) ?? null),
+    put: (key: string, value: string) =>
+      group.isElected
+        ? Promise.resolve(group.keys.set(key, value))
+        : Promise.reject(new CarillonError("no-quorum", "no coordinator", { retryable: true })),
+  };
+  const orderer = {
+    self: 1,
+    topology: { nodes: [{ id: 1, name: "n1" }, { id: 2, name: "n2" }] },
+    outage: () => outage,
+  };
+  const timers = new Set<{ at: number; callback: () => void }>();
+  let now = 0;
+  const upgraded = new Upgraded(orderer as never, kv as never, (ms, callback) => {
+    const timer = { at: now + ms, callback };
+    timers.add(timer);
+    return () => void timers.delete(timer);
+  });
+  upgraded.start();
+  const call = { state: "pending" };
+  upgraded.check(() => "create a log")!.then(
+    () => call.state = "done",
+    ({ code, outcome }) => call.state = `${code}, outcome ${outcome}`,
+  );
+  const advance = async (ms: number): Promise<void> => {
+    for (const end = now + ms; now < end; now += 50) {
+      for (const timer of [...timers]) if (timer.at <= now && timers.delete(timer)) timer.callback();
+      await new Promise(setImmediate);
+    }
+  };
+  return { upgraded, group, call, advance };
+}
+
+test.each([
+  ["with all acceptors", null],
+  ["before all acceptors have started", { missing: [2], forMs: -500 }],
+])("a call waits for the first election of the configuration group, %s", async (_, outage) => {
+  const { group, call, advance } = start(outage);
+  await advance(300);
+  expect(call.state).toBe("pending");
+  group.isElected = true;
+  await advance(600);
+  expect([call.state, ...group.keys.keys()]).toEqual(["done", "commands", "commands/2"]);
+});
+
+test("it is refused if the election does not end", async () => {
+  const { call, advance } = start();
+  await advance(1_600);
+  expect(call.state).toBe("no-quorum, outcome none");
+});
+
+test("it is refused immediately if the group has lost its quorum", async () => {
+  const { call, advance } = start({ missing: [2], forMs: outageMs });
+  await advance(50);
+  expect(call.state).toBe("no-quorum, outcome none");
+});
+
+test("it ends when the node closes", async () => {
+  const { upgraded, call, advance } = start();
+  await advance(100);
+  upgraded.close();
+  await advance(50);
+  expect(call.state).toBe("no-quorum, outcome none");
+});
