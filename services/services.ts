@@ -157,10 +157,8 @@ export interface Services
   commandLevel(): Level;
   /** Whether the cluster has this level. Right after startup, it waits briefly to find out. */
   supports(level: Level): boolean | Promise<boolean>;
-  /**
-   * Calls `upgraded` once all nodes support the commands of this release, or immediately if they already do.
-   */
-  whenUpgraded(upgraded: () => void): void;
+  /** Calls `listener` with the command level: immediately, and whenever it rises. */
+  onCommandLevel(listener: (level: Level) => void): void;
   /** The commands at this node's replicas that are blocked by other groups. */
   blocked(): readonly Blocked[];
   stats(): ServiceStats;
@@ -254,7 +252,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     replicas.start();
     peers.start();
     upgraded.start();
-    upgraded.whenCurrent(() => catalogMove.start());
+    upgraded.onLevel(() => catalogMove.start());
   };
   // Any stream may have been reading that replica.
   replicas.onWithheld = (error) => {
@@ -309,7 +307,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     position: () => formatPosition(replicas.position()),
     commandLevel: () => upgraded.level,
     supports: (level) => upgraded.supports(level),
-    whenUpgraded: (callback) => upgraded.whenCurrent(callback),
+    onCommandLevel: (listener) => upgraded.onLevel(listener),
     blocked: () => blockedAt(context),
     stats: () => ({ waiting: requests.count, streams: feeds.size, replicas: replicas.stats() }),
     keyBytes: () => [...replicas.kvs.values()].reduce((sum, { machine }) => sum + machine.keyBytes, 0),

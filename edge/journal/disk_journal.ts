@@ -199,13 +199,13 @@ export class DiskJournal implements Journal {
     if (superblock.state.rejoining) await this.#orFail(superblock.update(() => ({ rejoining: false })));
   }
 
-  get hasLevel2(): boolean {
-    return this.#options.superblock.state.hasLevel2 === true;
+  get level(): number {
+    return this.#options.superblock.state.level ?? 0;
   }
 
-  async markLevel2(): Promise<void> {
+  async markLevel(level: number): Promise<void> {
     const { superblock } = this.#options;
-    if (!superblock.state.hasLevel2) await this.#orFail(superblock.update(() => ({ hasLevel2: true })));
+    if (this.level < level) await this.#orFail(superblock.update(() => ({ level })));
   }
 
   append(records: readonly JournalRecord[], done: Done): void {

@@ -44,10 +44,10 @@ export interface Journal {
   quarantine(): Promise<Recovery>;
   /** Records that the node has rejoined, so the next start need not wait for its peers. Durable when it resolves. */
   rejoined(): Promise<void>;
-  /** Makes releases below command level 2 refuse the directory. Durable when it resolves. */
-  markLevel2(): Promise<void>;
-  /** Whether that has happened. Valid after `recover`. */
-  readonly hasLevel2: boolean;
+  /** Makes releases below this command level refuse the directory. Durable when it resolves. */
+  markLevel(level: number): Promise<void>;
+  /** The level that has been marked, or 0. Valid after `recover`. */
+  readonly level: number;
   /**
    * Appends the records in order. `done` is called once: when they are durable (`sync`), when they are written
    * (`async`), or synchronously (`memory`). After an error nothing more is written, and every `done` receives that

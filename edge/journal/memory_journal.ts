@@ -49,10 +49,10 @@ export class MemoryJournal implements Journal {
     return this.recover();
   }
 
-  readonly hasLevel2 = false;
+  readonly level = 0;
   readonly queuedBytes = 0;
 
-  markLevel2(): Promise<void> {
+  markLevel(): Promise<void> {
     return Promise.resolve();
   }
 

@@ -11,8 +11,8 @@ import type { Chain } from "./window.ts";
 
 /** The contents of the superblock. */
 export interface SuperblockState {
-  /** The journal may hold commands that c2bd5cb would skip. It is stored as format 4, which that release refuses. */
-  readonly hasLevel2?: true;
+  /** The command level, from 2 on. It is stored as format `level + 2`, which releases that would skip its commands refuse. */
+  readonly level?: number;
   /** Incremented by every update. */
   readonly version: number;
   readonly cluster: string;
@@ -52,8 +52,8 @@ export interface Run {
  */
 export const format = 3;
 const oldFormat = 2;
-/** The same layout; see `hasLevel2`. */
-export const newestFormat = 4;
+/** The same layout; see `level`. */
+export const newestFormat = 5;
 const magic = 0x4b424c43;
 const headBytes = 12;
 
@@ -74,7 +74,7 @@ export class NewerFormat extends Error {
 export function encodeCopy(state: SuperblockState, copy: number, crc32: Crc32): Uint8Array {
   const writer = new Writer(sectorBytes);
   writer.u32(magic);
-  writer.u16(state.hasLevel2 ? newestFormat : format);
+  writer.u16(state.level === undefined ? format : state.level + 2);
   writer.u8(copy);
   writer.u8(0);
   writer.u32(0);
@@ -127,7 +127,7 @@ export function decodeCopy(sector: Uint8Array, copy: number, crc32: Crc32): Supe
     const reader = new Reader(sector.subarray(headBytes, headBytes + length));
     const state = readState(reader);
     reader.end();
-    return found === newestFormat ? { ...state, hasLevel2: true } : state;
+    return found > format ? { ...state, level: found - 2 } : state;
   } catch (error) {
     if (error instanceof DecodeError) return null;
     throw error;

@@ -120,7 +120,7 @@ export class ClusterAgent {
 
   start(): void {
     const { resolved, checkpoints, services, node } = this.#options;
-    services.whenUpgraded(() => node.forbidRollback());
+    services.onCommandLevel((level) => node.forbidRollback(level));
     // This node may have exited before freeing the space of a group that it no longer replicates.
     if (resolved.document !== null) void checkpoints.forgetOthers();
     this.#configStore?.start();

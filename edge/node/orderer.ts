@@ -68,6 +68,7 @@ export class HostOrderer implements Orderer {
   readonly topology: Topology;
   readonly origin: Origin;
   readonly view: () => NodeView;
+  startedEmpty = false;
   /** The disk has space only for commands that are already in flight. */
   full = false;
   /** Decides which commands are ordered while a disk is full. Without it, none are. */
@@ -322,6 +323,10 @@ export class HostOrderer implements Orderer {
         node
       )
       : null;
+  }
+
+  heardNodes(): readonly NodeId[] {
+    return this.view().peers.filter(({ lastSeenAt }) => lastSeenAt !== -Infinity).map(({ node }) => node);
   }
 
   report(error: unknown): void {

@@ -117,6 +117,7 @@ export class RunningNode {
     });
     this.#host = new Host({ core, journal, clock: runtime.clock, outlets: this.#outlets() });
     this.orderer.attach(this.#host);
+    this.orderer.startedEmpty = (recovery.fresh || recovery.rejoining) && !recovery.lost;
     this.orderer.isBacklogged = () => this.#isBacklogged();
     this.orderer.disks = this.disks = new FullDisks({
       self,
@@ -191,13 +192,11 @@ export class RunningNode {
     );
   }
 
-  /**
-   * Call when all nodes run this release. Prevents releases that would skip the newest commands from starting on this
-   * directory.
-   */
-  forbidRollback(): void {
+  /** Call when all nodes have this command level. Prevents releases below it from starting on this directory. */
+  forbidRollback(level: number): void {
+    if (level < 2) return;
     this.#host.submit({ kind: "release", release: "current" });
-    if (!this.#host.stopped) this.#parts.journal.markLevel2().catch((error) => this.#host.crash(error));
+    if (!this.#host.stopped) this.#parts.journal.markLevel(level).catch((error) => this.#host.crash(error));
   }
 
   /** Forces the group to continue with this node alone, without a quorum. See the core's input of the same name. */
@@ -412,7 +411,7 @@ export class RunningNode {
  * every proposer to follow the log, even while the nodes of that release are down.
  */
 function knownRelease(topology: Topology | ClusterDocument, journal: Journal): "older" | "current" | null {
-  if (journal.hasLevel2) return "current";
+  if (journal.level >= 2) return "current";
   return "version" in topology && topology.version > (topology.unmixedVersion ?? 0) ? "older" : null;
 }
 

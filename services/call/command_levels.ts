@@ -11,15 +11,19 @@ import {
   catalogService,
   headerBytes,
   kvService,
+  logMoveService,
   logService,
   multicastService,
+  parkingService,
   queueService,
+  retentionService,
   txnService,
 } from "../machines/command.ts";
+import { readDate } from "../machines/log/time.ts";
 
-/** 0: d04397d. 1: c2bd5cb. */
-export type Level = 0 | 1 | 2;
-export const currentLevel: Level = 2;
+/** 0: d04397d. 1: c2bd5cb. 2: 3731bca9. */
+export type Level = 0 | 1 | 2 | 3;
+export const currentLevel: Level = 3;
 
 /** `bytes` includes room for the header, but no idempotency key. `groups` is how many groups order it. */
 export function levelOf(service: number, bytes: Uint8Array, groups: number): Level {
@@ -41,6 +45,12 @@ function levelInOneGroup(service: number, reader: Reader): Level {
       return txnLevel(reader);
     case queueService:
       return queueLevel(reader);
+    case parkingService:
+      return resolveLevel(reader);
+    case retentionService:
+      return retentionLevel(reader);
+    case logMoveService:
+      return logMoveLevel(reader);
     default:
       return currentLevel;
   }
@@ -56,13 +66,34 @@ function ifDone(reader: Reader, level: Level): Level {
 function kvLevel(reader: Reader): Level {
   const op = reader.u8();
   const condition = reader.u8();
-  if (op < 1 || op > 13 || condition > 3) return currentLevel;
-  // A put ends with its value, so it cannot gain fields. The steps of a key move are identified by op alone.
-  if (op !== 2 && op !== 10) return op === 1 ? 0 : 1;
-  if (condition === 3) reader.skip(positionBytes);
-  reader.skip(reader.u16());
-  if (op === 10) reader.skip(7);
-  return ifDone(reader, op === 2 ? 0 : 1);
+  if (op < 1 || op > 18 || condition > 3) return currentLevel;
+  switch (op) {
+    // These end with a value or with idempotency records, so they cannot gain fields.
+    case 1:
+      return 0;
+    case 5:
+    case 8:
+    case 9:
+    case 13:
+      return 1;
+    case 2:
+    case 10:
+      if (condition === 3) reader.skip(positionBytes);
+      reader.skip(reader.u16());
+      if (op === 10) reader.skip(7);
+      return ifDone(reader, op === 2 ? 0 : 1);
+    case 11:
+      for (let left = reader.u16(); left > 0 && reader.ok; left--) skipRange(reader);
+      return ifDone(reader, 1);
+    case 12:
+      if (!reader.done) reader.skip(7);
+      return ifDone(reader, 1);
+    // The other steps of a key move.
+    default:
+      skipRange(reader);
+      reader.skip(op < 14 ? 8 : 12);
+      return ifDone(reader, op < 14 ? 1 : 2);
+  }
 }
 
 function logLevel(reader: Reader): Level {
@@ -72,12 +103,13 @@ function logLevel(reader: Reader): Level {
     reader.skip(reader.u8());
   }
   switch (op) {
-    case 1: {
+    case 1:
+    case 5: {
       const expects = reader.u8();
       if (expects > 1) return currentLevel;
       reader.skip(7 * expects);
-      for (let records = reader.u16(); records > 0 && reader.ok; records--) skipContent(reader);
-      return ifDone(reader, 0);
+      for (let records = reader.u16(); records > 0 && reader.ok; records--) skipContent(reader, op === 5);
+      return ifDone(reader, op === 1 ? 0 : 2);
     }
     case 2:
     case 3:
@@ -95,87 +127,175 @@ const catalogFields: Readonly<Record<number, number>> = { 1: 3, 2: 22, 3: 7, 4: 
 
 function catalogLevel(reader: Reader): Level {
   const op = reader.u8();
+  if (op === 5) return ifDone(reader, 2);
+  // A copy ends with its entries.
+  if (op === 6) return reader.u8() <= 1 ? 2 : currentLevel;
+  if (op === 7) {
+    reader.skip(2);
+    skipMovingLogs(reader);
+    return ifDone(reader, 2);
+  }
   const fields = catalogFields[op];
   if (fields === undefined) return currentLevel;
   reader.skip(fields);
   // Every other command about such a log follows its creation.
-  if (reader.binary(reader.u8()).includes("/")) return currentLevel;
-  return ifDone(reader, op === 1 ? 0 : 1);
+  const hasSlash = reader.binary(reader.u8()).includes("/");
+  return ifDone(reader, hasSlash ? 2 : op === 1 ? 0 : 1);
 }
 
 function txnLevel(reader: Reader): Level {
   const count = reader.u16();
-  for (let left = count; left > 0; left--) if (!skipTxnOperation(reader)) return currentLevel;
-  return count === 0 ? currentLevel : ifDone(reader, 1);
+  let level: Level = 1;
+  for (let left = count; left > 0 && reader.ok; left--) {
+    const kind = reader.u8();
+    if (kind > 7) level = 2;
+    skipTxnOperation(reader, kind);
+  }
+  return count === 0 ? currentLevel : ifDone(reader, level);
 }
 
-function skipTxnOperation(reader: Reader): boolean {
-  const kind = reader.u8();
+function skipTxnOperation(reader: Reader, kind: number): void {
   reader.skip(4);
   reader.skip(reader.u16());
   switch (kind) {
     case 1:
-      return skipOptional(reader, () => reader.skip(positionBytes));
+      if (flag(reader)) reader.skip(positionBytes);
+      break;
     case 2:
+    case 11:
       reader.skip(7);
-      return skipContent(reader);
+      skipContent(reader);
+      if (kind === 11) reader.skip(reader.u16());
+      break;
+    case 3:
+    case 6:
+      break;
     case 4:
-      if (reader.u8() > 2) return false;
+    case 8:
+      if (reader.u8() > 2) reader.fail();
       reader.skip(8);
-      return skipOptional(reader, () => reader.skip(positionBytes + 8));
+      if (flag(reader)) reader.skip(positionBytes + 8);
+      if (kind === 8) reader.skip(7);
+      break;
     case 5:
-      return skipContent(reader);
-    case 7: {
-      const isKnown = skipOptional(reader, () => reader.skip(reader.u16()));
-      reader.skip(2);
-      return isKnown;
-    }
+      skipContent(reader);
+      break;
+    case 9:
+      reader.skip(4);
+      break;
+    case 7:
+    case 10:
+    case 12:
+    case 13:
+      if (flag(reader)) reader.skip(reader.u16());
+      reader.skip({ 7: 2, 10: 6, 12: positionBytes + 7, 13: 0 }[kind]);
+      break;
     default:
-      return kind === 3 || kind === 6;
+      reader.fail();
   }
 }
 
 function queueLevel(reader: Reader): Level {
   const op = reader.u8();
   reader.skip(reader.u8());
-  reader.skip(reader.u8());
+  if (op < 9) reader.skip(reader.u8());
   switch (op) {
     case 1:
+    case 5:
       reader.skip(11);
       break;
     case 2:
+    case 6:
       reader.skip(reader.u8());
       for (let left = reader.u16(); left > 0 && reader.ok; left--) {
         reader.skip(14);
         const disposition = reader.u8();
-        if (disposition > 4) return currentLevel;
+        if (disposition > (op === 2 ? 4 : 5)) return currentLevel;
         if (disposition === 1 || disposition === 2) reader.skip(7);
-        if (disposition === 4) skipContent(reader);
+        if (disposition >= 4) skipContent(reader);
+        if (disposition === 5) skipContent(reader);
       }
       break;
     case 3:
+    case 8:
       break;
     case 4:
-      if (reader.u8() > 1) return currentLevel;
+    case 7:
+      flag(reader);
       reader.skip(7);
-      reader.skip(7 * reader.u16());
+      reader.skip((op === 4 ? 7 : 14) * reader.u16());
+      break;
+    case 9:
+      reader.skip(7);
+      break;
+    case 10:
+      reader.skip(9);
+      return logLevel(reader) <= 2 ? 2 : currentLevel;
+    case 11:
+      reader.skip(14 * reader.u16());
       break;
     default:
       return currentLevel;
   }
-  return ifDone(reader, 1);
+  return ifDone(reader, op <= 4 ? 1 : 2);
 }
 
-function skipContent(reader: Reader): boolean {
+function resolveLevel(reader: Reader): Level {
+  for (let decisions = reader.u16(); decisions > 0 && reader.ok; decisions--) {
+    reader.skip(positionBytes + 7);
+    if (reader.u8() > 2) return currentLevel;
+  }
+  for (let groups = reader.u16(); groups > 0 && reader.ok; groups--) {
+    reader.skip(3 + positionBytes);
+    reader.skip(positionBytes * reader.u32());
+  }
+  return ifDone(reader, 2);
+}
+
+function retentionLevel(reader: Reader): Level {
+  if (reader.u8() !== 1) return currentLevel;
+  flag(reader);
+  reader.skip(21);
+  reader.skip(reader.u8());
+  return ifDone(reader, 2);
+}
+
+function logMoveLevel(reader: Reader): Level {
+  const op = reader.u8();
+  if (op < 1 || op > 10) return currentLevel;
+  // It ends with idempotency records.
+  if (op === 4) return 2;
+  reader.skip(14 + positionBytes);
+  skipMovingLogs(reader);
+  while (op === 3 && reader.ok && !reader.done) {
+    const kind = reader.u8();
+    if (kind < 1 || kind > 4) return currentLevel;
+    reader.skip(reader.u8());
+    reader.skip(reader.u32());
+  }
+  return ifDone(reader, 2);
+}
+
+function skipMovingLogs(reader: Reader): void {
+  for (let left = reader.u16(); left > 0 && reader.ok; left--) reader.skip(reader.u8() + 4);
+}
+
+function skipRange(reader: Reader): void {
+  reader.skip(reader.u16());
+  flag(reader);
+  reader.skip(reader.u16());
+}
+
+function skipContent(reader: Reader, mayHaveDate = false): void {
   const length = reader.u32();
+  if (mayHaveDate) readDate(reader);
   skipType(reader);
   reader.skip(length);
-  return reader.ok;
 }
 
-/** Skips a flag and, if it is set, the field that follows. Returns false unless the flag is 0 or 1. */
-function skipOptional(reader: Reader, skip: () => void): boolean {
-  const flag = reader.u8();
-  if (flag === 1) skip();
-  return flag <= 1;
+/** Fails the reader unless the byte is 0 or 1. */
+function flag(reader: Reader): boolean {
+  const byte = reader.u8();
+  if (byte > 1) reader.fail();
+  return byte === 1;
 }

@@ -3,9 +3,12 @@
  * command diverges permanently, so `order.ts` proposes nothing above this level.
  *
  * Nodes poll each other until all have the current level. The configuration group then records it, so it
- * remains known while nodes are down. Where nodes have no contact with each other, their reports replace the polls.
+ * remains known while nodes are down. Where nodes have no contact with each other, their reports show level 2, and only
+ * the coordinator of that group polls.
  *
- *   note: 16 (request) or 17 (response) u8 · the sender's level u8
+ * A new cluster does not wait for listed nodes that have never started, since they have nothing to upgrade.
+ *
+ *   note: 16 (request) or 17 (response) u8 · the sender's level u8 · (response from level 3: it started empty u8)
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
@@ -19,12 +22,14 @@ const request = 16;
 const response = 17;
 
 /** One key for each level, because c2bd5cb may overwrite the one that it knows at any time. */
-const keys: readonly (readonly [Level, string])[] = [[1, "commands"], [2, "commands/2"]];
+const keys: readonly (readonly [Level, string])[] = [[1, "commands"], [2, "commands/2"], [3, "commands/3"]];
 
 const pollMsMin = 50;
 const pollMsMax = 500;
 /** How long a call waits for nodes that are up to report their level. Those of c2bd5cb never do. */
 const responseMs = 1_500;
+/** How long a new cluster waits for its remaining nodes after its first election, in case they run an earlier release. */
+const foundingMs = 500;
 
 type After = (ms: number, callback: () => void) => () => void;
 
@@ -47,7 +52,12 @@ export class Upgraded {
   #reportedBefore = new Map<NodeId, number>();
   /** Calls that wait for the level to change. */
   readonly #waiting = new Set<() => void>();
-  readonly #whenCurrent: (() => void)[] = [];
+  readonly #listeners: ((level: Level) => void)[] = [];
+  /** The nodes that have reported starting on an empty directory. */
+  readonly #empty = new Set<NodeId>();
+  /** This node started empty, and has found a configuration group without any recorded level. */
+  #isFounder = false;
+  #cancelFounding: (() => void) | null = null;
   /** A call has already timed out waiting, so later ones do not wait. */
   #hasWaited = false;
   #pollMs = pollMsMin;
@@ -72,6 +82,7 @@ export class Upgraded {
   close(): void {
     this.#closed = true;
     this.#cancelPoll?.();
+    this.#cancelFounding?.();
     this.#wake();
   }
 
@@ -79,9 +90,10 @@ export class Upgraded {
     return this.#level;
   }
 
-  whenCurrent(callback: () => void): void {
-    if (this.reached(currentLevel)) callback();
-    else this.#whenCurrent.push(callback);
+  /** Calls `listener` immediately, and whenever the level rises. */
+  onLevel(listener: (level: Level) => void): void {
+    this.#listeners.push(listener);
+    listener(this.#level);
   }
 
   /** Whether all nodes are known to have this level. May be a false negative right after startup. */
@@ -110,9 +122,11 @@ export class Upgraded {
     const below = this.#below(level);
     const silent = below.filter(({ id }) => (this.#reportedBefore.get(id) ?? 0) < level);
     const nodes = (silent.length > 0 ? silent : below).map(({ name }) => name);
+    // A node that does not poll cannot tell which of the others it is.
+    const which = level > 2 && this.#reportedBefore.size === 0 && nodes.length > 1 ? "one of " : "";
     throw new CarillonError(
       "joining",
-      `Cannot ${what()} yet: ${nodes.join(", ")} cannot be reached, or must be upgraded first`,
+      `Cannot ${what()} yet: ${which}${nodes.join(", ")} cannot be reached, or must be upgraded first`,
       { retryable: true, retryAfterMs: 1_000, facts: { nodes } },
     );
   }
@@ -128,7 +142,7 @@ export class Upgraded {
     try {
       for (;;) {
         try {
-          await this.#raise(options);
+          await this.#raise(options, level);
           if (this.reached(level)) return true;
           if (this.#below(level).length === 0) continue;
           if (isLate || this.#hasWaited || this.#closed) break;
@@ -155,18 +169,20 @@ export class Upgraded {
     return (this.#orderer.outage?.(metaId)?.forMs ?? 0) < outageMs;
   }
 
-  /** Adopts the recorded levels and, if `records`, records those that all nodes have. */
-  async #raise(options: CallOptions, records = true): Promise<void> {
+  /** Adopts the recorded levels and records those up to `upTo` that all nodes have. */
+  async #raise(options: CallOptions, upTo: Level): Promise<void> {
     const cluster = this.#cluster!;
     for (const [level, key] of keys) {
       if (this.#recorded >= level) continue;
       if (await cluster.get(key, { ...options, consistency: "local" }) === null) {
-        if (!records || !this.reached(level) && this.#below(level).length > 0) return;
+        if (level > upTo || !this.reached(level) && this.#below(level).length > 0) return;
         await cluster.put(key, String(level), options);
       }
       if (level > this.#recorded) this.#recorded = level;
-      if (level > this.#level) this.#level = level;
-      if (level === currentLevel) { for (const callback of this.#whenCurrent.splice(0)) callback(); }
+      if (level > this.#level) {
+        this.#level = level;
+        for (const listener of this.#listeners) listener(level);
+      }
       this.#wake();
     }
   }
@@ -176,13 +192,20 @@ export class Upgraded {
     return topology.nodes.filter(({ id }) => id !== self);
   }
 
-  /** The nodes that are not known to have this level. Level 1 can also be inferred from heartbeats. */
+  /** The nodes that must have a level before it is recorded. */
+  get #awaited(): readonly NodeSpec[] {
+    const heard = this.#isFounder ? this.#orderer.heardNodes?.() : undefined;
+    const isNew = heard !== undefined && heard.every((id) => this.#empty.has(id));
+    return isNew ? this.#peers.filter(({ id }) => heard.includes(id)) : this.#peers;
+  }
+
+  /** The nodes that are not known to have this level. Heartbeats also show level 1, and reports level 2. */
   #below(level: Level): readonly NodeSpec[] {
-    const current = this.#orderer.currentNodes?.() ?? null;
-    if (current !== null) return this.#peers.filter(({ id }) => !current.includes(id));
+    const current = level > 2 ? null : this.#orderer.currentNodes?.() ?? null;
+    if (current !== null) return this.#awaited.filter(({ id }) => !current.includes(id));
     const unseen = this.#orderer.unseen?.() ?? [];
     const showsInHeartbeats = level <= 1 || this.#orderer.tell === undefined;
-    return this.#peers.filter(({ id, name }) =>
+    return this.#awaited.filter(({ id, name }) =>
       (this.#reported.get(id) ?? 0) < level && (!showsInHeartbeats || unseen.includes(name))
     );
   }
@@ -195,11 +218,14 @@ export class Upgraded {
     this.#orderer.tell?.(asked.map(({ id }) => id), Uint8Array.of(request, currentLevel));
   }
 
-  #onNote(from: NodeId, [kind, level]: Uint8Array): void {
+  #onNote(from: NodeId, [kind, level, isEmpty]: Uint8Array): void {
     if (level === undefined || this.#closed) return;
-    if (kind === request) this.#orderer.tell?.([from], Uint8Array.of(response, currentLevel));
+    if (kind === request) {
+      this.#orderer.tell?.([from], Uint8Array.of(response, currentLevel, this.#orderer.startedEmpty ? 1 : 0));
+    }
     if (kind !== response) return;
     this.#reported.set(from, level);
+    if (isEmpty === 1) this.#empty.add(from);
     if (this.#cancelPoll === null || this.#below(currentLevel).length > 0) return;
     this.#wake();
     this.#cancelPoll();
@@ -220,9 +246,14 @@ export class Upgraded {
     const timer = this.#cancelPoll;
     const orderer = this.#orderer;
     const isReported = (orderer.currentNodes?.() ?? null) !== null;
+    const coordinator = orderer.coordinatorOf?.(metaId) ?? 0;
+    // One node is enough, and all of them would have to connect to each other.
+    const records = !isReported || coordinator === orderer.self;
+    if (orderer.startedEmpty && coordinator !== 0) {
+      this.#cancelFounding ??= this.#after(foundingMs, () => this.#isFounder = this.#recorded === 0);
+    }
     try {
-      // One node is enough, and all of them would have to connect to the coordinator.
-      await this.#raise({}, !isReported || orderer.coordinatorOf?.(metaId) === orderer.self);
+      await this.#raise({}, records ? currentLevel : 0);
     } catch (error) {
       // No quorum, a full disk, a closing node: the next poll tries again, and a call that needs the level reports it.
       if (!(error instanceof CarillonError)) this.#orderer.report?.(error);
@@ -230,9 +261,9 @@ export class Upgraded {
     // A response has started another poll in the meantime.
     if (timer !== this.#cancelPoll) return;
     if (isReported) this.#wake();
-    else if (this.#recorded < currentLevel && !this.#closed) this.#ask();
-    // These polls send nothing.
-    this.#pollIn(isReported ? Math.min(this.#pollMs, 2 * pollMsMin) : this.#pollMs);
+    if (records && this.#recorded < currentLevel && !this.#closed) this.#ask();
+    // The other nodes' polls send nothing.
+    this.#pollIn(!records ? Math.min(this.#pollMs, 2 * pollMsMin) : this.#pollMs);
     this.#pollMs = Math.min(2 * this.#pollMs, pollMsMax);
   }
 }

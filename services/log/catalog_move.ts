@@ -6,7 +6,6 @@
 import { CarillonError } from "../../core/errors.ts";
 import { groupById, type GroupSpec, metaId, type NodeSpec, type Topology } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
-import { currentLevel } from "../call/command_levels.ts";
 import type { Context } from "../call/context.ts";
 import { order } from "../call/order.ts";
 import { ready } from "../call/ready.ts";
@@ -46,7 +45,7 @@ export class CatalogMove {
   get #isDue(): boolean {
     const { orderer: { topology }, replicas, upgraded } = this.#context;
     const [first, own] = [replicas.catalogs.get(replicas.firstGroup ?? 0), replicas.catalogs.get(metaId)];
-    if (this.#isClosed || first === undefined || own === undefined || !upgraded.reached(currentLevel)) {
+    if (this.#isClosed || first === undefined || own === undefined || !upgraded.reached(2)) {
       return false;
     }
     // A move that has started is completed even if the cluster has shrunk since.

@@ -151,6 +151,10 @@ export interface Orderer {
    * otherwise null.
    */
   currentNodes?(): readonly NodeId[] | null;
+  /** The other nodes that have been up since this one started, whichever release they run. */
+  heardNodes?(): readonly NodeId[];
+  /** This node had never been a working member when it started, as far as its directory shows. */
+  readonly startedEmpty?: boolean;
   /** Logs an error in a callback that only reads, and so is no reason to stop the node. */
   report?(error: unknown): void;
   /** Sends a note to the services of other nodes. Delivery is best-effort, without retries. */

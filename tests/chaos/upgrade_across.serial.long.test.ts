@@ -29,7 +29,7 @@ needsRelease(commit)(
       for (const upgraded of order.slice(0, index)) expect(await levelAt(upgraded)).toBeLessThan(2);
       await restart(node, command);
     }
-    for (const node of order) await until(`${node.name} has level 2`, async () => await levelAt(node) === 2);
+    for (const node of order) await until(`${node.name} has level 3`, async () => await levelAt(node) === 3);
 
     // This also checks every command since the start.
     const { served, refused, trimmedMessages } = await rideOut(regions, pairs, {

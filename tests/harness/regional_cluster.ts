@@ -132,7 +132,7 @@ export class RegionalCluster implements AsyncDisposable {
     await node.ready(45_000);
     await until(
       `${name} knows that all nodes are upgraded`,
-      async () => (await node.status()).commandLevel === 2,
+      async () => (await node.status()).commandLevel === 3,
     );
     await node.logs();
   }

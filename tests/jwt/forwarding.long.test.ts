@@ -9,7 +9,7 @@ test("a new issuer works at every node, and a JWT in a URL survives forwarding",
   await using provider = await serveKeys(signer);
   await using cluster = await RecordedCluster.start();
   const [n1, n2] = [cluster.nodes.get("n1")!, cluster.nodes.get("n2")!];
-  await until("all run this release", async () => (await n2.status()).commandLevel === 2);
+  await until("all run this release", async () => (await n2.status()).commandLevel === 3);
   await n1.kv.put("user/ada/name", "Ada");
   await n2.admin.createIssuer("web", { ...ownKeys, jwks: provider.url });
   const token = await signer.sign();

@@ -10,8 +10,8 @@ import { until } from "../harness/until.ts";
 const current = testedBinary ?? sourceCommand;
 
 const levelAt = async (node: RealNode) => (await (await fetch(`${node.url}/v1/cluster`)).json()).commandLevel;
-const reachesLevel2 = (node: RealNode) =>
-  until(`${node.name} has level 2`, async () => await levelAt(node) === 2);
+const reachesLevel3 = (node: RealNode) =>
+  until(`${node.name} has level 3`, async () => await levelAt(node) === 3);
 
 async function restart(node: RealNode, command = current) {
   node.signal("SIGTERM");
@@ -55,43 +55,45 @@ needsRelease("d04397d")(
   120_000,
 );
 
-needsRelease("c2bd5cb")(
-  "the level rises when the last node of c2bd5cb is upgraded, and then that release is kept out",
-  async () => {
-    await using older = await OlderRelease.of("c2bd5cb");
-    await using cluster = await RealCluster.start({ commands: [current, current, older!.command] });
-    const [n1, n2, n3] = cluster.nodes as [RealNode, RealNode, RealNode];
-    await using client = await open(n1.url);
-    // What that release knows works meanwhile.
-    await client.kv.put("a", "b", { ttlMs: 60_000 });
-    await client.txn().sum("hits", 1).commit();
-    await client.log("jobs").create({ retention: { records: 5 } });
-    expect(await levelAt(n1)).toBe(1);
-    // So does a rollback.
-    await restart(n2, older!.command);
-    await restart(n3);
-    expect([await levelAt(n1), await levelAt(n3)]).not.toContain(2);
-    await restart(n2);
-    for (const node of cluster.nodes) await reachesLevel2(node);
+for (const [release, level] of [["c2bd5cb", 1], ["3731bca9", 2]] as const) {
+  needsRelease(release)(
+    `the level rises when the last node of ${release} is upgraded, and then that release is kept out`,
+    async () => {
+      await using older = await OlderRelease.of(release);
+      await using cluster = await RealCluster.start({ commands: [current, current, older!.command] });
+      const [n1, n2, n3] = cluster.nodes as [RealNode, RealNode, RealNode];
+      await using client = await open(n1.url);
+      // What that release knows works meanwhile.
+      await client.kv.put("a", "b", { ttlMs: 60_000 });
+      await client.txn().sum("hits", 1).commit();
+      await client.log("jobs").create({ retention: { records: 5 } });
+      await until("the common level is recorded", async () => await levelAt(n1) === level);
+      // So does a rollback.
+      await restart(n2, older!.command);
+      await restart(n3);
+      expect(Math.max(await levelAt(n1), await levelAt(n3))).toBeLessThanOrEqual(level);
+      await restart(n2);
+      for (const node of cluster.nodes) await reachesLevel3(node);
 
-    // From now on that release neither joins nor starts on a node's directory.
-    const n4 = await newMachine(cluster, "n4", { command: older!.command });
-    const printed = await succeed(n1, `nodes invite n4 --link 127.0.0.1:${n4.linkPort}`);
-    n4.args = ["--node.data", n4.directory, "--join", printed.match(/ci1_[\w-]+/)![0]];
-    n4.start();
-    expect([await n4.exited() === 0, n4.output]).toEqual([false, expect.stringContaining("Cannot join")]);
-    await expect(restart(n3, older!.command)).rejects.toThrow("its format is 4");
-  },
-  120_000,
-);
+      // From now on that release neither joins nor starts on a node's directory.
+      const n4 = await newMachine(cluster, "n4", { command: older!.command });
+      const printed = await succeed(n1, `nodes invite n4 --link 127.0.0.1:${n4.linkPort}`);
+      n4.args = ["--node.data", n4.directory, "--join", printed.match(/ci1_[\w-]+/)![0]];
+      n4.start();
+      expect([await n4.exited() === 0, n4.output]).toEqual([false, expect.stringContaining("Cannot join")]);
+      await expect(restart(n3, older!.command)).rejects.toThrow("its format is 5");
+    },
+    120_000,
+  );
+}
 
 test("a cluster records its level without being asked, and keeps it while a node is down", async () => {
   await using cluster = await RealCluster.start();
   const [n1, , n3] = cluster.nodes as [RealNode, RealNode, RealNode];
-  await reachesLevel2(n1);
+  await reachesLevel3(n1);
   await n3.kill();
   await restart(n1);
   await using client = await open(n1.url);
   expect(await client.kv.put("a", "b", { ttlMs: 60_000 })).toMatchObject({ ok: true });
-  await reachesLevel2(n1);
+  await reachesLevel3(n1);
 }, 120_000);

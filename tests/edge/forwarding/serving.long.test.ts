@@ -38,7 +38,7 @@ test("a node without a token does not widen the rights of a scoped credential", 
   });
   await until(
     "all run this release",
-    async () => (await cluster.nodes.get("n3")!.status()).commandLevel === 2,
+    async () => (await cluster.nodes.get("n3")!.status()).commandLevel === 3,
   );
   const grants = [{ kind: "keys", prefix: "shop/", rights: ["write"] }];
   const created = await cluster.ask("n3", "/v1/credentials", {

@@ -132,7 +132,7 @@ test("a directory of format 1 is migrated, also across a crash", async () => {
   const newerSum = runtime.crc32(new TextEncoder().encode(other)).toString(16).padStart(8, "0");
   await newer.replace("identity", new TextEncoder().encode(`${other}\n${newerSum}\n`));
   await expect(open(newer)).rejects.toThrow(
-    'Cannot use "/test": its format is 9, and this version reads formats 1 to 4',
+    'Cannot use "/test": its format is 9, and this version reads formats 1 to 5',
   );
 });
 
@@ -149,9 +149,9 @@ function inFormat(disk: FaultyDisk, format: number): void {
 
 test("a superblock of a newer format is refused as such", async () => {
   const disk = await made();
-  inFormat(disk, 5);
+  inFormat(disk, 6);
   await expect(open(disk)).rejects.toThrow(
-    'Cannot use "/test": its format is 5, and this version reads formats 1 to 4',
+    'Cannot use "/test": its format is 6, and this version reads formats 1 to 5',
   );
 });
 

@@ -8,6 +8,9 @@ const zeros = (n: number) => Array(n).fill(0);
 const name = [1, 97];
 const key = [...u16(1), 97];
 const content = [1, 0, 0, 0, 0, 120];
+const dated = [1, 0, 0, 0, 254, ...zeros(7), 0, 120];
+const range = [...key, 1, ...key];
+const moving = [...u16(1), ...name, ...zeros(4)];
 const log = [1, ...u16(1), ...name];
 const step = (kind: number, ...rest: number[]) => [kind, ...u16(0), ...u16(1), ...key, ...rest];
 const verdict = (kind: number, ...rest: number[]) => [...zeros(14), kind, ...rest];
@@ -46,28 +49,86 @@ const released = [
   ]],
   ["delete a consumer", 1, service.queueService, [3, ...name, ...name]],
   ["seek", 1, service.queueService, [4, ...name, ...name, 0, ...zeros(7), ...u16(1), ...zeros(7)]],
+  ["delete ranges", 1, service.kvService, [11, 0, ...u16(1), ...range]],
+  ["expire", 1, service.kvService, [12, 0, ...zeros(7)]],
+  ["own moved keys", 1, service.kvService, [7, 0, ...range, ...zeros(8)]],
+  ["open a key move", 2, service.kvService, [14, 0, ...range, ...zeros(12)]],
+  ["cancel a key move", 2, service.kvService, [18, 0, ...range, ...zeros(12)]],
+  ["dated append", 2, service.logService, [5, ...log, 0, ...u16(2), ...dated, ...content]],
+  ["create a log with a slash", 2, service.catalogService, [1, 0, ...u16(1), 3, 97, 47, 98]],
+  ["seal the catalog", 2, service.catalogService, [5]],
+  ["copy the catalog", 2, service.catalogService, [6, 1, 0], true],
+  ["rehome logs", 2, service.catalogService, [7, ...u16(1), ...moving]],
+  ["transaction with ranges", 2, service.txnService, [
+    ...u16(7),
+    ...step(8, 0, ...zeros(8), 0, ...zeros(7)),
+    ...step(9, ...zeros(4)),
+    ...step(10, 0, ...u16(5), ...zeros(4)),
+    ...step(11, ...zeros(7), ...content, ...key),
+    ...step(12, 1, ...key, ...zeros(17)),
+    ...step(13, 0),
+    ...step(3),
+  ]],
+  ["take", 2, service.queueService, [5, ...name, ...name, ...zeros(11)]],
+  ["settle", 2, service.queueService, [
+    6,
+    ...name,
+    ...name,
+    0,
+    ...u16(1),
+    ...verdict(5, ...content, ...content),
+  ]],
+  ["seek", 2, service.queueService, [7, ...name, ...name, 0, ...zeros(7), ...u16(1), ...zeros(14)]],
+  ["create a consumer", 2, service.queueService, [8, ...name, ...name]],
+  ["trim finished jobs", 2, service.queueService, [9, ...name, ...zeros(7)]],
+  ["delayed append", 2, service.queueService, [
+    10,
+    ...name,
+    ...zeros(9),
+    1,
+    ...log,
+    0,
+    ...u16(1),
+    ...content,
+  ]],
+  ["delay", 2, service.queueService, [11, ...name, ...u16(1), ...zeros(14)]],
+  ["resolve", 2, service.parkingService, [
+    ...u16(1),
+    ...zeros(17),
+    2,
+    ...u16(1),
+    ...zeros(13),
+    1,
+    ...zeros(13),
+  ]],
+  ["set a retention", 2, service.retentionService, [1, 0, ...zeros(21), ...name]],
+  ["select logs to move", 2, service.logMoveService, [1, ...zeros(24), ...moving]],
+  ["copy logs", 2, service.logMoveService, [3, ...zeros(24), ...moving, 2, ...name, ...zeros(4)]],
 ] as const;
 
 for (const [what, level, number, body, isOpen] of released) {
   test(`${what} has level ${level}`, () => {
     expect(levelOf(number, command(body), 1)).toBe(level);
-    expect(levelOf(number, command(body), 2)).toBe(1);
+    expect(levelOf(number, command(body), 2)).toBe(level || 1);
     if (!isOpen) expect(levelOf(number, command([...body, 0]), 1)).toBe(currentLevel);
   });
 }
 
 test("an op, a step, a decision, a condition or a service that no release knows has the current level", () => {
   const unknown: [number, number[]][] = [
-    [service.kvService, [14, 0, ...key]],
+    [service.kvService, [19, 0, ...range, ...zeros(12)]],
     [service.kvService, [1, 4, ...key, 0, 120]],
-    [service.logService, [5, ...log]],
-    [service.catalogService, [5, ...name]],
-    [service.catalogService, [1, 0, ...u16(1), 3, ...new TextEncoder().encode("a/b")]],
-    [service.txnService, [...u16(2), ...step(3), ...step(8)]],
+    [service.logService, [6, ...log]],
+    [service.catalogService, [8, ...name]],
+    [service.txnService, [...u16(2), ...step(3), ...step(14)]],
     [service.txnService, [...u16(1), ...step(4, 3, ...zeros(8), 0)]],
-    [service.queueService, [5, ...name, ...name]],
+    [service.queueService, [12, ...name]],
     [service.queueService, [2, ...name, ...name, 0, ...u16(1), ...verdict(5)]],
-    [6, []],
+    [service.parkingService, [...u16(1), ...zeros(17), 3, ...u16(0)]],
+    [service.retentionService, [2, 0, ...zeros(21), ...name]],
+    [service.logMoveService, [11, ...zeros(24), ...moving]],
+    [service.logMoveService, [3, ...zeros(24), ...moving, 5, ...name, ...zeros(4)]],
+    [9, []],
   ];
   expect(unknown.map(([number, body]) => levelOf(number, command(body), 1))).toEqual(
     unknown.map(() => currentLevel),

@@ -5,7 +5,7 @@ import { outageMs } from "../../../services/call/outages.ts";
 import { Upgraded } from "../../../services/call/upgraded.ts";
 
 /** One of two current nodes. Its writes to the configuration group are refused until `group.isElected`. */
-function start(outage = null as { missing: number[]; forMs: number } | null) {
+function start(outage = null as { missing: number[]; forMs: number } | null, more = {}) {
   const group = { isElected: false, keys: new Map<string, string>() };
   const kv = {
     get: (key: string) => Promise.resolve(group.keys.get(key) ?? null),
@@ -18,6 +18,7 @@ function start(outage = null as { missing: number[]; forMs: number } | null) {
     self: 1,
     topology: { nodes: [{ id: 1, name: "n1" }, { id: 2, name: "n2" }] },
     outage: () => outage,
+    ...more,
   };
   const timers = new Set<{ at: number; callback: () => void }>();
   let now = 0;
@@ -50,7 +51,7 @@ test.each([
   expect(call.state).toBe("pending");
   group.isElected = true;
   await advance(600);
-  expect([call.state, ...group.keys.keys()]).toEqual(["done", "commands", "commands/2"]);
+  expect([call.state, ...group.keys.keys()]).toEqual(["done", "commands", "commands/2", "commands/3"]);
 });
 
 test("it is refused if the election does not end", async () => {
@@ -72,3 +73,36 @@ test("it ends when the node closes", async () => {
   await advance(50);
   expect(call.state).toBe("no-quorum, outcome none");
 });
+
+/** n2 responds to polls with `response`. n3, if listed, has never been heard. */
+async function levelWith(response: number[], { isSparse = false, startedEmpty = true, nodes = 3 } = {}) {
+  let onNote = (_from: number, _bytes: Uint8Array) => {};
+  const { upgraded, group, advance } = start(null, {
+    topology: { nodes: [1, 2, 3].slice(0, nodes).map((id) => ({ id, name: `n${id}` })) },
+    startedEmpty,
+    listen: (listener: typeof onNote) => onNote = listener,
+    tell: () => queueMicrotask(() => onNote(2, Uint8Array.of(17, ...response))),
+    coordinatorOf: () => 1,
+    heardNodes: () => [2],
+    unseen: () => ["n3"],
+    currentNodes: () => isSparse ? [2] : null,
+  });
+  group.isElected = true;
+  await advance(3_000);
+  return upgraded.level;
+}
+
+test.each([false, true])("a node of 3731bca9 holds the level at 2 (sparse: %p)", async (isSparse) => {
+  expect(await levelWith([2], { isSparse, nodes: 2 })).toBe(2);
+  expect(await levelWith([3, 0], { isSparse, nodes: 2 })).toBe(3);
+});
+
+test.each([false, true])(
+  "only a new cluster ignores a node that has not started (sparse: %p)",
+  async (isSparse) => {
+    expect(await levelWith([3, 1], { isSparse })).toBe(3);
+    expect(await levelWith([3, 0], { isSparse })).toBe(0);
+    expect(await levelWith([3, 1], { isSparse, startedEmpty: false })).toBe(0);
+    expect(await levelWith([2], { isSparse })).toBe(0);
+  },
+);

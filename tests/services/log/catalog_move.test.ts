@@ -154,7 +154,7 @@ test.each([
   await a.log("l").create();
   await move();
   expect([a.commandLevel(), catalogOf(a, 1).hasMoved, catalogOf(a, metaId).isBlank]).toEqual([
-    2,
+    3,
     false,
     true,
   ]);
