@@ -29,7 +29,7 @@ export async function open(
   const [target = {}, options = {}] = given;
   if (typeof target === "string" || Array.isArray(target)) {
     checkConnectOptions(options);
-    return withWarnings(await connectFromHere(target, options));
+    return withWarnings(await connectFromHere([target].flat(), options));
   }
   // Loaded lazily, so that client commands start faster.
   const [{ openNode }, { checkNodeOptions }] = await Promise.all([

@@ -3,6 +3,7 @@
  * these reject unknown fields: ignoring a misspelled `dryRun` or range bound would change the cluster.
  */
 import { CarillonError } from "../../core/errors.ts";
+import { copyOfData } from "../copies.ts";
 import { auditIdPattern, auditPageMax } from "../credentials/audit_record.ts";
 import { parseName } from "../credentials/parse.ts";
 import { didYouMean } from "../suggest.ts";
@@ -187,7 +188,8 @@ export function validated(admin: Admin): Admin {
       yield* invoke(given) as AsyncIterable<unknown>;
     };
     const promise = async (...given: unknown[]): Promise<unknown> => await invoke(given);
-    return [method, method === "followEvents" || method === "backup" ? stream : promise];
+    const call = method === "followEvents" || method === "backup" ? stream : promise;
+    return [method, (...given: unknown[]): unknown => call(...copyOfData(given))];
   });
   return Object.fromEntries(wrapped);
 }

@@ -1,6 +1,7 @@
 /** The options of every call of the library, for the warnings of check.ts. The same for an embedded node and a client. */
 import type * as api from "../../services/api.ts";
 import type { ConnectOptions } from "../client.ts";
+import { copyOfOperand, copyOfOptions } from "../copies.ts";
 import { checking, checkOptions, defined, type Known, warnOnce } from "./check.ts";
 
 /** The options that a method takes as its parameter number `At`. */
@@ -62,11 +63,11 @@ function withDirectCalls(kv: api.Kv): api.Kv {
     ...checkedKv(kv),
     get(key, options) {
       if (options !== undefined) checkOptions("kv.get", options, kvRead);
-      return kv.get(key, options);
+      return kv.get(copyOfOperand(key), copyOfOptions(options, kvRead));
     },
     put(key, value, options) {
       if (options !== undefined) checkOptions("kv.put", options, put);
-      return kv.put(key, value, options);
+      return kv.put(copyOfOperand(key), copyOfOperand(value), copyOfOptions(options, put));
     },
   };
 }

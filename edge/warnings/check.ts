@@ -2,6 +2,7 @@
  * Warns about options that a library call would silently ignore. It never throws and never changes an argument, so a
  * program behaves the same with and without it.
  */
+import { copyOfOperand, copyOfOptions } from "../copies.ts";
 import { suggest } from "../suggest.ts";
 
 /** Checks the value of a known option, and returns what is wrong with it, or null. */
@@ -131,8 +132,9 @@ export type Calls<T> = {
 };
 
 /**
- * Returns a function that wraps the methods of an object: each checks its options and then calls the original. The
- * original calls its own methods unchecked, so the options that Carillon passes internally cause no warnings.
+ * Returns a function that wraps the methods of an object: each checks its options and then calls the original with
+ * copies of its arguments. The original calls its own methods unchecked, so the options that Carillon passes internally
+ * cause no warnings.
  */
 export function checking<T extends object>(prefix: string, calls: Calls<T>): (target: T) => T {
   const list = Object.entries(calls as Record<string, Call<unknown>>)
@@ -146,7 +148,8 @@ export function checking<T extends object>(prefix: string, calls: Calls<T>): (ta
         for (let at = 0; at < given.length && at < takes.length; at++) {
           if (takes[at] !== null) checkOptions(call, given[at], takes[at]!);
         }
-        const result = method.apply(target, given);
+        const copies = given.map((one, at) => takes[at] ? copyOfOptions(one, takes[at]) : copyOfOperand(one));
+        const result = method.apply(target, copies);
         return result === target ? wrapper : returns === undefined ? result : returns(result);
       };
     }

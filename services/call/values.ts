@@ -24,7 +24,7 @@ export function parseValue(
   cbor: Cbor,
   limits: { readonly valueBytesMax: number; readonly typeBytesMax: number },
 ): Content {
-  const content = encode(value, cbor);
+  const content = encodeValue(value, cbor);
   if (!printable.test(content.type)) {
     throw new CarillonError(
       "unsupported-type",
@@ -52,7 +52,8 @@ export function parseValue(
   return content;
 }
 
-function encode(value: Value, cbor: Cbor): Content {
+/** Bytes are not copied. Throws `bad-request`. */
+export function encodeValue(value: Value, cbor: Cbor): Content {
   if (typeof value === "string") return { type: "text/plain;charset=utf-8", bytes: encoder.encode(value) };
   if (value instanceof Uint8Array) return { type: "", bytes: value };
   if (typeof value === "object" && value !== null) {
