@@ -37,6 +37,8 @@ export interface Context {
   readonly volume: Volume;
   /** The latest timestamp delivered on this node, in any group. */
   delivered: Stamp;
+  /** The groups in which this node may be lagging: see group/lag.ts. */
+  readonly lagging: Set<GroupId>;
   /** The disk has room for votes and little more. */
   full: boolean;
   /** The groups that accept commands even when the disk is full. */

@@ -114,6 +114,7 @@ export class CoreNode {
       peers: new Peers(id, incarnation, [], limits),
       reads: new Reads(out),
       volume: { bytes: 0 },
+      lagging: new Set(),
       full: false,
       open: [],
       now: 0,
@@ -383,6 +384,14 @@ export class CoreNode {
   /** Cheap while the group has a coordinator. */
   outage(group: GroupId): Outage | null {
     return this.#started ? outageOf(this.#context, group, this.#groups.get(group), this.#directory) : null;
+  }
+
+  /** The groups whose other replicas are so far ahead that they should serve this node's calls. */
+  lagging(): ReadonlySet<GroupId> {
+    const { lagging } = this.#context;
+    if (lagging.size === 0) return lagging;
+    for (const id of lagging) if (!this.#groups.get(id)?.lag.isLagging) lagging.delete(id);
+    return lagging;
   }
 
   /** This node's hybrid logical clock. */

@@ -64,6 +64,8 @@ export interface GroupView {
   readonly fullest: NodeId;
   /** Number of entries from before the node's start that its replicas have not applied yet. */
   readonly toReplay: number;
+  /** What other replicas have decided and this node lacks, and for how long it has known that. */
+  readonly behind?: { readonly entries: number; readonly ms: Millis };
   /** Members whose decided entries differ from this node's. */
   readonly divergent: readonly NodeId[];
   /**

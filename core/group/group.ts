@@ -16,6 +16,7 @@ import { DecidedHint } from "./decided_hint.ts";
 import { Election } from "./election.ts";
 import { Epochs } from "./epochs.ts";
 import { History } from "./history.ts";
+import { Lag } from "./lag.ts";
 import { Learner } from "./learner.ts";
 import { Lease } from "./lease.ts";
 import { Log } from "./log.ts";
@@ -72,6 +73,7 @@ export class Group {
   readonly isDurable: boolean;
   readonly rejoining: Rejoining;
   readonly history: History;
+  readonly lag: Lag = new Lag(this);
   readonly replay: Replay;
   readonly log: Log;
   readonly clock: GroupClock;
@@ -276,6 +278,7 @@ export class Group {
       this.advance(beat.decided);
     }
     if (!this.voting && this.isAcceptor) this.rejoining.onBeat(from, beat);
+    this.lag.onBeat(from, beat.decided);
     this.catchUp.compare(from, beat);
     this.trimmer.trimAgreed();
   }

@@ -31,6 +31,9 @@ export function viewOf(group: Group): GroupView {
     get toReplay() {
       return group.replay.left;
     },
+    get behind() {
+      return { entries: group.lag.entries, ms: group.lag.ms };
+    },
     divergent: history.divergent,
     isDiverged: history.isDiverged,
     abandoned: history.abandoned,

@@ -32,13 +32,6 @@ import type { NodeFigures, Telemetry } from "./telemetry.ts";
 import { Tokens } from "./tokens.ts";
 import { WriteSamples } from "./write_samples.ts";
 
-export interface AccessLimits extends ServiceLimits {
-  /** The node is not ready while more entries than this are known but not delivered. */
-  readonly readyLagEntries: number;
-}
-
-export const defaultAccessLimits: AccessLimits = { ...defaultServiceLimits, readyLagEntries: 10_000 };
-
 /** The node behind the boundary. `edge/node` provides it, and so do tests. */
 export interface AccessOptions extends NodeFigures {
   readonly carillon:
@@ -49,7 +42,7 @@ export interface AccessOptions extends NodeFigures {
   /** Absent if the node is not part of a cluster. */
   readonly cluster?: ClusterControl;
   readonly events?: Events;
-  readonly limits?: Partial<AccessLimits>;
+  readonly limits?: Partial<ServiceLimits>;
   /** Default: none, so callers need no token. */
   readonly tokens?: Tokens;
   /** Default: none, and none can be stored. */
@@ -95,7 +88,7 @@ export class Access {
   readonly nodeName: string;
   readonly version: string;
   readonly runtime: string;
-  readonly limits: AccessLimits;
+  readonly limits: ServiceLimits;
   /** For shedding load before authentication. Requests are admitted through their session. */
   readonly admission: Pick<Admission, "full" | "count" | "refusal" | "refuse">;
   readonly position: () => Version;
@@ -114,7 +107,7 @@ export class Access {
     this.nodeName = nodeName;
     this.version = node.version;
     this.runtime = node.runtime ?? "";
-    this.limits = { ...defaultAccessLimits, ...node.limits };
+    this.limits = { ...defaultServiceLimits, ...node.limits };
     this.admission = admission;
     this.position = node.position;
     this.now = node.now;
@@ -199,7 +192,6 @@ export class Access {
     const observes = caller !== null && policy.allows(caller, { resource: "cluster", right: "observe" });
     const allows = (need: Need): boolean => observes && policy.allows(caller, need);
     return readiness(this.#node, status, {
-      readyLagEntries: this.limits.readyLagEntries,
       isDraining: this.isDraining(),
       filter: (blocked) => visibleBlocked(allows, blocked),
     });

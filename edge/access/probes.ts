@@ -1,6 +1,6 @@
 /** The liveness and readiness checks of a node. They need no token, so that orchestrators can use them. */
 import type { Blocked, ClusterStatus } from "../../services/api.ts";
-import { withoutCoordinator } from "../health/readiness.ts";
+import { checkOf } from "../health/readiness.ts";
 import type { NodeFigures } from "./telemetry.ts";
 
 export interface Check {
@@ -24,7 +24,6 @@ export function liveness({ metrics }: NodeFigures): Check[] {
 }
 
 interface ReadinessOptions {
-  readonly readyLagEntries: number;
   readonly isDraining: boolean;
   /** Removes the names of keys and logs that the details must not show. */
   readonly filter: (blocked: Blocked) => Blocked;
@@ -33,16 +32,13 @@ interface ReadinessOptions {
 export function readiness(
   node: NodeFigures,
   status: ClusterStatus,
-  { readyLagEntries, isDraining, filter }: ReadinessOptions,
+  { isDraining, filter }: ReadinessOptions,
 ): Readiness {
-  const view = node.view();
-  const leaderless = withoutCoordinator(status, view).filter((reason) => status.notReady.includes(reason));
-  const lag = view.subscriptions.reduce((most, subscription) => Math.max(most, subscription.lag), 0);
   const disk = node.health?.disk?.();
   const checks = [
-    check("joined", status.notReady.filter((reason) => !leaderless.includes(reason)).join(", ")),
-    check("quorum", leaderless.join(", ")),
-    check("lag", lag <= readyLagEntries ? "" : `${lag} entries behind, more than ${readyLagEntries}`),
+    ...["joined", "quorum", "lag"].map((name) =>
+      check(name, status.notReady.filter((reason) => checkOf(reason) === name).join(", "))
+    ),
     ...liveness(node),
     ...(disk === undefined ? [] : [check("disk", disk.full ? "writes are refused: the disk is full" : "")]),
     check("draining", isDraining ? "the node is shutting down" : ""),

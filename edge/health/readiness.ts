@@ -1,30 +1,87 @@
 /**
- * Decides which groups without a coordinator make a node unready. Groups in which it is an acceptor always do.
- * Any other group does only if a majority of its acceptors is reachable, since it may then have a coordinator that
- * this node does not know yet. Otherwise no node could serve the group, and a load balancer that removed all nodes
- * would also cut off the groups that still work.
+ * Decides which groups can make a node unready. A load balancer removes every node that is not ready, so trouble in one
+ * region's group must not count at the nodes of other regions, whose own groups still work.
  */
-import type { NodeView } from "../../core/view.ts";
-import type { ClusterStatus, GroupStatus } from "../../services/api.ts";
+import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
+import type { GroupSpec } from "../../core/topology.ts";
+import { everyGroup, type NodeView } from "../../core/view.ts";
+import type { RegionalTopology } from "../cluster/regions/policy.ts";
 
-/** Returns one reason per such group. */
-export function withoutCoordinator(
-  status: Pick<ClusterStatus, "node" | "nodes" | "groups">,
-  view: NodeView,
-): string[] {
-  const silent = new Set(
-    view.peers.filter((peer) => peer.suspected).map(({ node }) =>
-      status.nodes.find(({ id }) => id === node)?.name
-    ),
+/** A starting node waits at most this long for groups that are not its own. */
+const startingMs: Millis = 10_000;
+const readyLagEntries = 10_000;
+const readyLagMs: Millis = 10_000;
+
+export interface ReadinessSources {
+  readonly self: NodeId;
+  readonly topology: RegionalTopology;
+  readonly view: NodeView;
+  readonly upMs: number;
+  /** This incarnation has been ready before. */
+  readonly wasReady?: boolean;
+}
+
+/** The groups that this node hosts and that are at home in its region. If there are none, all that it hosts. */
+export function ownGroups({ self, topology }: ReadinessSources): readonly GroupSpec[] {
+  const { region } = topology.nodes.find(({ id }) => id === self) ?? {};
+  const near = new Set(topology.nodes.filter((node) => node.region === region).map(({ id }) => id));
+  const placed = topology.regions?.find(({ name }) => name === region)?.group;
+  const hosted = topology.groups.filter((group) =>
+    !isUnused(group) && (group.acceptors.includes(self) || group.learners.includes(self))
   );
-  const answers = ({ acceptors }: GroupStatus): boolean =>
-    acceptors.filter((name) => !silent.has(name)).length > acceptors.length / 2;
-  const concerned = status.groups.filter((group) => group.roles.length > 0);
-  const leaderless = concerned.filter((group) => group.coordinator === null);
-  const awaited = leaderless.filter((group) => group.acceptors.includes(status.node) || answers(group));
+  const home = hosted.filter(({ id, acceptors }) =>
+    id === placed || acceptors.every((node) => near.has(node))
+  );
+  return home.length > 0 ? home : hosted;
+}
+
+/**
+ * Returns a reason for each own group without a coordinator in which this node votes. A starting node also waits for
+ * other groups that can elect one, since it may just not know that coordinator yet.
+ */
+export function withoutCoordinator(sources: ReadinessSources): string[] {
+  const { self, topology, view, upMs, wasReady } = sources;
+  const seen = new Map(everyGroup(view).map((group) => [group.group, group]));
+  const concerned = topology.groups.filter((group) => group.members.includes(self) && !isUnused(group));
+  const leaderless = concerned.filter(({ id }) => !seen.get(id)?.coordinator);
+  if (leaderless.length === 0) return [];
+  const silent = new Set(view.peers.filter(({ suspected }) => suspected).map(({ node }) => node));
+  const responds = ({ id, acceptors }: GroupSpec): boolean =>
+    !seen.get(id)?.missing?.length &&
+    acceptors.filter((node) => !silent.has(node)).length > acceptors.length / 2;
+  const own = new Set(ownGroups(sources));
+  const isStarting = !wasReady && upMs < startingMs;
+  const awaited = leaderless.filter((group) =>
+    own.has(group) && group.acceptors.includes(self) || isStarting && responds(group)
+  );
   // A node that knows no coordinator at all is isolated.
   const reasons = awaited.length === 0 && leaderless.length === concerned.length ? leaderless : awaited;
   return reasons.map((group) =>
-    `group ${group.name} has no coordinator${answers(group) ? " yet" : ": too few of its acceptors respond"}`
+    `group ${group.name} has no coordinator${responds(group) ? " yet" : ": too few of its acceptors respond"}`
   );
+}
+
+/** Returns a reason for each own group in which this node is far behind the other replicas. */
+export function farBehind(sources: ReadinessSources): string[] {
+  const names = new Map<GroupId, string>(ownGroups(sources).map(({ id, name }) => [id, name]));
+  return sources.view.groups.flatMap(({ group, behind: { entries, ms } = { entries: 0, ms: 0 } }) =>
+    names.has(group) && (entries > readyLagEntries || ms > readyLagMs)
+      ? [
+        `group ${names.get(group)} is ${entries} entries and ${
+          Math.round(ms / 1_000)
+        } s behind its other replicas`,
+      ]
+      : []
+  );
+}
+
+/** The check of `/readyz` that reports a reason of the node's status. */
+export function checkOf(reason: string): "quorum" | "lag" | "joined" {
+  if (/^group \S+ has no coordinator/.test(reason)) return "quorum";
+  return /^group \S+ is \d+ entries/.test(reason) ? "lag" : "joined";
+}
+
+/** A group that was added at run time and has no keys yet does not affect readiness. */
+function isUnused({ founders, keys }: GroupSpec): boolean {
+  return founders?.lives !== undefined && keys.length === 0;
 }

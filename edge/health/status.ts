@@ -4,24 +4,20 @@
  */
 import { ballotNode, ballotRound, type NodeId, type Now } from "../../core/ids.ts";
 import type { Durability } from "../../core/node.ts";
-import type { GroupSpec, Topology } from "../../core/topology.ts";
+import type { GroupSpec } from "../../core/topology.ts";
 import type { GroupView, NodeView, OutsideView } from "../../core/view.ts";
 import type { ClusterStatus, GroupStatus, Version, Wait } from "../../services/api.ts";
 import { stalledMs } from "./observer.ts";
-import { withoutCoordinator } from "./readiness.ts";
+import { farBehind, ownGroups, type ReadinessSources, withoutCoordinator } from "./readiness.ts";
 import { version } from "../version.ts";
 
-export interface StatusSources {
-  readonly self: NodeId;
-  readonly topology: Topology;
+export interface StatusSources extends ReadinessSources {
   readonly durability: Durability;
   readonly position: Version;
-  readonly view: NodeView;
   /** With the configuration group. */
   readonly wholeView?: NodeView;
   readonly now: Now;
   readonly journalBytes: number;
-  readonly upMs: number;
   readonly commandLevel?: number;
   /** This node's listen address, used if the topology has none. */
   readonly url?: string | null;
@@ -71,6 +67,10 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
       lag: lags.get(group.id) ?? 0,
     })
   );
+  const isExcused = (replica: string): boolean =>
+    topology.groups.some((group) =>
+      group.name === replica.split("+")[0] && !awaitedGroups(sources).includes(group)
+    );
   const node = nodeName(self);
   const nodes = topology.nodes.map(({ id, name, region, http }) => {
     const peer = peers.get(id);
@@ -99,11 +99,8 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
           "the cluster has removed this node while it was offline; to add this machine as a new node, move its data directory away and run carillon nodes invite on a member",
         ]
         : []),
-      ...withoutCoordinator({
-        node,
-        nodes,
-        groups: groups.filter((_, index) => !isUnused(topology.groups[index]!)),
-      }, view),
+      ...withoutCoordinator(sources),
+      ...farBehind(sources),
       ...withoutVote(sources),
       ...lostPromises(sources),
       ...divergence(sources),
@@ -114,7 +111,7 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
         ]
         : []),
       ...withheld,
-      ...lost.map((name) =>
+      ...lost.filter((name) => !isExcused(name)).map((name) =>
         `the log that replica ${name} needs has been trimmed, and no checkpoint has been installed yet`
       ),
       ...(stopping ? ["this node is stopping"] : []),
@@ -154,11 +151,6 @@ function waitsOf({ topology, view, now }: StatusSources): Wait[] {
   return [...waits.values()];
 }
 
-/** A group that was added at run time and has no keys yet does not affect readiness. */
-function isUnused({ founders, keys }: GroupSpec): boolean {
-  return founders?.lives !== undefined && keys.length === 0;
-}
-
 interface GroupSources {
   readonly names: { readonly node: (id: number) => string; readonly group: (id: number) => string };
   readonly seen: GroupView | undefined;
@@ -185,7 +177,7 @@ function groupStatus(
     spans: group.spans.map(names.group),
     keys: group.keys,
     roles: rolesOf(self, group, seen),
-    lag,
+    lag: lag + (seen?.behind?.entries ?? 0),
     lagMs: seen === undefined ? null : lagMsOf(group, seen, now),
   };
 }
@@ -196,10 +188,12 @@ function groupStatus(
  */
 const timeFrom = 2 ** 32;
 
-function lagMsOf({ members }: GroupSpec, { frontier }: GroupView, now: Now): number | null {
+function lagMsOf({ members }: GroupSpec, { frontier, behind }: GroupView, now: Now): number | null {
   // The only member of a group cannot lag.
   if (members.length === 1) return 0;
-  return frontier.major < timeFrom ? null : Math.max(0, Math.round((now.wall - frontier.major) / 1_000));
+  return frontier.major < timeFrom
+    ? null
+    : Math.round(Math.max(behind?.ms ?? 0, (now.wall - frontier.major) / 1_000));
 }
 
 function rolesOf(self: NodeId, group: GroupSpec, seen: GroupView | undefined): string[] {
@@ -224,11 +218,13 @@ function withoutVote({ self, topology, view }: StatusSources): string[] {
 }
 
 /** Reports groups in which so many acceptors have lost their promises that an operator must intervene. */
-function lostPromises({ topology, view, durability }: StatusSources): string[] {
+function lostPromises(sources: StatusSources): string[] {
+  const { self, topology, view, durability } = sources;
   const nodeName = nameOf(topology.nodes);
   return topology.groups.flatMap(({ id, name, acceptors, q1 }) => {
     const recovering = view.groups.find(({ group }) => group === id)?.recovering ?? [];
     if (recovering.length === 0) return [];
+    if (!recovering.includes(self) && !ownGroups(sources).some((group) => group.id === id)) return [];
     const missing = q1 - (acceptors.length - recovering.length);
     const help = durability === "memory"
       ? "stop all its nodes, then start them; the group restarts empty"
@@ -242,16 +238,23 @@ function lostPromises({ topology, view, durability }: StatusSources): string[] {
   });
 }
 
+/** Once a node has been ready, other replicas serve the groups of other regions while it catches up with them. */
+function awaitedGroups(sources: StatusSources): readonly GroupSpec[] {
+  return sources.wasReady ? ownGroups(sources) : sources.topology.groups;
+}
+
 /** Until the log is replayed, this node would serve local reads from an old state. */
-function replaying({ topology, view }: StatusSources): string[] {
-  return topology.groups.flatMap(({ id, name }) => {
+function replaying(sources: StatusSources): string[] {
+  const { view } = sources;
+  return awaitedGroups(sources).flatMap(({ id, name }) => {
     const { toReplay = 0 } = view.groups.find(({ group }) => group === id) ?? {};
     return toReplay === 0 ? [] : [`group ${name}: ${toReplay} log entries remain to be replayed`];
   });
 }
 
 /** Reports a log that has diverged from that of peers. A node that agrees with a quorum stays ready. */
-function divergence({ self, topology, view }: StatusSources): string[] {
+function divergence(sources: StatusSources): string[] {
+  const { self, topology, view } = sources;
   const nodeName = nameOf(topology.nodes);
   return topology.groups.flatMap(({ id, name, acceptors, q2 }) => {
     const { divergent = [], isDiverged = false } = view.groups.find(({ group }) => group === id) ?? {};
@@ -260,6 +263,9 @@ function divergence({ self, topology, view }: StatusSources): string[] {
       node === self || !divergent.includes(node) && !silent.includes(node)
     );
     if (divergent.length === 0 || !isDiverged && agreeing.length >= q2) return [];
+    if (!isDiverged && !acceptors.includes(self) && !ownGroups(sources).some((group) => group.id === id)) {
+      return [];
+    }
     const others = `group ${name}: ${divergent.map(nodeName).join(" and ")} ${
       divergent.length === 1 ? "has" : "have"
     } diverged from this node`;

@@ -1,7 +1,7 @@
 /** The limits of the HTTP API, in addition to those of the services. */
-import { type AccessLimits, defaultAccessLimits } from "../access/access.ts";
+import { defaultServiceLimits, type ServiceLimits } from "../../services/limits.ts";
 
-export interface HttpLimits extends AccessLimits {
+export interface HttpLimits extends ServiceLimits {
   /** For a body with a batch of records. It is larger than the records in it, because of its encoding. */
   readonly batchBodyBytesMax: number;
   readonly waitMsMax: number;
@@ -12,7 +12,7 @@ export interface HttpLimits extends AccessLimits {
 }
 
 export const defaultHttpLimits: HttpLimits = {
-  ...defaultAccessLimits,
+  ...defaultServiceLimits,
   batchBodyBytesMax: 2 << 20,
   waitMsMax: 60_000,
   heartbeatMs: 15_000,

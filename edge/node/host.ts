@@ -121,6 +121,10 @@ export class Host {
     return this.#view ??= this.#core.view();
   }
 
+  lagging(): ReadonlySet<GroupId> {
+    return this.#core.lagging();
+  }
+
   outage(group: GroupId): Outage | null {
     return this.#core.outage(group);
   }

@@ -122,6 +122,7 @@ export class LocalNode implements LocalCarillon {
   #admin: Admin | null = null;
   /** An access token that this node currently accepts. */
   #ownToken: string | undefined;
+  #wasReady = false;
   #draining = false;
   #failed: Error | null = null;
   #closing: Promise<void> | null = null;
@@ -446,7 +447,7 @@ export class LocalNode implements LocalCarillon {
   }
 
   #status(): ClusterStatus {
-    return clusterStatus({
+    const status = clusterStatus({
       ...this.#resolved,
       position: this.#services.position(),
       view: this.#node.view(),
@@ -461,7 +462,10 @@ export class LocalNode implements LocalCarillon {
       isRemoved: this.#node.isRemoved,
       lost: lostReplicas(this.#node, this.#services),
       withheld: withheldReplicas(this.#node, this.#services),
+      wasReady: this.#wasReady,
     });
+    this.#wasReady ||= status.notReady.length === 0;
+    return status;
   }
 
   /** What protocol adapters get of this node. */

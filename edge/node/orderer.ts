@@ -301,6 +301,11 @@ export class HostOrderer implements Orderer {
     return this.disks?.isLeftBehind(group) ?? false;
   }
 
+  laggingGroups(): ReadonlySet<GroupId> | undefined {
+    // A full disk has its own errors and routes: see full_disks.ts.
+    return this.full ? undefined : this.#host?.lagging();
+  }
+
   leaderless(): readonly string[] {
     return this.view().groups.filter(({ group, coordinator }) => group !== metaId && coordinator === 0).map((
       { group },

@@ -144,9 +144,11 @@ export function gatherCount(
 async function staysHere(
   { peers }: Context,
   parts: readonly Partition[],
-  options?: CallOptions,
+  options?: KvReadOptions,
 ): Promise<boolean> {
-  return parts.every(({ group }) => peers.has(group)) || !await peers.whenReady(options);
+  const mayLag = options?.consistency === "local";
+  return parts.every(({ group }) => peers.has(group) && (mayLag || !peers.lags(group))) ||
+    !await peers.whenReady(options);
 }
 
 function needsSnapshot(parts: readonly Partition[], options: KvReadOptions | undefined): boolean {

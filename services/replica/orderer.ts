@@ -137,6 +137,8 @@ export interface Orderer {
   outage?(group: GroupId): GroupOutage | null;
   /** Whether the group continues without this node, because its disk is full. */
   isLeftBehind?(group: GroupId): boolean;
+  /** The groups in which another replica is seconds ahead of this node's. */
+  laggingGroups?(): ReadonlySet<GroupId> | undefined;
   /** The names of the groups in which this node has a role but knows no coordinator. Used in timeout errors. */
   leaderless?(): readonly string[];
   /** 0 if this node knows none. */

@@ -1,11 +1,11 @@
 /**
  * The methods that act on one key or one log, and so on one group. Each runs here first. If that fails because this node
- * lacks the group, the same method is called at one of the group's replicas.
+ * lacks the group, the same method is called at one of the group's replicas. So it is while this node's replica lags.
  */
 import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { groupsReaching } from "../../core/topology.ts";
-import type { CallOptions, Consumer, Kv, Log, Value, WriteOptions } from "../api.ts";
+import type { CallOptions, Consumer, Key, Kv, Log, ReadOptions, Value, WriteOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { partitionsOf } from "../call/partitions.ts";
 import { peerCall } from "../call/peers/operations.ts";
@@ -14,7 +14,10 @@ import { followingRedirects } from "../call/peers/redirects.ts";
 import { parseValue } from "../call/values.ts";
 import { KvStore } from "../kv/kv.ts";
 import { OneLog } from "../log.ts";
+import { hasLeftFirstGroup } from "../log/catalog_calls.ts";
+import { knownLog } from "../log/find.ts";
 import { Logs } from "../log/logs.ts";
+import { parseKey } from "../machines/keys.ts";
 import { Transaction } from "../txn/txn.ts";
 
 export interface Route {
@@ -109,7 +112,7 @@ export function routed<T>(context: Context, call: RoutedCall, here: () => Promis
   const given = args[route.options] as Options | undefined;
   const what = (): string => describe(subject, route.effect);
   return followingRedirects(context, what, given, async (redirect) => {
-    const groups = redirect && groupsOf(context, subject, redirect);
+    const groups = redirect === null ? laggingGroups(context, call) : groupsOf(context, subject, redirect);
     if (groups === null) return await here();
     const effect = route.effect === "write" && given?.idempotencyKey !== undefined
       ? "repeatable"
@@ -124,6 +127,22 @@ export function routed<T>(context: Context, call: RoutedCall, here: () => Promis
 }
 
 type Options = CallOptions & WriteOptions & { readonly waitMs?: number };
+
+/** Null unless this node lags in the groups of the call, and the call would have to wait for it. */
+function laggingGroups(context: Context, { subject, route, args }: RoutedCall): GroupId[] | null {
+  const { peers, limits, orderer: { topology } } = context;
+  if (!peers.lagsAnywhere) return null;
+  if ((args[route.options] as ReadOptions | undefined)?.consistency === "local") return null;
+  if (subject === "kv") {
+    // Only the prefix of `add` may be empty.
+    const key = args[0] === "" ? "" : parseKey(args[0] as Key, limits.keyBytesMax);
+    const parts = partitionsOf(topology).within(key, `${key}\0`, false);
+    return parts.some(({ group }) => peers.lags(group)) ? [parts[0]!.group] : null;
+  }
+  const catalog = hasLeftFirstGroup(context) ? undefined : context.replicas.firstGroup;
+  const home = subject === "logs" ? catalog : knownLog(context, subject.log)?.home ?? catalog;
+  return home !== undefined && peers.lags(home) ? groupsReaching(topology, home) : null;
+}
 
 /** Null if this node does not know the group yet, or any more. */
 function groupsOf({ orderer }: Context, subject: Subject, { facts }: CarillonError): GroupId[] | null {

@@ -87,7 +87,9 @@ export class Transaction extends Steps {
       ),
     );
     const groups = [...new Set([...this.#groupsOf(steps), ...logs.map(({ home }) => home)])];
-    if (groups.length > 1 || context.peers.has(groups[0]!)) return await this.#runHere(steps, options);
+    if (groups.length > 1 || context.peers.has(groups[0]!) && !context.peers.lags(groups[0]!)) {
+      return await this.#runHere(steps, options);
+    }
     const forwarding = { groups, what: this.#what, options, isReadOnly: !writes(steps) };
     return await Transaction.#forward(context, { steps, action: this.#what() }, forwarding);
   }

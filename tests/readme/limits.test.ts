@@ -112,7 +112,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Data not yet written": () => [field("edge/", "defaultCheckpointLimits", "unwrittenBytes")],
   "Records waiting": () => [constant("edge/node", "backlogBytesMax")],
   "Journal growth": () => [field("edge/", "defaultCheckpointLimits", "slackBytes")],
-  "Replication lag": () => [constant("edge/", "readyLagEntries")],
+  "Replication lag": () => [constant("edge/", "readyLagEntries"), constant("edge/", "readyLagMs")],
 
   "Headers": () => [constant("edge/runtime", "headMs")],
   "Idle connection": () => [constant("edge/runtime", "idleSecondsMax") * 1_000],

@@ -98,14 +98,23 @@ export class Peers {
     return hasGroup(orderer.topology, group) && learns(orderer, group);
   }
 
-  /** False if this node has all groups, or no transport. Calls then skip all routing. */
+  /** Whether this node has the group, but is so far behind that calls go to another replica. */
+  lags(group: GroupId): boolean {
+    return this.#context.orderer.laggingGroups?.()?.has(group) === true && this.isReady;
+  }
+
+  get lagsAnywhere(): boolean {
+    return (this.#context.orderer.laggingGroups?.()?.size ?? 0) > 0 && this.isReady;
+  }
+
+  /** False if this node has all groups and keeps up with them, or has no transport. Calls then skip all routing. */
   get isNeeded(): boolean {
     const { groups } = this.#context.orderer.topology;
     if (groups !== this.#groups) {
       this.#groups = groups;
       this.#isNeeded = this.#transport !== undefined && !groups.every(({ id }) => this.has(id));
     }
-    return this.#isNeeded;
+    return this.#isNeeded || this.lagsAnywhere;
   }
 
   /** Whether other nodes can be called. May be a false negative right after startup. */
@@ -126,10 +135,12 @@ export class Peers {
     calling: Calling,
   ): Promise<Result> {
     const { options = {}, effect = "read" } = calling;
-    if (groups.every((group) => this.has(group))) return await run(this.#context, args, options);
+    if (groups.every((group) => this.has(group) && !this.lags(group))) {
+      return await run(this.#context, args, options);
+    }
     const { timeoutMs } = options;
     const request = this.#codec.encode(
-      { kind: "call", name, args, ...timeoutMs !== undefined && { timeoutMs } } satisfies PeerRequest,
+      { kind: "call", name, args, groups, ...timeoutMs !== undefined && { timeoutMs } } satisfies PeerRequest,
     );
     const effects = effect === "read" ? undefined : effectsOf(options);
     effects?.add();

@@ -54,8 +54,9 @@ export class PeerServer {
     if (request.kind === "send") {
       return this.#streams.get(request.stream)?.receive?.(request.message as never);
     }
-    const { name, args, timeoutMs } = request;
+    const { name, args, groups, timeoutMs } = request;
     if (this.#context.requests.closed) throw closing();
+    if (groups?.some((group) => this.#context.peers.lags(group))) throw lagging();
     const options = timeoutMs === undefined ? { signal } : { signal, timeoutMs };
     return (callNamed(name) ?? unknown(name)).run(this.#context, args as never, options);
   }
@@ -112,6 +113,11 @@ export class PeerServer {
 
 function closing(): CarillonError {
   return new CarillonError("closed", "Cannot serve another node: this node is closing");
+}
+
+function lagging(): CarillonError {
+  const why = "the replicas that respond are still catching up; try again";
+  return new CarillonError("joining", `Cannot serve this request: ${why}`, { retryable: true });
 }
 
 function unknown(name: string): never {

@@ -23,7 +23,14 @@ export const protocolVersion = 1;
 
 export type PeerRequest =
   | { readonly kind: "ping" }
-  | { readonly kind: "call"; readonly name: string; readonly args: unknown; readonly timeoutMs?: number }
+  | {
+    readonly kind: "call";
+    readonly name: string;
+    readonly args: unknown;
+    /** A node that lags in one of these refuses the call. 3731bca9 omits them. */
+    readonly groups?: readonly GroupId[];
+    readonly timeoutMs?: number;
+  }
   | {
     readonly kind: "open";
     readonly name: string;

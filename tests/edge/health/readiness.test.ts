@@ -133,3 +133,43 @@ test("a duplicate node reports that", () => {
     "another process is running as this node, on a copy of its data directory, and neither can vote: stop one of them",
   ]);
 });
+
+const regional = {
+  ...parseTopology({
+    nodes: ["fra", "iad", "sin"].map((name) => ({ name, region: name })),
+    groups: ["fra", "sin", "global"].map((name) => ({ name, acceptors: ["fra", "iad", "sin"] })),
+  }),
+  regions: [{ name: "fra", group: 1 }, { name: "sin", group: 2 }],
+};
+
+/** The status of fra, which votes in all groups, if one of them is in this state. */
+function atFra(troubled: string, state: object, more: object = { wasReady: true }) {
+  const groups = regional.groups.map(({ id, name }) => ({
+    ...{ group: id, coordinator: 1, voting: true, recovering: [], frontier: { major: 0 } },
+    ...name === troubled && state,
+  }));
+  const view = { groups, peers: [], subscriptions: [{ groups: [1], blockedOn: 0, lag: 50_000 }] };
+  return clusterStatus({ self: 1, topology: regional, view, now: {}, upMs: 0, ...more } as never);
+}
+
+test.each([
+  ["an election", { coordinator: 0 }],
+  ["a lost quorum", { coordinator: 0, missing: [3] }],
+  ["the lost disks of other nodes", { coordinator: 0, recovering: [2, 3] }],
+  ["a lag of many entries", { behind: { entries: 10_001, ms: 0 } }],
+  ["a long lag", { behind: { entries: 5, ms: 30_000 } }],
+  ["a log to replay", { toReplay: 5 }],
+])("%s counts only in the region's own group, and a slow stream never", (_, state) => {
+  expect(atFra("fra", state).notReady[0]).toStartWith("group fra");
+  expect([...atFra("sin", state).notReady, ...atFra("global", state).notReady]).toEqual([]);
+});
+
+test("a starting node waits for another region only briefly, and only if that can elect a coordinator", () => {
+  expect(atFra("sin", { coordinator: 0 }, {}).notReady).toEqual(["group sin has no coordinator yet"]);
+  expect(atFra("sin", { coordinator: 0 }, { upMs: 10_000 }).notReady).toEqual([]);
+  expect(atFra("sin", { coordinator: 0, missing: [3] }, {}).notReady).toEqual([]);
+});
+
+test("the lag includes entries that have not arrived", () => {
+  expect(atFra("sin", { behind: { entries: 7, ms: 30_000 } }).groups[1]!.lag).toBe(7);
+});
