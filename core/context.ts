@@ -35,7 +35,7 @@ export interface Context {
   readonly reads: Reads;
   /** How much all groups have written to the journal that they share. */
   readonly volume: Volume;
-  /** The latest timestamp delivered on this node, in any group. */
+  /** The latest timestamp delivered in any group, on this node or on one with which it has exchanged a call. */
   delivered: Stamp;
   /** The groups in which this node may be lagging: see group/lag.ts. */
   readonly lagging: Set<GroupId>;

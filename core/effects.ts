@@ -49,6 +49,8 @@ export type Input =
   | { readonly kind: "part"; readonly ticket: number; readonly part: RelayedPart }
   /** Another node has reported this value of its clock, outside a heartbeat. */
   | { readonly kind: "observe"; readonly stamp: Stamp }
+  /** Another node has delivered this timestamp. Commands that are proposed here from now on are ordered after it. */
+  | { readonly kind: "follow"; readonly stamp: Stamp }
   /** All records handed over so far, up to this count, are durable. */
   | { readonly kind: "persisted"; readonly upTo: Lsn }
   /**

@@ -246,7 +246,11 @@ export class MultiGroupProposer implements OutcomeListener {
 
   #choose(groups: readonly Group[], count: number): Stamp {
     this.#activate();
-    const at = Math.max(this.#newest + 1, ...groups.map((group) => this.earliest(group)));
+    const at = Math.max(
+      this.#newest + 1,
+      this.#context.delivered + 1,
+      ...groups.map((group) => this.earliest(group)),
+    );
     this.#newest = at + count - 1;
     return at;
   }

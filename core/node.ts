@@ -252,6 +252,9 @@ export class CoreNode {
       case "observe":
         this.#context.delivered = Math.max(this.#context.delivered, input.stamp);
         return this.#context.clock.see(input.stamp);
+      case "follow":
+        // The clock stays: the timestamp includes a group's lead, which would return to that group and add up.
+        return void (this.#context.delivered = Math.max(this.#context.delivered, input.stamp));
       case "persisted":
         return this.#persisted(input.upTo);
       case "read":
@@ -392,6 +395,11 @@ export class CoreNode {
     if (lagging.size === 0) return lagging;
     for (const id of lagging) if (!this.#groups.get(id)?.lag.isLagging) lagging.delete(id);
     return lagging;
+  }
+
+  /** See `Context.delivered`. */
+  get delivered(): Stamp {
+    return this.#context.delivered;
   }
 
   /** This node's hybrid logical clock. */

@@ -3,6 +3,7 @@
  *
  *   frame: length u32 · kind u8 · request id u32 · payload
  */
+import type { Stamp } from "../../core/ids.ts";
 import { DecodeError } from "../codec/bytes.ts";
 import { frameHeaderBytes } from "../link/frames.ts";
 
@@ -22,6 +23,8 @@ export const kinds = {
   closing: 11,
   // From the caller: a request for the services instead of the HTTP API. Its response is `data` frames and `end`.
   call: 12,
+  // From both: the sender's latest timestamp. Its id is 0, so earlier releases drop it as a frame of no known request.
+  stamp: 13,
 } as const;
 
 export type HeaderFields = Readonly<Record<string, string>>;
@@ -63,6 +66,14 @@ export function creditFrame(id: number, credit: number): Uint8Array {
   return bytes;
 }
 
+/** payload: timestamp u64 */
+export function stampFrame(stamp: Stamp): Uint8Array {
+  const bytes = allocate(kinds.stamp, 0, 8);
+  setU32(bytes, payloadAt, stamp);
+  setU32(bytes, payloadAt + 4, stamp / 2 ** 32);
+  return bytes;
+}
+
 /** payload: initial credit u32 · request */
 export function callFrame(id: number, credit: number, request: Uint8Array): Uint8Array {
   const bytes = allocate(kinds.call, id, 4 + request.byteLength);
@@ -99,6 +110,12 @@ export function readFrame(bytes: Uint8Array): Frame {
 export function readU32(bytes: Uint8Array, at: number): number {
   if (bytes.byteLength < at + 4) throw new DecodeError("a frame is too short");
   return (bytes[at]! | bytes[at + 1]! << 8 | bytes[at + 2]! << 16 | bytes[at + 3]! << 24) >>> 0;
+}
+
+export function readStamp(payload: Uint8Array): Stamp {
+  const stamp = readU32(payload, 0) + readU32(payload, 4) * 2 ** 32;
+  if (!Number.isSafeInteger(stamp)) throw new DecodeError("a timestamp is too large");
+  return stamp;
 }
 
 export function readRequest(payload: Uint8Array): { readonly head: RequestHead; readonly body: Uint8Array } {

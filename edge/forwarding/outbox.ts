@@ -2,9 +2,11 @@
  * The frames that wait for a channel. Those of one tick are written together. A frame can be withdrawn until it is
  * written, which proves that the peer never saw it.
  */
+import type { Stamp } from "../../core/ids.ts";
 import type { Channel } from "../link/channel.ts";
 import type { Clock } from "../runtime.ts";
 import { joined } from "../text.ts";
+import { stampFrame } from "./frames.ts";
 
 const writeBytesMax = 64 << 10;
 /** Above this, response bodies wait. */
@@ -21,12 +23,16 @@ export class Outbox {
   /** In order of arrival. */
   readonly #queued = new Set<Queued>();
   readonly #waiting: (() => void)[] = [];
+  readonly #latest: () => Stamp;
+  #sentStamp: Stamp = 0;
   #bytes = 0;
   #isBlocked = false;
   #isScheduled = false;
   #isClosed = false;
 
-  constructor(channel: Channel, clock: Clock) {
+  /** `latest`: see `SessionOrder`. The peer receives it before any frame that may depend on it. */
+  constructor(channel: Channel, clock: Clock, latest: () => Stamp = () => 0) {
+    this.#latest = latest;
     this.#channel = channel;
     this.#clock = clock;
   }
@@ -91,6 +97,8 @@ export class Outbox {
       frames.push(queued.frame!);
       this.withdraw(queued);
     }
+    const stamp = this.#latest();
+    if (stamp > this.#sentStamp) frames.unshift(stampFrame(this.#sentStamp = stamp));
     return frames.length === 1 ? frames[0]! : joined(frames);
   }
 

@@ -3,6 +3,7 @@
  * handshake, until its link is up, which proves that it holds a member's key.
  */
 import type { Millis, NodeId } from "../../core/ids.ts";
+import type { SessionOrder } from "../../services/replica/orderer.ts";
 import { notSent } from "../client/failure.ts";
 import type { Outgoing } from "../client/send.ts";
 import type { Channel, ChannelListener } from "../link/channel.ts";
@@ -10,7 +11,7 @@ import { FrameReader } from "../link/frames.ts";
 import type { Link } from "../link/link.ts";
 import type { Clock, Fetch } from "../runtime.ts";
 import { abortedBeforeSending, Caller } from "./caller.ts";
-import { isForResponder, readFrame } from "./frames.ts";
+import { isForResponder, kinds, readFrame, readStamp } from "./frames.ts";
 import { Outbox } from "./outbox.ts";
 import { Probes } from "./probes.ts";
 import { type CallHandler, Responder } from "./responder.ts";
@@ -30,6 +31,7 @@ export interface ForwardingLimits {
 export interface PeerRequestsOptions {
   readonly limits?: ForwardingLimits | undefined;
   readonly clock: Clock;
+  readonly session?: SessionOrder;
   /** Null for a node without peers. */
   readonly link: () => Link | null;
   readonly isSuspected: (peer: NodeId) => boolean;
@@ -89,8 +91,8 @@ export class PeerRequests {
 
   /** For the link's event of the same name. */
   onChannel(channel: Channel): ChannelListener {
-    const { clock, limits } = this.#options;
-    const outbox = new Outbox(channel, clock);
+    const { clock, limits, session } = this.#options;
+    const outbox = new Outbox(channel, clock, session?.latest);
     const caller = new Caller(outbox, limits?.growthBytes);
     const responder = new Responder(
       outbox,
@@ -101,7 +103,8 @@ export class PeerRequests {
     );
     const frames = new FrameReader((bytes) => {
       const frame = readFrame(bytes);
-      if (isForResponder(frame.kind)) responder.receive(frame);
+      if (frame.kind === kinds.stamp) session?.follow(readStamp(frame.payload));
+      else if (isForResponder(frame.kind)) responder.receive(frame);
       else caller.receive(frame);
     });
     this.#sessions.set(channel, { caller, responder });

@@ -134,6 +134,10 @@ export class Host {
     return { mono: now.mono, stamp: this.#core.clock(now) };
   }
 
+  get delivered(): Stamp {
+    return this.#core.delivered;
+  }
+
   timing(group: GroupId): Timing | null {
     return this.#core.timing(group, this.#clock.now());
   }

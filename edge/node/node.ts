@@ -172,6 +172,7 @@ export class LocalNode implements LocalCarillon {
     let forPeers: App | null = null;
     this.#peerReads = new PeerReads({
       peers: () => node.disks.peersAhead(),
+      follow: node.orderer.session.follow,
       ask: (peer, request, signal) => this.#checkpoints.reads.ask(peer, request, signal),
       fetch: (request) =>
         (forPeers ??= this.#newApp(new Access({ ...this.#parts(), tokens: new Tokens() }))).fetch(request),

@@ -24,6 +24,7 @@ import type {
   GroupOutage,
   Orderer,
   Relaying,
+  SessionOrder,
   SubscribeOptions,
   Subscription,
 } from "../../services/replica/orderer.ts";
@@ -164,6 +165,18 @@ export class HostOrderer implements Orderer {
     timing: (group) => this.#host?.timing(group) ?? null,
     clock: () => this.#host?.clock() ?? { mono: this.#now(), stamp: 0 },
     observe: (stamp) => this.#host?.submit({ kind: "observe", stamp }),
+  };
+
+  /** The core learns of it only in the next tick. */
+  #followed = 0;
+
+  readonly session: SessionOrder = {
+    latest: () => Math.max(this.#followed, this.#host?.delivered ?? 0),
+    follow: (stamp) => {
+      if (stamp <= this.session.latest()) return;
+      this.#followed = stamp;
+      this.#host?.submit({ kind: "follow", stamp });
+    },
   };
 
   /** Returns the ticket of a new command, or null if it was rejected. */

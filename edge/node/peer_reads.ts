@@ -3,7 +3,8 @@
  * HTTP API requests, so they also work between nodes without an HTTP port.
  */
 import { CarillonError } from "../../core/errors.ts";
-import type { NodeId } from "../../core/ids.ts";
+import type { NodeId, Stamp } from "../../core/ids.ts";
+import { parsePosition } from "../../core/position.ts";
 import type { Carillon, Kv, Log, ReadOptions } from "../../services/api.ts";
 import type { Pass } from "../client/send.ts";
 
@@ -12,6 +13,8 @@ export interface PeerReadsOptions {
   readonly peers: () => readonly NodeId[];
   /** Sends a request to a peer, and resolves to the result of its `answer`, or null if it does not respond. */
   readonly ask: (peer: NodeId, request: string, signal: AbortSignal) => Promise<Uint8Array | null>;
+  /** See `SessionOrder`. */
+  readonly follow?: (stamp: Stamp) => void;
   /** This node's HTTP API without authentication, because a linked peer has all the data anyway. */
   readonly fetch: (request: Request) => Response | Promise<Response>;
 }
@@ -85,7 +88,8 @@ export class PeerReads {
       signal.throwIfAborted();
       if (bytes === null) continue;
       const end = bytes.indexOf(0x0a);
-      const init = JSON.parse(new TextDecoder().decode(bytes.subarray(0, end))) as ResponseInit;
+      const init = JSON.parse(new TextDecoder().decode(bytes.subarray(0, end))) as { headers: Headers };
+      this.#options.follow?.(parsePosition(init.headers["carillon-position"] ?? "")?.major ?? 0);
       return new Response(end + 1 === bytes.byteLength ? null : bytes.slice(end + 1), init);
     }
     throw new CarillonError(

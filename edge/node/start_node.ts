@@ -134,6 +134,7 @@ export class RunningNode {
       clock: runtime.clock,
       link: () => this.#link,
       limits: options.forwarding,
+      session: this.orderer.session,
       isSuspected: (peer) => !this.checkpointing.isReachable(peer),
     });
     this.peers = peerTransport(

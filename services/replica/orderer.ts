@@ -82,6 +82,14 @@ export interface Relaying {
   observe(stamp: Stamp): void;
 }
 
+/** Keeps the requests through one node in real-time order, although other nodes serve some of them (decision 0094). */
+export interface SessionOrder {
+  /** The latest timestamp that this node's callers may have seen. */
+  latest(): Stamp;
+  /** Orders this node's later commands after the timestamp. */
+  follow(stamp: Stamp): void;
+}
+
 export interface Orderer {
   readonly self: NodeId;
   readonly topology: Topology;
@@ -112,6 +120,7 @@ export interface Orderer {
     parts?: ReadonlyMap<GroupId, Uint8Array>,
   ): void;
   readonly relaying?: Relaying;
+  readonly session?: SessionOrder;
   subscribe(options: SubscribeOptions): Subscription;
   /**
    * The subscription's current cursor, from which a checkpoint can resume. Null if it cannot be determined right now.
