@@ -23,6 +23,8 @@ import type { Move } from "./machines/kv/moves.ts";
 import { checkServiceLimits, defaultServiceLimits, type ServiceLimits } from "./limits.ts";
 import { CatalogMove } from "./log/catalog_move.ts";
 import { OneLog } from "./log.ts";
+import { linearizablePosition } from "./kv/gathered_reads.ts";
+import type { KeyRange } from "./machines/keys.ts";
 import { Logs } from "./log/logs.ts";
 import { LogMover } from "./log/mover.ts";
 import { parseLogName } from "./log/names.ts";
@@ -98,6 +100,8 @@ export interface Services
    * HTTP API exposes this, so it is not part of `Carillon`.
    */
   commands(groups: readonly string[], options?: CommandOptions): AsyncIterable<CommandEvent>;
+  /** For adapters that read several ranges together: see `linearizablePosition` in kv/gathered_reads.ts. */
+  linearizablePosition(ranges: readonly KeyRange[], options?: CallOptions): Promise<string | null>;
   /** Call when the topology has changed: there may be new groups, and keys may have moved. */
   remap(): void;
   /** Closes the replicas of groups that this node no longer replicates, except `kept`. Returns false if there are none. */
@@ -295,6 +299,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
       multicast: (groups, value, options) => multicast(context, groups, value, options),
     }, carillonWrites),
     deliveries: (groups, options) => deliveries(context, groups, options),
+    linearizablePosition: (ranges, options) => linearizablePosition(context, ranges, options),
     commands: (groups, options) => commands(context, groups, options),
     groupOfLog: async (name, options) => (await find(context, name, withoutConsistency(options))).home,
     knownGroupOfLog: (name) => knownLog(context, name)?.home,

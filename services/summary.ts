@@ -91,6 +91,12 @@ const keys = byOp({ ...kv, ...moves }, {
     const ranges = kv.readRanges(reader);
     return ranges === null ? null : { kind: "delete-range", ranges: ranges.map(rangeOf) };
   },
+  // To an observer, it is a read-only transaction.
+  opReadLock: (reader) => {
+    reader.skip(1);
+    const ops = kv.readRanges(reader)?.map(({ from }) => ({ op: "list", ...namedKey(from) }));
+    return ops === undefined ? null : { kind: "txn", count: ops.length, ops: ops.slice(0, operationsMax) };
+  },
   opExpire: () => ({ kind: "expire" }),
   opBegin: move,
   opClear: move,
@@ -351,6 +357,7 @@ export function freesSpace(command: Uint8Array): boolean {
   if (service === header.txnService) {
     return readTxn(reader)?.every(({ kind }) => storesNothing.has(kind)) ?? false;
   }
+  if (service === header.kvService && command[reader.at] === kv.opReadLock) return true;
   if (service === header.kvService && endingMoves.has(reader.u8())) return true;
   if (service === header.logMoveService) return !copyingLogs.has(reader.u8());
   if (service === header.catalogService && reader.u8() === catalog.opRehome) return true;

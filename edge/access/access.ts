@@ -36,7 +36,7 @@ import { WriteSamples } from "./write_samples.ts";
 export interface AccessOptions extends NodeFigures {
   readonly carillon:
     & Pick<Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
-    & Pick<Services, "commands" | "backup" | "isUpgraded">;
+    & Pick<Services, "commands" | "linearizablePosition" | "backup" | "isUpgraded">;
   /** The furthest position that any replica of this node has applied. */
   readonly position: () => Version;
   /** Absent if the node is not part of a cluster. */

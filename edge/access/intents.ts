@@ -79,6 +79,11 @@ export function onRange(bounds: WatchRange, kind: CallKind): Intent {
   return { needs: [keysNeed(range, isWrite(kind))], scope: { kind: "keys", range, wider }, kind };
 }
 
+/** This node asks the groups of the ranges itself. */
+export function toReadRanges(ranges: readonly KeyRange[]): Intent {
+  return { needs: ranges.map((range) => keysNeed(range, false)), scope: thisNode, kind: "read" };
+}
+
 export function onLogs(names: readonly string[], right: LogRight, kind: CallKind): Intent {
   return {
     needs: names.map((name) => ({ resource: "log", right, name })),

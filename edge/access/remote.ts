@@ -40,7 +40,7 @@ export class Remotes {
 
   backend(urls: readonly string[], caller: Caller): Backend {
     const client = this.#client(urls, caller);
-    const { status, telemetry, admin } = this.#local(caller);
+    const { status, telemetry, admin, linearizablePosition } = this.#local(caller);
     return {
       kv: client.kv,
       log: (name) => client.log(name),
@@ -55,6 +55,7 @@ export class Remotes {
       status,
       telemetry,
       admin,
+      linearizablePosition,
     };
   }
 

@@ -20,6 +20,7 @@ import {
   toInspectAccess,
   toObserve,
   toReadCommands,
+  toReadRanges,
   toRevoke,
 } from "./intents.ts";
 import type { ServiceCalls } from "./service.ts";
@@ -102,6 +103,7 @@ export const serviceRules: Rules<ServiceCalls> = {
   multicast: (groups) => onGroups(groups, "send"),
   deliveries: { stream: (groups) => onGroups(groups, "listen") },
   commands: { stream: toReadCommands },
+  linearizablePosition: toReadRanges,
   backup: () => toBackUp,
   status: () => toObserve,
   telemetry: () => toObserve,

@@ -20,7 +20,7 @@ export interface Service extends ServiceCalls {
 export interface ServiceCalls
   extends
     Pick<Carillon, "logs" | "append" | "multicast" | "deliveries" | "status">,
-    Pick<Services, "commands"> {
+    Pick<Services, "commands" | "linearizablePosition"> {
   backup(options?: BackupOptions): Promise<BackupFile>;
   /** This node's figures, for metrics. */
   telemetry(): Promise<Telemetry>;

@@ -20,6 +20,7 @@ import { arrived } from "./arrived.ts";
 import { parseAt } from "./at.ts";
 import { count } from "./count.ts";
 import { formatCursor } from "./cursor.ts";
+import { limitsOf, linearizable, partsOf } from "./linearizable.ts";
 import { type Scan, type ScanPage, scanPage } from "./scan.ts";
 import { groupedBy } from "../memory/grouped.ts";
 
@@ -86,24 +87,50 @@ export async function positionOf(
   return latestOf(await Promise.all(positions));
 }
 
-/** Like `scanPage`, on any node. */
-export function gatherPage(
+/** Like `scanPage`, on any node, and linearizable across groups. */
+export async function gatherPage(
   context: Context,
   partitions: Partitions,
   scan: Scan,
   options: ScanOptions | undefined,
 ): Promise<ScanPage> {
-  const { peers } = context;
-  if (!peers.isNeeded) return scanPage(context, partitions, scan, options);
+  if (options?.cursor !== undefined) {
+    const parts = partitions.within(scan.from, scan.to, scan.reverse);
+    if (needsSnapshot(parts, options)) {
+      // Each page after a cursor is its own snapshot, and most fill up before they reach the next group.
+      const { from, to } = parts[0]!;
+      const page = await snapshotPage(context, partitions, { ...scan, from, to }, options);
+      if (page.cursor !== null) return page;
+    }
+  }
+  return await linearizable(context, {
+    what: () => "scan",
+    options,
+    ranges: [scan],
+    read: (options) => snapshotPage(context, partitions, scan, options),
+    covered: ({ entries, cursor }) => [cursor === null ? scan : upToKey(scan, entries.at(-1)!.key)],
+  });
+}
+
+/** The part of its range that a scan has seen when it stops at this key. */
+function upToKey(
+  { from, to, reverse }: Scan,
+  last: string,
+): KeyRange {
+  return reverse ? { from: last, to } : { from, to: `${last}\0` };
+}
+
+function snapshotPage(
+  context: Context,
+  partitions: Partitions,
+  scan: Scan,
+  options: ScanOptions | undefined,
+): Promise<ScanPage> {
+  if (!context.peers.isNeeded) return scanPage(context, partitions, scan, options);
   const what = (): string => "scan";
   return followingRedirects(context, what, options, async () => {
     const parts = partitions.within(scan.from, scan.to, scan.reverse);
     if (await staysHere(context, parts, options)) return await scanPage(context, partitions, scan, options);
-    if (options?.cursor !== undefined && needsSnapshot(parts, options)) {
-      // Each page after a cursor is its own snapshot, and most fill up before they reach the next group.
-      const page = await readParts(context, scan, parts.slice(0, 1), options);
-      if (page.cursor !== null) return page;
-    }
     return await inSnapshot(
       context,
       parts,
@@ -114,8 +141,22 @@ export function gatherPage(
   });
 }
 
-/** Like `count`, on any node. */
+/** Like `count`, on any node, and linearizable across groups. */
 export function gatherCount(
+  context: Context,
+  partitions: Partitions,
+  range: KeyRange,
+  options: KvReadOptions | undefined,
+): ReturnType<typeof count> {
+  return linearizable(context, {
+    what: () => "count keys",
+    options,
+    ranges: [range],
+    read: (options) => snapshotCount(context, partitions, range, options),
+  });
+}
+
+function snapshotCount(
   context: Context,
   partitions: Partitions,
   range: KeyRange,
@@ -138,6 +179,27 @@ export function gatherCount(
       };
     });
   });
+}
+
+/** A position at which reading all of the ranges is one linearizable read. Null if one group has them all. */
+export async function linearizablePosition(
+  context: Context,
+  ranges: readonly KeyRange[],
+  options: CallOptions | undefined,
+): Promise<Version | null> {
+  if (new Set(partsOf(context, ranges).map(({ group }) => group)).size < 2) return null;
+  if (!await context.upgraded.supports(3, options)) return null;
+  const what = (): string => "read these keys";
+  const latest = (): Promise<Version> => positionOf(context, partsOf(context, ranges), options, what);
+  const { position } = await linearizable(context, {
+    what,
+    options,
+    ranges,
+    read: async (state) => ({
+      position: parseAfter(state?.at ?? await followingRedirects(context, what, options, latest)),
+    }),
+  });
+  return boundary(context, formatPosition(position));
 }
 
 /** In a cluster with older nodes, the local read reports the group that this node lacks. */
@@ -230,8 +292,4 @@ function stateOf({ consistency, after, at }: KvReadOptions = {}): State {
     ...after !== undefined && { after },
     ...at !== undefined && { at },
   };
-}
-
-function limitsOf({ signal, timeoutMs }: CallOptions = {}): CallOptions {
-  return { ...signal && { signal }, ...timeoutMs !== undefined && { timeoutMs } };
 }

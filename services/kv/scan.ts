@@ -80,12 +80,6 @@ export async function scanPage(
 
   const groups = groupsOf(context, partitions, scan);
   if (groups.length < 2) return await scanEach(scan);
-  if (options?.cursor !== undefined) {
-    // Each page after a cursor is its own snapshot, and most fill up before they reach the next group.
-    const { from, to } = partitions.within(scan.from, scan.to, scan.reverse)[0]!;
-    const page = await scanEach({ ...scan, from, to });
-    if (page.cursor !== null) return page;
-  }
   return await scanTogether(context, partitions, scan, options, groups);
 }
 

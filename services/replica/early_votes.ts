@@ -10,7 +10,7 @@ import type { GroupId, NodeId } from "../../core/ids.ts";
 import { comparePositions, type Position, start } from "../../core/position.ts";
 import { groupById, hasGroup } from "../../core/topology.ts";
 import { logService, multicastService } from "../machines/command.ts";
-import type { Parked } from "../machines/parking/parked.ts";
+import { isReadLock, type Parked } from "../machines/parking/parked.ts";
 import type { Orderer } from "./orderer.ts";
 import type { Replica } from "./replica.ts";
 import { encodeNote, type GroupFrontier, type Note } from "./votes.ts";
@@ -76,8 +76,10 @@ export class EarlyVotes {
       voters.some((group) => this.#options.healthy(group, service) === undefined);
     const isHarmless = (earlier: Parked): boolean => earlier.isSpeculated || this.#certain.has(earlier);
     const all = [...parking.all];
-    if (!all.some((parked) => isOpen(parked) && isApart(parked))) return [];
+    // Read locks alternate with the writes that they hold back, which cannot be evaluated on a draft.
+    if (!all.some((parked) => isOpen(parked) && (isApart(parked) || isReadLock(parked)))) return [];
     for (const parked of all) {
+      if (isReadLock(parked)) this.#certain.add(parked);
       if (isHarmless(parked) || ![...parked.waitsFor].every(isHarmless)) continue;
       if (parking.hasNoCondition(parked)) this.#certain.add(parked);
     }

@@ -15,7 +15,7 @@ import type { Replica } from "./replica.ts";
 import { encodeResolve } from "../machines/parking/command.ts";
 import { GroupProgress } from "./progress.ts";
 import { willCommit } from "../machines/parking/speculation.ts";
-import { type CommandId, nameOf, type Parked } from "../machines/parking/parked.ts";
+import { type CommandId, isReadLock, nameOf, type Parked } from "../machines/parking/parked.ts";
 import type { Voted } from "../machines/parking/parking.ts";
 import {
   type Asked,
@@ -36,6 +36,8 @@ const overdueMs = 250;
 const stepInMs = 500;
 /** After this time a command counts as blocked, and requests that conflict with it are refused. */
 export const blockedMs = 1_250;
+/** After this time a group gives up an undecided read lock, so that the writes behind it never count as blocked. */
+const readLockMs = 2 * stepInMs;
 /** The maximum number of items in one command or note. */
 const itemsMax = 1_000;
 /** Votes are kept for this many commands that have not arrived yet. One that is dropped is queried later. */
@@ -260,9 +262,11 @@ export class Resolver {
       const { home } = replica;
       if (!hasGroup(orderer.topology, home) || replica.withheld !== null) continue;
       if (!groupById(orderer.topology, home).proposers.includes(orderer.self)) continue;
-      const all = planned.flatMap(({ position, origin, decision, isVoid }) =>
-        decision === null ? [] : [{ position, origin, commits: decision, isVoid }]
-      );
+      const all = planned.flatMap((parked) => {
+        const { position, origin, decision, isVoid } = parked;
+        if (decision !== null) return { position, origin, commits: decision, isVoid };
+        return isReadLock(parked) ? { position, origin, commits: false, isVoid: true } : [];
+      });
       for (let from = 0; from < all.length; from += itemsMax) {
         const bytes = encodeResolve({
           decisions: all.slice(from, from + itemsMax),
@@ -350,7 +354,9 @@ export class Resolver {
     leaderless: readonly string[],
     queries: Map<GroupId, Parked[]>,
   ): void {
-    if (parked.decision !== null) {
+    const isExpired = isReadLock(parked) &&
+      this.#nowMs - this.#watchOf(replica, parked).sinceMs >= readLockMs;
+    if (parked.decision !== null || isExpired) {
       if (isDue && !leaderless.includes(this.#nameOf(replica.home))) this.#plan(replica, parked);
       return;
     }

@@ -11,6 +11,7 @@ import { addressOf } from "./network.ts";
 import { groupRemoval, membershipChanges, membershipWithDiskLoss } from "./membership_plans.ts";
 import type { LearnerChange, Plan } from "./plan.ts";
 import { skewed } from "./clock_plans.ts";
+import { sparseScans } from "./scan_plans.ts";
 import { sparse, sparseLarge } from "./sparse_plans.ts";
 
 export type Aim = keyof typeof aims;
@@ -462,6 +463,7 @@ export const aims = {
   },
   /** No node has all groups, while keys, logs and members move and backups are taken. */
   sparse,
+  "sparse-scans": sparseScans,
   "sparse-large": sparseLarge,
   "sparse-skew": (plan: Plan, prng: Prng): Plan => skewed(sparse(plan, prng), prng),
   /** Two partitions on three nodes, of which each lags behind the others in one of them. */

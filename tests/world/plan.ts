@@ -46,6 +46,8 @@ export interface Work {
   readonly outcomeCheckers?: number;
   /** Clients that check and delete ranges in transactions; default none. */
   readonly rangeUsers?: number;
+  /** Pairs of clients that write and scan keys of several groups; default none. */
+  readonly sequenceUsers?: number;
   /** Clients that create and delete logs; default none. */
   readonly catalog?: CatalogWork;
   /** Clients that take backups; default none. */

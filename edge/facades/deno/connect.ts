@@ -36,14 +36,14 @@ export async function answer(service: Service, call: Call): Promise<Answer> {
     case undefined:
       return { type: "application/json", body: metadata(call) };
     case "snapshot_read":
-      return { type, body: await snapshotRead(service.kv, prefix, body) };
+      return { type, body: await snapshotRead(service, prefix, body) };
     case "atomic_write":
       return { type, body: await atomicWrite(service, prefix, body) };
     case "watch":
       return {
         type: "application/octet-stream",
         heartbeat: new Uint8Array(4),
-        open: (signal) => watch(service.kv, prefix, body, signal),
+        open: (signal) => watch(service, prefix, body, signal),
       };
     default:
       throw badRequest(`Cannot serve ${quote(method)}: KV Connect has snapshot_read, atomic_write and watch`);

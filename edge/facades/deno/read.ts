@@ -1,7 +1,8 @@
 /** `snapshot_read`: several key ranges, read at one position. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Entry, Kv, KvReadOptions, Page, Version } from "../../../services/api.ts";
-import { binaryString } from "../../../services/memory/bytes.ts";
+import { binaryBytes, binaryString } from "../../../services/memory/bytes.ts";
+import type { Service } from "../../access/service.ts";
 import { badRequest } from "../../formats/problems.ts";
 import * as pb from "../protobuf.ts";
 import { checkCount, storedKey } from "./keys.ts";
@@ -14,22 +15,42 @@ const denoEntriesMax = 1_000;
 const denoReadBytesMax = 64 << 20;
 const triesMax = 3;
 
+export type Store = Pick<Service, "kv" | "linearizablePosition">;
+
+/** Binary strings; `to` is exclusive. */
+interface Keys {
+  readonly from: string;
+  readonly to: string;
+}
+
 export interface Found {
   readonly entries: readonly Entry[];
   readonly position: Version;
+  readonly asked: Keys;
+  /** The part of `asked` up to the limit. */
+  readonly covered: Keys;
+  readonly pages: number;
 }
 
 export type Read = (options: KvReadOptions) => Promise<Found>;
 
-export async function snapshotRead(kv: Kv, prefix: Uint8Array, body: Uint8Array): Promise<Uint8Array> {
+export async function snapshotRead(store: Store, prefix: Uint8Array, body: Uint8Array): Promise<Uint8Array> {
   const { ranges } = pb.decode(SnapshotRead, body);
   checkCount(ranges.length, denoRangesMax, "ranges in a read");
   if (ranges.some(({ limit }) => limit < 1)) throw badRequest("Cannot read a range with a limit below 1");
   checkCount(ranges.reduce((sum, { limit }) => sum + limit, 0), denoEntriesMax, "entries in a read");
-  const found = await snapshot(ranges.map(({ start, end, limit, reverse }) =>
-    // A cursor adds a byte to a key, which may end with a versionstamp of 22 bytes.
-    readRange(kv, { start: storedKey(prefix, start, 23), end: storedKey(prefix, end, 23), limit, reverse })
-  ));
+  const found = await snapshot(
+    store,
+    ranges.map(({ start, end, limit, reverse }) =>
+      // A cursor adds a byte to a key, which may end with a versionstamp of 22 bytes.
+      readRange(store.kv, {
+        start: storedKey(prefix, start, 23),
+        end: storedKey(prefix, end, 23),
+        limit,
+        reverse,
+      })
+    ),
+  );
   return pb.encode(SnapshotReadOutput, {
     ranges: found.map(({ entries }) => ({ values: entries.map((entry) => entryMessage(prefix, entry)) })),
     isStronglyConsistent: true,
@@ -38,20 +59,30 @@ export async function snapshotRead(kv: Kv, prefix: Uint8Array, body: Uint8Array)
 }
 
 /**
- * Runs the reads linearizably, and repeats those that are behind at the latest of their positions. The position of the
- * first alone would not do: another group may have acknowledged later writes.
+ * Runs the reads as one linearizable read. Each runs alone first, which shows the keys that it depends on. If one group has
+ * all of these, the latest of the reads' positions serves them all.
  */
 export async function snapshot(
+  store: Store,
   reads: readonly Read[],
   options: KvReadOptions = {},
 ): Promise<readonly Found[]> {
   for (let tries = 1;; tries++) {
     try {
-      const found = await Promise.all(reads.map((read) => read(options)));
-      const at = found.reduce((latest, { position }) => position > latest ? position : latest, "");
-      return await Promise.all(
-        found.map((one, index) => one.position === at ? one : reads[index]!({ ...options, at })),
-      );
+      let found = await Promise.all(reads.map((read) => read(options)));
+      if (found.length === 1 && found[0]!.pages === 1) return found;
+      for (let ranges = found.map(({ covered }) => covered);;) {
+        const at = await positionFor(store, ranges, options) ??
+          found.reduce((latest, { position }) => position > latest ? position : latest, "");
+        found = await Promise.all(
+          found.map((one, index) => one.position === at ? one : reads[index]!({ ...options, at })),
+        );
+        if (found.every(({ covered }, index) => isWithin(covered, ranges[index]!))) return found;
+        // Keys have been deleted, so a read has reached further.
+        ranges = found.map(({ covered, asked }, index) =>
+          isWithin(covered, ranges[index]!) ? ranges[index]! : asked
+        );
+      }
     } catch (error) {
       // The history has moved on between the two reads, or keys have moved.
       if (!isCompacted(error) || tries === triesMax) throw error;
@@ -59,14 +90,35 @@ export async function snapshot(
   }
 }
 
+async function positionFor(
+  store: Store,
+  ranges: readonly Keys[],
+  options: KvReadOptions,
+): Promise<Version | null> {
+  try {
+    return await store.linearizablePosition(ranges, options);
+  } catch (error) {
+    if (!(error instanceof CarillonError) || error.code !== "disk-full") throw error;
+    // This node has fallen behind. A count can be forwarded, but also involves the keys between the ranges.
+    const bounds = ranges.flatMap(({ from, to }) => [from, to]).sort().map((bound) => binaryBytes(bound));
+    return (await store.kv.count({ ...options, start: bounds[0]!, end: bounds.at(-1)! })).position;
+  }
+}
+
+function isWithin(inner: Keys, outer: Keys): boolean {
+  return inner.from >= outer.from && inner.to <= outer.to;
+}
+
 export function isCompacted(error: unknown): boolean {
   return error instanceof CarillonError && error.code === "compacted";
 }
 
 export function readKey(kv: Kv, key: Uint8Array): Read {
+  const from = binaryString(key);
+  const asked = { from, to: `${from}\0` };
   return async (options) => {
     const { entry, position } = await kv.read(key, options);
-    return { entries: entry === null ? [] : [entry], position };
+    return { entries: entry === null ? [] : [entry], position, asked, covered: asked, pages: 1 };
   };
 }
 
@@ -80,17 +132,19 @@ interface Range {
 function readRange(kv: Kv, range: Range): Read {
   const [start, end] = [binaryString(range.start), binaryString(range.end)];
   if (end === `${start}\0`) return readKey(kv, range.start);
+  const asked = { from: start, to: end };
   return async (options) => {
     // `@deno/kv` gets a key as the first from there on. If it exists, the later groups need not be asked.
     if (range.limit === 1 && !range.reverse && start < end) {
       const first = await readKey(kv, range.start)(options);
-      if (first.entries.length > 0) return first;
+      if (first.entries.length > 0) return { ...first, asked };
     }
     let page: Page = await kv.scan({ ...range, ...options });
     const entries = [...page.entries];
     const at = options.at ?? page.position;
+    let pages = 1;
     // A page also ends at a size.
-    while (page.cursor !== null && entries.length < range.limit) {
+    for (; page.cursor !== null && entries.length < range.limit; pages++) {
       checkCount(
         entries.reduce((sum, entry) => sum + entry.bytes().length, 0),
         denoReadBytesMax,
@@ -105,6 +159,12 @@ function readRange(kv: Kv, range: Range): Read {
       });
       entries.push(...page.entries);
     }
-    return { entries, position: at };
+    const last = entries.length < range.limit ? null : binaryString(entries.at(-1)!.keyBytes);
+    const covered = last === null
+      ? asked
+      : range.reverse
+      ? { from: last, to: end }
+      : { from: start, to: `${last}\0` };
+    return { entries, position: at, asked, covered, pages };
   };
 }

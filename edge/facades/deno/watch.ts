@@ -1,9 +1,8 @@
 /** `watch`: a stream of snapshots of up to ten keys. Like Deno's own, it may skip states that last only briefly. */
-import type { Kv } from "../../../services/api.ts";
 import * as pb from "../protobuf.ts";
 import { checkCount, storedKey } from "./keys.ts";
 import { success, Watch, WatchOutput } from "./messages.ts";
-import { type Found, isCompacted, readKey, snapshot } from "./read.ts";
+import { type Found, isCompacted, readKey, snapshot, type Store } from "./read.ts";
 import { entryMessage } from "./values.ts";
 
 const denoWatchedMax = 10;
@@ -11,7 +10,7 @@ const restartMs = 50;
 
 /** Yields messages, each after its length. */
 export async function* watch(
-  kv: Kv,
+  store: Store,
   prefix: Uint8Array,
   body: Uint8Array,
   signal: AbortSignal,
@@ -21,7 +20,7 @@ export async function* watch(
   let sent: string | null = null;
   while (!signal.aborted) {
     try {
-      for await (const found of snapshots(kv, keys, signal)) {
+      for await (const found of snapshots(store, keys, signal)) {
         const entries = found.map(({ entries: [entry] }) => entry);
         const versions = entries.map((entry) => entry?.version).join();
         if (versions === sent) continue;
@@ -45,14 +44,15 @@ export async function* watch(
 
 /** The current entries, and then all of them at the position of the latest change, so that a transaction shows whole. */
 async function* snapshots(
-  kv: Kv,
+  store: Store,
   keys: readonly Uint8Array[],
   outer: AbortSignal,
 ): AsyncGenerator<readonly Found[]> {
+  const { kv } = store;
   const ending = new AbortController();
   const signal = AbortSignal.any([outer, ending.signal]);
   const reads = keys.map((key) => readKey(kv, key));
-  const first = await snapshot(reads, { signal });
+  const first = await snapshot(store, reads, { signal });
   let shown = first[0]?.position ?? "";
   let latest = shown;
   let wake = (): void => {};

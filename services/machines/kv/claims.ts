@@ -1,4 +1,4 @@
-/** Which keys a KV command writes, for its conflicts with parked commands. */
+/** Which keys a KV command writes or locks, for its conflicts with parked commands. */
 import { formatPosition, type Position } from "../../../core/position.ts";
 import { positionBytes, type Reader } from "../../memory/bytes.ts";
 import { type Claim, keyClaim, rangeClaim } from "../parking/claims.ts";
@@ -11,6 +11,7 @@ import {
   opExpire,
   opPut,
   opPutFor,
+  opReadLock,
   opRenew,
   readRanges,
 } from "./command.ts";
@@ -22,6 +23,7 @@ export function claimsOf(position: Position, reader: Reader): readonly Claim[] {
   // Expiry skips the keys of parked commands instead, so that it never waits.
   if (op === opExpire || op === opRemember || op === opCancel) return [];
   if (op === opErase) return readRanges(reader)?.map((range) => rangeClaim(range, true)) ?? [];
+  if (op === opReadLock) return readRanges(reader)?.map((range) => rangeClaim(range)) ?? [];
   if (condition === ifAtVersion) reader.skip(positionBytes);
   const key = reader.binary(reader.u16());
   switch (op) {

@@ -7,7 +7,7 @@
  *
  *   put with a time to live, and add: the same as a put · time to live u53 (add: 0 for none)
  *   renew: condition 3 · … · key · time to live u53
- *   erase: ranges u16 · each: from length u16 · from · has end u8 · to length u16 · to
+ *   erase, and read lock: ranges u16 · each: from length u16 · from · has end u8 · to length u16 · to
  *   expire: until u53, a timestamp; absent: the command's own timestamp
  */
 import type { Micros } from "../../../core/ids.ts";
@@ -31,6 +31,9 @@ export const opRenew = 10;
 export const opErase = 11;
 /** Deletes expired entries. */
 export const opExpire = 12;
+// 13 to 18 move keys too.
+/** A multi-group command that changes nothing. While it is parked, writes to its ranges wait. */
+export const opReadLock = 19;
 export const ttlBytes = 7;
 
 /** The values of a module's `op…` constants. */
@@ -104,10 +107,18 @@ export function encodeRenew(key: string, version: Position, micros: Micros): Uin
 }
 
 export function encodeErase(ranges: readonly KeyRange[]): Uint8Array {
+  return encodeRanges(opErase, ranges);
+}
+
+export function encodeReadLock(ranges: readonly KeyRange[]): Uint8Array {
+  return encodeRanges(opReadLock, ranges);
+}
+
+function encodeRanges(op: number, ranges: readonly KeyRange[]): Uint8Array {
   const sizes = ranges.map(({ from, to }) => 5 + from.length + (to ?? "").length);
   const writer = new Writer(headerBytes + 4 + sizes.reduce((sum, size) => sum + size, 0));
   writer.at = headerBytes;
-  writer.u8(opErase).u8(always).u16(ranges.length);
+  writer.u8(op).u8(always).u16(ranges.length);
   for (const { from, to } of ranges) {
     writer.u16(from.length).binary(from).u8(to === null ? 0 : 1).u16((to ?? "").length).binary(to ?? "");
   }

@@ -8,6 +8,7 @@ import { binaryString, positionBytes, Reader, Writer } from "../../memory/bytes.
 import { readType, skipType, typeBytes, writeType } from "../../memory/content.ts";
 import { Hash } from "../../memory/hash.ts";
 import { type Claim, keysOf } from "../parking/claims.ts";
+import type { Vote } from "../parking/parked.ts";
 import { AdoptedRecords } from "../idempotency/adopted.ts";
 import { badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { ItemLoader, Loader } from "../restore.ts";
@@ -24,6 +25,7 @@ import {
   opExpire,
   opPut,
   opPutFor,
+  opReadLock,
   opRenew,
   readRanges,
   ttlBytes,
@@ -48,6 +50,7 @@ const replaced: KvResult = { kind: "written", created: false };
 const deleted: KvResult = { kind: "deleted", existed: true };
 const absent: KvResult = { kind: "deleted", existed: false };
 const moved: KvResult = { kind: "moved" };
+const locked: KvResult = { kind: "locked" };
 
 /** Several keys must fit into a page of the index; see `checkServiceLimits`. */
 const longestKey = 16_384;
@@ -133,6 +136,15 @@ export class KvMachine implements Machine {
 
   claims(position: Position, reader: Reader): readonly Claim[] {
     return claimsOf(position, reader);
+  }
+
+  /** Only read locks address several groups. */
+  vote(_position: Position, reader: Reader): Vote | null {
+    return reader.u8() === opReadLock ? { isYes: true, result: locked } : null;
+  }
+
+  commit(): KvResult {
+    return locked;
   }
 
   hold(position: Position, claims: readonly Claim[]): void {
@@ -221,6 +233,8 @@ export class KvMachine implements Machine {
         return this.#renew(position, reader, reply);
       case opErase:
         return this.#erase(position, reader);
+      case opReadLock:
+        return locked;
       case opExpire:
         return this.#expire(position, reader);
       default:
@@ -321,6 +335,17 @@ export class KvMachine implements Machine {
       return true;
     });
     return newest;
+  }
+
+  /** Whether a command after this position may have changed the range, or is parked and may change it. */
+  hasChanged(range: KeyRange, after: Position): boolean {
+    const cursor = this.history.open(after, range.from, range.to);
+    if (cursor === null || this.history.seek(cursor) !== null || cursor.heldAt !== null) return true;
+    if (comparePositions(this.oldVersions.oldest, after) > 0) return true;
+    // Renewals are not in the history.
+    let isRenewed = false;
+    this.oldVersions.each(after, range, () => isRenewed = true);
+    return isRenewed;
   }
 
   /** See `Entries.sizes`. */

@@ -41,6 +41,7 @@ export type KvResult =
   | { readonly kind: "renewed"; readonly deadline: Micros | null }
   /** `more`: there may be further entries to delete. */
   | { readonly kind: "erased"; readonly count: number; readonly more: boolean }
+  | { readonly kind: "locked" }
   | MoveResult
   | BadRequest;
 
@@ -82,6 +83,7 @@ function written(result: KvResult): Writer {
     case "moved":
     case "renewed":
     case "erased":
+    case "locked":
     case "moving":
     case "overtaken":
     case "early":

@@ -4,7 +4,7 @@
 import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Micros, Origin } from "../../../core/ids.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
-import type { Keyed } from "../command.ts";
+import { type Keyed, kvService } from "../command.ts";
 import type { Claim } from "./claims.ts";
 import type { Reply } from "../machine.ts";
 
@@ -68,6 +68,14 @@ export interface Parked extends Taken {
   blockedBy: readonly GroupId[] | null;
   /** It, or a command that it waits for, has waited too long although all groups respond. */
   isCongested: boolean;
+}
+
+/**
+ * A read lock has no effect, so its groups need not agree on its outcome: each may give it up alone, and the reader
+ * finds out (kv/linearizable.ts).
+ */
+export function isReadLock({ service, voters, claims }: Parked): boolean {
+  return service === kvService && voters.length > 0 && !claims.some(({ writes }) => writes);
 }
 
 /** How much a transaction reads in one group, and its overall limit. */

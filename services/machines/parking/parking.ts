@@ -25,6 +25,7 @@ import {
   type CommandId,
   type Draft,
   type GroupVote,
+  isReadLock,
   nameOf,
   type Parked,
   type Taken,
@@ -72,6 +73,9 @@ export class KeyInUse extends CarillonError {
   }
 }
 
+/** A reader asks about its lock within a round trip, and takes another if it has been forgotten. */
+const readLocksKept = 4_096;
+
 export class Parking implements Machine {
   events: ParkingEvents = { onVote: () => {}, changed: () => {} };
   commits: Commits = new Commits();
@@ -88,6 +92,8 @@ export class Parking implements Machine {
    * cannot crowd out the rest.
    */
   #loads = [{ commands: 0, bytes: 0 }, { commands: 0, bytes: 0 }];
+  /** The names of the latest committed read locks. Not replicated. */
+  readonly #readLocks = new Set<string>();
   readonly #reader = new Reader();
   readonly #speculation = new Speculation({
     evaluate: (parked, draft) => this.#evaluate(parked, draft, this.#wantsVote(parked)),
@@ -109,6 +115,11 @@ export class Parking implements Machine {
 
   find(name: string): Parked | undefined {
     return this.#parked.get(name);
+  }
+
+  /** Whether this group holds the read lock, or has held it until all groups had voted. */
+  hasHeld(name: string): boolean {
+    return this.#parked.has(name) || this.#readLocks.has(name);
   }
 
   holderOf(idempotencyKey: string): Parked | undefined {
@@ -222,7 +233,7 @@ export class Parking implements Machine {
       const parked = this.#parked.get(nameOf(decision));
       if (parked === undefined || parked.voters.length === 0 || parked.outcome !== null) continue;
       // A contradiction is possible only after a group has lost part of its log.
-      isMispredicted ||= parked.decision === !decision.commits;
+      isMispredicted ||= parked.decision === !decision.commits && !isReadLock(parked);
       parked.outcome = decision.commits ? "commit" : decision.isVoid ? "void" : "abort";
       decided.push(parked);
       this.events.changed(parked);
@@ -396,6 +407,9 @@ export class Parking implements Machine {
   #release(candidates: readonly Parked[]): void {
     const open = candidates.toSorted((a, b) => comparePositions(b.position, a.position));
     for (let parked = open.pop(); parked !== undefined; parked = open.pop()) {
+      if (parked.outcome !== null && isReadLock(parked) && this.#parked.has(parked.name)) {
+        this.#unlock(parked);
+      }
       if (parked.waitsFor.size > 0 || !this.#parked.has(parked.name)) continue;
       const act = this.#actionOf(parked);
       if (act === null) continue;
@@ -405,6 +419,18 @@ export class Parking implements Machine {
         open.splice(at + 1, 0, later);
       }
     }
+  }
+
+  /** Moves a decided read lock to the head. Behind a blocked command, it would block its whole range. */
+  #unlock(lock: Parked): void {
+    this.#count(lock, -1);
+    for (const earlier of lock.waitsFor) earlier.holdsBack.delete(lock);
+    lock.waitsFor.clear();
+    this.#count(lock, 1);
+    // Its reader may still wait for the vote.
+    this.#speculation.advance([lock]);
+    if (lock.outcome === "commit") this.#readLocks.add(lock.name);
+    if (this.#readLocks.size > readLocksKept) this.#readLocks.delete(this.#readLocks.values().next().value!);
   }
 
   /** What to do with a command at the head; null while it has to wait for its decision. */

@@ -121,6 +121,7 @@ const argumentsOf: Readonly<Record<string, readonly unknown[]>> = {
   "multicast": [["main"], "x"],
   "deliveries": [["main"]],
   "commands": [[]],
+  "linearizablePosition": [[{ from: "a", to: "b" }]],
 };
 
 test("every method of Service refuses a caller without rights", async () => {

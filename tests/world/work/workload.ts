@@ -24,6 +24,7 @@ import { Ranges } from "./ranges.ts";
 import { Registers } from "./registers.ts";
 import { CatalogUsers } from "./catalog.ts";
 import { Restores } from "./restores.ts";
+import { Sequences } from "./sequences.ts";
 import { Transfers } from "./transfers.ts";
 import { Watches } from "./watches.ts";
 
@@ -39,6 +40,7 @@ export type Kind =
   | "transfers"
   | "counts"
   | "ranges"
+  | "sequences"
   | "outcomes"
   | "the catalog"
   | "backups"
@@ -60,6 +62,7 @@ export class Workload implements Kit {
   readonly transfers: Transfers;
   readonly counts: Counts;
   readonly ranges: Ranges;
+  readonly sequences: Sequences;
   readonly queues: Queues;
   readonly logDeletions: LogDeletions;
   readonly expiring: ExpiringEntries;
@@ -83,6 +86,7 @@ export class Workload implements Kit {
     this.transfers = new Transfers(this);
     this.counts = new Counts(this);
     this.ranges = new Ranges(this, this.versions);
+    this.sequences = new Sequences(this);
     this.queues = new Queues(this);
     this.logDeletions = new LogDeletions(this);
     this.expiring = new ExpiringEntries(this, this.versions);
@@ -141,7 +145,7 @@ export class Workload implements Kit {
   }
 
   #kinds(): (readonly [Kind, Users])[] {
-    const { consumers = 0 } = this.world.plan.work;
+    const { consumers = 0, sequenceUsers = 0 } = this.world.plan.work;
     const all: (readonly [Kind, Users])[] = [
       ["registers", this.registers],
       ["logs", this.logs],
@@ -155,6 +159,7 @@ export class Workload implements Kit {
       ["the catalog", this.catalog],
       ["backups", this.backups],
       ["a restore", this.restores],
+      ...sequenceUsers > 0 ? [["sequences", this.sequences]] as const : [],
       ...consumers > 0
         ? [
           ["queues", this.queues],

@@ -1,0 +1,228 @@
+/**
+ * Makes a snapshot of several groups linearizable (decision 0093). Positions of different groups need not follow real
+ * time, so a snapshot may show a write without one that was acknowledged before it began. It is therefore returned only
+ * if all of it was current at one moment. If writes in several groups prevent that, a read lock creates such a moment.
+ */
+import { CarillonError } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
+import { before, comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
+import type { CallOptions, KvReadOptions } from "../api.ts";
+import type { Context } from "../call/context.ts";
+import { orderParts } from "../call/order.ts";
+import { type Partition, partitionsOf } from "../call/partitions.ts";
+import { peerCall } from "../call/peers/operations.ts";
+import type { Calling } from "../call/peers/peers.ts";
+import { boundary } from "../call/peers/positions.ts";
+import { followingRedirects } from "../call/peers/redirects.ts";
+import { passed, ready } from "../call/ready.ts";
+import { isLocal } from "../call/route.ts";
+import { kvService } from "../machines/command.ts";
+import type { KeyRange } from "../machines/keys.ts";
+import { encodeReadLock } from "../machines/kv/command.ts";
+import { overlaps, rangeClaim } from "../machines/parking/claims.ts";
+import { nameOf } from "../machines/parking/parked.ts";
+import { groupedBy } from "../memory/grouped.ts";
+
+export interface SnapshotRead<T> {
+  readonly what: () => string;
+  readonly options: KvReadOptions | undefined;
+  readonly ranges: readonly KeyRange[];
+  /** Reads one snapshot. Without `at`, it must include all writes that were acknowledged before. */
+  readonly read: (options: KvReadOptions | undefined) => Promise<T>;
+  /** The keys that a result depends on. Default: all of `ranges`. */
+  readonly covered?: (result: T) => readonly KeyRange[];
+}
+
+type Ranges = ReadonlyMap<GroupId, readonly KeyRange[]>;
+
+/** Other consistencies only need the snapshot. So do the merge `rr` and earlier releases, which have no read locks. */
+export async function linearizable<T extends { readonly position: Position }>(
+  context: Context,
+  { what, options, ranges, read, covered = () => ranges }: SnapshotRead<T>,
+): Promise<T> {
+  const { orderer, peers, upgraded, limits } = context;
+  const isWanted = options?.at === undefined && (options?.consistency ?? "linearizable") === "linearizable";
+  const all = isWanted && orderer.topology.order.merge === "ts" ? byGroup(context, ranges) : null;
+  if (all === null || all.size < 2 || !await upgraded.supports(3, options)) return await read(options);
+
+  const calling = { what, options: limitsOf(options) };
+  /** For each group, a position up to which all writes had taken effect when it responded. */
+  const baselines = new Map<GroupId, Promise<Position>>();
+  for (const [group, ranges] of all) {
+    // Without a baseline, the group counts as changed. It may be down, which matters only if the read gets that far.
+    baselines.set(group, peers.call(baselineCall, [group], { group, ranges }, calling).catch(() => start));
+  }
+  /** The groups whose baseline was taken before the attempt began. */
+  const early = new Set([...all.keys()].filter((group) => peers.has(group)));
+  let contended: readonly GroupId[] = [];
+
+  const optimistically = async (): Promise<T | null> => {
+    const result = await read(options);
+    const shown = byGroup(context, covered(result));
+    if (shown.size < 2) return result;
+    const groups = [...shown.keys()];
+    const since = await Promise.all(groups.map((group) => baselines.get(group) ?? start));
+    const checks = await Promise.all(groups.map((group, index) => {
+      const asked = { group, ranges: shown.get(group)!, at: result.position, since: since[index]! };
+      return peers.call(unchangedCall, [group], asked, calling);
+    }));
+    const changed = groups.filter((_, index) => !checks[index]);
+    if (changed.length === 0) return result;
+    // The changed group's part was current at some moment of this attempt, and the others throughout.
+    if (changed.length === 1 && groups.every((group) => group === changed[0] || early.has(group))) {
+      return result;
+    }
+    for (const group of groups) early.add(group);
+    if (changed.length > 1) contended = groups;
+    return null;
+  };
+
+  const underLock = async (): Promise<T | null> => {
+    const locked = new Map([...byGroup(context, ranges)].filter(([group]) => contended.includes(group)));
+    if (locked.size < 2) return await optimistically();
+    const result = await readLocked(context, locked, calling, read);
+    // A page reaches further if keys have been deleted.
+    const more = [...byGroup(context, result ? covered(result) : []).keys()].filter((id) => !locked.has(id));
+    contended = [...contended, ...more];
+    return more.length === 0 ? result : null;
+  };
+
+  let isLate = false;
+  let cancel: (() => void) | undefined;
+  try {
+    while (!isLate) {
+      const { groups } = orderer.topology;
+      const result = await followingRedirects(
+        context,
+        what,
+        options,
+        contended.length > 0 ? underLock : optimistically,
+      );
+      // The array is replaced when the cluster changes. Keys may then have been read in one group, and checked in another.
+      if (result !== null && groups === orderer.topology.groups) return result;
+      cancel ??= context.after(options?.timeoutMs ?? limits.timeoutMs, () => isLate = true);
+    }
+    throw notInTime(what());
+  } finally {
+    cancel?.();
+  }
+}
+
+/** Null if the attempt has to be repeated. */
+async function readLocked<T extends { readonly position: Position }>(
+  context: Context,
+  ranges: Ranges,
+  calling: Calling,
+  read: SnapshotRead<T>["read"],
+): Promise<T | null> {
+  const { peers, orderer, replicas } = context;
+  const releases = [...ranges.keys()].flatMap((group) => replicas.kvs.get(group) ?? [])
+    .map(({ machine, replica }) => machine.oldVersions.hold(replica.applied));
+  try {
+    const at = await lock(context, ranges, calling);
+    const name = nameOf({ position: at, origin: orderer.origin });
+    const [result, ...checks] = await Promise.all([
+      read({ ...calling.options, at: boundary(context, formatPosition(at)) }),
+      ...[...ranges].map(([group, ranges]) =>
+        peers.call(heldCall, [group], { group, ranges, at, name }, calling)
+      ),
+    ]);
+    return checks.includes(false) ? null : { ...result, position: at };
+  } catch (error) {
+    if (error instanceof CarillonError && error.code === "compacted") return null;
+    throw error;
+  } finally {
+    for (const release of releases) release();
+  }
+}
+
+/** Resolves to the position of a read lock, once all groups have granted it. */
+async function lock(context: Context, ranges: Ranges, { what, options }: Calling): Promise<Position> {
+  const groups = [...ranges.keys()].sort((a, b) => a - b);
+  try {
+    const replies = await orderParts(context, {
+      service: kvService,
+      group: groups[0]!,
+      groups,
+      bytes: encodeReadLock([...ranges.values()].flat()),
+      partOf: (group) => encodeReadLock(ranges.get(group)!),
+      isRelayed: !groups.every((group) => isLocal(context, group)),
+      what,
+      options,
+    }, groups);
+    return replies.get(groups[0]!)!.position;
+  } catch (cause) {
+    if (!(cause instanceof CarillonError) || cause.outcome === "none") throw cause;
+    // The error is worded for a write that may have been applied.
+    throw notInTime(what(), cause);
+  }
+}
+
+interface Part {
+  readonly group: GroupId;
+  readonly ranges: readonly KeyRange[];
+}
+
+/** Needs no quorum: a baseline that is too old only makes the group count as changed. */
+const baselineCall = peerCall("read.baseline", ({ replicas }, { group, ranges }: Part) => {
+  const { parking, applied } = replicas.kv(group).replica;
+  for (const { claims, isSpeculated, position } of parking.all) {
+    const writes = claims.some((claim) =>
+      claim.writes && ranges.some((one) => overlaps(claim, rangeClaim(one)))
+    );
+    if (writes && !isSpeculated) return Promise.resolve(before(position));
+  }
+  return Promise.resolve(applied);
+});
+
+/** Whether the state at `at` has been the current one from the baseline `since` until this call. */
+const unchangedCall = peerCall(
+  "read.unchanged",
+  async (context, part: Part & { at: Position; since: Position }, options) => {
+    const after = comparePositions(part.since, part.at) < 0 ? part.since : part.at;
+    const { machine } = context.replicas.kv(part.group);
+    return await stillOwns(context, part, options) &&
+      !part.ranges.some((one) => machine.hasChanged(one, after));
+  },
+);
+
+/** Whether the group has kept the read lock until all others had granted it. */
+const heldCall = peerCall(
+  "read.held",
+  async (context, part: Part & { at: Position; name: string }, options) =>
+    await stillOwns(context, part, options) &&
+    context.replicas.kv(part.group).replica.parking.hasHeld(part.name),
+);
+
+/** Waits for `at`, and for all acknowledged writes. False if some of the keys have moved away. */
+async function stillOwns(
+  context: Context,
+  { group, ranges, at }: Part & { readonly at: Position },
+  options: CallOptions,
+): Promise<boolean> {
+  const what = (): string => "read these keys";
+  const { replica, machine } = context.replicas.kv(group);
+  await Promise.all([ready(context, replica, options, what), passed(context, replica, at, options, what)]);
+  return ranges.every((range) => machine.moves.leftOf(range) === null);
+}
+
+function byGroup(context: Context, ranges: readonly KeyRange[]): Ranges {
+  return groupedBy(partsOf(context, ranges), ({ group }) => group);
+}
+
+export function partsOf({ orderer }: Context, ranges: readonly KeyRange[]): Partition[] {
+  return ranges.flatMap(({ from, to }) => partitionsOf(orderer.topology).within(from, to, false));
+}
+
+export function limitsOf({ signal, timeoutMs }: CallOptions = {}): CallOptions {
+  return { ...signal && { signal }, ...timeoutMs !== undefined && { timeoutMs } };
+}
+
+function notInTime(what: string, cause?: CarillonError): CarillonError {
+  return new CarillonError(
+    cause?.code ?? "timeout",
+    `Cannot ${what}: the keys are being written in several groups, and the call ended before all of these had ` +
+      `responded; try again, or read a snapshot with consistency "session"`,
+    { retryable: cause?.retryable ?? true, facts: cause?.facts ?? {}, cause },
+  );
+}

@@ -1,0 +1,201 @@
+/** Reads of several groups, and calls through one node, while positions disagree with real time. On the virtual clock. */
+import { expect, test } from "bun:test";
+import { parseTopology } from "../../core/topology.ts";
+import { withMeta } from "../../edge/cluster/document.ts";
+import { readKey, snapshot } from "../../edge/facades/deno/read.ts";
+import type { Entry } from "../../services/api.ts";
+import type { Services } from "../../services/services.ts";
+import { addressOf, VirtualCluster } from "../harness/virtual_cluster.ts";
+
+const roundTripMs = 40;
+const ab = { end: "c" };
+
+/** n1, n2 and n3 order the keys that begin with a, b and c. */
+async function inRegions(
+  replicas: "home" | "all",
+  act: (cluster: VirtualCluster) => Promise<void>,
+): Promise<void> {
+  const names = ["n1", "n2", "n3"];
+  const topology = withMeta(parseTopology({
+    nodes: names.map((name, index) => ({ name, link: addressOf(index + 1) })),
+    groups: [{ to: "b" }, { from: "b", to: "c" }, { from: "c" }].map((keys, index) => ({
+      name: "abc"[index]!,
+      acceptors: [names[index]!],
+      learners: replicas === "all" ? names : [names[index]!],
+      keys: [keys],
+    })),
+  }));
+  const cluster = await VirtualCluster.start(topology, () => roundTripMs / 2);
+  await cluster.run(async () => {
+    await cluster.sleep(4_000);
+    await cluster.at(3).txn().put("a", "0").put("b", "0").commit();
+    for (const node of cluster.ids) await cluster.at(node).kv.scan();
+    await act(cluster);
+  });
+}
+
+function setAhead(cluster: VirtualCluster, node: number, ms: number): void {
+  const { relaying } = cluster.node(node).orderer;
+  relaying.observe(relaying.clock().stamp + ms * 1_000);
+}
+
+/** Repeats `write` until the returned function is called, which resolves to its longest duration. */
+function repeat(cluster: VirtualCluster, write: (count: number) => Promise<unknown>): () => Promise<number> {
+  let [isOver, longestMs] = [false, 0];
+  const done = (async () => {
+    for (let count = 1; !isOver; count++) {
+      longestMs = Math.max(longestMs, await cluster.time(() => write(count)));
+      await cluster.sleep(10);
+    }
+    return longestMs;
+  })();
+  return () => {
+    isOver = true;
+    return done;
+  };
+}
+
+function writeBoth(cluster: VirtualCluster): () => Promise<number> {
+  return repeat(cluster, async (count) => {
+    await cluster.at(2).kv.put("b", `${count}`);
+    await cluster.at(1).kv.put("a", `${count}`);
+  });
+}
+
+function lead([a, b]: readonly Entry[]): number {
+  return Number(b!.text()) - Number(a!.text());
+}
+
+/** Each returns by how many writes group b is ahead of group a. */
+const reads: Record<string, (services: Services) => Promise<number>> = {
+  "scan": async ({ kv }) => lead((await kv.scan(ab)).entries),
+  "reverse scan with a limit": async ({ kv }) =>
+    lead((await kv.scan({ reverse: true, limit: 2 })).entries.toReversed()),
+  "Deno snapshot": async (services) => {
+    const both = ["a", "b"].map((key) => readKey(services.kv, new TextEncoder().encode(key)));
+    return lead((await snapshot(services, both)).flatMap(({ entries }) => entries));
+  },
+};
+
+for (const replicas of ["home", "all"] as const) {
+  for (const [name, read] of Object.entries(reads)) {
+    test(`a ${name} shows no write without one that had completed at another node (${replicas})`, () =>
+      inRegions(replicas, async (cluster) => {
+        const stop = writeBoth(cluster);
+        for (const node of cluster.ids) {
+          setAhead(cluster, 2, 200);
+          expect(await read(cluster.at(node))).toBeOneOf([0, 1]);
+        }
+        await stop();
+      }));
+  }
+
+  test(`a count is one that the range has had (${replicas})`, () =>
+    inRegions(replicas, async (cluster) => {
+      await Promise.all(Array.from({ length: 200 }, (_, index) => cluster.at(1).kv.put(`a${index + 1}`, "")));
+      const stop = repeat(cluster, async (count) => {
+        await cluster.at(2).kv.put(`b${count}`, "");
+        await cluster.at(1).kv.delete(`a${count}`);
+      });
+      for (const node of cluster.ids) {
+        setAhead(cluster, 2, 200);
+        expect((await cluster.at(node).kv.count(ab)).count).toBeOneOf([202, 203]);
+      }
+      await stop();
+    }));
+
+  test(`a scan delays writers only if it shows several groups that are being written (${replicas})`, () =>
+    inRegions(replicas, async (cluster) => {
+      const roundTrips = async (options = {}): Promise<number> =>
+        Math.round(await cluster.time(() => cluster.at(1).kv.scan({ ...ab, ...options })) / roundTripMs);
+      const quiet = await roundTrips();
+      const one = repeat(cluster, () => cluster.at(1).kv.put("a", "1"));
+      const oneWritten = await roundTrips();
+      const other = repeat(cluster, () => cluster.at(2).kv.put("b", "1"));
+      const session = await roundTrips({ consistency: "session" });
+      await roundTrips({ limit: 1 });
+      expect(Math.max(await one(), await other())).toBeLessThan(1);
+      const both = writeBoth(cluster);
+      const bothWritten = await roundTrips();
+      expect(await both()).toBeLessThanOrEqual(roundTripMs);
+      // The table in docs/http.md.
+      const documented = replicas === "home" ? [2, 3, 6, 6] : [1, 2, 2, 5];
+      [session, quiet, oneWritten, bothWritten].forEach((trips, index) =>
+        expect(trips).toBeLessThanOrEqual(documented[index]!)
+      );
+    }));
+
+  test(`the read locks of concurrent scans do not queue up (${replicas})`, () =>
+    inRegions(replicas, async (cluster) => {
+      const calls = Array.from({ length: 100 }, async (_, index) => {
+        await cluster.sleep(5 * index);
+        const write = () => Promise.all([cluster.at(1).kv.put("a", "1"), cluster.at(2).kv.put("b", "1")]);
+        return (await Promise.all([cluster.time(write), cluster.at(3).kv.scan(ab)]))[0];
+      });
+      expect(Math.max(...await Promise.all(calls))).toBeLessThan(5 * roundTripMs);
+    }));
+
+  test(`a region that is lost during a scan does not block the writes of another (${replicas})`, () =>
+    inRegions(replicas, async (cluster) => {
+      const stop = writeBoth(cluster);
+      const scan = cluster.at(3).kv.scan({ ...ab, timeoutMs: 20_000 }).catch((error) => error);
+      await whenLocked(cluster);
+      cluster.isolate([2]);
+      await cluster.sleep(2_000);
+      expect(await cluster.time(() => cluster.at(1).kv.put("a-later", ""))).toBeLessThan(1);
+      expect(await stop()).toBeWithin(500, 1_250);
+      expect(await scan).toMatchObject({ outcome: "none", retryable: true });
+    }));
+}
+
+/** Resolves when n1 has received the next multi-group command. */
+async function whenLocked(cluster: VirtualCluster): Promise<void> {
+  for await (const { kind } of cluster.at(1).commands(["a"])) if (kind === "txn") return;
+}
+
+test("a scan does not rely on a read lock that a group has given up", () =>
+  inRegions("home", async (cluster) => {
+    const stop = writeBoth(cluster);
+    // Both groups grant the lock, but neither learns that the other has. The reader's votes are late.
+    const scan = cluster.at(3).kv.scan(ab);
+    await whenLocked(cluster);
+    const heal = cluster.isolate([1]);
+    await cluster.sleep(1_200);
+    await stop();
+    heal();
+    expect((await scan).entries[0]!.version).toBe((await cluster.at(1).kv.get("a"))!.version);
+  }));
+
+test("a read lock behind a blocked transaction does not block the rest of its range", () =>
+  inRegions("home", async (cluster) => {
+    const stop = writeBoth(cluster);
+    await cluster.at(1).txn().put("a-held", "").put("c", "").commit();
+    const scan = cluster.at(1).kv.scan(ab).catch((error) => error);
+    // The transaction is sent while the scan checks its first attempt.
+    await cluster.sleep(2.5 * roundTripMs);
+    cluster.isolate([3]);
+    cluster.at(1).txn().put("a-held", "").put("c", "").commit().catch(() => {});
+    await cluster.sleep(3_000);
+    expect(await stop()).toBeWithin(500, 1_250);
+    expect(await scan).toMatchObject({ code: "no-quorum", outcome: "none" });
+  }));
+
+test("writes through one node get increasing positions, whichever node is ahead", () =>
+  inRegions("home", async (cluster) => {
+    const put = async (node: number, key: string): Promise<string> =>
+      (await cluster.at(node).kv.put(key, "") as { version: string }).version;
+    cluster.node(2).requests.serveWith(async () => new Response(await put(2, "b")));
+    const outgoing = { method: "GET", headers: {}, signal: new AbortController().signal };
+    const remote = [
+      () => put(1, "b"),
+      async () => await (await cluster.node(1).requests.send(2, "/", outgoing) as Response).text(),
+      async () => (await cluster.at(1).txn().put("b", "").put("c", "").commit()).position,
+    ];
+    for (const write of remote) {
+      for (const ahead of [1, 2]) {
+        setAhead(cluster, ahead, 500);
+        const positions = [await put(1, "a"), await write(), await put(1, "a")];
+        expect(positions).toEqual(positions.toSorted());
+      }
+    }
+  }));
