@@ -35,14 +35,15 @@ export interface SnapshotRead<T> {
 
 type Ranges = ReadonlyMap<GroupId, readonly KeyRange[]>;
 
-/** Other consistencies only need the snapshot. So do the merge `rr` and earlier releases, which have no read locks. */
+/** Returns the plain snapshot for other consistencies, and without read locks: under `rr`, and beside earlier releases. */
 export async function linearizable<T extends { readonly position: Position }>(
   context: Context,
   { what, options, ranges, read, covered = () => ranges }: SnapshotRead<T>,
 ): Promise<T> {
   const { orderer, peers, upgraded, limits } = context;
   const isWanted = options?.at === undefined && (options?.consistency ?? "linearizable") === "linearizable";
-  const all = isWanted && orderer.topology.order.merge === "ts" ? byGroup(context, ranges) : null;
+  const canLock = orderer.topology.order.merge === "ts" && context.relay !== null;
+  const all = isWanted && canLock ? byGroup(context, ranges) : null;
   if (all === null || all.size < 2 || !await upgraded.supports(3, options)) return await read(options);
 
   const calling = { what, options: limitsOf(options) };
@@ -53,7 +54,7 @@ export async function linearizable<T extends { readonly position: Position }>(
     baselines.set(group, peers.call(baselineCall, [group], { group, ranges }, calling).catch(() => start));
   }
   /** The groups whose baseline was taken before the attempt began. */
-  const early = new Set([...all.keys()].filter((group) => peers.has(group)));
+  const early = new Set([...all.keys()].filter((group) => peers.has(group) && !peers.lags(group)));
   let contended: readonly GroupId[] = [];
 
   const optimistically = async (): Promise<T | null> => {
@@ -146,7 +147,7 @@ async function lock(context: Context, ranges: Ranges, { what, options }: Calling
       groups,
       bytes: encodeReadLock([...ranges.values()].flat()),
       partOf: (group) => encodeReadLock(ranges.get(group)!),
-      isRelayed: !groups.every((group) => isLocal(context, group)),
+      isRelayed: !groups.every((group) => isLocal(context, group) && !context.peers.lags(group)),
       what,
       options,
     }, groups);

@@ -58,7 +58,7 @@ export class Delegate {
     }
     const { learners, proposers } = groupById(topology, group);
     const isAble = learners.includes(self) && proposers.includes(self) && !requests.closed &&
-      orderer.isLeftBehind?.(group) !== true;
+      orderer.isLeftBehind?.(group) !== true && orderer.laggingGroups?.()?.has(group) !== true;
     const timing = isAble ? relaying.timing(group) : null;
     return { timing, missing: timing === null ? orderer.outage?.(group)?.missing ?? [] : [] };
   }

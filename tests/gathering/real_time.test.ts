@@ -3,7 +3,11 @@ import { expect, test } from "bun:test";
 import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 import { readKey, snapshot } from "../../edge/facades/deno/read.ts";
+import { readFrame, readStamp, stampFrame } from "../../edge/forwarding/frames.ts";
 import type { Entry } from "../../services/api.ts";
+import { headerBytes, kvService, stamp } from "../../services/machines/command.ts";
+import { encodeReadLock } from "../../services/machines/kv/command.ts";
+import { freesSpace } from "../../services/summary.ts";
 import type { Services } from "../../services/services.ts";
 import { addressOf, VirtualCluster } from "../harness/virtual_cluster.ts";
 
@@ -199,3 +203,12 @@ test("writes through one node get increasing positions, whichever node is ahead"
       }
     }
   }));
+
+test("read locks and timestamp frames keep their formats, and a full disk admits a read lock", () => {
+  const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString("hex");
+  const lock = stamp(encodeReadLock([{ from: "a", to: "b" }]), kvService, 1);
+  expect([hex(lock.subarray(headerBytes)), freesSpace(lock)]).toEqual(["1300010001006101010062", true]);
+  const frame = stampFrame(0x6_0504_8302_0100);
+  expect(hex(frame)).toBe("0d0000000d000000000001028304050600");
+  expect(readStamp(readFrame(frame.subarray(4)).payload)).toBe(0x6_0504_8302_0100);
+});

@@ -149,6 +149,8 @@ test("every method works, and stores nothing on the node that is called", async 
 
   expect(await service.append(["audit", "jobs"], ["both"])).toMatchObject([{ first: 0 }, { first: 4 }]);
   expect(await service.txn().put("ap/t", "1").put("us/t", "1").commit()).toMatchObject({ ok: true });
+  const at = (await service.linearizablePosition([{ from: "", to: null }]))!;
+  expect((await kv.get("us/t", { at }))!.text()).toBe("1");
   const { position } = await service.multicast(["ap", "us"], "hello");
   expect(await take(service.deliveries(["ap", "us"], { after: "start" }), 1)).toMatchObject([{ position }]);
   const isMessage = (event: { kind: string }): boolean => event.kind === "message";
