@@ -13,6 +13,7 @@ import {
 } from "./cluster_outcomes.ts";
 import { type Call, exits } from "../command.ts";
 import { withNode } from "../connect.ts";
+import { unmetPolicies } from "../doctor/regions.ts";
 import { interruptible } from "../io/interruptible.ts";
 
 /** The poll interval and the timeout while waiting for a change to complete. */
@@ -164,6 +165,7 @@ export function change(
 ): Promise<number> {
   return withNode(call, async (carillon) => {
     const { output } = call;
+    const before = await carillon.admin.config();
     let config = await submit(carillon.admin, { dryRun: call.on("dry-run") });
     if (call.on("dry-run")) {
       if (output.format !== "text") await output.json(config);
@@ -171,6 +173,7 @@ export function change(
         await output.line("Dry run; nothing was changed.");
         await show(call, config);
       }
+      await warnOfPolicies(call, config, before);
       return exits.fine;
     }
     const end = performance.now() + withinMs;
@@ -192,6 +195,7 @@ export function change(
       ". The change is committed, and continues in the background; try: carillon nodes ls",
     );
     if (output.format !== "text") await output.json(config);
+    await warnOfPolicies(call, config, before);
     if (isUnderWay()) {
       await output.note(
         `The change is committed, but not complete after ${
@@ -209,6 +213,19 @@ export function change(
     if (output.format === "text") await output.line(outcome.done);
     return exits.fine;
   });
+}
+
+/** Reports the policies that do not hold; with `before`, only what has changed since. */
+export async function warnOfPolicies(
+  { output }: Call,
+  config: ClusterConfig,
+  before?: ClusterConfig,
+): Promise<void> {
+  const known = before === undefined ? [] : unmetPolicies(before);
+  for (const { what, text, remedy } of unmetPolicies(config)) {
+    if (known.some((one) => one.what === what && one.text === text)) continue;
+    await output.note(`${output.paint("yellow", "!", "stderr")} ${what} ${text}\n  → ${remedy}`);
+  }
 }
 
 /** A move may be stuck for as long as a region is down. */

@@ -9,7 +9,7 @@ import { type Call, exits } from "../command.ts";
 import { withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { policyIn } from "../policy.ts";
-import { askMs, change, pendingButMoves } from "./cluster.ts";
+import { askMs, change, pendingButMoves, warnOfPolicies } from "./cluster.ts";
 import { type Judge, overwritten } from "./cluster_outcomes.ts";
 
 /** How long `regions add` waits for the invited nodes of its region. */
@@ -24,6 +24,7 @@ export function regions(call: Call): Promise<number> {
     if (call.output.format !== "text") await call.output.json(config.regions);
     else {
       await showRegions(call, config);
+      await warnOfPolicies(call, config);
       for (const sentence of config.pending) await call.output.note(`… ${sentence}`);
     }
     return exits.fine;

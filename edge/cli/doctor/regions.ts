@@ -25,6 +25,11 @@ export function regionFindings(cluster: ClusterConfig, status: Pick<ClusterStatu
   ];
 }
 
+/** One warning for each way in which a region's policy does not hold. */
+export function unmetPolicies(cluster: ClusterConfig): Finding[] {
+  return (cluster.regions ?? []).flatMap((region) => region.policy === null ? [] : ofPolicy(cluster, region));
+}
+
 function ofPolicy(cluster: ClusterConfig, { name, policy, survives, storedIn }: RegionConfig): Finding[] {
   const { group, survive, replicas, state } = policy!;
   if (state === "leaving") return [];
@@ -43,7 +48,10 @@ function ofPolicy(cluster: ClusterConfig, { name, policy, survives, storedIn }: 
   if (survive === "region" && !survives!.region) {
     findings.push(warning(
       what,
-      `is set to survive the loss of a region, but would not: that needs acceptors in ${regionsToSurvive} regions`,
+      `is set to survive the loss of a region, but would not: that needs acceptors in ${regionsToSurvive} regions. ` +
+        (storedIn.length > 1
+          ? `It keeps copies in ${storedIn.join(", ")}, from which carillon recover can continue`
+          : `It is stored only in ${storedIn[0]}`),
       places.size < regionsToSurvive
         ? `add nodes in another region, or accept it: carillon regions set ${quoted(name)} --survive node`
         : "start or undrain the nodes of the other regions: carillon nodes ls",

@@ -45,10 +45,31 @@ export function planRoles(policy: Policy, situation: Situation): Roles {
   const { name, replicas } = policy;
   const isWanted = ({ region }: Candidate): boolean =>
     region === name || replicas === "all" || replicas !== "home" && replicas.includes(region);
+  const copies = policy.survive === "region" ? remoteCopies(situation, acceptors) : [];
   const learners = nodes.filter((node) =>
-    acceptors.includes(node.id) || isWanted(node) && (!node.isAbsent || current.learners.includes(node.id))
+    acceptors.includes(node.id) || copies.includes(node) ||
+    isWanted(node) && (!node.isAbsent || current.learners.includes(node.id))
   );
   return { acceptors, learners: learners.map(({ id }) => id).sort((a, b) => a - b) };
+}
+
+/**
+ * The replicas of a group that should survive a region, but votes in too few. It keeps all that it has, and gets one in
+ * a second region, so that it can at least be recovered there.
+ */
+function remoteCopies(
+  { nodes, declared, current }: Situation,
+  acceptors: readonly NodeId[],
+): readonly Candidate[] {
+  const regionsOf = (some: readonly Candidate[]): Set<string> => new Set(some.map(({ region }) => region));
+  const voters = nodes.filter(({ id }) => acceptors.includes(id));
+  if (regionsOf(voters).size >= regionsToSurvive) return [];
+  const kept = nodes.filter(({ id }) => current.learners.includes(id));
+  const stored = regionsOf([...voters, ...kept]);
+  if (stored.size !== 1) return kept;
+  const able = nodes.filter(({ region, isAbsent }) => !stored.has(region) && !isAbsent);
+  const added = able.find(({ region }) => declared.includes(region)) ?? able[0];
+  return added === undefined ? kept : [...kept, added];
 }
 
 function planAcceptors(policy: Policy, situation: Situation, keepsAbsent: boolean): readonly NodeId[] {
@@ -70,7 +91,7 @@ function planAcceptors(policy: Policy, situation: Situation, keepsAbsent: boolea
     ? nodes.filter(votes)
     : others.length === regionsToSurvive - 1
     ? spread([home, ...others])
-    : home.slice(0, 3);
+    : mostlyAtHome(home, others.flat());
   return inOrder(policy, chosen, current.acceptors);
 }
 
@@ -100,6 +121,12 @@ function partners(
 function spread(regions: readonly (readonly Candidate[])[]): readonly Candidate[] {
   const five = regions.flatMap((nodes) => nodes.slice(0, 2)).slice(0, 5);
   return five.length === 5 ? five : regions.map(([first]) => first!);
+}
+
+/** Three acceptors survive a node. A second one alone would only make the group depend on its region too. */
+function mostlyAtHome(home: readonly Candidate[], away: readonly Candidate[]): readonly Candidate[] {
+  const three = [...home, ...away].slice(0, 3);
+  return three.length === 3 ? three : home;
 }
 
 /** Nodes at home first, and drained ones last. A new order needs an epoch, so one that serves as well is kept. */

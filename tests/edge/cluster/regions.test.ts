@@ -259,6 +259,24 @@ describe("the group of a region", () => {
     expect(voters(apply(recovered, joins("sin-4"), kept()), "sin")).toStartWith("sin-4");
   });
 
+  test.each([
+    [1, 1, "fra-1", "fra-1 iad-1"],
+    [2, 1, "fra-1 fra-2 iad-1", "fra-1 fra-2 iad-1"],
+    [1, 3, "fra-1 iad-1 iad-2", "fra-1 iad-1 iad-2"],
+    [3, 3, "fra-1 fra-2 fra-3", "fra-1 fra-2 fra-3 iad-1 iad-2"],
+  ])("keeps its remote copies when two regions of %d and %d nodes are left", (fra, iad, voting, storing) => {
+    const start = founded({ fra, iad, sin: 1 }, { regions: [{ name: "fra", survive: "region" }] });
+    const lose = removeLost(["sin-1"], { groups: [], outside: [] } as unknown as NodeView);
+    for (const change of [removeNode("sin-1"), lose]) {
+      const left = apply(start, change, kept());
+      expect([voters(left, "fra"), learners(left, "fra")]).toEqual([voting, storing]);
+      expect(kept([idOf(left, "iad-1")])(left)).toEqual(left);
+      expect(learners(apply(left, joins("iad-9"), removeNode("iad-1")), "fra")).toContain("iad");
+      expect(voters(apply(left, joins("syd-1"), kept()), "fra")).toContain("syd-1");
+      expect(learners(setRegion("fra", { survive: "node" })(left), "fra")).not.toContain("iad");
+    }
+  });
+
   test("continues empty where its region was given up, and returns home with new nodes", () => {
     const giveUp = (...names: string[]): Change =>
       giveUpLost(["sin-1", "sin-2", "sin-3"], names, { groups: [], outside: [] } as unknown as NodeView, {
@@ -378,7 +396,9 @@ describe("the group of a region", () => {
         expect.arrayContaining([...group.acceptors, ...home.map((node) => node.id)]),
       );
       const strays = learnersOf(group).filter((node) => !group.acceptors.includes(node)).map(regionOf);
-      expect(strays.filter((region) => ![name, replicas].flat().includes(region))).toEqual([]);
+      if (survive === "node" || new Set(voting).size >= 3) {
+        expect(strays.filter((region) => ![name, replicas].flat().includes(region))).toEqual([]);
+      } else if (able.length > home.length) expect(new Set([...voting, ...strays]).size).toBeGreaterThan(1);
       if (survive === "node") {
         expect(new Set(voting).size).toBe(1);
         expect(voting.length).toBeGreaterThanOrEqual(Math.min(3, home.length));
