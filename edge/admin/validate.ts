@@ -1,9 +1,10 @@
 /**
- * Validates the arguments of `admin` calls, with the same errors for an embedded node and over HTTP. Unlike the data calls,
+ * Validates the arguments of `admin` calls, with the same errors for an embedded node and over HTTP. Like the data calls that delete,
  * these reject unknown fields: ignoring a misspelled `dryRun` or range bound would change the cluster.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { copyOfData } from "../copies.ts";
+import { refuseUndefined } from "../../services/destructive.ts";
 import { auditIdPattern, auditPageMax } from "../credentials/audit_record.ts";
 import { parseName } from "../credentials/parse.ts";
 import { didYouMean } from "../suggest.ts";
@@ -41,6 +42,17 @@ function fields(rules: Readonly<Record<string, Rule>>): Rule {
       );
     }
     for (const field of known) rules[field]!((value as Record<string, unknown>)[field], field);
+  };
+}
+
+/** `limits`: the fields without which the call affects more. They may be undefined if one set of `instead` has values. */
+function limitedBy(limits: readonly string[], instead: readonly (readonly string[])[], check: Rule): Rule {
+  return (value, parameter) => {
+    check(value, parameter);
+    const given = (value ?? {}) as Record<string, unknown>;
+    if (!instead.some((set) => set.every((field) => given[field] !== undefined))) {
+      refuseUndefined(given, limits);
+    }
   };
 }
 
@@ -98,12 +110,20 @@ const recovery = {
   lost: names,
   options: options({ giveUp: optional(rule("a list of one or more regions or groups", isList)) }),
 };
-const range = fields({
-  from: optional(text),
-  to: optional(rule("a string or null", (value) => value === null || isText(value))),
-  prefix: optional(nonEmpty),
-});
-const logs = fields({ name: optional(nonEmpty), prefix: optional(nonEmpty), source: optional(nonEmpty) });
+const range = limitedBy(
+  ["prefix", "from", "to"],
+  [["prefix"], ["from", "to"]],
+  fields({
+    from: optional(text),
+    to: optional(rule("a string or null", (value) => value === null || isText(value))),
+    prefix: optional(nonEmpty),
+  }),
+);
+const logs = limitedBy(
+  ["name", "prefix", "source"],
+  [["name"], ["prefix"]],
+  fields({ name: optional(nonEmpty), prefix: optional(nonEmpty), source: optional(nonEmpty) }),
+);
 const policy = {
   survive: optional(rule("node or region", (value) => value === "node" || value === "region")),
   // Over HTTP, a list of one of these words would be taken for the word.
@@ -161,7 +181,10 @@ const signatures: Readonly<Record<keyof Admin, Readonly<Record<string, Rule>>>> 
     credentials: rule("a list", Array.isArray),
     options: options({ dryRun: flag, existing }),
   },
-  revokeCredential: { name: parseName, options: options({ dryRun: flag, subject: optional(nonEmpty) }) },
+  revokeCredential: {
+    name: parseName,
+    options: limitedBy(["subject"], [], options({ dryRun: flag, subject: optional(nonEmpty) })),
+  },
   links: call,
   writes: call,
   events: { options: options({ after: eventId, limit: count }) },

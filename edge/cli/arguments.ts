@@ -94,9 +94,41 @@ export function parseCommandLine(commands: readonly Command[], argv: readonly st
   }
   const called = `carillon ${command.words.join(" ")}`;
   const { operands, flags } = parseFlags(flagsOf(command), argv, `${called} --help`);
+  if (isDestructive(command)) checkUnambiguous(command, argv, `${called} --help`);
   const own = operands.slice(command.words.length);
   if (flags.get("help") !== true) checkOperands(command, own, called);
   return { command, operands: own, flags };
+}
+
+const destructiveFlags: readonly string[] = [
+  "dry-run",
+  "everything",
+  "existing",
+  "replace",
+  "force",
+  "drop",
+  "lose",
+];
+
+function isDestructive({ flags = [] }: Command): boolean {
+  return flags.some(({ name }) => destructiveFlags.includes(name));
+}
+
+/** The parser keeps only the last of several values, and takes `--everything=no` and `--everything=` for yes. */
+function checkUnambiguous(command: Command, argv: readonly string[], next: string): void {
+  const { options } = splitArguments(flagsOf(command), argv);
+  const typed = argv.includes("--") ? argv.slice(0, argv.indexOf("--")) : argv;
+  for (const { name, value, many } of command.flags ?? []) {
+    const given = new Set(options.filter((option) => option.split("=")[0] === `--${name}`));
+    // Commands that write local files are often wrapped, with defaults that later flags override.
+    if (command.client && !many && given.size > 1) {
+      throw new UsageError(`Cannot use --${name} twice with different values: give one`, next);
+    }
+    const unclear = typed.find((word) => word.startsWith(`--${name}=`) && !/=(true|1|yes|false)$/.test(word));
+    if (value === undefined && unclear !== undefined) {
+      throw new UsageError(`Cannot use ${unclear}: write --${name}, or leave it out`, next);
+    }
+  }
 }
 
 /** Null if the line has no words, only flags. */

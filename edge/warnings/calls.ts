@@ -1,8 +1,8 @@
-/** The options of every call of the library, for the warnings of check.ts. The same for an embedded node and a client. */
+/** The options of every call of the library, for the checks of check.ts. The same for an embedded node and a client. */
 import type * as api from "../../services/api.ts";
 import type { ConnectOptions } from "../client.ts";
 import { copyOfOperand, copyOfOptions } from "../copies.ts";
-import { checking, checkOptions, defined, type Known, warnOnce } from "./check.ts";
+import { asksForDryRun, checking, checkOptions, defined, type Known, warnOnce } from "./check.ts";
 
 /** The options that a method takes as its parameter number `At`. */
 type OptionsOf<M extends (...parameters: never[]) => unknown, At extends number> = Known<
@@ -34,7 +34,7 @@ const scan: Known<api.ScanOptions> = {
   keysOnly: true,
 };
 const range: Known<api.WatchRange> = { ...bounds, key: true };
-const deleted: Known<api.DeletedRange> = { ...bounds, everything: true };
+const deleted: Known<api.DeletedRange> = { ...range, everything: true };
 const watch: Known<api.WatchOptions> = { after: true, signal: true };
 const lock: Known<api.LockOptions> = { ttlMs: true, waitMs: true, signal: true, note: true, onError: true };
 
@@ -42,14 +42,14 @@ const checkedKv = checking<api.Kv>("kv.", {
   get: { takes: [null, kvRead] },
   getMany: { takes: [null, kvRead] },
   read: { takes: [null, kvRead] },
-  put: { takes: [null, null, put] },
-  insert: { takes: [null, null, expiring] },
-  update: { takes: [null, null, expiring] },
-  add: { takes: [null, null, expiring] },
-  increment: { takes: [null, null, expiring] },
-  renew: { takes: [null, null, null, call], returns: warnIfNotRenewed },
-  delete: { takes: [null, conditional] },
-  deleteRange: { takes: [deleted, call] },
+  put: { takes: [null, null, put], effect: "writes" },
+  insert: { takes: [null, null, expiring], effect: "writes" },
+  update: { takes: [null, null, expiring], effect: "writes" },
+  add: { takes: [null, null, expiring], effect: "writes" },
+  increment: { takes: [null, null, expiring], effect: "writes" },
+  renew: { takes: [null, null, null, call], effect: "writes", returns: warnIfNotRenewed },
+  delete: { takes: [null, conditional], effect: "deletes" },
+  deleteRange: { takes: [deleted, call], effect: "deletes" },
   lock: { takes: [null, lock] },
   scan: { takes: [scan] },
   list: { takes: [scan] },
@@ -59,13 +59,15 @@ const checkedKv = checking<api.Kv>("kv.", {
 
 /** The two hottest calls are written out, so that the engine can inline them. */
 function withDirectCalls(kv: api.Kv): api.Kv {
+  const checked = checkedKv(kv);
   return {
-    ...checkedKv(kv),
+    ...checked,
     get(key, options) {
       if (options !== undefined) checkOptions("kv.get", options, kvRead);
       return kv.get(copyOfOperand(key), copyOfOptions(options, kvRead));
     },
     put(key, value, options) {
+      if (asksForDryRun(options)) return checked.put(key, value, options);
       if (options !== undefined) checkOptions("kv.put", options, put);
       return kv.put(copyOfOperand(key), copyOfOperand(value), copyOfOptions(options, put));
     },
@@ -86,10 +88,10 @@ const checkedTxn = checking<api.Txn>("txn.", {
   check: { takes: [] },
   checkValue: { takes: [] },
   checkRange: { takes: [bounds] },
-  deleteRange: { takes: [deleted, {}] },
+  deleteRange: { takes: [deleted, {}], effect: "adds-deletion" },
   add: { takes: [null, null, { ...ttl, suffix: true }] },
   put: { takes: [null, null, ttl] },
-  delete: { takes: [null, {}] },
+  delete: { takes: [null, {}], effect: "adds-deletion" },
   increment: { takes: [null, null, ttl] },
   sum: { takes: [null, null, ttl] },
   min: { takes: [null, null, {}] },
@@ -97,7 +99,7 @@ const checkedTxn = checking<api.Txn>("txn.", {
   append: { takes: [null, null, {}] },
   get: { takes: [null, {}] },
   list: { takes: [null, null, {}] },
-  commit: { takes: [idempotent] },
+  commit: { takes: [idempotent], effect: "writes" },
 });
 
 const leasing = { leaseMs: true, maxTries: true, failures: true } as const;
@@ -118,11 +120,11 @@ const settlement: Known<api.Settlement> = {
 };
 
 const checkedConsumer = checking<api.Consumer>("consumer.", {
-  take: { takes: [take] },
-  settle: { takes: [settlement] },
+  take: { takes: [take], effect: "writes" },
+  settle: { takes: [settlement], effect: "writes" },
   info: { takes: [read] },
-  seek: { takes: [null, seek] },
-  forget: { takes: [call] },
+  seek: { takes: [null, seek], effect: "deletes" },
+  forget: { takes: [call], effect: "deletes" },
 });
 
 // A retention rejects unknown names itself.
@@ -154,16 +156,16 @@ const logRead: Known<api.LogReadOptions> = {
 const tail: OptionsOf<api.Log["tail"], 0> = { from: true, generation: true, signal: true };
 
 const checkedLog = checking<api.Log>("log.", {
-  create: { takes: [create] },
-  retain: { takes: [null, call] },
-  delete: { takes: [idempotent] },
+  create: { takes: [create], effect: "writes" },
+  retain: { takes: [null, call], effect: "deletes" },
+  delete: { takes: [idempotent], effect: "deletes" },
   info: { takes: [read] },
-  append: { takes: [null, append] },
-  appendAll: { takes: [null, append] },
+  append: { takes: [null, append], effect: "writes" },
+  appendAll: { takes: [null, append], effect: "writes" },
   read: { takes: [logRead] },
   tail: { takes: [tail] },
-  trim: { takes: [null, { ...idempotent, generation: true }] },
-  delay: { takes: [null, call] },
+  trim: { takes: [null, { ...idempotent, generation: true }], effect: "deletes" },
+  delay: { takes: [null, call], effect: "writes" },
   consume: { takes: [null, consume] },
   consumer: { takes: [null, {}], returns: checkedConsumer },
   consumers: { takes: [read] },
@@ -180,8 +182,8 @@ const checkedTopLevel = checking<TopLevel>("", {
   log: { takes: [null, {}], returns: checkedLog },
   txn: { takes: [{}], returns: checkedTxn },
   logs: { takes: [logs] },
-  append: { takes: [null, null, appendToSeveral] },
-  multicast: { takes: [null, null, multicast] },
+  append: { takes: [null, null, appendToSeveral], effect: "writes" },
+  multicast: { takes: [null, null, multicast], effect: "writes" },
   deliveries: { takes: [null, deliveries] },
   status: { takes: [call] },
 });

@@ -1,8 +1,9 @@
 /**
- * Warns about options that a library call would silently ignore. It never throws and never changes an argument, so a
- * program behaves the same with and without it.
+ * Finds the options that a library call would silently ignore. Most calls warn about them and continue. A call that
+ * deletes refuses them, because they may have been meant to limit it.
  */
 import { copyOfOperand, copyOfOptions } from "../copies.ts";
+import { refuseUndefined, unclearArgument } from "../../services/destructive.ts";
 import { suggest } from "../suggest.ts";
 
 /** Checks the value of a known option, and returns what is wrong with it, or null. */
@@ -76,6 +77,43 @@ export function checkOptions(call: string, options: unknown, known: Names): void
   }
 }
 
+/** Options of other calls that cannot limit a deletion. Programs often share one options object between calls. */
+const harmless: ReadonlySet<string> = new Set([
+  "signal",
+  "timeout",
+  "timeoutMs",
+  "strict",
+  "idempotencyKey",
+  "consistency",
+  "ttlMs",
+  "keysOnly",
+  "reverse",
+]);
+
+/** Throws `bad-request` where `checkOptions` would warn, unless the option cannot have been meant as a limit. */
+function refuseIgnored(call: string, options: unknown, known: Names): void {
+  if (options === undefined || options === null || options instanceof AbortSignal) return;
+  if (typeof options !== "object") {
+    throw unclearArgument(String(options), `${call} expects an object there; ${listed(known)}`);
+  }
+  for (const name in options) {
+    if (Object.hasOwn(known, name) || harmless.has(name)) continue;
+    if (name === "after" && "consistency" in options) continue;
+    if (name === "dryRun" && !asksForDryRun(options)) continue;
+    throw unclearArgument(name, `${call} has no such option (${advice(call, name, known)})`);
+  }
+  if (!("ifEntry" in options)) refuseUndefined(options, ["ifVersion"]);
+}
+
+export function asksForDryRun(options: unknown): boolean {
+  return Boolean((options as { readonly dryRun?: unknown } | null | undefined)?.dryRun);
+}
+
+function listed(known: Names): string {
+  const names = Object.keys(known);
+  return names.length === 0 ? "it takes no options" : `its options are ${names.join(", ")}`;
+}
+
 function warnUnknown(call: string, name: string, known: Names): void {
   // A repeated mistake must not pay for the search again.
   const id = `${call} ${name}`;
@@ -93,11 +131,11 @@ function advice(call: string, name: string, known: Names): string {
   if (call.startsWith("txn.") && /^(if|version)/.test(name)) {
     return "use txn.check(key, entry) for a condition";
   }
+  if (call.endsWith("deleteRange") && name === "dryRun") return "kv.count(range) counts the keys";
   const names = Object.keys(known);
-  if (names.length === 0) return "it takes no options";
   const meant = synonyms.get(name)?.find((one) => names.includes(one)) ??
     suggest(name.slice(0, 64), names) ?? suggest(`${name.slice(0, 64)}Ms`, names);
-  if (meant === null) return `its options are ${names.join(", ")}`;
+  if (meant === null) return listed(known);
   return `did you mean "${meant}"${meant.endsWith("Ms") ? " (in milliseconds)" : ""}?`;
 }
 
@@ -121,6 +159,11 @@ type Method = (...parameters: never[]) => unknown;
 /** A method's parameters up to its options: null for one that is not checked. `returns` may wrap its result. */
 interface Call<Result> {
   readonly takes: readonly (Names | null)[];
+  /**
+   * `deletes`: it rejects options that it would ignore. `writes`: it does so if they ask for a dry run, or if a step
+   * has added a deletion. `adds-deletion`: such a step of a transaction, which throws.
+   */
+  readonly effect?: "deletes" | "writes" | "adds-deletion";
   readonly returns?: (result: Result) => Result;
 }
 
@@ -138,13 +181,27 @@ export type Calls<T> = {
  */
 export function checking<T extends object>(prefix: string, calls: Calls<T>): (target: T) => T {
   const list = Object.entries(calls as Record<string, Call<unknown>>)
-    .map(([name, { takes, returns }]) => ({ name, call: prefix + name, takes, returns }));
+    .map(([name, { takes, effect, returns }]) => ({ name, call: prefix + name, takes, effect, returns }));
   return (target) => {
     // Logs and consumers have a name; everything else of these interfaces is a method.
     const wrapper: Record<string, unknown> = "name" in target ? { name: target.name } : {};
-    for (const { name, call, takes, returns } of list) {
+    let hasDeletion = false;
+    for (const { name, call, takes, effect, returns } of list) {
       const method = (target as Record<string, (...given: unknown[]) => unknown>)[name]!;
       wrapper[name] = (...given: unknown[]): unknown => {
+        if (effect === "adds-deletion") {
+          refuseAllIgnored(call, given, takes);
+          hasDeletion = true;
+        } else if (
+          effect === "deletes" ||
+          effect === "writes" && (hasDeletion || asksForDryRun(given[takes.length - 1]))
+        ) {
+          try {
+            refuseAllIgnored(call, given, takes);
+          } catch (error) {
+            return Promise.reject(error);
+          }
+        }
         for (let at = 0; at < given.length && at < takes.length; at++) {
           if (takes[at] !== null) checkOptions(call, given[at], takes[at]!);
         }
@@ -155,4 +212,12 @@ export function checking<T extends object>(prefix: string, calls: Calls<T>): (ta
     }
     return wrapper as T;
   };
+}
+
+function refuseAllIgnored(call: string, given: readonly unknown[], takes: Call<unknown>["takes"]): void {
+  // `keys.map(kv.delete)` also passes an index and the array.
+  const count = typeof given[1] === "number" && Array.isArray(given[2]) ? 1 : given.length;
+  for (let at = 0; at < count; at++) {
+    if (takes[at] !== null) refuseIgnored(call, given[at], takes[at] ?? {});
+  }
 }

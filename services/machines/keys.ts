@@ -1,6 +1,7 @@
 /** Validates callers' keys and key ranges, and converts them to binary strings. */
 import { CarillonError } from "../../core/errors.ts";
 import type { DeletedRange, Key, KeyBounds, WatchRange } from "../api.ts";
+import { missingLimit, refuseUndefined, unclearArgument } from "../destructive.ts";
 import type { ServiceLimits } from "../limits.ts";
 import { binaryString } from "../memory/bytes.ts";
 import { textBinary } from "../memory/text.ts";
@@ -98,12 +99,22 @@ export function parseBounds(bounds: KeyBounds, limits: Pick<ServiceLimits, "keyB
   return parseRange({ prefix, start, end } as WatchRange, limits);
 }
 
-/** Throws `bad-request` for a range without any bound, unless `everything` is asked for. */
+/** Throws `bad-request` unless the range has either bounds or `everything`, and for a bound without a value. */
 export function parseErased(range: DeletedRange, limits: Pick<ServiceLimits, "keyBytesMax">): KeyRange {
-  const given = range as { readonly everything?: true } | null | undefined;
-  if (given?.everything === true) return { from: "", to: null };
-  const keys = parseRange(range as Exclude<DeletedRange, { everything: true }>, limits);
-  if (keys.from !== "" || keys.to !== null) return keys;
+  const given: WatchRange & { readonly everything?: true } = typeof range === "object" ? range ?? {} : {};
+  const { key, prefix, start, end, everything } = given;
+  if (everything === true) {
+    if ([key, prefix, start, end].every((bound) => bound === undefined)) return { from: "", to: null };
+    throw unclearArgument("everything", "a range is given too; specify only one of them");
+  }
+  const keys = parseRange(given, limits);
+  if (keys.from !== "" || keys.to !== null) {
+    // With both ends named, a missing prefix cannot extend the range beyond them.
+    if (key !== undefined || start !== undefined && end !== undefined) return keys;
+    refuseUndefined(given, ["key", "prefix", "start", "end"]);
+    if (prefix?.length === 0) throw missingLimit("prefix", "empty");
+    return keys;
+  }
   throw new CarillonError(
     "bad-request",
     "Cannot delete an unbounded range: specify a prefix, a start or an end, or { everything: true } to delete every key",

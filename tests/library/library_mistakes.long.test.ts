@@ -45,7 +45,6 @@ const mistakes: readonly (readonly [code: string, warning: string])[] = [
   [`c.kv.get("k", { consistancy: "local" })`, 'did you mean "consistency"?'],
   [`c.kv.get("k", { toString: 1 })`, 'kv.get ignores the unknown option "toString"; its options are'],
   [`c.kv.get("k", new AbortController().signal)`, "pass { signal }"],
-  [`c.kv.delete("k", { ifVersion: undefined })`, "pass { ifEntry: entry }"],
   [
     `Array.fromAsync(c.kv.list({ prefx: "k" }))`,
     'kv.list ignores the unknown option "prefx"; did you mean "prefix"?',

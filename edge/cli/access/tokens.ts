@@ -86,7 +86,11 @@ export function revoke(call: Call): Promise<number> {
   const name = call.operands[0]!;
   const [subject, dryRun] = [call.text("subject"), call.on("dry-run")];
   return withNode(call, async ({ admin }) => {
-    const result = await admin.revokeCredential(name, { ...timeoutOf(call), subject, dryRun });
+    const result = await admin.revokeCredential(name, {
+      ...timeoutOf(call),
+      ...subject !== undefined && { subject },
+      dryRun,
+    });
     if (!result.existed) missing("revoke", name);
     const what = subject === undefined
       ? name

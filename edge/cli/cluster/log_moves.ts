@@ -12,7 +12,7 @@ import type { Outcome } from "./cluster_outcomes.ts";
 export function moveLogs(call: Call): Promise<number> {
   const [group] = call.operands as [string];
   const logs = askedLogs(call);
-  if (Object.values(logs).every((given) => given === undefined)) {
+  if (Object.keys(logs).length === 0) {
     call.fail("name a LOG, or select logs with --prefix or --source");
   }
   const own = (config: ClusterConfig): readonly LogMoveStatus[] => logMovesTo(config, group, logs);
@@ -89,5 +89,5 @@ function selectionOf({ name, prefix = "" }: Pick<MovedLogs, "name" | "prefix">):
 function askedLogs(call: Call): MovedLogs {
   const logs = { name: call.operands[1], prefix: call.text("prefix"), source: call.text("source") };
   if (logs.name !== undefined && logs.prefix !== undefined) call.fail("LOG cannot be combined with --prefix");
-  return logs;
+  return Object.fromEntries(Object.entries(logs).filter(([, given]) => given !== undefined));
 }

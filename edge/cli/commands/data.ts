@@ -143,7 +143,7 @@ const kv: readonly Command[] = [
     operands: [{ ...key, optional: true }],
     flags: [
       { name: "prefix", value: "PREFIX", help: "all keys with this prefix" },
-      { ...start, help: "all keys at or after this key" },
+      { ...start, maybeEmpty: false, help: "all keys at or after this key" },
       { ...end, help: "all keys before this key" },
       { name: "everything", help: "all keys" },
       { name: "dry-run", help: "count the keys without deleting them" },

@@ -1,4 +1,5 @@
 /** Checks requests against the description of their route. */
+import { missingLimit, unclearArgument } from "../../../services/destructive.ts";
 import { badRequest } from "../../formats/problems.ts";
 import { type Query, queryOf, refuseUnsupportedHeaders } from "../params.ts";
 import { isGuarded, operations } from "./operations.ts";
@@ -17,6 +18,9 @@ export function checkOf(method: string, path: string): Check | null {
   if (method === "GET") return ({ url }) => queryOf(url, known);
   const refused = Object.entries(operation.refuses ?? {});
   const supported = Object.keys(operation.headers ?? {});
+  const isDestructive = method === "DELETE" || known.includes("dry-run") ||
+    /\/(trim|retention|seek|recovery)$/.test(path);
+  const ignored = conditions.filter((header) => !supported.includes(header) && !operation.refuses?.[header]);
   return ({ url, headers }) => {
     refuseUnsupportedHeaders(headers, supported);
     for (const [header, why] of refused) {
@@ -24,6 +28,32 @@ export function checkOf(method: string, path: string): Check | null {
         throw badRequest(`Cannot use the header "${header}" here: ${why}`, { header });
       }
     }
-    return queryOf(url, known);
+    const query = queryOf(url, known);
+    if (isDestructive) refuseIgnored(headers, query, ignored, operation.body !== undefined);
+    return query;
   };
+}
+
+/** Headers and parameters that limit what a request changes. */
+const conditions = [
+  "if-match",
+  "if-none-match",
+  "if-unmodified-since",
+  "carillon-generation",
+  "carillon-expect-offset",
+];
+const limits = ["prefix", "prefix64", "start", "start64"];
+/** Some clients send `{}` or `null` with every request. */
+const blankBytesMax = 4;
+
+function refuseIgnored(headers: Headers, query: Query, ignored: readonly string[], readsBody: boolean): void {
+  const header = ignored.find((name) => headers.has(name));
+  if (header !== undefined) {
+    throw unclearArgument(header, "this route cannot check that header; leave it out");
+  }
+  const empty = limits.find((name) => query.get(name) === "");
+  if (empty !== undefined) throw missingLimit(empty, "empty");
+  if (!readsBody && Number(headers.get("content-length")) > blankBytesMax) {
+    throw unclearArgument("body", "this route does not read one; pass its arguments in the URL");
+  }
 }

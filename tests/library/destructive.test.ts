@@ -1,0 +1,148 @@
+/** No call that deletes, revokes or moves does more than its arguments name, on any surface. */
+import { afterAll, beforeAll, describe, expect, spyOn, test } from "bun:test";
+import type { CarillonWithAdmin } from "../../edge/admin/api.ts";
+import { parseCommandLine } from "../../edge/cli/arguments.ts";
+import { commands } from "../../edge/cli/commands.ts";
+import { open } from "../../mod.ts";
+
+const token = "root-0123456789abcdef0123456789";
+let node: CarillonWithAdmin & { readonly url?: string | null };
+let client: CarillonWithAdmin;
+
+beforeAll(async () => {
+  node = await open({ http: { host: "127.0.0.1", port: 0 }, token });
+  client = await open(node.url!, { token });
+  await node.txn().put("a", "").put("tmp/1", "").put("user/1", "").commit();
+  await node.log("jobs").create({ consumers: ["w"] });
+  await node.log("jobs").appendAll(["1", "2"]);
+  await node.admin.createToken("app", { grants: [{ kind: "keys", prefix: "", rights: ["read"] }] });
+});
+
+afterAll(async () => {
+  await client.close();
+  await node.close();
+});
+
+async function state(): Promise<unknown> {
+  const { first, next, retention } = await node.log("jobs").info();
+  return [
+    (await node.kv.scan()).entries.map(({ key, version }) => key + version),
+    [first, next, retention, (await node.log("jobs").consumer("w").info()).waiting],
+    await node.admin.credentials(),
+  ];
+}
+
+const dry = { dryRun: true } as never;
+const ranges: readonly (readonly [string, object])[] = [
+  ["everything", { prefix: "tmp/", everything: true }],
+  ["to", { start: "tmp/", to: "tmp0" }],
+  ["end", { start: "tmp/", end: undefined }],
+  ["end", { prefix: "tmp/", end: undefined }],
+  ["prefix", { prefix: undefined, end: "tmp0" }],
+  ["prefix", { prefix: "", end: "tmp0" }],
+  ["limit", { prefix: "tmp/", limit: 1 }],
+  ["dryRun", { prefix: "tmp/", dryRun: true }],
+];
+type Mistake = readonly [parameter: string, call: (c: CarillonWithAdmin) => Promise<unknown>];
+const mistakes: readonly Mistake[] = [
+  ...ranges.flatMap(([parameter, range]): Mistake[] => [
+    [parameter, (c) => c.kv.deleteRange(range)],
+    [parameter, async (c) => await c.txn().deleteRange(range).commit()],
+  ]),
+  ["dryRun", (c) => c.kv.deleteRange({ prefix: "tmp/" }, dry)],
+  ["dryRun", (c) => c.kv.put("a", "new", dry)],
+  ["ifVersion", (c) => c.kv.delete("a", { ifVersion: undefined } as never)],
+  ["version", (c) => c.kv.delete("a", { version: "1" } as never)],
+  ["1", (c) => c.kv.delete("a", "1" as never)],
+  ["ifVersion", (c) => c.txn().delete("a").commit({ ifVersion: null } as never)],
+  ["generation", (c) => c.log("jobs").delete({ generation: 7 } as never)],
+  ["0", (c) => c.log("jobs").delete(0 as never)],
+  ["generaton", (c) => c.log("jobs").trim(1, { generaton: 7 } as never)],
+  ["dryRun", (c) => c.log("jobs").retain({ records: 1 }, dry)],
+  ["unfinshed", (c) => c.log("jobs").consumer("w").seek(2, { unfinshed: [0] } as never)],
+  ["dryRun", (c) => c.log("jobs").consumer("w").forget(dry)],
+  ["subject", (c) => c.admin.revokeCredential("app", { subject: undefined })],
+  ["prefix", (c) => c.admin.moveKeys("main", { prefix: undefined })],
+  ["to", (c) => c.admin.cancelMoves("main", { from: "a", to: undefined })],
+  ["name", (c) => c.admin.moveLogs("main", { name: undefined })],
+];
+
+describe.each(["embedded", "client"])("%s", (flavour) => {
+  const carillon = (): CarillonWithAdmin => flavour === "client" ? client : node;
+
+  test.each([...mistakes])("refuses %s in call %#", async (parameter, call) => {
+    const before = await state();
+    const error = await call(carillon()).catch((error) => error);
+    expect(error).toMatchObject({ code: "bad-request", outcome: "none", facts: { parameter } });
+    expect(await state()).toEqual(before);
+  });
+
+  test("a consumer's name never addresses its log", async () => {
+    const before = await state();
+    await (async () => await carillon().log("jobs").consumer("..").forget())().catch(() => {});
+    expect(await state()).toEqual(before);
+  });
+
+  test("accepts what cannot have been meant as a limit", async () => {
+    using _ = spyOn(console, "warn").mockImplementation(() => {});
+    const { kv } = carillon();
+    const before = await state();
+    const shared = { timeoutMs: undefined, consistency: "local", ttlMs: 5, dryRun: false } as never;
+    for (
+      const call of [
+        () => kv.delete("x", shared),
+        () => Promise.all(["x"].map(kv.delete as never)),
+        () => kv.deleteRange({ key: "x" } as never),
+        () => kv.deleteRange({ prefix: "x", everything: false, keysOnly: true } as never, shared),
+        () => kv.deleteRange({ prefix: undefined, start: "x", end: "y" } as never),
+      ]
+    ) {
+      await kv.put("x", "");
+      await call();
+      expect(await state()).toEqual(before);
+    }
+  });
+});
+
+const requests: [string, RequestInit][] = [
+  ["DELETE /v1/kv?prefix=&end=u", {}],
+  ["DELETE /v1/kv?start=&end=u", {}],
+  ["DELETE /v1/kv?start=tmp/", { body: '{"end":"tmp0"}' }],
+  ["DELETE /v1/kv?prefix=tmp/&dry-run", {}],
+  ["DELETE /v1/kv/a", { body: '{"ifVersion":null}' }],
+  ["DELETE /v1/kv/a", { headers: { "if-unmodified-since": new Date(0).toUTCString() } }],
+  ["DELETE /v1/logs/jobs", { headers: { "carillon-generation": "7" } }],
+  ["POST /v1/logs/jobs/consumers/w/seek?from=2", { headers: { "carillon-generation": "7" } }],
+  ["DELETE /v1/credentials/app", { body: '{"subject":"ada"}' }],
+  ["DELETE /v1/credentials/app?subject=", {}],
+  ["PUT /v1/groups/main/logs?prefix=", {}],
+  ["PUT /v1/groups/main/keys", { body: '{"prefix":"a"}' }],
+  ["POST /v1/txn", { body: '{"ops":[{"deleteRange":{"prefix":"","end":"u"}}]}' }],
+  ["POST /v1/txn", { body: '{"ops":[{"deleteRange":{"start":"a","end":null}}]}' }],
+  ["POST /v1/txn", { body: '{"ops":[{"deleteRange":{"prefix":"x","prefix":"a"}}]}' }],
+  ["POST /v1/txn", { body: '{"ops":[{"delete":"a","ifVersion":null}]}' }],
+  ["POST /v1/txn", { body: '{"ops":[{"delete":"a"}],"dryRun":true}' }],
+  ["POST /v1/batch", { body: '{"calls":[{"delete":"a","ifVerson":null}]}' }],
+];
+
+test.each(requests)("HTTP refuses %s with %j", async (line, init) => {
+  const before = await state();
+  const [method, path] = line.split(" ") as [string, string];
+  const headers = { authorization: `Bearer ${token}`, "content-type": "application/json", ...init.headers };
+  const response = await fetch(new URL(path, node.url!), { ...init, method, headers });
+  expect(await response.text()).toContain("bad-request");
+  expect(await state()).toEqual(before);
+});
+
+test.each([
+  "kv del --start= --end m",
+  "kv del --start --end m",
+  "kv del --everything=no",
+  "kv del --everything=",
+  "kv del --prefix a/b --prefix a",
+  "token revoke app --subject ada --subject bob",
+  "etcd import localhost --replace=0",
+  "nodes remove n1 --dry-run --dry-run=false",
+])("the command line refuses %s", (line) => {
+  expect(() => parseCommandLine(commands, line.split(" "))).toThrow("Cannot use --");
+});
