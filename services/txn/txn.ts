@@ -17,6 +17,7 @@ import { awaitMove, firstMoved, load, loadAnywhere } from "./lookups.ts";
 import { learns } from "../replica/replicas.ts";
 import { canRelay, isLocal } from "../call/route.ts";
 import { countSince, partsOf } from "./ranges.ts";
+import { distinctFailures, distinctResults } from "./replay.ts";
 import type { Content } from "../memory/content.ts";
 import { refuseNewKey } from "../call/new_keys.ts";
 import { orderParts } from "../call/order.ts";
@@ -47,6 +48,8 @@ interface Attempt {
   readonly groups: readonly GroupId[];
   /** Whether the replicas check numbers and reads themselves. False while some node runs an earlier release. */
   readonly isChecked: boolean;
+  /** Whether the parts of range deletions are numbered for a replay. */
+  readonly numbersParts: boolean;
   /** Whether groups without a local replica can take part. */
   readonly mayRelay: boolean;
   /** Only a retry asks other nodes for numbers and deleted logs. The first attempt rarely needs them. */
@@ -106,11 +109,15 @@ export class Transaction extends Steps {
     const needsChecks = steps.some(({ kind }) => kind === "number") ||
       reads(steps) && (writes(steps) || context.upgraded.reached(2));
     const isChecked = needsChecks && await context.upgraded.supports(2, options);
+    const numbersParts = options?.idempotencyKey !== undefined &&
+      steps.some(({ kind }) => kind === "erase") &&
+      await context.upgraded.supports(3, options);
     for (let isRetry = false;; isRetry = true) {
       const attempt: Attempt = {
         options,
         groups: this.#groupsOf(steps),
         isChecked,
+        numbersParts,
         mayRelay,
         isRetry,
         refusal: null,
@@ -171,10 +178,15 @@ export class Transaction extends Steps {
         }));
       }
       case "erase":
-        return partsOf(this.#partitions, rangeOf(step)).map(({ from, ...part }) => ({
+        return partsOf(this.#partitions, rangeOf(step)).map((
+          { from, ...part },
+          index,
+          { length: count },
+        ) => ({
           ...step,
           ...part,
           key: from,
+          ...attempt.numbersParts && { part: { index, count } },
         }));
       case "unchanged":
         return await Promise.all(
@@ -290,14 +302,13 @@ export class Transaction extends Steps {
       what: this.#what,
       options,
     };
-    const replies = [...(await orderParts<Applied>(context, command, groups)).values()];
+    const byGroup = await orderParts<Applied>(context, command, groups);
+    const replies = [...byGroup.values()];
     const [first] = replies;
     const position = formatPosition(first!.position);
     const failed = replies.flatMap(({ result }) => result.kind === "refused" ? result.failed : []);
     if (failed.length > 0) {
-      // Every group reports the same failed checks.
-      const each = [...new Map(failed.map((one) => [one.check, one])).values()];
-      const told = each.toSorted((a, b) => a.check - b.check).map(tellFailed);
+      const told = distinctFailures(failed).map(tellFailed);
       return { ok: false, position, failed: told, ...replayed(first!) };
     }
     for (const { result } of replies) {
@@ -322,7 +333,9 @@ export class Transaction extends Steps {
     if (replies.some(({ result: { kind } }) => kind === "moved" || kind === "gone" || kind === "stale")) {
       return null;
     }
-    const done = replies.flatMap((reply) => resultsOf(reply));
+    const done = isDone
+      ? distinctResults(Array.from(byGroup, ([group, reply]) => [group, resultsOf(reply)]), operations)
+      : replies.flatMap((reply) => resultsOf(reply));
     if (
       isDone && steps.some((step) => !isCheck(step) && !done.some(({ number }) => number === step.number))
     ) {

@@ -3,14 +3,18 @@
  *
  *   record: key length u8 · key · fingerprint 16 · position 10 bytes · outcome length u16 · outcome
  *   end:    0 u8
+ *
+ * A longer outcome has the length 65535 · 0 u8 · length u32. Only JSON gets that long, and it never begins with 0.
  */
 import type { Position } from "../../../core/position.ts";
-import { positionBytes, Reader, type Writer } from "../../memory/bytes.ts";
+import { positionBytes, Reader, readU32, type Writer } from "../../memory/bytes.ts";
 import { fingerprintBytes, type Keyed } from "../command.ts";
 import { corrupt, type Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
 
 const middleBytes = fingerprintBytes + positionBytes;
+const shortBytesMax = 0xffff;
+const longLengthBytes = 5;
 
 /** What is stored for one command with an idempotency key. */
 export interface IdempotencyRecord {
@@ -23,12 +27,15 @@ export interface IdempotencyRecord {
 export type KeyedRecord = IdempotencyRecord & Keyed;
 
 export function keyedRecordBytes({ key, outcome }: Pick<KeyedRecord, "key" | "outcome">): number {
-  return 3 + key.length + middleBytes + outcome.length;
+  return 3 + key.length + middleBytes + outcome.length +
+    (outcome.length > shortBytesMax ? longLengthBytes : 0);
 }
 
 export function writeKeyedRecord(writer: Writer, { key, fingerprint, position, outcome }: KeyedRecord): void {
   writer.u8(key.length).binary(key).binary(fingerprint).position(position);
-  writer.u16(outcome.length).binary(outcome);
+  if (outcome.length > shortBytesMax) writer.u16(shortBytesMax).u8(0).u32(outcome.length);
+  else writer.u16(outcome.length);
+  writer.binary(outcome);
 }
 
 /** Emits the records from index `from` to the current end of two append-only lists. */
@@ -74,8 +81,15 @@ export function readKeyedRecord(reader: Reader): KeyedRecord | null {
   if (key === "") return null;
   const fingerprint = reader.binary(fingerprintBytes);
   const position = reader.position();
-  const outcome = reader.binary(reader.u16());
+  const outcome = readOutcome(reader);
   return reader.ok ? { key, fingerprint, position, outcome } : null;
+}
+
+function readOutcome(reader: Reader): string {
+  const length = reader.u16();
+  if (length < shortBytesMax) return reader.binary(length);
+  const first = reader.binary(1);
+  return first === "\0" ? reader.binary(reader.u32()) : first + reader.binary(length - 1);
 }
 
 export class IdempotencyLoader implements Loader {
@@ -92,7 +106,10 @@ export class IdempotencyLoader implements Loader {
   measure(bytes: Uint8Array, at: number, end: number): number {
     if (bytes[at] === 0) return 1;
     const head = 3 + bytes[at]! + middleBytes;
-    return end - at < head ? head : head + (bytes[at + head - 2]! | bytes[at + head - 1]! << 8);
+    if (end - at < head) return head;
+    const length = bytes[at + head - 2]! | bytes[at + head - 1]! << 8;
+    const isLong = length === shortBytesMax && end - at >= head + longLengthBytes && bytes[at + head] === 0;
+    return head + (isLong ? longLengthBytes + readU32(bytes, at + head + 1) : length);
   }
 
   take(bytes: Uint8Array, at: number, end: number): boolean {

@@ -3,7 +3,7 @@
  * keys.
  */
 import type { GroupId } from "../../../core/ids.ts";
-import type { Position } from "../../../core/position.ts";
+import { comparePositions, type Position } from "../../../core/position.ts";
 import { binaryBytes, Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
 import type { AdoptedRecords } from "./adopted.ts";
@@ -75,7 +75,9 @@ export class IdempotencyTables {
 
 /** Rebuilds the response to a repeated request. Each group records its own part of a transaction. */
 export function replayResult(records: readonly IdempotencyRecord[], outcomes: Outcomes): object {
-  const parts = new Set(records.map(({ outcome }) => outcome));
+  // Groups may hold refusals of different attempts.
+  const ofOne = records.filter(({ position }) => comparePositions(position, records[0]!.position) === 0);
+  const parts = new Set(ofOne.map(({ outcome }) => outcome));
   return Array.from(parts, (outcome) => outcomes.read(new Reader().reset(binaryBytes(outcome))))
     .reduce((whole, part) => outcomes.join?.(whole, part) ?? whole);
 }

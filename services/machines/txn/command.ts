@@ -22,6 +22,10 @@
  *
  *   unchanged 12: end u8 · (to) · since 10 bytes · count 7 bytes
  *   erase 13:     end u8 · (to)
+ *
+ * Level 3 extends the last one:
+ *
+ *   numbered erase 14: index u16 · count u16
  */
 import type { GroupId, Micros } from "../../../core/ids.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
@@ -33,6 +37,12 @@ import { headerBytes } from "../command.ts";
 export interface Known {
   readonly version: Position;
   readonly value: number;
+}
+
+/** One of the `count` pieces into which the groups divided a range. */
+export interface RangePart {
+  readonly index: number;
+  readonly count: number;
 }
 
 export type How = "sum" | "min" | "max";
@@ -52,7 +62,8 @@ export type Operation =
     }
     /** With `suffix`, the key is only the prefix: the position and the suffix follow. */
     | { readonly kind: "put"; readonly micros: Micros; readonly content: Content; readonly suffix?: string }
-    | { readonly kind: "erase"; readonly to: string | null }
+    /** `part` is stored with the result, so that a retry counts it once, wherever moves have copied it. */
+    | { readonly kind: "erase"; readonly to: string | null; readonly part?: RangePart }
     | { readonly kind: "delete" }
     | {
       readonly kind: "number";
@@ -88,9 +99,8 @@ const kinds = [
   "put",
   "unchanged",
   "erase",
+  "erase",
 ] as const;
-const firstExtended = 8;
-const lastExtended = 11;
 const float = new DataView(new ArrayBuffer(8));
 
 export function encodeTxn(operations: readonly Operation[]): Uint8Array {
@@ -101,6 +111,7 @@ export function encodeTxn(operations: readonly Operation[]): Uint8Array {
   writer.u16(operations.length);
   for (const operation of operations) {
     write(writer, operation);
+    if ("part" in operation) writer.u16(operation.part!.index).u16(operation.part!.count);
     if ("exact" in operation) writer.u53(operation.exact!.micros);
     if ("bytesMax" in operation) writer.u32(operation.bytesMax!);
     if ("suffix" in operation) writer.u16(operation.suffix!.length).binary(operation.suffix!);
@@ -110,7 +121,7 @@ export function encodeTxn(operations: readonly Operation[]): Uint8Array {
 
 function extensionBytes(operation: Operation): number {
   if ("suffix" in operation) return 2 + operation.suffix!.length;
-  return "exact" in operation ? 7 : "bytesMax" in operation ? 4 : 0;
+  return "exact" in operation ? 7 : "bytesMax" in operation || "part" in operation ? 4 : 0;
 }
 
 function sizeOf(operation: Operation): number {
@@ -208,7 +219,7 @@ export function readTxn(reader: Reader, position?: Position): readonly Operation
     const operation = read(reader, kinds[code - 1]);
     if (operation === null) return null;
     operations.push(
-      code < firstExtended || code > lastExtended ? operation : extended(reader, operation, position),
+      kinds.indexOf(operation.kind) === code - 1 ? operation : extended(reader, operation, position),
     );
   }
   return reader.done && count > 0 ? operations : null;
@@ -221,6 +232,7 @@ function extended(reader: Reader, operation: Operation, position: Position | und
       ? { ...operation, suffix }
       : { ...operation, key: operation.key + formatPosition(position) + suffix };
   }
+  if (operation.kind === "erase") return { ...operation, part: { index: reader.u16(), count: reader.u16() } };
   if (operation.kind === "number") return { ...operation, exact: { micros: reader.u53() } };
   return { ...operation as Operation & { kind: "get" | "list" }, bytesMax: reader.u32() };
 }

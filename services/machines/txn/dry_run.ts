@@ -76,7 +76,7 @@ export function dryRun(
           !changes.has(keyClaim(one).from)
         );
         for (const one of keys) changes.set(keyClaim(one).from, { version: null });
-        return { kind, number, deleted: keys.length };
+        return { kind, number, deleted: keys.length, ...operation.part && { part: operation.part } };
       }
       case "put":
         write(key, operation.content, {

@@ -16,7 +16,7 @@ import type { Draft, Vote } from "../parking/parked.ts";
 import { type BadRequest, badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
-import { type Operation, readTxn } from "./command.ts";
+import { type Operation, type RangePart, readTxn } from "./command.ts";
 import { Counters } from "./counters.ts";
 import { combine, combineRounding } from "./numbers.ts";
 import { coversRange, failedRange, movedKey } from "./ranges.ts";
@@ -31,7 +31,7 @@ export type Done =
   & (
     | { readonly kind: "put" }
     | { readonly kind: "delete"; readonly existed: boolean }
-    | { readonly kind: "erase"; readonly deleted: number }
+    | { readonly kind: "erase"; readonly deleted: number; readonly part?: RangePart }
     | { readonly kind: "number"; readonly value: number; readonly deadline?: Micros }
     | { readonly kind: "append"; readonly offset: number }
     | { readonly kind: "get"; readonly entry: Stored | Promise<Stored> | null }
@@ -224,7 +224,12 @@ export class TxnMachine implements Machine {
       case "unchanged":
         return null;
       case "erase":
-        return { kind, number, deleted: kv.eraseRange(position, key, operation.to) };
+        return {
+          kind,
+          number,
+          deleted: kv.eraseRange(position, key, operation.to),
+          ...operation.part && { part: operation.part },
+        };
       case "put": {
         const { content: { type, bytes }, micros } = operation;
         kv.write(position, key, type, bytes, micros === 0 ? null : deadlineAfter(position, micros));
@@ -296,6 +301,7 @@ const txnOutcomes: Outcomes = {
   },
   join(whole, part) {
     const [a, b] = [whole as TxnResult, part as TxnResult];
+    if (a.kind === "refused" && b.kind === "refused") return { ...a, failed: [...a.failed, ...b.failed] };
     return a.kind === "done" && b.kind === "done" ? { kind: "done", done: [...a.done, ...b.done] } : a;
   },
 };

@@ -4,6 +4,7 @@ import { Prng } from "../../../core/prng.ts";
 import { replaceTopology, type Topology } from "../../../core/topology.ts";
 import type { ClusterDocument } from "../../../edge/cluster/document.ts";
 import { switchKeys as switchDocument } from "../../../edge/cluster/keys.ts";
+import type { Txn, TxnResult } from "../../../services/api.ts";
 import type { Backup } from "../../../services/backup/backup.ts";
 import { encodePut } from "../../../services/machines/kv/command.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
@@ -97,6 +98,34 @@ test("keys keep their values and versions, and the old group has nothing left of
   expect(await texts(b, "g")).toEqual({ g1: "of g1", g2: "new" });
   await settled();
   expect(a.digest()).toEqual(b.digest());
+});
+
+const retried: [string, (txn: Txn) => Txn][] = [
+  ["a range that stays", (txn) => txn.deleteRange({ prefix: "f" }).put("z", "")],
+  ["a range that is split", (txn) => txn.deleteRange({ start: "f", end: "h" })],
+  ["equal counts in two groups", (txn) => txn.deleteRange({ start: "g", end: "o" })],
+  ["ranges that end up in one group", (txn) => txn.deleteRange({ prefix: "g" }).deleteRange({ prefix: "n" })],
+  ["failed checks in two groups", (txn) => txn.check("g", null).check("n", null).put("z", "")],
+  ["a failed range check", (txn) => txn.checkRange({ start: "g" }, "0".repeat(20)).put("z", "")],
+  ["a result of over 64 KiB", (txn) => {
+    for (let at = 0; at < 1_000; at++) txn.sum(`g${at}`, 1e15, { ttlMs: 1e9 });
+    return txn;
+  }],
+];
+
+test.each(retried)("a retry after moves returns the first result: %s", async (_, build) => {
+  const all = cluster({ topology: twoGroups, nodes: 2 });
+  all.sequencer.votes = true;
+  const [a, b] = all.services as [Services, Services];
+  for (const key of ["f", "n", "g"]) await a.kv.put(key, "");
+  const commit = ({ txn }: Services): Promise<TxnResult> =>
+    within(all, build(txn()).commit({ idempotencyKey: "once" }));
+  const first = { ...await commit(a), replayed: true } as const;
+  expect(await commit(b)).toEqual(first);
+  await move(all, eu, us, 1);
+  expect(await commit(b)).toEqual(first);
+  await move(all, us, eu, 2);
+  expect(await commit(a)).toEqual(first);
 });
 
 test("a transaction that is repeated on a node that does not know of the move gets its whole result", async () => {
