@@ -50,7 +50,7 @@ export async function join(
 
 /** The variables of the command that `nodes invite` has printed, and its words after `carillon`. */
 export function printedStart(printed: string): { env: Record<string, string>; words: string[] } {
-  const [, variables, words] = /^((?:\w+=\S+ )*)carillon (start .*)$/m.exec(printed) ?? [];
+  const [, variables, words] = /^(?:env )?((?:\w+=\S+ )*)carillon (start .*)$/m.exec(printed) ?? [];
   if (words === undefined) throw new Error(`Cannot paste this: ${printed}`);
   const env = Object.fromEntries(
     [...variables!.matchAll(/(\w+)=(\S+)/g)].map(([, name, value]) => [name!, value!]),

@@ -89,7 +89,8 @@ async function showInvitation(call: Call, joining: Joining): Promise<void> {
     );
   }
   await call.output.note(`On the new machine, within the next hour:\n`);
-  await call.output.line(joinCommand(joining));
+  // A shell does not recognise assignments in the result of `$(…)`.
+  await call.output.line(`${call.output.human ? "" : "env "}${joinCommand(joining)}`);
   await call.output.note(`\nKeep this secret: the first machine that runs it becomes ${name}.`);
   if (tokenOf(call) === undefined && !isLoopback(new URL(http).hostname)) {
     await call.output.note(
@@ -109,7 +110,9 @@ async function rootTokenWord(call: Call, admin: Admin): Promise<string | undefin
     return { name: rootName };
   });
   const isRoot = name === rootName || name === anonymousName;
-  return isRoot ? quoted(token) : `"\${${tokenVariable}:?set it to a root token of the cluster}"`;
+  // `$(…)` keeps quotes as they are, so the padding of base64 must not cause any.
+  if (isRoot) return /^[\w+/-]+=+$/.test(token) ? token : quoted(token);
+  return `"\${${tokenVariable}:?set it to a root token of the cluster}"`;
 }
 
 /**

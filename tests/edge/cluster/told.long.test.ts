@@ -16,7 +16,7 @@ test(
       });
     const own = { CARILLON_TOKEN: "it's secret" };
     expect((await invite("http://n4.example:4200", own)).stdout).toMatch(
-      /^CARILLON_INVITATION=ci1_\S+ CARILLON_LISTEN_TOKEN='it'\\''s secret' carillon start --node\.data \.\/n4 --listen\.http :4200\n$/,
+      /^env CARILLON_INVITATION=ci1_\S+ CARILLON_LISTEN_TOKEN='it'\\''s secret' carillon start --node\.data \.\/n4 --listen\.http :4200\n$/,
     );
     const open = await invite("http://n4.example:4200", {});
     expect([open.stdout.includes("--listen"), open.stderr]).toEqual([
@@ -28,7 +28,7 @@ test(
     // A TLS proxy connects to the node from the same machine, and admits callers with the token.
     for (const http of ["https://n4.example", "http://127.0.0.1:9"]) {
       expect((await invite(http, own)).stdout).toMatch(
-        /^CARILLON_INVITATION=ci1_\S+ CARILLON_LISTEN_TOKEN='it'\\''s secret' carillon start --node\.data \.\/n4\n$/,
+        /^env CARILLON_INVITATION=ci1_\S+ CARILLON_LISTEN_TOKEN='it'\\''s secret' carillon start --node\.data \.\/n4\n$/,
       );
     }
 
