@@ -11,6 +11,7 @@ import { zsh } from "./completion/zsh.ts";
 import { Call, exits } from "./command.ts";
 import { commands } from "./commands.ts";
 import { withNode } from "./connect.ts";
+import { printable } from "../escape.ts";
 
 const shells: ReadonlyMap<string, Shell> = new Map([["bash", bash], ["zsh", zsh], ["fish", fish]]);
 
@@ -30,7 +31,7 @@ export async function completion(call: Call): Promise<number> {
   if (wanted.kind === "files") return fileExit;
   const candidates = wanted.kind === "words" ? wanted.candidates : await askNode(call, typed, wanted);
   // Each line is one candidate, so a candidate cannot contain a line break.
-  const lines = candidates.filter(({ text }) => !/\p{Cc}/u.test(text)).map(write);
+  const lines = candidates.filter(({ text }) => printable(text) === text).map(write);
   if (lines.length > 0) await call.output.line(lines.join("\n"));
   return exits.fine;
 }

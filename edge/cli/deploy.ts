@@ -24,6 +24,7 @@ import {
 import { fly } from "./deploy/fly.ts";
 import { kubernetes } from "./deploy/kubernetes.ts";
 import { layoutNotes, regroupingNotes } from "./deploy/layout_notes.ts";
+import { checkPlainText } from "./deploy/plain_text.ts";
 import type { Plan, Platform } from "./deploy/platform.ts";
 import { prometheusFile } from "./deploy/prometheus.ts";
 import { nodeKeysOf, writeSecrets } from "./deploy/secrets.ts";
@@ -74,6 +75,7 @@ export async function deploy(call: Call): Promise<number> {
     isTls,
     shipsCertificates: cluster.tls.certificates !== "elsewhere",
   };
+  checkPlainText(plan);
   const filesOf = (plan: Plan): Files => ({
     ...platform.files(plan),
     ...plan.regions.length > 0 && { [cliFile]: cliScript(plan, platform), ...addScripts(plan) },

@@ -1,6 +1,7 @@
 /** Turns an error into what a failed command reports: a message, the next command to try, and an exit code. */
 import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import { exits, UsageError } from "./command.ts";
+import { shellWord as word } from "../escape.ts";
 
 /** All other codes map to `exits.failed`. */
 const exitOf: Readonly<Partial<Record<ErrorCode, number>>> = {
@@ -231,7 +232,4 @@ function verifyCommand(words: readonly string[], operands: readonly string[]): s
   return "carillon status";
 }
 
-/** Quotes the text, if necessary, so that a shell reads it as one word. */
-export function word(text = ""): string {
-  return /^[\w./:@%+-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
-}
+export { word };

@@ -4,6 +4,7 @@ import type { NodeId } from "../../core/ids.ts";
 import type { GroupSpec } from "../../core/topology.ts";
 import type { ClusterDocument, ClusterNode } from "./document.ts";
 import { policyOf } from "./regions/policy.ts";
+import { shellWord as quoted } from "../escape.ts";
 
 /** `command`: the command line without the leading `carillon`. */
 export function refuse(reason: string, command: string): never {
@@ -89,7 +90,4 @@ export function isListing(key: string): boolean {
 
 export const quote = (name: string): string => JSON.stringify(name);
 
-/** Quotes a word for a POSIX shell. */
-export function quoted(word: string): string {
-  return /^[\w./:@%+-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`;
-}
+export { quoted };

@@ -4,6 +4,7 @@ import { grantKinds, grantOfText, grantText } from "../credentials/grants.ts";
 import { parseCredentials } from "../credentials/parse.ts";
 import type { TokenCredential } from "../credentials/record.ts";
 import { asTable, onlyKeys, refuse } from "./read.ts";
+import { stringLiteral } from "../escape.ts";
 
 /** Throws CarillonError `config`. */
 export function readTokens(value: unknown): readonly TokenCredential[] {
@@ -66,7 +67,7 @@ function timeOf(value: unknown, place: string): number {
 export function tokenEntry({ name, hash, grants, expiresAtMs, rate, streams }: TokenCredential): string {
   const lists = grantKinds.flatMap((kind) => {
     const texts = grants.filter((grant) => grant.kind === kind).map((grant) =>
-      JSON.stringify(grantText(grant))
+      stringLiteral(grantText(grant))
     );
     return texts.length === 0 ? [] : [`${kind} = [${texts.join(", ")}]`];
   });

@@ -19,6 +19,7 @@ import {
   newestFormat,
   type SuperblockState,
 } from "./superblock_codec.ts";
+import { shellWord } from "../escape.ts";
 
 export const superblockFile = "superblock";
 const copies = [0, 1, 2, 3] as const;
@@ -315,7 +316,7 @@ function copied({ root }: Disk): CarillonError {
   return new CarillonError(
     "config",
     `Cannot use "${root}": it was copied or restored to this place, and the node it belongs to may still run elsewhere; ` +
-      `if the original will never start again, run: carillon journal adopt ${JSON.stringify(root)}`,
+      `if the original will never start again, run: carillon journal adopt ${shellWord(root)}`,
   );
 }
 

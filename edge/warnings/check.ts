@@ -5,6 +5,7 @@
 import { copyOfOperand, copyOfOptions } from "../copies.ts";
 import { refuseUndefined, unclearArgument } from "../../services/destructive.ts";
 import { suggest } from "../suggest.ts";
+import { printable } from "../escape.ts";
 
 /** Checks the value of a known option, and returns what is wrong with it, or null. */
 export type Rule = (value: unknown, call: string) => string | null;
@@ -53,7 +54,7 @@ const warningsMax = 100;
 export function warnOnce(message: string): void {
   if (warned.has(message) || warned.size >= warningsMax) return;
   warned.add(message);
-  console.warn(`carillon: ${message}`);
+  console.warn(`carillon: ${printable(message)}`);
 }
 
 /** `call` names the function in warnings, such as "kv.put". */

@@ -4,6 +4,7 @@ import { onSignals } from "../../runtime/system.ts";
 import { isTroubleKind } from "../../health/event.ts";
 import { type Call, exits } from "../command.ts";
 import { withNode } from "../connect.ts";
+import { printable } from "../../escape.ts";
 
 export function events(call: Call): Promise<number> {
   return withNode(call, ({ admin }) => call.on("follow") ? follow(call, admin) : page(call, admin));
@@ -45,7 +46,8 @@ async function follow(call: Call, admin: Admin): Promise<number> {
 
 async function show({ output }: Call, event: DescribedEvent): Promise<void> {
   if (output.format !== "text") return await output.json(event);
-  const { at, node, kind, text } = event;
+  const { at, node, kind } = event;
+  const text = printable(event.text);
   if (!output.human) return await output.line([at, node, kind, text].join("\t"));
   await output.line(
     `${output.paint("dim", at.slice(11, 23))}  ${node} ${

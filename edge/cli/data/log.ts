@@ -19,6 +19,7 @@ import { payload, preview, size } from "../io/content.ts";
 import { parseFrom } from "./from.ts";
 import { linesOf } from "../io/input.ts";
 import { printStream } from "./stream.ts";
+import { oneLine } from "../io/output.ts";
 
 export function create(call: Call): Promise<number> {
   const retention = retentionOf(call);
@@ -301,7 +302,9 @@ async function show(call: Call, record: LogRecord): Promise<void> {
   if (output.human) {
     const time = record.appendedAtMs === undefined ? "" : `  ${timeText(record.appendedAtMs)}`;
     return await output.line(
-      `${output.paint("dim", `${String(record.offset).padStart(6)}${time}`)}  ${preview(record.bytes())}`,
+      `${output.paint("dim", `${String(record.offset).padStart(6)}${time}`)}  ${
+        oneLine(preview(record.bytes()))
+      }`,
     );
   }
   await output.bytes(record.bytes());

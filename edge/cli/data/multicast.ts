@@ -4,6 +4,7 @@ import { type Call, exits } from "../command.ts";
 import { valueOf, withNode, writingOf } from "../connect.ts";
 import { payload, preview } from "../io/content.ts";
 import { printStream } from "./stream.ts";
+import { oneLine } from "../io/output.ts";
 
 export async function send(call: Call): Promise<number> {
   const [groups, operand] = call.operands as [string, string];
@@ -49,7 +50,7 @@ async function show(call: Call, event: DeliveryEvent): Promise<void> {
   }
   if (output.human) {
     return await output.line(
-      `${output.paint("dim", position)}  ${groups.join(",")}  ${preview(event.bytes())}`,
+      `${output.paint("dim", position)}  ${groups.join(",")}  ${oneLine(preview(event.bytes()))}`,
     );
   }
   await output.bytes(event.bytes());

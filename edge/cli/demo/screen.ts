@@ -22,7 +22,7 @@ export class Progress {
     this.#shown = text;
     // A wrapped line could not be replaced.
     const line = text.length < columns() ? text : `${text.slice(0, columns() - 2)}…`;
-    await write("stdout", `\r\x1b[K${this.#output.paint("dim", line)}`);
+    await write("stdout", `\r\x1b[K${this.#output.rendered(this.#output.paint("dim", line))}`);
   }
 
   async clear(): Promise<void> {

@@ -1,4 +1,5 @@
 /** Writes sections of a TOML file. */
+import { stringLiteral } from "../../escape.ts";
 
 /** Returns no lines for an empty section. */
 export function section(title: string, values: Readonly<Record<string, unknown>>): string[] {
@@ -12,10 +13,10 @@ export function lines(values: Readonly<Record<string, unknown>>): string[] {
   );
 }
 
-/** JSON strings, numbers and arrays are valid TOML, except for the DEL character. */
 function tomlOf(value: unknown): string {
+  if (typeof value === "string") return stringLiteral(value);
   if (Array.isArray(value)) return `[${value.map(tomlOf).join(", ")}]`;
-  if (typeof value !== "object" || value === null) return JSON.stringify(value).replaceAll("\x7f", "\\u007f");
+  if (typeof value !== "object" || value === null) return JSON.stringify(value);
   const inside = Object.entries(value).filter(([, part]) => part !== null && part !== undefined);
   return `{ ${inside.map(([key, part]) => `${key} = ${tomlOf(part)}`).join(", ")} }`;
 }

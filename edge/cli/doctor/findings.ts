@@ -9,6 +9,7 @@ import type { Quantiles } from "./samples.ts";
 import { ofStates, type States } from "./states.ts";
 import type { Blocked } from "../../../services/api.ts";
 import type { MemoryStatus } from "../../../services/api/status.ts";
+import { shellWord } from "../../escape.ts";
 
 export interface Report {
   readonly name: string;
@@ -95,7 +96,9 @@ function ofNodes(reports: readonly Report[], answering: readonly Report[]): Find
         ),
       ];
     }
-    return notReady.map((reason) => wrong(what, `is not ready: ${reason}`, `carillon status --url ${url}`));
+    return notReady.map((reason) =>
+      wrong(what, `is not ready: ${reason}`, `carillon status --url ${shellWord(url)}`)
+    );
   });
   if (findings.length > 0 || reports.some(({ isDrained }) => isDrained)) return findings;
   return [

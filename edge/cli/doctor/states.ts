@@ -1,5 +1,6 @@
 /** Findings about diverged replicas, based on the nodes' `/metrics`. */
 import type { Finding } from "./findings.ts";
+import { shellWord } from "../../escape.ts";
 
 /** The groups whose replicas a node reports as diverged, and those that it has repaired since it started. */
 export interface States {
@@ -28,7 +29,7 @@ export function ofStates(
       text: `the replicas have diverged, as seen by ${seeing.map(({ name }) => name).join(", ")}`,
       remedy:
         "a minority repairs itself; without a majority, start the missing nodes or replace the node that you " +
-        `do not trust. For details: carillon events --url ${seeing[0]!.url}`,
+        `do not trust. For details: carillon events --url ${shellWord(seeing[0]!.url)}`,
     };
   });
   const repairs = reports.flatMap(({ name, url, states }) =>
@@ -37,7 +38,7 @@ export function ofStates(
       what: `state ${group}`,
       text:
         `${name} diverged from the majority and has repaired itself; before that, it may have returned wrong data`,
-      remedy: `carillon events --url ${url}`,
+      remedy: `carillon events --url ${shellWord(url)}`,
     }))
   );
   return [...differences, ...repairs];

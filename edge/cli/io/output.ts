@@ -1,10 +1,11 @@
 /**
  * Command output. A terminal gets aligned columns with headings and colour; a file or pipe gets tab-separated columns
  * without headings; `--json` and `--ndjson` select JSON. Results go to standard output, everything else to standard
- * error.
+ * error. Control characters are escaped, except in results that go to a file or pipe.
  */
 import { write } from "../../runtime/print.ts";
 import { columns, isTerminal } from "../../runtime/system.ts";
+import { printable, printableLines } from "../../escape.ts";
 
 export type Tone = "bold" | "dim" | "red" | "green" | "yellow" | "cyan";
 
@@ -17,12 +18,16 @@ const codes: Readonly<Record<Tone, readonly [number, number]>> = {
   cyan: [36, 39],
 };
 
+/** Stands for the start of a colour sequence until the text has been escaped. Stored data cannot predict it. */
+const colourMark = `<${Math.random().toString(36).slice(2)}>`;
+
 export type Format = "text" | "json" | "ndjson";
 
 export class Output {
   readonly format: Format;
   /** The results are text, and go to a terminal. */
   readonly human: boolean;
+  readonly #isTerminal: boolean = isTerminal("stdout");
   readonly #colours: { readonly stdout: boolean; readonly stderr: boolean };
 
   constructor(
@@ -41,23 +46,29 @@ export class Output {
     this.#colours = { stdout: wanted("stdout"), stderr: wanted("stderr") };
   }
 
+  /** The result must be printed with `line` or `note`, or pass through `rendered`. */
   paint(tone: Tone, text: string, stream: "stdout" | "stderr" = "stdout"): string {
     if (!this.#colours[stream]) return text;
     const [on, off] = codes[tone];
-    return `\x1b[${on}m${text}\x1b[${off}m`;
+    return `${colourMark}${on}m${text}${colourMark}${off}m`;
+  }
+
+  rendered(text: string, stream: "stdout" | "stderr" = "stdout"): string {
+    const safe = stream === "stderr" || this.#isTerminal ? printableLines(text) : text;
+    return this.#colours[stream] ? safe.replaceAll(colourMark, "\x1b[") : safe;
   }
 
   line(text: string = ""): Promise<void> {
-    return write("stdout", `${text}\n`);
+    return write("stdout", `${this.rendered(text)}\n`);
   }
 
   bytes(bytes: Uint8Array): Promise<void> {
-    return write("stdout", bytes);
+    return write("stdout", this.#isTerminal ? printableLines(new TextDecoder().decode(bytes)) : bytes);
   }
 
   /** Prints a line to standard error. */
   note(text: string): Promise<void> {
-    return write("stderr", `${text}\n`);
+    return write("stderr", `${this.rendered(text, "stderr")}\n`);
   }
 
   json(document: unknown): Promise<void> {
@@ -79,7 +90,7 @@ export class Output {
     }
     const [heading, ...lines] = align(
       headings,
-      rows.map((row) => row.map((cell) => oneLine(cell ?? "-"))),
+      rows.map((row) => row.map((cell) => printable(oneLine(cell ?? "-")))),
       columns(),
     );
     await this.line([this.paint("dim", heading!), ...lines].join("\n"));
@@ -108,7 +119,7 @@ export function align(
 }
 
 /** Replaces control characters, which would break the line or the columns. */
-function oneLine(cell: string | number): string {
+export function oneLine(cell: string | number): string {
   // deno-lint-ignore no-control-regex
   return String(cell).replace(/[\x00-\x1f\x7f]/g, (character) => character === "\n" ? "⏎" : " ");
 }

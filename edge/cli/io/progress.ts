@@ -2,6 +2,7 @@
 import { write } from "../../runtime/print.ts";
 import { columns, isTerminal } from "../../runtime/system.ts";
 import { size } from "./content.ts";
+import { printable } from "../../escape.ts";
 
 const everyMs = 200;
 
@@ -23,7 +24,7 @@ export class Progress {
     this.#last = now;
     const part = this.#total === 0 ? "" : `${Math.min(100, Math.floor(100 * bytes / this.#total))} %  `;
     const rate = size(bytes / Math.max(0.2, (now - this.#since) / 1_000));
-    const line = `${part}${what}, ${size(bytes)}, ${rate}/s`;
+    const line = `${part}${printable(what)}, ${size(bytes)}, ${rate}/s`;
     await write("stderr", `\r\x1b[K${line.slice(0, columns() - 1)}`);
   }
 

@@ -15,6 +15,7 @@ import { isDirectory } from "../../runtime/system.ts";
 import { type Call, exits } from "../command.ts";
 import { sourcesOf } from "./settings.ts";
 import { runtime } from "#runtime";
+import { stringLiteral } from "../../escape.ts";
 
 export async function init(call: Call): Promise<number> {
   const newcomer = call.text("token");
@@ -144,7 +145,7 @@ async function dropped(
 /** The node's entry for the configuration file. */
 function linesOf({ node: { name, region, link, http } }: OwnSettings, keys: readonly string[]): string[] {
   const lines = [["name", name], ["region", region], ["link", link], ["http", http]]
-    .flatMap(([key, value]) => value === undefined ? [] : [`${key} = ${JSON.stringify(value)}`]);
+    .flatMap(([key, value]) => value === undefined ? [] : [`${key} = ${stringLiteral(value)}`]);
   const [only, ...more] = keys;
   return [
     "[[nodes]]",

@@ -9,6 +9,7 @@ import { onOutputLost } from "../../runtime/print.ts";
 import { exit, isTerminal, onHangup, onInputEnd, onSignals } from "../../runtime/system.ts";
 import { exits } from "../command.ts";
 import type { Output } from "../io/output.ts";
+import { printable } from "../../escape.ts";
 
 /**
  * Prints a line for each notice and event: text on a terminal, JSON elsewhere. If the node fails, the process exits
@@ -20,7 +21,7 @@ export function nodeHooks(
 ): Required<Pick<NodeOptions, "onNotice" | "onEvent" | "onCrash">> {
   const human = output.format === "text" && isTerminal("stderr");
   const log = (line: Record<string, unknown>, text: string): void =>
-    void output.note(human ? text : JSON.stringify(line));
+    void output.note(human ? printable(text) : JSON.stringify(line));
   return {
     onNotice: (text) => log({ at: new Date().toISOString(), node, kind: "notice", text }, text),
     onEvent(event: NodeEvent) {

@@ -4,7 +4,7 @@
  */
 
 /** Content types that may hold scripts, or act on a page that loads them. */
-const active = /html|xml|svg|script|css|pdf/i;
+const active = /html|xml|xsl|multipart|svg|script|css|pdf/i;
 /** Types that any page can load and then inspect: `<script src=…>` sends no `Origin`. */
 const loadable = /script|css/i;
 
