@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import { copyOfData } from "../copies.ts";
-import { refuseUndefined } from "../../services/destructive.ts";
+import { refuseUndefined } from "../../services/machines/destructive.ts";
 import { auditIdPattern, auditPageMax } from "../credentials/audit_record.ts";
 import { parseName } from "../credentials/parse.ts";
 import { didYouMean } from "../suggest.ts";

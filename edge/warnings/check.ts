@@ -3,7 +3,7 @@
  * deletes refuses them, because they may have been meant to limit it.
  */
 import { copyOfOperand, copyOfOptions } from "../copies.ts";
-import { refuseUndefined, unclearArgument } from "../../services/destructive.ts";
+import { refuseUndefined, unclearArgument } from "../../services/machines/destructive.ts";
 import { suggest } from "../suggest.ts";
 import { printable } from "../escape.ts";
 

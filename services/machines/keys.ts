@@ -1,7 +1,7 @@
 /** Validates callers' keys and key ranges, and converts them to binary strings. */
 import { CarillonError } from "../../core/errors.ts";
 import type { DeletedRange, Key, KeyBounds, WatchRange } from "../api.ts";
-import { missingLimit, refuseUndefined, unclearArgument } from "../destructive.ts";
+import { missingLimit, refuseUndefined, unclearArgument } from "./destructive.ts";
 import type { ServiceLimits } from "../limits.ts";
 import { binaryString } from "../memory/bytes.ts";
 import { textBinary } from "../memory/text.ts";

@@ -108,6 +108,9 @@ const requests: [string, RequestInit][] = [
   ["DELETE /v1/kv?prefix=&end=u", {}],
   ["DELETE /v1/kv?start=&end=u", {}],
   ["DELETE /v1/kv?start=tmp/", { body: '{"end":"tmp0"}' }],
+  ["DELETE /v1/kv?start=tmp/", {
+    body: new Blob(['{"end":"tmp0"}']).stream().pipeThrough(new TransformStream()),
+  }],
   ["DELETE /v1/kv?prefix=tmp/&dry-run", {}],
   ["DELETE /v1/kv/a", { body: '{"ifVersion":null}' }],
   ["DELETE /v1/kv/a", { headers: { "if-unmodified-since": new Date(0).toUTCString() } }],

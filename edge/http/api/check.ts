@@ -1,5 +1,5 @@
 /** Checks requests against the description of their route. */
-import { missingLimit, unclearArgument } from "../../../services/destructive.ts";
+import { missingLimit, unclearArgument } from "../../../services/machines/destructive.ts";
 import { badRequest } from "../../formats/problems.ts";
 import { type Query, queryOf, refuseUnsupportedHeaders } from "../params.ts";
 import { isGuarded, operations } from "./operations.ts";
@@ -53,7 +53,9 @@ function refuseIgnored(headers: Headers, query: Query, ignored: readonly string[
   }
   const empty = limits.find((name) => query.get(name) === "");
   if (empty !== undefined) throw missingLimit(empty, "empty");
-  if (!readsBody && Number(headers.get("content-length")) > blankBytesMax) {
+  if (readsBody) return;
+  const isChunked = headers.has("transfer-encoding") && headers.has("content-type");
+  if (isChunked || Number(headers.get("content-length")) > blankBytesMax) {
     throw unclearArgument("body", "this route does not read one; pass its arguments in the URL");
   }
 }

@@ -1,5 +1,5 @@
 /** The rule for calls that delete, revoke or move: an argument that would be ignored must not widen them. */
-import { CarillonError } from "../core/errors.ts";
+import { CarillonError } from "../../core/errors.ts";
 
 /** `why` includes the remedy. */
 export function unclearArgument(parameter: string, why: string): CarillonError {
