@@ -4,6 +4,8 @@ import { onKey } from "../../../edge/access/intents.ts";
 import { WriteSamples } from "../../../edge/access/write_samples.ts";
 import type { ClusterConfig, WriteReport } from "../../../edge/admin/api.ts";
 import { byPrefix } from "../../../edge/admin/writes.ts";
+import { warnOfPolicies } from "../../../edge/cli/cluster/cluster.ts";
+import type { Call } from "../../../edge/cli/command.ts";
 import type { Finding } from "../../../edge/cli/doctor/findings.ts";
 import { regionFindings } from "../../../edge/cli/doctor/regions.ts";
 import { writerFindings } from "../../../edge/cli/doctor/writers.ts";
@@ -86,7 +88,7 @@ test("layouts that defeat their purpose get a warning, and others none", () => {
 test("so do policies that cannot hold any more", () => {
   const spread = founded({ fra: 3, iad: 1, sin: 1 }, { regions: [{ name: "fra", survive: "region" }] });
   expect(examine(announce(5, { region: "iad" })(spread))[0]).toEndWith(
-    "that needs acceptors in 3 regions → add nodes in another region, or accept it: carillon regions set fra --survive node",
+    "that needs acceptors in 3 regions. It keeps copies in fra, iad, from which carillon recover can continue → add nodes in another region, or accept it: carillon regions set fra --survive node",
   );
   expect(examine(removeNode("sin-1")(regional))[0]).toContain("that needs 3 acceptors in sin");
 });
@@ -127,4 +129,14 @@ test("the sample is bounded, keeps proportions, and forgets", () => {
   expect(b!.writes / 50_000).toBeCloseTo(1, 0.5);
   now = 10 * 60_000 + 1;
   expect(samples.recent()).toEqual([]);
+});
+
+test("a command warns of the policies that it breaks, and of no others", async () => {
+  const before = founded({ fra: 1, iad: 1, sin: 1 }, {
+    regions: [{ name: "fra", survive: "region" }, { name: "iad" }],
+  });
+  const notes: string[] = [];
+  const call = { output: { paint: () => "!", note: (text: string) => notes.push(text) } } as unknown as Call;
+  await warnOfPolicies(call, configOf(removeNode("sin-1")(before)), configOf(before));
+  expect(notes).toEqual([expect.stringMatching(/^! region fra .* but would not: .* copies in fra, iad,/)]);
 });
