@@ -14,6 +14,7 @@ import { quoted } from "../../cluster/refusals.ts";
 import { type Call, exits } from "../command.ts";
 import { urlsOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
+import { warnOfPolicies } from "./cluster.ts";
 
 const pollMs = 300;
 const withinMs = 60_000;
@@ -85,6 +86,7 @@ export function recover(call: Call): Promise<number> {
     if (output.format === "text") {
       await output.line(`The cluster continues without ${lost.split(",").join(", ")}`);
     }
+    await warnOfPolicies(call, await admin.config(), config);
     for (const { name } of givenUp) {
       const { acceptors } = (await admin.config()).groups.find((group) => group.name === name)!;
       await output.note(
