@@ -22,6 +22,7 @@ import { encodeReadLock } from "../machines/kv/command.ts";
 import { overlaps, rangeClaim } from "../machines/parking/claims.ts";
 import { nameOf } from "../machines/parking/parked.ts";
 import { groupedBy } from "../memory/grouped.ts";
+import { recentContention, rememberContention } from "./contention.ts";
 
 export interface SnapshotRead<T> {
   readonly what: () => string;
@@ -55,7 +56,9 @@ export async function linearizable<T extends { readonly position: Position }>(
   }
   /** The groups whose baseline was taken before the attempt began. */
   const early = new Set([...all.keys()].filter((group) => peers.has(group) && !peers.lags(group)));
-  let contended: readonly GroupId[] = [];
+  // The range of a scan includes its limit and direction.
+  const identity = (): string => JSON.stringify(ranges);
+  let contended = recentContention(context, identity);
 
   const optimistically = async (): Promise<T | null> => {
     const result = await read(options);
@@ -74,7 +77,7 @@ export async function linearizable<T extends { readonly position: Position }>(
       return result;
     }
     for (const group of groups) early.add(group);
-    if (changed.length > 1) contended = groups;
+    if (changed.length > 1) rememberContention(context, identity, contended = groups);
     return null;
   };
 

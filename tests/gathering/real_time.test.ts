@@ -121,10 +121,15 @@ for (const replicas of ["home", "all"] as const) {
       expect(Math.max(await one(), await other())).toBeLessThan(1);
       const both = writeBoth(cluster);
       const bothWritten = await roundTrips();
+      const repeated = await roundTrips();
       expect(await both()).toBeLessThanOrEqual(roundTripMs);
+      await cluster.sleep(2_000);
+      const again = repeat(cluster, () => cluster.at(1).kv.put("a", "1"));
+      await roundTrips();
+      expect(await again()).toBeLessThan(1);
       // The table in docs/http.md.
-      const documented = replicas === "home" ? [2, 3, 6, 6] : [1, 2, 2, 5];
-      [session, quiet, oneWritten, bothWritten].forEach((trips, index) =>
+      const documented = replicas === "home" ? [2, 3, 6, 6, 3] : [1, 2, 2, 5, 3];
+      [session, quiet, oneWritten, bothWritten, repeated].forEach((trips, index) =>
         expect(trips).toBeLessThanOrEqual(documented[index]!)
       );
     }));
