@@ -1,7 +1,7 @@
 /**
  * The node's hybrid logical clock (Kulkarni et al., 2014), in microseconds. It never falls behind a
  * value that it has received, assigned or reported. A durable ceiling preserves this across
- * restarts.
+ * restarts. Its "wall clock" is the steady time of timekeeper.ts.
  */
 import type { Micros, Millis, Stamp } from "./ids.ts";
 

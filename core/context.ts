@@ -9,6 +9,7 @@ import type { Outbox } from "./outbox.ts";
 import type { Peers } from "./peers.ts";
 import type { Prng } from "./prng.ts";
 import type { Reads } from "./reads.ts";
+import type { Timekeeper } from "./timekeeper.ts";
 import type { Topology } from "./topology.ts";
 
 /** Total bytes of the entries that this process has appended to any of its logs. */
@@ -29,6 +30,7 @@ export interface Context {
   /** The number of this incarnation's last batch in each group. It outlasts the node's membership. */
   readonly sequences: Map<GroupId, number>;
   readonly clock: HybridClock;
+  readonly timekeeper: Timekeeper;
   readonly random: Prng;
   readonly out: Outbox;
   readonly peers: Peers;

@@ -149,6 +149,7 @@ export class Heartbeats {
       const group = this.#groups.get(beat.group);
       if (!isLate || beat.group === metaId || group?.shape.others.includes(from)) group?.onBeat(from, beat);
     }
+    this.#context.timekeeper.onHeartbeat(from, message);
     if (!message.beats.some(({ group }) => group === metaId)) this.#groups.get(metaId)?.onAbsence(from);
     if (this.#context.isSparse) {
       const hosted = new Set(message.beats.map(({ group }) => group));
@@ -218,7 +219,7 @@ export class Heartbeats {
   }
 
   #send(to: NodeId, hurry: boolean): void {
-    const { incarnation, now, peers, out, incarnations } = this.#context;
+    const { incarnation, now, peers, out, incarnations, timekeeper } = this.#context;
     const beats: Beat[] = [];
     const probes: ConsistencyProbe[] = [];
     for (const group of this.#groups.values()) {
@@ -231,6 +232,7 @@ export class Heartbeats {
     const nextInMs = this.#intervalTo(to);
     this.#announced = Math.min(this.#announced, nextInMs);
     this.#expectedAt.set(to, now + nextInMs);
+    const reading = timekeeper.readingFor(to);
     const message = {
       kind: "heartbeat",
       incarnation,
@@ -244,6 +246,7 @@ export class Heartbeats {
       hurry,
       beats,
       probes,
+      ...reading !== null && { reading },
     } as const;
     if (incarnations.isSecret) out.sendAfterPersist([to], message);
     else out.send([to], message);

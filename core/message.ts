@@ -11,6 +11,7 @@ import {
   ballotRound,
   type GroupId,
   type Instance,
+  type Micros,
   type Millis,
   type NodeId,
   type Origin,
@@ -240,6 +241,17 @@ export const heldUnknown: Millis = -1;
  */
 export type HeartbeatMode = "dense" | "neighbour" | "watch" | "reply";
 
+/** Whether a node still waits to learn the time, continues with its best guess, or has had it confirmed. */
+export type Trust = "unknown" | "assumed" | "confirmed";
+
+/** The sender's wall clock, the cluster's time and the steady time: see timekeeper.ts. */
+export interface ClockReading {
+  readonly trust: Trust;
+  readonly wall: Micros;
+  readonly time: Micros;
+  readonly steady: Micros;
+}
+
 /**
  * One per node pair, not per group. Also renews leases, measures round trips, and carries the newest votes.
  */
@@ -266,6 +278,8 @@ export interface Heartbeat {
   readonly beats: readonly Beat[];
   /** Sent periodically. Nodes of earlier versions ignore them. */
   readonly probes: readonly ConsistencyProbe[];
+  /** Likewise. */
+  readonly reading?: ClockReading;
 }
 
 /** Linearizable read, first half: how far have you accepted? */

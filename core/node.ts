@@ -38,6 +38,7 @@ import { Prng } from "./prng.ts";
 import { Reads } from "./reads.ts";
 import { Outside } from "./outside.ts";
 import { Relay } from "./relay.ts";
+import { Timekeeper, type Times } from "./timekeeper.ts";
 import { groupById, hasGroup, hasRole, isPartial, metaId, type Topology } from "./topology.ts";
 import type { NodeView } from "./view.ts";
 
@@ -109,6 +110,7 @@ export class CoreNode {
       isSparse: false,
       sequences: new Map(),
       clock: new HybridClock({ durable: this.#durable }),
+      timekeeper: new Timekeeper(() => this.#context),
       random: new Prng(options.seed),
       out,
       peers: new Peers(id, incarnation, [], limits),
@@ -238,8 +240,8 @@ export class CoreNode {
 
   step(input: Input, now: Now): void {
     this.#context.now = now.mono;
-    this.#context.clock.tick(now.wall, now.mono);
-    if (!this.#started) this.#start();
+    this.#context.timekeeper.tick(now);
+    if (!this.#started) this.#start(now);
     switch (input.kind) {
       case "receive":
         return this.#receive(input.from, input.message);
@@ -324,6 +326,7 @@ export class CoreNode {
 
   drain(): Effects {
     this.#heartbeats.noticeStall();
+    if (this.#started) this.#context.timekeeper.flush();
     if (this.#started) this.#review();
     if (this.#context.now >= this.#timersAt) this.#wake();
     if (this.#started && this.#durable) this.#ceiling.raise();
@@ -404,8 +407,12 @@ export class CoreNode {
 
   /** This node's hybrid logical clock. */
   clock(now: Now): Stamp {
-    this.#context.clock.tick(now.wall, now.mono);
+    this.#context.timekeeper.tick(now);
     return this.#context.clock.last;
+  }
+
+  get times(): Times {
+    return this.#context.timekeeper;
   }
 
   /** Null if this node knows no coordinator of the group. */
@@ -414,7 +421,7 @@ export class CoreNode {
     if (group === undefined) return null;
     const coordinator = group.coordinator.ballot !== 0 ? this.#context.self : group.lease.holder;
     if (coordinator === 0) return null;
-    this.#context.clock.tick(now.wall, now.mono);
+    this.#context.timekeeper.tick(now);
     return { coordinator, earliest: this.#multiGroupProposer.earliest(group) };
   }
 
@@ -437,15 +444,16 @@ export class CoreNode {
     };
   }
 
-  #start(): void {
+  #start(now: Now): void {
     this.#started = true;
-    const { clock, now, peers } = this.#context;
-    peers.start(now);
+    const { clock, peers, timekeeper } = this.#context;
+    peers.start(now.mono);
     clock.resumeAbove(this.#ceiling.restored);
     for (const group of this.#groups.values()) {
       group.clock.see(this.#ceiling.restored);
       group.restored();
     }
+    timekeeper.start(now, this.#ceiling.restored);
   }
 
   #receive(from: NodeId, message: Message): void {

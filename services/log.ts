@@ -38,7 +38,7 @@ import { deleteLog } from "./log/delete.ts";
 import { deleted, find, findToRead, type Found, notFound, orderFor, withoutConsistency } from "./log/find.ts";
 import { type Logs, unexpectedResult } from "./log/logs.ts";
 import { parseFrom, parseOffset, pastTail, resolveOffset, trimmed } from "./log/offsets.ts";
-import { OneRecord } from "./log/record.ts";
+import { dated, OneRecord } from "./log/record.ts";
 import { listedRetentions, orderRetention } from "./log/retain.ts";
 import { tailFeed } from "./log/tail.ts";
 import { parseTimes } from "./log/arguments.ts";
@@ -158,7 +158,7 @@ export class OneLog implements Log {
     const position = replica.parking.executedUpTo(replica.applied, logClaim(log.name));
     await passedByAll(context, position, "none", () => `read log "${this.name}"`, options);
     return {
-      records: records.map((record) => new OneRecord(record, context.cbor)),
+      records: records.map((record) => new OneRecord(dated(record, context.times()), context.cbor)),
       next: at + records.length,
       tail: machine.extent(log.name).next,
       generation: generationOf(log.name),

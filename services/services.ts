@@ -53,6 +53,7 @@ import { Transaction } from "./txn/txn.ts";
 import { Upgraded } from "./call/upgraded.ts";
 import { carillonWrites, consumerWrites, kvWrites, logWrites, txnWrites } from "./call/writes.ts";
 import { find, knownLog, withoutConsistency } from "./log/find.ts";
+import { noTimes } from "../core/timekeeper.ts";
 
 export type { ReplicaStats };
 
@@ -68,8 +69,6 @@ export interface ServiceOptions {
    * no clock of their own.
    */
   readonly after: (ms: number, callback: () => void) => () => void;
-  /** See `Context.now`. */
-  readonly now?: () => Micros;
   readonly encodeCbor: (value: unknown) => Uint8Array;
   readonly decodeCbor: (bytes: Uint8Array) => unknown;
   readonly limits?: Partial<ServiceLimits>;
@@ -206,7 +205,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     replicas,
     tally,
     resolver,
-    refusal: (replica, part) => refusalOfPart(orderer.topology, replica, part),
+    refusal: (replica, part) => refusalOfPart(orderer, replica, part),
   });
   replicas.parkingEvents = {
     onVote: (command, cast) =>
@@ -233,14 +232,15 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     readGate: new ReadGate(limits.readBytes, options.after),
     cbor: options,
     after: options.after,
-    now: options.now ?? (() => 0),
+    now: () => orderer.timekeeping?.now() ?? 0,
+    times: () => orderer.timekeeping?.times() ?? noTimes,
     activities: new Activities(options.warn),
     feeds,
     sources: new Sources(),
     remaps: new Set(),
     running: new Set(),
   };
-  const peers = new Peers(context, options.peers, kindsOf(options));
+  const peers = new Peers(context, options.peers, kindsOf(options, context.times));
   const cluster = clusterOf(context);
   const upgraded = new Upgraded(orderer, cluster, options.after);
   const logs = new Logs(context);

@@ -147,7 +147,7 @@ export class Election {
       this.#standAt = context.now + this.#backOffMs(1);
       return;
     }
-    if (!rejoining.hasListened) {
+    if (!rejoining.hasListened || !context.timekeeper.settle()) {
       this.#standAt = context.now + context.limits.heartbeatMs;
       return;
     }

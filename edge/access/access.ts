@@ -31,6 +31,7 @@ import { Session } from "./session.ts";
 import type { NodeFigures, Telemetry } from "./telemetry.ts";
 import { Tokens } from "./tokens.ts";
 import { WriteSamples } from "./write_samples.ts";
+import { timeAt } from "../health/health.ts";
 
 /** The node behind the boundary. `edge/node` provides it, and so do tests. */
 export interface AccessOptions extends NodeFigures {
@@ -93,6 +94,8 @@ export class Access {
   readonly admission: Pick<Admission, "full" | "count" | "refusal" | "refuse">;
   readonly position: () => Version;
   readonly now: () => Now;
+  /** Unlike `now`, right even if this node's wall clock is not. */
+  readonly time = (): ReturnType<typeof timeAt> => timeAt(this.now().wall, this.#node.health);
   readonly isDraining: () => boolean;
   readonly pass: PassToNode;
   readonly lostWith: AccessOptions["lostWith"];

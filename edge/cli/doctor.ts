@@ -11,10 +11,11 @@ import { type Finding, findingsOf, type Report } from "./doctor/findings.ts";
 import { invitedIn, membershipFindings, withoutExpected } from "./doctor/membership.ts";
 import { memoryFindings } from "./doctor/memory.ts";
 import { regionFindings } from "./doctor/regions.ts";
-import { certificateExpiryIn, isDiskFullIn, syncsIn } from "./doctor/samples.ts";
+import { certificateExpiryIn, isDiskFullIn, syncsIn, timeIn } from "./doctor/samples.ts";
 import { statesIn } from "./doctor/states.ts";
 import { writerFindings } from "./doctor/writers.ts";
 import { nextForTls } from "./failure.ts";
+import { timeFindings } from "./doctor/time.ts";
 
 /** Timeout for all requests to one node, so that an unresponsive node does not delay the others. */
 const nodeMs = 5_000;
@@ -36,6 +37,7 @@ export async function doctor(call: Call): Promise<number> {
   );
   const findings = [
     ...findingsOf(reports.map((report) => withoutExpected(report, cluster))),
+    ...timeFindings(reports),
     ...memoryFindings(reports),
     ...exposureFindings(reports),
     ...certificateFindings(reports, Date.now()),
@@ -95,6 +97,7 @@ async function ask(carillon: CarillonWithAdmin, name: string, url: string): Prom
     clockAheadMs: links.at - (askedAt + answeredAt) / 2,
     // The node read its clock between request and response, and reports whole milliseconds.
     clockErrorMs: (answeredAt - askedAt) / 2 + 1,
+    time: timeIn(metrics),
     syncs: syncsIn(metrics),
     diskFull: isDiskFullIn(metrics),
     listener: listenerIn(metrics),

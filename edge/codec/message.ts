@@ -15,7 +15,8 @@ import type {
   TraceOutcome,
 } from "../../core/message.ts";
 import { DecodeError, Reader, type Writer } from "./bytes.ts";
-import { beatOf, withProbes } from "./probe.ts";
+import { beatOfReading, withReading } from "./clock_reading.ts";
+import { beatOf } from "./probe.ts";
 import { readPosition, writePosition } from "./snapshot_metadata.ts";
 import { readBatches, readEntries, readEntry, writeBatches, writeEntries, writeEntry } from "./entry.ts";
 
@@ -182,7 +183,8 @@ export function encodeMessage(writer: Writer, message: Message): void {
       writer.f64(message.echoHeldMs);
       writer.f64(message.nextInMs);
       writer.bool(message.hurry);
-      writer.u32(message.beats.length + message.probes.length);
+      writer.u32(message.beats.length + message.probes.length + (message.reading ? 1 : 0));
+      if (message.reading) writeBeat(writer, beatOfReading(message.reading));
       for (const beat of message.beats) writeBeat(writer, beat);
       for (const probe of message.probes) writeBeat(writer, beatOf(probe));
       return;
@@ -369,7 +371,7 @@ function readMessage(reader: Reader): Message {
         echoHeldMs: reader.f64(),
         nextInMs: reader.f64(),
         hurry: reader.bool(),
-        ...withProbes(readMany(reader, beatBytes, readBeat)),
+        ...withReading(readMany(reader, beatBytes, readBeat)),
       };
     case kind.ask:
       return { kind: "ask", group: reader.u16(), request: reader.u53() };

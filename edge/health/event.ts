@@ -96,6 +96,11 @@ export type Happening =
   | { readonly kind: "state-repaired"; readonly group: string }
   /** Duplicate node: two processes claim the identity of this peer, or of this node itself. */
   | { readonly kind: "doubled"; readonly peer: string }
+  /** The wall clock is this far ahead of the cluster's time (negative: behind), and the node does not use it. */
+  | { readonly kind: "clock-wrong"; readonly aheadMs: number }
+  /** Timestamps are this far ahead of the cluster's time. Negative: they omit a downtime that no peer has confirmed. */
+  | { readonly kind: "clock-shifted"; readonly aheadMs: number }
+  | { readonly kind: "clock-right" }
   | { readonly kind: "disk-full" }
   | { readonly kind: "space-back"; readonly afterMs: number };
 
@@ -223,6 +228,20 @@ export function describe(event: Happening): string {
       return `has replaced its state of group ${event.group} with that of the majority`;
     case "doubled":
       return `detected two processes running as node ${event.peer}, on copies of one data directory: neither can vote; stop one of them`;
+    case "clock-wrong":
+      return `ignores its clock, which is ${seconds(Math.abs(event.aheadMs))} ${
+        event.aheadMs > 0 ? "ahead of" : "behind"
+      } the cluster's time; check the time service of its machine`;
+    case "clock-shifted":
+      return event.aheadMs > 0
+        ? `has timestamps that are ${
+          seconds(event.aheadMs)
+        } ahead of the clock; TTLs and leases allow for that`
+        : `does not count ${
+          seconds(-event.aheadMs)
+        } of downtime towards TTLs until a peer confirms its clock`;
+    case "clock-right":
+      return "has a clock that agrees with the cluster's time and timestamps again";
     case "disk-full":
       return "refuses writes: its disk is full";
     case "space-back":
@@ -266,6 +285,8 @@ const troubles: readonly Happening["kind"][] = [
   "gave-up",
   "state-differs",
   "doubled",
+  "clock-wrong",
+  "clock-shifted",
   "disk-full",
 ];
 

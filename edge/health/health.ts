@@ -4,6 +4,8 @@
  */
 import type { Blocked } from "../../services/api.ts";
 import type { MemoryStatus } from "../../services/api/status.ts";
+import type { Times } from "../../core/timekeeper.ts";
+import type { Micros } from "../../core/ids.ts";
 
 export interface CheckpointHealth {
   /** Name of the group. */
@@ -51,6 +53,16 @@ export interface NodeHealth {
   readonly repairs?: () => { readonly found: number; readonly repaired: number };
   /** How many of `repairs` are files. */
   readonly fileRepairs?: () => { readonly found: number; readonly repaired: number };
+  readonly times?: () => Times;
   /** Whether writes are refused because the disk is full. */
   readonly disk?: () => { readonly full: boolean };
+}
+
+/** Converts a reading of the wall clock to the cluster's time and the steady time. See core/timekeeper.ts. */
+export function timeAt(
+  wall: Micros,
+  health: NodeHealth | undefined,
+): { readonly time: Micros; readonly steady: Micros } {
+  const { error = 0, shift = 0 } = health?.times?.() ?? {};
+  return { time: wall - error, steady: wall - error + shift };
 }

@@ -52,6 +52,8 @@ export class Observer {
   readonly #duplicates = new Set<NodeId>();
   readonly #drivers = new Map<NodeId, DriverName>();
   readonly #counted = new Map<string, number>();
+  /** The signs of what was last reported. */
+  #clock = { error: 0, shift: 0 };
   #fullSince: number | null = null;
 
   constructor(observed: Observed, tell: (event: Happening) => void) {
@@ -72,6 +74,7 @@ export class Observer {
     this.#checkBlocked();
     this.#checkOverload();
     this.#checkHealth();
+    this.#checkClock();
     this.#checkReadiness();
   }
 
@@ -247,6 +250,22 @@ export class Observer {
     } else if (!full && this.#fullSince !== null) {
       this.#emit({ kind: "space-back", afterMs: now() - this.#fullSince });
       this.#fullSince = null;
+    }
+  }
+
+  #checkClock(): void {
+    const times = this.#observed.health?.times?.();
+    if (times === undefined || times.trust === "unknown") return;
+    const before = this.#clock;
+    const { error, shift } = this.#clock = { error: Math.sign(times.error), shift: Math.sign(times.shift) };
+    if (error !== 0 && error !== before.error) {
+      this.#emit({ kind: "clock-wrong", aheadMs: Math.round(times.error / 1_000) });
+    }
+    if (shift !== 0 && shift !== before.shift) {
+      this.#emit({ kind: "clock-shifted", aheadMs: Math.round(times.shift / 1_000) });
+    }
+    if (error === 0 && shift === 0 && (before.error !== 0 || before.shift !== 0)) {
+      this.#emit({ kind: "clock-right" });
     }
   }
 

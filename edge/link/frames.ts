@@ -44,7 +44,7 @@ function messageBytesMax(message: Message): number {
     case "vote":
       return fixed + message.votes.length * 18;
     case "heartbeat":
-      return fixed + message.beats.length * 83;
+      return fixed + (message.beats.length + message.probes.length + 1) * 83;
     case "piece":
     case "note":
       return fixed + message.bytes.byteLength;

@@ -7,8 +7,10 @@ import type { RunningNode } from "./start_node.ts";
 
 /** Polling interval while keys have expired but another node has to delete them. */
 const pollIntervalMs = 50;
-/** Maximum wait, because the wall clock may be adjusted in the meantime. */
+/** Maximum wait, because the time may be adjusted in the meantime. */
 const pollIntervalMsMax = 60_000;
+/** The same until the time is confirmed, which adds the downtime to it. */
+const unconfirmedMsMax = 250;
 
 /** Returns a lookup of each group's coordinator as known to this node, or 0 if it has none. */
 export function coordinatorsAt(node: Pick<RunningNode, "view">): (group: GroupId) => NodeId {
@@ -20,21 +22,24 @@ export function coordinatorsAt(node: Pick<RunningNode, "view">): (group: GroupId
 export function startExpiryTimer(
   clock: Clock,
   expiry: Expiry,
-  node: Pick<RunningNode, "view">,
+  node: Pick<RunningNode, "view" | "orderer">,
   log: (message: string) => void,
 ): () => void {
   const onFailure = failureLog(log, "Cannot delete expired keys");
+  const { timekeeping } = node.orderer;
   let cancel = () => {};
   const plan = (): void => {
     cancel();
     const { next } = expiry;
     if (next === null) return;
-    const { mono, wall } = clock.now();
-    const waitMs = Math.min(Math.max((next - wall) / 1_000, pollIntervalMs), pollIntervalMsMax);
-    cancel = clock.wakeAt(mono + waitMs, poll);
+    const waitMsMax = timekeeping.times().trust === "confirmed" ? pollIntervalMsMax : unconfirmedMsMax;
+    const waitMs = Math.min(Math.max((next - timekeeping.now()) / 1_000, pollIntervalMs), waitMsMax);
+    cancel = clock.wakeAt(clock.now().mono + waitMs, poll);
   };
   const poll = (): void => {
-    expiry.end(clock.now().wall, coordinatorsAt(node)).catch(onFailure);
+    if (timekeeping.times().trust !== "unknown") {
+      expiry.end(timekeeping.now(), coordinatorsAt(node)).catch(onFailure);
+    }
     plan();
   };
   expiry.onNext = plan;

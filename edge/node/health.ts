@@ -40,6 +40,11 @@ export function healthOf(
       // `damages` includes what was found at the start.
       return { found: damages + files.found, repaired: damages - (rejoined ? 0 : length) + files.repaired };
     },
+    times: () => {
+      // Notices a jump since the last step.
+      node.orderer.timekeeping.now();
+      return node.orderer.timekeeping.times();
+    },
     disk: () => ({ full: node.orderer.full }),
   };
 }

@@ -13,10 +13,11 @@ import type {
   ReadRequest,
   Refusal,
 } from "../../core/effects.ts";
-import type { GroupId, Lsn, Millis, Stamp } from "../../core/ids.ts";
+import type { GroupId, Lsn, Micros, Millis, Stamp } from "../../core/ids.ts";
 import type { Timing } from "../../core/multi_group_proposer.ts";
 import type { CoreNode } from "../../core/node.ts";
 import type { Outage } from "../../core/outage.ts";
+import type { Leap, Times } from "../../core/timekeeper.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { Journal } from "../journal/journal.ts";
 import type { Clock } from "../runtime.ts";
@@ -55,6 +56,9 @@ interface Held {
 }
 
 export class Host {
+  /** Called when the steady time has leapt, before anything with a later timestamp is delivered. */
+  onLeap: (leap: Leap) => void = () => {};
+  #leaps: readonly Leap[] = [];
   readonly #core: CoreNode;
   readonly #journal: Journal;
   readonly #clock: Clock;
@@ -138,6 +142,16 @@ export class Host {
     return this.#core.delivered;
   }
 
+  get times(): Times {
+    return this.#core.times;
+  }
+
+  /** The steady time now, rather than at the last step. */
+  steady(): Micros {
+    this.clock();
+    return this.times.steady;
+  }
+
   timing(group: GroupId): Timing | null {
     return this.#core.timing(group, this.#clock.now());
   }
@@ -175,6 +189,7 @@ export class Host {
     this.#send(effects.send);
     this.#persist(effects);
     for (const request of effects.reads) this.#read(request);
+    if (this.times.leaps !== this.#leaps) this.#reportLeaps();
     for (const delivery of effects.deliveries) this.#outlets.deliver(delivery);
     for (const refusal of effects.refusals) this.#outlets.refuse(refusal);
     for (const confirmation of effects.confirmations) this.#outlets.confirm(confirmation);
@@ -184,6 +199,12 @@ export class Host {
     for (const group of effects.behind) this.#outlets.behind(group, effects.diverged.includes(group));
     if (ticket > 0) this.#outlets.proposed(ticket);
     this.#wake(effects.wakeAt);
+  }
+
+  #reportLeaps(): void {
+    const known = this.#leaps;
+    this.#leaps = this.times.leaps;
+    for (const leap of this.#leaps) if (!known.includes(leap)) this.onLeap(leap);
   }
 
   /**

@@ -453,7 +453,7 @@ export class LocalNode implements LocalCarillon {
       position: this.#services.position(),
       view: this.#node.view(),
       wholeView: this.#node.wholeView(),
-      now: runtime.clock.now(),
+      now: { mono: runtime.clock.now().mono, wall: this.#node.orderer.timekeeping.now() },
       journalBytes: this.#node.journalStats().bytes,
       upMs: performance.now() - this.#startedAt,
       commandLevel: this.#services.commandLevel(),

@@ -27,9 +27,11 @@ import type {
   SessionOrder,
   SubscribeOptions,
   Subscription,
+  Timekeeping,
 } from "../../services/replica/orderer.ts";
 import { diskFull, type FullDisks } from "./full_disks.ts";
 import type { Host } from "./host.ts";
+import { noTimes } from "../../core/timekeeper.ts";
 
 const rewatchMs = 1_000;
 
@@ -176,6 +178,14 @@ export class HostOrderer implements Orderer {
       if (stamp <= this.session.latest()) return;
       this.#followed = stamp;
       this.#host?.submit({ kind: "follow", stamp });
+    },
+  };
+
+  readonly timekeeping: Timekeeping = {
+    times: () => this.#host?.times ?? noTimes,
+    now: () => this.#host?.steady() ?? 0,
+    onLeap: (listener) => {
+      if (this.#host !== null) this.#host.onLeap = listener;
     },
   };
 

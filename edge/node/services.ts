@@ -24,7 +24,6 @@ export function servicesOf(
 ): Services {
   const services = createServices(node.orderer, {
     after: later,
-    now: () => runtime.clock.now().wall,
     encodeCbor,
     decodeCbor,
     checksum: runtime.crc32,
@@ -42,9 +41,11 @@ export function servicesOf(
   const stopExpiry = startExpiryTimer(runtime.clock, services.expiry, node, log);
   const onTrimFailure = failureLog(log, "Cannot trim logs");
   const trim = (): void => {
-    services.applyRetention(runtime.clock.now().wall, coordinatorsAt(node)).catch(onTrimFailure).finally(
-      wait,
-    );
+    if (node.orderer.timekeeping.times().trust === "unknown") return wait();
+    services.applyRetention(node.orderer.timekeeping.now(), coordinatorsAt(node)).catch(onTrimFailure)
+      .finally(
+        wait,
+      );
   };
   return {
     ...services,

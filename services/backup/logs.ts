@@ -8,7 +8,7 @@ import type { Context } from "../call/context.ts";
 import type { Catalog } from "../machines/log/catalog.ts";
 import { generationOf, plainName, storedName } from "../machines/log/command.ts";
 import type { Holding } from "../machines/log/moves.ts";
-import { OneRecord } from "../log/record.ts";
+import { dated, OneRecord } from "../log/record.ts";
 import type { BackedUpQueue } from "../queue/backup.ts";
 import type { GroupView, LogSummary } from "./view.ts";
 
@@ -45,7 +45,7 @@ export function listedIn({ orderer }: Context, catalog: Catalog): readonly Liste
 
 /** Returns the existing logs, sorted by name. Those in groups without a view are `absent`. */
 export function logsOf(
-  { cbor, orderer }: Context,
+  { cbor, orderer, times }: Context,
   views: readonly GroupView[],
   listing: Listing,
 ): { readonly logs: readonly BackedUpLog[]; readonly absent: readonly Listed[] } {
@@ -89,7 +89,7 @@ export function logsOf(
       async *records() {
         if (log === undefined) return;
         for await (const records of byGroup.get(group)!.records(storedName(name, generation))) {
-          yield records.map((record) => new OneRecord(record, cbor));
+          yield records.map((record) => new OneRecord(dated(record, times()), cbor));
         }
       },
     };

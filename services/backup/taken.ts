@@ -49,7 +49,7 @@ export class Taken implements Backup {
   async *entries(): AsyncGenerator<readonly Entry[]> {
     for (const view of this.#views) {
       for await (const entries of view.keys?.entries(this.#copies.get(view)!) ?? []) {
-        yield entries.map((entry) => new KvEntry(entry, this.#context.cbor));
+        yield entries.map((entry) => new KvEntry(entry, this.#context));
       }
     }
   }

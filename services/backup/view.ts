@@ -17,6 +17,7 @@ import type { Replica } from "../replica/replica.ts";
 import type { Hosted } from "../replica/replicas.ts";
 import { FilesView } from "../machines/store/view.ts";
 import { KeysView } from "./keys.ts";
+import type { Times } from "../../core/timekeeper.ts";
 
 /** A group's state of one log. */
 export interface LogSummary {
@@ -66,9 +67,10 @@ export class ReplicaView implements GroupView {
   /** The files of the logs that have not been captured again. */
   readonly #files: FilesView | null;
   readonly #now: Micros;
+  readonly #times: Times;
 
   /** `written`: the claims that `update` may be called with. */
-  constructor({ replicas, orderer }: Context, replica: Replica, written: readonly Claim[]) {
+  constructor({ replicas, orderer, times }: Context, replica: Replica, written: readonly Claim[]) {
     const machineOf = <M>(hosts: ReadonlyMap<GroupId, Hosted<M>>): M | undefined => {
       const hosted = hosts.get(replica.home);
       return hosted?.replica === replica ? hosted.machine : undefined;
@@ -84,6 +86,7 @@ export class ReplicaView implements GroupView {
     this.#replica = replica;
     this.#machines = machines;
     this.#now = replica.applied.major;
+    this.#times = times();
     const ranges = written.flatMap((claim) => keysOf(claim) ?? []);
     this.keys = kv === undefined ? null : new KeysView(kv, () => this.#filesOfKeys(), ranges);
     const files = this.#files = machines && new FilesView(replica.files);
@@ -120,7 +123,7 @@ export class ReplicaView implements GroupView {
       holding,
       log: isCopy ? undefined : logs.viewOf(name),
       files,
-      queue: queueOf(queues, name, this.#now),
+      queue: queueOf(queues, name, this.#now, this.#times),
       retention: retentions.all.get(name),
       bytes: isCopy ? 0 : logs.roughBytes(name),
     };

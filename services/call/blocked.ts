@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
-import { groupName, type Topology } from "../../core/topology.ts";
+import { groupName } from "../../core/topology.ts";
 import type { Blocked, CallOptions, ReadOptions } from "../api.ts";
 import type { Context } from "./context.ts";
 import { plainName } from "../machines/log/command.ts";
@@ -68,7 +68,7 @@ export function until(
       parked = next();
       if (parked === undefined) requests.settle(request, undefined);
       else if (parked.blockedBy !== null) {
-        requests.fail(request, blockedError(orderer.topology, parked, what()));
+        requests.fail(request, blockedError(orderer, parked, what()));
       } else parked.waiters.add(poll);
     };
     poll();
@@ -92,7 +92,7 @@ export function refuseBlocked(
     if (replica === undefined || replica.parking.isEmpty) continue;
     const { parking, applied } = replica;
     for (const parked of parking.conflicts(parking.claimsOf(service, applied, bytes, headerBytes))) {
-      if (parked.blockedBy !== null) throw blockedError(orderer.topology, parked, what());
+      if (parked.blockedBy !== null) throw blockedError(orderer, parked, what());
       isCongested ||= parked.isCongested;
     }
   }
@@ -101,7 +101,7 @@ export function refuseBlocked(
 
 /** Like `refuseBlocked`, for one group's part of another node's command, which may have an idempotency key. */
 export function refusalOfPart(
-  topology: Topology,
+  orderer: Context["orderer"],
   { parking, applied }: Replica,
   part: Uint8Array,
 ): CarillonError | null {
@@ -111,10 +111,10 @@ export function refusalOfPart(
   const keyed = part[0]! >= keyedBit ? readKey(reader) : null;
   const holder = keyed === null ? undefined : parking.holderOf(keyed.key);
   // That is an earlier attempt, which may yet commit.
-  if (holder?.blockedBy) return withOutcome(blockedError(topology, holder, what), "unknown");
+  if (holder?.blockedBy) return withOutcome(blockedError(orderer, holder, what), "unknown");
   let isCongested = false;
   for (const parked of parking.conflicts(parking.claimsOf(part[0]! % keyedBit, applied, part, reader.at))) {
-    if (parked.blockedBy !== null) return blockedError(topology, parked, what);
+    if (parked.blockedBy !== null) return blockedError(orderer, parked, what);
     isCongested ||= parked.isCongested;
   }
   if (!isCongested) return null;
@@ -131,7 +131,7 @@ function congestedError(what: string): CarillonError {
 }
 
 export function blockedError(
-  topology: Topology,
+  { topology, timekeeping }: Context["orderer"],
   { blockedBy, position }: Parked,
   what: string,
 ): CarillonError {
@@ -143,7 +143,11 @@ export function blockedError(
     "no-quorum",
     `Cannot ${what}: an earlier command on the same data waits for ${who} not respond; ` +
       "nothing was written, so try again later",
-    { retryable: true, retryAfterMs: 1_000, facts: { groups, sinceMs: unixMs(position.major) } },
+    {
+      retryable: true,
+      retryAfterMs: 1_000,
+      facts: { groups, sinceMs: unixMs(position.major, timekeeping?.times()) },
+    },
   );
 }
 
@@ -151,7 +155,7 @@ export function blockedError(
 const namesMax = 20;
 
 /** Reports the blocked commands of each group on this node. */
-export function blockedAt({ replicas, orderer: { topology } }: Context): readonly Blocked[] {
+export function blockedAt({ replicas, times, orderer: { topology } }: Context): readonly Blocked[] {
   const byGroup = new Map<GroupId, Parked[]>();
   for (const { home, parking } of replicas.all) {
     const blocked = [...parking.all].filter(({ blockedBy }) => blockedBy !== null);
@@ -167,7 +171,10 @@ export function blockedAt({ replicas, orderer: { topology } }: Context): readonl
     return {
       group: groupName(topology, group),
       by: [...new Set(blocked.flatMap(({ blockedBy }) => blockedBy!))].map((id) => groupName(topology, id)),
-      sinceMs: unixMs(blocked.reduce((least, { position }) => Math.min(least, position.major), Infinity)),
+      sinceMs: unixMs(
+        blocked.reduce((least, { position }) => Math.min(least, position.major), Infinity),
+        times(),
+      ),
       commands: blocked.length,
       keys: some(keys),
       logs: some(claims.flatMap((claim) => logOf(claim) ?? []).map(plainName)),

@@ -1,5 +1,6 @@
 /** The state that all services of a node share. */
 import type { Micros } from "../../core/ids.ts";
+import type { Times } from "../../core/timekeeper.ts";
 import type { Activities } from "./activities.ts";
 import type { ServiceLimits } from "../limits.ts";
 import type { KeySpace } from "./key_space.ts";
@@ -36,8 +37,9 @@ export interface Context {
   readonly after: (ms: number, callback: () => void) => () => void;
   /** Locks and consumer loops of the program that embeds this node. */
   readonly activities: Activities;
-  /** This node's wall clock, for display only and never for decisions. 0 if it has none. */
+  /** This node's steady time, which is comparable with timestamps. 0 if it has no clock. */
   readonly now: () => Micros;
+  readonly times: () => Times;
   /** Open streams, so that closing can end them. */
   readonly feeds: Set<Endable>;
   /** Called when keys may have moved to another group. */

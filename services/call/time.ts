@@ -1,11 +1,28 @@
 /** Positions as wall-clock time, which only the merge `ts` provides. */
 import { CarillonError } from "../../core/errors.ts";
 import { type Micros, wallBeginsAtMs } from "../../core/ids.ts";
+import { nearMicros, noTimes, type Times } from "../../core/timekeeper.ts";
 import type { Context } from "./context.ts";
 
-/** Converts a timestamp of the order to whole Unix milliseconds. */
-export function unixMs(at: Micros): number {
-  return wallBeginsAtMs + Math.ceil(at / 1_000);
+/** Converts a deadline or a recent timestamp to whole Unix milliseconds. */
+export function unixMs(at: Micros, { shift }: Times = noTimes): number {
+  return wallBeginsAtMs + Math.ceil((at - shift) / 1_000);
+}
+
+/** Corrects the Unix time of a past event if it lies in the future, because timestamps were ahead. */
+export function pastMs(ms: number, times: Times): number {
+  const isAhead = times.shift > 0 && ms > unixMs(times.steady + nearMicros, times);
+  return isAhead ? ms - Math.round(times.shift / 1_000) : ms;
+}
+
+/** The timestamp that was current `age` ago, or an earlier one. Time that the clock has skipped does not count. */
+export function stampBefore(now: Micros, age: Micros, { leaps }: Times): Micros {
+  return leaps.reduceRight(
+    // What precedes `since` has really aged by the leap: it was written before a downtime.
+    (stamp, { since, from, to }) =>
+      stamp < to ? Math.max(stamp - (to - from), Math.min(stamp, since)) : stamp,
+    now - age,
+  );
 }
 
 /** Throws `bad-request` unless positions contain timestamps. `what`: the action that needs them. */

@@ -4,7 +4,8 @@ import { formatPosition } from "../../core/position.ts";
 import type { Entry } from "../api.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import { binaryText } from "../memory/text.ts";
-import { type Cbor, Reading } from "../call/values.ts";
+import type { Context } from "../call/context.ts";
+import { Reading } from "../call/values.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import { unixMs } from "../call/time.ts";
 
@@ -15,12 +16,12 @@ export class KvEntry extends Reading implements Entry {
   readonly deadline: Micros | null;
   readonly #key: string;
 
-  constructor(stored: Stored, cbor: Cbor) {
+  constructor(stored: Stored, { cbor, times }: Pick<Context, "cbor" | "times">) {
     super(stored, cbor);
     this.version = formatPosition(stored.version);
     this.#key = stored.key;
     this.deadline = stored.deadline ?? null;
-    if (this.deadline !== null) this.expiresAtMs = unixMs(this.deadline);
+    if (this.deadline !== null) this.expiresAtMs = unixMs(this.deadline, times());
   }
 
   get key(): string {

@@ -4,12 +4,15 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Micros, NodeId } from "../../core/ids.ts";
+import type { Leap } from "../../core/timekeeper.ts";
 import { allGroups, groupById } from "../../core/topology.ts";
 import type { Context } from "../call/context.ts";
 import { order } from "../call/order.ts";
 import { kvService } from "../machines/command.ts";
 import { encodeExpire } from "../machines/kv/command.ts";
 import type { KvResult } from "../machines/kv/outcome.ts";
+import type { KvMachine } from "../machines/kv/machine.ts";
+import { Postponement } from "./postponement.ts";
 
 const expireWithinMs = 2_000;
 /** If expiry is this overdue, the coordinator is evidently not running it, and any node may. */
@@ -21,10 +24,27 @@ export class Expiry {
   readonly #context: Context;
   /** Groups that are deleting entries now. One without a quorum must not hold up the others. */
   readonly #busy = new Set<GroupId>();
+  readonly #postponements = new WeakMap<KvMachine, Postponement>();
+  /** Entries have to be postponed, and `end` has not been called since. */
+  #isUrgent = false;
 
   constructor(context: Context) {
     this.#context = context;
     this.adopt();
+    for (const leap of context.times().leaps) this.#onLeap(leap);
+    context.orderer.timekeeping?.onLeap((leap) => this.#onLeap(leap));
+  }
+
+  #onLeap(leap: Leap): void {
+    if (this.#context.orderer.topology.order.merge !== "ts") return;
+    for (const hosted of this.#context.replicas.kvs.values()) {
+      const postponement = this.#postponements.get(hosted.machine) ?? new Postponement(this.#context, hosted);
+      this.#postponements.set(hosted.machine, postponement);
+      postponement.add(leap, () => {
+        this.#isUrgent ||= postponement.isOwed;
+        this.onNext();
+      });
+    }
   }
 
   /** Call when groups may have been added, or the set that this node replicates has changed. */
@@ -40,8 +60,9 @@ export class Expiry {
       .map(({ id }) => id);
   }
 
-  /** When the next entry expires, by the local clock; null if no entry has a TTL. */
+  /** When the next entry expires, by the steady time; null if no entry has a TTL. */
   get next(): Micros | null {
+    if (this.#isUrgent) return 0;
     const ends = this.#groups().map((group) => this.#nextOf(group) ?? Infinity);
     const next = Math.min(...ends);
     return next === Infinity ? null : next;
@@ -58,17 +79,23 @@ export class Expiry {
    * coordinates. `coordinatorOf` returns 0 if none is known. Throws the first error after trying all groups.
    */
   async end(now: Micros, coordinatorOf: (group: GroupId) => NodeId): Promise<void> {
-    const { orderer } = this.#context;
+    const { orderer, replicas } = this.#context;
+    this.#isUrgent = false;
     const ends = this.#groups().map(async (group) => {
       const next = this.#nextOf(group);
       const coordinator = coordinatorOf(group);
+      const { machine, replica } = replicas.kvs.get(group)!;
+      const postponement = this.#postponements.get(machine);
       // The deadlines of a withheld replica may be wrong or stale.
-      if (this.#context.replicas.kvs.get(group)!.replica.withheld !== null) return;
-      if (next === null || next > now || coordinator === 0 || this.#busy.has(group)) return;
-      const isAble = groupById(orderer.topology, group).learners.includes(coordinator);
+      if (replica.withheld !== null || postponement?.isWaiting) return;
+      const mustPostpone = postponement?.isOwed && coordinator === orderer.self;
+      if (next === null || next > now && !mustPostpone || coordinator === 0 || this.#busy.has(group)) return;
+      const { learners, leadMicros } = groupById(orderer.topology, group);
+      const isAble = learners.includes(coordinator);
       if (isAble && coordinator !== orderer.self && now - next < lateMicros) return;
       this.#busy.add(group);
       try {
+        if (postponement?.isOwed) await postponement.renew(leadMicros);
         while (await this.#expire(group, now));
       } finally {
         this.#busy.delete(group);

@@ -178,7 +178,7 @@ class GatheredWatcher {
 
   #take(): Change | null {
     const stored = this.#page.pop();
-    if (stored !== undefined) return { kind: "put", entry: new KvEntry(stored, this.#context.cbor) };
+    if (stored !== undefined) return { kind: "put", entry: new KvEntry(stored, this.#context) };
     if (this.#unread.length === 0) return this.#gathering?.take() as Change | null ?? null;
     if (!this.#isReading) this.#readPage().catch((error: unknown) => this.feed.fail(error));
     return null;

@@ -153,7 +153,7 @@ export class KvStore implements Kv {
       key: binaryText(added),
       keyBytes: binaryBytes(added),
       version,
-      ...expiryOf(reply.position, ttl),
+      ...expiryOf(this.#context, reply.position, ttl),
       ...replayed(reply),
     };
   }
@@ -181,7 +181,7 @@ export class KvStore implements Kv {
       ok: true,
       renewed: result.deadline !== null,
       position: formatPosition(reply.position),
-      ...(result.deadline === null ? {} : { expiresAtMs: unixMs(result.deadline) }),
+      ...(result.deadline === null ? {} : { expiresAtMs: unixMs(result.deadline, this.#context.times()) }),
     };
   }
 
@@ -239,7 +239,7 @@ export class KvStore implements Kv {
     const { entries, cursor, position } = await gatherPage(this.#context, this.#partitions, scan, options);
     await passedByAll(this.#context, position, "none", () => "scan", options);
     return {
-      entries: entries.map((entry) => new KvEntry(entry, this.#context.cbor)),
+      entries: entries.map((entry) => new KvEntry(entry, this.#context)),
       cursor,
       position: formatPosition(position),
     };
@@ -273,7 +273,7 @@ export class KvStore implements Kv {
       ok: true,
       version: formatPosition(position),
       created: result.kind === "written" && result.created,
-      ...expiryOf(position, ttl),
+      ...expiryOf(this.#context, position, ttl),
       ...replayed(reply),
     };
   }
@@ -343,7 +343,7 @@ export class KvStore implements Kv {
   }
 
   #entry(stored: Stored | null): Entry | null {
-    return stored === null ? null : new KvEntry(stored, this.#context.cbor);
+    return stored === null ? null : new KvEntry(stored, this.#context);
   }
 }
 
@@ -379,6 +379,10 @@ async function parseTtl(
 }
 
 /** The `expiresAtMs` field of a result, for an entry written at this position. */
-function expiryOf(position: Position, micros: Micros | null): { readonly expiresAtMs?: number } {
-  return micros === null ? {} : { expiresAtMs: unixMs(deadlineAfter(position, micros)) };
+function expiryOf(
+  { times }: Context,
+  position: Position,
+  micros: Micros | null,
+): { readonly expiresAtMs?: number } {
+  return micros === null ? {} : { expiresAtMs: unixMs(deadlineAfter(position, micros), times()) };
 }

@@ -322,7 +322,7 @@ class Watcher {
   #entry(): Change | null {
     for (;;) {
       const stored = this.#page.shift();
-      if (stored !== undefined) return { kind: "put", entry: new KvEntry(stored, this.#context.cbor) };
+      if (stored !== undefined) return { kind: "put", entry: new KvEntry(stored, this.#context) };
       const part = this.#reading[0];
       if (part === undefined || this.#waiting) return null;
       if (this.#awaitsParked(part)) return null;
@@ -409,7 +409,7 @@ class Watcher {
   #toChange({ key, position, content, ...ending }: Changed): Change {
     if (content !== null) {
       const stored = { key, version: position, ...content, ...ending };
-      return { kind: "put", entry: new KvEntry(stored, this.#context.cbor) };
+      return { kind: "put", entry: new KvEntry(stored, this.#context) };
     }
     return {
       kind: "delete",

@@ -63,6 +63,7 @@ import { retainCreated, retentionOf } from "./retain.ts";
 import { timeOfMajor } from "../machines/log/time.ts";
 import { parseRetention } from "./arguments.ts";
 import { groupedBy } from "../memory/grouped.ts";
+import { pastMs } from "../call/time.ts";
 
 const describeCall = peerCall(
   "logs",
@@ -287,7 +288,7 @@ export class Logs {
       ...extent,
       bytes,
       ...(retention === null ? {} : { retention }),
-      ...(begin === null ? {} : { firstAtMs: timeOfMajor(begin) }),
+      ...(begin === null ? {} : { firstAtMs: pastMs(timeOfMajor(begin), this.context.times()) }),
       position,
     };
   }

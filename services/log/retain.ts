@@ -7,6 +7,7 @@ import type { Context } from "../call/context.ts";
 import { order } from "../call/order.ts";
 import { trimFinished } from "./consumers.ts";
 import { ready } from "../call/ready.ts";
+import { stampBefore } from "../call/time.ts";
 import { catalogService, retentionService } from "../machines/command.ts";
 import { retentionText } from "./amounts.ts";
 import { encodeRetain, type Moved, type RetainResult } from "../machines/log/catalog.ts";
@@ -137,7 +138,9 @@ export async function applyRetention(
       if (retention === null || isAble && coordinator !== orderer.self) continue;
       // Records that a consumer has not finished are kept.
       const needed = replicas.queue(home).machine.needed(stored);
-      const offset = Math.min(await firstKept(hosted.machine, stored, retention, now), needed);
+      const age = (retention.ageMs ?? 0) * 1_000;
+      const asOf = stampBefore(now, age, context.times()) + age;
+      const offset = Math.min(await firstKept(hosted.machine, stored, retention, asOf), needed);
       // The first offset of a deleted log is greater than any other.
       if (offset <= hosted.machine.extent(stored).first) continue;
       // The policy may have changed without this node knowing yet.

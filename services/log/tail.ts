@@ -10,7 +10,7 @@ import { Feed } from "../stream/feed.ts";
 import { deleted, findToRead, type Found } from "./find.ts";
 import type { Logs } from "./logs.ts";
 import { resolveOffset, trimmed } from "./offsets.ts";
-import { OneRecord } from "./record.ts";
+import { dated, OneRecord } from "./record.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
 import { generationOf, type OffsetSpec } from "../machines/log/command.ts";
 
@@ -71,7 +71,7 @@ export function tailFeed(
           turn(read);
           if (page.length === 0) return null;
         }
-        return new OneRecord(page[taken++]!, context.cbor);
+        return new OneRecord(dated(page[taken++]!, context.times()), context.cbor);
       },
       stop() {
         stop.abort();

@@ -4,6 +4,7 @@ import type { Delay } from "../api.ts";
 import type { Consumer } from "../machines/queue/consumer.ts";
 import { delayOf } from "./delays.ts";
 import type { QueueMachine } from "../machines/queue/machine.ts";
+import type { Times } from "../../core/timekeeper.ts";
 
 /** The progress of a consumer. */
 export interface BackedUpConsumer {
@@ -21,14 +22,14 @@ export interface BackedUpQueue {
 }
 
 /** `log`: the stored name. */
-export function queueOf(queue: QueueMachine, log: string, now: Micros): BackedUpQueue {
-  const consumers = Array.from(queue.of(log), ([name, state]) => consumerOf(name, state, now));
-  return { consumers, ...ifAny(queue.delayed(log, now).map(delayOf)) };
+export function queueOf(queue: QueueMachine, log: string, now: Micros, times: Times): BackedUpQueue {
+  const consumers = Array.from(queue.of(log), ([name, state]) => consumerOf(name, state, now, times));
+  return { consumers, ...ifAny(queue.delayed(log, now).map((due) => delayOf(due, times))) };
 }
 
-function consumerOf(name: string, { next, open }: Consumer, now: Micros): BackedUpConsumer {
+function consumerOf(name: string, { next, open }: Consumer, now: Micros, times: Times): BackedUpConsumer {
   const delays = [...open].filter(([, { isBack, due }]) => isBack && due > now)
-    .map(([offset, { due }]) => delayOf([offset, due]));
+    .map(([offset, { due }]) => delayOf([offset, due], times));
   return { name, next, unfinished: [...open.keys()], ...ifAny(delays) };
 }
 

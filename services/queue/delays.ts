@@ -15,8 +15,9 @@ import { queueService } from "../machines/command.ts";
 import { type Due, encodeAppendDelayed, encodeDelay } from "../machines/queue/command.ts";
 import { delayedMax } from "../machines/queue/consumer.ts";
 import type { QueueResult, TooManyDelays } from "../machines/queue/machine.ts";
-import { checkTimed } from "../call/time.ts";
+import { checkTimed, unixMs } from "../call/time.ts";
 import type { Reply } from "../machines/machine.ts";
+import type { Times } from "../../core/timekeeper.ts";
 
 /** Orders the append built by `encode` and the delay of its records as one command. */
 export async function appendDelayed(
@@ -51,7 +52,7 @@ export async function delayRecords(
 ): Promise<{ readonly position: Version }> {
   refuseIdempotencyKey(options, "delay records", whyIdempotent);
   checkTimed(context, "delay records");
-  const dues = parseDelays(delays, delayedMax);
+  const dues = parseDelays(delays, delayedMax, context.times());
   const what = (): string => `delay records of log "${name}"`;
   const { reply: { result, position } } = await orderFor<QueueResult>(context, name, {
     service: queueService,
@@ -67,7 +68,7 @@ export async function delayRecords(
 }
 
 /** Throws `bad-request` or `too-large`. */
-export function parseDelays(delays: readonly Delay[], max: number): readonly Due[] {
+export function parseDelays(delays: readonly Delay[], max: number, { shift }: Times): readonly Due[] {
   if (!Array.isArray(delays)) {
     throw new CarillonError("bad-request", "Cannot use these delays: give a list of { offset, untilMs }");
   }
@@ -75,12 +76,12 @@ export function parseDelays(delays: readonly Delay[], max: number): readonly Due
   return delays.map((delay: Delay | null) => {
     const offset = parseOffset(delay?.offset ?? NaN, "offset");
     const untilMs = parseCount(delay?.untilMs ?? NaN, 0, wallBeginsAtMs + durationMsMax, "untilMs");
-    return [offset, Math.max(0, untilMs - wallBeginsAtMs) * 1_000];
+    return [offset, Math.max(0, (untilMs - wallBeginsAtMs) * 1_000 + Math.round(shift))];
   });
 }
 
-export function delayOf([offset, due]: readonly [number, Micros]): Delay {
-  return { offset, untilMs: wallBeginsAtMs + Math.ceil(due / 1_000) };
+export function delayOf([offset, due]: readonly [number, Micros], times: Times): Delay {
+  return { offset, untilMs: unixMs(due, times) };
 }
 
 function tooManyDelays(log: string, what: string): CarillonError {

@@ -39,6 +39,7 @@ import type { LeasedRecord, QueueResult } from "../machines/queue/machine.ts";
 import { parseSettlement, parseTake, parseUnfinished, type Taking } from "./options.ts";
 import { type ConsumerRef, deadLetter, orderSettlement } from "./settle.ts";
 import { Wait } from "./waiting.ts";
+import { dated } from "../log/record.ts";
 
 interface Once {
   readonly log: Found;
@@ -134,7 +135,7 @@ export class OneConsumer implements Consumer {
     refuseIdempotencyKey(options, what(), "with an offset, the operation is already idempotent");
     const wanted = parseFrom(from);
     const unfinished = parseUnfinished(options.unfinished);
-    const delays = parseDelays(options.delays ?? [], openMax + delayedMax);
+    const delays = parseDelays(options.delays ?? [], openMax + delayedMax, context.times());
     const dues = [...new Map([...unfinished.map((offset) => [offset, 0] as const), ...delays])];
     parseUnfinished(dues.map(([offset]) => offset));
     await context.upgraded.check(what, options);
@@ -240,7 +241,10 @@ export class OneConsumer implements Consumer {
         : await log.machine.read(log.name, offset, count, left);
       for (const record of read) {
         jobs.push(
-          new OneJob(record, { lease, tries: records[at + record.offset - offset]!.tries }, context.cbor),
+          new OneJob(dated(record, context.times()), {
+            lease,
+            tries: records[at + record.offset - offset]!.tries,
+          }, context.cbor),
         );
         left -= record.bytes.byteLength;
       }

@@ -4,12 +4,13 @@
  */
 import type { BlockedSubscription, Cursor, Delivery } from "../../core/effects.ts";
 import type { CarillonError } from "../../core/errors.ts";
-import type { GroupId, Instance, Millis, NodeId, Origin, Stamp } from "../../core/ids.ts";
+import type { GroupId, Instance, Micros, Millis, NodeId, Origin, Stamp } from "../../core/ids.ts";
 import type { RelayedPart } from "../../core/multi_group.ts";
 import type { Timing } from "../../core/multi_group_proposer.ts";
 import type { Outage } from "../../core/outage.ts";
 import type { Position } from "../../core/position.ts";
 import type { Topology } from "../../core/topology.ts";
+import type { Leap, Times } from "../../core/timekeeper.ts";
 
 /**
  * For each group, the instance after which its log resumes. Everything up to these instances is ordered at or before
@@ -90,6 +91,15 @@ export interface SessionOrder {
   follow(stamp: Stamp): void;
 }
 
+/** The node's times: see core/timekeeper.ts. */
+export interface Timekeeping {
+  times(): Times;
+  /** The steady time. */
+  now(): Micros;
+  /** Sets the one listener. It is called before anything with a timestamp after the leap is delivered. */
+  onLeap(listener: (leap: Leap) => void): void;
+}
+
 export interface Orderer {
   readonly self: NodeId;
   readonly topology: Topology;
@@ -121,6 +131,7 @@ export interface Orderer {
   ): void;
   readonly relaying?: Relaying;
   readonly session?: SessionOrder;
+  readonly timekeeping?: Timekeeping;
   subscribe(options: SubscribeOptions): Subscription;
   /**
    * The subscription's current cursor, from which a checkpoint can resume. Null if it cannot be determined right now.

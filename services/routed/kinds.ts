@@ -1,5 +1,6 @@
 /** How entries, records, jobs and messages travel between nodes. */
 import { parsePosition } from "../../core/position.ts";
+import { noTimes, type Times } from "../../core/timekeeper.ts";
 import type { Kind } from "../call/peers/codec.ts";
 import type { Cbor } from "../call/values.ts";
 import { KvEntry } from "../kv/entry.ts";
@@ -10,7 +11,7 @@ import { binaryString } from "../memory/bytes.ts";
 import { Arrived } from "../multicast/deliveries.ts";
 import { OneJob, parseJobId } from "../queue/job.ts";
 
-export function kindsOf(cbor: Cbor): readonly Kind[] {
+export function kindsOf(cbor: Cbor, times: () => Times = () => noTimes): readonly Kind[] {
   return [
     kind(
       "entry",
@@ -25,7 +26,7 @@ export function kindsOf(cbor: Cbor): readonly Kind[] {
             bytes,
             ...deadline !== null && { deadline },
           },
-          cbor,
+          { cbor, times },
         ),
     ),
     kind(

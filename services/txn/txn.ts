@@ -364,7 +364,7 @@ export class Transaction extends Steps {
     position: Version,
     options: IdempotentOptions | undefined,
   ): Promise<TxnOutcome[]> {
-    const entry = (stored: Stored): Entry => new KvEntry(stored, this.#context.cbor);
+    const entry = (stored: Stored): Entry => new KvEntry(stored, this.#context);
     const rest = withoutConsistency(options);
     const load = (): string => "load the values that a transaction has read";
     const outcomes: TxnOutcome[] = [];
@@ -380,7 +380,9 @@ export class Transaction extends Steps {
         outcomes[number] = { kind: "list", entries: all };
       } else if (outcome.kind === "number") {
         const { deadline, ...counted } = outcome;
-        outcomes[number] = deadline === undefined ? counted : { ...counted, expiresAtMs: unixMs(deadline) };
+        outcomes[number] = deadline === undefined
+          ? counted
+          : { ...counted, expiresAtMs: unixMs(deadline, this.#context.times()) };
       } else if (outcome.kind === "erase") {
         const before = outcomes[number];
         const deleted = (before?.kind === "deleteRange" ? before.deleted : 0) + outcome.deleted;

@@ -197,6 +197,11 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
         hurry: yes(),
         beats: many(random, 5, () => randomBeat(random)),
         probes: many(random, 3, () => randomProbe(random)),
+        ...(yes()
+          ? {
+            reading: { trust: "assumed", wall: -1 - random.number(50), time: random.number(50), steady: 7 },
+          }
+          : {}),
       };
     case "submit":
       return { kind, group, after: u53(), batches: many(random, 4, () => randomBatch(random)) };

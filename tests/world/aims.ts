@@ -10,8 +10,8 @@ import { withLogMoves } from "./log_moves.ts";
 import { addressOf } from "./network.ts";
 import { groupRemoval, membershipChanges, membershipWithDiskLoss } from "./membership_plans.ts";
 import type { LearnerChange, Plan } from "./plan.ts";
-import { skewed } from "./clock_plans.ts";
 import { sparseScans } from "./scan_plans.ts";
+import { skewed, withWrongClocks } from "./clock_plans.ts";
 import { sparse, sparseLarge } from "./sparse_plans.ts";
 
 export type Aim = keyof typeof aims;
@@ -465,6 +465,7 @@ export const aims = {
   sparse,
   "sparse-scans": sparseScans,
   "sparse-large": sparseLarge,
+  "sparse-clocks": (plan: Plan, prng: Prng): Plan => withWrongClocks(sparse(plan, prng), prng),
   "sparse-skew": (plan: Plan, prng: Prng): Plan => skewed(sparse(plan, prng), prng),
   /** Two partitions on three nodes, of which each lags behind the others in one of them. */
   lagging: (plan: Plan, prng: Prng): Plan => {

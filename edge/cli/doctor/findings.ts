@@ -26,6 +26,7 @@ export interface Report {
   /** The node's clock minus ours, exact to ± `clockErrorMs`. */
   readonly clockAheadMs: number;
   readonly clockErrorMs: number;
+  readonly time?: { readonly errorMs: number; readonly shiftMs: number };
   /** Latency of journal syncs. */
   readonly syncs: Quantiles | null;
   readonly diskFull: boolean;

@@ -31,3 +31,10 @@ export function certificateExpiryIn(metrics: string): number | null {
   const seconds = /^carillon_tls_certificate_expiry_timestamp_seconds (\S+)$/m.exec(metrics)?.[1];
   return seconds === undefined ? null : Number(seconds) * 1_000;
 }
+
+/** See `Times`. Both are 0 for an older release. */
+export function timeIn(metrics: string): { readonly errorMs: number; readonly shiftMs: number } {
+  const ms = (name: string): number =>
+    Number(new RegExp(`^carillon_clock_${name}_seconds (\\S+)$`, "m").exec(metrics)?.[1] ?? 0) * 1_000;
+  return { errorMs: ms("error"), shiftMs: ms("shift") };
+}

@@ -25,6 +25,8 @@ export interface Call {
   /** Undefined for the exchange of metadata. */
   readonly method: string | undefined;
   readonly token: string | null;
+  /** The cluster's time, in Unix milliseconds. */
+  readonly nowMs: number;
   readonly body: Uint8Array;
 }
 
@@ -38,7 +40,7 @@ export async function answer(service: Service, call: Call): Promise<Answer> {
     case "snapshot_read":
       return { type, body: await snapshotRead(service, prefix, body) };
     case "atomic_write":
-      return { type, body: await atomicWrite(service, prefix, body) };
+      return { type, body: await atomicWrite(service, prefix, body, call.nowMs) };
     case "watch":
       return {
         type: "application/octet-stream",
@@ -50,7 +52,7 @@ export async function answer(service: Service, call: Call): Promise<Answer> {
   }
 }
 
-function metadata({ database, token, body }: Call): string {
+function metadata({ database, token, body, nowMs }: Call): string {
   let offered: unknown;
   try {
     offered = JSON.parse(new TextDecoder().decode(body))?.supportedVersions;
@@ -69,7 +71,7 @@ function metadata({ database, token, body }: Call): string {
     endpoints: [{ url: `./${database}`, consistency: "strong" }],
     // Clients refuse an empty token.
     token: token || "none",
-    expiresAt: new Date(Date.now() + metadataValidMs).toISOString(),
+    expiresAt: new Date(nowMs + metadataValidMs).toISOString(),
   });
 }
 

@@ -30,6 +30,7 @@ export interface KeyChange {
 export function changesOf(
   prefix: Uint8Array,
   mutations: readonly pb.Decoded<typeof Mutation>[],
+  nowMs: number,
 ): readonly KeyChange[] {
   const changes = new Map<string, KeyChange>();
   for (const mutation of mutations) {
@@ -38,13 +39,14 @@ export function changesOf(
     const name = `${hasSuffix} ${binaryString(mutation.key)}`;
     const change = changes.get(name) ?? { key: storedKey(prefix, mutation.key), hasSuffix, steps: [] };
     changes.set(name, change);
-    change.steps.push(stepOf(mutation));
+    change.steps.push(stepOf(mutation, nowMs));
   }
   return [...changes.values()];
 }
 
 function stepOf(
   { type, value, expireAtMs, sumMin, sumMax }: pb.Decoded<typeof Mutation>,
+  nowMs: number,
 ): Written | Arithmetic {
   if (type === mutationTypes.delete) return null;
   const how = (["sum", "min", "max"] as const).find((how) => mutationTypes[how] === type);
@@ -56,7 +58,7 @@ function stepOf(
     throw badRequest("Cannot apply a sum with bounds: they are not supported");
   }
   if (how !== undefined) return { how, operand: contentOf(value) };
-  const ttlMs = Math.min(Math.max(expireAtMs - Date.now(), 1), durationMsMax);
+  const ttlMs = Math.min(Math.max(Math.ceil(expireAtMs - nowMs), 1), durationMsMax);
   return { ...contentOf(value), ...expireAtMs > 0 && { ttlMs } };
 }
 

@@ -32,6 +32,7 @@ export async function atomicWrite(
   service: Writer,
   prefix: Uint8Array,
   body: Uint8Array,
+  nowMs: number,
   retryMs: number = denoRetryMs,
 ): Promise<Uint8Array> {
   const { checks, mutations, enqueues } = pb.decode(AtomicWrite, body);
@@ -44,7 +45,7 @@ export async function atomicWrite(
     ? { ok: true as const, position: (await service.kv.read(prefix)).position }
     : await apply(service, {
       checks: checks.map(({ key, versionstamp }) => [storedKey(prefix, key, 23), versionOf(versionstamp)]),
-      changes: changesOf(prefix, mutations),
+      changes: changesOf(prefix, mutations, nowMs),
       deadline: performance.now() + retryMs,
     });
   return pb.encode(

@@ -97,7 +97,7 @@ export async function timeToLive(
   const [header, ttl] = [await snapshot.header(), ttlOf(timers[0]![1])];
   if (ttl === 0) return { header, ID, TTL: -1 };
   const startedAt = Math.max(...timers.map(([, entry]) => entry === null ? 0 : revisionOf(entry.version)));
-  const elapsed = Math.max(0, call.facade.options.access.now().wall - startedAt) / 1e6;
+  const elapsed = Math.max(0, call.facade.options.access.time().steady - startedAt) / 1e6;
   const keys: Uint8Array[] = [];
   const noted = wantsKeys ? await notedKeys(snapshot, ID) : [];
   for await (const { key, isAttached } of attachments(call, snapshot, ID, noted)) {

@@ -5,7 +5,8 @@
 import { ballotNode } from "../../../core/ids.ts";
 import { writeLinks } from "./links.ts";
 import { type Labels, Page, some } from "./page.ts";
-import { unixMs } from "../../../services/call/time.ts";
+import { timeAt } from "../../health/health.ts";
+import { unixMillis } from "../../runtime.ts";
 import type { Telemetry } from "../../access/telemetry.ts";
 import type { RequestSeries } from "../context.ts";
 
@@ -80,9 +81,10 @@ function writeGroups(page: Page, { view, names }: Telemetry): void {
   );
 }
 
-function writeMerges(page: Page, { view, now, names, metrics }: Telemetry): void {
+function writeMerges(page: Page, { view, now, names, metrics, health }: Telemetry): void {
   const { subscriptions, groups } = view();
   const { mono, wall } = now();
+  const { steady } = timeAt(wall, health);
   const waits = new Map<number, number>(groups.map(({ group }) => [group, 0]));
   const lags = new Map<string, number>();
   for (const { groups: merged, blockedOn, blockedSince, lag } of subscriptions) {
@@ -109,7 +111,7 @@ function writeMerges(page: Page, { view, now, names, metrics }: Telemetry): void
     "carillon_apply_lag_seconds",
     "Age of the timestamp up to which this node has the group's complete log (merge ts only).",
     timed.map(({ group, frontier }) =>
-      [{ group: names.group(group) }, Math.max(0, (wall - frontier.major) / 1e6)] as const
+      [{ group: names.group(group) }, Math.max(0, (steady - frontier.major) / 1e6)] as const
     ),
   );
   // A group that another one spans has two replicas here, which differ in the groups that they merge.
@@ -164,6 +166,7 @@ function writeMerges(page: Page, { view, now, names, metrics }: Telemetry): void
 function writeBlocked(page: Page, { health, view, now, names }: Telemetry): void {
   const blocked = health?.blocked?.();
   if (blocked === undefined) return;
+  const nowMs = Math.ceil(unixMillis(timeAt(now().wall, health).time));
   const commands = new Map(blocked.map(({ group, commands }) => [group, commands]));
   page.gauge(
     "carillon_blocked_commands",
@@ -176,7 +179,7 @@ function writeBlocked(page: Page, { health, view, now, names }: Telemetry): void
     "carillon_blocked_seconds",
     "Age of the oldest blocked command, by the group that blocks it.",
     blocked.flatMap(({ group, by, sinceMs }) =>
-      by.map((other) => [{ group, by: other }, Math.max(0, (unixMs(now().wall) - sinceMs) / 1_000)] as const)
+      by.map((other) => [{ group, by: other }, Math.max(0, (nowMs - sinceMs) / 1_000)] as const)
     ),
   );
 }
@@ -286,6 +289,18 @@ function writeHealth(page: Page, { health }: Telemetry): void {
     "carillon_disk_full",
     "1 while writes are refused because the disk is full.",
     some(disk === undefined ? undefined : Number(disk.full)),
+  );
+  const times = health?.times?.();
+  if (times === undefined) return;
+  page.gauge(
+    "carillon_clock_error_seconds",
+    "This node's wall clock minus the cluster's time; 0 while the node uses its wall clock.",
+    some(times.error / 1e6),
+  );
+  page.gauge(
+    "carillon_clock_shift_seconds",
+    "Timestamps minus the cluster's time; 0 if they are within a few seconds.",
+    some(times.trust === "unknown" ? 0 : times.shift / 1e6),
   );
 }
 

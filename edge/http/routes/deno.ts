@@ -3,6 +3,7 @@ import type { Service } from "../../access/service.ts";
 import { AbandonedBody } from "../../access/admission.ts";
 import { pathOf } from "../../formats/path.ts";
 import { asCarillonError } from "../../formats/problems.ts";
+import { unixMillis } from "../../runtime.ts";
 import { readBody } from "../body.ts";
 import type { ServerContext } from "../context.ts";
 import { bearerToken } from "../guard.ts";
@@ -35,7 +36,8 @@ async function serve(server: ServerContext, request: Request, service: Service):
   const [database, method] = pathOf(request.url).split("/").slice(3) as [string, string?];
   try {
     const body = await readBody(request, server.limits.batchBodyBytesMax);
-    const answered = await answer(service, { database, method, body, token: bearerToken(request) });
+    const nowMs = unixMillis(server.access.time().time);
+    const answered = await answer(service, { database, method, body, nowMs, token: bearerToken(request) });
     if ("body" in answered) {
       return { status: 200, headers: { "content-type": answered.type }, body: answered.body };
     }

@@ -38,13 +38,13 @@ async function writeEntries(
   const condition = writeCondition(request.headers);
   const options = writeOptions(request, query, limits);
   const body = await readBody(request, limits.batchBodyBytesMax);
-  const entries = entriesIn(body, contentType(request), limits, unixMillis(access.now().wall));
+  const entries = entriesIn(body, contentType(request), limits, unixMillis(access.time().time));
   return {
     intent: onKeys(entries.map(({ key }) => key), "write"),
     body,
     async serve({ kv }) {
       const left = withinDeadline(request, options, limits);
-      const nowMs = unixMillis(access.now().wall);
+      const nowMs = unixMillis(access.time().time);
       const write = (entry: NewEntry) => {
         const ending = remainingTtl(entry, nowMs);
         if (ending === null) return null;

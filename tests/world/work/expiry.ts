@@ -12,8 +12,6 @@ import { type Kit, newValue, type Users } from "./kit.ts";
 const usersMax = 3;
 /** Short enough for many expiries in a run, and long enough to be renewed in time. */
 const ttlsMs = [50, 200, 600];
-/** After healing, the run does not wait for entries that expire further in the future than this. */
-const aheadMicros = 2_000_000;
 
 export class ExpiringEntries implements Users {
   ended = 0;
@@ -42,12 +40,9 @@ export class ExpiringEntries implements Users {
 
   check(): void {}
 
-  /** Also true if the clocks were set back, so that the entry's expiry time is far ahead of them. */
   async #hasEnded(client: Client, key: string): Promise<boolean> {
     const reply = await client.ask(({ kv }) => kv.get(key, { timeoutMs: client.timeoutMs }));
-    if (!reply.ok || reply.value === null) return reply.ok;
-    const { wall } = this.#kit.world.machines.get(reply.node)!.clock.now(client.now);
-    return reply.value.expiresAtMs! * 1_000 > wall + aheadMicros;
+    return reply.ok && reply.value === null;
   }
 
   async #use(client: Client): Promise<void> {

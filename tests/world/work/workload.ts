@@ -11,6 +11,7 @@ import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
 import { Backups } from "./backups.ts";
 import { Counts } from "./counts.ts";
+import { Durations } from "./durations.ts";
 import { LogDeletions } from "./log_deletions.ts";
 import { Keys } from "./keys.ts";
 import type { Kit, Users } from "./kit.ts";
@@ -45,6 +46,7 @@ export type Kind =
   | "the catalog"
   | "backups"
   | "a restore"
+  | "durations"
   | "queues"
   | "logs that are deleted"
   | "expiring entries";
@@ -66,6 +68,7 @@ export class Workload implements Kit {
   readonly queues: Queues;
   readonly logDeletions: LogDeletions;
   readonly expiring: ExpiringEntries;
+  readonly durations: Durations;
   readonly outcomes: Outcomes;
   readonly catalog: CatalogUsers;
   readonly backups: Backups;
@@ -90,6 +93,7 @@ export class Workload implements Kit {
     this.queues = new Queues(this);
     this.logDeletions = new LogDeletions(this);
     this.expiring = new ExpiringEntries(this, this.versions);
+    this.durations = new Durations(this, this.versions);
     this.catalog = new CatalogUsers(this);
     this.backups = new Backups(this);
     this.restores = new Restores(this);
@@ -141,7 +145,8 @@ export class Workload implements Kit {
   }
 
   #runs(kind: Kind): boolean {
-    return this.world.plan.work.kinds?.includes(kind) ?? true;
+    // Durations hold only in plans that keep most clocks right.
+    return this.world.plan.work.kinds?.includes(kind) ?? kind !== "durations";
   }
 
   #kinds(): (readonly [Kind, Users])[] {
@@ -160,6 +165,7 @@ export class Workload implements Kit {
       ["backups", this.backups],
       ["a restore", this.restores],
       ...sequenceUsers > 0 ? [["sequences", this.sequences]] as const : [],
+      ["durations", this.durations],
       ...consumers > 0
         ? [
           ["queues", this.queues],

@@ -44,9 +44,9 @@ function losingReply(node: Carillon, later?: CarillonError): Parameters<typeof a
 
 test("a sum whose reply is lost is applied once, and a client is never told to repeat it", async () => {
   await using node = await open();
-  expect(writeStatus(await atomicWrite(losingReply(node), prefix, sumOf(key, 2)))).toBe(success);
+  expect(writeStatus(await atomicWrite(losingReply(node), prefix, sumOf(key, 2), 0))).toBe(success);
   const noQuorum = new CarillonError("no-quorum", "Cannot commit; nothing was written", { retryable: true });
-  const error = await atomicWrite(losingReply(node, noQuorum), prefix, sumOf(key, 3), 20).catch((error) =>
+  const error = await atomicWrite(losingReply(node, noQuorum), prefix, sumOf(key, 3), 0, 20).catch((error) =>
     error
   );
   expect([statusOf(noQuorum), statusOf(error), error.message]).toEqual([
