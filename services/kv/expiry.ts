@@ -15,7 +15,7 @@ import type { KvMachine } from "../machines/kv/machine.ts";
 import { Postponement } from "./postponement.ts";
 
 const expireWithinMs = 2_000;
-/** If expiry is this overdue, the coordinator is evidently not running it, and any node may. */
+/** If an entry stays overdue for this long, the coordinator is evidently not running expiry, and any node may. */
 const lateMicros = 1_000_000;
 
 export class Expiry {
@@ -24,6 +24,8 @@ export class Expiry {
   readonly #context: Context;
   /** Groups that are deleting entries now. One without a quorum must not hold up the others. */
   readonly #busy = new Set<GroupId>();
+  /** The first deadline of each group, and since when this node has seen it overdue. */
+  readonly #overdue = new Map<GroupId, { readonly next: Micros; readonly since: Micros }>();
   readonly #postponements = new WeakMap<KvMachine, Postponement>();
   /** Entries have to be postponed, and `end` has not been called since. */
   #isUrgent = false;
@@ -92,7 +94,7 @@ export class Expiry {
       if (next === null || next > now && !mustPostpone || coordinator === 0 || this.#busy.has(group)) return;
       const { learners, leadMicros } = groupById(orderer.topology, group);
       const isAble = learners.includes(coordinator);
-      if (isAble && coordinator !== orderer.self && now - next < lateMicros) return;
+      if (isAble && coordinator !== orderer.self && !this.#isNeglected(group, next, now)) return;
       this.#busy.add(group);
       try {
         if (postponement?.isOwed) await postponement.renew(leadMicros);
@@ -103,6 +105,12 @@ export class Expiry {
     });
     const failed = (await Promise.allSettled(ends)).find((result) => result.status === "rejected");
     if (failed !== undefined) throw failed.reason;
+  }
+
+  /** An entry may arrive overdue from a coordinator whose timestamps have leapt, and which is about to renew it. */
+  #isNeglected(group: GroupId, next: Micros, now: Micros): boolean {
+    if (this.#overdue.get(group)?.next !== next) this.#overdue.set(group, { next, since: now });
+    return now - this.#overdue.get(group)!.since >= lateMicros;
   }
 
   /** Returns whether there may be more. */

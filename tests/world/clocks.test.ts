@@ -247,7 +247,7 @@ for (const nodes of [[1], [1, 2, 3]]) {
       await Promise.all([kv.put("a", "x", { ttlMs: minuteMs }), log.append("x")]);
       const times = [
         (await kv.get("a"))!.expiresAtMs! - minuteMs,
-        (await log.read(0)).records[0]!.appendedAtMs!,
+        (await log.read()).records[0]!.appendedAtMs!,
       ];
       for (const ms of times) expect(Math.abs(ms - cluster.unixMs)).toBeLessThan(1_000);
       await log.delay([{ offset: 0, untilMs: Math.round(cluster.unixMs) + 5_000 }]);

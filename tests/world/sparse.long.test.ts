@@ -31,6 +31,16 @@ test("keys, logs and members move and backups are right, although no node has al
   ]));
 }, 240_000);
 
+test("durations are right although the clocks of a node or region are wrong", async () => {
+  let leases = 0;
+  for (let seed = 1; seed <= 4; seed++) {
+    const { failure, counts } = await runSeed(seed, { aim: aims["sparse-clocks"] });
+    expect(failure, `bun tests/world/cli.ts --aim sparse-clocks --seed ${seed} --trace`).toBeNull();
+    leases += counts["longLeases"]!;
+  }
+  expect(leases).toBeGreaterThan(0);
+}, 240_000);
+
 test("a value on the disk of a node outside its group is a violation", () => {
   const { residency, plan } = new World(drawPlan(1, options));
   const { name, learners } = plan.topology.groups[0]!;

@@ -226,3 +226,13 @@ test("the messages between nodes without a common group keep their encoding", ()
     expect(decodeMessage(Buffer.from(hex, "hex"))).toEqual(message);
   }
 });
+
+test("a clock reading keeps its layout: a beat that earlier releases ignore", () => {
+  const head = "0209 01000000 0100000000000000" + "00".repeat(37) + "01000000";
+  const beat = "feff 00" + "00".repeat(32) + "0200000000000000 ffffffffffff1f00 0000000000000000" +
+    "ffffffffffff0700 0200000000000800 0300000000000800";
+  const bytes = Uint8Array.from(Buffer.from((head + beat).replaceAll(" ", ""), "hex"));
+  const message = decodeMessage(bytes);
+  expect(message).toMatchObject({ beats: [], reading: { trust: "confirmed", wall: -1, time: 2, steady: 3 } });
+  expect(encoded(message)).toEqual(bytes);
+});

@@ -1,0 +1,48 @@
+/** What a node whose clock has jumped reports, and what its adapters make of absolute times. */
+import { expect, spyOn, test } from "bun:test";
+import { runtime } from "#runtime";
+import { timeIn } from "../../../edge/cli/doctor/samples.ts";
+import { timeFindings } from "../../../edge/cli/doctor/time.ts";
+import { AtomicWrite, mutationTypes } from "../../../edge/facades/deno/messages.ts";
+import * as pb from "../../../edge/facades/protobuf.ts";
+import { open } from "../../../mod.ts";
+import { until } from "../../harness/until.ts";
+import { packed } from "../facades/deno/kit.ts";
+
+const hourMs = 3_600_000;
+
+test("a jump is reported, and does not change when a Deno entry expires", async () => {
+  const events: string[] = [];
+  await using node = await open({ onEvent: ({ kind }) => void events.push(kind) });
+  const findings = async () => {
+    const metrics = await (await node.fetch(new Request("http://localhost/metrics"))).text();
+    return timeFindings([{ name: "n1", time: timeIn(metrics) }]);
+  };
+  const expireAtMs = Date.now() + hourMs;
+  const { now } = runtime.clock;
+  {
+    using _ = spyOn(runtime.clock, "now").mockImplementation(() => {
+      const { mono, wall } = now();
+      return { mono, wall: wall + 24 * hourMs * 1_000 };
+    });
+    const value = { data: new Uint8Array(1), encoding: 3 };
+    const mutations = [{ key: packed("k"), value, type: mutationTypes.set, expireAtMs }];
+    const body = pb.encode(AtomicWrite, { mutations }) as BodyInit;
+    await node.fetch(new Request("http://localhost/v1/deno/app/atomic_write", { method: "POST", body }));
+    const { entries: [entry] } = await node.kv.scan({ prefix: "deno/" });
+    expect(Math.abs(entry!.expiresAtMs! - expireAtMs)).toBeLessThan(60_000);
+    expect(await findings()).toMatchObject([{ level: "wrong", text: expect.stringContaining("ahead of") }]);
+    await until("the event", () => events.includes("clock-wrong"));
+  }
+  await until("the clock is used again", () => events.includes("clock-right"));
+  expect(await findings()).toEqual([]);
+});
+
+test("doctor warns once of timestamps that are ahead, and of each unconfirmed downtime", () => {
+  const texts = (seconds: number): string[] =>
+    timeFindings(
+      ["a", "b"].map((name) => ({ name, time: timeIn(`carillon_clock_shift_seconds ${seconds}`) })),
+    )
+      .map(({ text }) => text.split(" ", 2).join(" "));
+  expect([texts(86_400), texts(-86_400), texts(0)]).toEqual([["timestamps are"], ["no peer", "no peer"], []]);
+});
