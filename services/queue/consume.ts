@@ -6,7 +6,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { ConsumeOptions, Consumer, Job, LeasedJob, Settled, Settlement, Taken } from "../api.ts";
 import { parseCount } from "../call/parse.ts";
 import { openMax } from "../machines/queue/consumer.ts";
-import { retrying, type WorkerHost } from "./retry.ts";
+import { awaitsDeadLetterLog, retrying, type WorkerHost } from "./retry.ts";
 import { type JobAction, Settler } from "./settler.ts";
 import { leaseMsDefault, parseDelay, parseLease, recordsMax } from "./times.ts";
 
@@ -14,6 +14,8 @@ const batchDefault = 100;
 const waitMs = 20_000;
 /** After the caller's signal aborts, a settlement is abandoned once its back-off totals this long. */
 const shutdownMs = 30_000;
+/** A failed job that cannot be dead-lettered yet returns to the queue for this long. */
+const postponeMs = 10_000;
 
 type Next = IteratorResult<LeasedJob, undefined>;
 
@@ -191,7 +193,14 @@ class JobIterator implements AsyncIterableIterator<LeasedJob> {
     return retrying(
       this.#host,
       { signal: this.#closing.signal, givesUp, onError },
-      () => this.#consumer.settle(failures === undefined ? settlement : { ...settlement, failures }),
+      () =>
+        this.#consumer.settle(failures === undefined ? settlement : { ...settlement, failures }).catch(
+          (error) => {
+            if (!awaitsDeadLetterLog(error)) throw error;
+            onError?.(error);
+            return this.#consumer.settle({ retry: settlement.fail!, afterMs: postponeMs });
+          },
+        ),
     );
   }
 

@@ -37,6 +37,7 @@ import { parseDelays } from "./delays.ts";
 import { OneJob, parseJobId } from "./job.ts";
 import type { LeasedRecord, QueueResult } from "../machines/queue/machine.ts";
 import { parseSettlement, parseTake, parseUnfinished, type Taking } from "./options.ts";
+import { awaitsDeadLetterLog } from "./retry.ts";
 import { type ConsumerRef, deadLetter, orderSettlement } from "./settle.ts";
 import { Wait } from "./waiting.ts";
 import { dated } from "../log/record.ts";
@@ -198,7 +199,12 @@ export class OneConsumer implements Consumer {
     try {
       const reason = ({ tries }: LeasedRecord) => `handed out ${tries} times, and never finished`;
       const dead = spent.map((handed) => ({ ...handed, lease }));
-      await deadLetter(this.#ref, log, dead, { reason, failures: taking.failures }, options);
+      await deadLetter(this.#ref, log, dead, { reason, failures: taking.failures }, options).catch(
+        (error) => {
+          // A later take reports these records again.
+          if (!awaitsDeadLetterLog(error)) throw error;
+        },
+      );
       const read = await this.#read(log, records, lease);
       // Release the records that did not fit into the response.
       const last = read.at(-1)?.offset ?? -1;

@@ -27,6 +27,12 @@ export function isTransient(error: unknown): error is CarillonError {
   return error instanceof CarillonError && (error.retryable || transient.includes(error.code));
 }
 
+/** The queue works, but its dead-letter log cannot be created now. That must not block the other jobs. */
+export function awaitsDeadLetterLog(error: unknown): error is CarillonError {
+  return error instanceof CarillonError && error.code === "no-quorum" &&
+    error.facts["failures"] !== undefined;
+}
+
 export async function retrying<T>(
   host: WorkerHost,
   { signal, givesUp, onError }: RetryOptions,

@@ -117,7 +117,7 @@ async function fail(
   const { context } = logs;
   for (;;) {
     const queue = await find(context, log, options);
-    const target = knownLog(context, failures) ?? await logs.listIn(failures, queue.home, options);
+    const target = knownLog(context, failures) ?? await createDeadLetters(ref, queue, failures, options);
     if (target.home === queue.home) {
       const settled = await orderSettlement(ref, [disposition], options, target);
       if (settled.results[0] === "no-dead-letter-log") await exists(context, target, options);
@@ -131,6 +131,28 @@ async function fail(
         { facts: { log: failures, group } },
       );
     }
+  }
+}
+
+/** The only step of a queue that needs the catalog's group. `awaitsDeadLetterLog` recognizes its error. */
+async function createDeadLetters(
+  { logs, log }: ConsumerRef,
+  { home }: Homed,
+  name: string,
+  options: CallOptions | undefined,
+): Promise<Homed> {
+  try {
+    return await logs.listIn(name, home, options);
+  } catch (error) {
+    if (!(error instanceof CarillonError) || error.code !== "no-quorum") throw error;
+    const { code, message, outcome, facts } = error;
+    const group = groupName(logs.context.orderer.topology, home);
+    throw new CarillonError(
+      code,
+      `${message}. Until then, failed jobs stay in log "${log}". To avoid this, create dead-letter logs in advance: ` +
+        `carillon log create ${name} --group ${group}`,
+      { outcome, retryable: true, retryAfterMs: 1_000, facts: { ...facts, failures: name }, cause: error },
+    );
   }
 }
 
