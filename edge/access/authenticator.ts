@@ -29,6 +29,8 @@ export interface Verifier {
     issuers: readonly IssuerCredential[],
     address?: () => string | null,
   ): Caller | null | Promise<Caller | null>;
+  /** Calls the listener after an issuer has withdrawn a key. */
+  onWithdrawn(listener: () => void): void;
 }
 
 export interface AuthenticatorOptions {
@@ -41,6 +43,9 @@ export interface AuthenticatorOptions {
 
 const anonymous = rootCaller(null);
 const noNeeds: readonly Need[] = [];
+const unlistedIssuer =
+  `no issuer is listed for this JWT's "iss" and "aud" (without "aud": its "client_id" or "azp"); ` +
+  "they must match exactly, so compare them with: carillon issuer ls";
 
 // Created once, because a flood gets one of them for nearly every request.
 const foreignToken = unauthenticated("the token is not one of this node's");
@@ -72,6 +77,7 @@ export class Authenticator {
     };
     options.tokens.onChange(changed);
     options.credentials.onChange(changed);
+    options.verifier?.onWithdrawn(changed);
   }
 
   get requiresToken(): boolean {
@@ -93,9 +99,7 @@ export class Authenticator {
       const verify = (): ReturnType<Verifier["verify"]> =>
         verifier.verify(token, credentials.issuers, address);
       const accept = (caller: Caller | null): Caller | Promise<Caller> =>
-        caller === null
-          ? this.#afterCatchUp(verify, `no issuer is listed for this JWT's "iss" and "aud"`)
-          : this.#checked(caller);
+        caller === null ? this.#afterCatchUp(verify, unlistedIssuer) : this.#checked(caller);
       const verified = verify();
       return verified instanceof Promise ? verified.then(accept) : accept(verified);
     }
@@ -140,8 +144,15 @@ export class Authenticator {
     if (expiresAtMs !== Infinity && nowMs() >= expiresAtMs) {
       return ended(name, `expired at ${new Date(expiresAtMs).toISOString()}`);
     }
-    if (claims !== null && claims.issuedAtMs <= this.#revokedAtMs(current, claims.subject)) {
-      return ended(name, "has been revoked for its subject");
+    if (claims !== null) {
+      const revokedAtMs = this.#revokedAtMs(current, claims.subject);
+      if (claims.issuedAtMs <= revokedAtMs) {
+        return ended(
+          name,
+          `has been revoked for its subject, like all issued until ${new Date(revokedAtMs).toISOString()}`,
+        );
+      }
+      if (!claims.isKeyListed()) return ended(name, "was signed with a key that its issuer has withdrawn");
     }
     if (current === credential || needs.length === 0) return null;
     const rights = new Rights(
@@ -207,13 +218,11 @@ export class Authenticator {
 
   async #catchUp(find: () => ReturnType<Verifier["verify"]>, whyNot: string): Promise<Caller> {
     this.#unverified++;
-    try {
-      await this.#options.credentials.catchUp();
-    } finally {
-      this.#unverified--;
-    }
+    // Even a catch-up that fails may have loaded the credentials of this node's replica.
+    const failure = await this.#options.credentials.catchUp().then(() => null, (error: unknown) => error);
+    this.#unverified--;
     const caller = await find();
-    if (caller === null) throw unauthenticated(whyNot);
+    if (caller === null) throw failure ?? unauthenticated(whyNot);
     return this.#checked(caller);
   }
 

@@ -32,6 +32,8 @@ export interface Claims {
   readonly expiresAtMs: number;
   /** The issuer's grants for this subject (`grantsOfSubject`), possibly narrowed by the JWT. */
   readonly grants: readonly Grant[];
+  /** Whether the issuer still has the key that signed it. */
+  readonly isKeyListed: () => boolean;
 }
 
 const everything = new Rights(adminGrants);

@@ -71,6 +71,15 @@ export interface Listener {
   readonly token: boolean;
 }
 
+/** What this node has of an issuer of JWTs. */
+export interface IssuerStatus {
+  readonly name: string;
+  /** `fetching`: the first fetch of its JWKS has not ended. `failing`: the last one has failed. */
+  readonly state: "current" | "fetching" | "failing" | "expired";
+  /** The number of keys for its algorithms. */
+  readonly keys: number;
+}
+
 export interface ProcessStats {
   /** How late the event loop runs. */
   readonly eventLoopDelayMs?: number;
@@ -92,6 +101,7 @@ export interface MetricsSources {
   readonly learnedKey?: (peer: string) => string | null;
   readonly process?: () => ProcessStats;
   readonly services?: () => ServiceStats;
+  readonly issuers?: () => readonly IssuerStatus[];
   /** Of the certificate that the HTTP port serves, in Unix time. */
   readonly certificateExpiresAtMs?: () => number;
   /** Null if the node has no HTTP port. */

@@ -288,10 +288,10 @@ export interface TokenTerms extends CredentialTerms {
 }
 
 export interface IssuerTerms extends TokenTerms {
-  /** The `iss` and `aud` claims of its JWTs. */
+  /** The `iss` and `aud` claims of its JWTs. In a JWT without `aud`, `client_id` or else `azp` takes its place. */
   readonly iss: string;
   readonly aud: string;
-  /** The URL of its key set: `https://`, or `http://` for a loopback address. */
+  /** The URL of its key set: `https://`, or `http://` for a loopback address. Default: discovered from `iss`. */
   readonly jwks?: string | undefined;
   /** Instead of `jwks`: public keys. Each is a JWK, a JWKS, the JSON text of either, or a PEM key or certificate. */
   readonly keys?: readonly (string | object)[] | undefined;
@@ -322,7 +322,7 @@ export interface ImportResult {
 }
 
 export interface RevokeOptions extends ChangeOptions {
-  /** Keeps an issuer, and revokes the JWTs that it has issued to this subject so far. */
+  /** Keeps an issuer, and revokes the JWTs that it has issued to this subject so far, and those of the next 30 seconds. */
   readonly subject?: string | undefined;
 }
 

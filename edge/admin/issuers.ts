@@ -1,7 +1,7 @@
 /** `createIssuer`: builds an issuer's credential in the caller's process, so that a private key never leaves it. */
 import { durationMsMax } from "../../services/call/duration.ts";
 import { fieldsOf, integerOf, invalid, listOf } from "../credentials/fields.ts";
-import { issuerFields, issuerKeysMax } from "../credentials/issuer.ts";
+import { discoveryUrl, issuerFields, issuerKeysMax } from "../credentials/issuer.ts";
 import { readPublicKeys } from "../credentials/key_files.ts";
 import { parseCredential, parseName, termFields } from "../credentials/parse.ts";
 import { asymmetricAlgorithms } from "../credentials/public_key.ts";
@@ -42,7 +42,7 @@ async function credentialOf(name: string, given: IssuerTerms): Promise<IssuerCre
     aud,
     algorithms: algorithms ?? asymmetricAlgorithms,
     maxLifetimeMs: maxLifetimeMs ?? defaultLifetimeMs,
-    jwks,
+    jwks: jwks === undefined && keys === undefined ? discoveryUrl(iss) : jwks,
     keys: read?.flat(),
   };
   return parseCredential({ name, issuer, ...terms }) as IssuerCredential;

@@ -8,6 +8,7 @@ import { certificateFindings } from "./doctor/certificates.ts";
 import { configurationFindings } from "./doctor/configuration.ts";
 import { exposureFindings, listenerIn } from "./doctor/exposure.ts";
 import { type Finding, findingsOf, type Report } from "./doctor/findings.ts";
+import { issuerFindings, issuersIn } from "./doctor/issuers.ts";
 import { invitedIn, membershipFindings, withoutExpected } from "./doctor/membership.ts";
 import { memoryFindings } from "./doctor/memory.ts";
 import { regionFindings } from "./doctor/regions.ts";
@@ -40,6 +41,7 @@ export async function doctor(call: Call): Promise<number> {
     ...timeFindings(reports),
     ...memoryFindings(reports),
     ...exposureFindings(reports),
+    ...issuerFindings(reports),
     ...certificateFindings(reports, Date.now()),
     ...(cluster === null ? [] : [
       ...membershipFindings(cluster),
@@ -100,6 +102,7 @@ async function ask(carillon: CarillonWithAdmin, name: string, url: string): Prom
     time: timeIn(metrics),
     syncs: syncsIn(metrics),
     diskFull: isDiskFullIn(metrics),
+    issuers: issuersIn(metrics),
     listener: listenerIn(metrics),
     certificateExpiresAtMs: certificateExpiryIn(metrics),
     blocked,

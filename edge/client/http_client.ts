@@ -19,7 +19,7 @@ export async function newHttpClient(proxied: (url: string) => boolean, ca?: stri
   return withHttp2(client, (origin, signal) => connectHttp2(origin, ca, signal), isDirect);
 }
 
-async function newHttp1Client(
+export async function newHttp1Client(
   proxied: (url: string) => boolean,
   ca: string | undefined,
 ): Promise<HttpClient> {

@@ -1,5 +1,6 @@
 /** Changes of the stored credentials, as functions from one list to the next. The same list means no change. */
 import { CarillonError } from "../../core/errors.ts";
+import { clockToleranceMs } from "./issuer.ts";
 import { checkDistinct, credentialsMax, revokedSubjectsMax } from "./parse.ts";
 import type { Credential, IssuerCredential } from "./record.ts";
 
@@ -53,7 +54,8 @@ export function revokeSubject(name: string, subject: string, nowMs: number): Cre
     }
     const oldestMs = nowMs - known.issuer.maxLifetimeMs - clockMarginMs;
     const needed = known.revokedSubjects?.filter(({ atMs }) => atMs >= oldestMs) ?? [];
-    const next = withRevocations(known, [...needed, { subject, atMs: nowMs }]);
+    // A JWT that exists now may be dated this far ahead.
+    const next = withRevocations(known, [...needed, { subject, atMs: nowMs + clockToleranceMs }]);
     return stored.map((one) => one === known ? next : one);
   };
 }

@@ -9,7 +9,7 @@ export interface Issuer {
   readonly algorithms: readonly string[];
   /** The longest time from `iat` to `exp`. */
   readonly maxLifetimeMs: number;
-  /** Either the URL of a JWKS, or public JWKs. */
+  /** Either the URL of a JWKS or of a discovery document that names one, or public JWKs. */
   readonly jwks?: string;
   readonly keys?: readonly PublicKey[];
 }
@@ -19,6 +19,8 @@ export const issuerKeysMax = 16;
 /** A JWT that does not identify its key is tried against at most this many. */
 export const keysTriedMax = 4;
 export const jwtLifetimeMsMax = 366 * 86_400_000;
+/** How far an issuer's clock may be ahead, for `iat` and `nbf`. There is no tolerance for `exp`. */
+export const clockToleranceMs = 30_000;
 const textLengthMax = 2_048;
 
 /** Returns a copy with the fields in a fixed order. Throws `bad-request` or `too-large`. */
@@ -40,6 +42,12 @@ export function parseIssuer(value: unknown, place: string): Issuer {
       ? { keys: parseKeys(fields.keys, algorithms, `${place}, keys`) }
       : { jwks: parseJwksUrl(fields.jwks, `${place}, jwks`) },
   };
+}
+
+/** Where OpenID Connect puts an issuer's discovery document; undefined if `iss` is not a URL. */
+export function discoveryUrl(iss: unknown): string | undefined {
+  if (typeof iss !== "string" || !/^https?:\/\/[^?#]+$/.test(iss)) return undefined;
+  return `${iss.replace(/\/$/, "")}/.well-known/openid-configuration`;
 }
 
 /** Whether a URL names this machine. */
@@ -73,7 +81,7 @@ function parseKeys(value: unknown, algorithms: readonly string[], place: string)
 }
 
 /** An attacker who alters the response can sign in as any subject, so it must not cross a network in clear. */
-function parseJwksUrl(value: unknown, place: string): string {
+export function parseJwksUrl(value: unknown, place: string): string {
   const text = textOf(value, textLengthMax, place);
   const url = URL.canParse(text) ? new URL(text) : null;
   if (url === null || url.protocol !== "https:" && !(url.protocol === "http:" && isLoopback(url))) {

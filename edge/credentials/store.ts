@@ -28,6 +28,8 @@ export interface CredentialStoreOptions {
   readonly kv: Kv | null;
   /** Whether all nodes run a release that knows credentials. */
   readonly isUpgraded: () => boolean | Promise<boolean>;
+  /** Whether the replica has applied all that this node knows to be decided. Earlier states list revoked tokens. */
+  readonly isReplayed?: () => boolean;
   readonly log?: (message: string) => void;
 }
 
@@ -47,7 +49,7 @@ export class CredentialStore {
   #byName = new Map<string, Credential>();
   #byHash = new Map<string, TokenCredential>();
   #issuers: readonly IssuerCredential[] = [];
-  /** The version of `#stored`: null if nothing is stored, undefined until a quorum has confirmed it once. */
+  /** The version of `#stored`: null if nothing is stored, undefined until it has been read. */
   #version: string | null | undefined;
   /** The position of the newest read, so that an older one that finishes later is ignored. */
   #position = "";
@@ -108,7 +110,7 @@ export class CredentialStore {
 
   /**
    * Resolves once this node has every credential that was stored before the call. Concurrent callers share one read.
-   * Rejects with an error of status 503 if it cannot tell.
+   * Rejects with an error of status 503 if it cannot tell, and then has those of its own replica (decision 0100).
    */
   catchUp(): Promise<void> {
     if (this.#options.kv === null) return Promise.resolve();
@@ -116,7 +118,10 @@ export class CredentialStore {
     const next = this.#nextCatchUp = this.#pause.then(async () => {
       // A read that has begun may miss what later callers expect.
       this.#nextCatchUp = null;
-      await this.#read({ timeoutMs: catchUpTimeoutMs }).catch((error) => this.#cannotVerify(error));
+      await this.#read({ timeoutMs: catchUpTimeoutMs }).catch(async (error) => {
+        if (this.#options.isReplayed?.()) await this.#read({ consistency: "local" }).catch(() => {});
+        this.#cannotVerify(error);
+      });
     });
     const pause = (): Promise<void> => sleep(later, catchUpPauseMs, this.#closing.signal);
     this.#pause = next.then(pause, pause);
@@ -205,9 +210,12 @@ export class CredentialStore {
     const { signal } = this.#closing;
     const onFailure = failureLog(this.#options.log ?? (() => {}), "Cannot follow the credentials");
     while (!signal.aborted) {
+      const begun = new AbortController();
+      void this.#poll(AbortSignal.any([signal, begun.signal]));
       try {
         // A watch begins once a quorum has confirmed the replica, so these local reads are current.
         for await (const _ of kv.watch({ key: credentialsKey }, { signal })) {
+          begun.abort();
           await this.#read({ consistency: "local" });
         }
       } catch (error) {
@@ -216,7 +224,18 @@ export class CredentialStore {
         this.#position = "";
         onFailure(error);
         await sleep(later, retryMs, signal);
+      } finally {
+        begun.abort();
       }
+    }
+  }
+
+  /** Stands in for the watch until that has a quorum. The replica may advance meanwhile. */
+  async #poll(signal: AbortSignal): Promise<void> {
+    for (;;) {
+      await sleep(later, retryMs, signal);
+      if (signal.aborted) return;
+      await this.catchUp().catch(() => {});
     }
   }
 

@@ -2,12 +2,14 @@
 import { CarillonError } from "../../core/errors.ts";
 import { fromBase64 } from "../../services/memory/text.ts";
 import type { Fields } from "../credentials/fields.ts";
-import type { Issuer } from "../credentials/issuer.ts";
+import { clockToleranceMs, type Issuer } from "../credentials/issuer.ts";
 import { subjectLengthMax } from "../credentials/subjects.ts";
 
 export const jwtLengthMax = 8_192;
-/** How far an issuer's clock may be ahead, for `iat` and `nbf`. There is no tolerance for `exp`. */
-export const clockToleranceMs = 30_000;
+/** Providers sign other things with the same keys, such as logout tokens, and mark them with other types (RFC 8725). */
+const accessTypes = /^(application\/)?(jwt|at\+jwt|jose|jws)$/i;
+/** Identifies a logout token that has no type. */
+const logoutEvent = "http://schemas.openid.net/event/backchannel-logout";
 
 export interface Jwt {
   readonly header: Fields;
@@ -43,15 +45,26 @@ export function decode(token: string): Jwt {
   throw invalidJwt("it is not a signed JWT in compact form");
 }
 
-export function hasAudience({ aud }: Fields, wanted: string): boolean {
+/** Cognito and Clerk name only the application. A JWT that has an `aud` is for that audience alone. */
+export function hasAudience({ aud, client_id, azp }: Fields, wanted: string): boolean {
+  if (aud === undefined) return (client_id ?? azp) === wanted;
   return aud === wanted || Array.isArray(aud) && aud.includes(wanted);
 }
 
 /** Throws `unauthenticated`. */
 export function checkClaims({ header, payload }: Jwt, issuer: Issuer, nowMs: number): CheckedClaims {
   if (!issuer.algorithms.includes(header.alg as string)) {
-    throw invalidJwt(`its algorithm is not one of its issuer's: ${issuer.algorithms.join(", ")}`);
+    throw invalidJwt(
+      `its algorithm is not one of its issuer's: ${
+        issuer.algorithms.join(", ")
+      }; let the provider sign with one of these`,
+    );
   }
+  const { typ = "JWT" } = header;
+  if (typeof typ !== "string" || !accessTypes.test(typ)) {
+    throw invalidJwt('its "typ" is neither "JWT" nor "at+jwt"; send an access token');
+  }
+  if (logoutEvent in Object(payload.events)) throw invalidJwt("it is a logout token; send an access token");
   const subject = payload.sub;
   if (
     typeof subject !== "string" || subject === "" || subject.length > subjectLengthMax ||
@@ -67,12 +80,16 @@ export function checkClaims({ header, payload }: Jwt, issuer: Issuer, nowMs: num
     );
   }
   if (payload.nbf !== undefined && timeIn(payload, "nbf") > nowMs + clockToleranceMs) {
-    throw invalidJwt('it is not valid yet, according to its "nbf"');
+    throw invalidJwt(
+      'it is not valid yet, according to its "nbf"; wait, or correct the clocks of issuer and node',
+    );
   }
   if (expiresAtMs - issuedAtMs > issuer.maxLifetimeMs) {
     const seconds = issuer.maxLifetimeMs / 1_000;
+    const hours = Math.ceil((expiresAtMs - issuedAtMs) / 3_600_000);
     throw invalidJwt(
-      `from "iat" to "exp" it is valid for more than ${seconds} s, its issuer's longest lifetime`,
+      `from "iat" to "exp" it is valid for more than ${seconds} s, its issuer's longest lifetime; ` +
+        `shorten it at the provider, or repeat "carillon issuer create" with: --replace --max-lifetime ${hours}h`,
     );
   }
   return { subject, issuedAtMs, expiresAtMs };

@@ -6,10 +6,12 @@ import { jwtVerify } from "jose/jwt/verify";
 import { CarillonError } from "../../core/errors.ts";
 import type { Verifier } from "../access/authenticator.ts";
 import { type Caller, callerOf } from "../access/caller.ts";
+import type { IssuerStatus } from "../access/telemetry.ts";
 import { parseGrants } from "../credentials/grants.ts";
-import type { PublicKey } from "../credentials/public_key.ts";
+import { algorithmsOf, type PublicKey } from "../credentials/public_key.ts";
 import type { Grant, IssuerCredential } from "../credentials/record.ts";
 import { grantsOfSubject } from "../credentials/subjects.ts";
+import { later } from "../timer.ts";
 import { narrow } from "./allow.ts";
 import { SignatureBudget } from "./budget.ts";
 import {
@@ -23,8 +25,9 @@ import {
   looksLikeJwt,
 } from "./claims.ts";
 import { fetchJwks } from "./jwks.ts";
-import { jwksPauseMs, KeySet } from "./key_set.ts";
+import { jwksPauseMs, KeySet, type KeySetOptions } from "./key_set.ts";
 import { Recent } from "./recent.ts";
+import type { SavedKeys } from "./saved_keys.ts";
 
 export const verifiedJwtsMax = 10_000;
 const refusedJwtsMax = 1_000;
@@ -36,6 +39,11 @@ export interface JwtVerifierOptions {
   readonly nowMs: () => number;
   /** Monotonic milliseconds. Default: `performance.now`. */
   readonly monotonicMs?: () => number;
+  /** Default: a real timer. */
+  readonly after?: KeySetOptions["after"];
+  /** CAs that providers may use besides the system's, as PEM. */
+  readonly ca?: string | undefined;
+  readonly saved: SavedKeys;
   readonly log?: (message: string) => void;
 }
 
@@ -76,7 +84,7 @@ export class JwtVerifier implements Verifier {
   readonly #options: JwtVerifierOptions;
   readonly #now: () => number;
   readonly #budget = new SignatureBudget();
-  readonly #closing = new AbortController();
+  readonly #listeners = new Set<() => void>();
   /** All by token. Refusals have their own table, so that they cannot evict valid tokens. */
   readonly #verified = new Recent<Verified>(verifiedJwtsMax);
   readonly #refused = new Recent<Refused>(refusedJwtsMax);
@@ -87,6 +95,7 @@ export class JwtVerifier implements Verifier {
     "Cannot verify this JWT now: this node is checking too many new ones; try again",
     { retryable: true, retryAfterMs: 1_000 },
   );
+  #isClosed = false;
   #issuers: readonly IssuerCredential[] = [];
   /** By `iss`, in the order of their names. */
   #sources = new Map<unknown, Source[]>();
@@ -101,13 +110,14 @@ export class JwtVerifier implements Verifier {
     issuers: readonly IssuerCredential[],
     address: () => string | null = () => null,
   ): Caller | null | Promise<Caller> {
-    if (token.length > jwtLengthMax) throw invalidJwt(`it is longer than ${jwtLengthMax} characters`);
-    if (issuers !== this.#issuers) this.#adopt(issuers);
-    const verified = this.#verified.get(token);
-    if (verified?.source.isListed === true && verified.source.keySet.keys.includes(verified.key)) {
-      verified.source.keySet.refreshIfStale();
-      return callerFor(token, verified);
+    if (token.length > jwtLengthMax) {
+      throw invalidJwt(
+        `it is longer than ${jwtLengthMax} characters; let the provider omit large claims, such as groups`,
+      );
     }
+    this.follow(issuers);
+    const verified = this.#verified.get(token);
+    if (verified !== undefined && isKeyListed(verified)) return callerFor(token, verified);
     const jwt = decode(token);
     const source = this.#sources.get(jwt.payload.iss)?.find(({ credential }) =>
       hasAudience(jwt.payload, credential.issuer.aud)
@@ -115,14 +125,40 @@ export class JwtVerifier implements Verifier {
     if (source === undefined) return null;
     const claims = checkClaims(jwt, source.credential.issuer, this.#options.nowMs());
     const candidate = { header: jwt.header, payload: jwt.payload, token, source, claims, address: address() };
-    source.keySet.refreshIfStale();
     const keys = keysFor(candidate);
     return keys.length > 0 ? this.#check(candidate, keys) : this.#afterRefresh(candidate);
   }
 
-  /** Cancels the fetches in progress. */
-  close(): void {
-    this.#closing.abort();
+  /** Keeps the keys of these issuers current, so that the node has them before it needs them. */
+  follow(issuers: readonly IssuerCredential[]): void {
+    if (issuers === this.#issuers || this.#isClosed) return;
+    // An empty first list may only mean that the credentials are not loaded yet, so the saved keys must stay.
+    if (issuers.length + this.#issuers.length > 0) this.#adopt(issuers);
+  }
+
+  onWithdrawn(listener: () => void): void {
+    this.#listeners.add(listener);
+  }
+
+  status(): IssuerStatus[] {
+    return this.#listed.map(({ credential: { name, issuer, expiresAtMs = Infinity }, keySet }) => {
+      const state = keySet.isPending ? "fetching" : keySet.problem === null ? "current" : "failing";
+      const usable = keySet.keys.filter((key) =>
+        algorithmsOf(key).some((alg) => issuer.algorithms.includes(alg))
+      );
+      return { name, state: this.#options.nowMs() >= expiresAtMs ? "expired" : state, keys: usable.length };
+    });
+  }
+
+  /** Cancels the fetches, and waits until the keys are saved. */
+  close(): Promise<void> {
+    this.#isClosed = true;
+    for (const { keySet } of this.#listed) keySet.close();
+    return this.#options.saved.flush();
+  }
+
+  get #listed(): readonly Source[] {
+    return [...this.#sources.values()].flat();
   }
 
   /** The provider may have begun to sign with a new key. */
@@ -186,7 +222,7 @@ export class JwtVerifier implements Verifier {
   #adopt(issuers: readonly IssuerCredential[]): void {
     const settingsOf = ({ name, issuer }: IssuerCredential): string => JSON.stringify([name, issuer]);
     const before = new Map(
-      [...this.#sources.values()].flat().map((one) => [settingsOf(one.credential), one]),
+      this.#listed.map((one) => [settingsOf(one.credential), one]),
     );
     for (const source of before.values()) source.isListed = false;
     this.#issuers = issuers;
@@ -198,16 +234,21 @@ export class JwtVerifier implements Verifier {
       const { iss } = credential.issuer;
       this.#sources.set(iss, [...this.#sources.get(iss) ?? [], source]);
     }
+    for (const { isListed, keySet } of before.values()) if (!isListed) keySet.close();
+    this.#options.saved.keepOnly(issuers.map(({ issuer }) => issuer));
   }
 
   #newSource(credential: IssuerCredential): Source {
     const { name, issuer } = credential;
-    const { signal } = this.#closing;
+    const { ca, saved, after = later } = this.#options;
     const keySet = new KeySet(issuer, {
-      download: (url) => fetchJwks(url, signal),
+      download: (closing) => fetchJwks(issuer, ca, closing),
+      saved: () => saved.of(issuer),
+      onFetched: (keys) => saved.set(issuer, keys),
+      onWithdrawn: () => this.#listeners.forEach((listener) => listener()),
+      after,
       now: this.#now,
       onProblem: (reason) => {
-        if (signal.aborted) return;
         this.#options.log?.(
           reason === null
             ? `Fetched the JWKS of issuer "${name}" again`
@@ -219,6 +260,10 @@ export class JwtVerifier implements Verifier {
   }
 }
 
+function isKeyListed({ source, key }: Verified): boolean {
+  return source.isListed && source.keySet.keys.includes(key);
+}
+
 function keysFor({ source, header }: Candidate): readonly PublicKey[] {
   return source.keySet.candidates(header.alg as string, header.kid);
 }
@@ -228,10 +273,10 @@ function subjectOf({ source, claims }: Candidate): string {
   return `${source.credential.name} ${claims.subject}`;
 }
 
-/** The times have been checked against the node's clock, and are checked again for every request. */
+/** The audience and the times have been checked, and the times are checked again for every request. */
 async function isSigned({ token, source }: Candidate, key: PublicKey): Promise<boolean> {
-  const { iss: issuer, aud: audience, algorithms } = source.credential.issuer;
-  const options = { issuer, audience, algorithms: [...algorithms], clockTolerance: Number.MAX_SAFE_INTEGER };
+  const { iss: issuer, algorithms } = source.credential.issuer;
+  const options = { issuer, algorithms: [...algorithms], clockTolerance: Number.MAX_SAFE_INTEGER };
   return await jwtVerify(token, key, options).then(() => true, () => false);
 }
 
@@ -240,12 +285,20 @@ function callerFor(token: string, verified: Verified): Caller {
   if (caller?.credential === credential) return caller;
   const granted = grantsOfSubject(credential.grants, claims.subject);
   const grants = allow === null ? granted : narrow(granted, grantsOfSubject(allow, claims.subject));
-  return verified.caller = callerOf(token, credential, { ...claims, grants });
+  return verified.caller = callerOf(token, credential, {
+    ...claims,
+    grants,
+    isKeyListed: () => isKeyListed(verified),
+  });
 }
 
 /** The caller is not told why a fetch failed, since that would describe another server's response. */
 function noKey({ keySet, credential }: Source): CarillonError {
-  if (keySet.problem === null) return invalidJwt('its issuer has no key for its "kid" and "alg"');
+  if (keySet.problem === null) {
+    return invalidJwt(
+      'its issuer has no key for its "kid" and "alg"; get a new JWT, or check the keys in: carillon issuer ls',
+    );
+  }
   return new CarillonError(
     "unreachable",
     `Cannot verify this JWT: this node cannot fetch the keys of issuer "${credential.name}"; ` +

@@ -20,13 +20,15 @@ export interface Measured {
   /** Why the node has stopped, if it has. */
   readonly failed: () => string | null;
   readonly eventLoopDelayMs: () => number;
+  readonly issuers: NonNullable<MetricsSources["issuers"]>;
   readonly listener: NonNullable<MetricsSources["listener"]>;
   /** Null without TLS. */
   readonly certificate: { readonly current: { readonly expiresAtMs: number } } | null;
 }
 
 export function metricsOf(
-  { node, services, identity, topology, clock, failed, eventLoopDelayMs, certificate, listener }: Measured,
+  { node, services, identity, topology, clock, failed, eventLoopDelayMs, certificate, listener, issuers }:
+    Measured,
 ): MetricsSources {
   return {
     journal: (): JournalMetrics => {
@@ -43,6 +45,7 @@ export function metricsOf(
     process: () => ({ ...processUsage(), eventLoopDelayMs: eventLoopDelayMs() }),
     services: () => services.stats(),
     listener,
+    issuers,
     ...certificate && { certificateExpiresAtMs: () => certificate.current.expiresAtMs },
   };
 }

@@ -1,5 +1,6 @@
 /** A complete node in this process: starts its components, serves clients, and shuts down in the right order. */
 import { CarillonError } from "../../core/errors.ts";
+import { metaId } from "../../core/topology.ts";
 import type {
   Appended,
   Carillon,
@@ -29,6 +30,7 @@ import { formatAddress, isLoopback } from "../config/read.ts";
 import { Admission, limitsWithin } from "../access/admission.ts";
 import { type App, createApp } from "../http/app.ts";
 import type { HttpOptions } from "../http/context.ts";
+import { SavedKeys } from "../jwt/saved_keys.ts";
 import { JwtVerifier } from "../jwt/verifier.ts";
 import { locator, lostWith } from "../access/routing.ts";
 import { checkedTokens, checkRootToken } from "../config/tokens.ts";
@@ -83,6 +85,8 @@ export interface Parts extends ResolvedOptions {
   readonly httpClient: HttpClient;
   /** Null without TLS. */
   readonly certificate: ServedCertificate | null;
+  /** The CAs of `tls.ca`, as PEM. */
+  readonly ca: string | undefined;
 }
 
 export class LocalNode implements LocalCarillon {
@@ -102,6 +106,7 @@ export class LocalNode implements LocalCarillon {
   readonly #tokens: Tokens;
   readonly #credentials: CredentialStore;
   readonly #audit: AuditTrail;
+  readonly #savedKeys: SavedKeys;
   readonly #verifier: JwtVerifier;
   readonly #events: Events;
   readonly #poller: Poller;
@@ -144,13 +149,19 @@ export class LocalNode implements LocalCarillon {
     this.#credentials = new CredentialStore({
       kv: this.#services.cluster,
       isUpgraded: () => this.#services.supports(2),
+      isReplayed: () =>
+        node.wholeView().subscriptions.some(({ groups, lag }) => groups.includes(metaId) && lag === 0),
       log: (message) => options.onNotice?.(message),
     });
     this.#credentials.configure(checkedTokens(options.credentials ?? []));
+    this.#savedKeys = new SavedKeys(node.checkpointing.disk, runtime.crc32, log);
     this.#verifier = new JwtVerifier({
+      ca: resolved.ca,
+      saved: this.#savedKeys,
       nowMs: () => unixMillis(runtime.clock.now().wall),
       log: (message) => options.onNotice?.(message),
     });
+    this.#credentials.onChange(() => this.#verifier.follow(this.#credentials.issuers));
     this.#audit = new AuditTrail({
       kv: this.#services.cluster,
       nodeName: this.#names.node(resolved.self),
@@ -262,6 +273,7 @@ export class LocalNode implements LocalCarillon {
   /** Restores every replica from its newest checkpoint, and resumes it with the commands ordered since. */
   async begin(): Promise<void> {
     this.#memory.guard.start();
+    await this.#savedKeys.load();
     await this.#checkpoints.restore();
     this.#memory.indexes.start();
     this.#services.start();
@@ -415,7 +427,7 @@ export class LocalNode implements LocalCarillon {
     this.#events.close();
     await this.#agent.close();
     this.#credentials.close();
-    this.#verifier.close();
+    await this.#verifier.close();
     await this.#boundary?.close();
     await this.#peerReads.close();
     await this.#services.close();
@@ -525,6 +537,7 @@ export class LocalNode implements LocalCarillon {
         failed: () => this.#failed?.message ?? null,
         eventLoopDelayMs: () => this.#poller.delayMs,
         certificate: this.#resolved.certificate,
+        issuers: () => this.#verifier.status(),
         listener: () =>
           this.#server && {
             loopback: isLoopback(this.#server.host),

@@ -67,7 +67,11 @@ export async function openNode(
   try {
     // Client requests are forwarded between nodes unchanged, so they must not pass through a proxy.
     const httpClient = await newHttpClient(() => false, ca);
-    const local = new LocalNode(options, { ...resolved, identity, traces, httpClient, certificate }, node);
+    const local = new LocalNode(
+      options,
+      { ...resolved, identity, traces, httpClient, certificate, ca },
+      node,
+    );
     crashed.node = local;
     if (identity !== null) identity.joins.onEvent = (event) => local.tell(event);
     await local.begin();

@@ -3,7 +3,8 @@ import { clientAddress } from "#runtime";
 import { exportSPKI } from "jose";
 import type { Runtime } from "../../edge/runtime.ts";
 import { open } from "../../mod.ts";
-import { forged, newSigner, ownKeys, serveKeys } from "../harness/provider.ts";
+import { testAuthority } from "../harness/certificates.ts";
+import { forged, jwksOf, newSigner, ownKeys, serveKeys } from "../harness/provider.ts";
 import { equal, test } from "./check.ts";
 
 export function jwts(runtime: Runtime): void {
@@ -28,6 +29,30 @@ export function jwts(runtime: Runtime): void {
     } finally {
       await node.close();
       await provider[Symbol.asyncDispose]();
+    }
+  });
+
+  test("JWTs: a JWKS is trusted with its CA in tls.ca, and with no other", async () => {
+    const [signer, own, other] = await Promise.all([newSigner(), testAuthority(), testAuthority()]);
+    const provider = await runtime.serveHttp(
+      { host: "127.0.0.1", port: 0, tls: await own.issue() },
+      jwksOf(signer),
+    );
+    const statusWith = async (ca: string): Promise<number> => {
+      const node = await open({ token: "root", tls: { ca } });
+      try {
+        await node.admin.createIssuer("web", { ...ownKeys, jwks: `https://127.0.0.1:${provider.port}/keys` });
+        return (await node.fetch(
+          new Request(`http://localhost/v1/whoami?access_token=${await signer.sign()}`),
+        )).status;
+      } finally {
+        await node.close();
+      }
+    };
+    try {
+      equal([await statusWith(own.ca), await statusWith(other.ca)], [200, 502]);
+    } finally {
+      await provider.close();
     }
   });
 

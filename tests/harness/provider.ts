@@ -48,7 +48,7 @@ export interface KeyServer extends AsyncDisposable {
   readonly url: string;
   /** The paths of the requests so far. */
   readonly requests: readonly string[];
-  respond: () => Response;
+  respond: (request: Request) => Response;
 }
 
 export function jwksOf(...signers: readonly Signer[]): () => Response {
@@ -59,7 +59,7 @@ export async function serveKeys(...signers: readonly Signer[]): Promise<KeyServe
   const requests: string[] = [];
   const server = await runtime.serveHttp({ host: "127.0.0.1", port: 0 }, (request) => {
     requests.push(new URL(request.url).pathname);
-    return keyServer.respond();
+    return keyServer.respond(request);
   });
   const keyServer: KeyServer = {
     url: `http://127.0.0.1:${server.port}/keys`,

@@ -4,7 +4,8 @@ import { exportPKCS8, exportSPKI } from "jose";
 import { newAuthority } from "../../edge/tls/issue.ts";
 import { open } from "../../mod.ts";
 import { type Ended, runProgram } from "../harness/program.ts";
-import { claims, newSigner } from "../harness/provider.ts";
+import { claims, jwksOf, newSigner, ownKeys, serveKeys } from "../harness/provider.ts";
+import { until } from "../harness/until.ts";
 
 test("issuers are created from key files, listed, exported and revoked", async () => {
   await using node = await open({ http: { host: "127.0.0.1", port: 0 }, token: "root" });
@@ -47,4 +48,26 @@ test("issuers are created from key files, listed, exported and revoked", async (
   expect((await run(["token", "import", "-"], exported)).code).toBe(0);
   expect(await node.admin.credentials()).toEqual(before);
   expect((await run(show)).stderr).toContain("revoked for its subject");
+});
+
+test("an issuer needs only its URL, and doctor checks the keys of each", async () => {
+  await using node = await open({ http: { host: "127.0.0.1", port: 0 }, token: "root" });
+  const run = (...args: readonly string[]): Promise<Ended> =>
+    runProgram(args, { env: { CARILLON_URL: node.url!, CARILLON_TOKEN: "root" } });
+  await using provider = await serveKeys();
+  const { origin } = new URL(provider.url);
+  const keys = jwksOf(await newSigner());
+  provider.respond = ({ url }) =>
+    url === provider.url ? keys() : Response.json({ issuer: origin, jwks_uri: provider.url });
+  expect((await run("issuer", "create", "web", "--iss", origin, "--aud", "app", "--read-only")).code).toBe(0);
+  await node.admin.createIssuer("slash", { ...ownKeys, iss: `${origin}/` });
+  await node.admin.createIssuer("rsa", { ...ownKeys, iss: origin, algorithms: ["RS256"] });
+  await until("all have been fetched", async () => !(await node.admin.metrics()).includes('"fetching"'));
+  const { code, stdout } = await run("doctor");
+  expect([code, ...stdout.match(/^.\tissuer [^,\n]*/gm)!]).toEqual([
+    1,
+    "✗\tissuer rsa\tits JWKS has no key for its algorithms",
+    "✓\tissuer web\tits keys are current",
+    "✗\tissuer slash\tits keys cannot be fetched",
+  ]);
 });

@@ -44,7 +44,7 @@ test("forgeries in the name of one subject leave the reserve of the others", asy
   expect(await node.outcome(await signer.sign({ sub: "bob", jti: "renewed" }))).toBe("accepted");
 });
 
-test("a repeated forgery is checked once, and unknown key ids cause one fetch", async () => {
+test("a repeated forgery is checked once, and unknown key ids cause one more fetch", async () => {
   await using provider = await serveKeys(signer);
   const node = await verifierOf({ jwks: provider.url });
   const unknown = await Promise.all(
@@ -55,7 +55,7 @@ test("a repeated forgery is checked once, and unknown key ids cause one fetch", 
     const outcomes = await Promise.all([...unknown, repeated].map((token) => node.outcome(token)));
     expect(tally(outcomes)).toEqual({ unauthenticated: 21 });
   }
-  expect([provider.requests.length, node.verifier.signatureChecks]).toEqual([1, 1]);
+  expect([provider.requests.length, node.verifier.signatureChecks]).toEqual([2, 1]);
 });
 
 test("during a flood, refusals wait within a bound on memory, until the node stops", async () => {

@@ -3,6 +3,7 @@ import { afterAll, expect, test } from "bun:test";
 import { open } from "../../mod.ts";
 import { failure } from "../harness/failure.ts";
 import { claims, forged, newSigner, nowSeconds, ownKeys, serveKeys } from "../harness/provider.ts";
+import { until } from "../harness/until.ts";
 
 const signer = await newSigner("one");
 const provider = await serveKeys(signer);
@@ -98,13 +99,19 @@ test("a node without tokens ignores a JWT in the URL, as it does one in the head
 });
 
 test("revoking a subject ends its streams and earlier JWTs, also after its issuer is replaced", async () => {
-  const [carol, dave] = [await signer.sign({ sub: "carol" }), await signer.sign({ sub: "dave" })];
+  const [carol, dave] = [
+    await signer.sign({ sub: "carol", iat: nowSeconds() + 29 }),
+    await signer.sign({ sub: "dave" }),
+  ];
   const stream = await fetch(`${node.url}/v1/watch?prefix=user/carol/&access_token=${carol}`);
   expect(stream.status).toBe(200);
   await root.admin.revokeCredential("web", { subject: "carol" });
   expect(await stream.text()).toContain("has been revoked for its subject");
   expect([await statusOf(carol), await statusOf(dave)]).toEqual([401, 200]);
-  expect(await statusOf(await signer.sign({ sub: "carol", iat: nowSeconds() + 1 }))).toBe(200);
+  await until(
+    "a later JWT works",
+    async () => await statusOf(await signer.sign({ sub: "carol", iat: Date.now() / 1_000 + 29.9 })) === 200,
+  );
 
   const longer = { ...web, maxLifetimeMs: 7_200_000 };
   expect((await failure(root.admin.createIssuer("web", longer))).code).toBe("exists-differently");

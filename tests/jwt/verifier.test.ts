@@ -102,16 +102,21 @@ test("a rotated key is fetched at its first use, and a withdrawn one stops worki
   const [before, after] = [await signer.sign(), await other.sign()];
   expect(await node.outcome(before)).toBe("accepted");
 
+  expect(await node.outcome(after)).toBe("unauthenticated");
   provider.respond = jwksOf(signer, other);
-  expect([await node.outcome(after), provider.requests.length]).toEqual(["unauthenticated", 1]);
+  expect([await node.outcome(after), provider.requests.length]).toEqual(["unauthenticated", 2]);
   node.elapsedMs += jwksPauseMs;
   expect([await node.outcome(after), await node.outcome(before)]).toEqual(["accepted", "accepted"]);
-  expect([provider.requests.length, node.verifier.signatureChecks]).toEqual([2, 2]);
+  expect([provider.requests.length, node.verifier.signatureChecks]).toEqual([3, 2]);
 
   provider.respond = jwksOf(other);
-  node.elapsedMs += jwksRefreshMs;
-  await until("the cached JWT is refused", async () => await node.outcome(before) === "unauthenticated");
-  expect([await node.outcome(after), provider.requests.length]).toEqual(["accepted", 3]);
+  const withdrawn = new Promise<void>((resolve) => node.verifier.onWithdrawn(resolve));
+  await node.timers.pass(jwksRefreshMs);
+  // No request has arrived since the key was withdrawn.
+  await withdrawn;
+  expect(node.verifier.status()).toEqual([{ name: "web", state: "current", keys: 1 }]);
+  expect(await node.outcome(before)).toBe("unauthenticated");
+  expect([await node.outcome(after), provider.requests.length]).toEqual(["accepted", 5]);
 });
 
 test("a key that is replaced under the same id is fetched too", async () => {
@@ -122,8 +127,10 @@ test("a key that is replaced under the same id is fetched too", async () => {
   const token = await successor.sign();
   expect(await node.outcome(token)).toBe("unauthenticated");
   provider.respond = jwksOf(successor);
-  node.elapsedMs += jwksPauseMs;
-  await until("the refused JWT is accepted", async () => await node.outcome(token) === "accepted");
+  await until("the refused JWT is accepted", async () => {
+    node.elapsedMs += jwksPauseMs;
+    return await node.outcome(token) === "accepted";
+  });
 });
 
 test("the last keys stay in use while the JWKS fails, and no caller sees its response", async () => {
@@ -196,7 +203,8 @@ test("narrowed grants allow exactly what both lists allow", () => {
 test("an issuer that could be unsafe is refused", async () => {
   const privatePem = await exportPKCS8(signer.privateKey);
   const cases: readonly (readonly [Partial<IssuerTerms>, string])[] = [
-    [{}, "either a JWKS URL"],
+    [{ iss: "app" }, "either a JWKS URL"],
+    [{ iss: "http://id.example" }, "https://"],
     [{ keys, jwks: "https://id.example/keys" }, "and not both"],
     [{ jwks: "http://id.example/keys" }, "https://"],
     [{ jwks: "http://127.0.0.1.id.example/keys" }, "https://"],

@@ -1,10 +1,13 @@
 /** A verifier with one issuer, and clocks that only the test advances. */
+import { runtime } from "#runtime";
 import type { CarillonError } from "../../core/errors.ts";
 import type { Caller } from "../../edge/access/caller.ts";
 import type { IssuerTerms } from "../../edge/admin/api.ts";
 import { createIssuer } from "../../edge/admin/issuers.ts";
 import type { IssuerCredential } from "../../edge/credentials/record.ts";
+import { SavedKeys } from "../../edge/jwt/saved_keys.ts";
 import { JwtVerifier } from "../../edge/jwt/verifier.ts";
+import { ManualClock } from "../harness/manual_clock.ts";
 import { ownKeys } from "../harness/provider.ts";
 
 /** Validates the terms as `createIssuer` does, and stores nothing. */
@@ -17,13 +20,18 @@ export class TestVerifier {
   elapsedMs = 0;
   issuers: readonly IssuerCredential[];
   readonly logged: string[] = [];
-  readonly verifier = new JwtVerifier({
-    nowMs: () => Date.now() + this.elapsedMs,
-    monotonicMs: () => this.elapsedMs,
-    log: (message) => this.logged.push(message),
-  });
+  /** Drives the scheduled fetches. */
+  readonly timers = new ManualClock();
+  readonly verifier: JwtVerifier;
 
-  constructor(issuer: IssuerCredential) {
+  constructor(issuer: IssuerCredential, saved: SavedKeys = new SavedKeys(null, runtime.crc32, () => {})) {
+    this.verifier = new JwtVerifier({
+      nowMs: () => Date.now() + this.elapsedMs,
+      monotonicMs: () => this.elapsedMs,
+      after: (ms, callback) => this.timers.wakeAt(this.timers.now().mono + ms, callback),
+      saved,
+      log: (message) => this.logged.push(message),
+    });
     this.issuers = [issuer];
   }
 

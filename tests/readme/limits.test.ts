@@ -150,7 +150,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
 
   "JWT length": () => [constant("edge/", "jwtLengthMax"), constant("edge/", "subjectLengthMax")],
   "JWT lifetime": () => [constant("edge/", "jwtLifetimeMsMax"), constant("edge/admin", "defaultLifetimeMs")],
-  "Issuer's clock": () => [constant("edge/jwt", "clockToleranceMs")],
+  "Issuer's clock": () => [constant("edge/credentials", "clockToleranceMs")],
   "Public keys per issuer": () => [constant("edge/", "issuerKeysMax"), constant("edge/", "keysTriedMax")],
   "JWKS response": () =>
     ["jwksBytesMax", "jwksKeysMax", "jwksTimeoutMs"].map((name) => constant("edge/", name)),

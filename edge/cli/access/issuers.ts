@@ -1,7 +1,7 @@
 /** carillon issuer create and ls. */
 import { CarillonError } from "../../../core/errors.ts";
 import { grantsText } from "../../credentials/grants.ts";
-import { jwtLifetimeMsMax } from "../../credentials/issuer.ts";
+import { discoveryUrl, jwtLifetimeMsMax } from "../../credentials/issuer.ts";
 import { readPublicKeys } from "../../credentials/key_files.ts";
 import type { PublicKey } from "../../credentials/public_key.ts";
 import { decodeText, joined } from "../../text.ts";
@@ -17,7 +17,14 @@ export async function create(call: Call): Promise<number> {
   const required = (claim: string): string =>
     call.text(claim) ?? call.fail(`it needs --${claim}, the "${claim}" claim of the JWTs`);
   const [jwks, files] = [call.text("jwks"), call.all("public-key")];
-  if ((jwks === undefined) === (files.length === 0)) call.fail("it needs either --jwks or --public-key");
+  if (jwks !== undefined && files.length > 0) {
+    call.fail("it takes either --jwks or --public-key, and not both");
+  }
+  if (jwks === undefined && files.length === 0 && discoveryUrl(required("iss")) === undefined) {
+    call.fail(
+      "it needs either --jwks or --public-key, unless --iss is the URL of an OpenID Connect provider",
+    );
+  }
   const terms = {
     iss: required("iss"),
     aud: required("aud"),
@@ -29,7 +36,7 @@ export async function create(call: Call): Promise<number> {
   for (const path of files) keys.push(...await keysIn(call, path));
   const options = { ...timeoutOf(call), replace: call.on("replace"), dryRun: call.on("dry-run") };
   return await withNode(call, async ({ admin }) => {
-    const source = jwks === undefined ? { keys } : { jwks };
+    const source = files.length > 0 ? { keys } : { jwks };
     const created = await admin.createIssuer(call.operands[0]!, { ...terms, ...source }, options)
       .catch(withAdvice);
     const described = `issuer ${created.name} (${grantsText(created.grants)})`;

@@ -9,8 +9,12 @@ export const issuerCommands: readonly Command[] = [
     operands: [{ name: "NAME", help: "name of the credential" }],
     flags: [
       { name: "iss", value: "TEXT", help: "the iss claim of its JWTs" },
-      { name: "aud", value: "TEXT", help: "the aud claim that they must have" },
-      { name: "jwks", value: "URL", help: "the https:// URL of its public keys" },
+      { name: "aud", value: "TEXT", help: "their aud claim; if they have none, their client_id or azp" },
+      {
+        name: "jwks",
+        value: "URL",
+        help: "the https:// URL of its public keys (default: discovered from --iss)",
+      },
       {
         name: "public-key",
         value: "FILE",
@@ -25,13 +29,13 @@ export const issuerCommands: readonly Command[] = [
     ],
     client: true,
     examples: [
-      "issuer create web --jwks https://id.example/keys --iss https://id.example --aud carillon --keys 'user/{sub}/*=write'",
+      "issuer create web --iss https://id.example --aud carillon --keys 'user/{sub}/*=write'",
       "issuer create app --public-key app.pem --iss app --aud carillon --logs 'inbox.{sub}.*=read' --rate 20",
     ],
     notes: [
       '{sub} stands for the subject of a JWT. "/" must follow it in keys, "." or "/" in logs, and "." in groups. --rate and ' +
       "--streams apply to each subject.",
-      "To remove an issuer: carillon token revoke NAME. To sign one user out, add --subject SUB.",
+      "To remove an issuer: carillon token revoke NAME. To sign one user out, add --subject SUB, which also refuses their new JWTs for 30 s.",
     ],
     run: async (call) => (await import("../access/issuers.ts")).create(call),
   },

@@ -1,5 +1,5 @@
 /** Turns the nodes' reports into findings: problems and their remedies. */
-import type { Listener } from "../../access/telemetry.ts";
+import type { IssuerStatus, Listener } from "../../access/telemetry.ts";
 import type { WriteReport } from "../../admin/api.ts";
 import type { LinkSeen, LinksSeen } from "../../client/links.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
@@ -35,6 +35,7 @@ export interface Report {
   /** In Unix time; null without TLS. */
   readonly certificateExpiresAtMs?: number | null;
   readonly blocked?: readonly Blocked[];
+  readonly issuers?: readonly IssuerStatus[];
   readonly states?: States;
   /** Absent for an older release. */
   readonly memory?: MemoryStatus;

@@ -354,6 +354,14 @@ function writeMachine(page: Page, { metrics }: Telemetry): void {
       1,
     ]]);
   }
+  const issuers = metrics?.issuers?.() ?? [];
+  if (issuers.length > 0) {
+    page.gauge(
+      "carillon_issuer_keys",
+      "Usable public keys of each issuer of JWTs.",
+      issuers.map(({ name, state, keys }) => [{ issuer: name, state }, keys]),
+    );
+  }
   const expiresAtMs = metrics?.certificateExpiresAtMs?.();
   if (expiresAtMs !== undefined) {
     page.gauge(

@@ -105,7 +105,7 @@ test("three nodes: new tokens, revocation, and what works without a quorum", asy
     "n1 serves again",
     async () => await statusOf(sender(n1.url, root)("GET /v1/kv/app/a")).catch(() => 0) === 200,
   );
-  expect(await statuses()).toEqual([200, 200, 503, 503, 401]);
+  expect(await statuses()).toEqual([200, 200, 200, 503, 401]);
   expect((await admin.admin.credentials({ local: true })).credentials.map(({ name }) => name)).toContain(
     "kept",
   );
@@ -191,6 +191,33 @@ needsRelease("c2bd5cb")(
   },
   120_000,
 );
+
+test("a revocation and a new log outlast a crash right after them, also without a quorum", async () => {
+  await using cluster = await RealCluster.start({
+    groups: [
+      '[groups.main]\nacceptors = ["n1", "n3"]\nlearners = ["n1", "n3"]\nkeys = { from = "" }',
+      '[groups.own]\nacceptors = ["n2"]\nlearners = ["n2"]',
+    ],
+    beforeStart: (nodes) => Promise.resolve(nodes.forEach((node) => node.env = env)),
+  });
+  const n2 = cluster.nodes[1]!;
+  await using admin = await open(n2.url, { token: root });
+  await until("logs can be listed", () => admin.logs().catch(() => null));
+  const kept = await until(
+    "a token is created",
+    () => tokenFor(admin, "kept", ["logs *=read"]).catch(() => null),
+  );
+  const revoked = await tokenFor(admin, "revoked", ["logs *=read"]);
+  await admin.admin.revokeCredential("revoked");
+  await admin.log("new").create({ group: "own" });
+  await admin.log("new").append("x");
+  await Promise.all(cluster.nodes.map((node) => node.kill()));
+  n2.start();
+  const status = (token: string): Promise<number> =>
+    statusOf(sender(n2.url, token)("GET /v1/logs/new/records"));
+  expect(await until("n2 responds", () => status(revoked).catch(() => null))).toBe(503);
+  expect([await status(kept), await status(revoked)]).toEqual([200, 503]);
+}, 120_000);
 
 test("a flood of unknown tokens is not admitted, and shares its reads of the credentials", async () => {
   await using node = await open({ token: root });
