@@ -1,11 +1,45 @@
-/** Finds the configuration changes that need a restart: everything except node keys and access tokens. */
-import type { Config } from "../config.ts";
+/** Compares a reloaded configuration with the running one: what needs a restart, and what must be refused. */
+import type { Config, TlsSettings } from "../config.ts";
+import { refuse } from "./read.ts";
 
-/** The names of the settings and sections that differ. */
+/** A shorter part of a random token could be guessed. */
+const strongTokenLengthMin = 16;
+
+/**
+ * Throws `config` if the new root tokens would protect the node less than the current ones. Addresses play no part: the
+ * node stays bound to those that it started with, and a proxy may expose even a loopback address.
+ * `files`: the untrimmed text of each token file, by path.
+ */
+export function checkStillProtected(
+  current: readonly string[],
+  next: readonly string[],
+  files: ReadonlyMap<string, string>,
+): void {
+  if (current.length === 0) return;
+  if (next.length === 0) {
+    refuse(
+      "a configuration without listen.token: the running node would accept every request; " +
+        "add the setting again, or restart the node to run it without a token",
+    );
+  }
+  const isStrong = ({ length }: string): boolean => length >= strongTokenLengthMin;
+  for (const [path, text] of files) {
+    const token = text.trim();
+    if (text.endsWith("\n") || current.includes(token)) continue;
+    if (current.some((old) => old.startsWith(token)) || !isStrong(token) && current.every(isStrong)) {
+      refuse(`listen.token: ${path} seems half-written; if its token is complete, end it with a line break`);
+    }
+  }
+}
+
+/** The names of the settings and sections that differ, other than node keys and access tokens. */
 export function changesNeedingRestart(before: Config, after: Config): string[] {
   const values = new Map(before.origins.map(({ key, value }) => [key, value]));
+  // `origins` masks PEM text.
+  const pem = ({ tls }: Config, key: string): string | undefined =>
+    key.startsWith("tls.") ? tls?.[key.slice(4) as keyof TlsSettings] : undefined;
   const changed = after.origins.filter(({ key, value }) =>
-    key !== "listen.token" && values.get(key) !== value
+    key !== "listen.token" && values.get(key) !== value || pem(before, key) !== pem(after, key)
   );
   const sections: [string, (config: Config) => unknown][] = [
     ["[[nodes]]", ({ topology }) => topology.nodes],

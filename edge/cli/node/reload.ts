@@ -1,16 +1,17 @@
 /**
  * Reloads the configuration of a running node. The file is polled every second and read when it has changed; SIGHUP
  * reads it immediately. Changed node keys and access tokens take effect immediately, other settings at the next
- * start. An invalid file changes nothing. Each outcome is reported as an event. The node's own key file is polled
- * even without a configuration file.
+ * start. A file that is invalid, or would weaken authentication, changes nothing. Each outcome is reported as an event.
+ * Key and token files are polled even without a configuration file.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { checkSafety, type Config, type ConfigSources, loadConfig } from "../../config.ts";
-import { changesNeedingRestart } from "../../config/changes.ts";
+import { changesNeedingRestart, checkStillProtected } from "../../config/changes.ts";
 import type { LocalCarillon } from "../../open.ts";
-import { fileMark, onHangup, readTextIfThere } from "../../runtime/system.ts";
+import { fileMark, onHangup, readTextIfThere, readTextNow } from "../../runtime/system.ts";
+import { isPemText } from "../../tls/pem.ts";
 import type { Call } from "../command.ts";
-import { sourcesOf } from "./settings.ts";
+import { savedIn, sourcesOf } from "./settings.ts";
 import { runtime } from "#runtime";
 
 const pollMs = 1_000;
@@ -43,7 +44,11 @@ class Reloader {
   readonly #config: Config;
   readonly #file: string | null;
   readonly #own: Started["own"];
+  #tokens: readonly string[];
   #tokenFiles: readonly string[];
+  /** The file of `tls.ca`, if there is one, and its contents at the start. It is not reloaded. */
+  readonly #caFiles: readonly string[];
+  readonly #ca: Promise<string>;
   /** Contents of the files when they were last applied or rejected, and at the last poll. */
   #known = "";
   #seen = "";
@@ -63,7 +68,10 @@ class Reloader {
     this.#config = config;
     this.#file = file;
     this.#own = own;
+    this.#tokens = config.tokens;
     this.#tokenFiles = config.tokenFiles;
+    this.#caFiles = [config.tls?.ca ?? []].flat().filter((source) => !isPemText(source));
+    this.#ca = this.#read(this.#caFiles);
   }
 
   /** Reads the file immediately, because it may have changed while the node was starting. */
@@ -112,12 +120,13 @@ class Reloader {
       this.#config.keyFile,
       this.#config.joinFile,
       ...this.#tokenFiles,
+      ...this.#caFiles,
     ];
   }
 
   /** Returns the contents of all files as one string, with the error message in place of an unreadable file. */
-  async #read(): Promise<string> {
-    const texts = this.#files.map((path) => readTextIfThere(path).catch((error: Error) => error.message));
+  async #read(files: readonly string[] = this.#files): Promise<string> {
+    const texts = files.map((path) => readTextIfThere(path).catch((error: Error) => error.message));
     return JSON.stringify(await Promise.all(texts));
   }
 
@@ -127,12 +136,24 @@ class Reloader {
       if (this.#file !== null && sources.file === undefined) {
         throw new CarillonError("config", `Cannot read the configuration ${this.#file}: it no longer exists`);
       }
-      const next = loadConfig({ ...sources, ...(this.#own === undefined ? {} : { own: this.#own }) });
+      const files = new Map<string, string>();
+      const readSecret = (path: string): string => {
+        // It is polled even if this reload fails, because it may be created or completed later.
+        this.#tokenFiles = [...new Set([...this.#tokenFiles, path])];
+        return files.set(path, readTextNow(path)).get(path)!.trim();
+      };
+      const next = loadConfig({ ...sources, readSecret, ...this.#own && { own: this.#own } });
+      checkStillProtected(this.#tokens, next.tokens, files);
       checkSafety(next, this.#call.on("insecure"));
       await this.#node.changeKeys(Object.fromEntries(next.keys));
       this.#node.changeTokens(next.tokens, next.credentials ?? []);
+      this.#tokens = next.tokens;
       this.#tokenFiles = next.tokenFiles;
       const changed = changesNeedingRestart(this.#config, next);
+      if (!changed.includes("tls.ca") && await this.#read(this.#caFiles) !== await this.#ca) {
+        changed.push("tls.ca");
+      }
+      await this.#checkRevoked(next);
       if (changed.length > 0) {
         this.#report(changed.join(), () => this.#node.tell({ kind: "config-waits", changed }));
       } else this.#reported = "";
@@ -140,6 +161,20 @@ class Reloader {
       const reason = (error as Error).message.split("\n")[0]!;
       this.#report(reason, () => this.#node.tell({ kind: "config-refused", reason }));
     }
+  }
+
+  /** Throws if the file revokes a node that the cluster's stored configuration, which takes precedence, still admits. */
+  async #checkRevoked({ keys }: Config): Promise<void> {
+    const revoked = [...keys.keys()].filter((name) => keys.get(name)!.length === 0);
+    if (revoked.length === 0) return;
+    const saved = await savedIn(this.#config.data);
+    const node = saved?.document.nodes.find(({ name, keys }) => revoked.includes(name) && keys.length > 0);
+    if (node === undefined) return;
+    throw new CarillonError(
+      "config",
+      `Cannot revoke node "${node.name}" with keys = []: the cluster's stored configuration overrides [[nodes]]. ` +
+        `Access tokens were reloaded; try: carillon nodes remove ${node.name}`,
+    );
   }
 
   #report(what: string, tell: () => void): void {

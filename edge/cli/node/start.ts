@@ -103,7 +103,7 @@ async function run(call: Call): Promise<number> {
     );
   }
   if (output.format === "text") void reportReady(call, node);
-  const isAlone = file === null && node.linkAddress === null;
+  const isAlone = file === null && node.linkAddress === null && config.tokenFiles.length === 0;
   const forget = isAlone ? () => {} : followConfig(call, node, { config, file, own });
   try {
     return await unlessRemoved(serveUntilStopped(node, output, {

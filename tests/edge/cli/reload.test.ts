@@ -4,11 +4,13 @@
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
-import { changesNeedingRestart } from "../../../edge/config/changes.ts";
+import { changesNeedingRestart, checkStillProtected } from "../../../edge/config/changes.ts";
 import { type Config, loadConfig } from "../../../edge/config.ts";
 import { newNodeKey } from "../../../mod.ts";
+import { Running } from "../../harness/program.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
 import { until } from "../../harness/until.ts";
+import { sender, statusOf } from "../credentials/callers.ts";
 
 let cluster: RealCluster;
 let node: RealNode;
@@ -146,4 +148,47 @@ test("all settings but keys and tokens are listed as needing a restart", () => {
     '[link]\nmtu = 1400\n[listen]\ntoken = "two"\n[[nodes]]\nname = "a"\nlink = "h:1"\n[groups.g]\nkeys = { from = "" }',
   );
   expect(changesNeedingRestart(before, after)).toEqual(["link.mtu", "[[nodes]]", "[groups]"]);
+  const withPem = (text: string): Config => load(`[tls]\nca = "-----BEGIN ${text}"`);
+  expect(changesNeedingRestart(withPem("a"), withPem("b"))).toEqual(["tls.ca"]);
+});
+
+const [first, second] = ["first-0123456789abcdef", "second-0123456789abcdef"];
+const standalone = ["start", "--durability.ack=memory", "--listen.http=127.0.0.1:0"];
+const statusWith = (url: string, token: string): Promise<number> =>
+  statusOf(sender(url, token)("GET /v1/cluster"));
+
+test("a reload never removes the token, even on loopback or with --insecure", async () => {
+  const [config, token] = [`${node.config}.guarded`, `${node.config}.later-token`];
+  writeFileSync(config, `[listen]\ntoken = "${first}"`);
+  await using guarded = await Running.start([...standalone, "--insecure", "--config", config]);
+  const url = String(guarded.first["http"]);
+  const isRefused = async (file: string, text: string, reason: string): Promise<void> => {
+    writeFileSync(file, text);
+    await until(
+      reason,
+      async () => (await (await sender(url, first)("GET /v1/events")).text()).includes(reason),
+    );
+    expect(await statusWith(url, "s")).toBe(401);
+  };
+  await isRefused(config, "", "without listen.token");
+  await isRefused(config, `[listen]\ntoken = "file:${token}"`, "cannot be read");
+  await isRefused(token, "s", "half-written");
+});
+
+test("a token file is reloaded without a configuration file", async () => {
+  const token = `${node.config}.token`;
+  writeFileSync(token, first);
+  await using alone = await Running.start([...standalone, `--listen.token=file:${token}`]);
+  const url = String(alone.first["http"]);
+  writeFileSync(token, second);
+  await until("the old token is refused", async () => await statusWith(url, first) === 401);
+  expect(await statusWith(url, second)).toBe(200);
+});
+
+test("a token file counts as half-written only if it lacks a line break and would weaken the token", () => {
+  const reload = (old: string, text: string) => () =>
+    checkStillProtected([old], [text.trim()], new Map([["f", text]]));
+  for (const text of ["sec", first.slice(0, -1)]) expect(reload(first, text)).toThrow("half-written");
+  for (const text of ["sec\n", first, second]) expect(reload(first, text)).not.toThrow();
+  expect(reload("short", "new")).not.toThrow();
 });
