@@ -19,6 +19,7 @@ import { Admission } from "./admission.ts";
 import { Authenticator, type Verifier } from "./authenticator.ts";
 import { callerBackends } from "./backends.ts";
 import { backupFiles } from "./backups.ts";
+import { atAdapter, type Caller } from "./caller.ts";
 import { visibleBlocked } from "./filters.ts";
 import type { Need } from "./needs.ts";
 import type { Stages } from "./pipeline.ts";
@@ -37,7 +38,8 @@ import { timeAt } from "../health/health.ts";
 export interface AccessOptions extends NodeFigures {
   readonly carillon:
     & Pick<Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
-    & Pick<Services, "commands" | "linearizablePosition" | "backup" | "isUpgraded">;
+    & Pick<Services, "commands" | "linearizablePosition" | "backup" | "isUpgraded">
+    & Partial<Pick<Services, "commandLevel">>;
   /** The furthest position that any replica of this node has applied. */
   readonly position: () => Version;
   /** Absent if the node is not part of a cluster. */
@@ -153,8 +155,16 @@ export class Access {
     const stages = this.#stages;
     const caller = stages.authenticator.identify(token, tokenField, address);
     return caller instanceof Promise
-      ? caller.then((caller) => new Session(stages, caller, isForwarded))
-      : new Session(stages, caller, isForwarded);
+      ? caller.then((caller) => this.#sessionOf(caller, isForwarded))
+      : this.#sessionOf(caller, isForwarded);
+  }
+
+  #sessionOf(caller: Caller, isForwarded: boolean): Session {
+    // The etcd adapter of level 2 forwards with the client's token. A false claim to be forwarded gains nothing while
+    // such a node runs, since it serves the internal entries on its own HTTP port.
+    const mayBeAdapter = isForwarded && caller.rights.needsAdapter &&
+      this.#node.carillon.commandLevel?.() === 2;
+    return new Session(this.#stages, mayBeAdapter ? atAdapter(caller, null) : caller, isForwarded);
   }
 
   /**

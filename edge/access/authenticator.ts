@@ -157,6 +157,7 @@ export class Authenticator {
     if (current === credential || needs.length === 0) return null;
     const rights = new Rights(
       claims === null ? current.grants : grantsOfSubject(current.grants, claims.subject),
+      caller.rights.atAdapter,
     );
     const missing = needs.find((need) => !rights.allows(need));
     return missing === undefined ? null : forbidden(missing, name);

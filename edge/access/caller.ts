@@ -23,6 +23,8 @@ export interface Caller {
   readonly rights: Rights;
   /** Identifies name and subject in idempotency keys and limits. Empty if there is no credential. */
   readonly scope: string;
+  /** Replaces `token` in calls that this node has authorized, and forwards. */
+  readonly forwardingToken?: string | null;
 }
 
 /** What a verified JWT says. */
@@ -47,6 +49,18 @@ export function callerOf(token: string, credential: Credential, claims: Claims |
   const { name } = credential;
   const scope = toBase64Url(sha256(JSON.stringify([name, claims?.subject ?? null])).subarray(0, 12));
   return { token, name, credential, claims, rights: new Rights((claims ?? credential).grants), scope };
+}
+
+const adapterCallers = new WeakMap<Caller, Caller>();
+
+/** The caller with its grants on internal entries. Other nodes would refuse its token there, so they get `rootToken`. */
+export function atAdapter(caller: Caller, rootToken: string | null): Caller {
+  if (!caller.rights.needsAdapter) return caller;
+  if (adapterCallers.get(caller)?.forwardingToken !== rootToken) {
+    const rights = new Rights(caller.rights.grants, true);
+    adapterCallers.set(caller, { ...caller, rights, forwardingToken: rootToken });
+  }
+  return adapterCallers.get(caller)!;
 }
 
 /** Infinity if it never expires. */

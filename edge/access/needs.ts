@@ -2,6 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { prefixEnd } from "../../services/machines/keys.ts";
 import { binaryText } from "../../services/memory/text.ts";
+import { touchesInternal } from "./internal_keys.ts";
 
 /** One right on one resource. Names and keys are decoded, so no spelling in a request can change their meaning. */
 export type Need =
@@ -22,10 +23,12 @@ export type LogRight = "read" | "append" | "consume" | "manage";
 
 /** It depends only on the request and the caller's name, so it reveals nothing that is stored. */
 export function forbidden(need: Need, credential: string): CarillonError {
+  const isInternal = need.resource === "keys" && need.from.startsWith("etcd/") && touchesInternal(need);
+  const hint = isInternal ? ". Grants on etcd's leases and compaction hold only on the etcd port" : "";
   return new CarillonError(
     "forbidden",
     `Cannot serve this request: the caller lacks the right "${need.right}" on ${resourceOf(need)}; ` +
-      `it is not among the grants of credential "${credential}"`,
+      `it is not among the grants of credential "${credential}"${hint}`,
     { facts: { resource: need.resource, right: need.right, credential } },
   );
 }

@@ -66,8 +66,8 @@ export class Remotes {
   }
 
   #client(urls: readonly string[], caller: Caller): Carillon {
-    const { token } = caller;
-    const key = JSON.stringify([token, caller.name, urls]);
+    const token = caller.forwardingToken ?? caller.token;
+    const key = JSON.stringify([token, caller.token, caller.name, urls]);
     const known = this.#clients.get(key);
     if (known !== undefined) return known;
     if (this.#isClosed) throw new CarillonError("closed", "Cannot forward this request: the node is closing");

@@ -2,6 +2,7 @@
 import { type KeyRange, prefixEnd } from "../../services/machines/keys.ts";
 import { textBinary } from "../../services/memory/text.ts";
 import type { Grant } from "../credentials/record.ts";
+import { governedKeys, touchesInternal } from "./internal_keys.ts";
 import type { Need } from "./needs.ts";
 
 type NamedGrant = Exclude<Grant, { readonly kind: "cluster" }>;
@@ -9,11 +10,16 @@ type NamedGrant = Exclude<Grant, { readonly kind: "cluster" }>;
 export class Rights {
   readonly grants: readonly Grant[];
   readonly isAdmin: boolean;
+  /** Whether the calls are the etcd adapter's. */
+  readonly atAdapter: boolean;
+  /** Whether some grants are on internal entries, and do not hold because the calls are not the adapter's. */
+  readonly needsAdapter: boolean;
   readonly #observes: boolean;
   readonly #readable: readonly KeyRange[];
   readonly #writable: readonly KeyRange[];
 
-  constructor(grants: readonly Grant[]) {
+  constructor(grants: readonly Grant[], atAdapter = false) {
+    this.atAdapter = atAdapter;
     this.grants = grants;
     const onCluster = grants.flatMap((grant) => grant.kind === "cluster" ? grant.rights : []);
     this.isAdmin = onCluster.includes("admin");
@@ -21,13 +27,20 @@ export class Rights {
     const onKeys = grants.filter((grant) => grant.kind === "keys");
     this.#readable = rangesOf(onKeys);
     this.#writable = rangesOf(onKeys.filter(({ rights }) => rights.includes("write")));
+    this.needsAdapter = !atAdapter && !this.isAdmin &&
+      [this.#readable, this.#writable].some((ranges) =>
+        ranges.some(touchesInternal) && !covers(ranges, governedKeys)
+      );
   }
 
   allows(need: Need): boolean {
     if (this.isAdmin) return true;
     switch (need.resource) {
-      case "keys":
-        return covers(need.right === "write" ? this.#writable : this.#readable, need);
+      case "keys": {
+        const ranges = need.right === "write" ? this.#writable : this.#readable;
+        return covers(ranges, need) &&
+          (!this.needsAdapter || !touchesInternal(need) || covers(ranges, governedKeys));
+      }
       case "log":
         return this.grants.some((grant) =>
           grant.kind === "logs" && matches(grant, need.name) &&

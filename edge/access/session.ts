@@ -1,7 +1,7 @@
 /** What an adapter holds for an authenticated caller. */
 import type { CarillonError } from "../../core/errors.ts";
 import type { Admitted } from "./admission.ts";
-import type { Caller } from "./caller.ts";
+import { atAdapter, type Caller } from "./caller.ts";
 import { guardedService } from "./guarded.ts";
 import type { Intent } from "./intents.ts";
 import { Pipeline, type Stages } from "./pipeline.ts";
@@ -33,6 +33,12 @@ export class Session {
   /** A new session of the same caller, for a request that counts as not forwarded. */
   direct(): Session {
     return new Session(this.#stages, this.#caller, false);
+  }
+
+  /** A session for the etcd adapter, in which the caller's grants on its internal entries hold. */
+  atAdapter(rootToken: string | null): Session {
+    const caller = atAdapter(this.#caller, rootToken);
+    return caller === this.#caller ? this : new Session(this.#stages, caller, this.#isForwarded);
   }
 
   /** A new session for the calls inside this admitted request. Each is a request of its own, and the first replaces this one in the caller's rate. */

@@ -2,14 +2,14 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { groupById, type Topology } from "../../../core/topology.ts";
-import type { CallOptions, Kv, Version } from "../../../services/api.ts";
+import type { CallOptions, Entry, Kv, Version } from "../../../services/api.ts";
 import { Partitions } from "../../../services/call/partitions.ts";
 import type { Access } from "../../access/access.ts";
 import type { Need } from "../../access/needs.ts";
 import type { Service, ServiceTxn } from "../../access/service.ts";
 import type { Session } from "../../access/session.ts";
 import { sha256 } from "../../credentials/secret.ts";
-import { revisionOf } from "./layout.ts";
+import { countIn, revisionOf } from "./layout.ts";
 import type { Header } from "./messages.ts";
 import { etcdKeys } from "./prefix.ts";
 
@@ -26,6 +26,7 @@ export interface FacadeOptions {
 /** Enough for the largest Txn, and for the keys of a lease that are deleted atomically. */
 const stepsMax = 16_384;
 const timeoutStepMs = 250;
+const reportedMax = 100;
 const scope = { kind: "keys", range: etcdKeys } as const;
 
 export class Facade {
@@ -34,6 +35,7 @@ export class Facade {
   readonly #clusterId: bigint;
   /** For each key that is being written, when the last writer in line has finished. */
   readonly #writers = new Map<string, Promise<unknown>>();
+  readonly #reported = new Set<string>();
   #own: { readonly token: string | null; readonly session: Session } | null = null;
   #home: { readonly groups: Topology["groups"]; readonly group: GroupId } | null = null;
 
@@ -81,6 +83,22 @@ export class Facade {
   header(at: Version | number): Header {
     const revision = typeof at === "number" ? at : revisionOf(at);
     return { cluster_id: this.#clusterId, member_id: this.options.self, revision, raft_term: 1 };
+  }
+
+  /** The revision in the entry of the last Compact; -1 if there was none. */
+  compactedIn(entry: Entry | null): number {
+    const revision = entry === null ? -1 : countIn(entry);
+    if (revision === null) this.reportInvalid(entry!, "a revision", "the next Compact replaces it");
+    return revision ?? -1;
+  }
+
+  /** Logs each key once. */
+  reportInvalid({ key }: Entry, expected: string, remedy: string): void {
+    if (this.#reported.has(key) || this.#reported.size === reportedMax) return;
+    this.#reported.add(key);
+    this.options.log(
+      `Cannot read the entry ${JSON.stringify(key)} as ${expected}: the etcd port ignores it; ${remedy}`,
+    );
   }
 
   /** Runs the writers of a key one at a time. Each is a compare-and-set, so together they would starve each other. */

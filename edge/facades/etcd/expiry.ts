@@ -10,7 +10,15 @@ import { sleep } from "../../../services/call/activities.ts";
 import { failureLog } from "../../failure_log.ts";
 import { later } from "../../timer.ts";
 import { Call, type Facade } from "./call.ts";
-import { extendedKey, grantedPrefix, leaseId, noBytes, renewedPrefix, ttlOf, withPrefix } from "./layout.ts";
+import {
+  extendedKey,
+  grantedPrefix,
+  leaseId,
+  noBytes,
+  recordedTtl,
+  renewedPrefix,
+  withPrefix,
+} from "./layout.ts";
 import { revoke } from "./leases.ts";
 
 const tickMs = 500;
@@ -78,9 +86,18 @@ export class LeaseExpiry {
     if (change.kind === "delete") return void (key === grantedPrefix + name && this.#leases.delete(name));
     const { version } = change.entry, seenAt = performance.now();
     if (key === extendedKey) this.#extension = { version, seenAt };
-    else if (key === grantedPrefix + name || key === renewedPrefix + name) {
+    else if (key.startsWith(grantedPrefix) && recordedTtl(change.entry) === null) {
+      this.#leases.delete(key.slice(grantedPrefix.length));
+      this.#facade.reportInvalid(
+        change.entry,
+        "a lease",
+        "revoke that lease, or delete the entry with a root token",
+      );
+    } else if (key === grantedPrefix + name || key === renewedPrefix + name) {
       const known = this.#leases.get(name);
-      const ttlMs = key === grantedPrefix + name ? ttlOf(change.entry) * 1_000 : known?.ttlMs ?? Infinity;
+      const ttlMs = key === grantedPrefix + name
+        ? recordedTtl(change.entry)! * 1_000
+        : known?.ttlMs ?? Infinity;
       this.#leases.set(name, { version: latest(version, known?.version ?? ""), seenAt, ttlMs });
     }
   }
@@ -129,6 +146,9 @@ export class LeaseExpiry {
       // What refuses this write refuses keep-alives too. A fault of one lease must not prolong the others.
       if (error instanceof CarillonError && (error.retryable || error.code === "disk-full")) throw error;
       this.#onFailure(error);
+      // It goes to the end of the line, or a few such leases would take every turn.
+      const lease = this.#leases.get(name);
+      if (this.#leases.delete(name)) this.#leases.set(name, lease!);
       return false;
     }
   }

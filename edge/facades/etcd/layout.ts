@@ -40,9 +40,25 @@ export function attachedKey(id: bigint, key: Uint8Array): Uint8Array {
   return binaryBytes(attachedPrefix(id) + binaryString(key));
 }
 
-/** 0 if the lease does not exist, or is being revoked. */
+/** 0 if the lease does not exist, is being revoked, or has an invalid record. */
 export function ttlOf(granted: Entry | null): number {
-  return granted?.json<{ readonly ttl: number }>().ttl ?? 0;
+  return granted === null ? 0 : recordedTtl(granted) ?? 0;
+}
+
+/** Null if the key or the value is not that of a lease: an administrator or a restore can store anything. */
+export function recordedTtl(granted: Entry): number | null {
+  if (!/^[0-9a-f]{16}$/.test(granted.key.slice(grantedPrefix.length))) return null;
+  return countIn(granted, (json) => (json as { readonly ttl: unknown }).ttl);
+}
+
+/** Null unless the entry has a non-negative integer at the selected place. */
+export function countIn(entry: Entry, select = (json: unknown): unknown => json): number | null {
+  try {
+    const value = select(entry.json());
+    return typeof value === "number" && Number.isSafeInteger(value) && value >= 0 ? value : null;
+  } catch {
+    return null;
+  }
 }
 
 export function storedKey(key: Uint8Array): string {
@@ -94,7 +110,8 @@ export function justBefore(revision: number): Version {
   return formatPosition({ major: revision, group: 0, minor: 0 });
 }
 
-const typePattern = /^application\/x-etcd;v=1;version=(\d+)(?:;create=(\d+))?(?:;lease=([0-9a-f]{16}))?$/;
+const typePattern =
+  /^application\/x-etcd;v=1;version=(\d{1,15})(?:;create=(\d{1,16}))?(?:;lease=([0-9a-f]{16}))?$/;
 
 /** A new key cannot know its revision, so a `create_revision` of 0 stands for that of the entry. */
 export function contentOf(

@@ -3,9 +3,10 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Entry, Version } from "../../../services/api.ts";
 import { withOutcome } from "../../../services/call/effects.ts";
 import { binaryBytes, binaryString } from "../../../services/memory/bytes.ts";
+import type { ServiceTxn } from "../../access/service.ts";
 import type { Decoded, Encodable } from "../protobuf.ts";
 import { Call, type Duplex, latch } from "./call.ts";
-import { etcdError } from "./errors.ts";
+import { etcdError, hasCode } from "./errors.ts";
 import {
   attachedPrefix,
   boundsOf,
@@ -19,6 +20,7 @@ import {
   noBytes,
   renewedPrefix,
   revisionOf,
+  type StoredRange,
   ttlOf,
   withPrefix,
 } from "./layout.ts";
@@ -135,7 +137,9 @@ async function* attachments(
   for (let at = 0; at < keys.length; at += width) {
     yield* await Promise.all(
       keys.slice(at, at + width).map(async (key) => {
-        const entry = await snapshot.get(keysPrefix + key);
+        const entry = await snapshot.get(keysPrefix + key).catch((error: unknown) => {
+          throw hasCode(error, "forbidden") ? foreignKeys() : error;
+        });
         return {
           key,
           version: entry?.version ?? null,
@@ -193,8 +197,10 @@ async function revokeInSteps(
     const end = excess === -1 ? notes.to : notes.from + batch.splice(excess)[0];
     const endsFirst = isLive && (end !== notes.to || conflicts >= conflictsMax);
     const isLast = !endsFirst && end === notes.to;
-    if (endsFirst) txn.put(grantedKey, { json: { ttl: 0 } });
-    else {
+    if (endsFirst) {
+      await authorizeEnd(call, snapshot, id, txn);
+      txn.put(grantedKey, { json: { ttl: 0 } });
+    } else {
       for await (const { key, version, isAttached } of attachments(call, snapshot, id, batch)) {
         txn.check(binaryBytes(keysPrefix + key), version);
         if (isAttached) txn.delete(binaryBytes(keysPrefix + key));
@@ -209,4 +215,30 @@ async function revokeInSteps(
     else conflicts++;
     freshness = { consistency: "session", after: position };
   }
+}
+
+/** Expiry deletes the keys of an ended lease with the node's rights, so the caller must be allowed to delete them all. */
+async function authorizeEnd(call: Call, snapshot: Snapshot, id: bigint, txn: ServiceTxn): Promise<void> {
+  if (mayWrite(call, [withPrefix(keysPrefix)])) return;
+  const keys = (await notedKeys(snapshot, id)).map((key) => keysPrefix + key);
+  if (!mayWrite(call, keys.map((from) => ({ from, to: `${from}\0` })))) throw foreignKeys();
+  txn.checkRange(boundsOf(withPrefix(attachedPrefix(id))), snapshot.position);
+}
+
+function mayWrite(call: Call, ranges: readonly StoredRange[]): boolean {
+  try {
+    call.authorize(ranges.map((range) => ({ resource: "keys", right: "write", ...range })));
+    return true;
+  } catch (error) {
+    if (hasCode(error, "forbidden")) return false;
+    throw error;
+  }
+}
+
+/** Unlike the usual error, it does not name the key, which the caller has not sent. */
+function foreignKeys(): CarillonError {
+  return new CarillonError(
+    "forbidden",
+    "Cannot use this lease: some of its keys are outside the caller's grants",
+  );
 }

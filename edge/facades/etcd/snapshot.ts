@@ -63,7 +63,8 @@ export class Snapshot {
 
   /** The revision of the last Compact; -1 if there was none. */
   async compacted(): Promise<number> {
-    return (await this.get(compactedKey, this.#call.facade.own.service.kv))?.json<number>() ?? -1;
+    const { facade } = this.#call;
+    return facade.compactedIn(await this.get(compactedKey, facade.own.service.kv));
   }
 
   /** The position of an earlier revision, after the first read. */

@@ -284,7 +284,7 @@ class Attempt {
 export async function compact(call: Call, revision: number): Promise<m.Header> {
   for (;;) {
     const { entry, position } = await call.kv.read(compactedKey, call.options());
-    if (revision <= (entry?.json<number>() ?? -1)) throw etcdError("compacted");
+    if (revision <= call.facade.compactedIn(entry)) throw etcdError("compacted");
     if (revision > revisionOf(position)) throw etcdError("futureRevision");
     const result = await call.kv.put(compactedKey, { json: revision }, { ifEntry: entry, ...call.options() });
     if (result.ok) return call.facade.header(result.version);

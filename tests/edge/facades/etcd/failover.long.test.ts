@@ -15,6 +15,7 @@ import {
   type RegisterRequest,
 } from "../../../harness/register.ts";
 import { elapse, until } from "../../../harness/until.ts";
+import { root, sender, statusOf, tokenFor } from "../../credentials/callers.ts";
 import { Client, eventsOf, span } from "./kit.ts";
 import { etcdctl, faultHandling, Scratch, startCluster } from "./programs.ts";
 
@@ -285,4 +286,23 @@ test(
     }
   },
   240_000,
+);
+
+test(
+  "a grant on leases holds at the etcd port of a node without the replica, and not at its HTTP port",
+  async () => {
+    const groups = ['[groups.main]\nacceptors = ["n1", "n2"]\nlearners = ["n1", "n2"]\nkeys = { from = "" }'];
+    await using cluster = await startCluster({ groups }, { CARILLON_LISTEN_TOKEN: root });
+    const { url } = cluster.nodes[2]!;
+    await using admin = await open(url, { token: root });
+    const token = await tokenFor(admin, "app", ["keys etcd/keys/app/*=write", "keys etcd/leases/*=write"]);
+    using etcd = new Client(`http://${cluster.endpoints[2]}`, { token });
+    const ID = await etcd.grant(600);
+    await etcd.put("app/a", "1", { lease: ID });
+    await expect(etcd.put("other", "1")).rejects.toThrow("permission denied");
+    expect(await statusOf(sender(url, token)("PUT /v1/kv/etcd/leases/extended", ""))).toBe(403);
+    await etcd.call("Lease/LeaseRevoke", { ID });
+    expect(await etcd.get("app/a")).toBeUndefined();
+  },
+  120_000,
 );
