@@ -186,7 +186,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "UDP handshakes": () => [
     field("edge/link", "handshakeRate", "perSecond"),
     field("edge/link", "handshakeRate", "burst"),
-    field("edge/link", "handshakeRateEach", "perSecond"),
+    field("edge/link", "unprovedRate", "perSecond"),
     field("edge/link", "handshakeRatePerPeer", "perSecond"),
   ],
   "UDP replies": () => ["replyRate", "replyRateEach"].map((name) => field("edge/link", name, "perSecond")),

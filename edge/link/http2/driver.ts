@@ -24,6 +24,7 @@ import { Notices } from "../notices.ts";
 import { Joiner } from "../join/joiner.ts";
 import { Peer } from "./peer.ts";
 import { LinkServer, streamPath } from "./server.ts";
+import { clientAddress } from "#runtime";
 
 const checkMs = 1_000;
 const checkGraceMs = 250;
@@ -78,7 +79,10 @@ class Http2Link implements Driver {
   }
 
   async listen(): Promise<void> {
-    this.#http = await this.#options.runtime.serveHttp(this.#options.listen, this.#server.fetch);
+    this.#http = await this.#options.runtime.serveHttp(
+      this.#options.listen,
+      (request) => this.#server.fetch(request, clientAddress(request) ?? ""),
+    );
     this.#checkLater();
   }
 

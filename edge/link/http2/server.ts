@@ -4,7 +4,7 @@
  * at most.
  */
 import type { NodeId } from "../../../core/ids.ts";
-import { Bucket } from "../bucket.ts";
+import { HandshakeBudget } from "../handshake_budget.ts";
 import { type AcceptChannel, channelLane } from "../channel.ts";
 import { answerChannel } from "./channel.ts";
 import { type Answered, answerHandshake, type Claim } from "./handshake.ts";
@@ -45,7 +45,7 @@ export class LinkServer {
   readonly #events: ServerEvents;
   readonly #nonces: Nonces;
   readonly #joinResponder: JoinResponder;
-  readonly #handshakes = new Bucket(handshakes);
+  readonly #handshakes = new HandshakeBudget(handshakes);
   readonly #lanes: ReturnType<typeof lanesOf>;
   readonly #accepted = new Set<AcceptedStream>();
   /** The current stream of each peer and lane. */
@@ -65,11 +65,12 @@ export class LinkServer {
     return this.#refused + this.#joinResponder.refused;
   }
 
-  readonly fetch = (request: Request): Response | Promise<Response> => {
+  /** `host`: the address of the connection; empty if it is unknown. */
+  readonly fetch = (request: Request, host = ""): Response | Promise<Response> => {
     // If the Host header is malformed, the `url` that Bun makes from it is not valid.
     const url = URL.canParse(request.url) ? new URL(request.url) : null;
     if (url === null) return refusal(400, "bad-request", "the request's address is malformed");
-    if (url.pathname === joinPath) return this.#joinResponder.fetch(request);
+    if (url.pathname === joinPath) return this.#joinResponder.fetch(request, host);
     if (url.pathname !== streamPath) {
       return refusal(404, "not-found", "this port serves only links between Carillon nodes");
     }
@@ -84,12 +85,13 @@ export class LinkServer {
     if (!this.#nonces.isGood(nonce)) {
       return this.#challenge("the nonce is spent, expired or from another process");
     }
-    if (!this.#handshakes.take(this.#options.runtime.clock.now().mono)) {
+    if (!this.#handshakes.take(host, this.#options.runtime.clock.now().mono)) {
       return refusal(429, "overloaded", "too many handshakes at once");
     }
     const answered = answerHandshake(this.#options, claim, { nonce, message });
     if ("refusal" in answered) return this.#refuse(claim, answered.refusal, "access denied");
     this.#nonces.spend(nonce);
+    this.#handshakes.reserve(claim.from, host);
     const accept = claim.lane === channelLane ? this.#events.onChannel : undefined;
     if (accept === undefined && !this.#lanes.has(claim.lane)) {
       return this.#refuse(claim, `there is no group for lane ${claim.lane}`);

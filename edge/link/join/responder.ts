@@ -7,7 +7,7 @@
 import type { NodeId } from "../../../core/ids.ts";
 import type { Topology } from "../../../core/topology.ts";
 import type { Runtime } from "../../runtime.ts";
-import { Bucket } from "../bucket.ts";
+import { HandshakeBudget } from "../handshake_budget.ts";
 import { type Identity, ownKeys } from "../keys/identity.ts";
 import { keyText } from "../keys/key.ts";
 import { randomBytes } from "../keys/node_key.ts";
@@ -20,7 +20,7 @@ import { isExpired } from "./token.ts";
  * Rate limit for senders that know the cluster configuration. Nodes join one by one, and back off between
  * attempts.
  */
-const requestRate = { perSecond: 5, burst: 20 } as const;
+const requestRate = { perSecond: 20, burst: 80 } as const;
 /** Each kind of event is reported once for each token, until this many have been reported. */
 const reportedMax = 256;
 
@@ -35,7 +35,7 @@ export interface JoinResponderOptions {
 export class JoinResponder {
   readonly #options: JoinResponderOptions;
   readonly #onNotice: (sentence: string) => void;
-  readonly #requests = new Bucket(requestRate);
+  readonly #requests = new HandshakeBudget(requestRate);
   readonly #told = new Set<string>();
   /** The MAC key for the challenges that initiators must echo in their second request. */
   readonly #challengeKey: Uint8Array;
@@ -53,7 +53,7 @@ export class JoinResponder {
   }
 
   /** Everything needed is in the headers; the body is ignored. */
-  async fetch(request: Request): Promise<Response> {
+  async fetch(request: Request, host: string): Promise<Response> {
     if (request.method !== "POST") return refusal(405, "bad-request", "a join request must be a POST");
     const sender = request.headers.get(headerNames.from) ?? "";
     const parsed = parseJoinRequest(request.headers.get(headerNames.handshake) ?? "");
@@ -80,7 +80,7 @@ export class JoinResponder {
         "it addresses a key that this node does not hold, or uses a token that is not listed",
       );
     }
-    if (!this.#requests.take(runtime.clock.now().mono)) {
+    if (!this.#requests.take(host, runtime.clock.now().mono)) {
       return refusal(429, "overloaded", "too many join requests");
     }
     const answered = respondToJoinRequest({

@@ -211,8 +211,10 @@ export class Endpoint {
     if (message.kind === "init") {
       const answer = this.#responder.answer(message, from, now);
       if (answer === null) return;
-      this.#reply(answer.bytes, from);
-      if (answer.agreement !== undefined) this.#onAgreed(answer.agreement, now);
+      if (answer.agreement === undefined) return this.#reply(answer.bytes, from);
+      // Cookies must not crowd out the response to a peer, whose handshakes have their own limit.
+      this.#replies.push({ ...from, bytes: answer.bytes });
+      this.#onAgreed(answer.agreement, now);
       return;
     }
     const attempt = this.#attempts.find(message.connectionId);

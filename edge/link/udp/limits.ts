@@ -4,12 +4,13 @@
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import { Bucket, Buckets, type Rate } from "../bucket.ts";
-import { type Address, subnet } from "./address.ts";
+import { HandshakeBudget, subnet } from "../handshake_budget.ts";
+import type { Address } from "./address.ts";
 
 /** A handshake costs a fraction of a millisecond, so this rate uses a few percent of a core. */
 export const handshakeRate: Rate = { perSecond: 64, burst: 128 };
-/** Per subnet. A whole cluster may share one, and start at the same moment. */
-const handshakeRateEach: Rate = { perSecond: 16, burst: 64 };
+/** Handshakes without a cookie. A whole cluster may start at the same moment. */
+const unprovedRate: Rate = { perSecond: 16, burst: 64 };
 const handshakeRatePerPeer: Rate = { perSecond: 4, burst: 16 };
 const replyRate: Rate = { perSecond: 1_000, burst: 200 };
 const replyRateEach: Rate = { perSecond: 100, burst: 50 };
@@ -19,20 +20,17 @@ const subnetsMax = 1_024;
 const peersMax = 1_024;
 
 export class Limits {
-  readonly #handshakes = new Bucket(handshakeRate);
-  readonly #handshakesEach: Buckets<string> = new Buckets(handshakeRateEach, subnetsMax);
+  /** For senders that have shown a cookie. */
+  readonly proved: HandshakeBudget = new HandshakeBudget(handshakeRate);
+  readonly #unproved = new Bucket(unprovedRate);
   readonly #handshakesPerPeer: Buckets<NodeId> = new Buckets(handshakeRatePerPeer, peersMax);
   readonly #replies = new Bucket(replyRate);
   readonly #notices = new Bucket(noticeRate);
   readonly #repliesEach: Buckets<string> = new Buckets(replyRateEach, subnetsMax);
 
-  /** Half of the handshake burst is used up, so new initiators must validate their address first. */
-  isLoaded(now: Millis): boolean {
-    return this.#handshakes.level(now) < handshakeRate.burst / 2;
-  }
-
-  mayAgree({ host }: Address, now: Millis): boolean {
-    return this.#handshakesEach.take(subnet(host), now) && this.#handshakes.take(now);
+  /** If not, the sender needs a cookie. Its address may be forged, so nothing is charged to that. */
+  mayAgreeUnproved(now: Millis): boolean {
+    return this.#unproved.take(now);
   }
 
   /** Call only for an authenticated peer. */
@@ -44,6 +42,7 @@ export class Limits {
     return this.#notices.take(now);
   }
 
+  /** For resets and version replies, which no handshake depends on. */
   mayReply({ host }: Address, now: Millis): boolean {
     return this.#repliesEach.take(subnet(host), now) && this.#replies.take(now);
   }

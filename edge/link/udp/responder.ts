@@ -97,23 +97,26 @@ export class Responder {
         `Cannot speak version ${init.version} of the UDP link with ${from.host}: this node speaks version ${protocolVersion}`,
         now,
       );
-      return this.#withoutState(from, now, () => writeVersion(init.connectionId));
+      return limits.mayReply(from, now)
+        ? this.#withoutState(writeVersion(init.connectionId))
+        : this.#refuse();
     }
     const known = this.#waiting.find(({ mac1 }) => cryptography.sameBytes(mac1, init.mac1));
     if (known !== undefined) {
       return sameAddress(known.agreement.address, from) ? { bytes: known.response } : this.#refuse();
     }
-    if (limits.isLoaded(now) && !this.#cookies.accepts(init.bytes, from, now)) {
-      const cookie = this.#cookies.issue(from, now);
-      const nonce = this.#options.random(cookieNonceBytes);
-      return this.#withoutState(
-        from,
-        now,
-        () => writeCookie(cryptography, this.#macKey(held.publicKey), init, { nonce, cookie }),
-      );
+    if (init.from === identity.self || identity.roster.keysOf(init.from).length === 0) return this.#refuse();
+    if (!limits.mayAgreeUnproved(now)) {
+      if (!this.#cookies.accepts(init.bytes, from, now)) {
+        // Cookies have no rate limit, which forged INITs could use up. One is a twentieth of the size of its INIT.
+        const cookie = this.#cookies.issue(from, now);
+        const nonce = this.#options.random(cookieNonceBytes);
+        return this.#withoutState(
+          writeCookie(cryptography, this.#macKey(held.publicKey), init, { nonce, cookie }),
+        );
+      }
+      if (!limits.proved.take(from.host, now)) return this.#refuse();
     }
-    const isPeer = init.from !== identity.self && identity.roster.keysOf(init.from).length > 0;
-    if (!isPeer || !limits.mayAgree(from, now)) return this.#refuse();
     return this.#agree(init, held, from, now) ?? this.#refuse();
   }
 
@@ -123,7 +126,8 @@ export class Responder {
   }
 
   /** The peer has confirmed the handshake. Drops it and the peer's older ones. */
-  confirmed({ peer, timestamp }: Agreement): void {
+  confirmed({ peer, timestamp, address }: Agreement): void {
+    this.#options.limits.proved.reserve(peer, address.host);
     this.drop(({ agreement }) => agreement.peer === peer && agreement.timestamp <= timestamp);
   }
 
@@ -131,11 +135,9 @@ export class Responder {
     this.#waiting = this.#waiting.filter((waiting) => !which(waiting));
   }
 
-  #withoutState(from: Address, now: Millis, write: () => Uint8Array): Answer | null {
-    const { limits, counts } = this.#options;
-    if (!limits.mayReply(from, now)) return this.#refuse();
-    counts.replies++;
-    return { bytes: write() };
+  #withoutState(bytes: Uint8Array): Answer {
+    this.#options.counts.replies++;
+    return { bytes };
   }
 
   #tell(sentence: string, now: Millis): void {

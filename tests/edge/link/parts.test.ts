@@ -6,6 +6,7 @@ import { DecodeError } from "../../../edge/codec/bytes.ts";
 import { decodeMessage } from "../../../edge/codec/message.ts";
 import { frameBytesMax, FrameReader, FrameWriter } from "../../../edge/link/frames.ts";
 import { Bucket } from "../../../edge/link/bucket.ts";
+import { HandshakeBudget } from "../../../edge/link/handshake_budget.ts";
 import { Nonces, nonceTtlMs } from "../../../edge/link/http2/nonces.ts";
 import { Queue } from "../../../edge/link/queue.ts";
 import { Opener, recordBytesMax, recordsPerKey, Sealer } from "../../../edge/link/http2/records.ts";
@@ -243,4 +244,12 @@ describe("a nonce", () => {
     mono += nonceTtlMs + 2;
     expect(spend(nonces, nonces.issue())).toBe(true);
   });
+});
+
+test("an address gets a quarter of the handshakes, a subnet half, and a peer's address its own", () => {
+  const budget = new HandshakeBudget({ perSecond: 1, burst: 8 });
+  budget.reserve(2, "::ffff:10.0.1.9");
+  const granted = (end: string): number =>
+    Array.from({ length: 20 }).filter(() => budget.take(`::ffff:10.0.${end}`, 0)).length;
+  expect(["1.1", "1.2", "1.3", "2.1", "3.1", "4.1", "1.9"].map(granted)).toEqual([2, 2, 0, 2, 2, 0, 8]);
 });

@@ -189,6 +189,32 @@ export const strangerCases: readonly Case[] = [
     },
   },
   {
+    name: "forged-address",
+    promise: "INITs with a member's address, or from everywhere, cost that member one round trip",
+    run: (seed): Outcome => {
+      const calmMs = joinAs(two(seed));
+      const tookMs = [true, false].map((isMembers) => {
+        const pair = two(seed);
+        const { net, a } = pair;
+        const traffic = new Traffic(pair);
+        const [init] = uninvited(pair, net.prng, 1);
+        const send = (): void =>
+          traffic.send(init!, isMembers ? a.host.address : somewhere(traffic.sent * 300));
+        while (traffic.sent < 300) send();
+        const flood = (): void => {
+          send();
+          if (net.now < 500) net.queue.after(0.2, flood);
+        };
+        flood();
+        return joinAs(pair);
+      });
+      return {
+        figure: `${tookMs.map(Math.round).join(" and ")} ms instead of ${calmMs.toFixed(0)} ms`,
+        holds: tookMs.every((ms) => ms <= calmMs + 35),
+      };
+    },
+  },
+  {
     name: "forged-tokens",
     promise: "a cookie of another's making, of another address, or too old opens nothing",
     run: (seed): Outcome => {

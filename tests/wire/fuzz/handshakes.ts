@@ -113,7 +113,7 @@ class Story {
         );
       case 8:
         // So many addresses have asked that the responder now wants cookies.
-        for (let at = 0; at < 65; at++) this.#limits.mayAgree({ host: `9.9.${at}.9`, port: 1 }, this.#now);
+        for (let at = 0; at < 65; at++) this.#limits.mayAgreeUnproved(this.#now);
         return;
       case 9:
         this.#now += tape.below(3) === 0 ? tape.number() % 200_000 : tape.byte();

@@ -13,7 +13,7 @@ import { JoinInitiator, joinPath } from "../../../../edge/link/join/handshake.ts
 import type { JoinEvent } from "../../../../edge/link/keys/joins.ts";
 import { newToken, parseToken } from "../../../../edge/link/join/token.ts";
 import { keyFileText, newKeyPair, randomBytes } from "../../../../edge/link/keys/node_key.ts";
-import { LinkServer } from "../../../../edge/link/http2/server.ts";
+import { LinkServer, streamPath } from "../../../../edge/link/http2/server.ts";
 import type { Disk, Runtime } from "../../../../edge/runtime.ts";
 
 const { cryptography } = runtime;
@@ -288,6 +288,9 @@ test("a sender that knows the configuration but has no token is refused, and rat
   const before = agreements;
   expect(await send(one, { token: impostor })).toBe(429);
   expect(agreements).toBe(before);
+  // The joining node, at another address, is not affected.
+  const elsewhere = { fetch: (request: Request) => one.server.fetch(request, "10.0.0.2") } as LinkServer;
+  expect(await send({ server: elsewhere })).toBe(200);
   // Requests without a valid MAC neither use the rate limit nor are subject to it.
   expect(await send(one, { remote: d.publicKey })).toBe(403);
 });
@@ -413,4 +416,24 @@ test("garbage of any length, in headers and body, is answered and changes nothin
   expect(await send(one)).toBe(200);
   const get = await one.server.fetch(new Request(`http://a${joinPath}`));
   expect(get.status).toBe(405);
+});
+
+test("failing stream handshakes use up only the limit of their own address", async () => {
+  const { server } = await house();
+  const post = async (host: string, more: Record<string, string> = {}): Promise<Response> => {
+    const headers = { [headerNames.from]: "4", [headerNames.lane]: "0", ...more };
+    return await server.fetch(new Request(`http://a${streamPath}`, { method: "POST", headers }), host);
+  };
+  const nonce = (await post("10.0.0.1")).headers.get(headerNames.nonce)!;
+  const failing = { [headerNames.nonce]: nonce, [headerNames.handshake]: "!" };
+  const statusesOf = async (
+    host: string,
+    length: number,
+  ): Promise<number[]> => [
+    ...new Set(
+      (await Promise.all(Array.from({ length }, () => post(host, failing)))).map(({ status }) => status),
+    ),
+  ];
+  expect(await statusesOf("10.0.0.1", 1_200)).toEqual([403, 429]);
+  expect(await statusesOf("10.0.0.2", 100)).toEqual([403]);
 });

@@ -3,7 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import type { KeyPair } from "../../../../edge/link/keys/key.ts";
 import { Handshake } from "../../../../edge/link/noise/handshake.ts";
-import { subnet } from "../../../../edge/link/udp/address.ts";
+import { subnet } from "../../../../edge/link/handshake_budget.ts";
 import { Buckets } from "../../../../edge/link/bucket.ts";
 import { cookieTtlMs } from "../../../../edge/link/udp/cookies.ts";
 import { decodeInit, encodeInit, prologue } from "../../../../edge/link/udp/handshake.ts";
