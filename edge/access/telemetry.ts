@@ -104,6 +104,7 @@ export interface MetricsSources {
   readonly issuers?: () => readonly IssuerStatus[];
   /** Of the certificate that the HTTP port serves, in Unix time. */
   readonly certificateExpiresAtMs?: () => number;
+  readonly caExpiries?: () => readonly (readonly [setting: string, atMs: number])[];
   /** Null if the node has no HTTP port. */
   readonly listener?: () => Listener | null;
 }

@@ -4,7 +4,7 @@ import type { Admin, AdminOptions, CarillonWithAdmin, ClusterConfig, WriteReport
 import { linksSeen } from "../client/links.ts";
 import { type Call, exits } from "./command.ts";
 import { peerUrl, timeoutOf, urlsOf, withNode } from "./connect.ts";
-import { certificateFindings } from "./doctor/certificates.ts";
+import { authorityFindings, caExpiriesIn, certificateFindings } from "./doctor/certificates.ts";
 import { configurationFindings } from "./doctor/configuration.ts";
 import { exposureFindings, listenerIn } from "./doctor/exposure.ts";
 import { type Finding, findingsOf, type Report } from "./doctor/findings.ts";
@@ -17,6 +17,7 @@ import { statesIn } from "./doctor/states.ts";
 import { writerFindings } from "./doctor/writers.ts";
 import { nextForTls } from "./failure.ts";
 import { timeFindings } from "./doctor/time.ts";
+import { authoritiesOf } from "./trust.ts";
 
 /** Timeout for all requests to one node, so that an unresponsive node does not delay the others. */
 const nodeMs = 5_000;
@@ -43,6 +44,7 @@ export async function doctor(call: Call): Promise<number> {
     ...exposureFindings(reports),
     ...issuerFindings(reports),
     ...certificateFindings(reports, Date.now()),
+    ...authorityFindings(reports, await authoritiesOf(call, urlsOf(call)), Date.now()),
     ...(cluster === null ? [] : [
       ...membershipFindings(cluster),
       ...configurationFindings(cluster, status),
@@ -105,6 +107,7 @@ async function ask(carillon: CarillonWithAdmin, name: string, url: string): Prom
     issuers: issuersIn(metrics),
     listener: listenerIn(metrics),
     certificateExpiresAtMs: certificateExpiryIn(metrics),
+    caExpiries: caExpiriesIn(metrics),
     blocked,
     ...memory && { memory },
     states: statesIn(metrics),

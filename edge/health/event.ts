@@ -43,7 +43,12 @@ export type Happening =
   /** An administrative request has ended. It is reported here even if the audit trail cannot store it. */
   | { readonly kind: "audit" } & Omit<AuditRecord, "id" | "at" | "node">
   /** The HTTP port serves a new certificate. `expires`: RFC 3339. */
-  | { readonly kind: "certificate-changed"; readonly serial: string; readonly expires: string }
+  | {
+    readonly kind: "certificate-changed";
+    readonly serial: string;
+    readonly expires: string;
+    readonly setting?: string;
+  }
   /** The certificate files have changed and are invalid. The port keeps the previous certificate. */
   | { readonly kind: "certificate-refused"; readonly reason: string }
   | JoinEvent
@@ -175,6 +180,7 @@ export function describe(event: Happening): string {
       }`;
     }
     case "certificate-changed":
+      if (event.setting !== undefined) return `reloaded ${event.setting}, valid until ${event.expires}`;
       return `serves a new TLS certificate, valid until ${event.expires}`;
     case "certificate-refused":
       return `keeps its current TLS certificate: ${event.reason}`;

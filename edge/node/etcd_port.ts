@@ -9,7 +9,7 @@ export type { EtcdServer };
 
 /** Null if the port is off. Throws `config`. */
 export async function openEtcdPort(
-  { etcd, tls, onNotice = () => {} }: NodeOptions,
+  { etcd, onNotice = () => {} }: NodeOptions,
   { topology, self, certificate }: ResolvedOptions & { readonly certificate: ServedCertificate | null },
   access: () => Access,
   ownToken: () => string | null,
@@ -17,7 +17,7 @@ export async function openEtcdPort(
   if (!etcd) return null;
   const { EtcdServer } = await import("../facades/etcd/server.ts");
   return await EtcdServer.start(
-    { ...etcd, ...certificate && { tls: certificate.current.pair }, clientCa: tls?.etcdClientCa },
+    { ...etcd, ...certificate && { tls: certificate.current.pair }, clientCa: certificate?.clientCa },
     { access: access(), topology, self, ownToken, log: onNotice },
   );
 }

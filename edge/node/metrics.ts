@@ -6,6 +6,7 @@ import { keyText } from "../link/keys/key.ts";
 import type { PeerStats, UdpPath } from "../link/link.ts";
 import type { Clock } from "../runtime.ts";
 import { processUsage } from "../runtime/usage.ts";
+import type { ServedCertificate } from "../tls/served.ts";
 import type { RunningNode } from "./start_node.ts";
 import type { OwnIdentity } from "./identity.ts";
 import type { JournalMetrics, LinkStats, MetricsSources } from "../access/telemetry.ts";
@@ -23,7 +24,7 @@ export interface Measured {
   readonly issuers: NonNullable<MetricsSources["issuers"]>;
   readonly listener: NonNullable<MetricsSources["listener"]>;
   /** Null without TLS. */
-  readonly certificate: { readonly current: { readonly expiresAtMs: number } } | null;
+  readonly certificate: ServedCertificate | null;
 }
 
 export function metricsOf(
@@ -46,7 +47,11 @@ export function metricsOf(
     services: () => services.stats(),
     listener,
     issuers,
-    ...certificate && { certificateExpiresAtMs: () => certificate.current.expiresAtMs },
+    ...certificate &&
+      {
+        certificateExpiresAtMs: () => certificate.current.expiresAtMs,
+        caExpiries: () => certificate.caExpiries,
+      },
   };
 }
 

@@ -296,9 +296,7 @@ export class LocalNode implements LocalCarillon {
     const servers = [this.#server, this.#etcd].filter((server) => server !== null);
     const certificate = servers.length === 0 ? null : this.#resolved.certificate;
     certificate?.follow(servers, runtime.clock, (event) => this.tell(event));
-    if (certificate?.dateProblem) {
-      this.#options.onNotice?.(`Clients will refuse the certificate of tls.cert: ${certificate.dateProblem}`);
-    }
+    for (const problem of certificate?.dateProblems ?? []) this.#options.onNotice?.(problem);
   }
 
   /** Serves the requests that peers forward like those of clients, whether or not this node has an HTTP port. */

@@ -2,6 +2,7 @@
  * A server for gRPC and HTTP/1.1 on one port. gRPC needs trailers, which the fetch API lacks, so this is built on
  * node:http2 on every runtime.
  */
+import { X509Certificate } from "node:crypto";
 import { createServer as createHttp1, type IncomingMessage, type ServerResponse } from "node:http";
 import {
   createServer as createHttp2,
@@ -11,11 +12,12 @@ import {
 } from "node:http2";
 import { type AddressInfo, createServer, type Socket } from "node:net";
 import type { Readable, Writable } from "node:stream";
-import { createServer as createTls, type TLSSocket } from "node:tls";
+import { createServer as createTls, type Server as TlsServer, type TLSSocket } from "node:tls";
 import type { HttpServer, PemPair } from "../runtime.ts";
 import { cannotListen } from "./listen.ts";
 import type { Address } from "./serve.ts";
 import { peek } from "./serve_node.ts";
+import { isSignedBy, splitPem } from "./x509.ts";
 
 type Fields = Readonly<Record<string, string>>;
 
@@ -48,6 +50,8 @@ export interface RpcAddress extends Address {
 export interface RpcServer extends HttpServer {
   /** Stops listening, and asks clients to send further requests elsewhere. */
   drain(): void;
+  /** Replaces `clientCa`. If that withdraws a CA, all connections are closed, so that their clients are verified again. */
+  changeClientCa(pem: string): void;
 }
 
 const windowBytes = 1 << 20;
@@ -87,21 +91,35 @@ export async function serveRpc(address: RpcAddress, serve: (exchange: Exchange) 
     socket.removeAllListeners("timeout");
     (isHttp2 ? http2 : http1).emit("connection", socket);
   };
-  const trust = address.clientCa === undefined ? {} : { ca: address.clientCa };
-  const secure = address.tls && createTls({
-    ...address.tls,
-    ...trust,
-    ...address.clientCa !== undefined && { requestCert: true, rejectUnauthorized: true },
-    ALPNProtocols: ["h2", "http/1.1"],
-    handshakeTimeout: headMs,
-  }, (socket) => {
-    socket.on("error", () => socket.destroy());
-    if (address.clientCa !== undefined && !certify(socket)) return void socket.destroy();
-    if (socket.alpnProtocol === "h2") return dispatch(socket, true);
-    socket.setTimeout(headMs, () => socket.destroy());
-    // Some gRPC clients do not use ALPN.
-    peek(socket, (isHttp2) => dispatch(socket, isHttp2));
-  }).on("tlsClientError", (_, socket) => socket.destroy());
+  let { tls, clientCa } = address;
+  /** Null until a CA is withdrawn; then the fingerprints of the certificates that full handshakes have verified since. */
+  let verified: Set<string> | null = null;
+  // Deno resumes the TLS sessions of any server of the process.
+  const isStillTrusted = (socket: TLSSocket): boolean => {
+    if (verified === null) return true;
+    const certificate = new X509Certificate(socket.getPeerCertificate().raw);
+    if (splitPem(clientCa!).some((ca) => isSignedBy(certificate, ca))) return true;
+    if (!socket.isSessionReused()) verified.add(certificate.fingerprint256);
+    return verified.has(certificate.fingerprint256);
+  };
+  // A change makes a new server, because the old one would resume its TLS sessions without verifying them.
+  const newSecure = (): TlsServer | undefined =>
+    tls && createTls({
+      ...tls,
+      ...clientCa !== undefined && { ca: clientCa, requestCert: true, rejectUnauthorized: true },
+      ALPNProtocols: ["h2", "http/1.1"],
+      handshakeTimeout: headMs,
+    }, (socket) => {
+      socket.on("error", () => socket.destroy());
+      if (address.clientCa !== undefined && !(certify(socket) && isStillTrusted(socket))) {
+        return void socket.destroy();
+      }
+      if (socket.alpnProtocol === "h2") return dispatch(socket, true);
+      socket.setTimeout(headMs, () => socket.destroy());
+      // Some gRPC clients do not use ALPN.
+      peek(socket, (isHttp2) => dispatch(socket, isHttp2));
+    }).on("tlsClientError", (_, socket) => socket.destroy());
+  let secure = newSecure();
 
   const open = new Set<Socket>();
   const server = createServer({ noDelay: true, keepAlive: true, keepAliveInitialDelay: 60_000 }, (socket) => {
@@ -130,7 +148,20 @@ export async function serveRpc(address: RpcAddress, serve: (exchange: Exchange) 
     host: address.host,
     port: (server.address() as AddressInfo).port,
     ...secure && {
-      changeCertificate: (pair: PemPair) => done.then(() => secure.setSecureContext({ ...pair, ...trust })),
+      changeCertificate: (pair: PemPair) =>
+        done.then(() => {
+          tls = pair;
+          secure = newSecure();
+        }),
+    },
+    changeClientCa(pem: string): void {
+      const keepsAll = splitPem(clientCa!).every((one) => pem.includes(one));
+      clientCa = pem;
+      secure = newSecure();
+      if (keepsAll) return;
+      verified = new Set();
+      for (const session of sessions) session.destroy();
+      for (const socket of open) socket.destroy();
     },
     drain,
     async close(): Promise<void> {

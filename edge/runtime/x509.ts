@@ -7,6 +7,8 @@ import { pipedBytes } from "./pipes.ts";
 
 export interface CertificateFacts {
   readonly serial: string;
+  readonly subject: string;
+  readonly issuer: string;
   readonly validFromMs: number;
   readonly expiresAtMs: number;
   readonly isAuthority: boolean;
@@ -28,9 +30,12 @@ export async function readPemFile(path: string): Promise<Uint8Array> {
 
 /** Of one certificate in PEM. Throws if it is damaged. */
 export function factsOf(cert: string): CertificateFacts {
-  const { serialNumber, validFrom, validTo, ca, subjectAltName = "" } = new X509Certificate(cert);
+  const { serialNumber, subject = "", issuer = "", validFrom, validTo, ca, subjectAltName = "" } =
+    new X509Certificate(cert);
   return {
     serial: serialNumber,
+    subject,
+    issuer,
     validFromMs: Date.parse(validFrom),
     expiresAtMs: Date.parse(validTo),
     isAuthority: ca,
@@ -46,4 +51,18 @@ export function isKeyOf({ cert, key }: PemPair): boolean {
 /** Throws if the TLS library refuses the pair, for example because the key is too short. */
 export function checkServable({ cert, key }: PemPair): void {
   createSecureContext({ cert, key });
+}
+
+/** The certificates of a text in canonical PEM. */
+export function splitPem(pem: string): string[] {
+  return pem.split(/(?=-----BEGIN )/);
+}
+
+/** False also if the runtime does not support the algorithm. */
+export function isSignedBy(certificate: X509Certificate, ca: string): boolean {
+  try {
+    return certificate.verify(new X509Certificate(ca).publicKey);
+  } catch {
+    return false;
+  }
 }

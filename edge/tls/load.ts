@@ -4,6 +4,7 @@ import { describeSystemError } from "../runtime/system_errors.ts";
 import { type CertificateFacts, checkServable, factsOf, isKeyOf, readPemFile } from "../runtime/x509.ts";
 import { decodeText } from "../text.ts";
 import { certificatesIn, isPemText, pemOf, privateKeyIn, unusable } from "./pem.ts";
+import { chainExpiry } from "./validity.ts";
 
 /** Each is the path of a file, or PEM text. */
 export interface PairSources {
@@ -11,7 +12,11 @@ export interface PairSources {
   readonly key: string;
 }
 
-export interface Certificate extends CertificateFacts {
+export interface Certificate extends Pick<CertificateFacts, "serial" | "hosts"> {
+  /** The leaf first. */
+  readonly chain: readonly CertificateFacts[];
+  /** The first expiry in the chain. */
+  readonly expiresAtMs: number;
   /** In canonical PEM, which every runtime accepts. `cert` is the whole chain. */
   readonly pair: PemPair;
 }
@@ -40,7 +45,8 @@ export async function loadCertificate(
     throw unusable(cert.what, "the node's certificate must come first, followed by those of its issuers");
   }
   attempt(cert.what, "the TLS library refuses it", () => checkServable(pair));
-  return { ...factsOf(chain[0]!), pair };
+  const facts = chain.map(factsOf);
+  return { ...facts[0]!, chain: facts, expiresAtMs: chainExpiry(facts), pair };
 }
 
 /** Returns the certificates in canonical PEM. `name`: the option or flag. Throws `config`. */

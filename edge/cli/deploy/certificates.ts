@@ -2,7 +2,13 @@
 import { refuse } from "../../config/read.ts";
 import { joinPath, readTextIfThere } from "../../runtime/system.ts";
 import { factsOf } from "../../runtime/x509.ts";
-import { issueCertificate, newAuthority, normalHost, type PemPair } from "../../tls/issue.ts";
+import {
+  certificateValidMs,
+  issueCertificate,
+  newAuthority,
+  normalHost,
+  type PemPair,
+} from "../../tls/issue.ts";
 import { loadAuthorities } from "../../tls/load.ts";
 import type { Cluster, Member } from "./cluster.ts";
 import { type Secret, secretPaths } from "./files.ts";
@@ -75,9 +81,15 @@ export async function certificatesOf(
       );
     } else {
       const { name } = sharing[0]!;
+      // Clients refuse a certificate once its CA has expired.
+      const { expiresAtMs } = factsOf(await loadAuthorities(authority.cert, ca.certPath));
+      const validMs = Math.min(certificateValidMs, expiresAtMs - Date.now());
+      if (validMs <= 0) {
+        refuse(`the CA ${ca.certPath}: it has expired; move ${folder} away, then: ${toRenew}`);
+      }
       // Clients may still use a name that the configuration does not have.
       const pair = issued.get(name) ??
-        await issueCertificate(authority, { name, hosts: [...hosts, ...listed] });
+        await issueCertificate(authority, { name, hosts: [...hosts, ...listed], validMs });
       issued.set(name, pair);
       files.push(
         { path: old.certPath, text: pair.cert, isRenewed: old.cert !== null },

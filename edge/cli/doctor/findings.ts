@@ -34,6 +34,7 @@ export interface Report {
   readonly listener?: Listener | null;
   /** In Unix time; null without TLS. */
   readonly certificateExpiresAtMs?: number | null;
+  readonly caExpiries?: readonly (readonly [setting: string, atMs: number])[];
   readonly blocked?: readonly Blocked[];
   readonly issuers?: readonly IssuerStatus[];
   readonly states?: States;

@@ -17,6 +17,7 @@ import { isDirectory, isForbidden, isThere } from "../../runtime/system.ts";
 import { loadAuthorities } from "../../tls/load.ts";
 import { isPemText } from "../../tls/pem.ts";
 import { ServedCertificate } from "../../tls/served.ts";
+import { authoritiesProblem, chainProblem, factsIn } from "../../tls/validity.ts";
 import { type Call, exits } from "../command.ts";
 import { configOf, ownIn } from "./settings.ts";
 import { runtime } from "#runtime";
@@ -117,13 +118,16 @@ async function tlsWarnings({ tls = {} }: Config): Promise<string[]> {
     );
     return true;
   };
-  if (tls.ca !== undefined && !await isMissing(tls.ca)) await loadAuthorities(tls.ca, "tls.ca");
-  if (tls.etcdClientCa !== undefined && !await isMissing(tls.etcdClientCa)) {
-    await loadAuthorities(tls.etcdClientCa, "tls.etcdClientCa");
+  for (const name of ["ca", "etcdClientCa"] as const) {
+    const source = tls[name];
+    if (source === undefined || await isMissing(source)) continue;
+    const problem = authoritiesProblem(factsIn(await loadAuthorities(source, `tls.${name}`)));
+    if (problem !== null) warnings.push(`tls.${name} verifies no certificate: ${problem}`);
   }
   const isPair = tls.cert !== undefined && tls.key !== undefined;
   if (isPair && [await isMissing(tls.cert), await isMissing(tls.key)].includes(true)) return warnings;
-  const problem = (await ServedCertificate.load(tls))?.dateProblem;
+  const served = await ServedCertificate.load({ ...tls, ca: undefined, etcdClientCa: undefined });
+  const problem = served && chainProblem(served.current.chain);
   return problem ? [...warnings, `clients will refuse the certificate of tls.cert: ${problem}`] : warnings;
 }
 

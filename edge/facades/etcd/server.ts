@@ -11,7 +11,6 @@ import {
   serveRpc,
 } from "../../runtime/serve_rpc.ts";
 import { later } from "../../timer.ts";
-import { loadAuthorities } from "../../tls/load.ts";
 import { Call, Facade, type FacadeOptions } from "./call.ts";
 import { codes, etcdError, RpcError, toRpcError } from "./errors.ts";
 import { LeaseExpiry, outageMs } from "./expiry.ts";
@@ -47,7 +46,7 @@ export class EtcdServer {
   }
 
   /**
-   * `address.clientCa` may be a path. Throws `config`. Keys that are split over groups are only logged, because it takes
+   * Throws `config`. Keys that are split over groups are only logged, because it takes
    * a running cluster to repair that.
    */
   static async start(address: RpcAddress, options: FacadeOptions): Promise<EtcdServer> {
@@ -55,9 +54,8 @@ export class EtcdServer {
       const why = 'its revisions are timestamps, which need cluster.merge = "ts"; remove listen.etcd';
       throw new CarillonError("config", `Cannot serve etcd clients: ${why}`);
     }
-    const clientCa = address.clientCa && await loadAuthorities(address.clientCa, "tls.etcdClientCa");
     const etcd = new EtcdServer(options, address.tls !== undefined);
-    etcd.#server = await serveRpc({ ...address, clientCa }, (exchange) => void etcd.#serve(exchange));
+    etcd.#server = await serveRpc(address, (exchange) => void etcd.#serve(exchange));
     new LeaseExpiry(etcd.#facade, etcd.#stopping.signal);
     return etcd;
   }
@@ -68,6 +66,10 @@ export class EtcdServer {
 
   async changeCertificate(pair: PemPair): Promise<void> {
     await this.#server.changeCertificate?.(pair);
+  }
+
+  changeClientCa(pem: string): void {
+    this.#server.changeClientCa(pem);
   }
 
   /** Sends the clients to other nodes. Calls in progress continue. */

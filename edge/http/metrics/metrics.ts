@@ -366,10 +366,18 @@ function writeMachine(page: Page, { metrics }: Telemetry): void {
   if (expiresAtMs !== undefined) {
     page.gauge(
       "carillon_tls_certificate_expiry_timestamp_seconds",
-      "When the HTTP port's certificate expires.",
+      "When the first certificate in the HTTP port's chain expires.",
       [
         [{}, expiresAtMs / 1_000],
       ],
+    );
+  }
+  const caExpiries = metrics?.caExpiries?.() ?? [];
+  if (caExpiries.length > 0) {
+    page.gauge(
+      "carillon_tls_ca_expiry_timestamp_seconds",
+      "When a CA that the node relies on expires.",
+      caExpiries.map(([setting, atMs]) => [{ setting }, atMs / 1_000]),
     );
   }
   const { eventLoopDelayMs, residentBytes, cpuSeconds } = metrics?.process?.() ?? {};

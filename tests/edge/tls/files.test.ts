@@ -3,7 +3,12 @@ import { afterAll, expect, test } from "bun:test";
 import { mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { certificateFindings } from "../../../edge/cli/doctor/certificates.ts";
+import {
+  authorityFindings,
+  caExpiriesIn,
+  certificateFindings,
+} from "../../../edge/cli/doctor/certificates.ts";
+import { certificateExpiryIn } from "../../../edge/cli/doctor/samples.ts";
 import { connect } from "../../../edge/client.ts";
 import { detectingTlsPorts, tlsFailureOf } from "../../../edge/client/tls_failure.ts";
 import { loadConfig } from "../../../edge/config.ts";
@@ -232,5 +237,50 @@ test("doctor reports the earliest expiry, warns two weeks before it, and fails a
   expect(findings(30, 13, -1)).toEqual([
     "wrong: the certificate of n2 expired at 1969-12-31T00:00:00Z",
     "warning: the certificate of n1 expires at 1970-01-14T00:00:00Z, in 13 days",
+  ]);
+});
+
+/** A CA that is valid between these days from now. */
+async function caOfDays(from: number, to: number): Promise<string> {
+  return (await newAuthority({ nowMs: Date.now() + from * dayMs, validMs: (to - from) * dayMs })).cert;
+}
+
+test("a reload refuses a chain or client CAs with invalid dates, and neither blocks the other", async () => {
+  const files = { cert: file(one.cert), key: file(one.key), etcdClientCa: file(ca) };
+  const { settle } = await polled(files);
+  writeFileSync(files.cert, one.cert + await caOfDays(-2, -1));
+  expect(await settle()).toEqual([expect.stringMatching(/certificate 2 of its chain .* expired at/)]);
+  writeFileSync(files.cert, one.cert + ca + await caOfDays(1, 2));
+  writeFileSync(files.etcdClientCa, ca + await caOfDays(-2, -1));
+  expect(await settle()).toEqual([
+    "certificate-changed",
+    expect.stringMatching(/certificate 3 .* is not valid before/),
+  ]);
+  writeFileSync(files.cert, one.cert + ca);
+  writeFileSync(files.etcdClientCa, await caOfDays(1, 2));
+  expect(await settle()).toEqual(["certificate-changed", expect.stringContaining("it has no valid CA")]);
+});
+
+test("the start, the metrics and doctor report the dates of issuers and CAs", async () => {
+  const [expired, brief] = [await caOfDays(-2, -1), await newAuthority({ validMs: 2.5 * dayMs })];
+  const { cert, key } = await issueCertificate(brief, { name: "n", hosts: ["localhost"] });
+  const notices: string[] = [];
+  await using node = await open({
+    etcd: { host: "127.0.0.1", port: 0 },
+    tls: { cert: cert + expired, key, ca: ca + brief.cert, etcdClientCa: expired },
+    onNotice: (text) => notices.push(text),
+  });
+  expect(notices.join()).toMatch(/tls.cert: certificate 2 .*tls.etcdClientCa: it has no valid CA/);
+  const metrics = await node.admin.metrics();
+  expect(certificateExpiryIn(metrics)).toBe(factsOf(expired).expiresAtMs);
+  const findings = authorityFindings(
+    [{ name: "n", caExpiries: caExpiriesIn(metrics) }],
+    expired + brief.cert,
+    Date.now(),
+  );
+  expect(findings.map(({ level, text }) => `${level}: ${text.replace(/ at .*Z/, "")}`)).toEqual([
+    "warning: a CA in tls.ca of n expires, in 2 days",
+    "wrong: a CA in tls.etcdClientCa of n expired",
+    "warning: the CA that this command trusts expires, in 2 days",
   ]);
 });

@@ -38,7 +38,7 @@ test("grants on leases and compaction hold on the etcd port, and on no route of 
   const send = sender(node, token);
   expect(await statusOf(send(`PUT /v1/kv/${record}`, "x", { [hopHeader]: "n2" }))).toBe(403);
   const line = JSON.stringify({ key: record, text: "x" });
-  expect(await statusOf(send("POST /v1/import", line, { "content-type": "application/x-ndjson" }))).toBe(403);
+  expect(await statusOf(send("POST /v1/kv", line, { "content-type": "application/x-ndjson" }))).toBe(403);
   expect((await app.kv.get("etcd/keys/app/a"))!.text()).toBe("1");
   await etcd.call("Lease/LeaseRevoke", { ID: 7n });
   expect(await etcd.get("app/a")).toBeUndefined();

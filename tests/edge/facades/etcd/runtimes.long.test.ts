@@ -1,6 +1,6 @@
 /** The etcd port on each runtime, with TLS and client certificates; and the import of a real etcd that needs them. */
 import { expect } from "bun:test";
-import { readFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { frame } from "../../../../edge/facades/etcd/grpc.ts";
 import * as m from "../../../../edge/facades/etcd/messages.ts";
@@ -112,6 +112,17 @@ for (const [runtime, commandOf] of Object.entries(runtimes)) {
     await watch.next();
     await admin.admin.revokeCredential("app");
     expect(await watch.status).toContain("invalid auth token");
+
+    // The CA of the clients is replaced. `post` tries to resume its TLS session.
+    const [before, after] = [pairOf("root"), pairOf("root", "another-ca")];
+    const opened = superuser.watch().send({ create_request: span("app/") });
+    await opened.next();
+    writeFileSync(ca, read(scratch.file("another-ca.crt")));
+    expect(await opened.status).toBe("no status");
+    await expect(post('{"key": "YQ=="}')).rejects.toThrow();
+    using withdrawn = new Client(url, {}, before), successor = new Client(url, {}, after);
+    await expect(withdrawn.get("other")).rejects.toThrow("no status");
+    expect(await successor.list("other")).toEqual(["other=1"]);
   }, 180_000);
 }
 
