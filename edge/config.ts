@@ -14,6 +14,7 @@ import { asOrigin } from "./config/origins.ts";
 import {
   type Address,
   asAddress,
+  asMtu,
   asTable,
   formatAddress,
   isLoopback,
@@ -32,8 +33,9 @@ import {
   readNodes,
   readRegions,
 } from "./config/tables.ts";
-import { checkRootToken, readTokens } from "./config/tokens.ts";
+import { checkRootToken, readTokens, rootTokens } from "./config/tokens.ts";
 import { parseToml } from "./config/toml.ts";
+import { unusedSettings } from "./config/unused.ts";
 import { type ConfigSources, type Origin, unknownVariables, Values } from "./config/values.ts";
 import type { TokenCredential } from "./credentials/record.ts";
 import { didYouMean } from "./suggest.ts";
@@ -140,7 +142,11 @@ export function loadConfig(sources: ConfigSources): Config {
   const own = members.find((node) => node.name === self)!;
   // A standalone node can be joined if it has a link address and a key.
   const isOpen = members.length > 1 || own.link !== undefined && keys.has(self);
-  const link = isOpen ? linkAddress(values, own) : null;
+  // The peers of an invited node are only in the stored configuration.
+  const isLinked = isOpen || Boolean(sources.own?.link) && sources.own?.keys?.length !== 0;
+  const link = isOpen || isLinked && values.isGiven("listen.link") ? linkAddress(values, own) : null;
+  // It is used only after a removal, which is too late to find a typo.
+  values.text("node.whenRemoved");
   return {
     self,
     data: values.text("node.data"),
@@ -157,7 +163,7 @@ export function loadConfig(sources: ConfigSources): Config {
     ...values.text("listen.denoKv") === "off" && { denoKv: false },
     ...tlsOf(values),
     link,
-    tokens: values.secrets("listen.token"),
+    tokens: rootTokens(values.secrets("listen.token"), values.place("listen.token")),
     tokenFiles: values.secretFiles("listen.token"),
     ...(file.tokens === undefined ? {} : { credentials: readTokens(file.tokens) }),
     keyFile: keyFileOf(values),
@@ -178,6 +184,10 @@ export function loadConfig(sources: ConfigSources): Config {
     origins: values.origins(),
     warnings: [
       ...unknownVariables(sources.environment),
+      ...unusedSettings(values, listed, isLinked),
+      ...sources.environment["CARILLON_LISTEN_TOKEN"] === "" && !values.isGiven("listen.token")
+        ? ["CARILLON_LISTEN_TOKEN is empty, so the node has no token and accepts every request"]
+        : [],
       ...addressWarnings(values, listed),
       ...servesTls(values) && listed?.http?.startsWith("http:")
         ? [
@@ -391,18 +401,9 @@ function stateCheckOf(values: Values): number {
   return typeof ms === "number" ? ms : refuse(`${values.place("node.stateCheck")}: ${ms.trouble}`);
 }
 
-const mtuBytesMin = 1_200;
-const mtuBytesLimit = 65_507;
-
 function mtuOf(values: Values): number | null {
   if (values.optional("link.mtu") === null) return null;
-  const bytes = values.number("link.mtu");
-  if (Number.isInteger(bytes) && bytes >= mtuBytesMin && bytes <= mtuBytesLimit) return bytes;
-  refuse(
-    `${
-      values.place("link.mtu")
-    }: it must be a whole number of bytes from ${mtuBytesMin} to ${mtuBytesLimit}, not ${bytes}`,
-  );
+  return asMtu(values.number("link.mtu"), values.place("link.mtu"));
 }
 
 function readDev(value: unknown): ReadonlyMap<string, number> {

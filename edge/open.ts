@@ -32,12 +32,12 @@ export async function open(
     return withWarnings(await connectFromHere([target].flat(), options));
   }
   // Loaded lazily, so that client commands start faster.
-  const [{ openNode }, { checkNodeOptions }] = await Promise.all([
+  const [{ openNode }, { checkNodeOptions, checkedValues }] = await Promise.all([
     import("./node/open.ts"),
     import("./node/option_warnings.ts"),
   ]);
   checkNodeOptions(given);
-  return withWarnings(await openNode(target as NodeOptions));
+  return withWarnings(await openNode(checkedValues(target as NodeOptions)));
 }
 
 /** Matches loopback URLs in the form that `connect` normalizes them to. Each request is checked. */

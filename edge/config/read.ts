@@ -53,6 +53,16 @@ export function asMillis(value: unknown, place: string): number {
   return (typeof value === "string" ? parseDuration(value, "ms") : null) ?? asNumber(value, place);
 }
 
+const mtuBytesMin = 1_200;
+const mtuBytesLimit = 65_507;
+
+export function asMtu(bytes: number, place: string): number {
+  if (Number.isInteger(bytes) && bytes >= mtuBytesMin && bytes <= mtuBytesLimit) return bytes;
+  refuse(
+    `${place}: it must be a whole number of bytes from ${mtuBytesMin} to ${mtuBytesLimit}, not ${bytes}`,
+  );
+}
+
 export function asTexts(value: unknown, place: string): readonly string[] {
   if (!Array.isArray(value)) refuse(`${place}: it must be a list of names, not ${JSON.stringify(value)}`);
   return value.map((item, index) => asText(item, `${place}[${index}]`));

@@ -24,6 +24,15 @@ export function checkedTokens(credentials: unknown): readonly TokenCredential[] 
   );
 }
 
+/** Trims the tokens, as HTTP trims a header. Throws `config` for one that no client could send, without repeating it. */
+export function rootTokens(given: string | readonly string[], place: string): readonly string[] {
+  return [given].flat().map((token) =>
+    typeof token === "string" && /^[^\r\n\0]+$/.test(token.trim())
+      ? token.trim()
+      : refuse(`${place}: each token must be a string of one line, and not empty; for several, give a list`)
+  );
+}
+
 /** A node without a root token accepts every request, so its credentials would only seem to protect it. */
 export function checkRootToken(tokens: readonly string[], credentials: readonly TokenCredential[]): void {
   if (tokens.length > 0 || credentials.length === 0) return;

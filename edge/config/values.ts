@@ -26,7 +26,7 @@ export interface ConfigSources {
   readonly flags: ReadonlyMap<string, string>;
   readonly hostName: string;
   /** This node's entry in the cluster's stored configuration. It applies if the file does not list the node. */
-  readonly own?: NodeInput;
+  readonly own?: NodeInput & { readonly keys?: readonly string[] };
   /** The expansion of a leading `~/`; absent if such paths are literal. */
   readonly home?: string;
   /** The text of the file named by a `file:` secret, without the line end; throws if it cannot be read. */

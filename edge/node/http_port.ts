@@ -2,7 +2,7 @@
 import { isLoopback } from "../config/read.ts";
 import type { App } from "../http/app.ts";
 import type { HttpOptions } from "../http/context.ts";
-import { hostNames } from "../http/guard.ts";
+import { hostNames, hostOf, nameOf } from "../http/guard.ts";
 import type { HttpServer } from "../runtime.ts";
 import { openFilesMax } from "../runtime/files.ts";
 import type { ServedCertificate } from "../tls/served.ts";
@@ -19,7 +19,12 @@ export async function openHttpPort(
   if (http === undefined || http === false) return null;
   const own = topology.nodes.find(({ id }) => id === self)!;
   const isGuarded = isLoopback(http.host) || hosts.length > 0;
-  const names = hostNames(http.host, own, hosts);
+  // Only names are compared, but people copy them with a scheme or a port.
+  const names = hostNames(
+    http.host,
+    own,
+    hosts.map((host) => nameOf(host.includes("://") ? hostOf(host) : host)),
+  );
   const includes = (name: string): boolean => names.includes(name) || certificate?.covers(name) === true;
   const app = newApp(isGuarded ? { hosts: { includes } } : {});
   const address = { host: http.host, port: http.port, ...certificate && { tls: certificate.current.pair } };

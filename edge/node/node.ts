@@ -33,7 +33,7 @@ import type { HttpOptions } from "../http/context.ts";
 import { SavedKeys } from "../jwt/saved_keys.ts";
 import { JwtVerifier } from "../jwt/verifier.ts";
 import { locator, lostWith } from "../access/routing.ts";
-import { checkedTokens, checkRootToken } from "../config/tokens.ts";
+import { checkedTokens, checkRootToken, rootTokens } from "../config/tokens.ts";
 import { AuditTrail } from "../credentials/audit.ts";
 import { adminGrants, rootName, type TokenCredential } from "../credentials/record.ts";
 import { CredentialStore } from "../credentials/store.ts";
@@ -364,7 +364,8 @@ export class LocalNode implements LocalCarillon {
     this.tell({ kind: "own-keys-changed", keys: identity.keys.map(({ publicKey }) => keyText(publicKey)) });
   }
 
-  changeTokens(tokens: readonly string[], credentials?: readonly TokenCredential[]): void {
+  changeTokens(given: readonly string[], credentials?: readonly TokenCredential[]): void {
+    const tokens = rootTokens(given, "changeTokens");
     const configured = checkedTokens(credentials ?? this.#credentials.configured);
     checkRootToken(tokens, configured);
     this.#ownToken = tokens[0];

@@ -1,8 +1,10 @@
-/** Warns about arguments with which `open` starts an embedded node that the caller may not have intended. */
+/** Checks the arguments with which `open` starts an embedded node: refuses invalid values, and warns about likely mistakes. */
 import type { TopologyInput } from "../../core/topology.ts";
 import { defaultCheckpointLimits } from "../checkpoints/limits.ts";
 import type { ClusterInput, RegionInput } from "../cluster/regions/input.ts";
-import type { Address } from "../config/read.ts";
+import { type Address, asChoice, asMtu, refuse } from "../config/read.ts";
+import { rootTokens } from "../config/tokens.ts";
+import { unusedWildcards } from "../config/unused.ts";
 import type { NodeOptions } from "./options.ts";
 import { checkOptions, defined, type Known, nested, warnOnce } from "../warnings/check.ts";
 
@@ -111,5 +113,41 @@ export function checkNodeOptions(given: readonly unknown[]): void {
     options,
     (options as NodeOptions | null)?.durability === "memory" ? known : unlessInMemory,
   );
+  for (const warning of unusedOptions(options ?? {})) warnOnce(`open: ${warning}`);
   if (second !== undefined) warnOnce("open ignores its second argument unless the first is a URL");
+}
+
+/** Throws `config` for values that a configuration file could not have either. Returns the options, normalized. */
+export function checkedValues(given: NodeOptions): NodeOptions {
+  const { durability, links, denoKv, token, hosts } = given;
+  asChoice(durability ?? "sync", ["sync", "async", "memory"], "the option durability");
+  asChoice(links?.driver ?? "auto", ["auto", "udp", "h2"], "the option links.driver");
+  if (links?.mtuBytesMax) asMtu(links.mtuBytesMax, "the option links.mtuBytesMax");
+  if (typeof (denoKv ?? true) !== "boolean") {
+    refuse(`the option denoKv: it must be true or false, not ${JSON.stringify(denoKv)}`);
+  }
+  return {
+    ...given,
+    ...token !== undefined && { token: rootTokens(token, "the option token") },
+    ...hosts && { hosts: [hosts].flat() },
+  };
+}
+
+function unusedOptions(options: NodeOptions): string[] {
+  const { http, etcd, tls, hosts, origins, token } = options;
+  const rules: readonly (readonly [applies: unknown, warning: string])[] = [
+    [
+      (http || etcd) && "token" in options && token === undefined,
+      "token is undefined, so every request is accepted; is an environment variable unset?",
+    ],
+    [tls?.cert && !http && !etcd, "tls.cert has no effect without http or etcd"],
+    [tls?.etcdClientCa && !etcd, "tls.etcdClientCa has no effect without etcd"],
+    [hosts?.length && !http, "hosts has no effect without http: node.fetch serves any host name"],
+    [options.privateKey && options.keyFile, "keyFile has no effect with privateKey"],
+    [options.joinToken && options.joinFile, "joinFile has no effect with joinToken"],
+  ];
+  return [
+    ...rules.flatMap(([applies, warning]) => applies ? [warning] : []),
+    ...unusedWildcards([hosts ?? [], origins ?? []].flat().map(String), "hosts or origins"),
+  ];
 }

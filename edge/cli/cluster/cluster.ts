@@ -12,7 +12,7 @@ import {
   type Outcome,
 } from "./cluster_outcomes.ts";
 import { type Call, exits } from "../command.ts";
-import { withNode } from "../connect.ts";
+import { timeoutOf, withNode } from "../connect.ts";
 import { unmetPolicies } from "../doctor/regions.ts";
 import { interruptible } from "../io/interruptible.ts";
 
@@ -22,7 +22,7 @@ const withinMs = 120_000;
 
 export function nodes(call: Call): Promise<number> {
   return withNode(call, async (carillon) => {
-    const config = await carillon.admin.config();
+    const config = await carillon.admin.config(timeoutOf(call));
     if (call.output.format !== "text") await call.output.json(config);
     else {
       await call.output.table(
@@ -39,7 +39,7 @@ export function nodes(call: Call): Promise<number> {
 
 export function groups(call: Call): Promise<number> {
   return withNode(call, async (carillon) => {
-    const config = await carillon.admin.config();
+    const config = await carillon.admin.config(timeoutOf(call));
     const { groups, configurationGroup: own } = config;
     if (call.output.format !== "text") await call.output.json(config);
     else {
@@ -75,7 +75,7 @@ export async function remove(call: Call): Promise<number> {
 
 /** Returns `done` if the node exists. An unknown name is not an error, but may be a typo. */
 async function goneOr(call: Call, name: string, done: string): Promise<string> {
-  const { nodes } = await withNode(call, (carillon) => carillon.admin.config());
+  const { nodes } = await withNode(call, (carillon) => carillon.admin.config(timeoutOf(call)));
   const names = nodes.map((node) => node.name);
   return names.includes(name) ? done : `The cluster has no node ${name}; it has ${names.join(", ")}`;
 }
@@ -142,7 +142,7 @@ export function addGroup(call: Call): Promise<number> {
 
 export async function removeGroup(call: Call): Promise<number> {
   const [name] = call.operands as [string];
-  const { groups } = await withNode(call, (carillon) => carillon.admin.config());
+  const { groups } = await withNode(call, (carillon) => carillon.admin.config(timeoutOf(call)));
   const names = groups.map((group) => group.name);
   const done = names.includes(name)
     ? `Removed group ${name}`
@@ -165,8 +165,8 @@ export function change(
 ): Promise<number> {
   return withNode(call, async (carillon) => {
     const { output } = call;
-    const before = await carillon.admin.config();
-    let config = await submit(carillon.admin, { dryRun: call.on("dry-run") });
+    const before = await carillon.admin.config(timeoutOf(call));
+    let config = await submit(carillon.admin, { ...timeoutOf(call), dryRun: call.on("dry-run") });
     if (call.on("dry-run")) {
       if (output.format !== "text") await output.json(config);
       else {
@@ -186,7 +186,7 @@ export function change(
         if (state !== told && output.format === "text") await output.note(`… ${state}`);
         told = state;
         await new Promise((resolve) => setTimeout(resolve, askMs));
-        config = await carillon.admin.config().catch(() => askOthers(call, config));
+        config = await carillon.admin.config(timeoutOf(call)).catch(() => askOthers(call, config));
       }
     };
     await interruptible(
@@ -243,7 +243,7 @@ async function askOthers(call: Call, { nodes }: ClusterConfig): Promise<ClusterC
   try {
     return await withNode(
       call,
-      (carillon) => carillon.admin.config(),
+      (carillon) => carillon.admin.config(timeoutOf(call)),
       others.length === 0 ? undefined : others,
     );
   } catch (error) {

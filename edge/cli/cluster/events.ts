@@ -3,7 +3,7 @@ import type { Admin, DescribedEvent } from "../../admin/api.ts";
 import { onSignals } from "../../runtime/system.ts";
 import { isTroubleKind } from "../../health/event.ts";
 import { type Call, exits } from "../command.ts";
-import { withNode } from "../connect.ts";
+import { timeoutOf, withNode } from "../connect.ts";
 import { printable } from "../../escape.ts";
 
 export function events(call: Call): Promise<number> {
@@ -11,7 +11,7 @@ export function events(call: Call): Promise<number> {
 }
 
 async function page(call: Call, admin: Admin): Promise<number> {
-  const { events, next } = await admin.events({ after: call.text("after") });
+  const { events, next } = await admin.events({ ...timeoutOf(call), after: call.text("after") });
   // --count keeps the newest.
   const shown = events.slice(-(call.number("count", { min: 1 }) ?? Infinity));
   if (call.output.format === "json") await call.output.json({ events: shown, next });
@@ -31,7 +31,7 @@ async function follow(call: Call, admin: Admin): Promise<number> {
   });
   try {
     // The stream waits for a node that restarts. A new one should fail immediately if there is no node.
-    if (after === undefined) await admin.events({ limit: 1, signal });
+    if (after === undefined) await admin.events({ ...timeoutOf(call), limit: 1, signal });
     for await (const event of admin.followEvents({ after, signal })) {
       await show(call, event);
       if (--left <= 0) break;

@@ -5,13 +5,13 @@ import type { ClusterConfig } from "../../cluster/control.ts";
 import { prefixOf } from "../../cluster/prefixes.ts";
 import { tokenEntry } from "../../config/tokens.ts";
 import { type Call, exits } from "../command.ts";
-import { withNode } from "../connect.ts";
+import { timeoutOf, withNode } from "../connect.ts";
 import { keyLine, regionSection } from "../deploy/config_text.ts";
 import { section } from "../deploy/toml_text.ts";
 
 export function exportConfig(call: Call): Promise<number> {
   return withNode(call, async (carillon) => {
-    const config = await carillon.admin.config();
+    const config = await carillon.admin.config(timeoutOf(call));
     if (call.output.format !== "text") await call.output.json(config);
     else await call.output.line([fileOf(config), ...await tokenEntries(carillon.admin)].join("\n\n"));
     return exits.fine;

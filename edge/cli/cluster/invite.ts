@@ -6,7 +6,7 @@ import { isLoopback } from "../../config/read.ts";
 import { invitationVariable, variableOf } from "../../config/settings.ts";
 import { anonymousName, rootName } from "../../credentials/record.ts";
 import { type Call, exits } from "../command.ts";
-import { tokenOf, urlsOf, withNode } from "../connect.ts";
+import { timeoutOf, tokenOf, urlsOf, withNode } from "../connect.ts";
 import { certificateExpiryIn } from "../doctor/samples.ts";
 import { word } from "../failure.ts";
 
@@ -22,7 +22,7 @@ export function invite(call: Call): Promise<number> {
   checkDistinct(call, names, "the node");
   const [links, urls] = [addressesIn(call, "link"), addressesIn(call, "http")];
   return withNode(call, async ({ admin }) => {
-    const { nodes: before } = await admin.config();
+    const { nodes: before } = await admin.config(timeoutOf(call));
     const token = await rootTokenWord(call, admin);
     // An https URL alone may be that of a proxy.
     const servesTls = urlsOf(call).some((url) => /^https:/i.test(url)) &&
@@ -34,9 +34,15 @@ export function invite(call: Call): Promise<number> {
       return { name, isNew, node: { region: call.text("region"), link: links[index], http } };
     });
     // A mistake in the last node should not leave the first ones invited.
-    for (const { name, node } of invited.slice(1)) await admin.inviteNode(name, { ...node, dryRun: true });
+    for (const { name, node } of invited.slice(1)) {
+      await admin.inviteNode(name, { ...timeoutOf(call), ...node, dryRun: true });
+    }
     for (const [index, { name, isNew, node }] of invited.entries()) {
-      const config = await admin.inviteNode(name, { ...node, dryRun: call.on("dry-run") });
+      const config = await admin.inviteNode(name, {
+        ...timeoutOf(call),
+        ...node,
+        dryRun: call.on("dry-run"),
+      });
       const { invitation } = config;
       if (call.output.format !== "text") await call.output.json(config);
       else if (invitation === null) await call.output.note(`${name} would be invited; nothing was changed`);

@@ -19,11 +19,11 @@ import {
 } from "./cluster_outcomes.ts";
 import { logMovesTo, logsMoved, pendingAmong } from "./log_moves.ts";
 import { type Call, exits } from "../command.ts";
-import { withNode } from "../connect.ts";
+import { timeoutOf, withNode } from "../connect.ts";
 
 export function keys(call: Call): Promise<number> {
   return withNode(call, async (carillon) => {
-    const config = await carillon.admin.config();
+    const config = await carillon.admin.config(timeoutOf(call));
     const ranges = config.groups.flatMap(({ name, keys }) => keys.map((range) => ({ ...range, group: name })))
       .toSorted((a, b) => textBinary(a.from) < textBinary(b.from) ? -1 : 1);
     if (call.output.format !== "text") await call.output.json(ranges);

@@ -5,7 +5,7 @@ import { logsText } from "../../cluster/log_moves.ts";
 import { isPending } from "../../cluster/move_status.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";
 import { type Call, exits } from "../command.ts";
-import { withNode } from "../connect.ts";
+import { timeoutOf, withNode } from "../connect.ts";
 import { change } from "./cluster.ts";
 import type { Outcome } from "./cluster_outcomes.ts";
 
@@ -71,7 +71,7 @@ export function pendingAmong(
 export async function logsMoved(call: Call, group: string, logs: MovedLogs): Promise<Outcome> {
   let left: LogMoveStatus | undefined;
   await withNode(call, async ({ admin }) => {
-    const config = await admin.moveLogs(group, logs, { dryRun: true });
+    const config = await admin.moveLogs(group, logs, { ...timeoutOf(call), dryRun: true });
     left = logMovesTo(config, group, logs).find(({ state }) => state === "moving");
     return exits.fine;
   });

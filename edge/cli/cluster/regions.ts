@@ -6,7 +6,7 @@ import { prefixRange } from "../../cluster/prefixes.ts";
 import { defaultPrefix } from "../../cluster/regions/policy.ts";
 import { keysText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
 import { type Call, exits } from "../command.ts";
-import { withNode } from "../connect.ts";
+import { timeoutOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { policyIn } from "../policy.ts";
 import { askMs, change, pendingButMoves, warnOfPolicies } from "./cluster.ts";
@@ -17,7 +17,7 @@ const joinMs = 60_000;
 
 export function regions(call: Call): Promise<number> {
   return withNode(call, async (carillon) => {
-    const config = await carillon.admin.config();
+    const config = await carillon.admin.config(timeoutOf(call));
     if (config.regions === undefined) {
       call.fail("the node runs an earlier release, which has no regions; upgrade it");
     }
@@ -71,7 +71,7 @@ export function setRegion(call: Call): Promise<number> {
 export async function removeRegion(call: Call): Promise<number> {
   const [name] = call.operands as [string];
   const removal = { to: call.text("to"), keepGroup: call.on("keep-group") || undefined };
-  const before = await withNode(call, (carillon) => carillon.admin.config());
+  const before = await withNode(call, (carillon) => carillon.admin.config(timeoutOf(call)));
   const group = regionIn(before, name)?.policy?.group;
   const judge: Judge = (now) => {
     if (group === undefined) {

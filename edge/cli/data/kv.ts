@@ -168,7 +168,7 @@ export function count(call: Call): Promise<number> {
   const bounds = { prefix: call.operands[0], start: call.text("start"), end: call.text("end") };
   const given = Object.fromEntries(Object.entries(bounds).filter(([, bound]) => bound !== undefined));
   return withNode(call, async ({ kv }) => {
-    const result = await kv.count({ ...given, ...readingOf(call) });
+    const result = await kv.count({ ...given, ...readingOf(call), ...atOf(call) });
     if (call.output.format !== "text") await call.output.json(result);
     else await call.output.line(String(result.count));
     return exits.fine;

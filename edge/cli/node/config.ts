@@ -87,7 +87,7 @@ function expiredJoins({ keys }: Config): string[] {
  * check may run on a different machine.
  */
 async function keyWarnings({ self, link, keyFile, joinFile, keys }: Config): Promise<string[]> {
-  if (link === null) return [];
+  if (link === null || !keys.has(self)) return [];
   if (await isForbidden(keyFile)) return [`${keyFile} was not checked: this user may not read its directory`];
   const join = joinOf(keys, self);
   if (join !== null) {

@@ -1,6 +1,7 @@
 /** carillon dev: runs a single node without configuration and prints example commands. */
 import { CarillonError } from "../../../core/errors.ts";
 import { fromHome, isLoopback } from "../../config/read.ts";
+import { settings, variableOf } from "../../config/settings.ts";
 import { type LocalCarillon, open } from "../../open.ts";
 import { keepFreedMemory } from "../../runtime/freed_memory.ts";
 import { sinceStartMs } from "../../runtime/system.ts";
@@ -22,6 +23,17 @@ export async function dev(call: Call): Promise<number> {
     throw new CarillonError(
       "config",
       `Cannot listen on ${host}: anyone who can reach it could read and write everything; add --insecure, or use "carillon start" with a token`,
+    );
+  }
+  if (/^(file|env):/.test(token ?? "")) {
+    call.fail('--token takes the token itself; file: and env: are for "carillon start --listen.token"');
+  }
+  const ignored = ["CARILLON_CONFIG", ...settings.map(({ key }) => variableOf(key))].filter((name) =>
+    call.environment[name]
+  );
+  if (ignored.length > 0) {
+    await call.output.note(
+      `! carillon dev ignores ${ignored.join(", ")}; to apply settings, use "carillon start"`,
     );
   }
   const hooks = nodeHooks(call.output, { node: "dev", quiet: true });

@@ -11,7 +11,7 @@ import type { LocalCarillon } from "../../open.ts";
 import { fileMark, onHangup, readTextIfThere, readTextNow } from "../../runtime/system.ts";
 import { isPemText } from "../../tls/pem.ts";
 import type { Call } from "../command.ts";
-import { savedIn, sourcesOf } from "./settings.ts";
+import { sourcesOf } from "./settings.ts";
 import { runtime } from "#runtime";
 
 const pollMs = 1_000;
@@ -167,8 +167,8 @@ class Reloader {
   async #checkRevoked({ keys }: Config): Promise<void> {
     const revoked = [...keys.keys()].filter((name) => keys.get(name)!.length === 0);
     if (revoked.length === 0) return;
-    const saved = await savedIn(this.#config.data);
-    const node = saved?.document.nodes.find(({ name, keys }) => revoked.includes(name) && keys.length > 0);
+    const { nodes } = await this.#node.admin.config();
+    const node = nodes.find(({ name, keys }) => revoked.includes(name) && keys.length > 0);
     if (node === undefined) return;
     throw new CarillonError(
       "config",

@@ -58,7 +58,7 @@ export async function checkNotRemoved(call: Call): Promise<void> {
   throw removed(saved.document.departures?.find(({ id }) => id === saved.self)?.name ?? name, data);
 }
 
-export async function savedIn(data: string): Promise<Saved | null> {
+async function savedIn(data: string): Promise<Saved | null> {
   return await isDirectory(data) ? await readSaved(await runtime.openDisk(data), runtime.crc32) : null;
 }
 

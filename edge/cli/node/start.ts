@@ -3,9 +3,9 @@ import { checkSafety, riskWarnings } from "../../config.ts";
 import { parseInvitation } from "../../cluster/invitation.ts";
 import { invitationVariable } from "../../config/settings.ts";
 import { join } from "../../node/join.ts";
-import type { NodeOptions } from "../../node/options.ts";
+import { openNode } from "../../node/open.ts";
+import type { LocalCarillon, NodeOptions } from "../../node/options.ts";
 import { isRemoval } from "../../node/resolve.ts";
-import { type LocalCarillon, open } from "../../open.ts";
 import { keepFreedMemory } from "../../runtime/freed_memory.ts";
 import { canListen } from "../../runtime/interfaces.ts";
 import { sinceStartMs } from "../../runtime/system.ts";
@@ -79,7 +79,7 @@ async function run(call: Call): Promise<number> {
       }),
       work,
     ]);
-  const node = invitation === null ? await open(options) : await unlessRemoved(join(options, invitation));
+  const node = invitation === null ? await openNode(options) : await unlessRemoved(join(options, invitation));
   const { node: name, cluster } = await node.status();
   const facts = {
     node: name,

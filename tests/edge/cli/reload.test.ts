@@ -6,7 +6,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { changesNeedingRestart, checkStillProtected } from "../../../edge/config/changes.ts";
 import { type Config, loadConfig } from "../../../edge/config.ts";
-import { newNodeKey } from "../../../mod.ts";
+import { newNodeKey, open } from "../../../mod.ts";
 import { Running } from "../../harness/program.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
 import { until } from "../../harness/until.ts";
@@ -150,6 +150,16 @@ test("all settings but keys and tokens are listed as needing a restart", () => {
   expect(changesNeedingRestart(before, after)).toEqual(["link.mtu", "[[nodes]]", "[groups]"]);
   const withPem = (text: string): Config => load(`[tls]\nca = "-----BEGIN ${text}"`);
   expect(changesNeedingRestart(withPem("a"), withPem("b"))).toEqual(["tls.ca"]);
+});
+
+test("a revocation that the stored configuration overrides is reported", async () => {
+  await using client = await open(node.url);
+  await until("the configuration is stored", () => client.admin.drainNode("n2").catch(() => null));
+  await until("it is adopted", async () => (await client.admin.config()).version > 0);
+  const revoked = original.replace(`key = "${keyOf(original, "n2")}"`, "keys = []");
+  expect(await eventsOfReload(node.config, revoked, "SIGHUP")).toEqual([
+    expect.stringContaining("carillon nodes remove n2"),
+  ]);
 });
 
 const [first, second] = ["first-0123456789abcdef", "second-0123456789abcdef"];

@@ -48,7 +48,7 @@ test("grants on leases and compaction hold on the etcd port, and on no route of 
   expect(await (await reader("GET /v1/kv?prefix=")).text()).toContain("etcd/compacted");
   expect(await statusOf(reader("DELETE /v1/kv/etcd/compacted"))).toBe(403);
   const owner = sender(node, await tokenFor(node, "owner", ["keys etcd/*=write"]));
-  expect(await statusOf(owner("DELETE /v1/kv/etcd/compacted"))).toBe(200);
+  expect(await statusOf(owner("DELETE /v1/kv/etcd/compacted"))).toBe(204);
 });
 
 test("a lease with another client's key is not revoked, not even in steps, and the key is not named", async () => {

@@ -1,0 +1,96 @@
+/** A setting, option or flag has its effect, or is refused or reported. */
+import { expect, spyOn, test } from "bun:test";
+import { type Config, type ConfigSources, loadConfig } from "../../../edge/config.ts";
+import { type NodeOptions, open } from "../../../mod.ts";
+import { runProgram } from "../../harness/program.ts";
+import { sender, statusOf } from "../credentials/callers.ts";
+
+const http = { host: "127.0.0.1", port: 0 };
+
+function load(text: string, more: Partial<ConfigSources> = {}): Config {
+  return loadConfig({
+    file: { path: "f", text },
+    environment: {},
+    flags: new Map(),
+    hostName: "a",
+    readSecret: String,
+    ...more,
+  });
+}
+
+test.each([
+  ['node.region = "fra"\n[[nodes]]\nname = "a"', "node.region"],
+  ["cluster.turn = 2", "cluster.turn"],
+  ['listen.link = ":4101"', "listen.link"],
+  ['link = { driver = "h2", mtu = 1400 }\n[nodes.a]\nlink = "a:1"\n[nodes.b]\nlink = "b:1"', "link.mtu"],
+  ['tls = { cert = "c", key = "k", etcdClientCa = "ca" }', "tls.etcdClientCa"],
+  ['listen.origins = ["https://*.example"]', "listen.origins"],
+])("%j is reported as having no effect", (text, key) => {
+  expect(load(text).warnings).toEqual([expect.stringContaining(`${key} has no effect`)]);
+});
+
+test("an invited node binds listen.link, although no file lists its peers", () => {
+  const { link, warnings } = load('listen.link = "127.0.0.1:9"', {
+    own: { name: "a", link: "a.example:4101" },
+  });
+  expect([link, warnings]).toEqual([{ host: "127.0.0.1", port: 9 }, []]);
+});
+
+test("values that could never work are refused at the start", async () => {
+  expect(() => load('node.whenRemoved = "wiat"')).toThrow('did you mean "wait"');
+  expect(() => load('listen.token = "old\\nnew"')).toThrow("one line");
+  const invalid = [
+    { token: "" },
+    { token: [undefined] },
+    { token: Uint8Array.of(1) },
+    { denoKv: "off" },
+    { durability: "fsync" },
+    { links: { driver: "tcp" } },
+    { links: { mtuBytesMax: 100 } },
+  ];
+  for (const options of invalid) {
+    await expect(open(options as NodeOptions)).rejects.toThrow(
+      `Cannot use the option ${Object.keys(options)[0]}`,
+    );
+  }
+});
+
+test("a root token is trimmed, and an unset one is reported", async () => {
+  expect(load("", { environment: { CARILLON_LISTEN_TOKEN: "secret\n" } }).tokens).toEqual(["secret"]);
+  expect(load("", { environment: { CARILLON_LISTEN_TOKEN: "" } }).warnings.join()).toContain("is empty");
+  await using node = await open({ token: "secret\n" });
+  expect(() => node.changeTokens([""])).toThrow("not empty");
+  expect(await statusOf(sender(node, "secret")("GET /v1/cluster"))).toBe(200);
+  using warn = spyOn(console, "warn").mockImplementation(() => {});
+  await using _ = await open({ http, token: undefined as never });
+  expect(warn.mock.calls.join()).toContain("token is undefined");
+});
+
+test("hosts may have a scheme or a port", async () => {
+  await using node = await open({ http, hosts: ["a.example:8443", "https://b.example/"] });
+  const statusFor = (host: string): Promise<number> =>
+    statusOf(fetch(`${node.url}/v1/cluster`, { headers: { host } }));
+  expect(await Promise.all(["a.example:8443", "b.example", "c.example"].map(statusFor))).toEqual([
+    200,
+    200,
+    403,
+  ]);
+});
+
+test("kv count passes on --at, and cluster commands --timeout", async () => {
+  await using node = await open({ http });
+  const { version } = await node.kv.add("k/", "1");
+  await node.kv.add("k/", "2");
+  expect((await runProgram(["kv", "count", "--at", version, "--url", node.url!])).stdout).toBe("1\n");
+  const timeouts: (string | null)[] = [];
+  await using proxy = Bun.serve({
+    hostname: http.host,
+    port: 0,
+    fetch(request) {
+      timeouts.push(request.headers.get("carillon-timeout"));
+      return node.fetch(request);
+    },
+  });
+  await runProgram(["nodes", "drain", "local", "--dry-run", "--timeout", "50s", "--url", proxy.url.origin]);
+  expect(parseInt(timeouts.at(-1)!)).toBeGreaterThan(30_000);
+});
