@@ -17,11 +17,18 @@ export interface Volume {
   bytes: number;
 }
 
+/**
+ * Whether a node that lacks all records of a group may conclude that it has never voted there. `unconfirmed`: its
+ * journal began empty, and may have had a predecessor. `wiped`: it had one.
+ */
+export type Standing = "trusted" | "unconfirmed" | "wiped";
+
 export interface Context {
   readonly self: NodeId;
   readonly incarnation: number;
   readonly skippedRounds: number;
   readonly incarnations: Incarnations;
+  standing: Standing;
   /** Replaced when the cluster changes. */
   topology: Topology;
   limits: Limits;

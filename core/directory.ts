@@ -185,7 +185,10 @@ export class Directory implements IndirectLiveness {
     const latest = this.#latest(spec.id);
     const ballot = Math.max(0, ...latest.map(({ coordinates }) => coordinates));
     const acceptors = latest[0]?.acceptors ?? spec.acceptors;
-    const stalled = ballot === 0 ? latest.find(({ missing }) => missing.length > 0) : undefined;
+    const stalls = ballot === 0 ? latest.filter(({ missing }) => missing.length > 0) : [];
+    const stalled = stalls.find(({ fullest }) => fullest !== 0) ?? stalls[0];
+    // Only a node's own word counts, because the others may just be unable to reach it.
+    const emptied = stalls.filter(({ node, missing, fullest }) => fullest === 0 || missing.includes(node));
     const reports = this.#byGroup.get(spec.id) ?? [];
     const epoch = latest[0]?.epoch ?? Math.max(0, ...reports.map((report) => report.epoch));
     const isSettled = epoch === 0 || reports.some((report) => report.epoch === epoch && report.isSettled);
@@ -199,6 +202,7 @@ export class Directory implements IndirectLiveness {
       missing: latest.length > 0
         ? stalled?.missing ?? []
         : acceptors.filter((node) => peers.suspected(node, now)),
+      ...emptied.length > 0 && { emptied: emptied.map(({ node }) => node) },
       fullest: stalled?.fullest ?? 0,
       frontier: stalled?.frontier ?? start,
     };

@@ -164,6 +164,8 @@ export type Input =
    * may vote.
    */
   | { readonly kind: "rejoined" }
+  /** What the cluster knows about an unconfirmed journal. `trusted` must also hold for the next incarnation. */
+  | { readonly kind: "standing"; readonly standing: "trusted" | "wiped" }
   /**
    * Whether the disk is full, with room for votes and little more. If so, no entries are retained,
    * and only the `open` groups accept commands.

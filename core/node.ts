@@ -9,7 +9,7 @@ import { HybridClock } from "./clock.ts";
 import { Ceiling } from "./ceiling.ts";
 import { Confirmations } from "./confirm.ts";
 import { Contacts } from "./contacts.ts";
-import type { Context } from "./context.ts";
+import type { Context, Standing } from "./context.ts";
 import { Directory } from "./directory.ts";
 import type { Cursor, Effects, Input, JournalRecord } from "./effects.ts";
 import type { Group, GroupNode } from "./group/group.ts";
@@ -105,6 +105,7 @@ export class CoreNode {
       incarnation,
       skippedRounds: options.skippedRounds ?? 0,
       incarnations: new Incarnations(incarnation),
+      standing: "trusted",
       topology,
       limits,
       isSparse: false,
@@ -219,6 +220,22 @@ export class CoreNode {
     for (const group of this.#groups.values()) group.rejoining.forget(lost ? "gone" : "empty");
   }
 
+  /** Call before `forget` if the journal is unconfirmed: see `Standing`. */
+  distrust(): void {
+    assert(!this.#started, "Cannot distrust the journal: the node has been stepped");
+    this.#context.standing = "unconfirmed";
+  }
+
+  get standing(): Standing {
+    return this.#context.standing;
+  }
+
+  /** Whether the local replicas of the group may be empty after a loss, or have diverged. */
+  isUnreliable(id: GroupId): boolean {
+    const group = this.#groups.get(id);
+    return group !== undefined && id !== metaId && (group.history.isDiverged || group.replay.isBlank);
+  }
+
   /** Whether this node has rejoined every group, so that the journal may record that. */
   get rejoined(): boolean {
     return [...this.#groups.values()].every(({ isAcceptor, voting, rejoining }) =>
@@ -301,6 +318,11 @@ export class CoreNode {
         return this.#groups.get(input.group)?.election.handOver(input.to);
       case "rejoined":
         for (const group of this.#groups.values()) group.rejoining.begin();
+        return;
+      case "standing":
+        this.#context.standing = input.standing;
+        if (input.standing === "wiped") return;
+        for (const group of this.#groups.values()) group.rejoining.onTrusted();
         return;
       case "space":
         this.#context.full = input.full;

@@ -6,8 +6,10 @@ import { missingIn } from "./group/view.ts";
 import type { GroupId, Millis, NodeId } from "./ids.ts";
 
 export interface Outage {
-  /** The acceptors that cannot be reached. */
+  /** The acceptors that cannot be reached, or are among `emptied`. */
   readonly missing: readonly NodeId[];
+  /** Those that are up, but cannot regain the votes that they have lost. Absent if there are none. */
+  readonly emptied?: readonly NodeId[];
   /**
    * The time of the last contact with any of them. In the future while the cluster is starting: see
    * `Peers.silentSince`.
@@ -33,9 +35,15 @@ export function outageOf(
   const missing = group ? missingIn(group) : acceptors.filter((node) => peers.suspected(node, now));
   const left = acceptors.length - missing.length;
   if (missing.length === 0 || group === undefined && left >= Math.max(q1, q2)) return null;
+  const emptied = missing.filter((node) => !peers.suspected(node, now));
   return {
     missing,
-    since: Math.max(...missing.map((node) => peers.silentSince(node))),
+    ...emptied.length > 0 && { emptied },
+    since: Math.max(
+      ...missing.map((node) =>
+        emptied.includes(node) ? group!.rejoining.stalledSince : peers.silentSince(node)
+      ),
+    ),
     confirmsReads: left > acceptors.length - q2,
   };
 }

@@ -58,9 +58,13 @@ export interface GroupView {
   readonly isUnsettled?: true;
   /** The acceptors, as far as this node knows. */
   readonly acceptors: readonly NodeId[];
-  /** Unreachable acceptors, if the others do not form a quorum. */
+  /** Acceptors that are unreachable or cannot regain their votes, if the others do not form a quorum. */
   readonly missing: readonly NodeId[];
-  /** The reachable member with the most complete log. */
+  /** If acceptors are missing: the members that are up but have lost their state. Absent if there are none. */
+  readonly emptied?: readonly NodeId[];
+  /** This node does not vote until the configuration group has told it whether it has lost a disk. */
+  readonly isUnconfirmed?: true;
+  /** The reachable member with the most complete log; 0 if they have all lost theirs. */
   readonly fullest: NodeId;
   /** Number of entries from before the node's start that its replicas have not applied yet. */
   readonly toReplay: number;
@@ -120,6 +124,7 @@ export type GroupSummary = Pick<
   | "isUnsettled"
   | "acceptors"
   | "missing"
+  | "emptied"
   | "fullest"
   | "frontier"
   | "pendingCommands"

@@ -52,6 +52,11 @@ export class Epochs {
     return epoch !== undefined && epoch.number > this.number ? epoch : null;
   }
 
+  /** The acceptors of the first epoch. */
+  get founders(): readonly NodeId[] {
+    return (this.#given.founders ?? this.#given).acceptors;
+  }
+
   /** This node's incarnation as named by the current epoch; null if it names none. */
   get ownIncarnation(): number | null {
     return this.incarnationOf(this.#group.context.self);

@@ -248,7 +248,7 @@ export class Group {
 
   onBeat(from: NodeId, beat: Beat): void {
     if (!isValidBeat(from, beat, this.spec, this.#coordinators)) return;
-    this.history.onBeat(from, beat.decided);
+    this.history.onBeat(from, beat);
     if (this.history.isForeign(from)) return;
     this.replay.onBeat(from, beat.decided);
     const isFirst = !this.#beats.has(from);
@@ -424,6 +424,7 @@ export class Group {
    * carries all three.
    */
   flush(): void {
+    this.rejoining.review();
     this.election.flush();
     this.proposer.flush();
     this.coordinator.flush();

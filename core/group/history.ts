@@ -7,7 +7,7 @@
 import type { Entry } from "../entry.ts";
 import type { SnapshotMetadata, Started } from "../snapshot_metadata.ts";
 import type { Ballot, Instance, Millis, NodeId } from "../ids.ts";
-import type { Acknowledged, ConsistencyProbe, Named } from "../message.ts";
+import type { Acknowledged, Beat, ConsistencyProbe, Named } from "../message.ts";
 import { endOf } from "../position.ts";
 import type { GroupSpec } from "../topology.ts";
 import type { Abandoned } from "../view.ts";
@@ -41,6 +41,8 @@ export class History {
    * The highest acknowledgement that this node is known to have lost. It has already been handled.
    */
   #missing: Acknowledged = { ballot: 0, upTo: 0 };
+  /** A node that is not one of the first acceptors votes. */
+  #isFirstEpochOver = false;
   /**
    * The divergent acceptors form a quorum and the remaining ones do not. This node takes no part in
    * the group until it has installed one of their checkpoints.
@@ -66,8 +68,10 @@ export class History {
     return this.isDiverged || this.#divergent.has(node) || peers.isDuplicate(node, now);
   }
 
-  onBeat(from: NodeId, decided: Instance): void {
+  onBeat(from: NodeId, { decided, voting }: Pick<Beat, "decided" | "voting">): void {
+    const { epochs, spec } = this.#group;
     this.#decided.set(from, decided);
+    this.#isFirstEpochOver ||= voting && epochs.number === 0 && !spec.acceptors.includes(from);
   }
 
   onNewIncarnation(of: NodeId): void {
@@ -144,10 +148,12 @@ export class History {
   /**
    * The acceptors whose log takes precedence. If the cluster has removed a quorum of those that
    * this node knows, it has continued with others, in an epoch that a diverged log will never
-   * reach.
+   * reach. The same holds if the first acceptors lost their disks and began the group again, as
+   * they did in earlier releases.
    */
   #deciders(): Pick<GroupSpec, "acceptors" | "q2"> {
-    const { spec, epochs: { wanted }, context: { topology } } = this.#group;
+    const { spec, epochs: { wanted, number }, context: { topology } } = this.#group;
+    if (wanted !== null && number === 0 && this.#isFirstEpochOver) return wanted;
     const left = spec.acceptors.filter((node) => topology.nodes.some(({ id }) => id === node));
     return wanted !== null && left.length < Math.max(spec.q1, spec.q2) ? wanted : spec;
   }

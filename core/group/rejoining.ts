@@ -1,9 +1,10 @@
 /**
  * Decides whether this node may vote, and how a node that has lost its promises regains that right.
  */
-import type { Ballot, Instance, NodeId } from "../ids.ts";
+import type { Ballot, Instance, Millis, NodeId } from "../ids.ts";
 import { incarnationIn } from "../incarnations.ts";
 import type { Beat } from "../message.ts";
+import { metaId } from "../topology.ts";
 import type { Group } from "./group.ts";
 
 /**
@@ -13,6 +14,11 @@ import type { Group } from "./group.ts";
 export type Memory = "whole" | "truncated" | "gone" | "empty";
 
 type Witness = Pick<Beat, "voting" | "promised" | "last" | "decided" | "coordinates">;
+
+/** Stands in for the incarnation that the first epoch of a group from the configuration file does not name. */
+const founder = 2 ** 32 - 1;
+/** Outdated beats can make acceptors seem to have lost their votes, but not for this long. */
+const stalledMs: Millis = 1_000;
 
 export class Rejoining {
   readonly #group: Group;
@@ -34,6 +40,9 @@ export class Rejoining {
    */
   #reference: { readonly ballot: Ballot; readonly last: Instance } = { ballot: 0, last: 0 };
   #hasListened = false;
+  #startedAt: Millis = Infinity;
+  /** Since when `recovering` has named acceptors. */
+  stalledSince: Millis = Infinity;
 
   /** `isDurable`: this node has a journal that survives a restart. */
   constructor(group: Group, isDurable: boolean) {
@@ -58,6 +67,25 @@ export class Rejoining {
     return this.#group.isAcceptor && this.#group.spec.acceptors.length === 1;
   }
 
+  /**
+   * Whether the group must not begin on this node before its journal is trusted. A group whose first acceptors include
+   * those of the configuration group is exempt: if they are all empty, no record of their journals is left.
+   */
+  get needsTrust(): boolean {
+    const { id, epochs, context: { standing, topology: { meta } } } = this.#group;
+    if (standing === "trusted" || id === metaId || meta === undefined) return false;
+    return !(meta.founders ?? meta).acceptors.every((node) => epochs.founders.includes(node));
+  }
+
+  get #isDoubted(): boolean {
+    return this.#group.isDurable ? this.#group.context.standing !== "trusted" : this.needsTrust;
+  }
+
+  /** Whether the group had a history that this node may have lost, even if no member shows one. */
+  get hasLostHistory(): boolean {
+    return this.#memory === "gone" || this.#group.context.standing === "wiped";
+  }
+
   /** This node may have acknowledged more than it now has. */
   forget(memory: Exclude<Memory, "whole">): void {
     this.#memory = memory;
@@ -70,9 +98,10 @@ export class Rejoining {
   /**
    * A sole acceptor has no peers to rejoin. But if the acceptors have ever changed, a node without its
    * journal may be replaying an epoch that is over. It first learns all that the other nodes have decided.
+   * After the loss of its disk, only an operator may decide to continue without what that held.
    */
   get #mayContinueAlone(): boolean {
-    if (!this.#isAlone) return false;
+    if (!this.#isAlone || this.#isDoubted && this.#memory !== "truncated") return false;
     const { epochs, shape, log } = this.#group;
     if (this.#memory === "truncated" || epochs.number === 0 && epochs.wanted === null) return true;
     return shape.others.every((node) => this.#witnesses.has(node)) &&
@@ -84,10 +113,16 @@ export class Rejoining {
    * must go back to the incarnation that the current epoch names.
    */
   restored(): void {
-    const { epochs: { ownIncarnation }, context: { incarnation } } = this.#group;
-    if (this.#mayVote && !this.#remembersEpoch) this.forget("gone");
+    const { epochs: { ownIncarnation }, context: { incarnation, now }, isDurable } = this.#group;
+    const isDoubted = isDurable && this.#isDoubted;
+    this.#startedAt = now;
+    if ((this.#mayVote || isDoubted) && !this.#remembersEpoch) {
+      this.forget(ownIncarnation === null ? "empty" : "gone");
+    }
     if (this.#memory !== "whole" && this.#isAlone) this.#mayVote = this.#mayContinueAlone;
     if (ownIncarnation === incarnation) this.#mayVote = true;
+    // Such a journal has no gap, so the node need not rejoin again because it has yet to rejoin other groups.
+    if (isDoubted && this.namedIncarnations.length > 0 && this.#remembersEpoch) this.#mayVote = true;
   }
 
   /**
@@ -103,11 +138,12 @@ export class Rejoining {
 
   /**
    * One of these must be remembered to vote in the current epoch; empty if it names no incarnation
-   * of this node.
+   * of this node, and the journal needs no trust.
    */
   get namedIncarnations(): readonly number[] {
     const { epochs: { ownIncarnation }, id } = this.#group;
-    return ownIncarnation === null ? [] : [ownIncarnation, incarnationIn(id, ownIncarnation)];
+    if (ownIncarnation !== null) return [ownIncarnation, incarnationIn(id, ownIncarnation)];
+    return this.needsTrust ? [incarnationIn(id, founder)] : [];
   }
 
   get #remembersEpoch(): boolean {
@@ -118,10 +154,49 @@ export class Rejoining {
 
   /** The journal now records that the next incarnation need not rejoin. */
   begin(): void {
-    if (this.#mayVote || !this.isNew) return;
+    if (this.#mayVote || !this.isNew || this.needsTrust) return;
     this.isNew = false;
     this.#mayVote = true;
     this.#group.node.beatNow();
+  }
+
+  /** The journal is this node's first. Without a journal: the node knows the stored configuration. */
+  onTrusted(): void {
+    if (this.#mayVote || !this.#group.isAcceptor) return;
+    if (!this.#group.isDurable) return this.#weighWitnesses();
+    this.isNew = this.#memory === "empty";
+    this.begin();
+  }
+
+  /** Call before each drain. */
+  review(): void {
+    const { lease, shape, context, isDurable } = this.#group;
+    const isStalled = lease.holder === 0 && !shape.isFollower && this.recovering.length > 0;
+    this.stalledSince = isStalled ? Math.min(this.stalledSince, context.now) : Infinity;
+    if (this.#mayVote || !isDurable || !this.#isDoubted || !this.#group.isAcceptor) return;
+    // The stored configuration may name members that the file does not, so their beats still count.
+    this.isNew = this.#isFresh || this.isNew && !this.needsTrust;
+  }
+
+  /** Whether no acceptor has ever promised anything, as far as this node can tell. */
+  get #isFresh(): boolean {
+    const { spec, epochs, isDurable } = this.#group;
+    return this.#memory === "empty" && this.#witnesses.size >= spec.acceptors.length - 1 &&
+      [...this.#witnesses.values()].every((witness) => witness.promised === 0 && witness.last === 0) &&
+      (epochs.wanted === null && !(isDurable && this.#isDoubted) || this.#isEmptyEverywhere);
+  }
+
+  /**
+   * All acceptors may have lost their disks, so the other members count too. A cluster can begin without those, so the
+   * wait for them is limited, but a node never takes its own word alone.
+   */
+  get #isEmptyEverywhere(): boolean {
+    const { id, spec, shape, log, context: { peers, now, limits } } = this.#group;
+    const contacts = [...peers.nodes];
+    const isHeard = (node: NodeId): boolean => peers.sawUsAt(node) !== -Infinity;
+    return log.last === 0 && spec.members.every((node) => !this.#group.beatOf(node)?.last) &&
+      contacts.some(isHeard) &&
+      ((id === metaId ? contacts : shape.others).every(isHeard) || now >= this.#startedAt + limits.leaseMs);
   }
 
   /**
@@ -155,13 +230,18 @@ export class Rejoining {
    * this way: if all have, none remembers a history, but there was one.
    */
   onBeat(from: NodeId, beat: Witness): void {
-    const { spec, context, log } = this.#group;
+    const { spec, context } = this.#group;
     if (this.#mayVote || context.peers.sawUsAt(from) === -Infinity) return;
     if (!spec.acceptors.includes(from) && !this.#isAlone) return;
     this.#witnesses.set(from, beat);
     if (beat.coordinates > this.#reference.ballot) {
       this.#reference = { ballot: beat.coordinates, last: beat.last };
     }
+    this.#weighWitnesses();
+  }
+
+  #weighWitnesses(): void {
+    const { spec, log } = this.#group;
     if (this.#witnesses.size < spec.acceptors.length - 1) return;
     const witnesses = [...this.#witnesses.values()];
     const promised = Math.max(...witnesses.map((witness) => witness.promised), 0);
@@ -169,8 +249,7 @@ export class Rejoining {
       if (this.#mayContinueAlone) this.#regainVote(promised);
       return;
     }
-    const isFresh = this.#memory === "empty" &&
-      witnesses.every((witness) => witness.promised === 0 && witness.last === 0);
+    const isFresh = this.#isFresh && !this.needsTrust;
     const { ballot, last } = this.#reference;
     const isCaughtUp = ballot !== 0 && ballot >= promised && log.ballot === ballot && log.last >= last;
     // Before its first vote, the journal must record that the next incarnation need not rejoin.
@@ -185,7 +264,7 @@ export class Rejoining {
     this.#mayVote = true;
     this.isNew = false;
     if (this.#remembersEpoch) return;
-    const incarnation = incarnationIn(id, epochs.ownIncarnation!);
+    const incarnation = incarnationIn(id, epochs.ownIncarnation ?? founder);
     context.incarnations.remember(incarnation);
     context.out.record({ kind: "life", incarnation });
   }
@@ -208,15 +287,25 @@ export class Rejoining {
    * yet, since the group is then about to bootstrap.
    */
   get recovering(): NodeId[] {
-    const { spec: { acceptors, q1 }, context, lease, acceptor } = this.#group;
-    if (lease.holder !== 0) return [];
+    const { spec: { acceptors, members, q1 }, context, lease, acceptor } = this.#group;
+    // A diverged node does not see the coordinator of the others.
+    if (lease.holder !== 0 || this.#group.history.isDiverged) return [];
     const beatOf = (node: NodeId): Beat | null => this.#group.beatOf(node);
     const recovering = acceptors.filter((node) =>
       node === context.self ? !this.voting : beatOf(node)?.voting === false && !this.#isEntering(node)
     );
     if (acceptors.length - recovering.length >= q1) return [];
-    const promised = [acceptor.promised, ...acceptors.map((node) => beatOf(node)?.promised ?? 0)];
-    return this.#memory === "gone" || Math.max(...promised) > 0 ? recovering : [];
+    const promised = [acceptor.promised, ...members.map((node) => beatOf(node)?.promised ?? 0)];
+    return this.hasLostHistory || Math.max(...promised) > 0 ? recovering : [];
+  }
+
+  /** The same once it has lasted. These acceptors count as lost, although they may be up. */
+  get lost(): readonly NodeId[] {
+    const { id, shape, node, context: { now } } = this.#group;
+    const isStalled = shape.isFollower
+      ? node.reportedCoordinator(id) === 0
+      : now >= this.stalledSince + stalledMs;
+    return isStalled ? this.recovering : [];
   }
 
   /** A new acceptor votes as soon as it learns of the epoch. Until then, its beats are those of a learner. */

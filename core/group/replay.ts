@@ -12,6 +12,7 @@ export class Replay {
   #held: Instance = 0;
   /** Each member's decided prefix at first contact. */
   readonly #decided = new Map<NodeId, Instance>();
+  #hasCaughtUp = false;
 
   constructor(group: Group) {
     this.#group = group;
@@ -23,6 +24,14 @@ export class Replay {
 
   onBeat(from: NodeId, decided: Instance): void {
     if (!this.#decided.has(from)) this.#decided.set(from, decided);
+  }
+
+  /** Whether the node may have lost its replicas with its disk, and has yet to catch up. */
+  get isBlank(): boolean {
+    const { context, log, voting, isAcceptor } = this.#group;
+    if (context.standing === "trusted") return false;
+    this.#hasCaughtUp ||= log.decided > 0 && this.left === 0 && (voting || !isAcceptor);
+    return !this.#hasCaughtUp;
   }
 
   /** Number of entries left. */

@@ -9,6 +9,7 @@ import type { Group } from "./group.ts";
 /** Some callers take a view after every tick, so expensive fields are computed lazily. */
 export function viewOf(group: Group): GroupView {
   const { id, log, acceptor, coordinator, lease, proposer, history, context } = group;
+  const emptied = lease.holder === 0 ? emptiedIn(group) : [];
   return {
     group: id,
     voting: group.voting && group.isAcceptor,
@@ -25,6 +26,10 @@ export function viewOf(group: Group): GroupView {
     get missing() {
       return missingIn(group);
     },
+    ...emptied.length > 0 && { emptied },
+    ...context.standing === "unconfirmed" && !group.voting && lease.holder === 0 &&
+      group.rejoining.needsTrust &&
+      { isUnconfirmed: true as const },
     get fullest() {
       return fullestOf(group);
     },
@@ -80,7 +85,8 @@ function frontierOf({ id, frontier, context: { topology: { order } } }: Group): 
 
 export function missingIn(group: Group): readonly NodeId[] {
   const { spec: { acceptors, q1, q2 }, epochs, context: { self, peers, now } } = group;
-  const missing = acceptors.filter((node) => peers.suspected(node, now));
+  const { lost } = group.rejoining;
+  const missing = acceptors.filter((node) => peers.suspected(node, now) || lost.includes(node));
   // A non-voting acceptor regains its vote only after contact with all others, so it cannot make up
   // for their loss.
   const helps = (node: NodeId): boolean => {
@@ -93,9 +99,17 @@ export function missingIn(group: Group): readonly NodeId[] {
   return left.length < Math.max(q1, q2) ? missing : [];
 }
 
+function emptiedIn(group: Group): readonly NodeId[] {
+  const { spec, context: { self, peers, now } } = group;
+  const missing = missingIn(group);
+  const lost = missing.length > 0 && fullestOf(group) === 0 ? spec.members : missing;
+  return lost.filter((node) => node === self || group.beatOf(node) !== null && !peers.suspected(node, now));
+}
+
 /**
  * The decided prefix takes precedence: a replica may have applied it, and a log that has fetched
- * such entries has no ballot. The lowest id breaks ties, so that all members name the same node.
+ * such entries has no ballot. Of equal logs, one that was never lost is preferred, and then the lowest id, so that all
+ * members name the same node.
  */
 function fullestOf(group: Group): NodeId {
   const { spec, log, context: { self, peers, now } } = group;
@@ -104,8 +118,11 @@ function fullestOf(group: Group): NodeId {
     const beat = group.beatOf(node);
     if (beat !== null && !peers.suspected(node, now)) logs.push({ ...beat, node });
   }
+  const { recovering, hasLostHistory } = group.rejoining;
+  if (hasLostHistory && logs.every(({ last }) => last === 0)) return 0;
   logs.sort((a, b) =>
-    b.decided - a.decided || b.logBallot - a.logBallot || b.last - a.last || a.node - b.node
+    b.decided - a.decided || b.logBallot - a.logBallot || b.last - a.last ||
+    Number(recovering.includes(a.node)) - Number(recovering.includes(b.node)) || a.node - b.node
   );
   return logs[0]!.node;
 }

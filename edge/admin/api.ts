@@ -4,7 +4,7 @@
  */
 import type { Shape } from "../../core/topology.ts";
 import type { Carillon, Version } from "../../services/api.ts";
-import type { ClusterConfig, QuorumLoss } from "../cluster/config_view.ts";
+import type { ClusterConfig, Emptied, QuorumLoss } from "../cluster/config_view.ts";
 import type { NewRegion, RegionRemoval, RegionUpdate } from "../cluster/regions/changes.ts";
 import type { AuditRecord } from "../credentials/audit_record.ts";
 import type {
@@ -118,6 +118,8 @@ export interface RecoveryStatus {
   readonly losses: readonly QuorumLoss[];
   /** The members that the node cannot reach. A recovery must name all of them. */
   readonly silent: readonly string[];
+  /** Absent unless nodes that are up have lost data that a group needs. A recovery names them, but keeps them. */
+  readonly emptied?: Emptied;
 }
 
 /** The link to one peer. Optional fields are absent without a link driver, and null if the driver cannot measure them. */

@@ -202,7 +202,8 @@ export class LocalAdmin implements AdminService {
   async recoveryStatus(): Promise<RecoveryStatus> {
     const control = this.#control();
     await control.surveyLosses();
-    return { losses: control.losses(), silent: control.silent() };
+    const emptied = control.emptied();
+    return { losses: control.losses(), silent: control.silent(), ...emptied.nodes.length > 0 && { emptied } };
   }
 
   async forceRecovery(

@@ -168,6 +168,8 @@ export class RemoteAdmin implements Admin {
       losses: documentsOf(document, "losses") as unknown as RecoveryStatus["losses"],
       // Earlier releases do not report it.
       silent: document.silent === undefined ? [] : textsOf(document, "silent"),
+      ...document.emptied !== undefined &&
+        { emptied: document.emptied as Required<RecoveryStatus>["emptied"] },
     };
   }
 

@@ -3,6 +3,7 @@
  * until the first change.
  */
 import { CarillonError } from "../../core/errors.ts";
+import type { NodeId } from "../../core/ids.ts";
 import { metaId, type Topology } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import { sleep } from "../../services/call/activities.ts";
@@ -50,7 +51,7 @@ export class ConfigStore {
   #document: ClusterDocument | null;
   /** The last version that was adopted completely. Adoption can fail, for example on a full disk, and is retried. */
   #adopted: number;
-  #adopting: Promise<void> = Promise.resolve();
+  #adopting: Promise<void> | null = null;
   /** This node's last write. The watch may deliver it late, for example during a back-off. */
   #written: ClusterDocument | null = null;
 
@@ -73,6 +74,19 @@ export class ConfigStore {
   /** The newest known document. It includes changes made through this node, so callers read their own writes. */
   get newest(): ClusterDocument | null {
     return (this.#written?.version ?? 0) > (this.#document?.version ?? 0) ? this.#written : this.#document;
+  }
+
+  /**
+   * Adopts the document that a read finds, if any. Returns false if that does not list this node. Unlike the watch, a
+   * local read needs no quorum, whose members an empty node may know only from the document.
+   */
+  async catchUp(self: NodeId, consistency: "local" | "linearizable"): Promise<boolean> {
+    const entry = await this.#options.kv.get(documentKey, { consistency, signal: this.#closing.signal });
+    if (entry === null) return true;
+    const document = readDocument(entry.json());
+    if (!document?.nodes.some(({ id }) => id === self)) return false;
+    await this.#take(document);
+    return true;
   }
 
   start(): void {
@@ -160,6 +174,8 @@ export class ConfigStore {
     const missing = nodes.filter(({ id }) => this.#meta?.missing.includes(id)).map(({ name }) => name);
     const why = missing.length === 0
       ? "did not respond"
+      : this.#meta?.emptied !== undefined
+      ? `has no quorum, because ${missing.join(", ")} cannot vote`
       : `has no quorum, because ${missing.join(", ")} cannot be reached`;
     const { code, outcome, retryable, retryAfterMs, facts } = error;
     const effect = outcome === "none" ? "Nothing was changed" : "The change may still be applied";
@@ -201,11 +217,17 @@ export class ConfigStore {
       this.#options.log("The cluster configuration has a newer format: upgrade this node to see its changes");
       return;
     }
+    while (this.#adopting !== null) await Promise.allSettled([this.#adopting]);
+    if (this.#closing.signal.aborted) return;
     if (document.version <= this.#adopted || document.version < (this.#document?.version ?? 0)) return;
     this.#document = document;
     this.#adopting = this.#options.adopt(document);
-    await this.#adopting;
-    this.#adopted = document.version;
+    try {
+      await this.#adopting;
+      this.#adopted = document.version;
+    } finally {
+      this.#adopting = null;
+    }
   }
 
   /**

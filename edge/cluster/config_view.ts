@@ -110,3 +110,11 @@ export interface QuorumLoss {
   /** The log is complete up to this position. Later writes may be lost. */
   readonly position: string;
 }
+
+/** What is lost although its machines are up, because they have restarted without their data. */
+export interface Emptied {
+  /** The nodes that cannot regain their state in a group that has no quorum. */
+  readonly nodes: readonly string[];
+  /** The groups of which no reachable node has a copy. */
+  readonly groups: readonly string[];
+}

@@ -8,7 +8,7 @@ import { Partitions } from "../../services/call/partitions.ts";
 import { etcdKeys } from "../facades/etcd/prefix.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { type Change, invite, type Invited } from "./changes.ts";
-import type { ClusterConfig, GroupConfig, QuorumLoss } from "./config_view.ts";
+import type { ClusterConfig, Emptied, GroupConfig, QuorumLoss } from "./config_view.ts";
 import { type ClusterDocument, initialDocument, type PublicKeys } from "./document.ts";
 import { addGroup, keepingTogether, type NewGroup, startMove } from "./keys.ts";
 import { learnersOf, newcomersOf } from "./learners.ts";
@@ -28,13 +28,16 @@ import { hasSettled } from "./voters.ts";
 import {
   checkNamed,
   checkSilent,
+  checkSurvivors,
   confirmedGroupsToForce,
+  emptiedOf,
   forcedGroups,
   giveUpLost,
   lossesOf,
   removeLost,
   silentMembers,
   type Situation,
+  withoutEmptied,
 } from "./recovery.ts";
 import type { ConfigStore } from "./config_store.ts";
 
@@ -75,14 +78,17 @@ export interface ControlOptions {
 
 export class ClusterControl {
   readonly #options: ControlOptions;
+  /** The incarnations that were seen without their data. A recovery still names them after it has forced their groups. */
+  readonly #seenEmptied: Map<NodeId, number>;
 
-  constructor(options: ControlOptions) {
+  constructor(options: ControlOptions, seenEmptied: Map<NodeId, number> = new Map()) {
     this.#options = options;
+    this.#seenEmptied = seenEmptied;
   }
 
   /** Returns a control for one request: its changes are recorded in `effects`, and stop when `signal` aborts. */
   recording(effects: Effects | undefined, signal?: AbortSignal): ClusterControl {
-    return new ClusterControl({ ...this.#options, effects, signal });
+    return new ClusterControl({ ...this.#options, effects, signal }, this.#seenEmptied);
   }
 
   /** The newest configuration that this node knows. */
@@ -246,7 +252,9 @@ export class ClusterControl {
   /** Call before `losses` and `silent`. A recovery needs first-hand knowledge of liveness, so it contacts all nodes. */
   async surveyLosses(): Promise<void> {
     const { view, survey } = this.#options;
-    if (everyGroup(view()).some(({ missing }) => missing.length > 0)) await survey?.();
+    if (everyGroup(view()).some(({ missing, coordinator }) => missing.length > 0 || coordinator === 0)) {
+      await survey?.();
+    }
   }
 
   /** Measures the round trip to one node of each region to which none is known. */
@@ -275,6 +283,16 @@ export class ClusterControl {
     return silentMembers(this.#situation);
   }
 
+  emptied(): Emptied {
+    const { topology, view } = this.#options;
+    const emptied = emptiedOf(topology, view());
+    const incarnations = this.#incarnations;
+    for (const { id, name } of topology.nodes) {
+      if (emptied.nodes.includes(name)) this.#seenEmptied.set(id, incarnations.get(id) ?? 0);
+    }
+    return emptied;
+  }
+
   /**
    * Forces the groups of which this node has the longest log to continue without the `lost` nodes. Returns the names
    * of these groups, and of those that were forced earlier.
@@ -299,9 +317,12 @@ export class ClusterControl {
 
   /** Call this once every group has a coordinator again. */
   async removeLost(lost: readonly string[]): Promise<ClusterConfig> {
-    const { topology, view } = this.#options;
-    checkSilent(lost, { topology, view: view() });
-    const document = await this.#configStore.change(removeLost(lost, view()), { lost });
+    const { topology, view, emptied } = this.#situation;
+    checkSilent(lost, { topology, view, emptied });
+    if (emptied.groups.length > 0) checkSurvivors(topology, lost, [], emptied);
+    const document = await this.#configStore.change(removeLost(withoutEmptied(lost, emptied), view), {
+      lost,
+    });
     return this.#configOf(document);
   }
 
@@ -310,14 +331,21 @@ export class ClusterControl {
     const { topology, view, self, hasConcurrentMoves, homesOf } = this.#options;
     if (!topology.nodes.some(({ name }) => lost.includes(name))) return await this.removeLost(lost);
     await this.surveyLosses();
-    checkSilent(lost, { topology, view: view() });
+    const situation = this.#situation;
+    checkSilent(lost, situation);
     checkNamed(this.silent(), lost, names);
     if (!await hasConcurrentMoves?.()) {
       refuse("a region can be given up only if all nodes had been upgraded to this release", "nodes ls");
     }
     // This throws if the catalog is lost too, because it had not left the first group.
     await homesOf?.({ prefix: "" });
-    const change = giveUpLost(lost, names, view(), { self, incarnations: this.#incarnations });
+    const change = giveUpLost(
+      lost,
+      names,
+      view(),
+      { self, incarnations: this.#incarnations },
+      situation.emptied,
+    );
     return this.#configOf(await this.#configStore.change(change, { lost }));
   }
 
@@ -329,10 +357,15 @@ export class ClusterControl {
     return new Map([...reachable.map((peer) => [peer.node, peer.incarnation] as const), [self, incarnation]]);
   }
 
-  get #situation(): Situation {
+  get #situation(): Situation & { readonly emptied: Emptied } {
     const { topology, view, configStore } = this.#options;
     const invited = configStore?.newest?.nodes.filter(isInvited).map(({ id }) => id) ?? [];
-    return { topology, view: view(), invited };
+    const { groups } = this.emptied();
+    const incarnations = this.#incarnations;
+    const nodes = topology.nodes.filter(({ id }) =>
+      incarnations.has(id) && incarnations.get(id) === this.#seenEmptied.get(id)
+    );
+    return { topology, view: view(), invited, emptied: { nodes: nodes.map(({ name }) => name), groups } };
   }
 
   get #configStore(): Pick<ConfigStore, "document" | "change"> {

@@ -8,7 +8,7 @@ import { type GroupSpec, type LostGroup, nextGroupOf } from "../../core/topology
 import { isFirst } from "../../services/replica/replicas.ts";
 import type { Change } from "./changes.ts";
 import { type ClusterDocument, isActive, type KeyMove, type LogMove } from "./document.ts";
-import { addGroup, without } from "./keys.ts";
+import { addGroup, type NewGroup, without } from "./keys.ts";
 import { mergedBy } from "./learners.ts";
 import { canVote, quote, refuse } from "./refusals.ts";
 import { unacknowledgedBy } from "./removal.ts";
@@ -36,9 +36,10 @@ export function giveUpGroups(ids: readonly GroupId[], survivor: Survivor, remove
       groups: document.groups.filter((group) => !lost.includes(group)),
       lostGroups: [...lostGroups, ...lost.map(({ id, name }) => ({ id, name, fenced: [] }))],
     });
-    const acceptors = acceptorsNear(rest, survivor.self);
     const next = lost.reduce((before, group) => {
-      const added = addGroup(group.name, { acceptors, learners: acceptors }, survivor.incarnations)(before);
+      const added = addGroup(group.name, successorRoles(rest, group, survivor.self), survivor.incarnations)(
+        before,
+      );
       return succeeded(added, group, ids);
     }, rest);
     // The first group stays the first.
@@ -59,6 +60,15 @@ function checkReplaceable(document: ClusterDocument, group: GroupSpec): void {
     `group ${quote(group.name)} cannot be given up, because ${why}. Restore a backup into a new cluster`,
     "backup restore --help",
   );
+}
+
+/** The group stays on those of its nodes that have only lost their disks. */
+function successorRoles(document: ClusterDocument, lost: GroupSpec, self: NodeId): NewGroup {
+  const left = (ids: readonly NodeId[]): string[] =>
+    ids.flatMap((id) => document.nodes.find((node) => node.id === id && canVote(node))?.name ?? []);
+  const own = left(lost.acceptors);
+  const acceptors = own.length > 0 ? own : acceptorsNear(document, self);
+  return { acceptors, learners: [...new Set([...acceptors, ...left(lost.learners)])] };
 }
 
 /** Those of a group in which this node votes, so that the operator chooses where the keys are stored. */

@@ -1,7 +1,7 @@
 /**
  * Disaster recovery after a majority of a group's acceptors is permanently lost, with their disks. The survivor with
  * the longest log becomes the only acceptor. Writes that only the lost nodes had are lost, so an operator must name
- * them.
+ * them. Those that are unreachable are removed. Those that are up with an empty disk stay, and vote again in a new epoch.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
@@ -9,7 +9,7 @@ import { formatPosition } from "../../core/position.ts";
 import { allGroups, type GroupSpec, metaId, type Topology } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import { type Change, dismiss } from "./changes.ts";
-import type { ClusterConfig, QuorumLoss } from "./config_view.ts";
+import type { ClusterConfig, Emptied, QuorumLoss } from "./config_view.ts";
 import type { ClusterDocument } from "./document.ts";
 import { giveUpGroups, type Survivor } from "./give_up.ts";
 import { quote, quoted } from "./refusals.ts";
@@ -28,6 +28,19 @@ export interface Situation {
   readonly invited: readonly NodeId[];
   /** The regions or groups that the operator gives up. */
   readonly giveUp?: readonly string[];
+  readonly emptied?: Emptied;
+}
+
+const noneEmptied: Emptied = { nodes: [], groups: [] };
+
+export function emptiedOf(topology: Topology, view: NodeView): Emptied {
+  const groups = everyGroup(view).filter(({ emptied }) => emptied !== undefined);
+  const nodes = groups.flatMap(({ emptied }) => emptied!);
+  const empty = groups.filter(({ fullest }) => fullest === 0).map(({ group }) => group);
+  return {
+    nodes: topology.nodes.filter(({ id }) => nodes.includes(id)).map(({ name }) => name),
+    groups: topology.groups.filter(({ id }) => empty.includes(id)).map(({ name }) => name),
+  };
 }
 
 /** The groups that cannot reach a quorum, and of which some node still has the log. */
@@ -85,16 +98,29 @@ export function checkNamed(
 
 /**
  * Returns the groups that `self` has to force; none if every group has a quorum. Throws CarillonError `bad-request`
- * unless `lost` names every unreachable member and no reachable one.
+ * unless `lost` names every unreachable member, and no reachable one that has its data.
  */
 function groupsToForce(self: NodeId, lost: readonly string[], situation: Situation): readonly GroupId[] {
-  const { topology, view } = situation;
+  const { topology, view, giveUp = [], emptied = noneEmptied } = situation;
   const losses = lossesOf(topology, view);
   if (losses.length > 0) {
-    checkNamed([...losses.flatMap(({ missing }) => missing), ...silentMembers(situation)], lost);
+    const down = losses.flatMap(({ missing }) => missing).filter((name) => !emptied.nodes.includes(name));
+    checkNamed([...down, ...silentMembers(situation)], lost);
   }
-  checkSilent(lost, { topology, view });
-  checkSurvivors(topology, lost, situation.giveUp);
+  checkSilent(lost, situation);
+  const unnamed = losses.flatMap(({ missing }) => missing.some((name) => lost.includes(name)) ? [] : missing);
+  if (unnamed.length > 0) {
+    const names = [...new Set(unnamed)];
+    throw new CarillonError(
+      "bad-request",
+      `Cannot recover: the data of ${
+        names.join(", ")
+      } is lost too. Nothing was changed; to continue without it, ` +
+        `run: carillon ${recoverCommand([...lost, ...names], giveUp)}`,
+      { facts: { nodes: names } },
+    );
+  }
+  checkSurvivors(topology, lost, giveUp, emptied);
   const name = topology.nodes.find(({ id }) => id === self)!.name;
   return losses.filter(({ by }) => by === name).map(({ id }) => id);
 }
@@ -115,13 +141,15 @@ export async function confirmedGroupsToForce(
   return groupsToForce(self, lost, situation()).filter((group) => first.includes(group));
 }
 
-/** Throws CarillonError `bad-request` if one of these nodes is reachable. */
+/** Throws CarillonError `bad-request` if one of these nodes is reachable, and has its data. */
 export function checkSilent(
   lost: readonly string[],
-  { topology, view }: { readonly topology: Topology; readonly view: NodeView },
+  { topology, view, emptied = noneEmptied }: Pick<Situation, "topology" | "view" | "emptied">,
 ): void {
   const silent = new Set(view.peers.filter(({ suspected }) => suspected).map(({ node }) => node));
-  const answering = topology.nodes.filter(({ id, name }) => lost.includes(name) && !silent.has(id));
+  const answering = topology.nodes.filter(({ id, name }) =>
+    lost.includes(name) && !silent.has(id) && !emptied.nodes.includes(name)
+  );
   if (answering.length > 0) {
     refuse(
       `${
@@ -142,6 +170,7 @@ export interface Uncopied extends Pick<GroupSpec, "id" | "name" | "keys"> {
 export function uncopiedGroups(
   { nodes, groups, regions = [] }: RegionalTopology | ClusterConfig,
   lost: readonly string[],
+  emptied: Emptied = noneEmptied,
 ): readonly Uncopied[] {
   return groups.flatMap(({ id, name, keys, acceptors, learners }) => {
     const roles = new Set<NodeId | string>([...acceptors, ...learners]);
@@ -149,6 +178,8 @@ export function uncopiedGroups(
       node.name
     );
     if (holders.some((holder) => !lost.includes(holder))) return [];
+    // A node that has lost one group may have fetched another again.
+    if (holders.some((holder) => emptied.nodes.includes(holder)) && !emptied.groups.includes(name)) return [];
     const region = regions.find((one) => "policy" in one ? one.policy?.group === name : one.group === id);
     return { id, name, keys, label: region?.name ?? name, holders };
   });
@@ -168,16 +199,18 @@ export function checkSurvivors(
   cluster: RegionalTopology | ClusterConfig,
   lost: readonly string[],
   giveUp: readonly string[] = [],
+  emptied: Emptied = noneEmptied,
 ): readonly Uncopied[] {
-  if (!cluster.nodes.some(({ name }) => lost.includes(name))) return [];
-  const uncopied = uncopiedGroups(cluster, lost);
+  const toRemove = withoutEmptied(lost, emptied);
+  if (emptied.groups.length === 0 && !cluster.nodes.some(({ name }) => toRemove.includes(name))) return [];
+  const uncopied = uncopiedGroups(cluster, lost, emptied);
   const command = `carillon ${recoverCommand(lost, uncopied.map(({ label }) => label))}`;
   const kept = uncopied.find(({ name, label }) => !giveUp.includes(name) && !giveUp.includes(label));
   if (kept !== undefined) {
     throw new CarillonError(
       "bad-request",
-      `Cannot recover: no other node has a copy of group ${kept.name}. Nothing was changed. Start one of ${
-        kept.holders.join(", ")
+      `Cannot recover: no other node has a copy of group ${kept.name}. Nothing was changed. ${
+        rescueOf(kept, emptied)
       }; only to continue without all its keys and logs, run: ${command}`,
     );
   }
@@ -189,6 +222,19 @@ export function checkSurvivors(
       quote(spare)
     } is not a region or group whose copies are all lost. Nothing was changed; try: ${command}`,
   );
+}
+
+/** How to get the group back without a loss. */
+export function rescueOf({ holders }: Uncopied, emptied: Emptied = noneEmptied): string {
+  const down = withoutEmptied(holders, emptied);
+  return down.length > 0
+    ? `Start one of ${down.join(", ")}`
+    : `Restore the data directory of ${holders.join(" or ")}`;
+}
+
+/** The lost nodes that a recovery removes. */
+export function withoutEmptied(lost: readonly string[], { nodes }: Emptied = noneEmptied): readonly string[] {
+  return lost.filter((name) => !nodes.includes(name));
 }
 
 /**
@@ -223,10 +269,14 @@ export function giveUpLost(
   giveUp: readonly string[],
   view: NodeView,
   survivor: Survivor,
+  { nodes }: Emptied = noneEmptied,
 ): Change {
   return (document) => {
-    const ids = checkSurvivors(document, lost, giveUp).map(({ id }) => id);
-    return ids.length === 0 ? document : giveUpGroups(ids, survivor, removeLost(lost, view))(document);
+    // A successor has the same name but another id, so a concurrent request cannot give that up too.
+    const emptied = { nodes, groups: emptiedOf(document, view).groups };
+    const ids = checkSurvivors(document, lost, giveUp, emptied).map(({ id }) => id);
+    const removeNodes = removeLost(withoutEmptied(lost, emptied), view);
+    return ids.length === 0 ? document : giveUpGroups(ids, survivor, removeNodes)(document);
   };
 }
 

@@ -212,8 +212,10 @@ function withoutVote({ self, topology, view }: StatusSources): string[] {
       acceptors.includes(self) &&
       view.groups.some(({ group, voting, recovering }) => group === id && !voting && recovering.length === 0)
     )
-    .map(({ name }) =>
-      `group ${name} does not count this node's votes until it has recovered its promises from the other acceptors`
+    .map(({ id, name }) =>
+      view.groups.some(({ group, isUnconfirmed }) => group === id && isUnconfirmed)
+        ? `group ${name} waits until this empty node has learned from the cluster whether it is new or has lost its data; start all acceptors, also those of other groups`
+        : `group ${name} does not count this node's votes until it has recovered its promises from the other acceptors`
     );
 }
 
@@ -228,7 +230,11 @@ function lostPromises(sources: StatusSources): string[] {
     const missing = q1 - (acceptors.length - recovering.length);
     const help = durability === "memory"
       ? "stop all its nodes, then start them; the group restarts empty"
-      : `restore the data directory of ${missing === 1 ? "one" : missing} of them`;
+      : `restore ${
+        recovering.length === 1
+          ? "its data directory"
+          : `the data directory of ${missing === 1 ? "one" : missing} of them`
+      }, or run: carillon recover`;
     const who = `${recovering.map(nodeName).join(", ")} ${
       recovering.length === 1 ? "has lost its" : "have lost their"
     } promises`;

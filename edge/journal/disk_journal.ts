@@ -154,6 +154,7 @@ export class DiskJournal implements Journal {
       this.#scrub.start();
       this.#cleaner.soon();
       return {
+        journal: state.seed,
         records,
         torn: tail?.torn ?? null,
         fresh: superblock.fresh,

@@ -9,6 +9,8 @@ import type { Damage } from "./damage.ts";
 import type { JournalStats } from "./stats.ts";
 
 export interface Recovery {
+  /** A random number that identifies the journal, also after a move. Absent without a disk. */
+  readonly journal?: number;
   readonly records: number;
   /** An incomplete write of the previous process. It was never acknowledged and has been truncated. */
   readonly torn: { readonly file: string; readonly offset: number; readonly bytes: number } | null;

@@ -27,6 +27,8 @@ export interface JournalOptions
    * start.
    */
   readonly replicated?: boolean;
+  /** A node with a new directory rejoins even if it is not `replicated`. */
+  readonly distrustsEmpty?: boolean;
   /** Default 16 MiB. */
   readonly segmentBytes?: number;
   /** Space reserved for when the disk is full: at least one segment, or 0 for none. Default: two segments. */
@@ -53,7 +55,7 @@ export async function openJournal(options: JournalOptions): Promise<Journal> {
   );
   const release = await disk.lock();
   try {
-    const wanted = { cluster, node, replicated };
+    const wanted = { cluster, node, replicated: replicated || options.distrustsEmpty === true };
     const superblock = await openSuperblock({ disk, crc32, entropy }, wanted, await disk.list());
     return new DiskJournal({
       disk,

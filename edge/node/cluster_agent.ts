@@ -12,6 +12,7 @@ import { save } from "../cluster/config_file.ts";
 import { ConfigStore } from "../cluster/config_store.ts";
 import { nameOf } from "../health/status.ts";
 import { keyText } from "../link/keys/key.ts";
+import { DiskRegistry } from "./disk_registry.ts";
 import { newJoinToken, type OwnIdentity } from "./identity.ts";
 import { LeftReplicas } from "./left_replicas.ts";
 import type { PublicKeys } from "./options.ts";
@@ -43,6 +44,7 @@ export class ClusterAgent {
   readonly #options: ClusterAgentOptions;
   readonly #configStore: ConfigStore | null;
   readonly #reconciler: Reconciler | null;
+  readonly #diskRegistry: DiskRegistry | null;
   readonly #leftReplicas: LeftReplicas;
   #keys: PublicKeys;
 
@@ -71,6 +73,16 @@ export class ClusterAgent {
       supportsRegions: () => services.supports(2),
       isUpgraded: () => services.isUpgraded(),
       adopt: (next) => this.#adopt(next),
+      after,
+      log,
+    });
+    this.#diskRegistry = kv === null ? null : new DiskRegistry({
+      kv,
+      topology,
+      self,
+      node,
+      configStore: this.#configStore!,
+      commandLevel: () => services.commandLevel(),
       after,
       log,
     });
@@ -124,12 +136,14 @@ export class ClusterAgent {
     // This node may have exited before freeing the space of a group that it no longer replicates.
     if (resolved.document !== null) void checkpoints.forgetOthers();
     this.#configStore?.start();
+    this.#diskRegistry?.start();
     this.#reconciler?.wake();
   }
 
   async close(): Promise<void> {
     this.#leftReplicas.close();
     this.#reconciler?.close();
+    this.#diskRegistry?.close();
     await this.#configStore?.close();
   }
 
@@ -192,6 +206,7 @@ export class ClusterAgent {
     node.connect();
     await keep();
     this.#leftReplicas.linger();
+    this.#diskRegistry?.start();
     this.#reconciler?.wake();
   }
 }

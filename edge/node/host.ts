@@ -129,6 +129,10 @@ export class Host {
     return this.#core.lagging();
   }
 
+  isUnreliable(group: GroupId): boolean {
+    return this.#core.isUnreliable(group);
+  }
+
   outage(group: GroupId): Outage | null {
     return this.#core.outage(group);
   }

@@ -50,6 +50,7 @@ export async function openNode(
     self,
     durability,
     isGoverned: saved !== null,
+    hasRegistry: true,
     ...(options.data === undefined ? {} : { data: options.data }),
     link,
     identity,

@@ -329,6 +329,10 @@ export class HostOrderer implements Orderer {
     return this.full ? undefined : this.#host?.lagging();
   }
 
+  isUnreliable(group: GroupId): boolean {
+    return this.#host?.isUnreliable(group) ?? false;
+  }
+
   leaderless(): readonly string[] {
     return this.view().groups.filter(({ group, coordinator }) => group !== metaId && coordinator === 0).map((
       { group },

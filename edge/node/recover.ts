@@ -18,6 +18,8 @@ export interface RecoverOptions {
   readonly durability: Durability;
   /** The cluster's stored configuration defines the acceptors, so the `members` file is not checked. */
   readonly isGoverned?: boolean;
+  /** A `DiskRegistry` will tell whether an empty node is new. Without one, only the other acceptors are asked. */
+  readonly hasRegistry?: boolean;
   readonly limits?: Partial<Limits>;
   /** Default 16 MiB. */
   readonly segmentBytes?: number;
@@ -53,6 +55,7 @@ export async function recoverNode(options: RecoverOptions, events: JournalEvents
     for (const notice of await disk?.protect?.() ?? []) log(notice);
     const { core, recovery } = await restore(options, { journal, membership, empty, incarnation });
     await membership?.save();
+    if (distrustsEmpty(options) && await isUnconfirmed(disk, recovery)) core.distrust();
     if (recovery.rejoining) core.forget(recovery.lost);
     for (const { id } of allGroups(topology)) {
       core.restoreTrimmed(id, journal.oldest(id) - 1, recovery.damage.length > 0);
@@ -67,6 +70,26 @@ export async function recoverNode(options: RecoverOptions, events: JournalEvents
     await journal.close();
     throw error;
   }
+}
+
+function distrustsEmpty({ hasRegistry = false, topology }: RecoverOptions): boolean {
+  return hasRegistry && topology.meta !== undefined && topology.nodes.length > 1;
+}
+
+/** An empty file. Its name ties it to one journal, in case an operator restores another into the directory. */
+export function unconfirmedFile({ journal }: Recovery): string {
+  return `unconfirmed-${journal}`;
+}
+
+/** Marks a journal before its first record, so that a restart does not make the node trust it. */
+async function isUnconfirmed(disk: Disk | null, recovery: Recovery): Promise<boolean> {
+  if (disk === null) return true;
+  // A damaged or adopted journal never counts as new.
+  if (recovery.lost) return false;
+  if ((await disk.list()).includes(unconfirmedFile(recovery))) return true;
+  if (recovery.records > 0) return false;
+  await disk.replace(unconfirmedFile(recovery), new Uint8Array());
+  return true;
 }
 
 /** Replays every record into the core. A damaged journal is quarantined if other nodes hold the same records. */
@@ -134,6 +157,7 @@ function newJournal(options: RecoverOptions, disk: Disk | null, events: JournalE
     node: self,
     ...events,
     replicated: isReplicated(options),
+    distrustsEmpty: distrustsEmpty(options),
     ...(segmentBytes === undefined ? {} : { segmentBytes }),
   });
 }

@@ -1,4 +1,5 @@
 /** A node without services: core, journal and links, driven by a host, and the orderer that services use. */
+import type { Standing } from "../../core/context.ts";
 import { CarillonError } from "../../core/errors.ts";
 import { type GroupId, type Millis, type NodeId, origin } from "../../core/ids.ts";
 import type { Message, Seek } from "../../core/message.ts";
@@ -25,7 +26,7 @@ import { Host, type Outlets } from "./host.ts";
 import { HostOrderer } from "./orderer.ts";
 import { connectPeers, openPeers, type PeerOptions } from "./peers.ts";
 import { IdleCollector } from "./gc.ts";
-import { EarlyEvents, type Recovered, recoverNode, type RecoverOptions } from "./recover.ts";
+import { EarlyEvents, type Recovered, recoverNode, type RecoverOptions, unconfirmedFile } from "./recover.ts";
 import { removed } from "./resolve.ts";
 
 /** How long a closing node waits for its leadership transfers. */
@@ -94,6 +95,8 @@ export class RunningNode {
   #link: OnDemandLink | null = null;
   #checkpoints: CheckpointEvents | null = null;
   #membersNoted: Promise<void> | null = null;
+  #rejoinNoted: Promise<void> | null = null;
+  #diskConfirmed: Promise<void> | null = null;
   /** The peers that report this node as removed. */
   readonly #removedBy = new Set<NodeId>();
   #closing: Promise<void> | null = null;
@@ -205,6 +208,35 @@ export class RunningNode {
     this.#host.submit({ kind: "force", group });
   }
 
+  get standing(): Standing {
+    return this.#parts.core.standing;
+  }
+
+  /** Call when the node is known not to have lost a journal, and has adopted the stored configuration. */
+  confirmDisk(): void {
+    this.#diskConfirmed ??= this.#confirmDisk().catch((error) => this.#host.crash(error));
+  }
+
+  async #confirmDisk(): Promise<void> {
+    const { core, disk, recovery } = this.#parts;
+    const { clock } = this.#options.runtime;
+    const host = this.#host;
+    if (disk !== null) {
+      await this.#rejoinNoted;
+      // The core applies the configuration in its next tick. Its groups may show a history that was never registered.
+      await new Promise<void>((resolve) => clock.soon(resolve));
+      await durablyRejoined({ clock, core, host });
+      if (host.stopped) return;
+      await disk.remove(unconfirmedFile(recovery));
+    }
+    host.submit({ kind: "standing", standing: "trusted" });
+  }
+
+  /** Call when the node is known to have had another journal. */
+  noteWiped(): void {
+    this.#host.submit({ kind: "standing", standing: "wiped" });
+  }
+
   journalStats(): JournalStats {
     return this.#parts.journal.stats();
   }
@@ -221,7 +253,7 @@ export class RunningNode {
     host.submit({ kind: "wake" });
     const parts = { clock: this.#options.runtime.clock, core, host };
     const onFailure = (error: Error): void => host.crash(error);
-    if (recovery.rejoining) noteRejoined(parts, journal).catch(onFailure);
+    if (recovery.rejoining) this.#rejoinNoted = noteRejoined(parts, journal).catch(onFailure);
     if (membership?.replaced) this.#membersNoted = noteMembers(parts, membership).catch(onFailure);
   }
 
@@ -267,6 +299,7 @@ export class RunningNode {
     this.#host.stop();
     await this.#link?.close();
     await this.#membersNoted;
+    await this.#diskConfirmed;
     await this.#parts.journal.close();
   }
 
@@ -463,15 +496,19 @@ interface NodeParts {
  * For a node that may have lost promises and votes: once the other acceptors of every group have responded, and
  * their responses are durable, records that the next start need not query them.
  */
-async function noteRejoined({ clock, core, host }: NodeParts, journal: Journal): Promise<void> {
+async function noteRejoined(parts: NodeParts, journal: Journal): Promise<void> {
+  await durablyRejoined(parts);
+  if (parts.host.stopped) return;
+  await journal.rejoined();
+  parts.host.submit({ kind: "rejoined" });
+}
+
+async function durablyRejoined({ clock, core, host }: NodeParts): Promise<void> {
   await until(clock, host, rejoinPollMs, () => core.rejoined);
-  // This must not reach the disk before the records that it covers, or after a crash the node would trust a journal
+  // No mark may be cleared before the records that it covers are durable, or after a crash the node would trust a journal
   // that lacks them.
   const { handed } = host.records;
   await until(clock, host, rejoinPollMs, () => host.records.durable >= handed);
-  if (host.stopped) return;
-  await journal.rejoined();
-  host.submit({ kind: "rejoined" });
 }
 
 /** Allows the next replacement once the node that replaced another votes. */

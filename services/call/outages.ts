@@ -153,16 +153,20 @@ export function prolongedOutage(orderer: Orderer, group: GroupId, what: string):
 export function noQuorum(
   topology: Topology,
   id: GroupId,
-  { missing }: GroupOutage,
+  { missing, emptied }: GroupOutage,
   what: string,
 ): CarillonError {
   const group = groupName(topology, id);
-  const nodes = topology.nodes.filter((node) => missing.includes(node.id)).map(({ name }) => name);
+  const namesOf = (ids: typeof missing): string[] =>
+    topology.nodes.filter((node) => ids.includes(node.id)).map(({ name }) => name);
+  const nodes = namesOf(missing);
   return new CarillonError(
     "no-quorum",
     `Cannot ${what}: group ${group} has no quorum, because ${
-      nodes.join(", ")
-    } cannot be reached; try again later`,
+      emptied === undefined
+        ? `${nodes.join(", ")} cannot be reached; try again later`
+        : `the data of ${namesOf(emptied).join(", ")} is lost; try: carillon recover`
+    }`,
     { retryable: true, retryAfterMs: 1_000, facts: { groups: [group], missing: nodes } },
   );
 }

@@ -22,9 +22,9 @@ export function ready(
     case "linearizable":
       return confirmed(context, replica, options, what);
     case "local":
-      return done;
+      return reliable(context, replica, options, what);
     case "session": {
-      if (options?.after === undefined) return done;
+      if (options?.after === undefined) return reliable(context, replica, options, what);
       return reached(context, replica, options.after, options, what);
     }
     default:
@@ -40,6 +40,16 @@ export function ready(
 }
 
 const done = Promise.resolve();
+
+/** A weak read may be stale, but must not come from a replica that has lost the group's history, or has another. */
+function reliable(
+  context: Context,
+  replica: Replica,
+  options: CallOptions | undefined,
+  what: () => string,
+): Promise<void> {
+  return context.orderer.isUnreliable?.(replica.home) ? confirmed(context, replica, options, what) : done;
+}
 
 /** Gets the current position of each group from a quorum, and waits until the replica has reached it. */
 async function confirmed(
@@ -85,6 +95,7 @@ async function reached(
   what: () => string,
 ): Promise<void> {
   const after = parseAfter(text);
+  if (context.orderer.isUnreliable?.(replica.home)) await confirmed(context, replica, options, what);
   await checkHistory(context, after, options);
   if (comparePositions(replica.applied, after) >= 0) return;
   await passed(context, replica, after, options, what);

@@ -107,6 +107,39 @@ test("a node with more than the survivor had gives that up, once the cluster has
   expect(env.view(4, 1)).toMatchObject({ isDiverged: false, epoch: 2, coordinator: 2 });
 });
 
+test("a first acceptor that began the group again on an empty disk gives way to its successors", () => {
+  const env = started();
+  const quorums = { acceptors: [1, 2, 3], q1: 2, q2: 2 };
+  const founders = { acceptors: [1], q1: 1, q2: 1 };
+  const group = { ...env.topology.groups[0]!, ...quorums, founders, epoch: { number: 1, ...quorums } };
+  const topology = { ...env.topology, groups: [group] };
+  for (const id of everybody) env.input(id, { kind: "configure", topology });
+  env.tick(1_000);
+  env.crash(1);
+  isolate(env, 1);
+  Object.assign(env.nodes.get(1)!, { journal: [], state: new JournalState() });
+  env.start(1);
+  for (let turn = 0; turn < 8; turn++) {
+    env.tick(500);
+    env.propose(1, 1, "forked");
+  }
+  env.mend();
+  env.tick(3_000);
+  env.input(1, { kind: "configure", topology });
+  env.tick(3_000);
+  expect(everybody.map((id) => env.nodes.get(id)!.core!.isUnreliable(1))).toEqual([
+    true,
+    false,
+    false,
+    false,
+  ]);
+  expect(env.view(1, 1)).toMatchObject({ isDiverged: true, voting: false, coordinates: 0, recovering: [] });
+  env.checkpoint(2);
+  env.takeOver(1, 2);
+  env.tick(3_000);
+  expect(env.view(1, 1)).toMatchObject({ isDiverged: false, epoch: 1, voting: true });
+});
+
 test("a learner that knows a higher ballot of the lost acceptors follows the survivor", () => {
   const env = started();
   const higher = ballot(ballotRound(env.view(4, 1)!.promised) + 2 ** 24, 1);

@@ -1,12 +1,15 @@
 /** carillon recover: restores a quorum after most acceptors of a group are permanently lost. */
 import { CarillonError } from "../../../core/errors.ts";
+import type { Carillon } from "../../../services/api.ts";
 import type { Admin } from "../../admin/api.ts";
+import type { Emptied } from "../../cluster/config_view.ts";
 import { givingUp } from "../../cluster/give_up.ts";
 import { rangeText } from "../../cluster/keys.ts";
 import {
   checkNamed,
   checkSurvivors,
   recoverCommand,
+  rescueOf,
   type Uncopied,
   uncopiedGroups,
 } from "../../cluster/recovery.ts";
@@ -20,15 +23,17 @@ const pollMs = 300;
 const withinMs = 60_000;
 
 export function recover(call: Call): Promise<number> {
-  return withNode(call, async ({ admin }) => {
+  return withNode(call, async (node) => {
+    const { admin } = node;
     const { output } = call;
     const lost = call.text("lose");
     const named = call.text("give-up");
     const giveUp = named === undefined ? undefined : namesIn(named);
-    const { losses, silent } = await admin.recoveryStatus();
+    const { losses, silent, emptied } = await admin.recoveryStatus();
     const config = await admin.config();
-    const uncopied = uncopiedGroups(config, silent);
+    const uncopied = uncopiedGroups(config, [...silent, ...emptied?.nodes ?? []], emptied);
     if (losses.length + uncopied.length === 0 && !(lost !== undefined && await isUnfinished(admin, lost))) {
+      await checkCoordinators(node);
       throw new CarillonError(
         "bad-request",
         "Cannot recover: every group has a quorum, so nothing is lost. " +
@@ -36,7 +41,12 @@ export function recover(call: Call): Promise<number> {
       );
     }
     if (output.format !== "text") {
-      await output.json({ losses, silent, ...uncopied.length > 0 && { uncopied } });
+      await output.json({
+        losses,
+        silent,
+        ...emptied && { emptied },
+        ...uncopied.length > 0 && { uncopied },
+      });
     } else if (losses.length > 0) {
       await output.table(
         ["GROUP", "MISSING", "COMPLETE UP TO", "SURVIVOR"],
@@ -50,7 +60,7 @@ export function recover(call: Call): Promise<number> {
         ...losses.flatMap((loss) => loss.missing),
         ...uncopied.flatMap(({ holders }) => holders),
       ];
-      for (const group of uncopied) await output.note(lossText(group));
+      for (const group of uncopied) await output.note(lossText(group, emptied));
       const others = silent.filter((name) => !missing.includes(name));
       if (others.length > 0) {
         await output.note(
@@ -62,7 +72,13 @@ export function recover(call: Call): Promise<number> {
         uncopied.map(({ label }) => label),
       );
       await output.note(
-        `Nothing was changed. If you can restart these machines, nothing is lost. If they and their disks are permanently lost, ` +
+        `Nothing was changed. ${
+          emptied === undefined
+            ? "If you can restart these machines, nothing is lost. If they and their disks are permanently lost"
+            : `${
+              emptied.nodes.join(", ")
+            } restarted without data, and will stay in the cluster. If the old disks are permanently lost`
+        }, ` +
           `this command continues without the writes that only they stored:\n  carillon ${command} --url ${
             urlsOf(call)[0]
           }`,
@@ -71,7 +87,7 @@ export function recover(call: Call): Promise<number> {
     }
     if (uncopied.length > 0) checkNamed(silent, namesIn(lost), giveUp);
     const givenUp = uncopied.length > 0 || giveUp !== undefined
-      ? checkSurvivors(config, namesIn(lost), giveUp)
+      ? checkSurvivors(config, namesIn(lost), giveUp, emptied)
       : [];
     const run = async (): Promise<void> => {
       await regainQuorums(call, admin, lost, giveUp);
@@ -84,7 +100,11 @@ export function recover(call: Call): Promise<number> {
       `; try: carillon ${recoverCommand(namesIn(lost), giveUp ?? [])}`,
     );
     if (output.format === "text") {
-      await output.line(`The cluster continues without ${lost.split(",").join(", ")}`);
+      const { nodes } = await admin.config();
+      const parts = namesIn(lost).map((name) =>
+        nodes.some((one) => one.name === name) ? `the old data of ${name}` : name
+      );
+      await output.line(`The cluster continues without ${parts.join(", ")}`);
     }
     await warnOfPolicies(call, await admin.config(), config);
     for (const { name } of givenUp) {
@@ -102,9 +122,22 @@ export function recover(call: Call): Promise<number> {
   });
 }
 
-function lossText({ name, label, holders, keys }: Uncopied): string {
-  return `Data is at risk: no other node has a copy of group ${name}. Start one of ${
-    holders.join(", ")
+/** It takes a moment to detect a loss. */
+async function checkCoordinators(node: Pick<Carillon, "status">): Promise<void> {
+  const { groups } = await node.status();
+  const stalled = groups.find(({ coordinator, roles }) => coordinator === null && roles.length > 0);
+  if (stalled === undefined) return;
+  throw new CarillonError(
+    "bad-request",
+    `Cannot recover: group ${stalled.name} has no coordinator, but none of its acceptors is known to be lost yet. ` +
+      "Nothing was changed. Repeat the command in a few seconds, or try: carillon doctor",
+  );
+}
+
+function lossText(group: Uncopied, emptied?: Emptied): string {
+  const { name, label, keys } = group;
+  return `Data is at risk: no other node has a copy of group ${name}. ${
+    rescueOf(group, emptied)
   } if you can. Giving up ${label} loses ${
     ["all its logs and queues", ...keys.map(rangeText)].join(", and ")
   }. Its transactions that no other group has executed are aborted, even if they were acknowledged.`;

@@ -112,6 +112,7 @@ export const clusterCommands: readonly Command[] = [
     notes: [
       "Recovery is refused while every group has a quorum.",
       "It is also refused while a node that --lose does not name is unreachable.",
+      "Named nodes are removed, unless they are up with an empty disk.",
     ],
     run: async (call) => (await import("../cluster/recover.ts")).recover(call),
   },

@@ -213,6 +213,10 @@ export const clusterSchemas = {
       }),
     },
     silent: nameList,
+    "emptied?": object(
+      { nodes: nameList, groups: nameList },
+      "Nodes that are up without their data, and groups of which no copy is reachable.",
+    ),
   }),
   Recovered: object({ groups: nameList }),
   Invitation: object({

@@ -106,7 +106,9 @@ test("if too many acceptors lost their promises, each node names them and the re
     expect(said("memory").at(-1)).toBe(
       `${gone}; stop all its nodes, then start them; the group restarts empty`,
     );
-    expect(said("sync").at(-1)).toBe(`${gone}; restore the data directory of one of them`);
+    expect(said("sync").at(-1)).toBe(
+      `${gone}; restore the data directory of one of them, or run: carillon recover`,
+    );
   }
 });
 

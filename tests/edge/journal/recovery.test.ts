@@ -29,6 +29,7 @@ test("records of every kind are recovered in order, after a kill and after a clo
   const first = await open(disk);
   expect(first.records).toEqual([...everyKind]);
   expect(first.recovery).toEqual({
+    journal: expect.any(Number),
     records: everyKind.length,
     torn: null,
     fresh: false,

@@ -1,0 +1,102 @@
+/**
+ * Tells a new node from one that has lost its disk (docs/decisions/0089). The configuration group records the first
+ * journal of every node. A journal that began empty is *unconfirmed* until it turns out to be that one, and no group
+ * begins on it meanwhile.
+ */
+import type { Millis, NodeId } from "../../core/ids.ts";
+import { metaId, type Topology } from "../../core/topology.ts";
+import type { GroupView } from "../../core/view.ts";
+import type { Kv } from "../../services/api.ts";
+import { sleep } from "../../services/call/activities.ts";
+import type { ConfigStore } from "../cluster/config_store.ts";
+import { failureLog } from "../failure_log.ts";
+import type { RunningNode } from "./start_node.ts";
+
+const pollMsMin: Millis = 5;
+const pollMsMax: Millis = 250;
+
+export interface DiskRegistryOptions {
+  /** The store of the configuration group. */
+  readonly kv: Kv;
+  readonly topology: Topology;
+  readonly self: NodeId;
+  readonly node: Pick<RunningNode, "recovery" | "standing" | "confirmDisk" | "noteWiped" | "wholeView">;
+  readonly configStore: Pick<ConfigStore, "catchUp">;
+  readonly commandLevel: () => number;
+  readonly after: (ms: number, callback: () => void) => () => void;
+  readonly log: (sentence: string) => void;
+}
+
+export class DiskRegistry {
+  readonly #options: DiskRegistryOptions;
+  readonly #closing = new AbortController();
+  #hasStarted = false;
+
+  constructor(options: DiskRegistryOptions) {
+    this.#options = options;
+  }
+
+  /** Call again when the membership changes, because a standalone node has nothing to register. */
+  start(): void {
+    if (this.#hasStarted || this.#options.topology.nodes.length === 1) return;
+    this.#hasStarted = true;
+    void this.#run();
+  }
+
+  close(): void {
+    this.#closing.abort();
+  }
+
+  async #run(): Promise<void> {
+    const { node: { recovery: { journal } }, after, log } = this.#options;
+    const { signal } = this.#closing;
+    const onFailure = failureLog(log, "Cannot register this node's data directory");
+    for (let ms = pollMsMin; !signal.aborted; ms = Math.min(1.1 * ms, pollMsMax)) {
+      try {
+        if (await (journal === undefined ? this.#learnRoles() : this.#register(String(journal)))) return;
+      } catch (error) {
+        if (!signal.aborted) onFailure(error);
+      }
+      await sleep(after, ms, signal);
+    }
+  }
+
+  /** Returns false if it has to be repeated. */
+  async #register(journal: string): Promise<boolean> {
+    const { kv, self, node, configStore, commandLevel } = this.#options;
+    const { signal } = this.#closing;
+    const key = `journals/${self}`;
+    // The entry never changes, so a wiped node can learn of its loss without a quorum.
+    const first = await kv.get(key, { consistency: "local", signal });
+    // After that read, so that the configuration is at least as new as the entry.
+    const knowsRoles = node.standing === "trusted" ||
+      this.#meta.toReplay === 0 && await configStore.catchUp(self, "local");
+    if (first === null) {
+      // Below level 1, some nodes may not have the configuration group.
+      const isDue = node.standing !== "trusted" || commandLevel() >= 1;
+      if (isDue && this.#meta.coordinator !== 0) await kv.put(key, journal, { ifVersion: null, signal });
+      return false;
+    }
+    if (node.standing === "trusted") return true;
+    if (first.text() !== journal) node.noteWiped();
+    else if (knowsRoles) node.confirmDisk();
+    return knowsRoles && this.#meta.coordinator !== 0;
+  }
+
+  /** A node without a disk is expected to restart empty, but not with roles that the cluster has changed. */
+  async #learnRoles(): Promise<boolean> {
+    const { self, node, configStore } = this.#options;
+    if (node.standing === "trusted") return true;
+    const { coordinator, emptied, toReplay } = this.#meta;
+    if (toReplay > 0 || !await configStore.catchUp(self, "local")) return false;
+    // After too many restarts, the configuration group never has a quorum again, so its log is final.
+    const isFinal = emptied !== undefined;
+    if (!isFinal && (coordinator === 0 || !await configStore.catchUp(self, "linearizable"))) return false;
+    node.confirmDisk();
+    return true;
+  }
+
+  get #meta(): GroupView {
+    return this.#options.node.wholeView().groups.find(({ group }) => group === metaId)!;
+  }
+}
