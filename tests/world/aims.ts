@@ -12,7 +12,7 @@ import { groupRemoval, membershipChanges, membershipWithDiskLoss } from "./membe
 import type { LearnerChange, Plan } from "./plan.ts";
 import { sparseScans } from "./scan_plans.ts";
 import { skewed, withWrongClocks } from "./clock_plans.ts";
-import { sparse, sparseLarge } from "./sparse_plans.ts";
+import { sparse, sparseLarge, sparseWipes } from "./sparse_plans.ts";
 
 export type Aim = keyof typeof aims;
 
@@ -462,6 +462,7 @@ export const aims = {
     return withLogMoves({ ...base, moves: base.moves!.filter(() => prng.chance(0.2)), work }, prng);
   },
   /** No node has all groups, while keys, logs and members move and backups are taken. */
+  "sparse-wipes": sparseWipes,
   sparse,
   "sparse-scans": sparseScans,
   "sparse-large": sparseLarge,

@@ -13,6 +13,7 @@ import type { ClockFaults } from "../sim/clocks.ts";
 import { Prng } from "../sim/prng.ts";
 import type { DatagramFaults } from "./datagrams.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
+import type { Wipe } from "./wipes.ts";
 import type { Loss } from "./disaster.ts";
 import type { DiskFaults } from "./disk.ts";
 import { drawFaults, type Fault } from "./fault.ts";
@@ -125,6 +126,8 @@ export interface Plan {
   readonly unvoted?: number;
   /** Nodes that are permanently lost, and an operator who recovers without them. */
   readonly loss?: Loss;
+  /** A region that loses disks after the other faults. Needs `moves`. */
+  readonly wipe?: Wipe;
   /** Another cluster that runs first. Its last backup becomes `work.restore`. */
   readonly source?: Plan;
   /** No node may ever have all groups, not even in the end. */

@@ -73,6 +73,7 @@ function countsOf(world: World): Record<string, number> {
     ...counts,
     ...world.members?.counts,
     ...world.disaster?.counts,
+    ...world.wipes?.counts,
     ...world.residency?.counts,
     ...world.plan.work.rangeUsers === undefined ? {} : work.ranges.counts,
     ...work.outcomes.refused > 0 ? { toldNone: work.outcomes.refused } : {},

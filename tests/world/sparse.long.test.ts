@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { aims } from "./aims.ts";
 import { drawPlan, type Plan } from "./plan.ts";
-import { runSeed } from "./run.ts";
+import { replay, runSeed } from "./run.ts";
 import { World } from "./world.ts";
 
 const options = { aim: aims.sparse, link: "h2" } as const;
@@ -40,6 +40,20 @@ test("durations are right although the clocks of a node or region are wrong", as
   }
   expect(leases).toBeGreaterThan(0);
 }, 240_000);
+
+test(
+  "a region that loses disks rejoins, is recovered from a copy, or waits until it is given up",
+  async () => {
+    const owed = new Set(["policyChanges", "rejoinedUnaided", "forcedAfterWipe", "givenUpAfterWipe"]);
+    for (let seed = 1; seed <= 20 && owed.size > 0; seed++) {
+      const outcome = await runSeed(seed, { aim: aims["sparse-wipes"] });
+      expect(outcome.failure, replay(outcome)).toBeNull();
+      for (const name of owed) if (outcome.counts[name]! > 0) owed.delete(name);
+    }
+    expect([...owed]).toEqual([]);
+  },
+  240_000,
+);
 
 test("a value on the disk of a node outside its group is a violation", () => {
   const { residency, plan } = new World(drawPlan(1, options));

@@ -4,6 +4,7 @@
  */
 import { parseTopology, type Topology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
+import { defaultPolicy, type RegionalTopology } from "../../edge/cluster/regions/policy.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import type { Prng } from "../sim/prng.ts";
 import { drawFaults, type FaultKind } from "./fault.ts";
@@ -76,19 +77,10 @@ export function sparse(plan: Plan, prng: Prng): Plan {
   const calmMs = prng.chance(0.15) ? 0 : 350;
   return {
     ...changing,
-    sealing: "cheap",
-    // Heartbeats and checkpoints would otherwise take most of the time.
-    limits: { ...plan.limits, heartbeatMs: 100, heartbeatIdleMs: 200, leaseMs: 650 },
-    checkpoints: {
-      ...plan.checkpoints,
-      lookMs: 200,
-      everyMs: Math.max(700, plan.checkpoints.everyMs),
-      stateCheckMs: Math.max(500, plan.checkpoints.stateCheckMs),
-    },
+    ...economical(plan),
     faults: drawFaults(prng, changing.topology, "sync", safetyMs, often).filter(({ at }) =>
       at > calmMs && prng.chance(0.5)
     ),
-    afterMs: 0,
     work: { ...workOf(plan, chosen), thinkMs: 120, visitors: 1 },
   };
 }
@@ -103,6 +95,64 @@ export function sparseLarge(plan: Plan, prng: Prng): Plan {
       // As in the plans of membership_plans.ts, a machine that loses its disk is `lost`.
       .filter(({ kind }) => kind !== "wipe" && kind !== "flip"),
     work: { ...workOf(plan, clients), thinkMs: 120, visitors: 2 },
+  };
+}
+
+/** Each group belongs to a region. Nodes crash during the first start, and later one region loses disks: see wipes.ts. */
+export function sparseWipes(plan: Plan, prng: Prng): Plan {
+  const victim = prng.pick(groups);
+  const [own, others] = prng.pick([[1, 1], [1, 1], [3, 1], [3, 1], [3, 2], [4, 2]] as const);
+  const nodes = groups.flatMap((group) => Array<string>(group === victim ? own : others).fill(group.name))
+    .map((region, index) => ({ id: index + 1, name: `n${index + 1}`, region, link: addressOf(index + 1) }));
+  const nodesIn = (name: string): typeof nodes => nodes.filter(({ region }) => region === name);
+  const placed = groups.map((group) => {
+    const learners = nodesIn(group.name).map(({ name }) => name);
+    return { ...group, acceptors: learners.slice(0, 3), learners };
+  });
+  const topology: RegionalTopology = {
+    ...withMeta(parseTopology({ cluster: "world", nodes, groups: placed })),
+    regions: groups.map(({ name }, index) => ({ name, group: index + 1, ...defaultPolicy })),
+  };
+  const safetyMs = 600;
+  const chosen = clients.filter(([[kind]]) => ["registers", "transfers", "counts"].includes(kind!));
+  const [kinds, users] = prng.pick(chosen);
+  return {
+    ...plan,
+    ...economical(plan),
+    isSparse: true,
+    topology,
+    durability: "sync",
+    permanentFault: "none",
+    safetyMs,
+    faults: drawFaults(prng, topology, "sync", safetyMs, ["crash", "cut"]),
+    moves: [],
+    wipe: {
+      region: victim.name,
+      policy: prng.pick([{}, {}, { survive: "region" }, { survive: "region" }, { replicas: "all" }] as const),
+      key: `${victim.keys[0]!.from}0-kept`,
+      nodes: prng.sample(nodesIn(victim.name), Math.min(own, prng.pick([1, 2, own]))).map(({ id }) => id),
+      downMs: prng.pick([10, 900]),
+      cutMs: prng.pick([0, 1_000]),
+      restartMs: prng.chance(0.4) ? prng.range(0, 1_200) : null,
+    },
+    work: { ...workOf(plan, [[kinds, users]]), kinds, backupUsers: 0, thinkMs: 120, visitors: 1 },
+  };
+}
+
+/** Heartbeats and checkpoints would otherwise take most of the time. */
+function economical(
+  { limits, checkpoints }: Plan,
+): Pick<Plan, "sealing" | "limits" | "checkpoints" | "afterMs"> {
+  return {
+    sealing: "cheap",
+    limits: { ...limits, heartbeatMs: 100, heartbeatIdleMs: 200, leaseMs: 650 },
+    checkpoints: {
+      ...checkpoints,
+      lookMs: 200,
+      everyMs: Math.max(700, checkpoints.everyMs),
+      stateCheckMs: Math.max(500, checkpoints.stateCheckMs),
+    },
+    afterMs: 0,
   };
 }
 

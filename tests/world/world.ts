@@ -35,6 +35,7 @@ import { Members } from "./members.ts";
 import { Network } from "./network.ts";
 import type { Plan } from "./plan.ts";
 import { simulatedRuntime } from "./runtime.ts";
+import { Wipes } from "./wipes.ts";
 import { Workload } from "./work/workload.ts";
 import { testIdentity } from "../harness/identity.ts";
 
@@ -65,6 +66,7 @@ export class World {
   readonly work: Workload;
   readonly members: Members | null;
   readonly disaster: Disaster | null;
+  readonly wipes: Wipes | null;
   readonly counts = {
     moves: 0,
     cancels: 0,
@@ -115,6 +117,7 @@ export class World {
     this.work = new Workload(this, prng.split("work"));
     this.members = plan.membership === undefined ? null : new Members(this, plan.membership);
     this.disaster = plan.loss === undefined ? null : new Disaster(this, plan.loss);
+    this.wipes = plan.wipe === undefined ? null : new Wipes(this, plan.wipe);
     this.loop.ignores = (error) => this.#ignores(error);
   }
 
@@ -156,6 +159,7 @@ export class World {
       } stays ${this.plan.permanentFault}`
     );
     await this.#until(queue.now + (this.plan.afterMs ?? afterMs));
+    if (this.wipes !== null) await this.wipes.complete(2 * convergeMsMax);
     this.closing = true;
     if (this.members !== null) await this.members.complete(convergeMsMax);
     if (this.disaster !== null) await this.disaster.complete(convergeMsMax);
@@ -224,7 +228,8 @@ export class World {
         topology,
         self: machine.id,
         durability: plan.durability,
-        isGoverned: (this.members ?? this.disaster) !== null && "version" in topology,
+        isGoverned: (this.members ?? this.disaster ?? this.wipes) !== null && "version" in topology,
+        hasRegistry: plan.moves !== undefined,
         data: "disk",
         limits: plan.limits,
         segmentBytes: plan.segmentBytes,
@@ -416,7 +421,7 @@ export class World {
       return void this.loop.queue.after(0, () => incarnation.alive && this.crash(machine, "kill"));
     }
     const refused = error instanceof CarillonError &&
-      (error.code === "corrupt" || error.message.includes("is damaged; let an empty")) &&
+      (error.code === "corrupt" || error.message.includes("is damaged; replace this")) &&
       this.faults.dataLoss.refused(machine);
     if (!refused && !explained(error)) {
       return this.loop.fail(error instanceof CarillonError ? new Violation("fatal", error.message) : error);

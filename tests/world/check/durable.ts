@@ -50,7 +50,9 @@ export class Acknowledged {
     const mark = Number(text.slice(1, digits + 1));
     const { acceptors, q2, name } = groupById(this.#plan.topology, group);
     // During membership changes any machine may be an acceptor. No quorum is smaller than the initial one.
-    const voters = this.#plan.membership === undefined ? acceptors : [...this.#safe.keys()];
+    const voters = (this.#plan.membership ?? this.#plan.wipe) === undefined
+      ? acceptors
+      : [...this.#safe.keys()];
     const quorums = this.#residency?.quorumsOf(text, group) ?? [{ acceptors: voters, q2 }];
     const holders = voters.filter((node) => this.#safe.get(node)!.has(mark));
     this.checked++;
