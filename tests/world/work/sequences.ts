@@ -25,7 +25,7 @@ export class Sequences implements Users {
   readonly #kit: Kit;
   /** By the number that is written. */
   readonly #writes: Write[] = [];
-  readonly #scans: (Times & { readonly shown: Shown })[] = [];
+  readonly #scans: (Times & { readonly shown: Shown; readonly hasReadLocks: boolean })[] = [];
   /** The latest position that each process has acknowledged. */
   readonly #latest = new Map<Incarnation | null, string>();
 
@@ -45,8 +45,10 @@ export class Sequences implements Users {
 
   /** A scan takes effect after it and all writes that it shows have begun, and before any that it misses has ended. */
   check(): void {
-    for (const { shown, calledAt, node } of this.#scans) {
-      const earliest = Math.max(calledAt, ...Array.from(shown.values(), ({ write }) => write.calledAt));
+    for (const { shown, calledAt, node, hasReadLocks } of this.#scans) {
+      // Until a node knows that no other runs an earlier release, it promises only the writes before the scan.
+      const begun = hasReadLocks ? Array.from(shown.values(), ({ write }) => write.calledAt) : [];
+      const earliest = Math.max(calledAt, ...begun);
       for (const { key, version, answeredAt } of this.#writes) {
         demand(
           answeredAt >= earliest || version! <= (shown.get(key)?.version ?? ""),
@@ -97,7 +99,11 @@ export class Sequences implements Users {
       await client.pause(this.#kit.world.plan.work.thinkMs);
       client.moveOn();
       const options = { start: "l", end: "v", limit: 100, reverse: client.prng.chance(0.3) };
-      const reply = await client.ask(({ kv }) => kv.scan({ ...options, timeoutMs: client.timeoutMs }));
+      let hasReadLocks = false;
+      const reply = await client.ask((services) => {
+        hasReadLocks = services.commandLevel() >= 3;
+        return services.kv.scan({ ...options, timeoutMs: client.timeoutMs });
+      });
       if (!reply.ok) {
         demand(reply.error?.outcome !== "unknown", "outcomes", () => `a scan fails with "${reply.error}"`);
       } else if (reply.value.cursor === null) {
@@ -107,7 +113,7 @@ export class Sequences implements Users {
             entry,
           ) => [entry.key, { write: this.#writes[Number(entry.text())]!, version: entry.version }]),
         );
-        this.#scans.push({ ...reply, shown });
+        this.#scans.push({ ...reply, shown, hasReadLocks });
       }
     }
   }
