@@ -43,7 +43,8 @@ const noteCharacters = 120;
 
 export function scanPath(prefix: string, start: string | null): string {
   const range = new URLSearchParams({ prefix, ...start !== null && { start } });
-  return `/v1/kv?${range}&keys-only&limit=${pageKeys}`;
+  // A linearizable scan of several groups can delay their writers, and this one is repeated.
+  return `/v1/kv?${range}&keys-only&limit=${pageKeys}&consistency=session`;
 }
 
 interface Props {
