@@ -10,6 +10,7 @@ suite("seeds detect", () => {
     "own-confirmations",
     "read-confirmed",
     "watch-once",
+    "scan-real-time",
     "sync-before-done",
     "spanning-barrier",
     "recovery-per-group",
