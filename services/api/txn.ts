@@ -71,7 +71,7 @@ interface Adds<Self, Arguments extends unknown[], Kind> {
   <R extends Outcomes>(
     this: { commit(): Promise<TxnResult<R>> } & IfKnown<R>,
     ...given: Arguments
-  ): Txn<Appended<R, Extract<TxnOutcome, { kind: Kind }>>>;
+  ): Txn<Appended<R, Expected<Kind>>>;
   (...given: Arguments): Self;
 }
 
@@ -79,21 +79,33 @@ type IfKnown<R> = R extends readonly [unknown, ...unknown[]] ? unknown
   : "isEmpty" extends keyof R ? unknown
   : never;
 
+/** It has the fields of this kind, but can be narrowed to any, because earlier statements may have added operations. */
+type Expected<Kind> = TxnOutcome & Omit<Extract<TxnOutcome, { kind: Kind }>, "kind">;
+
 /** The tuple stays open-ended, because later statements may add operations to the same object. */
 type Appended<Rest, Last extends TxnOutcome, Done extends Outcomes = []> = Rest extends
   readonly [infer Next extends TxnOutcome, ...infer Others] ? Appended<Others, Last, [...Done, Next]>
   : readonly [...Done, Last, ...TxnOutcome[]];
 
+/**
+ * The same as `R`. The branch that is never taken makes the compiler ignore `R` when it compares two transactions or two
+ * results, so that one variable can hold any of them.
+ */
+// deno-lint-ignore no-explicit-any
+type Uncompared<R> = { taken: R; other: any }[[R] extends [Outcomes] ? "taken" : "other"];
+
+type Committed<Results extends Outcomes> = {
+  readonly ok: true;
+  /** The position of the transaction, and the version of every entry that it wrote. */
+  readonly position: Version;
+  /** One result per operation, in call order. Checks have none. */
+  readonly results: Uncompared<Results>;
+  /** Set if this is the stored result of an earlier request with the same idempotency key. */
+  readonly replayed?: true;
+};
+
 export type TxnResult<Results extends Outcomes = Outcomes> =
-  | {
-    readonly ok: true;
-    /** The position of the transaction, and the version of every entry that it wrote. */
-    readonly position: Version;
-    /** One result per operation, in call order. Checks have none. */
-    readonly results: Results;
-    /** Set if this is the stored result of an earlier request with the same idempotency key. */
-    readonly replayed?: true;
-  }
+  | Committed<Results>
   | {
     readonly ok: false;
     readonly position: Version;

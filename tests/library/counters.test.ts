@@ -1,7 +1,15 @@
 /** Counters as programs use them: exact or refused, with a TTL, embedded and over HTTP. */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { encodeCbor } from "../../edge/codec/cbor.ts";
-import { type Carillon, type Entry, type LocalCarillon, open, type Txn, type TxnResult } from "../../mod.ts";
+import {
+  type Carillon,
+  type Entry,
+  type LocalCarillon,
+  open,
+  type Txn,
+  type TxnOutcome,
+  type TxnResult,
+} from "../../mod.ts";
 import { until } from "../harness/until.ts";
 
 let node: LocalCarillon;
@@ -105,6 +113,19 @@ describe.each(["embedded", "remote"])("%s", (flavour) => {
     const all: TxnResult[] = [await growing.commit(), await empty.commit(), await folded.commit()];
     expect(all.map((one) => one.ok && one.results.length)).toEqual([5, 2, 2]);
     expect(result.results.some(({ kind }) => kind === "append")).toBe(false);
+
+    let reused = c.txn().list("a");
+    reused = withGet(reused);
+    let last = await c.txn().get("a").commit();
+    last = await reused.commit();
+    const stepwise = c.txn();
+    stepwise.delete("a");
+    last = await stepwise.get("a").commit();
+    expect(last.ok && last.results[0].kind === "delete" && last.results[0].existed).toBe(false);
+    // A generic helper keeps the types.
+    const resultsOf = <R extends readonly TxnOutcome[]>(one: TxnResult<R>): R | null =>
+      one.ok ? one.results : null;
+    expect(resultsOf(result)?.[0].value).toBe(2);
   });
 });
 
