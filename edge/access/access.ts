@@ -93,7 +93,7 @@ export class Access {
   readonly runtime: string;
   readonly limits: ServiceLimits;
   /** For shedding load before authentication. Requests are admitted through their session. */
-  readonly admission: Pick<Admission, "full" | "count" | "refusal" | "refuse">;
+  readonly admission: Pick<Admission, "callsPerBatch" | "full" | "count" | "refusal" | "refuse">;
   readonly position: () => Version;
   readonly now: () => Now;
   /** Unlike `now`, right even if this node's wall clock is not. */

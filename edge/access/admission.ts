@@ -105,6 +105,11 @@ export class Admission {
     return this.#requests >= this.#room && this.#slowest() === null;
   }
 
+  /** The calls of one batch that run at a time. A batch may have more calls than even an idle node admits. */
+  get callsPerBatch(): number {
+    return Math.ceil(this.#room / 2);
+  }
+
   /** The error for a refused request. The caller may send it to many clients, calling `count` for each. */
   refusal(): CarillonError {
     return overloaded("this node has reached its limit of concurrent requests");

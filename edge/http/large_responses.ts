@@ -67,7 +67,9 @@ export class LargeResponses {
       if (sending.isOver?.() === true) this.#end(sending);
       else if (sending.isCut) leaving += sending.bytes;
     }
-    const fits = (): boolean => this.#bytes - Math.min(leaving, this.#bytesMax) + bytes <= this.#bytesMax;
+    // A response that is larger than the limit is sent when it is the only one.
+    const fits = (): boolean =>
+      this.#bytes === 0 || this.#bytes - Math.min(leaving, this.#bytesMax) + bytes <= this.#bytesMax;
     const now = performance.now();
     for (const sending of this.#sending) {
       if (fits()) return true;

@@ -57,7 +57,7 @@ async function serve(server: ServerContext, request: Request, query: Query): Pro
   const format = accepted(request.headers.get("accept"), formats);
   const results = new BatchResults(format, calls.length);
   const batch = new Batch(server, request, format, { timeoutMs, strict });
-  calls.forEach((call, index) => void batch.run(call, index, results));
+  batch.start(calls, results);
   return await results.reply;
 }
 
@@ -70,7 +70,9 @@ class Batch {
   readonly #session: Session;
   readonly #kv: Kv;
   readonly #since: number;
-  readonly #waitedMs: number;
+  #waitedMs = 0;
+  #started = 0;
+  #running = 0;
   #valueBytes = 0;
 
   constructor(
@@ -87,16 +89,25 @@ class Batch {
     this.#session = session.forCalls();
     this.#kv = this.#session.service.kv;
     this.#since = session.admitted!.since;
+  }
+
+  /** Starts the next calls, in order, as far as the batch's share of the node allows. */
+  start(calls: readonly unknown[], results: BatchResults): void {
+    const { callsPerBatch } = this.#server.access.admission;
     this.#waitedMs = performance.now() - this.#since;
+    while (this.#started < calls.length && this.#running < callsPerBatch) {
+      void this.#run(calls, this.#started++, results);
+    }
   }
 
   /** Never rejects. */
-  async run(fields: unknown, index: number, results: BatchResults): Promise<void> {
+  async #run(calls: readonly unknown[], index: number, results: BatchResults): Promise<void> {
     let call: BatchCall | undefined;
     let data: Data;
     let status: number;
+    this.#running++;
     try {
-      call = parseCall(fields, this.#server.limits.timeoutMsMax);
+      call = parseCall(calls[index], this.#server.limits.timeoutMsMax);
       data = this.#dataOf(call, index, await this.#start(call));
       status = data["ok"] === false ? 412 : data["entry"] === null ? 404 : data["created"] ? 201 : 0;
     } catch (thrown) {
@@ -108,6 +119,9 @@ class Batch {
       status = problems[error.code].status;
     }
     results.add(data);
+    this.#running--;
+    // Not directly, because an invalid call ends inside `start`.
+    if (this.#started < calls.length) queueMicrotask(() => this.start(calls, results));
     if (call === undefined) return;
     const [method, route, usual] = counted[call.verb];
     this.#server.observe(method, route, status || usual, (performance.now() - this.#since) / 1_000);

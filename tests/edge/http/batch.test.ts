@@ -124,7 +124,11 @@ test("each call is admitted, and a draining node still serves the reads", async 
   await using cluster = await startNodes(one, () => ({ admission, draining: () => isDraining }));
   const node = cluster.nodes[0]!;
   const put = { put: "a", text: "1" };
-  expect(await codesOf(post(node, [put, put, put]))).toEqual(["ok", "ok", "overloaded"]);
+  // An idle node serves more calls than it admits at a time.
+  expect(await codesOf(post(node, Array(9).fill(put)))).toEqual(Array(9).fill("ok"));
+  const other = admission.enter(0);
+  expect(await codesOf(post(node, [put, put]))).toEqual(["ok", "overloaded"]);
+  other.leave();
   isDraining = true;
   expect(await codesOf(post(node, [put, { get: "a" }]))).toEqual(["draining", "ok"]);
   expect(admission.stats()).toMatchObject({ requests: 0, bytes: 0 });

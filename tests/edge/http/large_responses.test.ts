@@ -30,3 +30,10 @@ test("unread large responses are bounded, and are evicted for clients that read"
   await expect(unread[0]!.text()).rejects.toThrow("Cannot wait for this client");
   expect(await records(unread[1]!)).toBe(3);
 });
+
+test("a response above the limit is sent when it is the only one", () => {
+  const responses = new LargeResponses(1 << 20);
+  expect(responses.hasRoom(2 << 20)).toBeTrue();
+  responses.send(new Uint8Array(2 << 20), new Request("http://node/"));
+  expect(responses.hasRoom(2 << 20)).toBeFalse();
+});

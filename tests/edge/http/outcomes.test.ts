@@ -190,7 +190,8 @@ test("a transaction whose response finds no room is applied once, and its result
   expect(await (await post(ops)).json()).toMatchObject({ status: 429, outcome: "none" });
   await unread.body!.cancel();
   expect(await (await request("/v1/kv/hits")).text()).toBe("2");
-  // One that only reads is refused like any read.
+  // One that only reads is refused like any read, unless no other response is being sent.
+  responses.send(new Uint8Array(1 << 20), new Request("http://localhost/"));
   expect(await (await post(ops.slice(1))).json()).toMatchObject({ status: 429, outcome: "none" });
 });
 
