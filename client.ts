@@ -17,7 +17,7 @@
  * @module
  */
 import type { CarillonWithAdmin } from "./edge/admin/api.ts";
-import { connect, type ConnectOptions } from "./edge/client.ts";
+import { type ClientOptions, connect } from "./edge/client.ts";
 import { checkConnectOptions, withWarnings } from "./edge/warnings/calls.ts";
 
 export type {
@@ -73,7 +73,8 @@ export type {
   TokenTerms,
   WriteReport,
 } from "./edge/admin/api.ts";
-export type { ConnectOptions } from "./edge/client.ts";
+export type { ClientOptions, ConnectOptions } from "./edge/client.ts";
+export type { TokenFunction } from "./edge/client/token.ts";
 export { CarillonError, type ErrorCode, type ErrorDetails, type Outcome } from "./core/errors.ts";
 export type {
   Added,
@@ -150,7 +151,7 @@ export { version } from "./edge/version.ts";
  */
 export function open(
   urls: string | readonly string[],
-  options: ConnectOptions = {},
+  options: ClientOptions = {},
 ): Promise<CarillonWithAdmin> {
   checkConnectOptions(options);
   return new Promise((resolve) => resolve(withWarnings(connect(urls, options))));

@@ -40,16 +40,22 @@ import {
   withContent,
 } from "./client/items.ts";
 import { callOf, documentIn, RemoteKv } from "./client/kv.ts";
+import { laneOfAll } from "./client/lanes.ts";
 import { appendToSeveral, listLogs, RemoteLog } from "./client/log.ts";
+import { isFetchWrapped } from "./client/platform.ts";
 import { type Pass, passByFetch, type Send, sendBy } from "./client/send.ts";
+import { parseToken, type TokenFunction } from "./client/token.ts";
 import { Transport } from "./client/transport.ts";
 import { RemoteConsumer } from "./client/queue.ts";
 import { RemoteTransaction } from "./client/txn.ts";
 import { later } from "./timer.ts";
 
-export interface ConnectOptions {
-  /** Sent as `Authorization: Bearer …`. */
-  readonly token?: string;
+export interface ConnectOptions<Token extends string | TokenFunction = string> {
+  /**
+   * Sent as `Authorization: Bearer …`, without surrounding white space. A function is called for every call and every
+   * connection of a stream, in the caller's context, and again if a node refuses its token. It should cache the token.
+   */
+  readonly token?: Token;
   /**
    * The CAs to trust for https:// URLs: the path of a PEM file, or its content. Default: the system's CAs. Not available
    * with `send`, or in `@carillon/carillon/client`.
@@ -62,7 +68,10 @@ export interface ConnectOptions {
   readonly quietMs?: number;
   /** Sends all requests except those given to `fetch`. Default: the platform's `fetch`. */
   readonly send?: Send;
-  /** Concurrent calls share requests. Default: true, unless `send` is given. */
+  /**
+   * Concurrent calls share requests, which are sent from the context of any of their callers. Default: true, unless
+   * `send` is given or the global `fetch` has been replaced.
+   */
   readonly batch?: boolean;
   /**
    * Of several URLs, prefer a healthy node that is clearly nearer than those before it in the list. Default: true, unless
@@ -75,14 +84,26 @@ export interface ConnectOptions {
   readonly onClose?: () => Promise<void>;
 }
 
+/** What `open` takes. The plain `ConnectOptions` has a text as its token, because programs also read that field. */
+export type ClientOptions = ConnectOptions<string | TokenFunction>;
+
+/** What the creator of a client knows about its `send` and `pass`. */
+interface Path {
+  /** Whether the program's own code sees the requests now. */
+  readonly isObserved?: () => boolean;
+  /** See `TransportOptions`. */
+  readonly isDirect?: boolean;
+}
+
 /**
  * Creates a client without connecting. `pass` sends the requests given to `fetch`. Throws CarillonError `config` for
- * an invalid URL.
+ * an invalid URL or token.
  */
 export function connect(
   urls: string | readonly string[],
-  options: ConnectOptions = {},
-  pass: Pass = passByFetch(),
+  options: ClientOptions = {},
+  pass?: Pass,
+  path: Path = {},
 ): CarillonWithAdmin {
   const bases = (typeof urls === "string" ? [urls] : urls).map(baseOf);
   if (bases.length === 0) throw new CarillonError("config", "Cannot connect: no URL is given");
@@ -93,7 +114,9 @@ export function connect(
         "on Bun, Deno or Node, or add the CA to the platform's trust store",
     );
   }
-  return new RemoteCarillon(bases, options, pass);
+  const hasSend = options.send !== undefined;
+  const isObserved = (): boolean => hasSend || pass === undefined && isFetchWrapped();
+  return new RemoteCarillon(bases, options, pass ?? passByFetch(), { isObserved, isDirect: false, ...path });
 }
 
 class RemoteCarillon implements CarillonWithAdmin {
@@ -103,22 +126,30 @@ class RemoteCarillon implements CarillonWithAdmin {
   readonly #onClose: (() => Promise<void>) | undefined;
   #closing: Promise<void> | null = null;
 
-  constructor(bases: readonly string[], options: ConnectOptions, pass: Pass) {
+  constructor(bases: readonly string[], options: ClientOptions, pass: Pass, path: Required<Path>) {
     const { token, send, quietMs, onClose, backOff = true } = options;
     // A program's own transport may expect exactly one request for each call.
-    const { batch = send === undefined, nearest = send === undefined } = options;
+    const { batch, nearest = send === undefined } = options;
     this.#transport = new Transport({
       urls: bases,
       send: send ?? sendBy(pass),
       pass,
-      token: token ?? null,
+      token: typeof token === "function" ? token : parseToken(token),
       quietMs: checkDuration(quietMs ?? 40_000, "quietMs", { minMs: 1, maxMs: Infinity }),
-      batch,
+      mayShare: () => batch ?? !path.isObserved(),
+      isDirect: path.isDirect,
       nearest,
       backOff,
     });
     this.kv = new RemoteKv(this.#transport);
-    this.admin = validated(new RemoteAdmin(this.#transport));
+    const admin = validated(new RemoteAdmin(this.#transport));
+    const owned = <T>(stream: AsyncIterable<T>): AsyncIterable<T> =>
+      this.#transport.owned(stream as AsyncGenerator<T>);
+    this.admin = {
+      ...admin,
+      followEvents: (...given) => owned(admin.followEvents(...given)),
+      backup: (...given) => owned(admin.backup(...given)),
+    };
     this.#onClose = onClose;
   }
 
@@ -154,6 +185,7 @@ class RemoteCarillon implements CarillonWithAdmin {
     return await this.#transport.run({
       item: isPlain ? withContent({ multicast: [...groups] }, content) : null,
       bytes: path.length + content.bytes.byteLength,
+      lane: laneOfAll(groups),
       writes: true,
       settings: writeOf(options),
       fromResult: (result) => ({ position: textOf(result, "position"), ...replayedOf(result) }),
@@ -162,7 +194,11 @@ class RemoteCarillon implements CarillonWithAdmin {
     });
   }
 
-  async *deliveries(
+  deliveries(...given: Parameters<Carillon["deliveries"]>): AsyncGenerator<DeliveryEvent> {
+    return this.#transport.owned(this.#deliveries(...given));
+  }
+
+  async *#deliveries(
     groups: readonly string[],
     { after, signal, onBegin }: NonNullable<Parameters<Carillon["deliveries"]>[1]> = {},
   ): AsyncGenerator<DeliveryEvent> {

@@ -1,8 +1,8 @@
 /** `open` starts an embedded node or connects over HTTP. Both have the same interface. */
 import type { CarillonWithAdmin } from "./admin/api.ts";
-import { connect, type ConnectOptions } from "./client.ts";
+import { type ClientOptions, connect } from "./client.ts";
 import { neverSent } from "./client/failure.ts";
-import { newHttpClient } from "./client/http_client.ts";
+import { newHttpClient, usesWrappedFetch } from "./client/http_client.ts";
 import { detectingTlsPorts } from "./client/tls_failure.ts";
 import type { LocalCarillon, NodeOptions } from "./node/options.ts";
 import { checkConnectOptions, withWarnings } from "./warnings/calls.ts";
@@ -13,7 +13,7 @@ export type { LocalCarillon, NodeOptions, PublicKeys } from "./node/options.ts";
 /**
  * Connects to running nodes; nothing is sent before the first call. Throws CarillonError `config` for an invalid URL.
  */
-export function open(urls: string | readonly string[], options?: ConnectOptions): Promise<CarillonWithAdmin>;
+export function open(urls: string | readonly string[], options?: ClientOptions): Promise<CarillonWithAdmin>;
 /**
  * Starts a node in this process. Resolves once it listens; a standalone node, or one with `readyWithinMs`, also waits
  * until it is ready. Throws CarillonError `config` for an unusable topology, directory or address, `corrupt` for a
@@ -23,7 +23,7 @@ export function open(options?: NodeOptions): Promise<LocalCarillon>;
 export async function open(
   ...given: [
     target?: string | readonly string[] | NodeOptions | undefined,
-    options?: ConnectOptions | undefined,
+    options?: ClientOptions | undefined,
   ]
 ): Promise<CarillonWithAdmin | LocalCarillon> {
   const [target = {}, options = {}] = given;
@@ -46,7 +46,7 @@ const here = /^https?:\/\/(localhost|127\.\d+\.\d+\.\d+|\[::1\])[:/]/;
 /** Returns a client that does not warn about options. Loopback requests bypass the environment's proxy. */
 export async function connectFromHere(
   urls: string | readonly string[],
-  given: ConnectOptions,
+  given: ClientOptions,
 ): Promise<CarillonWithAdmin> {
   // `connect` refuses a CA, which is right if the caller's own `send` would ignore it.
   const { ca, ...options } = given;
@@ -59,10 +59,11 @@ export async function connectFromHere(
     await close();
     await options.onClose?.();
   };
-  const { batch = options.send === undefined, nearest = options.send === undefined } = options;
+  const { nearest = options.send === undefined } = options;
   return connect(
     urls,
-    { send: detectingTlsPorts(send, pass, neverSent), ...options, batch, nearest, onClose },
+    { send: detectingTlsPorts(send, pass, neverSent), ...options, nearest, onClose },
     detectingTlsPorts(pass, pass, neverSent),
+    { isObserved: () => options.send !== undefined || usesWrappedFetch() },
   );
 }

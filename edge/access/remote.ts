@@ -85,7 +85,7 @@ export class Remotes {
         ...outgoing,
         headers: { ...outgoing.headers, [hopHeader]: nodeName },
       });
-    });
+    }, { isDirect: true });
     this.#clients.set(key, client);
     let unwatch = (): void => {};
     unwatch = this.#onRevoked(caller, () => {

@@ -34,7 +34,7 @@ export function urlsOf(call: Call): string[] {
 }
 
 export function tokenOf(call: Call): string | undefined {
-  return call.text("token") ?? (call.environment.CARILLON_TOKEN || undefined);
+  return call.text("token")?.trim() ?? (call.environment.CARILLON_TOKEN?.trim() || undefined);
 }
 
 /** Gives `work` a client, and closes the client afterwards, also after an error. */

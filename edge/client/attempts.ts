@@ -4,13 +4,20 @@
  */
 import type { CarillonError } from "../../core/errors.ts";
 import { withOutcome } from "../../services/call/effects.ts";
-import { NoResponse } from "./failure.ts";
+import { isRefusedStream, neverSent, NoResponse } from "./failure.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { Throttle } from "./throttle.ts";
 
 /** The back-off once every node has been tried. It doubles with each attempt, up to `pauseMsMax`. */
 const pauseMs = 20;
 const pauseMsMax = 500;
+
+/** How often a request is sent again after a refused stream, and a read after its last connection has broken. */
+export const resendsMax = 8;
+const rereadsMax = 2;
+
+/** Where an error comes from. `cluster`: the node has reported it, but may have it from another node. */
+export type Source = "connection" | "node" | "cluster";
 
 /** The attempts of one call, whether they are requests or items of batches. */
 export class Attempts {
@@ -24,6 +31,7 @@ export class Attempts {
   readonly #endsAt: number;
   #order: readonly Node[] | null = null;
   #tried = 0;
+  #resends = 0;
   /** The last error that a node reported. It is more informative than a later connection failure. */
   #reported: CarillonError | null = null;
 
@@ -39,8 +47,13 @@ export class Attempts {
    * Returns how long to pause before the next attempt, or else the call's error. Every node is tried once. Retries
    * continue until the timeout only to resolve an unknown outcome, or to wait for an overloaded node.
    */
-  failed(error: CarillonError, isReported: boolean, sentAt: number): number | CarillonError {
-    if (isReported && !(error instanceof NoResponse)) this.#reported = error;
+  failed(error: CarillonError, source: Source, sentAt: number): number | CarillonError {
+    if (isRefusedStream(error.cause) && this.#resends++ < resendsMax) return 0;
+    if (error instanceof NoResponse) this.#nodes.timedOut(this.node, sentAt, error.ms);
+    else {
+      if (source !== "connection") this.#reported = error;
+      if (isAboutNode(error, source)) this.#nodes.leave(this.node);
+    }
     const isTemporary = error.retryable || error.code === "closed";
     const isDoubtful = this.#isKeyed && error.outcome === "unknown";
     if (!isTemporary || error.outcome !== "none" && !isDoubtful) return this.#final(error);
@@ -49,7 +62,6 @@ export class Attempts {
     const isOverload = error.code === "overloaded" && error.facts["credential"] === undefined;
     if (isOverload && !this.#throttle.refused(sentAt)) return this.#final(error);
     const order = this.#order ??= this.#nodes.from(this.node);
-    this.#nodes.leave(this.node);
     this.node = order[++this.#tried % order.length]!;
     if (this.#tried < order.length) return 0;
     if (isOverload && this.#throttle.isEnabled && error.retryAfterMs !== undefined) {
@@ -57,8 +69,17 @@ export class Attempts {
       const waitMs = error.retryAfterMs * (1 + Math.random() / 2);
       if (performance.now() + waitMs < this.#endsAt) return waitMs;
     }
-    if (!this.mayHaveApplied) return this.#reported ?? error;
+    const isBroken = isFromProxy(error) ||
+      source === "connection" && error.code === "unreachable" && !neverSent(error.cause);
+    const rereads = isBroken && this.#tried < order.length + rereadsMax;
+    if (!this.mayHaveApplied && !rereads) return this.#reported ?? error;
     return Math.min(pauseMs * 2 ** (this.#tried - order.length), pauseMsMax);
+  }
+
+  succeeded(): void {
+    this.node.failingSince = Infinity;
+    const first = this.#order?.[0] ?? this.node;
+    if (first !== this.node) this.#nodes.servedElsewhere(first);
   }
 
   /** The error of a call that this client has ended with `error`. */
@@ -69,4 +90,14 @@ export class Attempts {
   #final(error: CarillonError): CarillonError {
     return this.mayHaveApplied ? withOutcome(error, "unknown") : error;
   }
+}
+
+/** Any other error may be about the call's data, such as a lost region, and says nothing about the next call. */
+function isAboutNode(error: CarillonError, source: Source): boolean {
+  return source === "connection" ||
+    source === "node" && (error.code === "draining" || error.code === "closed" || isFromProxy(error));
+}
+
+function isFromProxy({ code, retryable, facts }: CarillonError): boolean {
+  return code === "internal" && retryable && facts["status"] !== undefined;
 }

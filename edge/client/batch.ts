@@ -3,9 +3,13 @@ import { CarillonError } from "../../core/errors.ts";
 import { CborReader } from "../codec/cbor_reader.ts";
 import { encodeResponse } from "../codec/cbor_response.ts";
 import { joined } from "../text.ts";
+import type { Source } from "./attempts.ts";
+import type { Closing } from "./closing.ts";
+import { Deadline } from "./deadline.ts";
 import { failureOf, foreign, neverSent, unreachable } from "./failure.ts";
 import { asDocument, type Document, numberOf } from "./items.ts";
-import type { Answer, Outgoing } from "./send.ts";
+import type { Node, Nodes } from "./nodes.ts";
+import type { Answer, Send } from "./send.ts";
 
 const resultsType = "application/cbor-seq";
 
@@ -13,12 +17,13 @@ const resultsType = "application/cbor-seq";
 export type BatchFailure =
   /** Nothing was executed, and each call should be sent as a request of its own. `isLasting`: so should later ones. */
   | { readonly kind: "refused"; readonly isLasting: boolean }
-  /** `isReported`: by the other side, not by the connection. */
+  /** `isForeign`: something other than a node has responded, or has closed the connection. */
   | {
     readonly kind: "failed";
     readonly ofRead: CarillonError;
     readonly ofWrite: CarillonError;
-    readonly isReported: boolean;
+    readonly source: Source;
+    readonly isForeign: boolean;
   };
 
 export interface BatchRequest {
@@ -27,9 +32,51 @@ export interface BatchRequest {
   /** For items without their own. */
   readonly timeoutMs: number;
   readonly signal: AbortSignal;
-  readonly send: (url: string, outgoing: Outgoing) => Promise<Answer>;
-  readonly onResponse: () => void;
+  readonly send: Send;
+  readonly onResponse: (isDraining: boolean) => void;
   readonly onResult: (index: number, result: Document) => void;
+}
+
+/** How long a node gets no batches after one has failed, and after it has refused the route. It may be upgraded meanwhile. */
+const failedMs = 5_000;
+const refusedMs = 60_000;
+const checkMs = 5_000;
+
+export function stopBatches(node: Node, isLasting: boolean): void {
+  node.hasBatches = false;
+  node.recheckAt = performance.now() + (isLasting ? refusedMs : failedMs);
+}
+
+/**
+ * Sends an empty batch, and records whether it has worked. A proxy may respond to an unknown path in any way, and a node
+ * may hang, and either would leave the outcome of writes unknown. Resolves to the failure if there was no connection,
+ * which says nothing about the route.
+ */
+export async function checkBatches(
+  nodes: Nodes,
+  node: Node,
+  send: Send,
+  closing: Closing,
+): Promise<BatchFailure | null> {
+  const deadline = new Deadline(undefined, closing, checkMs);
+  let isStopping = false;
+  const failure = await sendBatch({
+    url: node.url,
+    items: [],
+    timeoutMs: checkMs,
+    signal: deadline.signal,
+    send,
+    onResponse: (isDraining) => isStopping = isDraining,
+    onResult: () => {},
+  });
+  deadline.clear();
+  if (failure?.kind === "failed" && failure.source === "connection" && !failure.isForeign) return failure;
+  if (failure !== null || isStopping) stopBatches(node, failure?.kind === "refused" && failure.isLasting);
+  else {
+    node.hasBatches = true;
+    nodes.responded(node);
+  }
+  return null;
 }
 
 /** Resolves when the response has ended, to the failure of the calls that have no result by then. Null if all have one. */
@@ -46,24 +93,29 @@ export async function sendBatch(request: BatchRequest): Promise<BatchFailure | n
       body: encodeResponse({ calls: items }),
       signal,
     });
-    onResponse();
+    onResponse(answer.header("carillon-draining") !== null);
     if (answer.status !== 200 || answer.header("content-type") !== resultsType) {
       return refusalOf(url, answer, await answer.bytes());
     }
     if (await readResults(answer, onResult) === items.length) return null;
     throw new Error("its response ended before the result");
   } catch (error) {
-    return failureBy(url, error, true);
+    return failureBy(url, error);
   }
 }
 
-/** `wasSent`: false if the error came before the request. */
-export function failureBy(url: string, error: unknown, wasSent: boolean): BatchFailure {
+export function failureBy(url: string, error: unknown): BatchFailure {
   if (error instanceof CarillonError) {
-    return { kind: "failed", ofRead: error, ofWrite: error, isReported: true };
+    return { kind: "failed", ofRead: error, ofWrite: error, source: "node", isForeign: false };
   }
-  const ofWrite = unreachable(url, error, wasSent && !neverSent(error));
-  return { kind: "failed", ofRead: unreachable(url, error, false), ofWrite, isReported: false };
+  const ofWrite = unreachable(url, error, !neverSent(error));
+  return {
+    kind: "failed",
+    ofRead: unreachable(url, error, false),
+    ofWrite,
+    source: "connection",
+    isForeign: !neverSent(error),
+  };
 }
 
 function refusalOf(url: string, answer: Answer, body: Uint8Array): BatchFailure {
@@ -74,7 +126,14 @@ function refusalOf(url: string, answer: Answer, body: Uint8Array): BatchFailure 
   }
   const errorOf = (write: boolean): CarillonError =>
     status < 300 ? foreign(url, write) : failureOf(answer, body, write);
-  return { kind: "failed", ofRead: errorOf(false), ofWrite: errorOf(true), isReported: true };
+  const ofRead = errorOf(false);
+  return {
+    kind: "failed",
+    ofRead,
+    ofWrite: errorOf(true),
+    source: "node",
+    isForeign: ofRead.code === "internal",
+  };
 }
 
 /** Returns the number of results. */

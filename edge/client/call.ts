@@ -8,6 +8,8 @@ export interface CallSettings {
   readonly strict?: boolean | undefined;
   /** With this key, a write may be retried even if its outcome is unknown. */
   readonly idempotencyKey?: string | undefined;
+  /** What the token function has returned for this call. */
+  readonly token?: string | null;
 }
 
 /** One HTTP request. */
@@ -21,6 +23,8 @@ export interface Call extends CallSettings {
   readonly onlyReads?: boolean;
   /** The duration of a long poll. It is added to the timeout. */
   readonly waitMs?: number | undefined;
+  /** See lanes.ts. */
+  readonly lane?: string;
   /** Error statuses that the caller handles itself. */
   readonly expected?: readonly number[];
 }
@@ -38,6 +42,7 @@ export interface Operation<T> {
   readonly item: Record<string, unknown> | null;
   /** The size of its key and value. */
   readonly bytes: number;
+  readonly lane: string;
   readonly writes: boolean;
   readonly settings: CallSettings;
   /** It does not wait behind other calls when the client limits its concurrency. */
@@ -53,6 +58,17 @@ export const defaultTimeoutMs = 10_000;
 /** The node refuses a timeout above its own limit. */
 export function timeoutOf({ timeoutMs }: CallSettings): number {
   return timeoutMs === undefined ? defaultTimeoutMs : checkDuration(timeoutMs, "timeoutMs", { minMs: 1 });
+}
+
+/** The settings of a call that has already taken this long. That time shortens a long poll, or else the timeout. */
+export function remainderOf<S extends CallSettings & Partial<Call>>(call: S, elapsedMs: number): S {
+  if (call.waitMs) {
+    const waitMs = Math.max(0, call.waitMs - elapsedMs);
+    return { ...call, waitMs, path: call.path!.replace(/([?&]wait=)\d+/, (_, name) => name + waitMs) };
+  }
+  // A node serves calls with the same timeout with one timer.
+  const timeoutMs = timeoutOf(call);
+  return elapsedMs * 16 < timeoutMs ? call : { ...call, timeoutMs: Math.max(1, timeoutMs - elapsedMs) };
 }
 
 export function writes({ method, onlyReads = false }: Call): boolean {

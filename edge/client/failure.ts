@@ -121,7 +121,7 @@ export function notSent(reason: string): Error {
  * differently. `NOT_SENT` is our code for a request that was aborted while it waited for a connection.
  */
 export function neverSent(error: unknown): boolean {
-  if (tlsFailureOf(error) !== null || isHandshakeCut(error)) return true;
+  if (tlsFailureOf(error) !== null || isHandshakeCut(error) || isRefusedStream(error)) return true;
   for (let cause = error; cause instanceof Error; cause = cause.cause) {
     // Its message may quote a user's key.
     if (cause instanceof CarillonError) continue;
@@ -149,6 +149,19 @@ export function neverSent(error: unknown): boolean {
   return false;
 }
 
+/**
+ * Whether an HTTP/2 server has refused the stream, or excluded it with GOAWAY. It has executed nothing, and another
+ * connection will work (RFC 9113, 8.7). The messages are Deno's.
+ */
+export function isRefusedStream(error: unknown): boolean {
+  if (!(error instanceof Error) || error instanceof CarillonError) return false;
+  return (error as { code?: unknown }).code === "REFUSED_STREAM" ||
+    /stream error received: refused stream|connection error received: not a result of an error/.test(
+      error.message,
+    ) ||
+    isRefusedStream(error.cause);
+}
+
 /** Whether the connection ended during the TLS handshake, as Node and Deno report it. */
 function isHandshakeCut(error: unknown): boolean {
   if (!(error instanceof Error)) return false;
@@ -162,6 +175,7 @@ export function reasonOf(error: unknown): string {
   const tls = tlsFailureOf(error);
   if (tls !== null) return tlsReasons[tls];
   if (isHandshakeCut(error)) return "it closed the connection during the TLS handshake";
+  if (isRefusedStream(error)) return "the server has refused the stream";
   let reason = error;
   while (reason instanceof Error && reason.cause instanceof Error) reason = reason.cause;
   if (!(reason instanceof Error)) return String(reason);
@@ -173,9 +187,16 @@ export function reasonOf(error: unknown): string {
 
 /** A node did not respond in time. */
 export class NoResponse extends CarillonError {
+  readonly #ms: number;
+
   constructor(url: string, ms: number, outcome: Outcome, cause?: unknown) {
     const message = `Cannot wait longer for ${url}: no response in ${ms} ms`;
     super("timeout", message, { outcome, retryable: true, cause });
+    this.#ms = ms;
+  }
+
+  get ms(): number {
+    return this.#ms;
   }
 }
 

@@ -77,7 +77,10 @@ export async function* follow(
         retryable: true,
       });
     } catch (error) {
-      if (!(error instanceof CarillonError) || transport.closed || !isTemporary(error)) throw error;
+      if (!(error instanceof CarillonError) || transport.closed) throw error;
+      // The token has expired during the stream. If the next one is refused too, the stream does not open.
+      const hasExpired = error.code === "unauthenticated" && openedAt !== Infinity && transport.renewsToken;
+      if (!hasExpired && !isTemporary(error)) throw error;
       broken = error;
     }
     // A stream may be idle for hours, so a stable connection counts as success even without events.

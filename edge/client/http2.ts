@@ -86,9 +86,10 @@ class Origin {
     this.#connectAt = now + refusedMs;
     if (!this.#isDirect(url)) return;
     const connecting = this.#connecting = new AbortController();
-    // Unlike `setTimeout`, this does not keep the process alive.
+    // Unlike `setTimeout`, this does not keep the process alive, except on Deno while it has a listener.
     const timeout = AbortSignal.timeout(connectMs);
-    timeout.addEventListener("abort", () => this.#connecting === connecting && connecting.abort());
+    const abort = (): void => connecting.abort();
+    timeout.addEventListener("abort", abort);
     void this.#connect(this.#name, connecting.signal).then((connection) => {
       if (connecting.signal.aborted) return connection.close();
       this.#connectAt = 0;
@@ -99,7 +100,10 @@ class Origin {
       ];
     }, () => {
       // The origin speaks only HTTP/1.1, or is down, which its requests will report.
-    }).finally(() => this.#connecting = null);
+    }).finally(() => {
+      timeout.removeEventListener("abort", abort);
+      this.#connecting = null;
+    });
   }
 }
 
@@ -139,7 +143,7 @@ class Session {
       throw error;
     }
     // HTTP/2 has no `Connection: close`, with which a stopping node keeps requests off a connection that it will close.
-    if (answer.status === 503 || answer.header("carillon-draining") !== null) this.retire();
+    if (answer.header("carillon-draining") !== null) this.retire();
     const read = <T>(result: Promise<T>): Promise<T> => {
       result.then(() => this.#ended(false), () => this.#ended(true));
       return result;

@@ -1,9 +1,17 @@
 /** Chooses the HTTP client for this runtime. */
 import { directly, runtime, trusting } from "#runtime";
 import { withHttp2 } from "./http2.ts";
+import { isFetchWrapped } from "./platform.ts";
 import { type HttpClient, isLongLived, type Pass, passByFetch, sendBy } from "./send.ts";
 
-const platformFetch = globalThis.fetch;
+/** Bun's `fetch` queues the requests beyond 256, even behind ones that hang. */
+const fetchesMax = 224;
+let fetches = 0;
+
+/** Whether requests go through a wrapper of `fetch`. Its program expects to see all of them. Node's client has no `fetch`. */
+export function usesWrappedFetch(): boolean {
+  return runtime.name !== "node" && isFetchWrapped();
+}
 
 /**
  * `proxied`: whether requests to a URL may use the environment's proxy. On Node, all requests go directly. `ca`: the CAs
@@ -13,10 +21,9 @@ export async function newHttpClient(proxied: (url: string) => boolean, ca?: stri
   const client = await newHttp1Client(proxied, ca);
   const { connectHttp2, hasProxy } = runtime;
   if (connectHttp2 === undefined) return client;
-  // A program that has replaced `fetch` expects to see the requests.
-  const isDirect = (url: string): boolean =>
-    globalThis.fetch === platformFetch && !(hasProxy?.() && proxied(url));
-  return withHttp2(client, (origin, signal) => connectHttp2(origin, ca, signal), isDirect);
+  const isDirect = (url: string): boolean => !(hasProxy?.() && proxied(url));
+  const both = withHttp2(client, (origin, signal) => connectHttp2(origin, ca, signal), isDirect);
+  return { ...both, send: (url, outgoing) => (usesWrappedFetch() ? client : both).send(url, outgoing) };
 }
 
 export async function newHttp1Client(
@@ -27,9 +34,13 @@ export async function newHttp1Client(
   const trust = ca === undefined ? null : trusting(ca);
   const byFetch = passByFetch((url) => trust?.of(!proxied(url)) ?? (proxied(url) ? {} : directly()));
   const { longLived } = runtime;
-  const pass: Pass = (url, outgoing) =>
-    longLived === undefined || !isLongLived(url, outgoing) || proxied(url) && runtime.hasProxy?.()
-      ? byFetch(url, outgoing)
-      : longLived.send(url, outgoing, ca);
+  const pass: Pass = longLived === undefined ? byFetch : (url, outgoing) => {
+    const mayBlock = fetches >= fetchesMax || isLongLived(url, outgoing);
+    if (mayBlock && !usesWrappedFetch() && !(proxied(url) && runtime.hasProxy?.())) {
+      return longLived.send(url, outgoing, ca);
+    }
+    fetches++;
+    return byFetch(url, outgoing).finally(() => fetches--);
+  };
   return { pass, send: sendBy(pass), close: () => Promise.resolve(trust?.close()) };
 }

@@ -67,7 +67,8 @@ import {
   typeHeader,
   withContent,
 } from "./items.ts";
-import { newIdempotencyKey } from "./platform.ts";
+import { laneOf } from "./lanes.ts";
+import { inWorkerd, newIdempotencyKey } from "./platform.ts";
 import type { FullAnswer, Transport } from "./transport.ts";
 
 const { keyBytesMax } = defaultServiceLimits;
@@ -84,7 +85,7 @@ export class RemoteKv implements Kv {
   }
 
   getMany(keys: readonly Key[], options?: KvReadOptions): Promise<(Entry | null)[]> {
-    return getMany(this, keys, options);
+    return this.#transport.together(() => getMany(this, keys, options));
   }
 
   read(
@@ -113,6 +114,7 @@ export class RemoteKv implements Kv {
     return this.#transport.run({
       item,
       bytes: binary.length,
+      lane: laneOf(binary),
       writes: false,
       settings: callOf(options),
       fromResult(result) {
@@ -159,6 +161,7 @@ export class RemoteKv implements Kv {
     return await this.#transport.run({
       item: withTtl(withContent({ add: itemKey(prefix) }, content), ttl),
       bytes: path.length + content.bytes.byteLength,
+      lane: laneOfRange({ prefix }),
       writes: true,
       settings: writeOf(options),
       fromResult: (result) => ({ ...added(result), ...replayedOf(result) }),
@@ -173,7 +176,7 @@ export class RemoteKv implements Kv {
   }
 
   async increment(key: Key, by: number | bigint = 1, options: LastingOptions = {}): Promise<Incremented> {
-    const { length } = parseKey(key, keyBytesMax);
+    const binary = parseKey(key, keyBytesMax);
     const [target, operand, ttl] = [itemKey(key), parseOperand(by), ttlHeader(options.ttlMs)];
     const counted = (document: Document): Incremented => ({
       ...countedIn(document),
@@ -181,7 +184,8 @@ export class RemoteKv implements Kv {
     });
     return await this.#transport.run({
       item: withTtl({ increment: target, by: operand }, ttl),
-      bytes: length,
+      bytes: binary.length,
+      lane: laneOf(binary),
       writes: true,
       settings: writeOf(options),
       fromResult: (result) => ({ ...counted(result), ...replayedOf(result) }),
@@ -196,7 +200,7 @@ export class RemoteKv implements Kv {
 
   async renew(key: Key, version: Version, ttlMs: number, options: CallOptions = {}): Promise<RenewResult> {
     refuseIdempotencyKey(options, "renew", whyIdempotent);
-    const { length } = parseKey(key, keyBytesMax);
+    const binary = parseKey(key, keyBytesMax);
     // Without this, an undefined version would renew whatever entry the key has.
     parseAfter(version);
     const [target, ttl] = [itemKey(key), ttlHeader(ttlMs)];
@@ -209,7 +213,8 @@ export class RemoteKv implements Kv {
     });
     return await this.#transport.run({
       item: withTtl({ renew: target, version }, ttl),
-      bytes: length,
+      bytes: binary.length,
+      lane: laneOf(binary),
       writes: true,
       // A lock is lost if its renewal waits.
       isUrgent: true,
@@ -233,12 +238,16 @@ export class RemoteKv implements Kv {
     if (to !== null) query.set("end64", toBase64Url(binaryBytes(to)));
     if (query.size === 0) query.set("everything", "1");
     const path = `/v1/kv?${query}`;
-    const document = documentIn(await this.#transport.call({ method: "DELETE", path, ...callOf(options) }));
+    const document = documentIn(
+      await this.#transport.call({ method: "DELETE", path, lane: laneOf(from), ...callOf(options) }),
+    );
     return { deleted: numberOf(document, "deleted"), position: textOf(document, "position") };
   }
 
   async lock(name: string, options?: LockOptions): Promise<Lock> {
-    return await takeLock(this, later, name, options, newIdempotencyKey, this.#transport.activities);
+    // Contenders that use one store object wait for each other's signals.
+    const kv = inWorkerd ? new RemoteKv(this.#transport) : this;
+    return await takeLock(kv, later, name, options, newIdempotencyKey, this.#transport.activities);
   }
 
   async delete(key: Key, options: WriteOptions = {}): Promise<DeleteResult> {
@@ -250,6 +259,7 @@ export class RemoteKv implements Kv {
     return await this.#transport.run<DeleteResult>({
       item: { delete: itemKey(key), ...version !== undefined && { ifVersion: version } },
       bytes: binary.length,
+      lane: laneOf(binary),
       writes: true,
       settings: writeOf(options),
       fromResult(result) {
@@ -282,7 +292,13 @@ export class RemoteKv implements Kv {
     if (options.keysOnly) query.set("keys-only", "1");
     const { path, headers } = readRequest(`/v1/kv?${query}`, options);
     const document = documentIn(
-      await this.#transport.call({ method: "GET", path, headers, ...callOf(options) }),
+      await this.#transport.call({
+        method: "GET",
+        path,
+        headers,
+        lane: laneOfRange(options),
+        ...callOf(options),
+      }),
     );
     return {
       entries: documentsOf(document, "entries").map(entryOfDocument),
@@ -291,7 +307,11 @@ export class RemoteKv implements Kv {
     };
   }
 
-  async *list(options: ScanOptions = {}): AsyncIterable<Entry> {
+  list(options: ScanOptions = {}): AsyncIterable<Entry> {
+    return this.#transport.owned(this.#list(options));
+  }
+
+  async *#list(options: ScanOptions): AsyncGenerator<Entry> {
     let cursor = options.cursor ?? null;
     do {
       const page: Page = await this.scan(cursor === null ? options : { ...options, cursor });
@@ -306,7 +326,13 @@ export class RemoteKv implements Kv {
       options,
     );
     const document = documentIn(
-      await this.#transport.call({ method: "GET", path, headers, ...callOf(options) }),
+      await this.#transport.call({
+        method: "GET",
+        path,
+        headers,
+        lane: laneOfRange(options),
+        ...callOf(options),
+      }),
     );
     return { count: numberOf(document, "count"), position: textOf(document, "position") };
   }
@@ -337,6 +363,7 @@ export class RemoteKv implements Kv {
     return this.#transport.run({
       item: withTtl(withContent(item, content), ttl),
       bytes: binary.length + content.bytes.byteLength,
+      lane: laneOf(binary),
       writes: true,
       settings: writeOf(options),
       fromResult: writeResult,
@@ -357,6 +384,10 @@ export class RemoteKv implements Kv {
     const { entry, position } = await this.read(key, callOf(options));
     return entry === null ? { ok: true, position, existed: false } : { ok: false, current: entry, position };
   }
+}
+
+function laneOfRange({ prefix, start }: CountOptions): string {
+  return laneOf(parseBound(prefix ?? start ?? "", keyBytesMax));
 }
 
 function rangeQuery<Name extends "key" | "prefix" | "start" | "end">(

@@ -30,6 +30,7 @@ import { parseOffset } from "../../services/log/offsets.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { consume } from "../../services/queue/consume.ts";
 import { parseDelay } from "../../services/queue/times.ts";
+import { currentContext } from "./context.ts";
 import { replayedIn, replayedOf, writeOf } from "./idempotency.ts";
 import { follow } from "./follow.ts";
 import {
@@ -45,6 +46,7 @@ import {
   withContent,
 } from "./items.ts";
 import { callOf, documentIn, positionOf, readRequest } from "./kv.ts";
+import { laneOfAll, laneOfLog } from "./lanes.ts";
 import { later } from "../timer.ts";
 import { delayRecords, listConsumers, RemoteConsumer } from "./queue.ts";
 import type { FullAnswer, Transport } from "./transport.ts";
@@ -171,7 +173,11 @@ export class RemoteLog implements Log {
     }
   }
 
-  async *tail(options: TailOptions = {}): AsyncGenerator<LogRecord> {
+  tail(options: TailOptions = {}): AsyncGenerator<LogRecord> {
+    return this.#transport.owned(this.#tail(options));
+  }
+
+  async *#tail(options: TailOptions): AsyncGenerator<LogRecord> {
     const { signal } = options;
     // `tail-N` is resolved to an offset up front. Otherwise a reconnect before the first record could start later.
     const first: Start = typeof options.from === "number"
@@ -208,13 +214,17 @@ export class RemoteLog implements Log {
 
   consume(consumer: string, options: ConsumeOptions = {}): AsyncIterableIterator<LeasedJob> {
     const transport = this.#transport;
-    return consume(this.consumer(consumer), this.name, options, {
+    const remote = this.consumer(consumer);
+    // Jobs share their settlements, whoever finishes them.
+    const [inContext, settle] = [currentContext(), remote.settle.bind(remote)];
+    remote.settle = (settlement) => inContext(() => settle(settlement));
+    return transport.owned(consume(remote, this.name, options, {
       after: later,
       activities: transport.activities,
       get isClosed() {
         return transport.closed;
       },
-    });
+    }));
   }
 
   delay(delays: readonly Delay[], options: CallOptions = {}): Promise<{ readonly position: string }> {
@@ -256,6 +266,7 @@ export class RemoteLog implements Log {
         ...delayMs !== 0 && { delay: `${delayMs}ms` },
       },
       bytes: body.length,
+      lane: laneOfLog(String(this.name)),
       writes: true,
       settings: writeOf(options),
       fromResult: (result) => ({
@@ -296,6 +307,7 @@ export async function appendToSeveral(
   const reply = await transport.call({
     method: "POST",
     path: "/v1/append",
+    lane: laneOfAll(String(logs).split(",").map(laneOfLog)),
     headers: jsonHeaders,
     body,
     ...writeOf(options),

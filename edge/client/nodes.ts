@@ -2,15 +2,21 @@
 
 /** A node that has failed is tried last for this long, unless it responds. */
 const avoidMs = 10_000;
-/** How long a node gets no batches after it has refused one. It may be upgraded meanwhile. */
-const unbatchedMs = 60_000;
+/** A node that has served no call for this long, while others served them, is cut off or stuck. */
+const failingMs = 2_000;
 
 export interface Node {
   readonly url: string;
   /** 0 for the nearest nodes, and while nothing has been measured. Nodes with the same rank are equally good. */
   rank: number;
   avoidedUntil: number;
-  unbatchedUntil: number;
+  heardAt: number;
+  pingedAt: number;
+  /** Since when other nodes have served the calls that began here; Infinity if it has served the last one. */
+  failingSince: number;
+  /** Whether /v1/batch works; null if that is unknown. If it does not, it is checked again at `recheckAt`. */
+  hasBatches: boolean | null;
+  recheckAt: number;
 }
 
 export class Nodes {
@@ -22,8 +28,17 @@ export class Nodes {
   /** The current node has responded, and has not failed since. */
   #isResponsive = false;
 
-  constructor(urls: readonly string[]) {
-    this.all = urls.map((url) => ({ url, rank: 0, avoidedUntil: 0, unbatchedUntil: 0 }));
+  constructor(urls: readonly string[], hasBatches: true | null = null) {
+    this.all = urls.map((url) => ({
+      url,
+      rank: 0,
+      avoidedUntil: 0,
+      heardAt: -Infinity,
+      pingedAt: -Infinity,
+      failingSince: Infinity,
+      hasBatches,
+      recheckAt: 0,
+    }));
     this.current = this.all[0]!;
   }
 
@@ -46,6 +61,7 @@ export class Nodes {
 
   responded(node: Node): void {
     this.hasResponded = true;
+    node.heardAt = performance.now();
     node.avoidedUntil = 0;
     const { avoidedUntil } = this.current;
     if (node === this.current || avoidedUntil > 0 && avoidedUntil > performance.now()) this.use(node);
@@ -60,12 +76,21 @@ export class Nodes {
   /** Starts the next call at another node, because this one has failed. */
   leave(node: Node): void {
     node.avoidedUntil = performance.now() + avoidMs;
+    node.failingSince = Infinity;
     if (node !== this.current) return;
     this.#isResponsive = false;
     this.current = this.from(node)[1] ?? node;
   }
 
-  refusesBatches(node: Node): void {
-    node.unbatchedUntil = performance.now() + unbatchedMs;
+  /** A request got no response in `ms`. If the node has responded to others in the second half, the cause is elsewhere. */
+  timedOut(node: Node, sentAt: number, ms: number): void {
+    if (node.heardAt < sentAt + ms / 2) this.leave(node);
+  }
+
+  /** A call has succeeded at another node, after it had failed at this one. */
+  servedElsewhere(node: Node): void {
+    const now = performance.now();
+    node.failingSince = Math.min(node.failingSince, now);
+    if (now - node.failingSince >= failingMs) this.leave(node);
   }
 }

@@ -1,23 +1,24 @@
 /**
  * Decides when a call is sent, and with which others. Calls that are made in the same tick share a batch; a lone call is
  * sent as an ordinary request. Each keeps its own result, timeout, signal and retries. Batched calls share one timer.
+ * Requests are sent in the order of their calls, unless a lane is full.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { effectsOf, withOutcome } from "../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { later } from "../timer.ts";
-import { Attempts } from "./attempts.ts";
-import { Backlog } from "./backlog.ts";
-import { type BatchFailure, failureBy, sendBatch } from "./batch.ts";
-import { type Call, type FullAnswer, type Operation, timeoutOf } from "./call.ts";
+import { Attempts, type Source } from "./attempts.ts";
+import { type BatchFailure, checkBatches, failureBy, sendBatch, stopBatches } from "./batch.ts";
+import { type Call, type CallSettings, type FullAnswer, type Operation, timeoutOf } from "./call.ts";
 import type { Closing } from "./closing.ts";
+import { currentContext, type InContext } from "./context.ts";
 import { graceFor } from "./deadline.ts";
 import { cancelled, closed, errorOfProblem, NoResponse } from "./failure.ts";
 import { asDocument, type Document, malformed } from "./items.ts";
+import { type Lane, Lanes } from "./lanes.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import { afterTick } from "./platform.ts";
 import type { Send } from "./send.ts";
-import type { Throttle } from "./throttle.ts";
 
 /** Smaller than a node allows, so that the client and the node work on different batches at the same time. */
 const callsPerBatch = 64;
@@ -28,18 +29,19 @@ const itemBytesMax = 32 << 10;
 const slotMs = 500;
 /** The least interval of the timer, and how long the error for refused calls is reused. */
 const pollMs = 10;
+/** Calls wait for the check of a node this long, or an eighth of their timeout. Then they are sent alone. */
+const holdMs = 1_000;
 
 export interface SchedulerOptions {
   readonly nodes: Nodes;
-  readonly throttle: Throttle;
+  readonly backsOff: boolean;
   readonly closing: Closing;
-  readonly batches: boolean;
-  /** Adds the token. */
-  readonly send: Send;
+  /** Returns a `Send` that adds the token of this call. */
+  readonly sendFor: (settings: CallSettings) => Send;
   /** Sends a request, with retries. `attempts`: those that the call has had so far. */
-  readonly request: (call: Call, attempts: Attempts | null) => Promise<FullAnswer>;
-  /** Throws unless the node responds. */
-  readonly probe: (node: Node, timeoutMs: number) => Promise<void>;
+  readonly request: (call: Call, attempts: Attempts) => Promise<FullAnswer>;
+  /** See `Transport.#pingBefore`. */
+  readonly pingBefore: (node: Node, timeoutMs: number) => () => void;
 }
 
 /** The calls of a batch. One that has ended or moved on is replaced by null. */
@@ -50,21 +52,25 @@ interface Batch {
   open: number;
   /** Some call no longer waits for its result, so the response may take long to end. */
   isAbandoned: boolean;
+  isDraining: boolean;
 }
 
 interface Pending {
   readonly operation: Operation<unknown>;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
+  readonly lane: Lane<Pending>;
+  /** Set for a waiting call that has to be sent alone, from its caller's context. */
+  readonly inContext: InContext | null;
   readonly timeoutMs: number;
   readonly endsAt: number;
   /** A call that is sent `alone` has its own timer, and listens to its signal itself. */
-  state: "waiting" | "ready" | "batched" | "paused" | "alone" | "ended";
-  /** When it ends its wait or pause, or its batch has had enough time. */
+  state: "waiting" | "ready" | "held" | "batched" | "paused" | "alone" | "ended";
+  /** When it ends its wait, hold or pause, or its batch has had enough time. */
   dueAt: number;
   sentAt: number;
   hasSlot: boolean;
-  /** Null until an attempt has failed. */
+  /** Null until an attempt has failed, or it is sent alone. */
   attempts: Attempts | null;
   batch: Batch | null;
   index: number;
@@ -74,7 +80,11 @@ interface Pending {
 export class Scheduler {
   readonly #options: SchedulerOptions;
   readonly #pending = new Set<Pending>();
-  readonly #backlog = new Backlog<Pending>();
+  readonly #lanes: Lanes<Pending>;
+  /** The lanes in which calls wait. */
+  readonly #full = new Set<Lane<Pending>>();
+  /** The calls that wait for the check of their node. */
+  readonly #held = new Map<Node, Pending[]>();
   #ready: Pending[] = [];
   readonly #refused: Pending["reject"][] = [];
   #isFlushing = false;
@@ -86,29 +96,31 @@ export class Scheduler {
 
   constructor(options: SchedulerOptions) {
     this.#options = options;
-    options.closing.add(() => {
-      for (const call of this.#pending) {
-        if (call.state !== "alone") this.#fail(call, closed(outcomeOf(call)));
-      }
-    });
+    this.#lanes = new Lanes(options.backsOff);
   }
 
-  run<T>(operation: Operation<T>): Promise<T> {
+  /** Unless the call `mayShare` a request, all of its requests are sent from the caller's context. */
+  run<T>(operation: Operation<T>, mayShare: boolean): Promise<T> {
     return new Promise<T>((resolve, reject) => {
-      const { throttle, closing } = this.#options;
+      const { closing } = this.#options;
       const { settings, settings: { signal } } = operation;
       const timeoutMs = timeoutOf(settings);
       if (closing.closed) return reject(closed("none"));
       if (signal?.aborted) return reject(cancelled("none", signal.reason));
       const now = performance.now();
-      const waits = operation.isUrgent !== true && (this.#backlog.length > 0 || !throttle.hasRoom);
-      if (waits && this.#backlog.isTooLong(timeoutMs, now, throttle.limit / slotMs)) {
+      const lane = this.#lanes.enter(operation.lane, now);
+      const { backlog, throttle } = lane;
+      const waits = operation.isUrgent !== true && (backlog.length > 0 || !throttle.hasRoom);
+      if (waits && backlog.isTooLong(timeoutMs, now, throttle.share / slotMs)) {
+        this.#lanes.leave(lane);
         return this.#refuse(reject);
       }
       const call: Pending = {
         operation,
         resolve: resolve as (value: unknown) => void,
         reject,
+        lane,
+        inContext: waits && !mayShare ? currentContext() : null,
         timeoutMs,
         endsAt: now + timeoutMs,
         state: "waiting",
@@ -125,12 +137,24 @@ export class Scheduler {
         "abort",
         call.onAbort = () => this.#fail(call, cancelled(outcomeOf(call), signal.reason)),
       );
-      this.#pending.add(call);
-      if (!waits) return this.#makeReady(call);
-      this.#backlog.push(call, now);
+      if (this.#pending.add(call).size === 1) closing.add(this.#onClose);
+      if (!waits) return mayShare ? this.#makeReady(call) : this.#sendAlone(call);
+      backlog.push(call, now);
+      this.#full.add(lane);
       this.#wakeAt(Math.min(call.dueAt, now + slotMs / 4));
     });
   }
+
+  /** Sends the calls of this tick now, so that a request that bypasses the scheduler does not overtake them. */
+  flush(): void {
+    if (this.#ready.length > 0) this.#flush();
+  }
+
+  readonly #onClose = (): void => {
+    for (const call of this.#pending) {
+      if (call.state !== "alone") this.#fail(call, closed(outcomeOf(call)));
+    }
+  };
 
   /** Waits until the caller has a handler: on Node, rejecting a promise without one costs more than the rest of the call. */
   #refuse(reject: Pending["reject"]): void {
@@ -144,8 +168,7 @@ export class Scheduler {
   #makeReady(call: Pending): void {
     call.state = "ready";
     call.dueAt = Infinity;
-    if (!call.hasSlot) this.#options.throttle.inFlight++;
-    call.hasSlot = true;
+    this.#takeSlot(call);
     this.#ready.push(call);
     this.#flushSoon();
   }
@@ -159,13 +182,15 @@ export class Scheduler {
   }
 
   readonly #flush = (): void => {
-    const { nodes, throttle, batches } = this.#options;
     const now = performance.now();
-    while (this.#backlog.length > 0 && throttle.hasRoom) {
-      const call = this.#backlog.shift();
-      if (call.state !== "waiting") continue;
-      if (call.dueAt > now) this.#makeReady(call);
-      else this.#fail(call, this.#overloaded(now));
+    for (const lane of this.#full) {
+      while (lane.backlog.length > 0 && lane.throttle.hasRoom) {
+        const call = lane.backlog.shift();
+        if (call.state !== "waiting") continue;
+        if (call.dueAt > now) this.#makeReady(call);
+        else this.#fail(call, this.#overloaded(now));
+      }
+      if (lane.backlog.length === 0) this.#full.delete(lane);
     }
     const ready = this.#ready;
     this.#ready = [];
@@ -174,15 +199,57 @@ export class Scheduler {
     for (const call of ready) {
       if (call.state !== "ready") continue;
       call.sentAt = now;
-      const node = call.attempts?.node ?? nodes.current;
-      if (!batches || node.unbatchedUntil > now || !this.#fits(call)) this.#sendAlone(call);
+      const node = call.attempts?.node ?? this.#options.nodes.current;
+      if (call.inContext !== null) this.#sendAlone(call);
       else if (byNode.get(node)?.push(call) === undefined) byNode.set(node, [call]);
     }
-    for (const [node, calls] of byNode) {
-      if (calls.length === 1) this.#sendAlone(calls[0]!);
-      else for (const some of this.#split(calls)) void this.#sendBatch(node, some);
-    }
+    for (const [node, calls] of byNode) if (!this.#holds(node, calls, now)) this.#send(node, calls);
   };
+
+  /** Starts a check of the node if a batch needs one. Returns whether the calls wait for it. */
+  #holds(node: Node, calls: readonly Pending[], now: number): boolean {
+    const { nodes, sendFor, closing } = this.#options;
+    let held = this.#held.get(node);
+    if (held === undefined) {
+      const isDue = node.hasBatches === false ? now >= node.recheckAt : node.hasBatches === null ||
+        !nodes.isTrusted(node) && calls.some(({ operation }) => !canFailOver(operation));
+      if (!isDue || !calls.some((call, at) => this.#joins(call, calls[at + 1]))) return false;
+      const checked = checkBatches(nodes, node, sendFor(calls[0]!.operation.settings), closing);
+      if (node.hasBatches === false) {
+        stopBatches(node, false);
+        return false;
+      }
+      this.#held.set(node, held = []);
+      void checked.then((failure) => this.#held.get(node) === held && this.#endHold(node, failure));
+    }
+    for (const call of calls) {
+      call.state = "held";
+      held.push(call);
+      this.#wakeAt(call.dueAt = now + Math.min(holdMs, call.timeoutMs / 8));
+    }
+    return true;
+  }
+
+  #endHold(node: Node, failure: BatchFailure | null): void {
+    const calls = this.#held.get(node)!.filter(({ state }) => state === "held");
+    this.#held.delete(node);
+    if (failure === null) this.#send(node, calls);
+    else for (const call of calls) this.#lost(call, node, failure);
+  }
+
+  /** Only consecutive calls share a batch, so that none overtakes another. */
+  #send(node: Node, calls: readonly Pending[]): void {
+    for (let from = 0, to = 1; from < calls.length; from = to++) {
+      while (node.hasBatches === true && this.#joins(calls[to - 1]!, calls[to])) to++;
+      if (to - from === 1) this.#sendAlone(calls[from]!);
+      else for (const some of this.#split(calls.slice(from, to))) void this.#sendBatch(node, some);
+    }
+  }
+
+  #joins(call: Pending, next: Pending | undefined): boolean {
+    return next !== undefined && this.#fits(call) && this.#fits(next) &&
+      call.operation.settings.token === next.operation.settings.token;
+  }
 
   #fits(call: Pending): boolean {
     return call.operation.item !== null && this.#bytesOf(call) <= itemBytesMax &&
@@ -208,12 +275,13 @@ export class Scheduler {
     const { operation } = call;
     this.#leaveBatch(call);
     this.#unlisten(call);
+    this.#takeSlot(call);
     call.state = "alone";
     call.dueAt = Infinity;
     const timeoutMs = leftMs(call, performance.now());
     const send = async (): Promise<unknown> => {
       const request = { ...operation.request(), ...operation.settings, timeoutMs };
-      const reply = await this.#options.request(request, call.attempts);
+      const reply = await this.#options.request(request, this.#attemptsOf(call, this.#options.nodes.current));
       if (operation.item !== null && !operation.writes) this.#sawValue(reply.bytes.byteLength);
       try {
         return operation.fromReply(reply);
@@ -221,42 +289,47 @@ export class Scheduler {
         throw unreadable(operation, error);
       }
     };
-    send().then((value) => this.#succeed(call, value), (error) => this.#fail(call, error));
+    (call.inContext?.(send) ?? send()).then(
+      (value) => this.#succeed(call, value),
+      (error) => this.#fail(call, error),
+    );
   }
 
   async #sendBatch(node: Node, calls: Pending[]): Promise<void> {
-    const { nodes, closing, send, probe } = this.#options;
-    if (!nodes.isTrusted(node) && calls.some(({ operation }) => !canFailOver(operation))) {
-      const { endsAt, sentAt } = calls.reduce((a, b) => a.endsAt <= b.endsAt ? a : b);
-      const failure = await probe(node, Math.ceil(Math.max(1, endsAt - sentAt))).then(
-        () => null,
-        (error: unknown) => failureBy(node.url, error, false),
-      );
-      calls = calls.filter(({ state }) => state === "ready");
-      if (failure !== null || calls.length === 0) {
-        return calls.forEach((call) => this.#lost(call, node, failure!));
-      }
-    }
+    const { nodes, closing, sendFor, pingBefore } = this.#options;
     const now = performance.now();
     const controller = new AbortController();
-    const batch: Batch = { node, calls, controller, open: calls.length, isAbandoned: false };
+    const batch: Batch = {
+      node,
+      calls,
+      controller,
+      open: calls.length,
+      isAbandoned: false,
+      isDraining: false,
+    };
     const shares = calls.map((call, index) => this.#enter(call, batch, index, now));
     const timeoutMs = Math.max(...shares);
     const abort = (): void => controller.abort();
     closing.add(abort);
+    const pings = [...new Set(shares)].map((shareMs) => pingBefore(node, shareMs));
     const failure = await sendBatch({
       url: node.url,
       items: calls.map((call, index) => itemOf(call.operation, shares[index]!, timeoutMs)),
       timeoutMs,
       signal: controller.signal,
-      send,
-      onResponse: () => nodes.responded(node),
+      send: sendFor(calls[0]!.operation.settings),
+      onResponse(isDraining): void {
+        batch.isDraining = isDraining;
+        nodes.responded(node);
+      },
       onResult: (index, result) => this.#onResult(batch, batch.calls[index] ?? null, result),
     });
     closing.delete(abort);
+    for (const cancel of pings) cancel();
     if (batch.open === 0) return;
-    const cause = failure ?? failureBy(node.url, new Error("its response lacks a result"), true);
-    if (cause.kind === "refused" && cause.isLasting) nodes.refusesBatches(node);
+    const cause = failure ?? failureBy(node.url, new Error("its response lacks a result"));
+    if (cause.kind === "refused" && cause.isLasting) stopBatches(node, true);
+    if (cause.kind === "failed" && cause.isForeign && node.hasBatches) node.hasBatches = null;
     for (const call of batch.calls) {
       if (call === null) continue;
       this.#leaveBatch(call);
@@ -272,6 +345,7 @@ export class Scheduler {
     call.state = "batched";
     call.batch = batch;
     call.index = index;
+    call.sentAt = now;
     call.dueAt = now + shareMs + graceFor(shareMs, 1 / nodes);
     this.#wakeAt(call.dueAt);
     return shareMs;
@@ -287,7 +361,7 @@ export class Scheduler {
           malformed("it has an unknown error");
         const { valueBytes } = error.facts;
         if (error.code !== "too-large" || typeof valueBytes !== "number") {
-          return this.#retry(call, batch.node, error, true);
+          return this.#retry(call, batch.node, error, batch.isDraining ? "node" : "cluster");
         }
         // The response had no room left for the value.
         this.#sawValue(valueBytes);
@@ -296,6 +370,8 @@ export class Scheduler {
       if (!operation.writes) {
         this.#sawValue((result.entry as { bytes?: Uint8Array } | null)?.bytes?.length ?? 0);
       } else if (result.ok !== false) effectsOf(operation.settings)?.add();
+      batch.node.failingSince = Infinity;
+      call.attempts?.succeeded();
       this.#succeed(call, operation.fromResult(result));
     } catch (error) {
       this.#fail(call, unreadable(operation, error));
@@ -308,15 +384,25 @@ export class Scheduler {
 
   #lost(call: Pending, node: Node, failure: BatchFailure): void {
     if (failure.kind === "refused") return this.#sendAlone(call);
-    this.#retry(call, node, call.operation.writes ? failure.ofWrite : failure.ofRead, failure.isReported);
+    const error = call.operation.writes ? failure.ofWrite : failure.ofRead;
+    // A proxy has stopped passing on batches, but may pass on this call.
+    if (failure.isForeign && !error.retryable && error.outcome === "none") return this.#sendAlone(call);
+    this.#retry(call, node, error, failure.source);
   }
 
-  #retry(call: Pending, node: Node, error: CarillonError, isReported: boolean): void {
-    const { nodes, throttle } = this.#options;
+  #attemptsOf(call: Pending, first: Node): Attempts {
     const isKeyed = call.operation.settings.idempotencyKey !== undefined;
-    const attempts = call.attempts ??= new Attempts(nodes, throttle, node, isKeyed, call.endsAt);
-    if (error instanceof NoResponse) nodes.leave(node);
-    const next = attempts.failed(error, isReported, call.sentAt);
+    return call.attempts ??= new Attempts(
+      this.#options.nodes,
+      call.lane.throttle,
+      first,
+      isKeyed,
+      call.endsAt,
+    );
+  }
+
+  #retry(call: Pending, node: Node, error: CarillonError, source: Source): void {
+    const next = this.#attemptsOf(call, node).failed(error, source, call.sentAt);
     if (next instanceof CarillonError) return this.#fail(call, next);
     const now = performance.now();
     if (next === 0 && now < call.endsAt) return this.#makeReady(call);
@@ -335,13 +421,18 @@ export class Scheduler {
   #poll(): void {
     const now = performance.now();
     let next = this.#timerAt = Infinity;
+    for (const [node, calls] of this.#held) {
+      if (!calls.some(({ state, dueAt }) => state === "held" && dueAt <= now)) continue;
+      stopBatches(node, false);
+      this.#endHold(node, null);
+    }
     for (const call of this.#pending) {
       if (call.state !== "ready" && now - call.sentAt > slotMs) this.#release(call);
       if (call.dueAt <= now) this.#onDue(call, now);
       else next = Math.min(next, call.dueAt);
     }
     if (this.#pending.size === 0) return;
-    this.#wakeAt(this.#backlog.length > 0 ? Math.min(next, now + slotMs / 4) : next);
+    this.#wakeAt(this.#full.size > 0 ? Math.min(next, now + slotMs / 4) : next);
   }
 
   #onDue(call: Pending, now: number): void {
@@ -349,18 +440,18 @@ export class Scheduler {
     const node = call.batch?.node ?? call.attempts!.node;
     if (now >= call.endsAt) {
       const error = new NoResponse(node.url, call.timeoutMs, outcomeOf(call));
-      this.#options.nodes.leave(node);
+      if (call.batch !== null) this.#options.nodes.timedOut(node, call.sentAt, call.endsAt - call.sentAt);
       return this.#fail(call, call.attempts?.ended(error) ?? error);
     }
     if (call.state === "paused") return this.#makeReady(call);
     const shareMs = Math.ceil(call.timeoutMs / this.#options.nodes.all.length);
     const error = new NoResponse(node.url, shareMs, call.operation.writes ? "unknown" : "none");
     this.#abandon(call);
-    this.#retry(call, node, error, false);
+    this.#retry(call, node, error, "connection");
   }
 
   #succeed(call: Pending, value: unknown): void {
-    this.#options.throttle.succeeded(call.sentAt, this.#backlog.length > 0);
+    call.lane.throttle.succeeded(call.sentAt, call.lane.backlog.length > 0);
     this.#end(call);
     call.resolve(value);
   }
@@ -374,19 +465,26 @@ export class Scheduler {
   #end(call: Pending): void {
     call.state = "ended";
     this.#unlisten(call);
-    this.#pending.delete(call);
+    if (this.#pending.delete(call)) this.#lanes.leave(call.lane);
     this.#release(call);
-    if (this.#pending.size > 0 || this.#timerAt === Infinity) return;
+    if (this.#pending.size > 0) return;
+    this.#options.closing.delete(this.#onClose);
+    if (this.#timerAt === Infinity) return;
     // The timer would keep the process alive.
     this.#cancelTimer();
     this.#timerAt = Infinity;
   }
 
+  #takeSlot(call: Pending): void {
+    if (!call.hasSlot) call.lane.throttle.count(1);
+    call.hasSlot = true;
+  }
+
   #release(call: Pending): void {
     if (!call.hasSlot) return;
     call.hasSlot = false;
-    this.#options.throttle.inFlight--;
-    if (this.#backlog.length > 0) this.#flushSoon();
+    call.lane.throttle.count(-1);
+    if (this.#full.size > 0) this.#flushSoon();
   }
 
   #unlisten(call: Pending): void {
@@ -410,7 +508,7 @@ export class Scheduler {
   #overloaded(now: number): CarillonError {
     if (this.#refusal === null || now > this.#refusal.until) {
       const message =
-        `Cannot send this request in time: ${this.#backlog.length} calls of this client are waiting ` +
+        `Cannot send this request in time: ${this.#pending.size} calls of this client are waiting ` +
         "for the cluster; nothing was sent, so reduce the load, or retry later";
       const error = new CarillonError("overloaded", message, { retryable: true, retryAfterMs: 1_000 });
       this.#refusal = { error, until: now + pollMs };

@@ -17,21 +17,41 @@ const calmMs = 5_000;
 const retriesMax = 1_024;
 const retriesPerSuccess = 0.1;
 
+/** What the lanes of a client have in flight together, and how many of them have calls. */
+export interface Load {
+  inFlight: number;
+  lanes: number;
+}
+
+/** The throttle of one lane. */
 export class Throttle {
   /** If not, there is neither a limit nor a budget. */
   readonly isEnabled: boolean;
+  /** For the whole client, as far as the calls of this lane can tell. */
   limit: number;
-  inFlight = 0;
+  readonly #load: Load;
+  #inFlight = 0;
   #reducedAt = -Infinity;
   #retries = retriesMax;
 
-  constructor(isEnabled: boolean) {
+  constructor(isEnabled: boolean, load: Load = { inFlight: 0, lanes: 1 }) {
+    this.#load = load;
     this.isEnabled = isEnabled;
     this.limit = isEnabled ? inFlightFirst : Infinity;
   }
 
+  /** The calls that this lane may have in flight, however many the others have. */
+  get share(): number {
+    return this.limit / this.#load.lanes;
+  }
+
   get hasRoom(): boolean {
-    return this.inFlight < this.limit;
+    return this.#load.inFlight < this.limit || this.#inFlight < this.share;
+  }
+
+  count(calls: 1 | -1): void {
+    this.#inFlight += calls;
+    this.#load.inFlight += calls;
   }
 
   /** `isLimited`: calls are waiting for room, so a higher limit would be used. */
@@ -47,7 +67,7 @@ export class Throttle {
     // Calls that were sent before the last decrease say nothing about the current limit.
     if (sentAt > this.#reducedAt) {
       this.#reducedAt = performance.now();
-      this.limit = Math.max(inFlightMin, Math.min(this.limit, this.inFlight) * decrease);
+      this.limit = Math.max(inFlightMin, Math.min(this.limit, this.#load.inFlight) * decrease);
     }
     if (this.#retries < 1) return false;
     this.#retries--;

@@ -1,33 +1,47 @@
 /** Sends requests to one of several nodes, and fails over to the next when `attempts.ts` allows a retry. */
 import { CarillonError } from "../../core/errors.ts";
-import { Activities } from "../../services/call/activities.ts";
+import type { Activities } from "../../services/call/activities.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import { isAmbiguous, pathOf } from "../formats/path.ts";
+import { later } from "../timer.ts";
 import { warnOnce } from "../warnings/check.ts";
-import { Attempts } from "./attempts.ts";
-import { type Call, defaultTimeoutMs, type FullAnswer, type Operation, timeoutOf, writes } from "./call.ts";
+import { Attempts, resendsMax, type Source } from "./attempts.ts";
+import {
+  type Call,
+  type CallSettings,
+  defaultTimeoutMs,
+  type FullAnswer,
+  type Operation,
+  timeoutOf,
+  writes,
+} from "./call.ts";
 import { Closing } from "./closing.ts";
+import { CallersActivities, keepingContext } from "./context.ts";
 import { Deadline, Share } from "./deadline.ts";
 import {
   cancelled,
   closed,
   failureOf,
   foreign,
+  isRefusedStream,
   neverSent,
   NoResponse,
   reasonOf,
   unreachable,
 } from "./failure.ts";
 import { malformed } from "./items.ts";
+import { laneOfLog } from "./lanes.ts";
 import { Nearest } from "./nearest.ts";
 import { forNode } from "./next_hop.ts";
 import { type Node, Nodes } from "./nodes.ts";
 import { passUntil } from "./passing.ts";
 import { pause } from "./pause.ts";
+import { inWorkerd } from "./platform.ts";
 import { Scheduler } from "./scheduler.ts";
 import type { Answer, Pass, Send } from "./send.ts";
 import { Throttle } from "./throttle.ts";
+import { askForToken, type TokenFunction, withRenewal } from "./token.ts";
 
 export type { Call, FullAnswer };
 
@@ -36,70 +50,97 @@ export interface TransportOptions {
   readonly urls: readonly string[];
   readonly send: Send;
   readonly pass: Pass;
-  readonly token: string | null;
+  readonly token: string | TokenFunction | null;
   /** A stream that receives nothing for this long, not even a heartbeat, is considered broken. */
   readonly quietMs: number;
-  readonly batch?: boolean;
+  /** Whether a call that is made now may be sent with others, and so from another caller's context. */
+  readonly mayShare?: () => boolean;
+  /** No proxy is on the way, so the first batch needs no check. */
+  readonly isDirect?: boolean;
   readonly nearest?: boolean;
   readonly backOff?: boolean;
 }
 
+const pingMs = 2_000;
+
+/** What the calls of one `getMany` share. */
+interface Scope {
+  readonly scheduler: Scheduler;
+  token?: Promise<string | null>;
+  renewed?: Promise<string | null>;
+}
+
 export class Transport {
   /** Must be closed before the transport. */
-  readonly activities: Activities = new Activities(warnOnce);
+  readonly activities: Activities = new CallersActivities(warnOnce, () => this.#needsContext);
   readonly #nodes: Nodes;
-  /** Adds the token. */
-  readonly #send: Send;
   readonly #sendPublic: Send;
   readonly #pass: Pass;
   readonly #token: string | null;
+  readonly #tokenFunction: TokenFunction | null;
+  readonly #mayShare: () => boolean;
   readonly #quietMs: number;
   readonly #closing = new Closing();
+  /** For the requests that bypass the scheduler. */
   readonly #throttle: Throttle;
-  readonly #scheduler: Scheduler;
+  /** Null in workerd, where each call gets its own. */
+  readonly #scheduler: Scheduler | null;
   readonly #nearest: Nearest | null;
+  #scope: Scope | null = null;
 
   constructor(
-    { urls, send, pass, token, quietMs, batch = false, nearest, backOff = false }: TransportOptions,
+    { urls, send, pass, token, quietMs, mayShare, isDirect, nearest, backOff = false }: TransportOptions,
   ) {
-    const nodes = this.#nodes = new Nodes(urls);
-    this.#send = token === null
-      ? send
-      : (url, outgoing) =>
-        send(url, { ...outgoing, headers: { ...outgoing.headers, authorization: `Bearer ${token}` } });
+    const nodes = this.#nodes = new Nodes(urls, isDirect || null);
     this.#sendPublic = send;
     this.#pass = pass;
-    this.#token = token;
+    this.#token = typeof token === "function" ? null : token;
+    this.#tokenFunction = typeof token === "function" ? token : null;
+    this.#mayShare = mayShare ?? (() => false);
     this.#quietMs = quietMs;
     this.#throttle = new Throttle(backOff);
     this.#nearest = nearest === true && urls.length > 1 ? new Nearest(nodes, send, this.#closing) : null;
-    this.#scheduler = new Scheduler({
-      nodes,
-      throttle: this.#throttle,
-      closing: this.#closing,
-      batches: batch,
-      send: this.#send,
-      request: (call, attempts) => this.#request(call, attempts),
-      probe: (node, timeoutMs) => {
-        const deadline = new Deadline(undefined, this.#closing, timeoutMs);
-        return this.#probe(node, deadline).finally(() => deadline.clear());
-      },
-    });
+    this.#scheduler = inWorkerd ? null : this.#newScheduler();
+  }
+
+  get renewsToken(): boolean {
+    return this.#tokenFunction !== null;
   }
 
   /** Runs a call that may share a request with others. */
   run<T>(operation: Operation<T>): Promise<T> {
     this.#nearest?.poll();
-    return this.#scheduler.run(operation);
+    const scheduler = this.#scheduler ?? this.#scope?.scheduler ?? this.#newScheduler();
+    if (this.#tokenFunction === null) return scheduler.run(operation, this.#mayShare());
+    return this.#withToken(
+      operation.settings,
+      (settings) => scheduler.run({ ...operation, settings }, this.#mayShare()),
+    );
+  }
+
+  /** The calls that `start` makes before it returns have one caller. They share a token, and even in workerd their requests. */
+  together<T>(start: () => T): T {
+    this.#scope = { scheduler: this.#scheduler ?? this.#newScheduler() };
+    try {
+      return start();
+    } finally {
+      this.#scope = null;
+    }
+  }
+
+  /** Ties a stream to the context of the caller that has created it. */
+  owned<S extends AsyncIterator<unknown>>(stream: S): S {
+    return this.#needsContext ? keepingContext(stream) : stream;
   }
 
   /** Sends a request and reads the whole response. Throws CarillonError for an unexpected error status. */
   call(call: Call): Promise<FullAnswer> {
     // A long poll does no work at the node while it waits.
-    if (!this.#throttle.isEnabled || call.waitMs) return this.callNow(call);
+    if (call.waitMs) return this.callNow(call);
     return this.run({
       item: null,
       bytes: 0,
+      lane: call.lane ?? laneOfLog(decodeURIComponent(/^\/v1\/logs\/([^/?]+)/.exec(call.path)?.[1] ?? "")),
       writes: writes(call),
       settings: call,
       fromResult: () => malformed("it has a result for a call that was not sent"),
@@ -111,7 +152,46 @@ export class Transport {
   /** Like `call`, but it never waits behind other calls, so that operators can reach an overloaded node. */
   callNow(call: Call): Promise<FullAnswer> {
     this.#nearest?.poll();
-    return this.#request(call, null);
+    return this.#withToken(call, (call) => {
+      this.#scheduler?.flush();
+      return this.#request(call, null);
+    });
+  }
+
+  /** Whether the program's own code may run for a request. */
+  get #needsContext(): boolean {
+    return this.renewsToken || !this.#mayShare();
+  }
+
+  #newScheduler(): Scheduler {
+    return new Scheduler({
+      nodes: this.#nodes,
+      backsOff: this.#throttle.isEnabled,
+      closing: this.#closing,
+      sendFor: (settings) => this.#sendFor(settings),
+      request: (call, attempts) => this.#request(call, attempts),
+      pingBefore: (node, timeoutMs) => this.#pingBefore(node, timeoutMs),
+    });
+  }
+
+  /** Adds the result of the token function, if there is one, to the settings. */
+  #withToken<S extends CallSettings, T>(settings: S, attempt: (settings: S) => Promise<T>): Promise<T> {
+    if (this.#tokenFunction === null) return attempt(settings);
+    const scope = this.#scope;
+    const ask = (): Promise<string | null> => askForToken(this.#tokenFunction!, settings, this.#closing);
+    return withRenewal(
+      settings,
+      scope === null ? ask() : scope.token ??= ask(),
+      scope === null ? ask : () => scope.renewed ??= ask(),
+      attempt,
+    );
+  }
+
+  #sendFor({ token = this.#token }: CallSettings): Send {
+    const send = this.#sendPublic;
+    if (token === null) return send;
+    return (url, outgoing) =>
+      send(url, { ...outgoing, headers: { ...outgoing.headers, authorization: `Bearer ${token}` } });
   }
 
   async #request(call: Call, attempts: Attempts | null): Promise<FullAnswer> {
@@ -134,7 +214,12 @@ export class Transport {
   }
 
   /** Opens a stream. The timeout covers only the headers; `signal` can end the stream at any time. */
-  async open(call: Call): Promise<Answer> {
+  open(call: Call): Promise<Answer> {
+    return this.#withToken(call, (call) => this.#open(call));
+  }
+
+  async #open(call: Call): Promise<Answer> {
+    this.#scheduler?.flush();
     const deadline = new Deadline(call.signal, this.#closing, timeoutOf(call));
     try {
       const { answer, node } = await this.#exchange(call, deadline, null, async (answer, node) => {
@@ -157,14 +242,18 @@ export class Transport {
     const { pathname, search } = new URL(request.url);
     const { method } = request;
     const write = method !== "GET" && method !== "HEAD";
+    const token = this.#tokenFunction === null || request.headers.has("authorization")
+      ? this.#token
+      : await askForToken(this.#tokenFunction, { signal: request.signal }, this.#closing);
     const outgoing = {
       method,
-      headers: Object.fromEntries(forNode(request, this.#token)),
+      headers: Object.fromEntries(forNode(request, token)),
       ...(write ? { body: new Uint8Array(await request.arrayBuffer()) } : {}),
     };
     this.#nearest?.poll();
+    this.#scheduler?.flush();
     const order = this.#nodes.from(this.#nodes.current);
-    for (let tried = 1;; tried++) {
+    for (let tried = 1, resends = 0;;) {
       const node = order[tried - 1]!;
       const { url } = node;
       try {
@@ -176,7 +265,8 @@ export class Transport {
       } catch (error) {
         const unknown = write && !neverSent(error);
         if (this.closed) throw closed(unknown ? "unknown" : "none");
-        const last = tried === order.length || request.signal.aborted || !neverSent(error);
+        if (isRefusedStream(error) && resends++ < resendsMax) continue;
+        const last = tried++ === order.length || request.signal.aborted || !neverSent(error);
         if (last) throw unreachable(url, error, unknown);
         this.#nodes.leave(node);
       }
@@ -217,6 +307,9 @@ export class Transport {
         );
     } finally {
       deadline.clear();
+      if (deadline.ended === "timeout") {
+        this.#nodes.timedOut(node, performance.now() - deadline.ms, deadline.ms);
+      }
     }
     // On some runtimes the body of an aborted request ends as if it were complete.
     const ended = this.#ended(deadline, node, false);
@@ -241,22 +334,27 @@ export class Transport {
       if (before !== null) throw before;
       const sentAt = performance.now();
       let sent = false;
+      let source: Source = "node";
       try {
         if (write && !keyed && !nodes.isTrusted(node)) await this.#probe(node, deadline);
         sent = write;
-        const answer = await this.#ask(node.url, call, deadline);
+        const answer = await this.#ask(node, call, deadline);
         nodes.responded(node);
-        return await read(answer, node);
+        if (answer.header("carillon-via") !== null) source = "cluster";
+        const result = await read(answer, node);
+        attempts.succeeded();
+        return result;
       } catch (error) {
         const unknown = sent && !neverSent(error);
         const ended = this.#ended(deadline, node, unknown || attempts.mayHaveApplied);
+        // A late attempt may have had only a moment.
+        if (ended instanceof NoResponse && performance.now() - sentAt > ended.ms / 2) {
+          nodes.timedOut(node, sentAt, ended.ms);
+        }
         if (ended !== null) throw attempts.ended(ended);
-        const isReported = error instanceof CarillonError;
-        const next = attempts.failed(
-          isReported ? error : unreachable(node.url, error, unknown),
-          isReported,
-          sentAt,
-        );
+        const next = error instanceof CarillonError
+          ? attempts.failed(error, source, sentAt)
+          : attempts.failed(unreachable(node.url, error, unknown), "connection", sentAt);
         if (next instanceof CarillonError) throw next;
         if (next > 0) await pause(next, deadline.signal);
       }
@@ -264,7 +362,8 @@ export class Transport {
   }
 
   /** If the request can fail over, this node gets only a share of the timeout, in case it hangs. */
-  async #ask(url: string, call: Call, deadline: Deadline): Promise<Answer> {
+  async #ask(node: Node, call: Call, deadline: Deadline): Promise<Answer> {
+    const { url } = node;
     const { method, path, body, idempotencyKey, timeoutMs = defaultTimeoutMs, waitMs = 0 } = call;
     const nodes = !writes(call) || idempotencyKey !== undefined ? this.#nodes.all.length : 1;
     const share = nodes === 1 ? null : new Share(deadline, nodes, waitMs);
@@ -276,9 +375,10 @@ export class Transport {
     if (idempotencyKey !== undefined) {
       headers["idempotency-key"] = `"${idempotencyKey.replace(/["\\]/g, "\\$&")}"`;
     }
-    const { signal } = share ?? deadline;
+    const { signal, ms } = share ?? deadline;
+    const cancelPing = this.#pingBefore(node, ms, waitMs);
     try {
-      return await this.#send(`${url}${path}`, {
+      return await this.#sendFor(call)(`${url}${path}`, {
         method,
         headers,
         signal,
@@ -290,7 +390,37 @@ export class Transport {
       throw new NoResponse(url, share.ms, outcome, error);
     } finally {
       share?.disarm();
+      cancelPing();
     }
+  }
+
+  /**
+   * Shortly before a request times out, finds out whether its node hangs or waits for another; see `Nodes.timedOut`.
+   * Returns a function that cancels this.
+   */
+  #pingBefore(node: Node, timeoutMs: number, waitMs: number = 0): () => void {
+    if (this.#nodes.all.length === 1) return () => {};
+    const leadMs = (timeoutMs - waitMs) / 4;
+    return later(timeoutMs - leadMs, async () => {
+      if (performance.now() - Math.max(node.heardAt, node.pingedAt) < leadMs / 2) return;
+      node.pingedAt = performance.now();
+      const deadline = new Deadline(undefined, this.#closing, Math.min(leadMs, pingMs));
+      try {
+        const answer = await this.#sendPublic(`${node.url}/livez`, {
+          method: "GET",
+          headers: {},
+          signal: deadline.signal,
+        });
+        await answer.bytes();
+        if (answer.status === 200 && answer.header("carillon-position") !== null) {
+          node.heardAt = performance.now();
+        }
+      } catch {
+        // The request reports its own failure.
+      } finally {
+        deadline.clear();
+      }
+    });
   }
 
   /**
@@ -325,7 +455,6 @@ export class Transport {
     const outcome = write ? "unknown" : "none";
     switch (deadline.ended) {
       case "timeout":
-        this.#nodes.leave(node);
         return new NoResponse(node.url, deadline.ms, outcome);
       case "cancelled":
         return cancelled(outcome, deadline.reason);

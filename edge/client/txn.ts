@@ -20,6 +20,7 @@ import {
   textOf,
 } from "./items.ts";
 import { callOf, documentIn } from "./kv.ts";
+import { laneOf, laneOfAll, laneOfLog } from "./lanes.ts";
 import type { Transport } from "./transport.ts";
 
 export class RemoteTransaction extends Steps {
@@ -35,6 +36,7 @@ export class RemoteTransaction extends Steps {
     const reply = await this.#transport.call({
       method: "POST",
       path: "/v1/txn",
+      lane: laneOfAll(steps.map(({ kind, key }) => kind === "append" ? laneOfLog(key) : laneOf(key))),
       headers: { "content-type": "application/json" },
       body: JSON.stringify({ checks: steps.filter(isCheck).map(stepData), ops: operations.map(stepData) }),
       ...(reads(steps) ? callOf(options) : writeOf(options)),

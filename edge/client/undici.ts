@@ -31,8 +31,8 @@ function newAgent(connections: number | null, ca: string | undefined): Agent {
 }
 
 export function newUndiciClient(ca?: string): HttpClient {
-  // Short requests share a bounded pool.
-  const short = newAgent(64, ca);
+  // Short requests share a bounded pool. It has room for a client's calls in flight, so none waits behind one that hangs.
+  const short = newAgent(1_024, ca);
   // A stream occupies its connection, so a limit would block later requests. Admission control bounds what a node
   // forwards.
   const longLived = newAgent(null, ca);

@@ -55,7 +55,7 @@ export function remoteWatch(
     }
   }
 
-  return Object.assign(changes(), {
+  return Object.assign(transport.owned(changes()), {
     requestProgress(): void {
       isRequested = true;
       if (isCaughtUp) connection.abort();

@@ -39,17 +39,18 @@ class Connection implements Http2Connection {
   readonly #host: string;
   readonly #idle: ReturnType<typeof setTimeout>;
   #streams = 0;
-  #isGoingAway = false;
+  /** After GOAWAY, the server executes no stream with a higher id. */
+  #lastStreamId = Infinity;
 
   constructor(session: ClientHttp2Session, host: string) {
     this.#session = session;
     this.#host = host;
-    session.on("goaway", () => this.#isGoingAway = true);
+    session.on("goaway", (_, lastStreamId) => this.#lastStreamId = lastStreamId);
     this.#idle = setTimeout(() => this.#streams === 0 && this.close(), idleMs).unref();
   }
 
   get isOpen(): boolean {
-    return !this.#isGoingAway && !this.#session.closed && !this.#session.destroyed;
+    return this.#lastStreamId === Infinity && !this.#session.closed && !this.#session.destroyed;
   }
 
   get streamsMax(): number {
@@ -70,8 +71,10 @@ class Connection implements Http2Connection {
       }, { endStream: bytes === undefined });
       const received = new Body(stream);
       const fail = (error: unknown): void => {
-        const isRefused = stream.rstCode === constants.NGHTTP2_REFUSED_STREAM;
-        reject(isRefused ? notSent("the server has refused the stream") : error);
+        const isRefused = stream.rstCode === constants.NGHTTP2_REFUSED_STREAM ||
+          (stream.id ?? 0) > this.#lastStreamId ||
+          (error as { code?: unknown } | null)?.code === "ERR_HTTP2_GOAWAY_SESSION";
+        reject(isRefused ? notSent("the server has refused the stream", "REFUSED_STREAM") : error);
         received.fail(error);
       };
       const abort = (): void => {
@@ -166,7 +169,7 @@ class Body {
 
 const utf8 = new TextEncoder();
 
-/** The client recognizes this code: the server has executed nothing. */
-function notSent(reason: string): Error {
-  return Object.assign(new Error(reason), { code: "NOT_SENT" });
+/** The client recognizes these codes: the server has executed nothing. */
+function notSent(reason: string, code: string = "NOT_SENT"): Error {
+  return Object.assign(new Error(reason), { code });
 }

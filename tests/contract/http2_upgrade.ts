@@ -1,7 +1,8 @@
 /** The HTTP client moves requests to HTTP/2 where the server speaks it, and reports broken responses. */
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
+import { isRefusedStream } from "../../edge/client/failure.ts";
 import { newHttpClient } from "../../edge/client/http_client.ts";
-import type { Answer } from "../../edge/client/send.ts";
+import { type Answer, passByFetch, sendBy } from "../../edge/client/send.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { until } from "../harness/until.ts";
 import { equal, test } from "./check.ts";
@@ -70,6 +71,39 @@ async function withServer(
 const fails = (result: Promise<unknown>): Promise<boolean> => result.then(() => false, () => true);
 
 export function http2Upgrade(runtime: Runtime): void {
+  test("http clients: a stream that GOAWAY excludes counts as refused", async () => {
+    const frame = (type: number, flags: number, stream: number, ...payload: number[]): Uint8Array =>
+      Uint8Array.of(0, 0, payload.length, type, flags, 0, 0, 0, stream, ...payload);
+    const [headers, settings, goAway] = [1, 4, 7];
+    // It responds to stream 1 with status 200, and ends the connection at stream 3.
+    const server = createServer((socket) => {
+      const received: number[] = [];
+      let at = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".length;
+      socket.on("error", () => {}).write(frame(settings, 0, 0));
+      socket.on("data", (chunk: Uint8Array) => {
+        for (received.push(...chunk); at + 9 <= received.length; at += 9 + received[at + 2]!) {
+          if (received[at + 3] !== headers) continue;
+          socket.write(
+            received[at + 8] === 1 ? frame(headers, 5, 1, 0x88) : frame(goAway, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0),
+          );
+        }
+      });
+    });
+    await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+    const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    const post = { method: "POST", headers: {}, body: "x", signal: new AbortController().signal };
+    const connection = await runtime.connectHttp2!(origin, undefined, post.signal);
+    const { via } = connection;
+    const send = (): Promise<Answer> =>
+      typeof via === "function" ? via("/", post) : sendBy(passByFetch(() => via))(origin, post);
+    try {
+      equal(await send().then(send).then(() => false, isRefusedStream), true);
+    } finally {
+      connection.close();
+      server.close();
+    }
+  });
+
   test("http clients: requests move to HTTP/2 after a batch, and return to it after its connection broke", () =>
     withServer(runtime, true, async ({ overlap, ask, cut, prefaces }) => {
       await until("requests use HTTP/2", overlap);

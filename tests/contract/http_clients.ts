@@ -1,10 +1,11 @@
 /** The HTTP client that sends requests to nodes: open streams do not block other requests. */
 import { newHttpClient } from "../../edge/client/http_client.ts";
+import { isFetchWrapped } from "../../edge/client/platform.ts";
 import type { HttpClient, Outgoing } from "../../edge/client/send.ts";
 import type { Runtime } from "../../edge/runtime.ts";
+import { until } from "../harness/until.ts";
 import { equal, test } from "./check.ts";
 
-/** More than a pool of connections for short requests has. */
 const streams = 100;
 
 /** Both ways to send a request. They resolve when the headers arrive, to a function that reads the body. */
@@ -21,6 +22,44 @@ const ways: Readonly<
 type Rest = () => Promise<Uint8Array>;
 
 export function httpClients(runtime: Runtime): void {
+  test("http clients: the built-in fetch is told from its wrappers", () => {
+    const builtIn = globalThis.fetch;
+    const named = function fetch(url: string): Promise<Response> {
+      return builtIn(url);
+    };
+    const verdicts = [named, named.bind(null), new Proxy(builtIn, {}), builtIn].map((one) => {
+      globalThis.fetch = one as typeof builtIn;
+      return isFetchWrapped();
+    });
+    equal(verdicts, [true, true, true, false]);
+  });
+
+  test("http clients: requests that hang do not queue others", async () => {
+    const waiting: ((response: Response) => void)[] = [];
+    const server = await runtime.serveHttp(
+      { host: "127.0.0.1", port: 0 },
+      () => new Promise<Response>((resolve) => waiting.push(resolve)),
+    );
+    const { send, close } = await newHttpClient(() => false);
+    try {
+      const answers = Array.from(
+        { length: 270 },
+        () =>
+          send(`http://127.0.0.1:${server.port}/`, {
+            method: "GET",
+            headers: {},
+            signal: new AbortController().signal,
+          }),
+      );
+      await until("all have arrived", () => waiting.length === answers.length);
+      for (const respond of waiting) respond(new Response("late"));
+      for (const answer of answers) await (await answer).bytes();
+    } finally {
+      await close();
+      await server.close();
+    }
+  });
+
   for (const [way, ask] of Object.entries(ways)) {
     test(`http clients: a request is ${way} while many streams are open`, async () => {
       const server = await runtime.serveHttp({ host: "127.0.0.1", port: 0 }, ({ url }) =>

@@ -43,3 +43,17 @@ describe.each([
     ]);
   });
 });
+
+test("on Deno, the timeout for an HTTP/2 connection does not outlast close()", async () => {
+  const program = `
+    const timeout = AbortSignal.timeout;
+    AbortSignal.timeout = () => timeout.call(AbortSignal, 600_000);
+    const carillon = await (await import("./mod.ts")).open("${node.url}");
+    await carillon.kv.getMany(["a", "b"]);
+    await carillon.close();`;
+  const child = Bun.spawn([join(root, "node_modules/.bin/deno"), "eval", program], {
+    cwd: root,
+    timeout: 30_000,
+  });
+  expect(await child.exited).toBe(0);
+});

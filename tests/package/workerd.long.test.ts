@@ -12,8 +12,16 @@ import { Folder, root } from "./kit.ts";
 const worker = `
 import { open } from ${JSON.stringify(join(root, "client.ts"))};
 
+let shared;
+
 export default {
   async fetch(request) {
+    if (request.method === "POST") {
+      const { kv } = await (shared ??= open(new URL(request.url).searchParams.get("node")));
+      const entries = await kv.getMany(Array.from({ length: 300 }, (_, n) => "k" + n));
+      await (await kv.lock("lock")).release();
+      return Response.json(entries.length);
+    }
     const carillon = await open(new URL(request.url).searchParams.get("node"));
     const put = await carillon.kv.put("user/ada", { cbor: { name: "Ada" } }, { ifVersion: null });
     const late = await carillon.kv.put("user/ada", "too late", { ifVersion: null });
@@ -46,7 +54,7 @@ const main :Workerd.Worker = (
 );
 `;
 
-test("a worker writes, compares, reads and follows a log", async () => {
+test("a worker writes, compares, reads and follows a log, and requests share a client", async () => {
   using folder = new Folder({ "worker.ts": worker, "config.capnp": config, "package.json": "{}" });
   await folder.must("npm", "install", "--no-audit", "--no-fund", "workerd@1.20261117.1");
   const { outputs: [built] } = await Bun.build({ entrypoints: [join(folder.path, "worker.ts")] });
@@ -69,6 +77,8 @@ test("a worker writes, compares, reads and follows a log", async () => {
       ["from a worker"],
       true,
     ]]);
+    const withSharedClient = async (): Promise<string> => await (await fetch(url, { method: "POST" })).text();
+    expect(await Promise.all(Array.from({ length: 10 }, withSharedClient))).toEqual(Array(10).fill("300"));
   } finally {
     running.kill();
     await running.exited;

@@ -129,3 +129,40 @@ test("a client starts at its first URL and moves to a nearer one; with one URL i
     return sent.includes("http://near/v1/kv/d");
   });
 });
+
+test("an error about data moves the client only from a node that keeps failing while others serve", async () => {
+  let now = 1_000;
+  using _ = spyOn(performance, "now").mockImplementation(() => now);
+  for (const code of ["no-quorum", "unreachable", "timeout", "overloaded", "draining"] as const) {
+    const sent: string[] = [];
+    await using client = connect(["http://a", "http://b"], { nearest: false }, (url) => {
+      sent.push(new URL(url).host);
+      if (url !== "http://a/v1/kv/sin") return Promise.resolve(written());
+      const reply = problemReply(new CarillonError(code, "Cannot", { retryable: true }), {
+        "carillon-via": "a",
+      });
+      return Promise.resolve(new Response(reply.body as string, reply));
+    });
+    for (const key of ["sin", "fra", "sin", "fra", "sin", "sin", "fra"]) {
+      await client.kv.get(key);
+      sent.push(" ");
+      now += 3_000;
+    }
+    expect(sent.join("")).toBe("ab a ab a ab ab b ");
+  }
+});
+
+test("refusals for one prefix leave the limit and the retries of another", async () => {
+  let sent = 0;
+  await using client = connect(
+    "http://a",
+    { batch: false },
+    (url) => Promise.resolve(url.includes("sin") || ++sent === 1 ? overloaded(1) : written()),
+  );
+  const burst = (key: string): Promise<unknown>[] =>
+    Array.from({ length: 200 }, () => client.kv.put(key, "v"));
+  await Promise.allSettled(burst("sin/k"));
+  const calls = burst("fra/k");
+  expect(sent).toBe(200);
+  await Promise.all(calls);
+});

@@ -1,7 +1,8 @@
 /** Concurrent calls share requests, and behave as they do alone. */
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import { connect, type ConnectOptions } from "../../../edge/client.ts";
-import { type Pass, sendBy } from "../../../edge/client/send.ts";
+import { type Outgoing, type Pass, sendBy } from "../../../edge/client/send.ts";
+import { encodeResponse } from "../../../edge/codec/cbor_response.ts";
 import { type Carillon, type CarillonError, type Entry, open } from "../../../mod.ts";
 import { until } from "../../harness/until.ts";
 import { startNodes, type TestCluster, type TestNode } from "../http/nodes.ts";
@@ -18,9 +19,15 @@ afterEach(() => cluster[Symbol.asyncDispose]());
 
 const serve: Pass = (url, init) => node.request(url, init as RequestInit);
 
+const aborted = ({ signal }: Outgoing): Promise<never> =>
+  new Promise((_, reject) => signal.addEventListener("abort", () => reject(new Error("aborted"))));
+
+/** A batch without calls. */
+const isCheck = ({ body }: Outgoing): boolean => body?.length === encodeResponse({ calls: [] }).length;
+
 function clientOf(pass: Pass = serve, hosts = ["a"], options: ConnectOptions = {}): Carillon {
   return connect(hosts.map((host) => `http://${host}`), { nearest: false, ...options }, (url, outgoing) => {
-    sent.push(url.slice("http://".length));
+    sent.push(url.slice("http://".length).replace("v1/batch", isCheck(outgoing) ? "check" : "$&"));
     return pass(url, outgoing);
   });
 }
@@ -97,7 +104,7 @@ test("every call has the same result in a batch as alone", async () => {
   const alone = await transcript(client, "solo", () => null);
   expect(sent.splice(0)).not.toContain("a/v1/batch");
   expect(await transcript(client, "joined", () => client.kv.get("other"))).toEqual(alone);
-  expect(sent).toEqual(alone.map(() => "a/v1/batch"));
+  expect(sent).toEqual(["a/check", ...alone.map(() => "a/v1/batch")]);
 });
 
 test("a lone call is sent before any timer or I/O, as an ordinary request", async () => {
@@ -134,7 +141,7 @@ test("values that do not fit into a response are read separately", async () => {
   for (const key of "abc") await node.services.kv.put(key, key.repeat(600_000));
   const entries = await client.kv.getMany(["a", "b", "c"]);
   expect(entries.map((entry) => entry!.text().slice(599_999))).toEqual(["a", "b", "c"]);
-  expect(sent).toEqual(["a/v1/batch", "a/v1/kv/b", "a/v1/kv/c"]);
+  expect(sent).toEqual(["a/check", "a/v1/batch", "a/v1/kv/b", "a/v1/kv/c"]);
 });
 
 test("results that arrive a byte at a time are put together", async () => {
@@ -152,6 +159,8 @@ test("results that arrive a byte at a time are put together", async () => {
 test("each call has its own timeout and signal, and blocked calls hold back no others", async () => {
   using _ = blockReads();
   const client = clientOf();
+  await client.kv.getMany(["x", "y"]);
+  sent = [];
   const stop = new AbortController();
   const late = failure(client.kv.get("blocked", { timeoutMs: 20 }));
   const cancelled = failure(client.kv.get("blocked", { signal: stop.signal }));
@@ -189,17 +198,13 @@ test("after a lost response, reads and keyed writes fail over together, and othe
     ]),
   )
     .toMatchObject([{ value: 1, replayed: true }, null, "unreachable unknown"]);
-  expect(sent).toEqual(["a/livez", "a/v1/batch", "b/v1/batch"]);
+  expect(sent).toEqual(["a/check", "a/v1/batch", "b/check", "b/v1/batch"]);
   expect((await kv.get("m"))!.text()).toBe("1");
 });
 
 test("a node that hangs gets no write that could not fail over, and only a share of the timeout", async () => {
   const hangs: Pass = (url, outgoing) =>
-    url.startsWith("http://b")
-      ? serve(url, outgoing)
-      : new Promise((_, reject) =>
-        outgoing.signal.addEventListener("abort", () => reject(new Error("aborted")))
-      );
+    url.startsWith("http://b") ? serve(url, outgoing) : aborted(outgoing);
   await using writer = clientOf(hangs, ["a", "b"]);
   await using reader = clientOf(hangs, ["a", "b"]);
   const options = { timeoutMs: 3_000 };
@@ -207,28 +212,80 @@ test("a node that hangs gets no write that could not fail over, and only a share
     ...times(2, (n) => writer.kv.put(`${n}`, "v", options)),
     reader.kv.getMany(["x", "y"], options),
   ]);
-  expect(sent.toSorted()).toEqual(["a/livez", "a/v1/batch", "b/livez", "b/v1/batch", "b/v1/batch"]);
+  expect([...new Set(sent.filter((url) => url.startsWith("a/")))].sort()).toEqual([
+    "a/check",
+    "a/livez",
+    "a/v1/kv/x",
+    "a/v1/kv/y",
+  ]);
 });
 
 test("closing or cancelling leaves a write that was sent unknown", async () => {
-  const client = clientOf(() => new Promise(() => {}));
+  const client = clientOf((url, outgoing) =>
+    isCheck(outgoing) ? serve(url, outgoing) : new Promise(() => {})
+  );
   const stop = new AbortController();
   const calls = [client.kv.put("a", "v", { signal: stop.signal }), client.kv.put("b", "v")].map(failure);
-  await until("the batch is sent", () => sent.length > 0);
+  await until("the batch is sent", () => sent.includes("a/v1/batch"));
   stop.abort();
   await client.close();
   expect(await Promise.all(calls)).toEqual(["cancelled unknown", "closed unknown"]);
 });
 
-test("a proxy that refuses the route is asked once", async () => {
+test.each([403, 200, 302, 503, "close", "hang"])(
+  "no call is lost to a proxy that lacks the route: %p",
+  async (how) => {
+    await using client = clientOf((url, outgoing) => {
+      if (!url.endsWith("/batch")) return serve(url, outgoing);
+      if (typeof how === "number") return Promise.resolve(new Response("no", { status: how }));
+      return how === "close" ? Promise.reject(new Error("closed")) : new Promise(() => {});
+    });
+    for (let round = 0; round < 2; round++) await Promise.all(times(2, () => client.kv.increment("n")));
+    expect([sent.filter((url) => !url.includes("increment")), (await client.kv.get("n"))!.text()]).toEqual([[
+      "a/check",
+    ], "4"]);
+  },
+);
+
+test("requests are sent in the order of their calls", async () => {
+  await using client = clientOf();
+  const puts = (): unknown[] => times(2, (n) => client.kv.put(`${n}`, "v"));
+  await Promise.all([...puts(), client.txn().put("0", "v").commit(), ...puts()]);
+  await Promise.all([...puts(), client.status()]);
+  expect(sent).toEqual(["a/check", "a/v1/batch", "a/v1/txn", "a/v1/batch", "a/v1/batch", "a/v1/cluster"]);
+});
+
+test("with one URL, a refused stream is sent again, and after a broken connection only reads are", async () => {
+  let errors: Error[] = [];
   await using client = clientOf((url, outgoing) =>
-    url.endsWith("/batch") ? Promise.resolve(new Response("no", { status: 403 })) : serve(url, outgoing)
+    errors.length === 0 || isCheck(outgoing) ? serve(url, outgoing) : Promise.reject(errors.shift())
   );
-  for (let round = 0; round < 2; round++) await Promise.all(times(2, () => client.kv.increment("n")));
-  expect([sent.filter((url) => url.endsWith("/batch")).length, (await client.kv.get("n"))!.text()]).toEqual([
-    1,
-    "4",
+  const refused = Object.assign(new Error("GOAWAY"), { code: "REFUSED_STREAM" });
+  for (const [error, ofWrite] of [[refused, "ok"], [new Error("reset"), "unreachable unknown"]] as const) {
+    errors = [error, error];
+    expect(await Promise.all([client.kv.get("n"), client.kv.increment("n")].map(failure))).toEqual([
+      "ok",
+      ofWrite,
+    ]);
+  }
+  expect((await client.kv.get("n"))!.text()).toBe("1");
+});
+
+test("calls that hang neither queue those for other prefixes, nor move the client from a node that responds", async () => {
+  using _ = blockReads();
+  await using client = clientOf((url, outgoing) => Promise.race([serve(url, outgoing), aborted(outgoing)]), [
+    "a",
+    "b",
   ]);
+  // Only the first node is tried for a write, and it never reports the timeout.
+  using _writes = spyOn(node.services.kv, "delete").mockReturnValue(new Promise(() => {}));
+  for (const count of [1, 2]) {
+    await Promise.all(times(count, () => failure(client.kv.delete("blocked", { timeoutMs: 1_000 }))));
+    await client.kv.get("fra/k");
+    expect(sent.at(-1)).toBe("a/v1/kv/fra%2Fk");
+  }
+  times(10_000, () => failure(client.kv.get("blocked/k", { timeoutMs: 600_000 })));
+  expect(await failure(client.kv.put("fra/k", "v"))).toBe("ok");
 });
 
 test("a program's own transport sees one request for each call, unless it asks for batches", async () => {
@@ -237,5 +294,5 @@ test("a program's own transport sees one request for each call, unless it asks f
     await using client = await open("http://a", options);
     await client.kv.getMany(["x", "y"]);
   }
-  expect(sent).toEqual(["http://a/v1/kv/x", "http://a/v1/kv/y", "http://a/v1/batch"]);
+  expect(sent).toEqual(["http://a/v1/kv/x", "http://a/v1/kv/y", "http://a/v1/batch", "http://a/v1/batch"]);
 });

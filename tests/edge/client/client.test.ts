@@ -258,9 +258,11 @@ test(
       taken = 0;
       await using client = await open([url, node.url!]);
       await call(client);
-      expect(taken).toBe(1);
+      // The request and a ping, or only the probe before a write that cannot fail over.
+      const requests = call === calls[1] ? 1 : 2;
+      expect(taken).toBe(requests);
       for (const again of calls) await again(client);
-      expect(taken).toBe(1);
+      expect(taken).toBe(requests);
     }
     hangs.close();
   },
