@@ -10,6 +10,8 @@ import type { Send } from "./send.ts";
 const intervalMs = 30_000;
 /** The fastest counts: the first includes the connection, and any may have waited. */
 const samples = 3;
+/** The current node is busy with this client's calls, so it is measured this much more often before it is left. */
+const rechecks = 2;
 const probeMs = 2_000;
 
 interface Measurement {
@@ -25,6 +27,8 @@ export class Nearest {
   readonly #send: Send;
   readonly #closing: Closing;
   #dueAt = 0;
+  #rechecksLeft = 0;
+  #isRechecking = false;
 
   constructor(nodes: Nodes, send: Send, closing: Closing) {
     this.#nodes = nodes;
@@ -37,6 +41,7 @@ export class Nearest {
     const now = performance.now();
     if (now < this.#dueAt || !this.#nodes.hasResponded) return;
     this.#dueAt = now + intervalMs;
+    this.#rechecksLeft = rechecks;
     const measured = new Map<Node, Measurement>();
     for (const node of this.#nodes.all) {
       if (node.avoidedUntil > now) measured.set(node, unreachable);
@@ -71,7 +76,7 @@ export class Nearest {
     }
   }
 
-  #choose(measured: ReadonlyMap<Node, Measurement>): void {
+  #choose(measured: Map<Node, Measurement>): void {
     const nodes = this.#nodes;
     if (!measured.has(nodes.current)) return;
     const sorted = [...measured].sort(([, a], [, b]) =>
@@ -83,10 +88,20 @@ export class Nearest {
       if (isWorse(measurement, best)) [rank, best] = [rank + 1, measurement];
       node.rank = rank;
     }
-    if (nodes.current.rank === 0) return;
+    if (nodes.current.rank === 0 || this.#isRechecking) return;
+    if (measured.get(nodes.current) !== unreachable && this.#rechecksLeft-- > 0) {
+      return void this.#recheck(nodes.current, measured);
+    }
     const now = performance.now();
     const nearest = nodes.all.find(({ rank, avoidedUntil }) => rank === 0 && avoidedUntil <= now);
     if (nearest !== undefined) nodes.use(nearest);
+  }
+
+  async #recheck(node: Node, measured: Map<Node, Measurement>): Promise<void> {
+    this.#isRechecking = true;
+    measured.set(node, await this.#measure(node));
+    this.#isRechecking = false;
+    this.#choose(measured);
   }
 }
 

@@ -79,11 +79,15 @@ test("the nearest healthy node is preferred, and the choice is revised", async (
     near: { ms: 4, status: 200 },
     nearer: { ms: 1, status: 200 },
   };
+  let busy = 0;
   const arrivals: { at: number; respond: () => void }[] = [];
   const send = sendBy((url) =>
     new Promise((resolve) => {
       const { ms, status } = world[new URL(url).host]!;
-      arrivals.push({ at: now + ms, respond: () => resolve(new Response(null, { status, headers })) });
+      arrivals.push({
+        at: now + ms + (url.includes("nearer") && busy-- > 0 ? 200 : 0),
+        respond: () => resolve(new Response(null, { status, headers })),
+      });
     })
   );
   const nodes = new Nodes(Object.keys(world).map((host) => `http://${host}`));
@@ -107,6 +111,9 @@ test("the nearest healthy node is preferred, and the choice is revised", async (
   expect(await orderAfter(1_000)).toBe("near nearer mid far");
   expect(await orderAfter(30_000)).toBe("mid far near nearer");
   world["nearer"]!.status = 200;
+  expect(await orderAfter(30_000)).toBe("nearer mid far near");
+  // A busy moment is no reason to leave.
+  busy = 3;
   expect(await orderAfter(30_000)).toBe("nearer mid far near");
   nodes.leave(nodes.current);
   expect(await orderAfter(0)).toBe("mid far near nearer");

@@ -1,7 +1,6 @@
 /** Each request carries the token and the context of its own caller. */
 import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { AsyncLocalStorage } from "node:async_hooks";
-import { open as openClient } from "../../../client.ts";
 import { connect } from "../../../edge/client.ts";
 import { type Pass, sendBy } from "../../../edge/client/send.ts";
 import { type Carillon, type LocalCarillon, open } from "../../../mod.ts";
@@ -61,7 +60,7 @@ test("so does a wrapper of fetch, installed before or after the client was made"
   const earlier = await open(node.url!);
   using _ = wrapFetch();
   await useAsTwoUsers(earlier);
-  await useAsTwoUsers(await openClient(node.url!));
+  await useAsTwoUsers(connect(node.url!));
 });
 
 test("a token is trimmed, and one that cannot be sent or obtained fails with outcome none", async () => {
