@@ -14,6 +14,8 @@ suite("seeds detect", () => {
     "sync-before-done",
     "spanning-barrier",
     "recovery-per-group",
+    "wiped-trusts-file",
+    "wiped-begins-again",
   ];
   for (const rule of quick) {
     test(`the removal of "${rule}"`, async () => expect(await findPlanted(rule, 30)).not.toBeNull(), 240_000);
