@@ -144,7 +144,8 @@ export class Upgraded {
         try {
           await this.#raise(options, level);
           if (this.reached(level)) return true;
-          if (this.#below(level).length === 0) continue;
+          // Levels are recorded in order, and each has its own evidence. Only the next one allows progress.
+          if (this.#below(this.#level + 1 as Level).length === 0) continue;
           if (isLate || this.#hasWaited || this.#closed) break;
         } catch (error) {
           if (isLate || this.#closed || !this.#isElecting(error)) throw error;

@@ -66,6 +66,18 @@ test("it is refused immediately if the group has lost its quorum", async () => {
   expect(call.state).toBe("no-quorum, outcome none");
 });
 
+test("a call does not spin if a node has reported the newest level, and is then down", async () => {
+  let polls = 0;
+  const { upgraded, advance } = start(null, {
+    listen: (onNote: (from: number, bytes: Uint8Array) => void) => onNote(2, Uint8Array.of(17, 3)),
+    // The node returns eventually, so that a failure does not hang the test.
+    currentNodes: () => ++polls < 1_000 ? [1] : [1, 2],
+  });
+  const supports = upgraded.supports(3);
+  await advance(1_600);
+  expect(await supports).toBe(false);
+});
+
 test("it ends when the node closes", async () => {
   const { upgraded, call, advance } = start();
   await advance(100);
