@@ -147,7 +147,7 @@ test("a copy can be adopted; any other directory is refused and not initialized"
   const copy = join(root, "adopted");
   await cp(data, copy, { recursive: true });
   await expect(open(await runtime.openDisk(copy))).rejects.toThrow(
-    `run: carillon journal adopt ${JSON.stringify(copy)}`,
+    `run: carillon journal adopt ${copy}`,
   );
   const adopted = await runProgram(["journal", "adopt", copy]);
   expect(adopted).toEqual({
