@@ -106,10 +106,15 @@ export async function gatherPage(
   return await linearizable(context, {
     what: () => "scan",
     options,
-    ranges: [scan],
+    ranges: ofUsers(context, partitions, scan),
     read: (options) => snapshotPage(context, partitions, scan, options),
     covered: ({ entries, cursor }) => [cursor === null ? scan : upToKey(scan, entries.at(-1)!.key)],
   });
+}
+
+/** The store of the configuration group has its own key space, which involves no data group. */
+function ofUsers({ orderer }: Context, partitions: Partitions, range: KeyRange): KeyRange[] {
+  return partitions === partitionsOf(orderer.topology) ? [range] : [];
 }
 
 /** The part of its range that a scan has seen when it stops at this key. */
@@ -151,7 +156,7 @@ export function gatherCount(
   return linearizable(context, {
     what: () => "count keys",
     options,
-    ranges: [range],
+    ranges: ofUsers(context, partitions, range),
     read: (options) => snapshotCount(context, partitions, range, options),
   });
 }
