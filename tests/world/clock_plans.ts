@@ -18,8 +18,11 @@ export function withWrongClocks(plan: Plan, prng: Prng): Plan {
   const { nodes } = plan.topology;
   const safetyMs = plan.safetyMs + 1_500;
   const victim = prng.pick(nodes);
-  const region = nodes.filter(({ region }) => region === victim.region);
-  const victims = region.length < nodes.length && prng.chance(0.5) ? region : [victim];
+  // The last node is invited without a region, so it counts as one of its own.
+  const founders = nodes.slice(0, -1);
+  const region = founders.filter(({ region }) => region === victim.region);
+  const isRegional = region.length < founders.length && prng.chance(0.5) && region.includes(victim);
+  const victims = isRegional ? region : [victim];
   const byMs = prng.pick([1, 1, -1]) * prng.pick([1, 24, 24 * 3_650]) * hourMs;
   const at = prng.chance(0.2) ? 0 : prng.range(500, safetyMs * 0.8);
   const restarts = at > 0 && prng.chance(0.5);
