@@ -101,9 +101,9 @@ export function recover(call: Call): Promise<number> {
     );
     if (output.format === "text") {
       const { nodes } = await admin.config();
-      const parts = namesIn(lost).map((name) =>
-        nodes.some((one) => one.name === name) ? `the old data of ${name}` : name
-      );
+      const kept = namesIn(lost).filter((name) => nodes.some((one) => one.name === name));
+      const parts = namesIn(lost).filter((name) => !kept.includes(name));
+      if (kept.length > 0) parts.push(`the old data of ${kept.join(", ")}`);
       await output.line(`The cluster continues without ${parts.join(", ")}`);
     }
     await warnOfPolicies(call, await admin.config(), config);
