@@ -147,6 +147,11 @@ export class ClusterAgent {
     await this.#configStore?.close();
   }
 
+  /** See `DiskRegistry`. */
+  get isFilled(): boolean {
+    return this.#diskRegistry?.isFilled ?? true;
+  }
+
   /** Whether an operator has drained the node. */
   get isDrained(): boolean {
     return this.control.isDrained;

@@ -31,6 +31,7 @@ export class DiskRegistry {
   readonly #options: DiskRegistryOptions;
   readonly #closing = new AbortController();
   #hasStarted = false;
+  #isRefilled = false;
 
   constructor(options: DiskRegistryOptions) {
     this.#options = options;
@@ -41,6 +42,14 @@ export class DiskRegistry {
     if (this.#hasStarted || this.#options.topology.nodes.length === 1) return;
     this.#hasStarted = true;
     void this.#run();
+  }
+
+  /**
+   * Whether the replica of the configuration group has everything that was decided before this journal began. Until then it
+   * may list tokens that were revoked long ago.
+   */
+  get isFilled(): boolean {
+    return this.#options.node.standing === "trusted" || this.#isRefilled;
   }
 
   close(): void {
@@ -78,8 +87,15 @@ export class DiskRegistry {
       return false;
     }
     if (node.standing === "trusted") return true;
-    if (first.text() !== journal) node.noteWiped();
-    else if (knowsRoles) node.confirmDisk();
+    if (first.text() !== journal) {
+      node.noteWiped();
+      this.#isRefilled =
+        (await kv.get(`${key}/latest`, { consistency: "local", signal }))?.text() === journal;
+      if (!this.#isRefilled) {
+        if (this.#meta.coordinator !== 0) await kv.put(`${key}/latest`, journal, { signal });
+        return false;
+      }
+    } else if (knowsRoles) node.confirmDisk();
     return knowsRoles && this.#meta.coordinator !== 0;
   }
 

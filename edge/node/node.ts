@@ -150,6 +150,7 @@ export class LocalNode implements LocalCarillon {
       kv: this.#services.cluster,
       isUpgraded: () => this.#services.supports(2),
       isReplayed: () =>
+        this.#agent.isFilled &&
         node.wholeView().subscriptions.some(({ groups, lag }) => groups.includes(metaId) && lag === 0),
       log: (message) => options.onNotice?.(message),
     });
