@@ -5,6 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runtime } from "#runtime";
 import { adoptDirectory, openSuperblock } from "../../../edge/journal/superblock.ts";
+import { decodeCopy } from "../../../edge/journal/superblock_codec.ts";
 import { FaultyDisk } from "../../harness/faulty_disk.ts";
 import { accept, append, open, random } from "./kit.ts";
 
@@ -218,4 +219,9 @@ test("the empty directory of a replicated node stays rejoining until the rejoin 
   const third = await open(next.losePower(() => 0), { replicated: true });
   expect(third.recovery).toMatchObject({ fresh: false, rejoining: false });
   await third.journal.close();
+});
+
+test("a stored superblock of format 5 has command level 3", async () => {
+  const sector = await Bun.file(join(import.meta.dir, "../../data/superblock_5.bin")).bytes();
+  expect(decodeCopy(sector, 0, runtime.crc32)).toMatchObject({ cluster: "carillon", node: 1, level: 3 });
 });
