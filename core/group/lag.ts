@@ -3,6 +3,7 @@
  * even while the entries themselves do not get through. Only the local monotonic clock is used.
  */
 import type { Instance, Millis, NodeId } from "../ids.ts";
+import { metaId } from "../topology.ts";
 import type { Group } from "./group.ts";
 
 interface Sample {
@@ -32,7 +33,8 @@ export class Lag {
     this.#samples = this.#open;
     if (this.#samples.length === samplesMax) this.#samples = this.#samples.filter((_, at) => at % 2 === 0);
     if (decided > (this.#samples.at(-1)?.decided ?? 0)) this.#samples.push({ decided, at: now });
-    if (this.isLagging) lagging.add(id);
+    // Peer calls address the users' keys, so no other node can serve those of the configuration group.
+    if (id !== metaId && this.isLagging) lagging.add(id);
   }
 
   get isLagging(): boolean {

@@ -1,8 +1,19 @@
 /** A replica that gets heartbeats but no entries knows its lag, and other replicas serve its calls meanwhile. */
 import { expect, test } from "bun:test";
-import { parseTopology } from "../../../core/topology.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { metaId, parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
+import { startLogMoves } from "../../../edge/cluster/log_moves.ts";
 import { addressOf, VirtualCluster } from "../../harness/virtual_cluster.ts";
+
+/** n1 sends no entries of the group until the returned function is called. */
+function withhold(cluster: VirtualCluster, group: GroupId): () => void {
+  const link = cluster.node(1).link!;
+  const send = link.send.bind(link);
+  link.send = ({ to, message }) =>
+    "group" in message && message.group === group ? undefined : send({ to, message });
+  return () => link.send = send;
+}
 
 test("calls avoid lagging replicas, however near they are, until these have caught up", async () => {
   // n2 and n3 are far replicas of n1's group. n4 is beside them, and has none.
@@ -21,14 +32,11 @@ test("calls avoid lagging replicas, however near they are, until these have caug
   }));
   const cluster = await VirtualCluster.start(topology, (from, to) => from === 1 || to === 1 ? 40 : 1);
   const behind = () => cluster.node(2).view().groups[0]!.behind!;
-  const link = cluster.node(1).link!;
-  const send = link.send.bind(link);
   await cluster.run(async () => {
     await cluster.sleep(4_000);
     await cluster.at(1).log("l").create();
     await cluster.at(2).kv.put("k", "old");
-    link.send = ({ to, message }) =>
-      "group" in message && message.group === 1 ? undefined : send({ to, message });
+    const release = withhold(cluster, 1);
     await cluster.at(1).kv.put("k", "new");
     await cluster.at(1).log("l").append("record");
     await cluster.sleep(3_000);
@@ -45,8 +53,55 @@ test("calls avoid lagging replicas, however near they are, until these have caug
       expect(await node.kv.put("b", "1")).toMatchObject({ ok: true });
     }
 
-    link.send = send;
+    release();
     await cluster.sleep(10_000);
     expect([behind(), cluster.node(2).orderer.laggingGroups()!.size]).toEqual([{ entries: 0, ms: 0 }, 0]);
+  });
+});
+
+/** Only n2 replicates both groups, so it drives moves. */
+function startPair(): Promise<VirtualCluster> {
+  const topology = withMeta(parseTopology({
+    nodes: [1, 2].map((id) => ({ name: `n${id}`, link: addressOf(id) })),
+    groups: [
+      { name: "source", acceptors: ["n1"], learners: ["n1", "n2"], keys: [{ from: "", to: "z" }] },
+      { name: "target", acceptors: ["n1"], learners: ["n2"], keys: [{ from: "z", to: null }] },
+    ],
+  }));
+  return VirtualCluster.start(topology, () => 1, {}, "udp", true);
+}
+
+test("a move that a lagging replica drives loses no record", async () => {
+  const cluster = await startPair();
+  await cluster.run(async () => {
+    await cluster.sleep(4_000);
+    const log = cluster.at(1).log("l");
+    await log.create({ group: "source" });
+    await log.append("first");
+    await cluster.sleep(500);
+    const release = withhold(cluster, 1);
+    await log.append("second");
+    await cluster.sleep(3_000);
+    await cluster.control(1).change(startLogMoves({ prefix: "l" }, [1], "target"), false);
+    await cluster.sleep(3_000);
+    release();
+    await cluster.sleep(10_000);
+    expect(await log.info()).toMatchObject({ group: "target" });
+    expect((await log.read()).records.map((record) => record.text())).toEqual(["first", "second"]);
+  });
+});
+
+test("a node that lags in the configuration group does not take users' keys for its entries", async () => {
+  const cluster = await startPair();
+  await cluster.run(async () => {
+    await cluster.sleep(4_000);
+    await cluster.at(1).kv.put("audit/user", "");
+    const release = withhold(cluster, metaId);
+    await cluster.at(1).cluster!.put("audit/cluster", "");
+    await cluster.sleep(3_000);
+    const page = cluster.at(2).cluster!.scan({ prefix: "audit/" });
+    await cluster.sleep(100);
+    release();
+    expect((await page).entries.map(({ key }) => key)).toEqual(["audit/cluster"]);
   });
 });
