@@ -73,6 +73,8 @@ export class Timekeeper implements Times {
   #backedAt: Millis = 0;
   /** Timestamps from here on may omit a downtime; 0 if none do. */
   #blindSince: Stamp = 0;
+  /** The last jump of the wall clock ahead, which is also how a suspension of the machine looks. */
+  #jumped: { readonly at: Millis; readonly steady: Micros } = { at: -Infinity, steady: 0 };
 
   constructor(context: () => Context) {
     this.#context = context;
@@ -105,6 +107,7 @@ export class Timekeeper implements Times {
     if (this.error !== 0 || Math.abs(jump) > toleranceMicros) {
       if (this.trust === "confirmed") this.error += jump;
       else this.shift -= jump;
+      if (jump > toleranceMicros) this.#jumped = { at: mono, steady: this.steady };
     }
     if (this.shift > 0) this.shift = Math.max(0, this.shift - elapsed * slew);
     this.#context().clock.tick(this.steady, mono);
@@ -163,13 +166,22 @@ export class Timekeeper implements Times {
     else this.#confirm(all);
     this.#align(all);
     const to = this.steady;
-    if (before !== "unknown") this.#note({ since: this.#blindSince, from, to, isInherited: false });
+    if (before !== "unknown") this.#note({ since: this.#shortenedSince(to), from, to, isInherited: false });
     else if (this.trust !== "unknown") {
       this.#note({ since: 0, from: Math.round(this.#time), to, isInherited: true });
       this.#blindSince = to - toleranceMicros;
     }
     if (this.trust === "confirmed" || this.shift === 0) this.#blindSince = 0;
     this.#context().clock.tick(to, this.#mono);
+  }
+
+  /**
+   * The cluster follows a jump only after `insistMs`. If it has the new time much sooner, this machine was suspended, and
+   * the durations from before have really aged.
+   */
+  #shortenedSince(to: Stamp): Stamp {
+    const wasSuspended = this.#mono < this.#jumped.at + insistMs / 2 && to <= this.#wall + nearMicros;
+    return this.#blindSince || (wasSuspended ? this.#jumped.steady - toleranceMicros : 0);
   }
 
   /** Takes the time from peers that have confirmed it, or else from wall clocks that agree. */

@@ -65,7 +65,8 @@ export class Postponement {
     this.#notedAt = this.#context.now();
     for (const key of machine.deadlines.due(isExact ? Number.MAX_SAFE_INTEGER - 1 : to, Infinity)) {
       const version = machine.versionOf(key);
-      if (version === null || version.major < since || version.major > before) continue;
+      if (version === null || version.major > before) continue;
+      if (Math.max(version.major, machine.deadlines.renewedAt(key)) < since) continue;
       const owed = this.#owed.get(key);
       const deadline = Math.max(
         machine.deadlines.of(key)!,

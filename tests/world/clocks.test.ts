@@ -74,6 +74,17 @@ class Cluster {
     await this.sleep(4_000);
   }
 
+  /** The machine stops, and so does its monotonic clock. */
+  async suspend(ms: Millis, node: NodeId): Promise<void> {
+    const { loop: { queue }, machines } = this.world;
+    const machine = machines.get(node)!;
+    const { mono } = machine.clock.now(queue.now);
+    machine.paused = true;
+    await this.sleep(ms);
+    machine.clock.restart(queue.now, mono);
+    machine.resume();
+  }
+
   isolate(...nodes: NodeId[]): void {
     for (const other of this.world.machines.keys()) {
       for (const node of nodes.includes(other) ? [] : nodes) {
@@ -211,6 +222,33 @@ story("a day without power counts once two regions agree on it", "abc", async (c
   await cluster.sleep(3_000);
   expect(await cluster.at(3).kv.get("c")).toBeNull();
 });
+
+story("a renewal holds when an earlier downtime is confirmed", "abc", async (cluster) => {
+  await cluster.start();
+  await cluster.at(3).kv.put("c", "x", { ttlMs: 10_000 });
+  const { version } = (await cluster.at(3).kv.get("c"))!;
+  cluster.isolate(3);
+  await cluster.restart(2 * minuteMs, 1, 2, 3);
+  expect(await cluster.at(3).kv.renew("c", version, 12_000)).toMatchObject({ renewed: true });
+  await cluster.start();
+  await cluster.sleep(7_000);
+  expect(await cluster.at(3).kv.get("c")).not.toBeNull();
+  await cluster.sleep(2_000);
+  expect(await cluster.at(3).kv.get("c")).toBeNull();
+});
+
+for (const layout of ["aaa", "abc"]) {
+  story(`${layout}: the time for which one machine was suspended counts`, layout, async (cluster) => {
+    await cluster.start();
+    const ended = await cluster.begin(1, 35_000);
+    await cluster.sleep(2_000);
+    await cluster.suspend(20_000, 1);
+    await cluster.sleep(11_000);
+    expect(await ended()).toEqual([]);
+    await cluster.sleep(4_000);
+    expect(await ended()).toEqual(all);
+  });
+}
 
 for (const nodes of [[1], [1, 2, 3]]) {
   const layout = "a".repeat(nodes.length);

@@ -14,7 +14,7 @@ export type Deadline = readonly [key: string, at: Micros];
 const timeBytes = 7;
 
 export class Deadlines {
-  /** Stores each key's deadline in the version field. */
+  /** Stores each key's deadline in the version field, and the millisecond of its last renewal as the address. */
   readonly #byKey = new KeyIndex();
   /** Keyed by the big-endian deadline followed by the entry's key. */
   readonly #byTime = new KeyIndex();
@@ -72,6 +72,16 @@ export class Deadlines {
     if (first !== null && at >= first) return;
     this.#first = at;
     this.onFirst();
+  }
+
+  /** Call for a key with a TTL. Not replicated state: a checkpoint omits it. */
+  noteRenewal(key: string, at: Micros): void {
+    if (this.#byKey.find(key)) this.#byKey.move(Math.ceil(at / 1_000));
+  }
+
+  /** 0 if no renewal has been noted since the deadline was set. */
+  renewedAt(key: string): Micros {
+    return this.#byKey.find(key) ? this.#byKey.address * 1_000 : 0;
   }
 
   delete(key: string): void {

@@ -276,6 +276,7 @@ export class KvMachine implements Machine {
       this.oldVersions.addDeadline(position, this.#entries);
       deadlines.set(key, deadline);
     }
+    deadlines.noteRenewal(key, position.major);
     return { kind: "renewed", deadline };
   }
 
