@@ -100,7 +100,10 @@ export interface Services
    */
   commands(groups: readonly string[], options?: CommandOptions): AsyncIterable<CommandEvent>;
   /** For adapters that read several ranges together: see `linearizablePosition` in kv/gathered_reads.ts. */
-  linearizablePosition(ranges: readonly KeyRange[], options?: CallOptions): Promise<string | null>;
+  linearizablePosition(
+    ranges: readonly KeyRange[],
+    options?: CallOptions & { readonly candidate?: string },
+  ): Promise<string | null>;
   /** Call when the topology has changed: there may be new groups, and keys may have moved. */
   remap(): void;
   /** Closes the replicas of groups that this node no longer replicates, except `kept`. Returns false if there are none. */

@@ -1,5 +1,5 @@
 /** Counts the entries of a range in the index, without loading values. All partitions are read at one position. */
-import { comparePositions, type Position, start } from "../../core/position.ts";
+import { comparePositions, start } from "../../core/position.ts";
 import type { KvReadOptions } from "../api.ts";
 import { executed } from "../call/blocked.ts";
 import type { Context } from "../call/context.ts";
@@ -9,6 +9,7 @@ import type { KeyRange } from "../machines/keys.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
 import { arrived } from "./arrived.ts";
 import { countAt, parseAt, waitingFor } from "./at.ts";
+import type { Snapshot } from "./linearizable.ts";
 import { remapped } from "./remapped.ts";
 
 const what = (): string => "count keys";
@@ -18,7 +19,7 @@ export async function count(
   partitions: Partitions,
   range: KeyRange,
   options: KvReadOptions | undefined,
-): Promise<{ readonly count: number; readonly position: Position }> {
+): Promise<Snapshot & { readonly count: number }> {
   const asked = parseAt(options);
   const isLocal = options?.consistency === "local";
   const parts = partitions.within(range.from, range.to, false)
@@ -47,7 +48,10 @@ export async function count(
       }
       total += countAt(part, isLocal ? null : position, part);
     }
-    return { count: total, position };
+    const needsCheck = parts.some((part) =>
+      part.group !== parts[0]!.group || part.replica.parking.lateWrites.wasParked(rangeClaim(part), position)
+    );
+    return { count: total, position, needsCheck };
   } finally {
     for (const release of releases) release();
   }

@@ -20,8 +20,8 @@ import { arrived } from "./arrived.ts";
 import { parseAt } from "./at.ts";
 import { count } from "./count.ts";
 import { formatCursor } from "./cursor.ts";
-import { limitsOf, linearizable, partsOf } from "./linearizable.ts";
-import { type Scan, type ScanPage, scanPage } from "./scan.ts";
+import { limitsOf, linearizable, needsCheckCall, partsOf } from "./linearizable.ts";
+import { type Scan, type ScanPage, scanPage, upToKey } from "./scan.ts";
 import { groupedBy } from "../memory/grouped.ts";
 
 /** Once the first partition has not filled a page, this many are read concurrently. */
@@ -100,7 +100,7 @@ export async function gatherPage(
       // Each page after a cursor is its own snapshot, and most fill up before they reach the next group.
       const { from, to } = parts[0]!;
       const page = await snapshotPage(context, partitions, { ...scan, from, to }, options);
-      if (page.cursor !== null) return page;
+      if (page.cursor !== null && (!page.needsCheck || options.consistency === "session")) return page;
     }
   }
   return await linearizable(context, {
@@ -115,14 +115,6 @@ export async function gatherPage(
 /** The store of the configuration group has its own key space, which involves no data group. */
 function ofUsers({ orderer }: Context, partitions: Partitions, range: KeyRange): KeyRange[] {
   return partitions === partitionsOf(orderer.topology) ? [range] : [];
-}
-
-/** The part of its range that a scan has seen when it stops at this key. */
-function upToKey(
-  { from, to, reverse }: Scan,
-  last: string,
-): KeyRange {
-  return reverse ? { from: last, to } : { from, to: `${last}\0` };
 }
 
 function snapshotPage(
@@ -181,20 +173,29 @@ function snapshotCount(
       return {
         count: counts.reduce((sum, { count }) => sum + count, 0),
         position: counts.map(({ position }) => position).sort(comparePositions).at(-1)!,
+        needsCheck: counts.some((one, index) => one.needsCheck || parts[index]!.group !== parts[0]!.group),
       };
     });
   });
 }
 
-/** A position at which reading all of the ranges is one linearizable read. Null if one group has them all. */
+/**
+ * A position at which reading all of the ranges is one linearizable read. Null if `candidate` will do: the latest position of
+ * separate linearizable reads of the ranges.
+ */
 export async function linearizablePosition(
   context: Context,
   ranges: readonly KeyRange[],
-  options: CallOptions | undefined,
+  { candidate, ...options }: CallOptions & { readonly candidate?: Version } = {},
 ): Promise<Version | null> {
-  if (new Set(partsOf(context, ranges).map(({ group }) => group)).size < 2) return null;
+  const [group, other] = new Set(partsOf(context, ranges).map(({ group }) => group));
+  if (group === undefined) return null;
   if (!await context.upgraded.supports(3, options)) return null;
   const what = (): string => "read these keys";
+  if (other === undefined && candidate !== undefined) {
+    const asked = { group, ranges, at: parseAfter(candidate) };
+    if (!await context.peers.call(needsCheckCall, [group], asked, { what, options })) return null;
+  }
   const latest = (): Promise<Version> => positionOf(context, partsOf(context, ranges), options, what);
   const { position } = await linearizable(context, {
     what,
@@ -202,6 +203,7 @@ export async function linearizablePosition(
     ranges,
     read: async (state) => ({
       position: parseAfter(state?.at ?? await followingRedirects(context, what, options, latest)),
+      needsCheck: true,
     }),
   });
   return boundary(context, formatPosition(position));
@@ -250,12 +252,13 @@ export async function readParts(
   options: KvReadOptions | undefined,
 ): Promise<ScanPage> {
   const entries: Stored[] = [];
-  let [bytes, position] = [0, start];
+  let [bytes, position, needsCheck] = [0, start, false];
   const isFull = (): boolean => entries.length === scan.limit || bytes >= scanBytesOf(context.limits);
   const partial = (): ScanPage => ({
     entries,
     cursor: formatCursor(scan.reverse, entries.at(-1)!.key),
     position,
+    needsCheck,
   });
   const stop = new AbortController();
   const abort = (): void => stop.abort();
@@ -277,6 +280,7 @@ export async function readParts(
       }
       const page = await reads.shift()!;
       if (comparePositions(page.position, position) > 0) position = page.position;
+      needsCheck ||= page.needsCheck || parts[index]!.group !== parts[0]!.group;
       for (const entry of page.entries) {
         if (isFull()) return partial();
         entries.push(entry);
@@ -284,7 +288,7 @@ export async function readParts(
       }
       if (page.cursor !== null) return partial();
     }
-    return { entries, cursor: null, position };
+    return { entries, cursor: null, position, needsCheck };
   } finally {
     options?.signal?.removeEventListener("abort", abort);
     if (reads.length > 0) abort();

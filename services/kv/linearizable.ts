@@ -1,16 +1,17 @@
 /**
- * Makes a snapshot of several groups linearizable (decision 0093). Positions of different groups need not follow real
- * time, so a snapshot may show a write without one that was acknowledged before it began. It is therefore returned only
- * if all of it was current at one moment. If writes in several groups prevent that, a read lock creates such a moment.
+ * Makes a snapshot linearizable (decision 0093). Positions need not follow real time: neither those of different groups,
+ * nor those of a parked command and the writes that overtake it. So a snapshot may show a write without an earlier one,
+ * and is returned only if all of it was current at one moment. If writes prevent that, a read lock creates such a moment.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { before, comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
 import type { CallOptions, KvReadOptions } from "../api.ts";
+import { executed } from "../call/blocked.ts";
 import type { Context } from "../call/context.ts";
 import { orderParts } from "../call/order.ts";
 import { type Partition, partitionsOf } from "../call/partitions.ts";
-import { peerCall } from "../call/peers/operations.ts";
+import { type PeerCall, peerCall } from "../call/peers/operations.ts";
 import type { Calling } from "../call/peers/peers.ts";
 import { boundary } from "../call/peers/positions.ts";
 import { followingRedirects } from "../call/peers/redirects.ts";
@@ -23,6 +24,12 @@ import { overlaps, rangeClaim } from "../machines/parking/claims.ts";
 import { nameOf } from "../machines/parking/parked.ts";
 import { groupedBy } from "../memory/grouped.ts";
 import { recentContention, rememberContention } from "./contention.ts";
+
+export interface Snapshot {
+  readonly position: Position;
+  /** It shows several groups, or a write that was parked at its position. Earlier releases omit this. */
+  readonly needsCheck: boolean;
+}
 
 export interface SnapshotRead<T> {
   readonly what: () => string;
@@ -37,7 +44,7 @@ export interface SnapshotRead<T> {
 type Ranges = ReadonlyMap<GroupId, readonly KeyRange[]>;
 
 /** Returns the plain snapshot for other consistencies, and without read locks: under `rr`, and beside earlier releases. */
-export async function linearizable<T extends { readonly position: Position }>(
+export async function linearizable<T extends Snapshot>(
   context: Context,
   { what, options, ranges, read, covered = () => ranges }: SnapshotRead<T>,
 ): Promise<T> {
@@ -45,17 +52,23 @@ export async function linearizable<T extends { readonly position: Position }>(
   const isWanted = options?.at === undefined && (options?.consistency ?? "linearizable") === "linearizable";
   const canLock = orderer.topology.order.merge === "ts" && context.relay !== null;
   const all = isWanted && canLock ? byGroup(context, ranges) : null;
-  if (all === null || all.size < 2 || !await upgraded.supports(3, options)) return await read(options);
+  if (all === null || all.size === 0) return await read(options);
+  const first = all.size === 1 ? await read(options) : null;
+  if (first !== null && !first.needsCheck) return first;
+  if (!await upgraded.supports(3, options)) return first ?? await read(options);
 
   const calling = { what, options: limitsOf(options) };
   /** For each group, a position up to which all writes had taken effect when it responded. */
   const baselines = new Map<GroupId, Promise<Position>>();
-  for (const [group, ranges] of all) {
+  for (const [group, parts] of byGroup(context, ranges)) {
     // Without a baseline, the group counts as changed. It may be down, which matters only if the read gets that far.
-    baselines.set(group, peers.call(baselineCall, [group], { group, ranges }, calling).catch(() => start));
+    baselines.set(
+      group,
+      peers.call(baselineCall, [group], { group, ranges: parts }, calling).catch(() => start),
+    );
   }
   /** The groups whose baseline was taken before the attempt began. */
-  const early = new Set([...all.keys()].filter((group) => peers.has(group) && !peers.lags(group)));
+  const early = new Set([...baselines.keys()].filter((group) => peers.has(group) && !peers.lags(group)));
   // The range of a scan includes its limit and direction.
   const identity = (): string => JSON.stringify(ranges);
   let contended = recentContention(context, identity);
@@ -63,27 +76,29 @@ export async function linearizable<T extends { readonly position: Position }>(
   const optimistically = async (): Promise<T | null> => {
     const result = await read(options);
     const shown = byGroup(context, covered(result));
-    if (shown.size < 2) return result;
+    if (shown.size < 2 && !result.needsCheck) return result;
     const groups = [...shown.keys()];
     const since = await Promise.all(groups.map((group) => baselines.get(group) ?? start));
     const checks = await Promise.all(groups.map((group, index) => {
       const asked = { group, ranges: shown.get(group)!, at: result.position, since: since[index]! };
-      return peers.call(unchangedCall, [group], asked, calling);
+      return peers.call(checkCall, [group], asked, calling);
     }));
-    const changed = groups.filter((_, index) => !checks[index]);
+    if (checks.includes("moved")) return null;
+    const changed = groups.filter((_, index) => checks[index] !== "unchanged");
     if (changed.length === 0) return result;
-    // The changed group's part was current at some moment of this attempt, and the others throughout.
-    if (changed.length === 1 && groups.every((group) => group === changed[0] || early.has(group))) {
-      return result;
+    if (changed.length > 1 || checks.includes("overtaken")) {
+      rememberContention(context, identity, contended = groups);
+      return null;
     }
+    // The changed group's part was current at some moment of this attempt, and the others throughout.
+    if (groups.every((group) => group === changed[0] || early.has(group))) return result;
     for (const group of groups) early.add(group);
-    if (changed.length > 1) rememberContention(context, identity, contended = groups);
     return null;
   };
 
   const underLock = async (): Promise<T | null> => {
     const locked = new Map([...byGroup(context, ranges)].filter(([group]) => contended.includes(group)));
-    if (locked.size < 2) return await optimistically();
+    if (locked.size === 0) return await optimistically();
     const result = await readLocked(context, locked, calling, read);
     // A page reaches further if keys have been deleted.
     const more = [...byGroup(context, result ? covered(result) : []).keys()].filter((id) => !locked.has(id));
@@ -103,7 +118,8 @@ export async function linearizable<T extends { readonly position: Position }>(
         contended.length > 0 ? underLock : optimistically,
       );
       // The array is replaced when the cluster changes. Keys may then have been read in one group, and checked in another.
-      if (result !== null && groups === orderer.topology.groups) return result;
+      if (groups !== orderer.topology.groups) baselines.clear();
+      else if (result !== null) return result;
       cancel ??= context.after(options?.timeoutMs ?? limits.timeoutMs, () => isLate = true);
     }
     throw notInTime(what());
@@ -113,7 +129,7 @@ export async function linearizable<T extends { readonly position: Position }>(
 }
 
 /** Null if the attempt has to be repeated. */
-async function readLocked<T extends { readonly position: Position }>(
+async function readLocked<T extends Snapshot>(
   context: Context,
   ranges: Ranges,
   calling: Calling,
@@ -150,7 +166,9 @@ async function lock(context: Context, ranges: Ranges, { what, options }: Calling
       groups,
       bytes: encodeReadLock([...ranges.values()].flat()),
       partOf: (group) => encodeReadLock(ranges.get(group)!),
-      isRelayed: !groups.every((group) => isLocal(context, group) && !context.peers.lags(group)),
+      // A single group votes only on a relayed command, and without a vote the lock would not expire.
+      isRelayed: groups.length === 1 ||
+        !groups.every((group) => isLocal(context, group) && !context.peers.lags(group)),
       what,
       options,
     }, groups);
@@ -179,14 +197,34 @@ const baselineCall = peerCall("read.baseline", ({ replicas }, { group, ranges }:
   return Promise.resolve(applied);
 });
 
-/** Whether the state at `at` has been the current one from the baseline `since` until this call. */
-const unchangedCall = peerCall(
-  "read.unchanged",
+/**
+ * When the state at `at` was the current one. `unchanged`: from the baseline `since` until this call. `changed`: at some
+ * moment. `overtaken`: perhaps never.
+ */
+const checkCall = peerCall(
+  "read.check",
   async (context, part: Part & { at: Position; since: Position }, options) => {
     const after = comparePositions(part.since, part.at) < 0 ? part.since : part.at;
     const { machine } = context.replicas.kv(part.group);
-    return await stillOwns(context, part, options) &&
-      !part.ranges.some((one) => machine.hasChanged(one, after));
+    const hasChanged = (after: Position): boolean =>
+      part.ranges.some((one) => machine.hasChanged(one, after));
+    if (!await stillOwns(context, part, options)) return "moved";
+    if (!hasChanged(after)) return "unchanged";
+    return await needsCheckCall.run(context, part, options) && hasChanged(part.at) ? "overtaken" : "changed";
+  },
+);
+
+/** `Snapshot.needsCheck` for a position that the group has reported. Needs no quorum. */
+export const needsCheckCall: PeerCall<Part & { readonly at: Position }, boolean> = peerCall(
+  "read.needs-check",
+  async (context, { group, ranges, at }, options) => {
+    const what = (): string => "read these keys";
+    const { replica, machine } = context.replicas.kv(group);
+    await passed(context, replica, at, options, what);
+    for (const range of ranges) await executed(context, replica, rangeClaim(range), at, options, what);
+    return ranges.some((range) =>
+      machine.moves.leftOf(range) !== null || replica.parking.lateWrites.wasParked(rangeClaim(range), at)
+    );
   },
 );
 
@@ -225,7 +263,7 @@ export function limitsOf({ signal, timeoutMs }: CallOptions = {}): CallOptions {
 function notInTime(what: string, cause?: CarillonError): CarillonError {
   return new CarillonError(
     cause?.code ?? "timeout",
-    `Cannot ${what}: the keys are being written in several groups, and the call ended before all of these had ` +
+    `Cannot ${what}: the keys are being written, and the call ended before all groups involved had ` +
       `responded; try again, or read a snapshot with consistency "session"`,
     { retryable: cause?.retryable ?? true, facts: cause?.facts ?? {}, cause },
   );

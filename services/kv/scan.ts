@@ -20,6 +20,7 @@ import { parseAt, scanAt, waitingFor } from "./at.ts";
 import { formatCursor, parseCursor } from "./cursor.ts";
 import { type KeyRange, parseBound, prefixEnd } from "../machines/keys.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
+import type { Snapshot } from "./linearizable.ts";
 import { remapped } from "./remapped.ts";
 
 const what = (): string => "scan";
@@ -59,10 +60,9 @@ export function parseScan(options: ScanOptions | undefined, limits: ServiceLimit
 }
 
 /** Entries of one page, in key order. */
-export interface ScanPage {
+export interface ScanPage extends Snapshot {
   readonly entries: Stored[];
   readonly cursor: string | null;
-  readonly position: Position;
 }
 
 export async function scanPage(
@@ -79,6 +79,13 @@ export async function scanPage(
   if (at !== null || options?.consistency === "local") return await scanEach(scan);
 
   const groups = groupsOf(context, partitions, scan);
+  // Separate partitions of one group need a common position too.
+  if (
+    groups.length === 1 && options?.consistency !== "session" &&
+    partitions.within(scan.from, scan.to, false).length > 1
+  ) {
+    return await scanTogether(context, partitions, scan, options, groups);
+  }
   if (groups.length < 2) return await scanEach(scan);
   return await scanTogether(context, partitions, scan, options, groups);
 }
@@ -143,6 +150,7 @@ async function scanParts(
   const asked = new Set<GroupId>();
   let bytes = 0;
   let position = at ?? start;
+  let needsCheck = false;
   for (const { group, ...part } of partitions.within(scan.from, scan.to, scan.reverse)) {
     const hosted = context.replicas.kv(group);
     for (let rest: KeyRange | null = part; rest !== null;) {
@@ -150,7 +158,7 @@ async function scanParts(
       const bytesLeft = scanBytesOf(context.limits) - bytes;
       // The page is full. The next page finds out whether the range has more entries.
       if (limit === 0 || bytesLeft <= 0) {
-        return { entries, cursor: formatCursor(scan.reverse, entries.at(-1)!.key), position };
+        return { entries, cursor: formatCursor(scan.reverse, entries.at(-1)!.key), position, needsCheck };
       }
       // Many keys were examined, so yield to other requests.
       if (rest !== part) await pause(context, options);
@@ -197,13 +205,23 @@ async function scanParts(
         entries.push(entry);
         bytes += entry.key.length + entry.bytes.byteLength;
       }
-      if (page.more && page.rest === undefined) {
-        return { entries, cursor: formatCursor(scan.reverse, entries.at(-1)!.key), position };
+      const isFull = page.more && page.rest === undefined;
+      if (at !== null) {
+        const shown = isFull ? rangeClaim(upToKey({ ...scan, ...rest }, entries.at(-1)!.key)) : claim;
+        needsCheck ||= asked.size > 1 || replica.parking.lateWrites.wasParked(shown, at);
+      }
+      if (isFull) {
+        return { entries, cursor: formatCursor(scan.reverse, entries.at(-1)!.key), position, needsCheck };
       }
       rest = page.rest ?? null;
     }
   }
-  return { entries, cursor: null, position };
+  return { entries, cursor: null, position, needsCheck };
+}
+
+/** The part of its range that a scan has seen when it stops at this key. */
+export function upToKey({ from, to, reverse }: Scan, last: string): KeyRange {
+  return reverse ? { from: last, to } : { from, to: `${last}\0` };
 }
 
 async function pause(context: Context, options: ScanOptions | undefined): Promise<void> {

@@ -362,15 +362,17 @@ export class Resolver {
     }
     this.#decide(replica, parked);
     if (parked.decision !== null) return;
-    if (this.#nowMs - this.#watchOf(replica, parked).sinceMs < overdueMs) return;
+    const isOverdue = this.#nowMs - this.#watchOf(replica, parked).sinceMs >= overdueMs;
     for (const group of parked.voters) {
+      // A node with a replica of the group gets no announcement of its vote, so one that lags asks early.
+      if (!isOverdue && !this.#options.orderer.laggingGroups?.()?.has(group)) continue;
       const { kind } = this.#statusOf(group, replica, parked);
       if (group === replica.home || kind !== "unknown" && kind !== "waiting") continue;
       const other = this.#healthy(group, parked.service);
       if (other !== undefined && kind === "unknown" && !leaderless.includes(this.#nameOf(group))) {
         this.#await(other, parked);
       }
-      if (isDue && !queries.get(group)?.push(parked)) queries.set(group, [parked]);
+      if ((isDue || !isOverdue) && !queries.get(group)?.push(parked)) queries.set(group, [parked]);
     }
   }
 

@@ -5,6 +5,7 @@ import { withMeta } from "../../edge/cluster/document.ts";
 import { readKey, snapshot } from "../../edge/facades/deno/read.ts";
 import { readFrame, readStamp, stampFrame } from "../../edge/forwarding/frames.ts";
 import type { Entry } from "../../services/api.ts";
+import { formatCursor } from "../../services/kv/cursor.ts";
 import { headerBytes, kvService, stamp } from "../../services/machines/command.ts";
 import { encodeReadLock } from "../../services/machines/kv/command.ts";
 import { freesSpace } from "../../services/summary.ts";
@@ -14,10 +15,11 @@ import { addressOf, VirtualCluster } from "../harness/virtual_cluster.ts";
 const roundTripMs = 40;
 const ab = { end: "c" };
 
-/** n1, n2 and n3 order the keys that begin with a, b and c. */
+/** n1, n2 and n3 order the keys that begin with a, b and c. `farMs`: the delay of messages to n3. */
 async function inRegions(
   replicas: "home" | "all",
   act: (cluster: VirtualCluster) => Promise<void>,
+  { farMs = roundTripMs / 2, isGoverned = false, isSplit = false } = {},
 ): Promise<void> {
   const names = ["n1", "n2", "n3"];
   const topology = withMeta(parseTopology({
@@ -26,10 +28,11 @@ async function inRegions(
       name: "abc"[index]!,
       acceptors: [names[index]!],
       learners: replicas === "all" ? names : [names[index]!],
-      keys: [keys],
+      keys: isSplit && index === 0 ? [{ to: "a-u" }, { from: "a-u", to: "b" }] : [keys],
     })),
   }));
-  const cluster = await VirtualCluster.start(topology, () => roundTripMs / 2);
+  const delayMs = (_from: number, to: number): number => to === 3 ? farMs : roundTripMs / 2;
+  const cluster = await VirtualCluster.start(topology, delayMs, {}, "udp", isGoverned);
   await cluster.run(async () => {
     await cluster.sleep(4_000);
     await cluster.at(3).txn().put("a", "0").put("b", "0").commit();
@@ -188,6 +191,174 @@ test("a read lock behind a blocked transaction does not block the rest of its ra
     expect(await stop()).toBeWithin(500, 1_250);
     expect(await scan).toMatchObject({ code: "no-quorum", outcome: "none" });
   }));
+
+/** Lets n1's clock jump past the timestamp that it has just proposed. */
+async function orderEarly(cluster: VirtualCluster): Promise<void> {
+  const ordered = whenLocked(cluster);
+  await cluster.sleep(1);
+  setAhead(cluster, 1, 500);
+  await Promise.all([cluster.at(1).kv.put("0", ""), ordered]);
+}
+
+const inA = { prefix: "a-" };
+const shown = ({ entries }: { readonly entries: readonly Entry[] }): number =>
+  entries.filter(({ key }) => key === "a-txn" || key === "a-write").length;
+
+/** Each returns how many of the keys a-txn and a-write it shows. */
+const ofTwo: Record<string, (services: Services) => Promise<number>> = {
+  "scan of one group": async ({ kv }) => shown(await kv.scan(inA)),
+  "scan of two groups": async ({ kv }) => shown(await kv.scan(ab)),
+  "page that ends in its first group": async ({ kv }) =>
+    shown(await kv.scan({ ...ab, start: "a-", limit: 3 })),
+  "page after a cursor": async ({ kv }) =>
+    shown(await kv.scan({ ...ab, limit: 3, cursor: formatCursor(false, "a") })),
+  "count": async ({ kv }) => (await kv.count(inA)).count - 3,
+  "Deno snapshot": async (services) => {
+    const all = ["a-next", "a-txn", "a-write"].map((key) =>
+      readKey(services.kv, new TextEncoder().encode(key))
+    );
+    return shown({ entries: (await snapshot(services, all)).flatMap(({ entries }) => entries) });
+  },
+};
+
+for (const [name, read] of Object.entries(ofTwo)) {
+  test(`a ${name} shows no transaction without a write that has overtaken it`, () =>
+    inRegions("home", async (cluster) => {
+      const { kv } = cluster.at(1);
+      await cluster.at(1).txn().put("a-next", "").put("a-y", "").put("a-z", "").put("c", "").commit();
+      for (const node of [1, 2]) {
+        await Promise.all([kv.delete("a-txn"), kv.delete("a-write"), cluster.at(3).kv.delete("c")]);
+        await cluster.sleep(2_000);
+        await cluster.at(1).txn().put("a-next", "").put("c-next", "").commit();
+        // Group a orders both transactions before they have reached group c.
+        const first = cluster.at(1).txn().put("a-txn", "").put("c", "").commit();
+        await orderEarly(cluster);
+        const reading = read(cluster.at(node));
+        await cluster.sleep(2 * roundTripMs);
+        const next = cluster.at(1).txn().put("a-txn", "").put("c-next", "").commit();
+        await orderEarly(cluster);
+        await kv.put("a-write", "");
+        expect(await cluster.at(3).kv.get("c")).toBeNull();
+        expect(await reading).toBe(2);
+        await Promise.all([first, next]);
+      }
+    }, { farMs: 300 }));
+}
+
+test("two partitions of one group are read at one position", () =>
+  inRegions("home", async (cluster) => {
+    const txn = cluster.at(1).txn().put("a-z", "").put("c", "").commit();
+    await whenLocked(cluster);
+    const scan = cluster.at(1).kv.scan(inA);
+    await cluster.sleep(1);
+    await cluster.at(1).txn().put("a-txn", "").put("a-write", "").commit();
+    expect(shown(await scan)).toBeOneOf([0, 2]);
+    await txn;
+  }, { isSplit: true }));
+
+/** Overlapping transactions of groups a and c, so that one is always parked. */
+async function transact(cluster: VirtualCluster): Promise<() => Promise<unknown>> {
+  const stop = repeat(cluster, (n) => {
+    cluster.at(1).txn().put(`a-${n % 16}`, "").put(`c${n % 16}`, "").commit().catch(() => {});
+    return Promise.resolve();
+  });
+  await cluster.sleep(200);
+  return stop;
+}
+
+for (const replicas of ["home", "all"] as const) {
+  test(`steady transactions neither starve the reads of their range, nor slow others (${replicas})`, () =>
+    inRegions(replicas, async (cluster) => {
+      const stop = await transact(cluster);
+      const writer = repeat(cluster, () => cluster.at(1).kv.put("a-write", ""));
+      for (const read of [() => cluster.at(1).kv.scan(inA), () => cluster.at(2).kv.count(inA)]) {
+        expect(await cluster.time(read)).toBeLessThan(10 * roundTripMs);
+      }
+      expect(await cluster.time(() => cluster.at(1).kv.scan({ prefix: "a-w" }))).toBeLessThan(1);
+      expect(await cluster.time(() => cluster.at(2).kv.count({ prefix: "a-w" }))).toBeLessThan(
+        roundTripMs + 1,
+      );
+      expect(await writer()).toBeWithin(1, 2 * roundTripMs);
+      await stop();
+    }));
+
+  test(`a contended scan completes while disks are full (${replicas})`, () =>
+    inRegions(replicas, async (cluster) => {
+      const stop = writeBoth(cluster);
+      for (const node of cluster.ids) await cluster.at(node).kv.scan({ end: "c" });
+      await stop();
+      for (const node of cluster.ids) cluster.node(node).disks.setFull(true);
+      expect(await cluster.at(1).kv.put("a", "").catch((error) => error)).toMatchObject({
+        code: "disk-full",
+      });
+      // The nodes remember the contention.
+      for (const node of cluster.ids) {
+        expect((await Promise.all([whenLocked(cluster), reads["scan"]!(cluster.at(node))]))[1]).toBe(0);
+      }
+    }));
+}
+
+test("the read lock of one group expires if a transaction ahead of it is blocked", () =>
+  inRegions("home", async (cluster) => {
+    const stop = await transact(cluster);
+    const writer = repeat(cluster, () => cluster.at(1).kv.put("a-write", ""));
+    const { relaying } = cluster.node(1).orderer;
+    const propose = relaying.propose.bind(relaying);
+    relaying.propose = (part, refused) => {
+      if (part.groups.length === 1) cluster.isolate([3]);
+      propose(part, refused);
+    };
+    const scan = cluster.at(1).kv.scan(inA).catch((error) => error);
+    await cluster.sleep(3_000);
+    expect(await writer()).toBeWithin(500, 1_250);
+    expect(await scan).toMatchObject({ code: "no-quorum", outcome: "none" });
+    await stop();
+  }));
+
+test("a node that lags in one group reads both under contention", () =>
+  inRegions("all", async (cluster) => {
+    const link = cluster.node(1).link!;
+    const send = link.send.bind(link);
+    link.send = ({ to, message }) =>
+      "group" in message && message.group === 1 ? undefined : send({ to, message });
+    const stop = writeBoth(cluster);
+    await cluster.sleep(3_000);
+    expect([...cluster.node(3).orderer.laggingGroups()!]).toEqual([1]);
+    for (const read of Object.values(reads)) {
+      for (const node of cluster.ids) {
+        setAhead(cluster, 2, 200);
+        expect(await read(cluster.at(node))).toBeOneOf([0, 1]);
+      }
+    }
+    expect(await stop()).toBeLessThan(4 * roundTripMs);
+  }));
+
+test("a scan of one group is validated if a move splits its range meanwhile", () =>
+  inRegions("home", async (cluster) => {
+    const { peers } = cluster.node(3);
+    const send = peers.send.bind(peers);
+    const held = Promise.withResolvers<void>();
+    peers.send = async function* (...request) {
+      peers.send = send;
+      await held.promise;
+      yield* send(...request);
+    };
+    const scan = cluster.at(3).kv.scan({ start: "a", end: "b", timeoutMs: 30_000 });
+    await cluster.sleep(1);
+    await cluster.control(1).movePrefix("a/", "b", false);
+    while (cluster.control(3).config().moves?.length !== 1) await cluster.sleep(10);
+    while (cluster.control(3).config().moves?.length) await cluster.sleep(10);
+    const stop = repeat(cluster, async (count) => {
+      await cluster.at(2).kv.put("a/moved", `${count}`);
+      await cluster.at(1).kv.put("a", `${count}`);
+    });
+    await cluster.sleep(20);
+    held.resolve();
+    await cluster.sleep(roundTripMs);
+    setAhead(cluster, 2, 200);
+    expect(lead((await scan).entries)).toBeOneOf([0, 1]);
+    await stop();
+  }, { isGoverned: true }));
 
 test("writes through one node get increasing positions, whichever node is ahead", () =>
   inRegions("home", async (cluster) => {

@@ -60,7 +60,7 @@ export async function snapshotRead(store: Store, prefix: Uint8Array, body: Uint8
 
 /**
  * Runs the reads as one linearizable read. Each runs alone first, which shows the keys that it depends on. If one group has
- * all of these, the latest of the reads' positions serves them all.
+ * all of these, the latest of the reads' positions usually serves them all.
  */
 export async function snapshot(
   store: Store,
@@ -72,8 +72,8 @@ export async function snapshot(
       let found = await Promise.all(reads.map((read) => read(options)));
       if (found.length === 1 && found[0]!.pages === 1) return found;
       for (let ranges = found.map(({ covered }) => covered);;) {
-        const at = await positionFor(store, ranges, options) ??
-          found.reduce((latest, { position }) => position > latest ? position : latest, "");
+        const candidate = found.reduce((latest, { position }) => position > latest ? position : latest, "");
+        const at = await positionFor(store, ranges, candidate, options) ?? candidate;
         found = await Promise.all(
           found.map((one, index) => one.position === at ? one : reads[index]!({ ...options, at })),
         );
@@ -93,10 +93,11 @@ export async function snapshot(
 async function positionFor(
   store: Store,
   ranges: readonly Keys[],
+  candidate: Version,
   options: KvReadOptions,
 ): Promise<Version | null> {
   try {
-    return await store.linearizablePosition(ranges, options);
+    return await store.linearizablePosition(ranges, { ...options, candidate });
   } catch (error) {
     if (!(error instanceof CarillonError) || error.code !== "disk-full") throw error;
     // This node has fallen behind. A count can be forwarded, but also involves the keys between the ranges.

@@ -8,7 +8,7 @@
 import { assert } from "../../../core/assert.ts";
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Origin } from "../../../core/ids.ts";
-import { before, comparePositions, formatPosition, type Position } from "../../../core/position.ts";
+import { before, comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
 import { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
 import { headerBytes, type Keyed, keyedBit, kvService, readKey, requestOf } from "../command.ts";
@@ -20,6 +20,7 @@ import { Chunker, type Items } from "../snapshot.ts";
 import { type Claim, ClaimTable } from "./claims.ts";
 import { readResolve } from "./command.ts";
 import { Commits } from "./commits.ts";
+import { LateWrites } from "./late_writes.ts";
 import { Speculation, willCommit } from "./speculation.ts";
 import {
   type CommandId,
@@ -79,6 +80,9 @@ const readLocksKept = 4_096;
 export class Parking implements Machine {
   events: ParkingEvents = { onVote: () => {}, changed: () => {} };
   commits: Commits = new Commits();
+  lateWrites: LateWrites = new LateWrites(start);
+  /** The position of the log's current command. */
+  #now: Position = start;
   readonly #host: ParkingHost;
   /** By name, in the order of positions. */
   readonly #parked = new Map<string, Parked>();
@@ -174,6 +178,7 @@ export class Parking implements Machine {
    * wait and the replica should apply it.
    */
   take(command: Omit<Taken, "outcome">): boolean {
+    this.#now = command.position;
     const parked = this.#read({ ...command, outcome: null });
     const machine = this.#host.machines[parked?.service ?? -1];
     if (parked === null || !machine) return false;
@@ -224,7 +229,8 @@ export class Parking implements Machine {
   }
 
   /** Applies a `resolve` command. Decisions of commands that are not parked have been logged before. */
-  apply(_position: Position, reader: Reader): object | null {
+  apply(position: Position, reader: Reader): object | null {
+    this.#now = position;
     const resolve = readResolve(reader);
     if (resolve === null) return badRequest;
     const decided: Parked[] = [];
@@ -255,11 +261,11 @@ export class Parking implements Machine {
 
   /** The other machines must have their new state before this one finishes. */
   restore(position: Position): Loader {
-    return parkingLoader(position, (parked, commits) => this.#replace(parked, commits));
+    return parkingLoader(position, (parked, commits) => this.#replace(parked, commits, position));
   }
 
   clear(): void {
-    this.#replace([], new Commits());
+    this.#replace([], new Commits(), start);
   }
 
   digest(): string {
@@ -464,6 +470,7 @@ export class Parking implements Machine {
     if (kv?.release === undefined) act();
     else kv.release(parked.position, parked.claims, act);
     this.#parked.delete(parked.name);
+    if (parked.voters.length === 0 || parked.outcome === "commit") this.lateWrites.add(parked, this.#now);
     // Other groups must not take this one for absent: they would not keep a refusal that the caller has received.
     if (parked.outcome === "abort" && parked.keyed !== null) this.#keepDecision(parked, true);
     this.#claims.remove(parked, parked.claims);
@@ -533,12 +540,13 @@ export class Parking implements Machine {
     }
   }
 
-  #replace(taken: readonly Taken[], commits: Commits): void {
+  #replace(taken: readonly Taken[], commits: Commits, position: Position): void {
     const before = [...this.all];
     for (const map of [this.#parked, this.#byKey, this.#byRequest]) map.clear();
     this.#claims = new ClaimTable();
     this.#loads = [{ commands: 0, bytes: 0 }, { commands: 0, bytes: 0 }];
     this.commits = commits;
+    this.lateWrites = new LateWrites(position);
     for (const one of taken) {
       const parked = this.#read(one);
       assert(parked !== null && !!this.#host.machines[parked.service], "Cannot restore a parked command");
