@@ -248,6 +248,7 @@ function localBackends(
     carillon,
     view,
     now,
+    health,
     events,
     metrics,
     tokens,

@@ -1,5 +1,6 @@
 /** Administers the credentials of the node in this process. */
 import { CarillonError } from "../../core/errors.ts";
+import type { Now } from "../../core/ids.ts";
 import { durationMsMax } from "../../services/call/duration.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { add, type CredentialChange, remove, revokeSubject } from "../credentials/changes.ts";
@@ -14,6 +15,8 @@ import {
 import type { Credential, CredentialTerms } from "../credentials/record.ts";
 import { hashOf, newToken } from "../credentials/secret.ts";
 import type { CredentialStore } from "../credentials/store.ts";
+import { type NodeHealth, timeAt } from "../health/health.ts";
+import { unixMillis } from "../runtime.ts";
 import type {
   ChangeOptions,
   CreatedToken,
@@ -27,6 +30,8 @@ export interface CredentialSources {
   readonly credentials: CredentialStore;
   /** The node's root tokens. */
   readonly tokens: { readonly none: boolean };
+  readonly now: () => Now;
+  readonly health?: NodeHealth;
 }
 
 /** Validates the terms of a new token, and turns `validMs` into a time by this node's clock. */
@@ -72,7 +77,7 @@ export async function importCredentials(
 }
 
 export async function revokeCredential(
-  { credentials }: CredentialSources,
+  { credentials, now, health }: CredentialSources,
   name: string,
   options: RevokeOptions = {},
 ): Promise<{ readonly existed: boolean }> {
@@ -83,9 +88,9 @@ export async function revokeCredential(
     "remove its [[tokens]] entry at every node instead",
   );
   const { subject, signal, dryRun } = options;
-  const change = subject === undefined
-    ? remove(name)
-    : revokeSubject(name, parseSubject(subject), Date.now());
+  // By a wrong clock, this revocation would miss the subject's JWTs, or earlier ones would be dropped as outdated.
+  const nowMs = Math.ceil(unixMillis(timeAt(now().wall, health).time));
+  const change = subject === undefined ? remove(name) : revokeSubject(name, parseSubject(subject), nowMs);
   return { existed: await credentials.change(change, { signal, dryRun, effects: effectsOf(options) }) };
 }
 

@@ -1,6 +1,5 @@
 /** The administration interface of the node in this process. */
 import { CarillonError } from "../../core/errors.ts";
-import type { Now } from "../../core/ids.ts";
 import type { KeyRange } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { Carillon } from "../../services/api.ts";
@@ -63,7 +62,6 @@ export interface AdminSources extends CredentialSources {
   readonly cluster?: ClusterControl;
   readonly carillon: Pick<Carillon, "status">;
   readonly view: () => NodeView;
-  readonly now: () => Now;
   readonly events: Events;
   readonly writes?: { recent(): readonly WriteSample[] };
   readonly metrics?: {

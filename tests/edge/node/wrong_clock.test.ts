@@ -6,7 +6,9 @@ import { timeFindings } from "../../../edge/cli/doctor/time.ts";
 import { AtomicWrite, mutationTypes } from "../../../edge/facades/deno/messages.ts";
 import * as pb from "../../../edge/facades/protobuf.ts";
 import { open } from "../../../mod.ts";
+import { newSigner, ownKeys } from "../../harness/provider.ts";
 import { until } from "../../harness/until.ts";
+import { root, sender, statusOf } from "../credentials/callers.ts";
 import { packed } from "../facades/deno/kit.ts";
 
 const hourMs = 3_600_000;
@@ -37,6 +39,26 @@ test("a jump is reported, and does not change when a Deno entry expires", async 
   await until("the clock is used again", () => events.includes("clock-right"));
   expect(await findings()).toEqual([]);
 });
+
+test.each([-24, 24])(
+  "a revocation at a clock that is off by %d h holds, and so do earlier ones",
+  async (hours) => {
+    await using node = await open({ token: root, http: { host: "127.0.0.1", port: 0 } });
+    await using client = await open(node.url!, { token: root });
+    const signer = await newSigner();
+    await node.admin.createIssuer("web", { ...ownKeys, keys: [signer.jwk] });
+    const tokens = await Promise.all(["ada", "bob", "eve", "kept"].map((sub) => signer.sign({ sub })));
+    await node.admin.revokeCredential("web", { subject: "ada" });
+    {
+      const { now } = Date;
+      using _ = spyOn(Date, "now").mockImplementation(() => now() + hours * hourMs);
+      await node.admin.revokeCredential("web", { subject: "bob" });
+      await client.admin.revokeCredential("web", { subject: "eve" });
+    }
+    const statuses = tokens.map((token) => statusOf(sender(node, token)("GET /v1/whoami")));
+    expect(await Promise.all(statuses)).toEqual([401, 401, 401, 200]);
+  },
+);
 
 test("doctor warns once of timestamps that are ahead, and of each unconfirmed downtime", () => {
   const texts = (seconds: number): string[] =>
