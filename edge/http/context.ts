@@ -6,7 +6,7 @@ import type { Target } from "../access/routing.ts";
 import type { Service } from "../access/service.ts";
 import type { Session } from "../access/session.ts";
 import { isAmbiguous, pathOf } from "../formats/path.ts";
-import { type Check, checkOf } from "./api/check.ts";
+import { type Check, checkOf, ignoresBody } from "./api/check.ts";
 import type { Exchange } from "./exchange.ts";
 import { forward } from "./forward.ts";
 import { LargeResponses } from "./large_responses.ts";
@@ -75,6 +75,7 @@ export interface Route extends RouteOptions {
   readonly isPublic: boolean;
   /** Null for a route without a description. */
   readonly check: Check | null;
+  readonly ignoresBody?: boolean;
   /** `session` is absent only if the route is public. Null for a route that was added to Hono directly. */
   readonly handle: ((request: Request, query: Query, session: Session | undefined) => Result) | null;
 }
@@ -189,7 +190,13 @@ export class ServerContext {
 
 function guardedRoute(method: string, path: string): Route {
   const name = nameOf(path);
-  return { name, isPublic: false, check: checkOf(method, name), handle: null };
+  return {
+    name,
+    isPublic: false,
+    check: checkOf(method, name),
+    ignoresBody: ignoresBody(method, name),
+    handle: null,
+  };
 }
 
 function nameOf(path: string): string {

@@ -8,6 +8,7 @@ import { AbandonedBody } from "../access/admission.ts";
 import { insteadOf } from "../access/pipeline.ts";
 import type { Session } from "../access/session.ts";
 import { asCarillonError } from "../formats/problems.ts";
+import { refuseBody } from "./api/check.ts";
 import { announcedBytes } from "./body.ts";
 import type { Result, Route, ServerContext } from "./context.ts";
 import { authenticate } from "./guard.ts";
@@ -89,9 +90,13 @@ export class Exchange {
   }
 
   handle(): Result {
-    return this.#otherNode === undefined
-      ? this.#route.handle!(this.#request, this.#query, this.#session)
-      : forwardToNode(this.#server, this.#request, this.#otherNode);
+    if (this.#otherNode !== undefined) return forwardToNode(this.#server, this.#request, this.#otherNode);
+    const reading = this.#route.ignoresBody === true ? refuseBody(this.#request) : undefined;
+    return reading === undefined ? this.#serve() : reading.then(() => this.#serve());
+  }
+
+  #serve(): Result {
+    return this.#route.handle!(this.#request, this.#query, this.#session);
   }
 
   async run(): Promise<void> {

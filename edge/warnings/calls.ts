@@ -89,14 +89,14 @@ const checkedTxn = checking<api.Txn>("txn.", {
   checkValue: { takes: [] },
   checkRange: { takes: [bounds] },
   deleteRange: { takes: [deleted, {}], effect: "adds-deletion" },
-  add: { takes: [null, null, { ...ttl, suffix: true }] },
-  put: { takes: [null, null, ttl] },
+  add: { takes: [null, null, { ...ttl, suffix: true }], effect: "prepares" },
+  put: { takes: [null, null, ttl], effect: "prepares" },
   delete: { takes: [null, {}], effect: "adds-deletion" },
-  increment: { takes: [null, null, ttl] },
-  sum: { takes: [null, null, ttl] },
-  min: { takes: [null, null, {}] },
-  max: { takes: [null, null, {}] },
-  append: { takes: [null, null, {}] },
+  increment: { takes: [null, null, ttl], effect: "prepares" },
+  sum: { takes: [null, null, ttl], effect: "prepares" },
+  min: { takes: [null, null, {}], effect: "prepares" },
+  max: { takes: [null, null, {}], effect: "prepares" },
+  append: { takes: [null, null, {}], effect: "prepares" },
   get: { takes: [null, {}] },
   list: { takes: [null, null, {}] },
   commit: { takes: [idempotent], effect: "writes" },
@@ -167,7 +167,7 @@ const checkedLog = checking<api.Log>("log.", {
   trim: { takes: [null, { ...idempotent, generation: true }], effect: "deletes" },
   delay: { takes: [null, call], effect: "writes" },
   consume: { takes: [null, consume] },
-  consumer: { takes: [null, {}], returns: checkedConsumer },
+  consumer: { takes: [null, {}], effect: "prepares", returns: checkedConsumer },
   consumers: { takes: [read] },
 });
 
@@ -179,8 +179,8 @@ const deliveries: OptionsOf<api.Carillon["deliveries"], 1> = { after: true, sign
 type TopLevel = Omit<api.Carillon, "kv" | "fetch" | "close" | typeof Symbol.asyncDispose>;
 
 const checkedTopLevel = checking<TopLevel>("", {
-  log: { takes: [null, {}], returns: checkedLog },
-  txn: { takes: [{}], returns: checkedTxn },
+  log: { takes: [null, {}], effect: "prepares", returns: checkedLog },
+  txn: { takes: [{}], effect: "prepares", returns: checkedTxn },
   logs: { takes: [logs] },
   append: { takes: [null, null, appendToSeveral], effect: "writes" },
   multicast: { takes: [null, null, multicast], effect: "writes" },

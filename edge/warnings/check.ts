@@ -162,10 +162,11 @@ interface Call<Result> {
   readonly takes: readonly (Names | null)[];
   /**
    * `deletes`: it rejects options that it would ignore. `writes`: it does so if they ask for a dry run, or if a step
-   * has added a deletion. `adds-deletion`: such a step of a transaction, which throws.
+   * has added a deletion. `adds-deletion`: such a step of a transaction, which throws. `prepares`: another step, or
+   * a call that returns a handle. It throws for a dry run, and a later deletion rejects its other ignored options.
    */
-  readonly effect?: "deletes" | "writes" | "adds-deletion";
-  readonly returns?: (result: Result) => Result;
+  readonly effect?: "deletes" | "writes" | "adds-deletion" | "prepares";
+  readonly returns?: (result: Result, refusal: Error | null) => Result;
 }
 
 /** Every method of `T`, so that the compiler reports one that is missing. */
@@ -180,39 +181,52 @@ export type Calls<T> = {
  * copies of its arguments. The original calls its own methods unchecked, so the options that Carillon passes internally
  * cause no warnings.
  */
-export function checking<T extends object>(prefix: string, calls: Calls<T>): (target: T) => T {
+export function checking<T extends object>(
+  prefix: string,
+  calls: Calls<T>,
+): (target: T, pending?: Error | null) => T {
   const list = Object.entries(calls as Record<string, Call<unknown>>)
     .map(([name, { takes, effect, returns }]) => ({ name, call: prefix + name, takes, effect, returns }));
-  return (target) => {
+  return (target, pending = null) => {
     // Logs and consumers have a name; everything else of these interfaces is a method.
     const wrapper: Record<string, unknown> = "name" in target ? { name: target.name } : {};
     let hasDeletion = false;
     for (const { name, call, takes, effect, returns } of list) {
       const method = (target as Record<string, (...given: unknown[]) => unknown>)[name]!;
       wrapper[name] = (...given: unknown[]): unknown => {
-        if (effect === "adds-deletion") {
+        const options = given[takes.length - 1];
+        // An ignored option of an earlier call, such as a condition on `txn.put`, may be meant to limit a deletion.
+        const refusal = pending ??
+          (effect === "prepares" && options !== undefined ? refusalOf(call, given, takes) : null);
+        const deletes = effect === "deletes" || effect === "writes" && hasDeletion;
+        if (effect === "adds-deletion" || effect === "prepares" && asksForDryRun(options)) {
           refuseAllIgnored(call, given, takes);
           hasDeletion = true;
-        } else if (
-          effect === "deletes" ||
-          effect === "writes" && (hasDeletion || asksForDryRun(given[takes.length - 1]))
-        ) {
-          try {
-            refuseAllIgnored(call, given, takes);
-          } catch (error) {
-            return Promise.reject(error);
-          }
+        } else if (deletes || effect === "writes" && asksForDryRun(options)) {
+          const error = refusalOf(call, given, takes) ?? refusal;
+          if (error !== null) return Promise.reject(error);
         }
         for (let at = 0; at < given.length && at < takes.length; at++) {
           if (takes[at] !== null) checkOptions(call, given[at], takes[at]!);
         }
         const copies = given.map((one, at) => takes[at] ? copyOfOptions(one, takes[at]) : copyOfOperand(one));
         const result = method.apply(target, copies);
-        return result === target ? wrapper : returns === undefined ? result : returns(result);
+        if (result !== target) return returns === undefined ? result : returns(result, refusal);
+        pending = refusal;
+        return wrapper;
       };
     }
     return wrapper as T;
   };
+}
+
+function refusalOf(call: string, given: readonly unknown[], takes: Call<unknown>["takes"]): Error | null {
+  try {
+    refuseAllIgnored(call, given, takes);
+    return null;
+  } catch (error) {
+    return error as Error;
+  }
 }
 
 function refuseAllIgnored(call: string, given: readonly unknown[], takes: Call<unknown>["takes"]): void {

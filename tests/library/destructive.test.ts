@@ -33,6 +33,7 @@ async function state(): Promise<unknown> {
 }
 
 const dry = { dryRun: true } as never;
+const loosely = <R>(method: (...given: never[]) => R) => method as (...given: unknown[]) => R;
 const ranges: readonly (readonly [string, object])[] = [
   ["everything", { prefix: "tmp/", everything: true }],
   ["to", { start: "tmp/", to: "tmp0" }],
@@ -56,6 +57,12 @@ const mistakes: readonly Mistake[] = [
   ["1", (c) => c.kv.delete("a", "1" as never)],
   ["ifVersion", (c) => c.txn().delete("a").commit({ ifVersion: null } as never)],
   ["generation", (c) => c.log("jobs").delete({ generation: 7 } as never)],
+  ["dryRun", async (c) => await loosely(c.txn)(dry).delete("a").commit()],
+  ["dryRun", async (c) => await c.txn().put("a", "new", dry).commit()],
+  ["ifVersion", (c) => c.txn().put("user/1", "", { ifVersion: null } as never).delete("a").commit()],
+  ["ifVersion", (c) => c.txn().delete("a").put("user/1", "", { ifVersion: null } as never).commit()],
+  ["generation", (c) => loosely(c.log)("jobs", { generation: 7 }).consumer("w").forget()],
+  ["generation", (c) => loosely(c.log)("jobs", { generation: 7 }).delete()],
   ["0", (c) => c.log("jobs").delete(0 as never)],
   ["generaton", (c) => c.log("jobs").trim(1, { generaton: 7 } as never)],
   ["dryRun", (c) => c.log("jobs").retain({ records: 1 }, dry)],
@@ -92,6 +99,9 @@ describe.each(["embedded", "client"])("%s", (flavour) => {
       const call of [
         () => kv.delete("x", shared),
         () => Promise.all(["x"].map(kv.delete as never)),
+        async () =>
+          await carillon().txn().checkRange({ prefix: "y" }, (await kv.count()).position).delete("x")
+            .commit(),
         () => kv.deleteRange({ key: "x" } as never),
         () => kv.deleteRange({ prefix: "x", everything: false, keysOnly: true } as never, shared),
         () => kv.deleteRange({ prefix: undefined, start: "x", end: "y" } as never),
@@ -135,6 +145,19 @@ test.each(requests)("HTTP refuses %s with %j", async (line, init) => {
   const response = await fetch(new URL(path, node.url!), { ...init, method, headers });
   expect(await response.text()).toContain("bad-request");
   expect(await state()).toEqual(before);
+});
+
+test("a body without a length, as in HTTP/2, is refused unless it is blank", async () => {
+  const statusOf = async (body: string, more = {}): Promise<number> => {
+    const headers = { authorization: `Bearer ${token}`, "content-type": "application/json", ...more };
+    return (await node.fetch(
+      new Request("http://localhost/v1/kv?start=x", { method: "DELETE", headers, body }),
+    )).status;
+  };
+  expect([await statusOf('{"end":"y"}'), await statusOf("", { "transfer-encoding": "chunked" })]).toEqual([
+    400,
+    200,
+  ]);
 });
 
 test.each([

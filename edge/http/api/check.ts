@@ -1,6 +1,8 @@
 /** Checks requests against the description of their route. */
+import type { CarillonError } from "../../../core/errors.ts";
 import { missingLimit, unclearArgument } from "../../../services/machines/destructive.ts";
 import { badRequest } from "../../formats/problems.ts";
+import { readBody } from "../body.ts";
 import { type Query, queryOf, refuseUnsupportedHeaders } from "../params.ts";
 import { isGuarded, operations } from "./operations.ts";
 
@@ -18,8 +20,7 @@ export function checkOf(method: string, path: string): Check | null {
   if (method === "GET") return ({ url }) => queryOf(url, known);
   const refused = Object.entries(operation.refuses ?? {});
   const supported = Object.keys(operation.headers ?? {});
-  const isDestructive = method === "DELETE" || known.includes("dry-run") ||
-    /\/(trim|retention|seek|recovery)$/.test(path);
+  const isStrict = isDestructive(method, path);
   const ignored = conditions.filter((header) => !supported.includes(header) && !operation.refuses?.[header]);
   return ({ url, headers }) => {
     refuseUnsupportedHeaders(headers, supported);
@@ -29,7 +30,7 @@ export function checkOf(method: string, path: string): Check | null {
       }
     }
     const query = queryOf(url, known);
-    if (isDestructive) refuseIgnored(headers, query, ignored, operation.body !== undefined);
+    if (isStrict) refuseIgnored(headers, query, ignored, operation.body !== undefined);
     return query;
   };
 }
@@ -53,9 +54,30 @@ function refuseIgnored(headers: Headers, query: Query, ignored: readonly string[
   }
   const empty = limits.find((name) => query.get(name) === "");
   if (empty !== undefined) throw missingLimit(empty, "empty");
-  if (readsBody) return;
-  const isChunked = headers.has("transfer-encoding") && headers.has("content-type");
-  if (isChunked || Number(headers.get("content-length")) > blankBytesMax) {
-    throw unclearArgument("body", "this route does not read one; pass its arguments in the URL");
+  if (!readsBody && Number(headers.get("content-length")) > blankBytesMax) throw unreadBody();
+}
+
+function isDestructive(method: string, path: string): boolean {
+  return method === "DELETE" || "dry-run" in (operations[`${method} ${path}`]?.query ?? {}) ||
+    method !== "GET" && /\/(trim|retention|seek|recovery)$/.test(path);
+}
+
+/** Whether the route needs `refuseBody`: arguments in a body would not limit what it changes. */
+export function ignoresBody(method: string, path: string): boolean {
+  return isDestructive(method, path) && operations[`${method} ${path}`]?.body === undefined;
+}
+
+/** Reads a body of unknown length, which `Check` cannot judge, and rejects unless it is blank. */
+export function refuseBody(request: Request): Promise<unknown> | undefined {
+  const { headers } = request;
+  if (headers.has("content-length") || !headers.has("content-type") && !headers.has("transfer-encoding")) {
+    return;
   }
+  return readBody(request, blankBytesMax).catch((error: CarillonError) => {
+    throw error.code === "too-large" ? unreadBody() : error;
+  });
+}
+
+function unreadBody(): CarillonError {
+  return unclearArgument("body", "this route does not read one; pass its arguments in the URL");
 }
