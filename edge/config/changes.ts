@@ -32,6 +32,20 @@ export function checkStillProtected(
   }
 }
 
+/** Throws `config` if a token would lose its expiry, as it does when the file is cut off inside its entry. */
+export function checkStillExpiring(
+  current: Config["credentials"] = [],
+  next: Config["credentials"] = [],
+): void {
+  const lasting = next.find(({ hash, expiresAtMs }) =>
+    expiresAtMs === undefined && current.some((old) => old.hash === hash && old.expiresAtMs !== undefined)
+  );
+  if (lasting === undefined) return;
+  refuse(
+    `the token "${lasting.name}" without expires: it would never expire; set a date, or restart the node`,
+  );
+}
+
 /** The names of the settings and sections that differ, other than node keys and access tokens. */
 export function changesNeedingRestart(before: Config, after: Config): string[] {
   const values = new Map(before.origins.map(({ key, value }) => [key, value]));

@@ -6,7 +6,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { checkSafety, type Config, type ConfigSources, loadConfig } from "../../config.ts";
-import { changesNeedingRestart, checkStillProtected } from "../../config/changes.ts";
+import { changesNeedingRestart, checkStillExpiring, checkStillProtected } from "../../config/changes.ts";
 import type { LocalCarillon } from "../../open.ts";
 import { fileMark, onHangup, readTextIfThere, readTextNow } from "../../runtime/system.ts";
 import { isPemText } from "../../tls/pem.ts";
@@ -44,7 +44,8 @@ class Reloader {
   readonly #config: Config;
   readonly #file: string | null;
   readonly #own: Started["own"];
-  #tokens: readonly string[];
+  /** The configuration whose tokens are in use. */
+  #applied: Config;
   #tokenFiles: readonly string[];
   /** The file of `tls.ca`, if there is one, and its contents at the start. It is not reloaded. */
   readonly #caFiles: readonly string[];
@@ -68,7 +69,7 @@ class Reloader {
     this.#config = config;
     this.#file = file;
     this.#own = own;
-    this.#tokens = config.tokens;
+    this.#applied = config;
     this.#tokenFiles = config.tokenFiles;
     this.#caFiles = [config.tls?.ca ?? []].flat().filter((source) => !isPemText(source));
     this.#ca = this.#read(this.#caFiles);
@@ -143,11 +144,12 @@ class Reloader {
         return files.set(path, readTextNow(path)).get(path)!.trim();
       };
       const next = loadConfig({ ...sources, readSecret, ...this.#own && { own: this.#own } });
-      checkStillProtected(this.#tokens, next.tokens, files);
+      checkStillProtected(this.#applied.tokens, next.tokens, files);
+      checkStillExpiring(this.#applied.credentials, next.credentials);
       checkSafety(next, this.#call.on("insecure"));
       await this.#node.changeKeys(Object.fromEntries(next.keys));
       this.#node.changeTokens(next.tokens, next.credentials ?? []);
-      this.#tokens = next.tokens;
+      this.#applied = next;
       this.#tokenFiles = next.tokenFiles;
       const changed = changesNeedingRestart(this.#config, next);
       if (!changed.includes("tls.ca") && await this.#read(this.#caFiles) !== await this.#ca) {

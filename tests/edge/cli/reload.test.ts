@@ -6,6 +6,7 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { changesNeedingRestart, checkStillProtected } from "../../../edge/config/changes.ts";
 import { type Config, loadConfig } from "../../../edge/config.ts";
+import { hashOf } from "../../../edge/credentials/secret.ts";
 import { newNodeKey, open } from "../../../mod.ts";
 import { Running } from "../../harness/program.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
@@ -167,9 +168,12 @@ const standalone = ["start", "--durability.ack=memory", "--listen.http=127.0.0.1
 const statusWith = (url: string, token: string): Promise<number> =>
   statusOf(sender(url, token)("GET /v1/cluster"));
 
-test("a reload never removes the token, even on loopback or with --insecure", async () => {
+test("a reload never removes the token or an expiry, even on loopback or with --insecure", async () => {
   const [config, token] = [`${node.config}.guarded`, `${node.config}.later-token`];
-  writeFileSync(config, `[listen]\ntoken = "${first}"`);
+  const cutOff = `[listen]\ntoken = "${first}"\n[[tokens]]\nname = "old"\nhash = "${
+    hashOf("s")
+  }"\ncluster = "admin"\n`;
+  writeFileSync(config, `${cutOff}expires = 2020-01-01`);
   await using guarded = await Running.start([...standalone, "--insecure", "--config", config]);
   const url = String(guarded.first["http"]);
   const isRefused = async (file: string, text: string, reason: string): Promise<void> => {
@@ -180,6 +184,7 @@ test("a reload never removes the token, even on loopback or with --insecure", as
     );
     expect(await statusWith(url, "s")).toBe(401);
   };
+  await isRefused(config, cutOff, "without expires");
   await isRefused(config, "", "without listen.token");
   await isRefused(config, `[listen]\ntoken = "file:${token}"`, "cannot be read");
   await isRefused(token, "s", "half-written");
