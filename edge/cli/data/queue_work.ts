@@ -5,7 +5,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { sleep } from "../../../services/call/activities.ts";
 import type { Carillon, LeasedJob, Log } from "../../../services/api.ts";
-import { isTransient } from "../../../services/queue/retry.ts";
+import { awaitsDeadLetterLog, isTransient } from "../../../services/queue/retry.ts";
 import { leaseMsDefault, msMax, triesDefault } from "../../../services/queue/times.ts";
 import {
   endByInterrupt,
@@ -87,6 +87,8 @@ class Worker {
   /** The exit status of a command that could not be started. */
   #startStatus: number | null = null;
   #reportedAt = -Infinity;
+  /** How often failed jobs have returned to the queue, because the dead-letter log could not be created. */
+  #postponements = 0;
   #cancelShutdown = (): void => {};
 
   constructor(call: Call, carillon: Carillon, settings: Settings) {
@@ -106,7 +108,10 @@ class Worker {
       maxTries,
       batch: parallel,
       signal: this.#stop.signal,
-      onError: (error) => this.#reportOutage(error),
+      onError: (error) => {
+        if (awaitsDeadLetterLog(error)) this.#postponements++;
+        this.#reportOutage(error);
+      },
       ...(failures === undefined ? {} : { failures }),
     });
     const ends = await Promise.allSettled(Array.from({ length: parallel }, () => this.#loop(jobs)));
@@ -179,8 +184,12 @@ class Worker {
       ? `the command ended with ${end.status}`
       : `the command was ended by ${end.signal}`;
     if (maxTries > 0 && job.tries >= maxTries) {
+      const before = this.#postponements;
       await job.fail(trouble);
-      return await this.#note(job, `${trouble}; moved to the dead-letter log`);
+      const fate = this.#postponements === before
+        ? "moved to the dead-letter log"
+        : "it stays in the queue until the dead-letter log exists";
+      return await this.#note(job, `${trouble}; ${fate}`);
     }
     const afterMs = Math.min(retryMs * 2 ** Math.min(job.tries - 1, 32), Math.max(retryMs, retryMsMax));
     await job.retry(afterMs);

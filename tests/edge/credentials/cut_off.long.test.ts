@@ -7,6 +7,7 @@ import { AtomicWrite, encodings, mutationTypes } from "../../../edge/facades/den
 import * as pb from "../../../edge/facades/protobuf.ts";
 import type { CarillonWithAdmin } from "../../../mod.ts";
 import { failure } from "../../harness/failure.ts";
+import { runProgram } from "../../harness/program.ts";
 import { claims, newSigner, serveKeys } from "../../harness/provider.ts";
 import { RegionalCluster } from "../../harness/regional_cluster.ts";
 import { until } from "../../harness/until.ts";
@@ -91,7 +92,15 @@ test.each(["journal", "checkpoint"])(
       if (job.text() === "good") break;
     }
     expect(errors).toEqual([expect.stringContaining("mail-failed")]);
-    if (source === "checkpoint") return;
+    if (source === "checkpoint") {
+      const { stderr } = await runProgram(
+        "queue work mail --as cli --max-tries 1 --count 1 -- false".split(" "),
+        {
+          env: { CARILLON_URL: cluster.url("de1"), CARILLON_TOKEN: root },
+        },
+      );
+      return expect(stderr).toContain("ended with 1; it stays in the queue");
+    }
 
     await Promise.all(others.map((name) => cluster.open(name)));
     await until("both jobs are dead letters", async () => {
