@@ -115,6 +115,12 @@ export function timeoutOf(call: Call): { readonly timeoutMs?: number } {
   return timeoutMs === undefined ? {} : { timeoutMs: Math.min(timeoutMs, timeoutMsMax) };
 }
 
+/** For a command that `--timeout` does not end. Scripts pass the flag to all commands, so it is not an error. */
+export async function warnOfTimeout(call: Call, instead: string): Promise<void> {
+  if (call.text("timeout") === undefined) return;
+  await call.output.note(`warning: --timeout does not end this command; use ${instead}`);
+}
+
 /** The options of a write. */
 export function writingOf(call: Call): { readonly timeoutMs?: number; readonly idempotencyKey?: string } {
   const idempotencyKey = call.text("idempotency-key");

@@ -15,7 +15,7 @@ import {
 } from "../../cluster/recovery.ts";
 import { quoted } from "../../cluster/refusals.ts";
 import { type Call, exits } from "../command.ts";
-import { urlsOf, withNode } from "../connect.ts";
+import { timeoutOf, urlsOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { warnOfPolicies } from "./cluster.ts";
 
@@ -29,11 +29,13 @@ export function recover(call: Call): Promise<number> {
     const lost = call.text("lose");
     const named = call.text("give-up");
     const giveUp = named === undefined ? undefined : namesIn(named);
-    const { losses, silent, emptied } = await admin.recoveryStatus();
-    const config = await admin.config();
+    const { losses, silent, emptied } = await admin.recoveryStatus(timeoutOf(call));
+    const config = await admin.config(timeoutOf(call));
     const uncopied = uncopiedGroups(config, [...silent, ...emptied?.nodes ?? []], emptied);
-    if (losses.length + uncopied.length === 0 && !(lost !== undefined && await isUnfinished(admin, lost))) {
-      await checkCoordinators(node);
+    if (
+      losses.length + uncopied.length === 0 && !(lost !== undefined && await isUnfinished(call, admin, lost))
+    ) {
+      await checkCoordinators(call, node);
       throw new CarillonError(
         "bad-request",
         "Cannot recover: every group has a quorum, so nothing is lost. " +
@@ -80,7 +82,7 @@ export function recover(call: Call): Promise<number> {
             } restarted without data, and will stay in the cluster. If the old disks are permanently lost`
         }, ` +
           `this command continues without the writes that only they stored:\n  carillon ${command} --url ${
-            urlsOf(call)[0]
+            quoted(urlsOf(call)[0])
           }`,
       );
       return exits.precondition;
@@ -91,8 +93,8 @@ export function recover(call: Call): Promise<number> {
       : [];
     const run = async (): Promise<void> => {
       await regainQuorums(call, admin, lost, giveUp);
-      await retry(() => admin.finishRecovery(namesIn(lost), { giveUp }));
-      if (givenUp.length > 0) await retry(() => checkGivenUp(admin));
+      await retry(() => admin.finishRecovery(namesIn(lost), { ...timeoutOf(call), giveUp }));
+      if (givenUp.length > 0) await retry(() => checkGivenUp(call, admin));
     };
     await interruptible(
       "the recovery",
@@ -100,21 +102,23 @@ export function recover(call: Call): Promise<number> {
       `; try: carillon ${recoverCommand(namesIn(lost), giveUp ?? [])}`,
     );
     if (output.format === "text") {
-      const { nodes } = await admin.config();
+      const { nodes } = await admin.config(timeoutOf(call));
       const kept = namesIn(lost).filter((name) => nodes.some((one) => one.name === name));
       const parts = namesIn(lost).filter((name) => !kept.includes(name));
       if (kept.length > 0) parts.push(`the old data of ${kept.join(", ")}`);
       await output.line(`The cluster continues without ${parts.join(", ")}`);
     }
-    await warnOfPolicies(call, await admin.config(), config);
+    await warnOfPolicies(call, await admin.config(timeoutOf(call)), config);
     for (const { name } of givenUp) {
-      const { acceptors } = (await admin.config()).groups.find((group) => group.name === name)!;
+      const { acceptors } = (await admin.config(timeoutOf(call))).groups.find((group) =>
+        group.name === name
+      )!;
       await output.note(
         `Group ${name} continues empty on ${
           acceptors.join(", ")
         }. To restore its keys and logs from the file backup.carillon:\n` +
           `  carillon backup restore backup.carillon --group ${quoted(name)} --existing keep --url ${
-            urlsOf(call)[0]
+            quoted(urlsOf(call)[0])
           }`,
       );
     }
@@ -123,8 +127,8 @@ export function recover(call: Call): Promise<number> {
 }
 
 /** It takes a moment to detect a loss. */
-async function checkCoordinators(node: Pick<Carillon, "status">): Promise<void> {
-  const { groups } = await node.status();
+async function checkCoordinators(call: Call, node: Pick<Carillon, "status">): Promise<void> {
+  const { groups } = await node.status(timeoutOf(call));
   const stalled = groups.find(({ coordinator, roles }) => coordinator === null && roles.length > 0);
   if (stalled === undefined) return;
   throw new CarillonError(
@@ -144,8 +148,10 @@ function lossText(group: Uncopied, emptied?: Emptied): string {
 }
 
 /** Throws a retryable error while commands may still wait for a group that was given up. */
-async function checkGivenUp(admin: Admin): Promise<void> {
-  const pending = (await admin.config()).pending.find((sentence) => sentence.startsWith(givingUp));
+async function checkGivenUp(call: Call, admin: Admin): Promise<void> {
+  const pending = (await admin.config(timeoutOf(call))).pending.find((sentence) =>
+    sentence.startsWith(givingUp)
+  );
   if (pending === undefined) return;
   throw new CarillonError(
     "timeout",
@@ -155,9 +161,9 @@ async function checkGivenUp(admin: Admin): Promise<void> {
 }
 
 /** Whether a recovery was interrupted: the groups have a quorum again, but still list the lost nodes. */
-async function isUnfinished(admin: Admin, lost: string): Promise<boolean> {
+async function isUnfinished(call: Call, admin: Admin, lost: string): Promise<boolean> {
   try {
-    const { groups } = await admin.forceRecovery(namesIn(lost));
+    const { groups } = await admin.forceRecovery(namesIn(lost), timeoutOf(call));
     return groups.length > 0;
   } catch (error) {
     // One of the named nodes is reachable.
@@ -183,7 +189,7 @@ async function regainQuorums(
   const end = performance.now() + withinMs;
   let hasBegun = false;
   while (performance.now() < end) {
-    const { losses, silent } = await admin.recoveryStatus();
+    const { losses, silent } = await admin.recoveryStatus(timeoutOf(call));
     if (losses.length === 0) return;
     const survivors = [...new Set(losses.map(({ http }) => http))].map((url) =>
       url === "" ? undefined : [url]
@@ -192,13 +198,15 @@ async function regainQuorums(
       // Query all survivors first, so that none refuses after another has already recovered.
       const unreachable = [...silent];
       for (const urls of survivors) {
-        unreachable.push(...(await withNode(call, (node) => node.admin.recoveryStatus(), urls)).silent);
+        unreachable.push(
+          ...(await withNode(call, (node) => node.admin.recoveryStatus(timeoutOf(call)), urls)).silent,
+        );
       }
       checkNamed(unreachable, namesIn(lost), giveUp);
       for (const urls of survivors) {
         const { groups } = await withNode(
           call,
-          (node) => node.admin.forceRecovery(namesIn(lost), { giveUp }),
+          (node) => node.admin.forceRecovery(namesIn(lost), { ...timeoutOf(call), giveUp }),
           urls,
         );
         hasBegun ||= groups.length > 0;

@@ -93,4 +93,10 @@ test("kv count passes on --at, and cluster commands --timeout", async () => {
   });
   await runProgram(["nodes", "drain", "local", "--dry-run", "--timeout", "50s", "--url", proxy.url.origin]);
   expect(parseInt(timeouts.at(-1)!)).toBeGreaterThan(30_000);
+  await runProgram(["recover", "--timeout", "50s", "--url", proxy.url.origin]);
+  expect(parseInt(timeouts.at(-1)!)).toBeGreaterThan(30_000);
+  for (const words of [["kv", "watch", "--count=1"], ["lock", "l", "--", "true"]]) {
+    const { code, stderr } = await runProgram(["--timeout=5s", `--url=${node.url}`, ...words]);
+    expect([code, stderr]).toEqual([0, expect.stringContaining("--timeout does not end")]);
+  }
 });
