@@ -5,6 +5,7 @@ import { appendFileSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileS
 import { join } from "node:path";
 import { parse } from "smol-toml";
 import { hashOf } from "../../../../edge/credentials/secret.ts";
+import { newAuthority } from "../../../../edge/tls/issue.ts";
 import { runProgram } from "../../../harness/program.ts";
 import { deployment, filesIn, newFolder } from "./kit.ts";
 
@@ -158,6 +159,23 @@ test("only --renew replaces certificates, and it keeps the CA unless that was de
   await deploy("--renew");
   expect(read("secrets/tls/ca.key")).not.toBe(ca);
   expect(certificate("a").verify(certificate("ca").publicKey)).toBe(true);
+});
+
+test("no certificate outlasts its CA, and an expired CA issues none", async () => {
+  const { deploy, refusal, certificate, out } = place("old-ca", "docker");
+  const dayMs = 86_400_000;
+  const ageCa = async (days: number): Promise<void> => {
+    const { cert, key } = await newAuthority({ nowMs: Date.now() - days * dayMs, validMs: 10 * dayMs });
+    writeFileSync(join(out, "secrets/tls/ca.crt"), cert);
+    writeFileSync(join(out, "secrets/tls/ca.key"), key);
+  };
+  await deploy("--nodes", "a");
+  await ageCa(5);
+  await deploy("--renew");
+  const [leaf, ca] = ["a", "ca"].map((name) => Date.parse(certificate(name).validTo));
+  expect(Math.abs(leaf! - ca!)).toBeLessThan(dayMs);
+  await ageCa(15);
+  expect(await refusal("--renew")).toContain("it has expired");
 });
 
 test("nodes that stay on their machines keep their tokens and certificates", async () => {
