@@ -46,6 +46,6 @@ export function forwardedCall<Args, Result>(
       ...strict === true && { strict },
     };
     const effect = isReadOnly ? "read" : idempotencyKey === undefined ? "write" : "repeatable";
-    return context.peers.call(call, groups, { args, passed }, { what, options, effect });
+    return context.peers.call(call, groups, { args, passed }, { what, options, effect, avoidsLag: true });
   };
 }

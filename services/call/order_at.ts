@@ -33,9 +33,5 @@ export async function orderAt<R extends { readonly kind: string }>(
 ): Promise<Reply<Exclude<R, BadRequest>>> {
   const calling = { what: () => step.what, options, effect: isRepeatable ? "repeatable" : "write" } as const;
   const args = { ...step, idempotencyKey: options?.idempotencyKey };
-  // Even if the local replica lags: after a hand-over, a move copies the final state from it.
-  const reply = context.peers.has(step.group)
-    ? stepCall.run(context, args, options ?? {})
-    : context.peers.call(stepCall, [step.group], args, calling);
-  return await reply as Reply<Exclude<R, BadRequest>>;
+  return await context.peers.call(stepCall, [step.group], args, calling) as Reply<Exclude<R, BadRequest>>;
 }

@@ -79,7 +79,7 @@ export async function positionOf(
   options: ReadOptions | undefined,
   what: () => string,
 ): Promise<Version> {
-  const [state, calling] = [stateOf(options), { what, options: limitsOf(options) }];
+  const [state, calling] = [stateOf(options), { what, options: limitsOf(options), avoidsLag: true }];
   const positions = Array.from(
     groupedBy(parts, ({ group }) => group),
     ([group, ranges]) => context.peers.call(positionCall, [group], { group, ranges, state }, calling),
@@ -166,7 +166,7 @@ function snapshotCount(
     const parts = partitions.within(range.from, range.to, false);
     if (await staysHere(context, parts, options)) return await count(context, partitions, range, options);
     return await inSnapshot(context, parts, options, what, async (options) => {
-      const [state, calling] = [stateOf(options), { what, options: limitsOf(options) }];
+      const [state, calling] = [stateOf(options), { what, options: limitsOf(options), avoidsLag: true }];
       const counts = await Promise.all(
         parts.map(({ group, ...range }) => peers.call(countCall, [group], { range, state }, calling)),
       );
@@ -194,7 +194,9 @@ export async function linearizablePosition(
   const what = (): string => "read these keys";
   if (other === undefined && candidate !== undefined) {
     const asked = { group, ranges, at: parseAfter(candidate) };
-    if (!await context.peers.call(needsCheckCall, [group], asked, { what, options })) return null;
+    if (!await context.peers.call(needsCheckCall, [group], asked, { what, options, avoidsLag: true })) {
+      return null;
+    }
   }
   const latest = (): Promise<Version> => positionOf(context, partsOf(context, ranges), options, what);
   const { position } = await linearizable(context, {
@@ -264,7 +266,11 @@ export async function readParts(
   const abort = (): void => stop.abort();
   options?.signal?.addEventListener("abort", abort);
   if (options?.signal?.aborted) abort();
-  const calling = { what: () => "scan", options: { ...limitsOf(options), signal: stop.signal } };
+  const calling = {
+    what: () => "scan",
+    options: { ...limitsOf(options), signal: stop.signal },
+    avoidsLag: true,
+  };
   const reads: Promise<ScanPage>[] = [];
   try {
     for (let index = 0; index < parts.length; index++) {

@@ -57,7 +57,7 @@ export async function linearizable<T extends Snapshot>(
   if (first !== null && !first.needsCheck) return first;
   if (!await upgraded.supports(3, options)) return first ?? await read(options);
 
-  const calling = { what, options: limitsOf(options) };
+  const calling = { what, options: limitsOf(options), avoidsLag: true };
   /** For each group, a position up to which all writes had taken effect when it responded. */
   const baselines = new Map<GroupId, Promise<Position>>();
   for (const [group, parts] of byGroup(context, ranges)) {

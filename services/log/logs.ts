@@ -227,7 +227,11 @@ export class Logs {
     const described = await Promise.all(
       Array.from(groupedBy(logs, ({ home }) => home), ([home, logs]) => {
         const groups = groupsReaching(context.orderer.topology, home);
-        return context.peers.call(describeCall, groups, { home, logs, state }, { what, options });
+        return context.peers.call(describeCall, groups, { home, logs, state }, {
+          what,
+          options,
+          avoidsLag: true,
+        });
       }),
     );
     const infos = described.flatMap(({ infos }) => infos);

@@ -121,7 +121,7 @@ export function routed<T>(context: Context, call: RoutedCall, here: () => Promis
       methodCall,
       groups,
       { subject, method, args: portable(context, route, args) },
-      { what, options: given ?? undefined, effect, waitMs: given?.waitMs },
+      { what, options: given ?? undefined, effect, waitMs: given?.waitMs, avoidsLag: true },
     ) as T;
   });
 }

@@ -24,6 +24,8 @@ export interface Calling {
   readonly options?: CallOptions | undefined;
   /** Default `read`. */
   readonly effect?: Effect;
+  /** Go to another replica while the local one lags. Only for callers that do not rely on the local state afterwards. */
+  readonly avoidsLag?: boolean;
   /** The wait of a long poll, in addition to the timeout. */
   readonly waitMs?: number | undefined;
 }
@@ -135,7 +137,7 @@ export class Peers {
     calling: Calling,
   ): Promise<Result> {
     const { options = {}, effect = "read" } = calling;
-    if (groups.every((group) => this.has(group) && !this.lags(group))) {
+    if (groups.every((group) => this.has(group) && !(calling.avoidsLag && this.lags(group)))) {
       return await run(this.#context, args, options);
     }
     const { timeoutMs } = options;
