@@ -42,6 +42,8 @@ export class Nearest {
     if (now < this.#dueAt || !this.#nodes.hasResponded) return;
     this.#dueAt = now + intervalMs;
     this.#rechecksLeft = rechecks;
+    // In a Worker, a measurement never finishes if its request has ended.
+    this.#isRechecking = false;
     const measured = new Map<Node, Measurement>();
     for (const node of this.#nodes.all) {
       if (node.avoidedUntil > now) measured.set(node, unreachable);
