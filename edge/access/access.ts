@@ -32,7 +32,7 @@ import { Session } from "./session.ts";
 import type { NodeFigures, Telemetry } from "./telemetry.ts";
 import { Tokens } from "./tokens.ts";
 import { WriteSamples } from "./write_samples.ts";
-import { timeAt } from "../health/health.ts";
+import { clusterMs, timeAt } from "../health/health.ts";
 
 /** The node behind the boundary. `edge/node` provides it, and so do tests. */
 export interface AccessOptions extends NodeFigures {
@@ -134,7 +134,7 @@ export class Access {
         tokens,
         credentials,
         verifier,
-        nowMs: () => unixMillis(node.now().wall),
+        nowMs: () => unixMillis(this.time().time),
       }),
       quotas,
       policy,
@@ -241,7 +241,7 @@ function localBackends(
   });
   const data: Parameters<typeof callerBackends>[0] = {
     ...carillon,
-    backup: backupFiles((options) => carillon.backup(options), now),
+    backup: backupFiles((options) => carillon.backup(options), () => clusterMs(now().wall, health)),
     telemetry: () => Promise.resolve(telemetry()),
   };
   const sources = {

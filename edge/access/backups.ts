@@ -1,15 +1,13 @@
 /** Backups of this node's replicas as files, a limited number at a time. */
 import { CarillonError } from "../../core/errors.ts";
-import type { Now } from "../../core/ids.ts";
 import type { Services } from "../../services/services.ts";
 import { writeBackup } from "../backup/content.ts";
-import { unixMillis } from "../runtime.ts";
 import type { Service } from "./service.ts";
 
 /** Each backup keeps old data files on disk, and up to 16 MiB of each group in memory. */
 const backupsMax = 4;
 
-export function backupFiles(take: Services["backup"], now: () => Now): Service["backup"] {
+export function backupFiles(take: Services["backup"], nowMs: () => number): Service["backup"] {
   const running = new Set<symbol>();
   return async (options) => {
     if (running.size >= backupsMax) {
@@ -27,7 +25,7 @@ export function backupFiles(take: Services["backup"], now: () => Now): Service["
         running.delete(slot);
         backup.close();
       };
-      const at = new Date(unixMillis(now().wall)).toISOString();
+      const at = new Date(nowMs()).toISOString();
       const isPartial = backup.missing !== undefined;
       return { position: backup.position, isPartial, chunks: () => writeBackup(backup, at, close), close };
     } catch (error) {

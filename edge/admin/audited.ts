@@ -12,9 +12,9 @@ type Changes = AdminChanges & CredentialChanges;
 type Description = readonly [string, object, ChangeOptions | undefined];
 
 /** Each names the fields to record, so that no secret can get in. The compiler reports a missing method. */
-const descriptions: {
+const descriptionsAt = (nowMs: () => number): {
   readonly [Name in keyof Changes]: (...args: Parameters<Changes[Name]>) => Description;
-} = {
+} => ({
   inviteNode: (name, options) => {
     // A URL may contain a password.
     const http = options?.http?.replace(/\/\/.*@/s, "//");
@@ -48,7 +48,7 @@ const descriptions: {
   finishRecovery: (lost, options) => [lost.join(), { giveUp: options?.giveUp }, undefined],
   // These validate first, because malformed input could have a token in any field.
   createToken: (name, terms, options) => {
-    const { grants, expiresAtMs, rate, streams } = tokenTerms(name, terms);
+    const { grants, expiresAtMs, rate, streams } = tokenTerms(name, terms, nowMs());
     const expires = expiresAtMs === undefined ? undefined : new Date(expiresAtMs).toISOString();
     return [name, { expires, rate, streams, grants: grantsText(grants) }, options];
   },
@@ -62,7 +62,7 @@ const descriptions: {
     return [parsed.map(({ name }) => name).join(), details, options];
   },
   revokeCredential: (name, options) => [parseName(name), { subject: options?.subject }, options],
-};
+});
 
 export function auditedRequest(
   { name, subject }: Identity,
@@ -81,6 +81,7 @@ type Method = (...args: unknown[]) => Promise<unknown>;
 
 /** `admin` is an instance of a class. The result has its methods as own properties. */
 export function audited(admin: AdminService, trail: AuditTrail, caller: Identity): AdminService {
+  const descriptions = descriptionsAt(() => trail.nowMs());
   const names = Object.getOwnPropertyNames(Object.getPrototypeOf(admin)).filter((name) =>
     name !== "constructor"
   );

@@ -15,7 +15,7 @@ import {
 import type { Credential, CredentialTerms } from "../credentials/record.ts";
 import { hashOf, newToken } from "../credentials/secret.ts";
 import type { CredentialStore } from "../credentials/store.ts";
-import { type NodeHealth, timeAt } from "../health/health.ts";
+import { clusterMs, type NodeHealth, timeAt } from "../health/health.ts";
 import { unixMillis } from "../runtime.ts";
 import type {
   ChangeOptions,
@@ -34,14 +34,14 @@ export interface CredentialSources {
   readonly health?: NodeHealth;
 }
 
-/** Validates the terms of a new token, and turns `validMs` into a time by this node's clock. */
-export function tokenTerms(name: string, given: TokenTerms): CredentialTerms {
+/** Validates the terms of a new token, and turns `validMs` into a time. */
+export function tokenTerms(name: string, given: TokenTerms, nowMs: number): CredentialTerms {
   const place = `credential "${parseName(name)}"`;
   const { validMs, ...terms }: Record<string, unknown> = fieldsOf(given, [...termFields, "validMs"], place);
   if (validMs !== undefined) {
     if (terms.expiresAtMs !== undefined) invalid(place, "it has both validMs and expiresAtMs");
-    terms.expiresAtMs = Date.now() + integerOf(validMs, 1, durationMsMax, `${place}, validMs`);
-  } else if (typeof terms.expiresAtMs === "number" && terms.expiresAtMs <= Date.now()) {
+    terms.expiresAtMs = nowMs + integerOf(validMs, 1, durationMsMax, `${place}, validMs`);
+  } else if (typeof terms.expiresAtMs === "number" && terms.expiresAtMs <= nowMs) {
     invalid(place, "its expiresAtMs is in the past; it counts milliseconds since 1970");
   }
   const { name: _name, hash: _hash, ...parsed } = parseCredential({ ...terms, name, hash: hashOf("") });
@@ -54,7 +54,7 @@ export async function createToken(
   given: TokenTerms,
   options: ChangeOptions = {},
 ): Promise<CreatedToken> {
-  const terms = tokenTerms(name, given);
+  const terms = tokenTerms(name, given, clusterMs(sources.now().wall, sources.health));
   const { token, credential } = newToken(name, terms);
   await store(sources, [credential], add([credential]), options);
   return { name, ...terms, token: options.dryRun ? null : token };

@@ -12,6 +12,7 @@ export function embeddedAdmin(
   service: AdminService,
   monitoring: Omit<Admin, keyof AdminService>,
   isClosed: () => boolean,
+  nowMs: () => number = Date.now,
 ): Admin {
   const checkOpen = (): void => {
     if (isClosed()) throw new CarillonError("closed", "Cannot administer the cluster: this node is closed");
@@ -49,7 +50,8 @@ export function embeddedAdmin(
     credentials: (options) => call(options, (o) => service.credentials(o)),
     audit: (options) => call(options, (o) => service.audit(o)),
     createToken: (name, terms, options) => call(options, (o) => service.createToken(name, terms, o)),
-    createIssuer: (name, terms, options) => call(options, (o) => createIssuer(service, name, terms, o)),
+    createIssuer: (name, terms, options) =>
+      call(options, (o) => createIssuer(service, name, terms, o, nowMs())),
     importCredentials: (credentials, options) =>
       call(options, (o) => service.importCredentials(credentials, o)),
     revokeCredential: (name, options) => call(options, (o) => service.revokeCredential(name, o)),

@@ -15,21 +15,22 @@ export async function createIssuer(
   name: string,
   terms: IssuerTerms,
   { replace = false, ...options }: IssuerOptions = {},
+  nowMs: number = Date.now(),
 ): Promise<IssuerCredential> {
-  const credential = await credentialOf(name, terms);
+  const credential = await credentialOf(name, terms, nowMs);
   await admin.importCredentials([credential], replace ? { ...options, existing: "replace" } : options);
   return credential;
 }
 
-async function credentialOf(name: string, given: IssuerTerms): Promise<IssuerCredential> {
+async function credentialOf(name: string, given: IssuerTerms, nowMs: number): Promise<IssuerCredential> {
   const place = `credential "${parseName(name)}"`;
   const fields = fieldsOf(given, [...issuerFields, ...termFields, "validMs"], place);
   const { iss, aud, jwks, keys, algorithms, maxLifetimeMs, validMs, ...rest } = fields;
   const terms: Record<string, unknown> = rest;
   if (validMs !== undefined) {
     if (terms.expiresAtMs !== undefined) invalid(place, "it has both validMs and expiresAtMs");
-    terms.expiresAtMs = Date.now() + integerOf(validMs, 1, durationMsMax, `${place}, validMs`);
-  } else if (typeof terms.expiresAtMs === "number" && terms.expiresAtMs <= Date.now()) {
+    terms.expiresAtMs = nowMs + integerOf(validMs, 1, durationMsMax, `${place}, validMs`);
+  } else if (typeof terms.expiresAtMs === "number" && terms.expiresAtMs <= nowMs) {
     invalid(place, "its expiresAtMs is in the past; it counts milliseconds since 1970");
   }
   const read = keys === undefined ? undefined : await Promise.all(

@@ -29,6 +29,8 @@ export interface AuditOptions {
   readonly canStore?: () => boolean;
   /** Called with each finished record, whether or not it can be stored. */
   readonly onRecord?: (record: AuditRecord) => void;
+  /** The cluster's time. Default: the wall clock. */
+  readonly nowMs?: () => number;
   readonly recordsKept?: number;
 }
 
@@ -46,6 +48,10 @@ export class AuditTrail {
 
   constructor(options: AuditOptions) {
     this.#options = options;
+  }
+
+  nowMs(): number {
+    return this.#options.nowMs?.() ?? Date.now();
   }
 
   /** Runs a request, and records it with its outcome. */
@@ -103,7 +109,7 @@ export class AuditTrail {
   }
 
   #begin({ target, details, ...request }: AuditedRequest): AuditRecord {
-    const nowMs = Date.now();
+    const nowMs = this.nowMs();
     this.#lastMs = Math.max(nowMs, this.#lastMs + 1);
     return {
       id: `${this.#lastMs.toString(16).padStart(12, "0")}-${this.#origin}`,

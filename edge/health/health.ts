@@ -5,6 +5,7 @@
 import type { Blocked } from "../../services/api.ts";
 import type { MemoryStatus } from "../../services/api/status.ts";
 import type { Times } from "../../core/timekeeper.ts";
+import { unixMillis } from "../runtime.ts";
 import type { Micros } from "../../core/ids.ts";
 
 export interface CheckpointHealth {
@@ -65,4 +66,9 @@ export function timeAt(
 ): { readonly time: Micros; readonly steady: Micros } {
   const { error = 0, shift = 0 } = health?.times?.() ?? {};
   return { time: wall - error, steady: wall - error + shift };
+}
+
+/** The cluster's time in whole Unix milliseconds. */
+export function clusterMs(wall: Micros, health: NodeHealth | undefined): number {
+  return Math.floor(unixMillis(timeAt(wall, health).time));
 }

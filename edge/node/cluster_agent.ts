@@ -126,7 +126,7 @@ export class ClusterAgent {
       homesOf: async (
         selection,
       ) => [...new Set((await services.logMover.list(selection)).map(({ home }) => home))],
-      newToken: () => newJoinToken(inviteMs),
+      newToken: () => newJoinToken(inviteMs - Math.round(node.orderer.timekeeping.times().error / 1_000)),
     });
   }
 

@@ -47,6 +47,8 @@ export class OwnIdentity implements Identity {
   readonly cluster: string;
   readonly roster: Roster;
   readonly joins: OwnJoins;
+  /** Set once the node runs. */
+  time?: () => number;
   readonly #options: NodeOptions;
   readonly #topology: Topology;
   #facts: JoinFacts;

@@ -22,7 +22,7 @@ import { inProcessAdmin } from "../client/admin.ts";
 import { Checkpoints } from "../checkpoints/checkpoints.ts";
 import type { ClusterDocument } from "../cluster/document.ts";
 import type { HttpClient } from "../client/send.ts";
-import type { NodeHealth } from "../health/health.ts";
+import { clusterMs, type NodeHealth } from "../health/health.ts";
 import type { Happening } from "../health/event.ts";
 import { Events } from "../health/events.ts";
 import { Observer } from "../health/observer.ts";
@@ -38,7 +38,7 @@ import { AuditTrail } from "../credentials/audit.ts";
 import { adminGrants, rootName, type TokenCredential } from "../credentials/record.ts";
 import { CredentialStore } from "../credentials/store.ts";
 import { Tokens } from "../access/tokens.ts";
-import { type HttpServer, unixMillis } from "../runtime.ts";
+import { type HttpServer, wallMicros } from "../runtime.ts";
 import { openFilesMax } from "../runtime/files.ts";
 import type { RunningNode } from "./start_node.ts";
 import { version } from "../version.ts";
@@ -113,6 +113,7 @@ export class LocalNode implements LocalCarillon {
   readonly #agent: ClusterAgent;
   readonly #startedAt = performance.now();
   readonly #health: NodeHealth;
+  readonly #nowMs = (): number => clusterMs(runtime.clock.now().wall, this.#health);
   /** Looks names up on every call, because nodes and groups can be added at any time. */
   readonly #names = {
     node: (id: number) => nameOf(this.#resolved.topology.nodes)(id),
@@ -159,13 +160,14 @@ export class LocalNode implements LocalCarillon {
     this.#verifier = new JwtVerifier({
       ca: resolved.ca,
       saved: this.#savedKeys,
-      nowMs: () => unixMillis(runtime.clock.now().wall),
+      nowMs: this.#nowMs,
       log: (message) => options.onNotice?.(message),
     });
     this.#credentials.onChange(() => this.#verifier.follow(this.#credentials.issuers));
     this.#audit = new AuditTrail({
       kv: this.#services.cluster,
       nodeName: this.#names.node(resolved.self),
+      nowMs: this.#nowMs,
       canStore: () => this.#services.commandLevel() >= 1,
       onRecord: ({ id: _id, at: _at, node: _node, ...record }) => this.tell({ kind: "audit", ...record }),
     });
@@ -192,6 +194,7 @@ export class LocalNode implements LocalCarillon {
     this.#peerReads.coverKv(this.#services.kv);
     this.#checkpoints.reads.answerWith((request) => this.#peerReads.answer(request));
     this.#services.onNewReplica((replica) => this.#checkpoints.add(replica));
+    if (resolved.identity !== null) resolved.identity.time = () => wallMicros(this.#nowMs());
     this.#health = {
       ...healthOf(node, this.#checkpoints, resolved),
       blocked: () => this.#services.blocked(),
@@ -247,6 +250,7 @@ export class LocalNode implements LocalCarillon {
       audited(new LocalAdmin({ ...this.#parts(), ...access, events: this.#events }, root), this.#audit, root),
       inProcessAdmin((request) => (this.#listener ?? this).fetch(request), () => this.#ownToken),
       () => this.#closing !== null,
+      this.#nowMs,
     );
   }
 

@@ -85,7 +85,7 @@ export class Joiner {
     const { roster, joins } = this.#identity;
     const { peer } = this.#options;
     const listing = joins!.listingOf(peer);
-    const isFresh = listing !== null && !isExpired(listing, this.#runtime.clock.now().wall);
+    const isFresh = listing !== null && !isExpired(listing, this.#time());
     const remotes = [...roster.keysOf(peer), ...(isFresh ? [listing.publicKey] : [])];
     if (remotes.length === 0) return null;
     const nth = this.#attempts++ % remotes.length;
@@ -193,7 +193,7 @@ export class Joiner {
           "the token was already used there with another key, or this node's key is listed for another node",
       });
     }
-    if (own !== null && isExpired(own, this.#runtime.clock.now().wall)) {
+    if (own !== null && isExpired(own, this.#time())) {
       return this.#reportOnce({ kind: "join-expired", peer, of: self });
     }
     this.#reportOnce({
@@ -224,6 +224,10 @@ export class Joiner {
     this.#stream = null;
     this.#cancelAlarm();
     stream?.close();
+  }
+
+  #time(): number {
+    return this.#identity.time?.() ?? this.#runtime.clock.now().wall;
   }
 
   #now(): Millis {

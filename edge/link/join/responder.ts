@@ -65,7 +65,7 @@ export class JoinResponder {
     const listing = from === this.#options.identity.self ? null : joins?.listingOf(from) ?? null;
     if (joins === undefined || listing === null) return this.#refuse(from, "no join token is listed for it");
     const { runtime, identity } = this.#options;
-    if (isExpired(listing, runtime.clock.now().wall) && joins.learnedOf(from) === null) {
+    if (isExpired(listing, identity.time?.() ?? runtime.clock.now().wall) && joins.learnedOf(from) === null) {
       this.#reportOnce(joins, listing.text, {
         kind: "join-expired",
         peer: this.#nameOf(from),

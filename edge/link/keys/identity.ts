@@ -2,7 +2,7 @@
  * Maps static keys to nodes. Every node has its own key, and the cluster lists the keys of its members.
  * During key rotation, a node may hold several keys and be listed with several.
  */
-import type { NodeId } from "../../../core/ids.ts";
+import type { Micros, NodeId } from "../../../core/ids.ts";
 import type { Joins } from "./joins.ts";
 import { type KeyPair, keyText } from "./key.ts";
 
@@ -59,6 +59,8 @@ export interface Identity {
   readonly hasLeft?: (node: NodeId) => boolean;
   /** Absent where no node is listed by a join token. */
   readonly joins?: Joins;
+  /** The cluster's time, by which join tokens expire. Default: the wall clock. */
+  readonly time?: () => Micros;
 }
 
 /**

@@ -8,7 +8,7 @@ import * as pb from "../../../edge/facades/protobuf.ts";
 import { open } from "../../../mod.ts";
 import { newSigner, ownKeys } from "../../harness/provider.ts";
 import { until } from "../../harness/until.ts";
-import { root, sender, statusOf } from "../credentials/callers.ts";
+import { grants, root, sender, statusOf } from "../credentials/callers.ts";
 import { packed } from "../facades/deno/kit.ts";
 
 const hourMs = 3_600_000;
@@ -59,6 +59,33 @@ test.each([-24, 24])(
     expect(await Promise.all(statuses)).toEqual([401, 401, 401, 200]);
   },
 );
+
+test.each([-24, 24])("credentials and the audit trail ignore a clock that is off by %d h", async (hours) => {
+  await using node = await open({ token: root, http: { host: "127.0.0.1", port: 0 } });
+  const signer = await newSigner();
+  const issuer = { ...ownKeys, keys: [signer.jwk], validMs: hourMs };
+  await node.admin.createIssuer("web", issuer);
+  const create = (name: string, validMs: number) =>
+    node.admin.createToken(name, { grants: grants("keys a/*=read"), validMs });
+  const [expired, valid, jwt] = [
+    await create("a", 1),
+    await create("b", hourMs),
+    await signer.sign({ sub: "ada" }),
+  ];
+  const { now } = Date;
+  await until("the token has expired", () => now() > expired.expiresAtMs! + 10);
+  using _ = spyOn(Date, "now").mockImplementation(() => now() + hours * hourMs);
+  const statuses = [expired.token!, valid.token!, jwt].map((token) =>
+    statusOf(sender(node, token)("GET /v1/whoami"))
+  );
+  expect(await Promise.all(statuses)).toEqual([401, 200, 200]);
+  const times = [
+    (await create("c", hourMs)).expiresAtMs! - hourMs,
+    (await node.admin.createIssuer("web", issuer, { replace: true })).expiresAtMs! - hourMs,
+    ...(await node.admin.audit()).records.map(({ at }) => Date.parse(at)),
+  ];
+  for (const ms of times) expect(Math.abs(ms - now())).toBeLessThan(hourMs / 2);
+});
 
 test("doctor warns once of timestamps that are ahead, and of each unconfirmed downtime", () => {
   const texts = (seconds: number): string[] =>
