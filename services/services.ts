@@ -53,6 +53,7 @@ import { Transaction } from "./txn/txn.ts";
 import { Upgraded } from "./call/upgraded.ts";
 import { carillonWrites, consumerWrites, kvWrites, logWrites, txnWrites } from "./call/writes.ts";
 import { find, knownLog, withoutConsistency } from "./log/find.ts";
+import { postponeQueues } from "./queue/postponement.ts";
 import { noTimes } from "../core/timekeeper.ts";
 
 export type { ReplicaStats };
@@ -249,6 +250,10 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const logs = new Logs(context);
   const catalogMove = new CatalogMove(context);
   const expiry = new Expiry(context);
+  orderer.timekeeping?.onLeap((leap) => {
+    expiry.onLeap(leap);
+    postponeQueues(context, leap);
+  });
   /** Any stream may need a group that is no longer replicated here. Its reader resumes on another node. */
   const endStreams = (): void => {
     if (!replicas.haveLeft()) return;

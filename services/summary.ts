@@ -171,6 +171,8 @@ const queues = byOp(queue, {
   opSeekV2: (reader) => ({ kind: "seek", ...consumerOf(reader) }),
   opCreateConsumer: (reader) => ({ kind: "create-consumer", ...consumerOf(reader) }),
   opTrimFinished: (reader) => ({ kind: "trim", logs: [logName(reader)] }),
+  opTakeBy: (reader) => ({ kind: "take", ...consumerOf(reader) }),
+  opPostpone: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opDelay: (reader) => ({ kind: "delay", logs: [logName(reader)] }),
   opAppendDelayed: (reader, nameOf) => {
     reader.skip(reader.u8() + 7 + 2);

@@ -1,7 +1,7 @@
 /** Positions as wall-clock time, which only the merge `ts` provides. */
 import { CarillonError } from "../../core/errors.ts";
 import { type Micros, wallBeginsAtMs } from "../../core/ids.ts";
-import { nearMicros, noTimes, type Times } from "../../core/timekeeper.ts";
+import { type Leap, nearMicros, noTimes, type Times } from "../../core/timekeeper.ts";
 import type { Context } from "./context.ts";
 
 /** Converts a deadline or a recent timestamp to whole Unix milliseconds. */
@@ -23,6 +23,11 @@ export function stampBefore(now: Micros, age: Micros, { leaps }: Times): Micros 
       stamp < to ? Math.max(stamp - (to - from), Math.min(stamp, since)) : stamp,
     now - age,
   );
+}
+
+/** Separates the timestamps before a leap from those after it. They may have been a little ahead of the steady time. */
+export function lastBefore({ from, to }: Leap): Micros {
+  return from + Math.min(Math.floor((to - from) / 2), nearMicros);
 }
 
 /** Throws `bad-request` unless positions contain timestamps. `what`: the action that needs them. */

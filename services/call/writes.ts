@@ -53,6 +53,7 @@ const unchanged: ReadonlySet<string> = new Set([
   "gone",
   "inexact",
   "kept",
+  "late",
   "lost",
   "moved",
   "named",

@@ -33,11 +33,10 @@ export class Expiry {
   constructor(context: Context) {
     this.#context = context;
     this.adopt();
-    for (const leap of context.times().leaps) this.#onLeap(leap);
-    context.orderer.timekeeping?.onLeap((leap) => this.#onLeap(leap));
+    for (const leap of context.times().leaps) this.onLeap(leap);
   }
 
-  #onLeap(leap: Leap): void {
+  onLeap(leap: Leap): void {
     if (this.#context.orderer.topology.order.merge !== "ts") return;
     for (const hosted of this.#context.replicas.kvs.values()) {
       const postponement = this.#postponements.get(hosted.machine) ?? new Postponement(this.#context, hosted);

@@ -5,9 +5,10 @@
  */
 import type { Micros } from "../../core/ids.ts";
 import { type Position, start } from "../../core/position.ts";
-import { type Leap, nearMicros } from "../../core/timekeeper.ts";
+import type { Leap } from "../../core/timekeeper.ts";
 import type { Context } from "../call/context.ts";
 import { order } from "../call/order.ts";
+import { lastBefore } from "../call/time.ts";
 import { kvService } from "../machines/command.ts";
 import { encodeRenew } from "../machines/kv/command.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
@@ -46,8 +47,7 @@ export class Postponement {
   /** Calls `noted` once the replica has reached the leap. */
   add(leap: Leap, noted: () => void): void {
     const { replica } = this.#hosted;
-    // Timestamps may have been a little ahead of the steady time.
-    const before = leap.from + Math.min(Math.floor((leap.to - leap.from) / 2), nearMicros);
+    const before = lastBefore(leap);
     const major = leap.isInherited ? leap.to : before;
     const note = (isExact: boolean): void => {
       this.#awaited--;

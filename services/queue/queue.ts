@@ -18,7 +18,7 @@ import type {
 import type { Context } from "../call/context.ts";
 import { refuseIdempotencyKey, whyIdempotent } from "../call/idempotency.ts";
 import { isRedirect } from "../call/peers/redirects.ts";
-import { generationOf } from "../machines/log/command.ts";
+import { generationOf, type Homed } from "../machines/log/command.ts";
 import { findToRead, type Found, orderFor, withoutConsistency } from "../log/find.ts";
 import type { Logs } from "../log/logs.ts";
 import { parseConsumer } from "../log/names.ts";
@@ -37,6 +37,7 @@ import { parseDelays } from "./delays.ts";
 import { OneJob, parseJobId } from "./job.ts";
 import type { LeasedRecord, QueueResult } from "../machines/queue/machine.ts";
 import { parseSettlement, parseTake, parseUnfinished, type Taking } from "./options.ts";
+import { QueuePostponement } from "./postponement.ts";
 import { awaitsDeadLetterLog } from "./retry.ts";
 import { type ConsumerRef, deadLetter, orderSettlement } from "./settle.ts";
 import { Wait } from "./waiting.ts";
@@ -46,7 +47,7 @@ interface Once {
   readonly log: Found;
   readonly jobs: readonly Job[];
   readonly isolated: boolean;
-  /** It found records, which were dead-lettered or trimmed. There may be more. */
+  /** It was late, or found records that were dead-lettered or trimmed. There may be more. */
   readonly hasSkipped: boolean;
   readonly position: Position;
 }
@@ -187,12 +188,20 @@ export class OneConsumer implements Consumer {
     };
     checkSignal();
     const op = await context.upgraded.supports(2, options) ? opTakeV2 : opTake;
+    const isBounded = context.upgraded.reached(3) && context.times().steady > 0;
+    const postponement = ({ home }: Homed): QueuePostponement =>
+      QueuePostponement.of(context, context.replicas.queue(home));
     const { log, reply: { result, position } } = await orderFor<QueueResult>(context, name, {
       service: queueService,
-      encode: (log) => encodeTake(log.name, this.name, taking, op),
+      encode: (log) =>
+        encodeTake(log.name, this.name, taking, isBounded ? { by: postponement(log).takeBy(log) } : op),
       what,
       options: generation === undefined ? options : { ...options, generation },
     });
+    if (result.kind === "late") {
+      await postponement(log).send(log.name, options);
+      return { log, jobs: [], isolated: false, hasSkipped: true, position };
+    }
     if (result.kind !== "taken") return { log, jobs: [], isolated: false, hasSkipped: false, position };
     const { lease, records, spent, isolated = false } = result;
     let jobs: readonly Job[] = [];

@@ -223,6 +223,34 @@ story("a day without power counts once two regions agree on it", "abc", async (c
   expect(await cluster.at(3).kv.get("c")).toBeNull();
 });
 
+story("busy workers get no job early when a downtime is confirmed", "abccc", async (cluster) => {
+  await cluster.start();
+  const log = (node: NodeId) => cluster.at(node).log("jobs");
+  const take = async (node: NodeId, leaseMs = minuteMs) =>
+    (await log(node).consumer("w").take({ leaseMs })).jobs;
+  await log(3).create({ group: "c" });
+  await log(3).append("extended");
+  const [old] = await take(3);
+  await cluster.sleep(2_000);
+  cluster.isolate(3, 4, 5);
+  await cluster.restart(dayMs, 1, 2, 3, 4, 5);
+  await cluster.sleep(2_000);
+  const dueMs = cluster.unixMs + 12_000;
+  await log(3).consumer("w").settle({ extend: [old!.id], leaseMs: 12_000 });
+  await log(3).append("delayed", { delayMs: 12_000 });
+  await log(3).append("leased");
+  expect(await take(3, 12_000)).toHaveLength(1);
+  const early: number[] = [];
+  cluster.world.faults.heal();
+  await Promise.all([3, 4, 5].map(async (node) => {
+    while (cluster.hours(node)[1] !== 0) early.push(...(await take(node)).map(({ offset }) => offset));
+  }));
+  await cluster.sleep(dueMs - 1_000 - cluster.unixMs);
+  expect([early, await take(4)]).toEqual([[], []]);
+  await cluster.sleep(3_000);
+  expect([...await take(3), ...await take(4), ...await take(5)]).toHaveLength(3);
+});
+
 story("a renewal holds when an earlier downtime is confirmed", "abc", async (cluster) => {
   await cluster.start();
   await cluster.at(3).kv.put("c", "x", { ttlMs: 10_000 });
@@ -263,9 +291,9 @@ for (const nodes of [[1], [1, 2, 3]]) {
       await cluster.sleep(20_000);
       expect([await ended(), cluster.hours(1)]).toEqual([[], [24, 0]]);
       await cluster.sleep(18_000);
-      expect([await ended(), cluster.hours(1)]).toEqual([["lease", "delay"], [0, 0]]);
+      expect([await ended(), cluster.hours(1)]).toEqual([[], [0, 0]]);
       await cluster.sleep(4_000);
-      expect(await ended()).toEqual(["ttl", "retention"]);
+      expect(await ended()).toEqual(all);
     },
   );
 
@@ -304,6 +332,7 @@ story("timestamps that an earlier release has adopted delete nothing early", "aa
     const { timekeeping, relaying } = incarnation!.node!.orderer;
     // That release postpones nothing, and its expiry waits for the wall clock.
     incarnation!.services!.expiry.end = () => Promise.resolve();
+    timekeeping.onLeap(() => {});
     relaying.observe(timekeeping.now() + dayMs * 1_000);
   }
   await cluster.sleep(500);

@@ -20,6 +20,11 @@
  *   append: 10 · log · delay in µs 7 bytes · records u16 · the body of a log's append
  *   delay:  11 · log · records u16 · each: offset, due timestamp 7 bytes each
  *
+ * Command level 3:
+ *
+ *   take:     12 · names · the last timestamp at which it applies 7 bytes · the rest of 5
+ *   postpone: 13 · names (no consumer: the log's delays) · µs 7 bytes · records as in 11, with their old due timestamps
+ *
  * Logs are identified by their stored names.
  */
 import type { Micros } from "../../../core/ids.ts";
@@ -39,6 +44,8 @@ export const opCreateConsumer = 8;
 export const opTrimFinished = 9;
 export const opAppendDelayed = 10;
 export const opDelay = 11;
+export const opTakeBy = 12;
+export const opPostpone = 13;
 
 /** A record, and the timestamp before which it is not delivered. */
 export type Due = readonly [offset: number, due: Micros];
@@ -83,9 +90,12 @@ export function encodeTake(
     readonly leaseMicros: number;
     readonly triesMax: number;
   },
-  op: typeof opTake | typeof opTakeV2 = opTake,
+  op: typeof opTake | typeof opTakeV2 | { readonly by: Micros } = opTake,
 ): Uint8Array {
-  return begin(op, log, consumer, 11).u16(limit).u53(leaseMicros).u16(triesMax).out;
+  const writer = typeof op === "number"
+    ? begin(op, log, consumer, 11)
+    : begin(opTakeBy, log, consumer, 18).u53(op.by);
+  return writer.u16(limit).u53(leaseMicros).u16(triesMax).out;
 }
 
 export function encodeSettle(
@@ -174,6 +184,15 @@ export function encodeAppendDelayed(
 
 export function encodeDelay(log: string, dues: readonly Due[]): Uint8Array {
   return writeDues(beginForLog(opDelay, log, 2 + 14 * dues.length), dues).out;
+}
+
+export function encodePostpone(
+  log: string,
+  consumer: string,
+  micros: Micros,
+  dues: readonly Due[],
+): Uint8Array {
+  return writeDues(begin(opPostpone, log, consumer, 9 + 14 * dues.length).u53(micros), dues).out;
 }
 
 function writeFrom(writer: Writer, from: OffsetSpec): Writer {

@@ -15,6 +15,8 @@ export interface Open {
   readonly tries: number;
   /** No worker holds it: it was given back, or has not been delivered yet. */
   readonly isBack: boolean;
+  /** When a worker last set `due`. It is not in checkpoints, so no command may depend on it. */
+  readonly settledAt?: Micros;
 }
 
 /** The maximum of unfinished records per consumer. At this limit, it gets only redeliveries. */

@@ -22,11 +22,13 @@ import {
   opCreateConsumer,
   opDelay,
   opForget,
+  opPostpone,
   opSeek,
   opSeekV2,
   opSettle,
   opSettleV2,
   opTake,
+  opTakeBy,
   opTakeV2,
   opTrimFinished,
   readDisposition,
@@ -43,6 +45,13 @@ export interface LeasedRecord {
   readonly tries: number;
 }
 
+/** A lease or delay that has not ended. `begun` is 0 for the delay of a record that was never delivered. */
+export interface Running {
+  readonly offset: number;
+  readonly due: Micros;
+  readonly begun: Micros;
+}
+
 /** `lost`: another command has redelivered the record. `no-dead-letter-log`: the dead-letter log is deleted or elsewhere. */
 export type DispositionResult = "fine" | "lost" | "no-dead-letter-log";
 
@@ -56,6 +65,8 @@ export type QueueResult =
     /** The single record is delivered alone; see `isSuspect`. */
     readonly isolated?: true;
   }
+  /** The take was ordered after its last timestamp. Nothing was changed. */
+  | { readonly kind: "late" }
   | { readonly kind: "settled"; readonly results: readonly DispositionResult[] }
   | { readonly kind: "forgotten"; readonly existed: boolean }
   /** `next`: the first record that has not been delivered to the consumer. */
@@ -141,11 +152,14 @@ export class QueueMachine implements Machine {
     if (op === opAppendDelayed) return this.#append(position, reader, log);
     if (op === opDelay) return this.#delay(now, reader, log);
     const name = reader.binary(reader.u8());
+    if (op === opPostpone) return this.#postpone(now, reader, log, name);
     if (!reader.ok || !consumerName.test(name)) return badRequest;
     switch (op) {
       case opTake:
       case opTakeV2:
         return this.#take(now, reader, log, name, op === opTakeV2);
+      case opTakeBy:
+        return now > reader.u53() && reader.ok ? { kind: "late" } : this.#take(now, reader, log, name, true);
       case opSettle:
       case opSettleV2:
         return this.#settle(position, reader, log, name, op === opSettleV2);
@@ -176,6 +190,24 @@ export class QueueMachine implements Machine {
     const { first } = this.#logs.extent(log);
     return this.#state.delays.get(log)?.entries().filter(([offset, due]) => offset >= first && due > now) ??
       [];
+  }
+
+  /** The logs that have consumers or delays. */
+  get logs(): ReadonlySet<string> {
+    return new Set([...this.#state.consumers.keys(), ...this.#state.delays.keys()]);
+  }
+
+  /** By consumer, and the log's own delays under "". No list is empty. */
+  running(log: string, now: Micros): ReadonlyMap<string, readonly Running[]> {
+    const all = new Map([["", this.delayed(log, now).map(([offset, due]) => ({ offset, due, begun: 0 }))]]);
+    for (const [name, { open }] of this.of(log)) {
+      const dues = Array.from(
+        open,
+        ([offset, { due, lease, settledAt }]) => ({ offset, due, begun: settledAt ?? lease }),
+      );
+      all.set(name, dues.filter(({ due }) => due > now));
+    }
+    return new Map([...all].filter(([, running]) => running.length > 0));
   }
 
   /** The oldest record of a log that a consumer still needs; Infinity if there is no consumer. */
@@ -379,7 +411,13 @@ export class QueueMachine implements Machine {
         break;
     }
     const due = position.major + ("micros" in disposition ? disposition.micros : 0);
-    consumer.set(offset, { lease, due, tries, isBack: disposition.kind !== "extend" });
+    consumer.set(offset, {
+      lease,
+      due,
+      tries,
+      isBack: disposition.kind !== "extend",
+      settledAt: position.major,
+    });
     return "fine";
   }
 
@@ -457,6 +495,27 @@ export class QueueMachine implements Machine {
     const added = dues.filter(([offset]) => delays?.keyOf(offset) === undefined).length;
     if ((delays?.size ?? 0) + added > delayedMax) return { kind: "too-many-delays" };
     if (dues.length > 0) this.#addDelays(now, log, dues);
+    return { kind: "applied" };
+  }
+
+  /** Leaves due times that have changed. Restores delays that a command after the leap has dropped as expired. */
+  #postpone(now: Micros, reader: Reader, log: string, name: string): QueueResult {
+    const micros = reader.u53();
+    const dues = readDues(reader, true);
+    if (!reader.done) return badRequest;
+    if (this.#logs.isDeleted(log)) return { kind: "gone" };
+    const consumer = this.of(log).get(name);
+    for (const [offset, old] of dues) {
+      const due = Math.min(old + micros, Number.MAX_SAFE_INTEGER);
+      const open = consumer?.open.get(offset);
+      if (open?.due === old) consumer!.set(offset, { ...open, due });
+      if (name !== "" || due <= now) continue;
+      const delays = this.#state.delays.get(log);
+      const current = delays?.keyOf(offset);
+      if (current === undefined ? (delays?.size ?? 0) < delayedMax : current === old) {
+        this.#addDelays(now, log, [[offset, due]]);
+      }
+    }
     return { kind: "applied" };
   }
 

@@ -7,6 +7,7 @@ import { Reader } from "../../../services/memory/bytes.ts";
 import {
   encodeAppendDelayed,
   encodeCreateConsumer,
+  encodePostpone,
   encodeSettle,
   encodeTake,
   opTake,
@@ -63,6 +64,24 @@ test("delays and the age of a consumer are in a checkpoint, in a layout that sta
     [1_009, 1_010].map((now) => [take(restored, now, "c", opTakeV2), take(restored, now, "new", opTake)]),
   )
     .toEqual([[[], []], [[0], [0]]]);
+});
+
+test("a late take does nothing, and a postponement applies once, also to a dropped delay", () => {
+  const queue = new QueueMachine(new LogMachine(1));
+  apply(queue, 10, encodeAppendDelayed(log, 6, 1, append(1)));
+  take(queue, 11, "c", opTakeV2);
+  const late = encodeTake(log, "c", { limit: 9, leaseMicros: 100, triesMax: 5 }, { by: 15 });
+  expect(apply(queue, 200, late)).toEqual({ kind: "late" });
+  apply(queue, 201, encodeAppendDelayed(log, 1_000, 1, append(1)));
+  for (const micros of [200, 300]) {
+    for (const name of ["", "c"]) apply(queue, 202, encodePostpone(log, name, micros, [[0, 16]]));
+  }
+  expect([215, 216].map((now) => ["c", "new"].map((name) => take(queue, now, name, opTakeV2))))
+    .toEqual([[[], []], [[0], [0]]]);
+  const hex = (bytes: Uint8Array): string => Buffer.from(bytes.subarray(headerBytes)).toString("hex");
+  expect(hex(late)).toBe("0c036c7e3101630f0000000000000900640000000000000500");
+  expect(hex(encodePostpone(log, "c", 200, [[0, 16]])))
+    .toBe("0d036c7e310163c800000000000001000000000000000010000000000000");
 });
 
 test("the commands of c2bd5cb keep their effect, and cause no item that it cannot read", () => {

@@ -1,0 +1,138 @@
+/**
+ * Keeps leases and delays from ending early when timestamps leap ahead (see core/timekeeper.ts). Each replica notes the due
+ * times that it has at the leap, and orders later ones before it takes records of that log again. The command names the due
+ * times that it replaces, so only the first has an effect.
+ */
+import type { Micros, Stamp } from "../../core/ids.ts";
+import { start } from "../../core/position.ts";
+import { type Leap, nearMicros } from "../../core/timekeeper.ts";
+import { groupById } from "../../core/topology.ts";
+import { toleranceMicros } from "../../core/witnesses.ts";
+import type { CallOptions } from "../api.ts";
+import type { Context } from "../call/context.ts";
+import { order } from "../call/order.ts";
+import { lastBefore } from "../call/time.ts";
+import { queueService } from "../machines/command.ts";
+import { type Homed, plainName } from "../machines/log/command.ts";
+import type { LogMachine } from "../machines/log/machine.ts";
+import { encodePostpone } from "../machines/queue/command.ts";
+import type { QueueMachine, Running } from "../machines/queue/machine.ts";
+import type { Hosted } from "../replica/replicas.ts";
+
+const duesMax = 2_000;
+
+/** What one leap has shortened in one log: those of `running` that began between `since` and `until`. */
+interface Owed {
+  readonly since: Stamp;
+  readonly until: Stamp;
+  readonly micros: Micros;
+  readonly running: ReadonlyMap<string, readonly Running[]>;
+}
+
+const postponements: WeakMap<QueueMachine, QueuePostponement> = new WeakMap();
+
+export function postponeQueues(context: Context, leap: Leap): void {
+  if (leap.isInherited || context.orderer.topology.order.merge !== "ts") return;
+  for (const hosted of context.replicas.queues.values()) QueuePostponement.of(context, hosted).add(leap);
+}
+
+export class QueuePostponement {
+  readonly #context: Context;
+  readonly #hosted: Hosted<QueueMachine>;
+  /** By log, oldest first. */
+  readonly #owed = new Map<string, Owed[]>();
+  /** Leaps that the replica has yet to reach. */
+  #awaited = 0;
+
+  static of(context: Context, hosted: Hosted<QueueMachine>): QueuePostponement {
+    let known = postponements.get(hosted.machine);
+    if (known === undefined) {
+      postponements.set(hosted.machine, known = new QueuePostponement(context, hosted));
+    }
+    return known;
+  }
+
+  constructor(context: Context, hosted: Hosted<QueueMachine>) {
+    this.#context = context;
+    this.#hosted = hosted;
+  }
+
+  /** The last timestamp at which a take that is proposed now may apply. A later one may follow an unknown leap. */
+  takeBy({ name, home }: Homed): Stamp {
+    if (this.#awaited > 0 || this.#owed.has(name)) return 0;
+    const { leadMicros } = groupById(this.#context.orderer.topology, home);
+    return Math.max(this.#context.now() + leadMicros, this.#hosted.replica.applied.major) + nearMicros;
+  }
+
+  add(leap: Leap): void {
+    const { replica } = this.#hosted;
+    const major = lastBefore(leap);
+    if (replica.applied.major >= major) return;
+    // If only this node was away, what its group has begun meanwhile has the right time.
+    const until = replica.applied.major + toleranceMicros;
+    this.#awaited++;
+    replica.at({ ...start, major }, () => {
+      this.#note(leap, until);
+      this.#awaited--;
+    }, () => this.#awaited--);
+  }
+
+  #note({ since, from, to }: Leap, until: Stamp): void {
+    const { machine } = this.#hosted;
+    for (const log of machine.logs) {
+      const owed = this.#owed.get(log) ?? [];
+      const running = machine.running(log, from);
+      if (running.size === 0) continue;
+      owed.push({ since, until, micros: to - from, running });
+      this.#owed.set(log, owed);
+      // The replica is about to apply a command. After a failure, the next take tries again and reports the error.
+      Promise.resolve().then(() => this.send(log)).catch(() => {});
+    }
+  }
+
+  async send(log: string, options?: CallOptions): Promise<void> {
+    const group = this.#hosted.replica.home;
+    const all = this.#owed.get(log) ?? [];
+    for (let owed = all[0]; owed !== undefined; owed = all[0]) {
+      const isShortened = await shortenedIn(this.#context.replicas.log(group).machine, log, owed);
+      for (const [consumer, running] of owed.running) {
+        const dues = running.filter(isShortened).map(({ offset, due }) => [offset, due] as const);
+        while (dues.length > 0 && all[0] === owed) {
+          await order(this.#context, {
+            service: queueService,
+            group,
+            bytes: encodePostpone(log, consumer, owed.micros, dues.splice(0, duesMax)),
+            what: () => `extend the leases and delays of log "${plainName(log)}" after a leap of the clock`,
+            options,
+          });
+        }
+      }
+      if (all[0] === owed) all.shift();
+    }
+    if (this.#owed.get(log) === all) this.#owed.delete(log);
+  }
+}
+
+/** A delay counts as begun when its record was appended. */
+async function shortenedIn(
+  logs: LogMachine,
+  log: string,
+  { since, until }: Owed,
+): Promise<(one: Running) => boolean> {
+  if (since === 0) return () => true;
+  const [first, next] = [await offsetAt(logs, log, since), await offsetAt(logs, log, until)];
+  return ({ offset, begun }) =>
+    begun === 0 ? offset >= first && offset < next : begun >= since && begun < until;
+}
+
+/** The first record from this timestamp on. One that cannot be read counts as older, so that it blocks no take. */
+async function offsetAt(logs: LogMachine, log: string, stamp: Stamp): Promise<number> {
+  let { first, next } = logs.extent(log);
+  while (first < next) {
+    const middle = Math.floor((first + next) / 2);
+    const [record] = await Promise.resolve().then(() => logs.read(log, middle, 1, Infinity)).catch(() => []);
+    if (record !== undefined && record.position.major >= stamp) next = middle;
+    else first = middle + 1;
+  }
+  return first;
+}
