@@ -29,6 +29,8 @@ export interface Context {
   readonly skippedRounds: number;
   readonly incarnations: Incarnations;
   standing: Standing;
+  /** This node has a journal that survives a restart. */
+  readonly isDurable: boolean;
   /** Replaced when the cluster changes. */
   topology: Topology;
   limits: Limits;

@@ -5,6 +5,7 @@
  */
 import type { Context } from "./context.ts";
 import type { Refusal } from "./effects.ts";
+import { noCoordinator } from "./founding.ts";
 import type { Group } from "./group/group.ts";
 import type { GroupId, Micros, Millis, NodeId, Stamp } from "./ids.ts";
 import { type MultiGroupPart, packMultiGroup, packRelayed, type RelayedPart } from "./multi_group.ts";
@@ -189,7 +190,7 @@ export class MultiGroupProposer implements OutcomeListener {
     const { now } = this.#context;
     route.vacantSince = Math.min(route.vacantSince, now);
     if (now < route.vacantSince + vacantMs) return false;
-    const reason = `group ${vacant.spec.name} has no coordinator: too few of its acceptors can be reached`;
+    const reason = noCoordinator(this.#context, vacant.spec.name);
     this.#refuse(route, "no-quorum", reason);
     return false;
   }

@@ -106,6 +106,7 @@ export class CoreNode {
       skippedRounds: options.skippedRounds ?? 0,
       incarnations: new Incarnations(incarnation),
       standing: "trusted",
+      isDurable: options.durability !== "memory",
       topology,
       limits,
       isSparse: false,
@@ -181,6 +182,7 @@ export class CoreNode {
         this.#directory.refreshNow();
       },
       membersChanged: () => this.#contacts.invalidate(),
+      watch: (nodes) => this.#contacts.watch(nodes),
       isKnown: (node) => this.#context.isSparse && this.#directory.knows(node),
       reportedCoordinator: (group) => ballotNode(this.#directory.ballotOf(group)),
       pendingOutside: (group) => this.#outside.pendingCommands(group),

@@ -64,6 +64,8 @@ export interface GroupView {
   readonly emptied?: readonly NodeId[];
   /** This node does not vote until the configuration group has told it whether it has lost a disk. */
   readonly isUnconfirmed?: true;
+  /** Without a coordinator: a sentence that names the nodes that a new cluster waits for. */
+  readonly nodesToStart?: string;
   /** The reachable member with the most complete log; 0 if they have all lost theirs. */
   readonly fullest: NodeId;
   /** Number of entries from before the node's start that its replicas have not applied yet. */

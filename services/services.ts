@@ -188,7 +188,11 @@ export interface Services
 export function createServices(orderer: Orderer, options: ServiceOptions): Services {
   const limits = checkServiceLimits({ ...defaultServiceLimits, ...options.limits });
   const partitions = partitionsOf(orderer.topology);
-  const requests = new Requests(options.after, limits, () => timeoutCause(orderer.leaderless?.() ?? []));
+  const requests = new Requests(
+    options.after,
+    limits,
+    () => orderer.nodesToStart?.() ?? timeoutCause(orderer.leaderless?.() ?? []),
+  );
   const replicas = new Replicas(orderer, requests, limits, options.checksum);
   const outcomeQueries = new OutcomeQueries(orderer, replicas.decider, options.after);
   replicas.onBlocked = (group, blocked) => outcomeQueries.ask(group, blocked);

@@ -52,6 +52,8 @@ export interface GroupNode {
   epochBegan(group: GroupId): void;
   /** Other nodes receive the group's log now. */
   membersChanged(): void;
+  /** Exchanges heartbeats with these nodes for a while. */
+  watch(nodes: readonly NodeId[]): void;
   /** Whether a report of this node has arrived: see core/directory.ts. */
   isKnown(node: NodeId): boolean;
   /** 0 if reports name none. */

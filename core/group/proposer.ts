@@ -5,6 +5,7 @@
 import { type Batch, batchOverheadBytes, type Entry, packCommands } from "../entry.ts";
 import type { Refusal } from "../effects.ts";
 import type { Context } from "../context.ts";
+import { noCoordinator } from "../founding.ts";
 import { type Ballot, type GroupId, type Millis, type NodeId, type Origin, origin } from "../ids.ts";
 import { isRelayed } from "../multi_group.ts";
 import type { GroupSpec } from "../topology.ts";
@@ -93,7 +94,7 @@ export class Proposer {
       return { code: "overloaded", reason };
     }
     if (lease.holder === 0 && context.now > lease.vacantSince + noCoordinatorMs) {
-      const reason = `group ${spec.name} has no coordinator: too few of its acceptors can be reached`;
+      const reason = noCoordinator(context, spec.name);
       return { code: "no-quorum", reason };
     }
     return null;

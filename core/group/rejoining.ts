@@ -1,6 +1,7 @@
 /**
  * Decides whether this node may vote, and how a node that has lost its promises regains that right.
  */
+import { remoteWitnesses } from "../founding.ts";
 import type { Ballot, Instance, Millis, NodeId } from "../ids.ts";
 import { incarnationIn } from "../incarnations.ts";
 import type { Beat } from "../message.ts";
@@ -40,6 +41,7 @@ export class Rejoining {
    */
   #reference: { readonly ballot: Ballot; readonly last: Instance } = { ballot: 0, last: 0 };
   #hasListened = false;
+  /** When the limited wait for the other members began. */
   #startedAt: Millis = Infinity;
   /** Since when `recovering` has named acceptors. */
   stalledSince: Millis = Infinity;
@@ -174,8 +176,20 @@ export class Rejoining {
     const isStalled = lease.holder === 0 && !shape.isFollower && this.recovering.length > 0;
     this.stalledSince = isStalled ? Math.min(this.stalledSince, context.now) : Infinity;
     if (this.#mayVote || !isDurable || !this.#isDoubted || !this.#group.isAcceptor) return;
+    if (this.#lacksRemoteWitness) {
+      // They need not be neighbours. Once the first responds, the others get the full time.
+      this.#group.node.watch(remoteWitnesses(context.topology));
+      this.#startedAt = context.now;
+    }
     // The stored configuration may name members that the file does not, so their beats still count.
     this.isNew = this.#isFresh || this.isNew && !this.needsTrust;
+  }
+
+  get #lacksRemoteWitness(): boolean {
+    const { isDurable, log, context: { topology, peers } } = this.#group;
+    if (!isDurable || !this.#isDoubted || this.needsTrust || log.last > 0) return false;
+    const remote = remoteWitnesses(topology);
+    return remote.length > 0 && remote.every((node) => peers.sawUsAt(node) === -Infinity);
   }
 
   /** Whether no acceptor has ever promised anything, as far as this node can tell. */
@@ -188,14 +202,14 @@ export class Rejoining {
 
   /**
    * All acceptors may have lost their disks, so the other members count too. A cluster can begin without those, so the
-   * wait for them is limited, but a node never takes its own word alone.
+   * wait for them is limited, but a node never takes its own word alone, nor that of its region.
    */
   get #isEmptyEverywhere(): boolean {
     const { id, spec, shape, log, context: { peers, now, limits } } = this.#group;
     const contacts = [...peers.nodes];
     const isHeard = (node: NodeId): boolean => peers.sawUsAt(node) !== -Infinity;
     return log.last === 0 && spec.members.every((node) => !this.#group.beatOf(node)?.last) &&
-      contacts.some(isHeard) &&
+      contacts.some(isHeard) && !this.#lacksRemoteWitness &&
       ((id === metaId ? contacts : shape.others).every(isHeard) || now >= this.#startedAt + limits.leaseMs);
   }
 

@@ -1,4 +1,5 @@
 /** Builds the read-only view of a group: see core/view.ts. */
+import { nodesToStart } from "../founding.ts";
 import type { NodeId } from "../ids.ts";
 import { type Position, slotPosition, start } from "../position.ts";
 import type { GroupReport } from "../message.ts";
@@ -10,6 +11,7 @@ import type { Group } from "./group.ts";
 export function viewOf(group: Group): GroupView {
   const { id, log, acceptor, coordinator, lease, proposer, history, context } = group;
   const emptied = lease.holder === 0 ? emptiedIn(group) : [];
+  const toStart = lease.holder === 0 ? nodesToStart(context) : null;
   return {
     group: id,
     voting: group.voting && group.isAcceptor,
@@ -30,6 +32,7 @@ export function viewOf(group: Group): GroupView {
     ...context.standing === "unconfirmed" && !group.voting && lease.holder === 0 &&
       group.rejoining.needsTrust &&
       { isUnconfirmed: true as const },
+    ...toStart !== null && { nodesToStart: toStart },
     get fullest() {
       return fullestOf(group);
     },

@@ -207,13 +207,16 @@ function rolesOf(self: NodeId, group: GroupSpec, seen: GroupView | undefined): s
 
 /** A node that may have lost its promises does not vote until it has recovered them from its peers. */
 function withoutVote({ self, topology, view }: StatusSources): string[] {
+  const toStart = view.groups.find(({ nodesToStart }) => nodesToStart)?.nodesToStart;
   return topology.groups
     .filter(({ id, acceptors }) =>
       acceptors.includes(self) &&
       view.groups.some(({ group, voting, recovering }) => group === id && !voting && recovering.length === 0)
     )
     .map(({ id, name }) =>
-      view.groups.some(({ group, isUnconfirmed }) => group === id && isUnconfirmed)
+      toStart !== undefined
+        ? `group ${name} waits, because ${toStart}`
+        : view.groups.some(({ group, isUnconfirmed }) => group === id && isUnconfirmed)
         ? `group ${name} waits until this empty node has learned from the cluster whether it is new or has lost its data; start all acceptors, also those of other groups`
         : `group ${name} does not count this node's votes until it has recovered its promises from the other acceptors`
     );

@@ -339,6 +339,10 @@ export class HostOrderer implements Orderer {
     ) => groupById(this.topology, group).name);
   }
 
+  nodesToStart(): string | null {
+    return this.view().groups.find(({ nodesToStart }) => nodesToStart)?.nodesToStart ?? null;
+  }
+
   coordinatorOf(id: GroupId): NodeId {
     return everyGroup(this.view()).find(({ group }) => group === id)?.coordinator ?? 0;
   }

@@ -84,10 +84,10 @@ export function unconfirmedFile({ journal }: Recovery): string {
 /** Marks a journal before its first record, so that a restart does not make the node trust it. */
 async function isUnconfirmed(disk: Disk | null, recovery: Recovery): Promise<boolean> {
   if (disk === null) return true;
-  // A damaged or adopted journal never counts as new.
-  if (recovery.lost) return false;
   if ((await disk.list()).includes(unconfirmedFile(recovery))) return true;
   if (recovery.records > 0) return false;
+  // The successor of a quarantined journal has a new id, and inherits the mark if there was one.
+  if (recovery.lost && !(await disk.list()).some((name) => name.startsWith("unconfirmed-"))) return false;
   await disk.replace(unconfirmedFile(recovery), new Uint8Array());
   return true;
 }

@@ -48,6 +48,8 @@ export interface Contact {
   /** Added to the estimate, for jitter. It grows with misses. */
   margin: Micros;
   missing: readonly NodeId[];
+  /** Those that have reported themselves as missing: they are up, but have lost their votes. */
+  emptied: readonly NodeId[];
   /** These two are sums of probe intervals, so that a stall of this node does not count. */
   idleMs: Millis;
   silentMs: Millis;
@@ -88,6 +90,7 @@ export class Contacts {
         earliest: 0,
         margin: 0,
         missing: [],
+        emptied: [],
         idleMs: 0,
         silentMs: 0,
         isSearching: false,
@@ -111,18 +114,23 @@ export class Contacts {
 
   /** `no-quorum` if the group has had no delegate for too long; otherwise null. */
   outage(group: GroupId, what: () => string): CarillonError | null {
-    const { silentMs, missing } = this.of(group);
+    const { silentMs, missing, emptied } = this.of(group);
     if (silentMs < unavailableMs) return null;
     const { topology } = this.#options.orderer;
     const lost = missing.length > 0 ? missing : this.replicasOf(group);
     const nodes = topology.nodes.filter(({ id }) => lost.includes(id)).map(({ name }) => name);
     const name = groupName(topology, group);
+    const wiped = topology.nodes.filter(({ id }) => emptied.includes(id)).map(({ name }) => name);
+    const cause = wiped.length > 0
+      ? `the data of ${wiped.join(", ")} is lost`
+      : `${nodes.join(", ")} cannot be reached`;
+    const remedy = wiped.length > 0 ? "; try: carillon recover" : ", so try again later";
     const why = missing.length > 0
-      ? `group ${name} has no quorum, because ${nodes.join(", ")} cannot be reached`
+      ? `group ${name} has no quorum, because ${cause}`
       : `no replica of group ${name} (${nodes.join(", ")}) responds and knows a coordinator`;
     return new CarillonError(
       "no-quorum",
-      `Cannot ${what()}: ${why}; nothing was written, so try again later`,
+      `Cannot ${what()}: ${why}; nothing was written${remedy}`,
       {
         retryable: true,
         retryAfterMs: 1_000,
@@ -138,13 +146,16 @@ export class Contacts {
     if (isDelegate && sentMs < contact.sentMs) return;
     if (timing === null) {
       if (missing.length > 0) contact.missing = missing;
+      contact.emptied = contact.missing.filter((node) =>
+        (node === originNode(from) ? missing : contact.emptied).includes(node)
+      );
       if (isDelegate) contact.delegate = null;
       return;
     }
     // The first replica to respond is the nearest, but the coordinator saves a hop.
     if (!isDelegate && originNode(from) !== timing.coordinator && this.#isFresh(contact)) return;
     const rttMs = Math.min(this.#now() - sentMs, rttMsMax);
-    Object.assign(contact, { ...timing, delegate: from, sentMs, rttMs, missing: [] });
+    Object.assign(contact, { ...timing, delegate: from, sentMs, rttMs, missing: [], emptied: [] });
     if (this.#isFresh(contact)) contact.silentMs = 0;
   }
 

@@ -163,6 +163,8 @@ export interface Orderer {
   isUnreliable?(group: GroupId): boolean;
   /** The names of the groups in which this node has a role but knows no coordinator. Used in timeout errors. */
   leaderless?(): readonly string[];
+  /** A sentence that names the nodes that a new cluster waits for; null if there are none. */
+  nodesToStart?(): string | null;
   /** 0 if this node knows none. */
   coordinatorOf?(group: GroupId): NodeId;
   /**

@@ -39,6 +39,8 @@ export class VirtualCluster {
   readonly #agents = new Map<NodeId, ClusterAgent>();
 
   #network!: Network;
+  #machines!: ReadonlyMap<NodeId, Machine>;
+  #boot!: (self: NodeId) => Promise<void>;
 
   /** The nodes' links must be those of `addressOf`. `delayMs`: one way. `isGoverned`: the configuration can change. */
   static async start(
@@ -48,6 +50,7 @@ export class VirtualCluster {
     driver: LinkDriver = "udp",
     isGoverned = false,
     mtuBytes?: number,
+    durability: "memory" | "sync" = "memory",
   ): Promise<VirtualCluster> {
     const cluster = new VirtualCluster();
     const [loop, prng] = [cluster.#loop, new Prng(1)];
@@ -68,54 +71,64 @@ export class VirtualCluster {
       for (const to of machines.keys()) network.slow(from, to, delayMs(from, to));
     }
     cluster.#network = network;
-    await cluster.run(() =>
-      Promise.all([...machines].map(async ([self, machine]) => {
-        const runtime = simulatedRuntime(machine.begin(), network, { tickMs: 0, sealing: "cheap" }, buggify);
-        const { clock } = runtime;
-        const topology = isGoverned ? { ...founding } : founding;
-        const node = await startNode({
-          runtime,
+    cluster.#machines = machines;
+    cluster.#boot = async (self) => {
+      const machine = machines.get(self)!;
+      const runtime = simulatedRuntime(machine.begin(), network, { tickMs: 0, sealing: "cheap" }, buggify);
+      const { clock } = runtime;
+      const topology = isGoverned ? { ...founding } : founding;
+      const node = await startNode({
+        runtime,
+        topology,
+        self,
+        durability,
+        ...durability !== "memory" && { data: `n${self}`, hasRegistry: isGoverned },
+        link: { host: `10.0.0.${self}`, port: 4000 },
+        links: { driver, ...mtuBytes !== undefined && { mtuBytesMax: mtuBytes } },
+        identity: testIdentity(runtime.cryptography, topology, self),
+        log: () => {},
+        onFatal: (error) => loop.fail(error),
+      });
+      cluster.#nodes.set(self, node);
+      const after = (ms: number, callback: () => void): () => void =>
+        clock.wakeAt(clock.now().mono + ms, callback);
+      cluster.#services.set(
+        self,
+        createServices(node.orderer, { after, encodeCbor, decodeCbor, limits, peers: node.peers }),
+      );
+      if (!isGoverned) return;
+      const agent = new ClusterAgent({
+        runtime,
+        resolved: {
           topology,
+          document: null,
           self,
-          durability: "memory",
-          link: { host: `10.0.0.${self}`, port: 4000 },
-          links: { driver, ...mtuBytes !== undefined && { mtuBytesMax: mtuBytes } },
-          identity: testIdentity(runtime.cryptography, topology, self),
-          log: () => {},
-          onFatal: (error) => loop.fail(error),
-        });
-        cluster.#nodes.set(self, node);
-        const after = (ms: number, callback: () => void): () => void =>
-          clock.wakeAt(clock.now().mono + ms, callback);
-        cluster.#services.set(
-          self,
-          createServices(node.orderer, { after, encodeCbor, decodeCbor, limits, peers: node.peers }),
-        );
-        if (!isGoverned) return;
-        const agent = new ClusterAgent({
-          runtime,
-          resolved: {
-            topology,
-            document: null,
-            self,
-            advertised: {},
-            durability: "memory",
-            origins: [],
-            serviceLimits: {},
-          },
-          identity: null,
-          node,
-          services: cluster.at(self),
-          checkpoints: { makeAll: () => Promise.resolve(), forgetOthers: () => Promise.resolve() },
-          keys: {},
-          log: () => {},
-          onRemoved: () => {},
-        });
-        cluster.#agents.set(self, agent);
-        agent.start();
-      }))
-    );
+          advertised: {},
+          durability,
+          origins: [],
+          serviceLimits: {},
+        },
+        identity: null,
+        node,
+        services: cluster.at(self),
+        checkpoints: { makeAll: () => Promise.resolve(), forgetOthers: () => Promise.resolve() },
+        keys: {},
+        log: () => {},
+        onRemoved: () => {},
+      });
+      cluster.#agents.set(self, agent);
+      agent.start();
+    };
+    await cluster.run(() => Promise.all([...machines.keys()].map(cluster.#boot)));
     return cluster;
+  }
+
+  /** Kills the nodes, and starts them again after `meanwhile`. Call it within `run`. */
+  async restart(nodes: readonly NodeId[], meanwhile: (machine: Machine) => unknown): Promise<void> {
+    const machines = nodes.map((node) => this.#machines.get(node)!);
+    for (const machine of machines) machine.end();
+    await Promise.all(machines.map(meanwhile));
+    await Promise.all(nodes.map(this.#boot));
   }
 
   at(node: NodeId): Services {

@@ -1,0 +1,36 @@
+/** The nodes without which no new cluster begins (docs/decisions/0089). */
+import type { Context } from "./context.ts";
+import type { NodeId } from "./ids.ts";
+import type { Topology } from "./topology.ts";
+
+/**
+ * The nodes of which one must respond before a cluster begins: those of other regions, if one region has all acceptors. It may
+ * have lost its disks and its network together.
+ */
+export function remoteWitnesses({ nodes, meta }: Topology): NodeId[] {
+  const regions = new Set(nodes.filter(({ id }) => meta?.acceptors.includes(id)).map(({ region }) => region));
+  return regions.size === 1 ? nodes.filter(({ region }) => !regions.has(region)).map(({ id }) => id) : [];
+}
+
+/** A sentence that names the silent ones; null if there are none, or this node knows that the cluster has begun. */
+export function nodesToStart({ standing, isDurable, topology, peers, now }: Context): string | null {
+  if (standing !== "unconfirmed" || topology.meta === undefined) return null;
+  const silent = (ids: readonly NodeId[]): string[] =>
+    topology.nodes.filter(({ id }) => ids.includes(id) && peers.suspected(id, now)).map(({ name }) => name);
+  const wanted = silent(topology.meta.acceptors);
+  const remote = isDurable ? remoteWitnesses(topology) : [];
+  if (remote.length > 0 && silent(remote).length === remote.length) {
+    wanted.push(`a node of another region (${silent(remote).join(" or ")})`);
+  }
+  if (wanted.length === 0) return null;
+  return `this node is empty and cannot tell yet whether the cluster is new; start or reconnect ${
+    wanted.join(", ")
+  }`;
+}
+
+/** The reason for refusing a command. */
+export function noCoordinator(context: Context, group: string): string {
+  return `group ${group} has no coordinator: ${
+    nodesToStart(context) ?? "too few of its acceptors can be reached"
+  }`;
+}
