@@ -139,9 +139,13 @@ export function publicKeysOf({ nodes }: ClusterDocument): PublicKeys {
   return Object.fromEntries(known.map(({ name, keys }) => [name, keys]));
 }
 
-/** Whether the node was once a member and has been removed. No node can leave before the first change. */
+/**
+ * Whether the node is known to have been removed. Any stored version can tell, since ids are never reused. Version 0
+ * cannot: no node leaves before the first change, and an invitation omits members.
+ */
 export function hasLeft(topology: Topology | ClusterDocument, node: NodeId): boolean {
-  return "nextNode" in topology && node < topology.nextNode && topology.nodes.every(({ id }) => id !== node);
+  return "nextNode" in topology && topology.version > 0 && node < topology.nextNode &&
+    topology.nodes.every(({ id }) => id !== node);
 }
 
 /** The maximum number of acceptors of the configuration group. */
