@@ -32,6 +32,9 @@ export interface StatusSources extends ReadinessSources {
   readonly withheld?: readonly string[];
 }
 
+/** `carillon recover` recognises an empty node by these words. */
+export const unconfirmedReason = "waits until this empty node has learned from the cluster";
+
 export function clusterStatus(sources: StatusSources): ClusterStatus {
   const {
     self,
@@ -217,7 +220,7 @@ function withoutVote({ self, topology, view }: StatusSources): string[] {
       toStart !== undefined
         ? `group ${name} waits, because ${toStart}`
         : view.groups.some(({ group, isUnconfirmed }) => group === id && isUnconfirmed)
-        ? `group ${name} waits until this empty node has learned from the cluster whether it is new or has lost its data; start all acceptors, also those of other groups`
+        ? `group ${name} ${unconfirmedReason} whether it is new or has lost its data; start all acceptors, also those of other groups`
         : `group ${name} does not count this node's votes until it has recovered its promises from the other acceptors`
     );
 }

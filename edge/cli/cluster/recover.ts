@@ -1,7 +1,7 @@
 /** carillon recover: restores a quorum after most acceptors of a group are permanently lost. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Carillon } from "../../../services/api.ts";
-import type { Admin } from "../../admin/api.ts";
+import type { Carillon, ClusterStatus } from "../../../services/api.ts";
+import type { Admin, ClusterConfig, RecoveryStatus } from "../../admin/api.ts";
 import type { Emptied } from "../../cluster/config_view.ts";
 import { givingUp } from "../../cluster/give_up.ts";
 import { rangeText } from "../../cluster/keys.ts";
@@ -14,13 +14,17 @@ import {
   uncopiedGroups,
 } from "../../cluster/recovery.ts";
 import { quoted } from "../../cluster/refusals.ts";
+import { unconfirmedReason } from "../../health/status.ts";
 import { type Call, exits } from "../command.ts";
-import { timeoutOf, urlsOf, withNode } from "../connect.ts";
+import { peerUrl, timeoutOf, urlsOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { warnOfPolicies } from "./cluster.ts";
 
 const pollMs = 300;
 const withinMs = 60_000;
+/** How long a silent node gets to respond to this command, and then to connect to the cluster. */
+const askMs = 2_000;
+const connectMs = 3_000;
 
 export function recover(call: Call): Promise<number> {
   return withNode(call, async (node) => {
@@ -29,8 +33,8 @@ export function recover(call: Call): Promise<number> {
     const lost = call.text("lose");
     const named = call.text("give-up");
     const giveUp = named === undefined ? undefined : namesIn(named);
-    const { losses, silent, emptied } = await admin.recoveryStatus(timeoutOf(call));
     const config = await admin.config(timeoutOf(call));
+    const { losses, silent, emptied } = await settledStatus(call, admin, config);
     const uncopied = uncopiedGroups(config, [...silent, ...emptied?.nodes ?? []], emptied);
     if (
       losses.length + uncopied.length === 0 && !(lost !== undefined && await isUnfinished(call, admin, lost))
@@ -124,6 +128,41 @@ export function recover(call: Call): Promise<number> {
     }
     return exits.fine;
   });
+}
+
+/** A node that has just started is silent until its links are up, and a recovery would remove it. So it is asked directly. */
+async function settledStatus(call: Call, admin: Admin, config: ClusterConfig): Promise<RecoveryStatus> {
+  const first = await admin.recoveryStatus(timeoutOf(call));
+  const asked = config.nodes.filter(({ name, http }) => first.silent.includes(name) && http !== "");
+  const running = (await Promise.all(asked.map(async ({ name, http }) => {
+    const status = await statusAt(call, http);
+    return status?.node === name && status.cluster === config.cluster ? [status] : [];
+  }))).flat();
+  if (running.length === 0) return first;
+  await new Promise((resolve) => setTimeout(resolve, connectMs));
+  const status = await admin.recoveryStatus(timeoutOf(call));
+  for (const { node, notReady } of running.filter(({ node }) => status.silent.includes(node))) {
+    if (notReady.some((reason) => reason.includes(unconfirmedReason))) {
+      throw new CarillonError(
+        "bad-request",
+        `Cannot recover yet: ${node} is up with an empty disk, but has not connected to the cluster. Nothing was changed. ` +
+          "Repeat the command in a few seconds, or stop that node if it must be removed; try: carillon doctor",
+      );
+    }
+    await call.output.note(`${node} is running, but the cluster cannot reach it. A recovery removes it.`);
+  }
+  return status;
+}
+
+/** Null if no node responds there. */
+async function statusAt(call: Call, http: string): Promise<ClusterStatus | null> {
+  try {
+    const url = await peerUrl(call, http, askMs);
+    return await withNode(call, (node) => node.status({ timeoutMs: askMs }), [url]);
+  } catch (error) {
+    if (error instanceof CarillonError) return null;
+    throw error;
+  }
 }
 
 /** It takes a moment to detect a loss. */

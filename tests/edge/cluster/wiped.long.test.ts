@@ -61,6 +61,22 @@ test("the groups of a wiped region wait until they are given up, and then contin
   expect(await read(sin, "sin/old", "local")).toBe(404);
 }, 180_000);
 
+test("a wiped node that is up but has not connected yet is not removed", async () => {
+  await using cluster = await RealCluster.start({ regions, groups, link: "h2" });
+  const [fra, , sin] = cluster.nodes as Three;
+  await put(fra, "sin/old", "old");
+  await wipe(sin);
+  await until("it is missed", async () => (await carillon(fra, "recover")).stderr.includes("--lose n3"));
+  // It has no driver in common with the others.
+  sin.args = [...sin.args, "--link.driver", "udp"];
+  sin.start();
+  await read(sin, "sin/old");
+  expect((await carillon(fra, "recover --lose n3 --give-up sin")).stderr).toContain(
+    "n3 is up with an empty disk",
+  );
+  expect((await carillon(fra, "nodes ls")).stdout).toContain("n3");
+}, 180_000);
+
 test("two wiped acceptors of three count as lost, and vote again after the recovery", async () => {
   await using cluster = await RealCluster.start();
   const [one, two, three] = cluster.nodes as Three;
