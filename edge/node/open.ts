@@ -10,6 +10,7 @@ import { readSaved, type Saved } from "../cluster/config_file.ts";
 import type { Address } from "../config/read.ts";
 import { checkedTokens, checkRootToken } from "../config/tokens.ts";
 import { startNode, type StartNodeOptions } from "./start_node.ts";
+import { checkMayFound } from "./founding.ts";
 import { OwnIdentity } from "./identity.ts";
 import { LocalNode } from "./node.ts";
 import type { NodeOptions } from "./options.ts";
@@ -42,6 +43,10 @@ export async function openNode(
   const { durability, topology, self, budget } = resolved;
   const link = linkAddress(options, resolved);
   const identity = link === null ? null : await OwnIdentity.of(options, topology, self);
+  if (link !== null && topology.nodes.length === 1 && durability !== "memory") {
+    const peerOptions = { runtime, topology, self, link, identity, links: linksOf(options, null) };
+    await checkMayFound(peerOptions, await runtime.openDisk(options.data!));
+  }
   const traces = identity === null ? null : await tracesOf(options, topology, self);
   const crashed: { node: LocalNode | null; error: Error | null } = { node: null, error: null };
   const node = await startNode({

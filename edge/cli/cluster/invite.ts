@@ -61,6 +61,14 @@ export function invite(call: Call): Promise<number> {
         await call.output.note(`\nThe earlier invitation for ${name} is no longer valid.`);
       }
     }
+    if (before.length === 1 && call.output.format === "text" && !call.on("dry-run")) {
+      await call.output.note(
+        `\nAfter the join, copy the nodes, groups and regions from "carillon config export" into the file of ${
+          before[0]!.name
+        }. ` +
+          "It needs them to rejoin if it loses its disk.",
+      );
+    }
     return exits.fine;
   });
 }

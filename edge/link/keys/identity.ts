@@ -57,6 +57,8 @@ export interface Identity {
   readonly keys: readonly KeyPair[];
   /** Whether the cluster has removed this node. Absent where nodes cannot be removed. */
   readonly hasLeft?: (node: NodeId) => boolean;
+  /** A sender that knows this node's public key, but is not listed, has begun a handshake. */
+  readonly onUnlisted?: () => void;
   /** Absent where no node is listed by a join token. */
   readonly joins?: Joins;
   /** The cluster's time, by which join tokens expire. Default: the wall clock. */

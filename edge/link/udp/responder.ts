@@ -105,7 +105,10 @@ export class Responder {
     if (known !== undefined) {
       return sameAddress(known.agreement.address, from) ? { bytes: known.response } : this.#refuse();
     }
-    if (init.from === identity.self || identity.roster.keysOf(init.from).length === 0) return this.#refuse();
+    if (init.from === identity.self || identity.roster.keysOf(init.from).length === 0) {
+      identity.onUnlisted?.();
+      return this.#refuse();
+    }
     if (!limits.mayAgreeUnproved(now)) {
       if (!this.#cookies.accepts(init.bytes, from, now)) {
         // Cookies have no rate limit, which forged INITs could use up. One is a twentieth of the size of its INIT.
