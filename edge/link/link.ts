@@ -65,6 +65,8 @@ export interface LinkEvents {
   onUnreachable(peer: NodeId): void;
   /** A log message for the operator. It is not repeated while nothing changes. */
   onNotice(sentence: string): void;
+  /** A peer's handshake was refused as a replay. If its clock was set back, only this node can connect the two. */
+  onStale?(peer: NodeId): void;
   /** A peer reports that the cluster has removed this node. */
   onRemoved?(peer: NodeId): void;
   /** Without it, the link has no channels. */

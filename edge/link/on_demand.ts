@@ -70,6 +70,7 @@ export class OnDemandLink implements Link {
       ...events,
       onMessage: (from, message) => link.#onMessage(from, message),
       onUnreachable: (peer) => link.#onUnreachable(peer),
+      onStale: (peer) => void link.#wake(peer),
     });
     return link;
   }

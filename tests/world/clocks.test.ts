@@ -14,9 +14,14 @@ const minuteMs = 60_000;
 const dayMs = 86_400_000;
 
 /** Each letter is a node of that region. A region has a group for the keys that begin with its letter. */
-function story(name: string, layout: string, tell: (cluster: Cluster) => Promise<void>): void {
+function story(
+  name: string,
+  layout: string,
+  tell: (cluster: Cluster) => Promise<void>,
+  isSparseUdp = false,
+): void {
   test(name, async () => {
-    const cluster = new Cluster(layout);
+    const cluster = new Cluster(layout, isSparseUdp);
     const { loop } = cluster.world;
     let isDone = false;
     loop.queue.after(0, () => tell(cluster).then(() => isDone = true, (error) => loop.fail(error)));
@@ -29,15 +34,15 @@ class Cluster {
   readonly world: World;
   readonly #layout: string;
 
-  constructor(layout: string) {
+  constructor(layout: string, isSparseUdp: boolean) {
     this.#layout = layout;
     const nodes = [...layout].map((region, at) => ({ name: `n${at + 1}`, region, link: addressOf(at + 1) }));
     const groups = [...new Set(layout)].map((name, at, all) => ({
       name,
       acceptors: nodes.filter(({ region }) => region === name).map((node) => node.name),
       keys: [{ from: at === 0 ? "" : name, ...at + 1 < all.length && { to: all[at + 1]! } }],
-    }));
-    const plan = drawPlan(1, { link: "h2" });
+    })).map((group) => isSparseUdp ? { ...group, learners: group.acceptors } : group);
+    const plan = drawPlan(1, { link: isSparseUdp ? "udp" : "h2" });
     this.world = new World({
       ...plan,
       topology: parseTopology({ cluster: "world", nodes, groups }),
@@ -183,6 +188,24 @@ story("two new nodes that disagree start with the earlier time", "ab", async (cl
   await cluster.expectPace(1);
   expect([cluster.hours(1), cluster.hours(2)]).toEqual([[0, -24], [0, 0]]);
 });
+
+story(
+  "a node that restarts with its clock set back reaches a peer that does not need it",
+  "abcde",
+  async (cluster) => {
+    const link = () => cluster.world.machines.get(5)!.incarnation!.node!.link!;
+    await cluster.start();
+    for (const byMs of [dayMs, -dayMs]) {
+      await cluster.restart(byMs, 5);
+      await cluster.sleep(20_000);
+      expect(link().carries(4)).toBe(false);
+      link().channelTo(4);
+      await cluster.sleep(1_000);
+      expect(link().carries(4)).toBe(true);
+    }
+  },
+  true,
+);
 
 story("a clock that creeps ahead is ignored", "abc", async (cluster) => {
   await cluster.start();

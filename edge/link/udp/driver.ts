@@ -107,6 +107,7 @@ export class UdpLink implements Driver {
       events: {
         onConnected: (peer, connection) => this.#opened(peer, connection),
         onClosed: (peer, reason) => this.#broken(peer, reason),
+        onStale: (peer) => this.#notices.later(() => events.onStale?.(peer)),
         onNotice: (sentence) => this.#notices.once(sentence),
       },
     });

@@ -38,6 +38,8 @@ export interface EndpointEvents {
   onConnected(peer: NodeId, connection: Connection): ConnectionListener;
   /** The connection has ended, or the attempt to make one has failed. */
   onClosed(peer: NodeId, reason: string): void;
+  /** See `LinkEvents.onStale`. */
+  onStale?(peer: NodeId): void;
   /** A log message for the operator. */
   onNotice(sentence: string): void;
 }
@@ -113,6 +115,7 @@ export class Endpoint {
         return { connectionId, ...this.#side(connectionId) };
       },
       onNotice: (sentence) => events.onNotice(sentence),
+      onStale: (peer) => events.onStale?.(peer),
     });
     this.#ignoreKeys = identity.roster.onChange(() => this.#onKeys());
   }

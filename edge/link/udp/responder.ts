@@ -3,7 +3,7 @@
  * members. A completed handshake stays pending until the peer's first packet proves that it has the keys,
  * which an attacker who replays an INIT cannot do.
  */
-import type { Micros, Millis } from "../../../core/ids.ts";
+import type { Micros, Millis, NodeId } from "../../../core/ids.ts";
 import type { Cryptography } from "../../runtime.ts";
 import type { Identity } from "../keys/identity.ts";
 import { type KeyPair, keyText } from "../keys/key.ts";
@@ -41,6 +41,7 @@ export interface ResponderOptions {
   /** Chooses the id of a new connection, and returns this node's transport parameters. */
   readonly describeSelf: () => ResponsePayload;
   readonly onNotice: (sentence: string) => void;
+  readonly onStale: (peer: NodeId) => void;
 }
 
 /** A handshake that is complete here, but not yet confirmed by the peer's first packet. */
@@ -179,7 +180,9 @@ export class Responder {
     }
     const payload = decodeInit(plaintext);
     const name = keyText(remote);
-    if (payload === null || payload.timestamp <= (this.#newest.get(name) ?? -1)) return null;
+    const newest = this.#newest.get(name) ?? -1;
+    if (payload !== null && payload.timestamp < newest) this.#options.onStale(init.from);
+    if (payload === null || payload.timestamp <= newest) return null;
     // Checked only after the timestamp, so that replayed INITs do not use up the peer's limit.
     if (!limits.mayAgreeWith(init.from, now)) return null;
     this.#newest.set(name, payload.timestamp);
