@@ -41,7 +41,7 @@ export interface ResponderOptions {
   /** Chooses the id of a new connection, and returns this node's transport parameters. */
   readonly describeSelf: () => ResponsePayload;
   readonly onNotice: (sentence: string) => void;
-  readonly onStale: (peer: NodeId) => void;
+  readonly onStale?: (peer: NodeId) => void;
 }
 
 /** A handshake that is complete here, but not yet confirmed by the peer's first packet. */
@@ -181,7 +181,7 @@ export class Responder {
     const payload = decodeInit(plaintext);
     const name = keyText(remote);
     const newest = this.#newest.get(name) ?? -1;
-    if (payload !== null && payload.timestamp < newest) this.#options.onStale(init.from);
+    if (payload !== null && payload.timestamp < newest) this.#options.onStale?.(init.from);
     if (payload === null || payload.timestamp <= newest) return null;
     // Checked only after the timestamp, so that replayed INITs do not use up the peer's limit.
     if (!limits.mayAgreeWith(init.from, now)) return null;
