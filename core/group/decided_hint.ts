@@ -3,6 +3,7 @@
  * votes. Correctness does not depend on this hint, so it is piggybacked on other writes.
  */
 import type { Instance, Millis } from "../ids.ts";
+import { metaId } from "../topology.ts";
 import type { Group } from "./group.ts";
 
 /** How long a decided prefix may go unrecorded while nothing else is written. */
@@ -31,7 +32,8 @@ export class DecidedHint {
   flush(): void {
     const { log, context, id } = this.#group;
     if (log.decided === this.#recorded) return;
-    if (this.#dueAt === Infinity) this.#dueAt = context.now + unrecordedMs;
+    // A node that restarts cut off knows only the recorded logs, tokens and revocations.
+    if (this.#dueAt === Infinity) this.#dueAt = context.now + (id === metaId ? 0 : unrecordedMs);
     if (!context.out.hasRecords && context.now < this.#dueAt) return;
     this.#recorded = log.decided;
     this.#dueAt = Infinity;
