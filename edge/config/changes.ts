@@ -22,6 +22,13 @@ export function checkStillProtected(
         "add the setting again, or restart the node to run it without a token",
     );
   }
+  // What a script writes when it has failed to look up the secret.
+  const missing = next.find((token) =>
+    /^(null|undefined|none|nil)$/i.test(token) && !current.includes(token)
+  );
+  if (missing !== undefined) {
+    refuse(`listen.token: "${missing}" is not a secret; check the program that wrote it`);
+  }
   const isStrong = ({ length }: string): boolean => length >= strongTokenLengthMin;
   for (const [path, text] of files) {
     const token = text.trim();
