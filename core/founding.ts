@@ -3,6 +3,9 @@ import type { Context } from "./context.ts";
 import type { NodeId } from "./ids.ts";
 import type { Topology } from "./topology.ts";
 
+/** `carillon recover` recognises an empty node by these words. */
+export const unconfirmedReason = "this node is empty and cannot tell yet";
+
 /**
  * The nodes of which one must respond before a cluster begins: those of other regions, if one region has all acceptors. It may
  * have lost its disks and its network together.
@@ -23,9 +26,7 @@ export function nodesToStart({ standing, isDurable, topology, peers, now }: Cont
     wanted.push(`a node of another region (${silent(remote).join(" or ")})`);
   }
   if (wanted.length === 0) return null;
-  return `this node is empty and cannot tell yet whether the cluster is new; start or reconnect ${
-    wanted.join(", ")
-  }`;
+  return `${unconfirmedReason} whether the cluster is new; start or reconnect ${wanted.join(", ")}`;
 }
 
 /** The reason for refusing a command. */

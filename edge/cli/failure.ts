@@ -80,7 +80,7 @@ function nextFor(error: CarillonError, words: readonly string[], operands: reado
     case "unauthenticated":
     case "forbidden":
       if (error.facts["right"] !== undefined) return "carillon token show   (lists the grants of your token)";
-      return "export CARILLON_TOKEN=…   (the node's listen.token)";
+      return "export CARILLON_TOKEN=…   (a valid token or JWT, or the node's listen.token)";
     case "no-quorum":
     case "joining":
     case "timeout":

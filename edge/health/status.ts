@@ -2,6 +2,7 @@
  * Builds a node's status from the core's view. The CLI, including that of earlier releases, matches on two prefixes
  * of the reasons in `notReady`: "group NAME " and "this node is drained: ".
  */
+import { unconfirmedReason } from "../../core/founding.ts";
 import { ballotNode, ballotRound, type NodeId, type Now } from "../../core/ids.ts";
 import type { Durability } from "../../core/node.ts";
 import type { GroupSpec } from "../../core/topology.ts";
@@ -31,9 +32,6 @@ export interface StatusSources extends ReadinessSources {
   /** Why replicas are not served. */
   readonly withheld?: readonly string[];
 }
-
-/** `carillon recover` recognises an empty node by these words. */
-export const unconfirmedReason = "waits until this empty node has learned from the cluster";
 
 export function clusterStatus(sources: StatusSources): ClusterStatus {
   const {
@@ -220,7 +218,7 @@ function withoutVote({ self, topology, view }: StatusSources): string[] {
       toStart !== undefined
         ? `group ${name} waits, because ${toStart}`
         : view.groups.some(({ group, isUnconfirmed }) => group === id && isUnconfirmed)
-        ? `group ${name} ${unconfirmedReason} whether it is new or has lost its data; start all acceptors, also those of other groups`
+        ? `group ${name} waits, because ${unconfirmedReason} whether it is new or has lost its data; start all acceptors, also those of other groups`
         : `group ${name} does not count this node's votes until it has recovered its promises from the other acceptors`
     );
 }

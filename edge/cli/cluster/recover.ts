@@ -14,7 +14,7 @@ import {
   uncopiedGroups,
 } from "../../cluster/recovery.ts";
 import { quoted } from "../../cluster/refusals.ts";
-import { unconfirmedReason } from "../../health/status.ts";
+import { unconfirmedReason } from "../../../core/founding.ts";
 import { type Call, exits } from "../command.ts";
 import { peerUrl, timeoutOf, urlsOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
