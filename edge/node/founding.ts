@@ -1,9 +1,10 @@
 /**
- * Keeps the first node of a cluster from founding it again after the loss of its disk (docs/decisions/0089). Its file may
- * list no other node, but those that it has invited keep dialling it.
+ * Keeps the first node or region of a cluster from founding it again after the loss of all its disks (docs/decisions/0089). Its
+ * file may list no other region, but the nodes that it has invited keep dialling it. One acceptor that refuses to start stops all.
  */
 import { CarillonError } from "../../core/errors.ts";
-import type { Millis } from "../../core/ids.ts";
+import type { Millis, NodeId } from "../../core/ids.ts";
+import type { Message } from "../../core/message.ts";
 import { superblockFile } from "../journal/superblock.ts";
 import type { Disk } from "../runtime.ts";
 import { connectPeers, type PeerOptions } from "./peers.ts";
@@ -14,16 +15,18 @@ const listenMs: Millis = 2_000;
 const dialledFile = "dialled";
 
 /**
- * Call before a standalone node creates its journal. Throws CarillonError `config` if other nodes know it. They cannot be
+ * Call before a node creates its journal. Throws CarillonError `config` if only unlisted nodes know of a history. They cannot be
  * authenticated, so a node that has a journal ignores them.
  */
 export async function checkMayFound(options: PeerOptions, disk: Disk): Promise<void> {
+  const { nodes } = options.topology;
+  const isOneRegion = nodes.every(({ region }) => region !== "local" && region === nodes[0]!.region);
+  if (nodes.length > 1 && !isOneRegion) return;
   const files = await disk.list();
   if (files.includes(superblockFile)) return;
-  if (!files.includes(dialledFile)) {
-    if (!await isDialled(options)) return;
-    await disk.replace(dialledFile, new Uint8Array());
-  }
+  const heard = await listen(options);
+  if (heard === "history" || heard === "nothing" && !files.includes(dialledFile)) return;
+  await disk.replace(dialledFile, new Uint8Array());
   throw new CarillonError(
     "config",
     `Cannot begin a new cluster in "${disk.root}": other nodes that know this node's key have dialled it, so it is ` +
@@ -33,20 +36,30 @@ export async function checkMayFound(options: PeerOptions, disk: Disk): Promise<v
   );
 }
 
-async function isDialled(options: PeerOptions): Promise<boolean> {
-  const { runtime: { clock }, identity } = options;
-  if (identity === null || options.link?.port === 0) return false;
+/** `history`: a listed peer has one, so this node will rejoin it. */
+async function listen(options: PeerOptions): Promise<"history" | "unlisted" | "nothing"> {
+  const { runtime: { clock }, identity, topology: { nodes } } = options;
+  if (identity === null || options.link?.port === 0) return "nothing";
   const { self, cluster, roster, keys } = identity;
-  let settle: (isDialled: boolean) => void;
-  const result = new Promise<boolean>((resolve) => settle = resolve);
+  let [isDialled, hasHistory] = [false, false];
+  let end: () => void;
+  const ended = new Promise<void>((resolve) => end = resolve);
+  const onUnlisted = (claimed: NodeId): void => {
+    isDialled ||= nodes.every(({ id }) => id !== claimed);
+    if (isDialled && nodes.length === 1) end();
+  };
+  const onMessage = (_from: NodeId, message: Message): void => {
+    hasHistory ||= message.kind === "heartbeat" && message.beats.some(({ last }) => last > 0);
+    if (hasHistory) end();
+  };
   const ignore = (): void => {};
   const link = await connectPeers(
-    { ...options, identity: { self, cluster, roster, keys, onUnlisted: () => settle(true) } },
-    { onMessage: ignore, onUnreachable: ignore, onNotice: ignore, onUse: ignore, isBusy: () => false },
+    { ...options, identity: { self, cluster, roster, keys, onUnlisted } },
+    { onMessage, onUnreachable: ignore, onNotice: ignore, onUse: ignore, isBusy: () => false },
   );
-  const cancel = clock.wakeAt(clock.now().mono + listenMs, () => settle(false));
-  await result;
+  const cancel = clock.wakeAt(clock.now().mono + listenMs, () => end());
+  await ended;
   cancel();
   await link?.close();
-  return result;
+  return hasHistory ? "history" : isDialled ? "unlisted" : "nothing";
 }

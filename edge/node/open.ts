@@ -43,7 +43,7 @@ export async function openNode(
   const { durability, topology, self, budget } = resolved;
   const link = linkAddress(options, resolved);
   const identity = link === null ? null : await OwnIdentity.of(options, topology, self);
-  if (link !== null && topology.nodes.length === 1 && durability !== "memory") {
+  if (link !== null && saved === null && durability !== "memory") {
     const peerOptions = { runtime, topology, self, link, identity, links: linksOf(options, null) };
     await checkMayFound(peerOptions, await runtime.openDisk(options.data!));
   }

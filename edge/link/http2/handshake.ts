@@ -147,7 +147,7 @@ export function answerHandshake(
       knows: (publicKey) => {
         if (identity.roster.nodeOf(publicKey) === claim.from) return true;
         stranger = publicKey;
-        identity.onUnlisted?.();
+        identity.onUnlisted?.(claim.from);
         return false;
       },
     });

@@ -58,7 +58,7 @@ export interface Identity {
   /** Whether the cluster has removed this node. Absent where nodes cannot be removed. */
   readonly hasLeft?: (node: NodeId) => boolean;
   /** A sender that knows this node's public key, but is not listed, has begun a handshake. */
-  readonly onUnlisted?: () => void;
+  readonly onUnlisted?: (claimed: NodeId) => void;
   /** Absent where no node is listed by a join token. */
   readonly joins?: Joins;
   /** The cluster's time, by which join tokens expire. Default: the wall clock. */

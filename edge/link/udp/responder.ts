@@ -107,7 +107,7 @@ export class Responder {
       return sameAddress(known.agreement.address, from) ? { bytes: known.response } : this.#refuse();
     }
     if (init.from === identity.self || identity.roster.keysOf(init.from).length === 0) {
-      identity.onUnlisted?.();
+      identity.onUnlisted?.(init.from);
       return this.#refuse();
     }
     if (!limits.mayAgreeUnproved(now)) {

@@ -80,3 +80,41 @@ test.each(["h2", "udp"] as const)(
   },
   60_000,
 );
+
+test("a wiped node of the first region rejoins, but the whole region begins no cluster", async () => {
+  const folder = mkdtempSync(`${tmpdir()}/carillon-invited-`);
+  await using stack = new AsyncDisposableStack();
+  stack.defer(() => rmSync(folder, { recursive: true }));
+  const ports = await freePorts(4);
+  const pairs = [0, 1, 2].map(() => newNodeKey());
+  const start = async (at: number) =>
+    stack.use(
+      await openNode({
+        self: `n${at}`,
+        data: `${folder}/n${at}`,
+        topology: {
+          nodes: pairs.map((_, at) => ({ name: `n${at}`, region: "fra", link: `127.0.0.1:${ports[at]}` })),
+        },
+        privateKey: pairs[at]!.privateKey,
+        keys: Object.fromEntries(pairs.map(({ publicKey }, at) => [`n${at}`, publicKey])),
+        readyWithinMs: 30_000,
+      }),
+    );
+  const nodes = await Promise.all([0, 1, 2].map(start));
+  const wipe = async (at: number) => {
+    await nodes[at]!.close();
+    rmSync(`${folder}/n${at}`, { recursive: true });
+  };
+  await nodes[0]!.kv.put("a", "old", { ttlMs: 600_000 });
+  const { invitation } = await nodes[0]!.admin.inviteNode("far", { link: `127.0.0.1:${ports[3]}` });
+  stack.use(await join({ data: `${folder}/far` }, parseInvitation(invitation!)));
+
+  await wipe(0);
+  nodes[0] = await start(0);
+  expect((await nodes[0].kv.get("a"))!.text()).toBe("old");
+
+  await Promise.all([0, 1, 2].map(wipe));
+  const results = await Promise.all([0, 1, 2].map((at) => start(at).then(() => "ready", String)));
+  expect(results).not.toContain("ready");
+  expect(results.join()).toContain("carillon config export");
+}, 120_000);
