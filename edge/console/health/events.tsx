@@ -27,6 +27,8 @@ export const troubleKinds: readonly string[] = [
   "join-expired",
   "join-used-twice",
   "certificate-refused",
+  "clock-shifted",
+  "clock-wrong",
   "config-refused",
   "slow-reader",
   "damage-found",

@@ -73,7 +73,8 @@ test("a command asks this machine directly, and other machines over the proxy", 
   const far = await runProgram(["kv", "get", "k", "--url", "http://carillon.invalid:4100"], {
     env: environment,
   });
-  expect(seen).toEqual(["GET http://carillon.invalid:4100/v1/kv/k"]);
+  // A read is repeated after a 502.
+  expect(seen).toEqual(Array(3).fill("GET http://carillon.invalid:4100/v1/kv/k"));
   expect(far.stderr).toContain(
     "(sent through the proxy in http_proxy; to connect directly, set no_proxy=carillon.invalid)",
   );

@@ -190,7 +190,7 @@ test(
     const { cert, key } = await tls.issue();
     writeFileSync(join(folder, "n3.crt"), cert);
     writeFileSync(join(folder, "n3.key"), key);
-    const [variable, , ...args] = invited.stdout.trim().split(" ");
+    const [, variable, , ...args] = invited.stdout.trim().split(" ");
     await using joined = await Running.start(args, {
       cwd: folder,
       env: Object.fromEntries([variable!.split("=")]),
