@@ -51,8 +51,8 @@ test(
       }
       expect(Math.max(...await Promise.all(transactions!))).toBeLessThan(1.15 * roundTrip);
       expect(Math.max(...await Promise.all(locals!))).toBeLessThan(2);
-      // A scan waits for the clocks of all groups after their responses, which must not take a second round trip.
-      expect(Math.max(...await Promise.all(scans!))).toBeLessThan(1.6 * roundTrip);
+      // One round trip reads, and one validates. The wait for the clocks of all groups must not take a third.
+      expect(Math.max(...await Promise.all(scans!))).toBeLessThan(2.6 * roundTrip);
     });
   },
   60_000,
