@@ -21,7 +21,7 @@ import { KvStore } from "./kv/kv.ts";
 import { clearKeys, discardKeys, type KeyMove, moveKeys, reclaimKeys } from "./kv/mover.ts";
 import type { Move } from "./machines/kv/moves.ts";
 import { checkServiceLimits, defaultServiceLimits, type ServiceLimits } from "./limits.ts";
-import { CatalogMove } from "./log/catalog_move.ts";
+import { catalogArrival, CatalogMove } from "./log/catalog_move.ts";
 import { OneLog } from "./log.ts";
 import { linearizablePosition } from "./kv/gathered_reads.ts";
 import type { KeyRange } from "./machines/keys.ts";
@@ -307,7 +307,9 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     log: (name) => new RoutedLog(logs, parseLogName(name)),
     logs: (options) => routedLogs(logs, options),
     ...trackWrites<Pick<Carillon, "append" | "multicast">>({
-      append: (names, values, options) => logs.append(names, values, options),
+      append: (names, values, options) =>
+        catalogArrival(context, options)?.then(() => logs.append(names, values, options)) ??
+          logs.append(names, values, options),
       multicast: (groups, value, options) => multicast(context, groups, value, options),
     }, carillonWrites),
     deliveries: (groups, options) => deliveries(context, groups, options),

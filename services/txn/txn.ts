@@ -9,6 +9,7 @@ import { replayed } from "../call/idempotency.ts";
 import { KvEntry } from "../kv/entry.ts";
 import { groupOfAdded } from "../kv/added.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
+import { catalogArrival } from "../log/catalog_move.ts";
 import { checked, find, withoutConsistency } from "../log/find.ts";
 import type { Homed } from "../machines/log/command.ts";
 import { binaryBytes, binaryString } from "../memory/bytes.ts";
@@ -84,6 +85,9 @@ export class Transaction extends Steps {
   async #runAnywhere(steps: readonly Step[], options: IdempotentOptions | undefined): Promise<TxnResult> {
     const context = this.#context;
     if (!await context.peers.whenReady(options)) return await this.#runHere(steps, options);
+    if (steps.some(({ kind }) => kind === "append")) {
+      await catalogArrival(context, withoutConsistency(options));
+    }
     const logs = await Promise.all(
       steps.flatMap(({ kind, key }) =>
         kind === "append" ? find(context, key, withoutConsistency(options)) : []

@@ -1,0 +1,23 @@
+/** A new cluster is ready shortly before its catalog has left the first group. */
+import { expect, spyOn, test } from "bun:test";
+import { CatalogMove } from "../../../services/log/catalog_move.ts";
+import { VirtualCluster } from "../../harness/virtual_cluster.ts";
+import { regionalTopology } from "../../harness/virtual_regions.ts";
+
+test("transactions and appends at a node without the first group wait for the catalog", async () => {
+  const moves = new Set<CatalogMove>();
+  using held = spyOn(CatalogMove.prototype, "start").mockImplementation(function (this: CatalogMove) {
+    moves.add(this);
+  });
+  const cluster = await VirtualCluster.start(regionalTopology(2), () => 1);
+  await cluster.run(async () => {
+    await cluster.sleep(2_000);
+    await cluster.at(1).log("l").create();
+    const far = cluster.at(4);
+    const calls = Promise.allSettled([far.txn().append("l", "a").commit(), far.append(["l"], ["b"])]);
+    await cluster.sleep(200);
+    held.mockRestore();
+    for (const move of moves) move.start();
+    expect((await calls).map(({ status }) => status)).toEqual(["fulfilled", "fulfilled"]);
+  });
+});
