@@ -21,7 +21,9 @@ const dialledFile = "dialled";
 export async function checkMayFound(options: PeerOptions, disk: Disk): Promise<void> {
   const { nodes } = options.topology;
   const isOneRegion = nodes.every(({ region }) => region !== "local" && region === nodes[0]!.region);
-  if (nodes.length > 1 && !isOneRegion) return;
+  // An empty node cannot hear peers that are listed by join tokens, since it has yet to learn their keys.
+  const hasTokens = nodes.some(({ id }) => options.identity?.joins?.listingOf(id));
+  if (nodes.length > 1 && (!isOneRegion || hasTokens)) return;
   const files = await disk.list();
   if (files.includes(superblockFile)) return;
   const heard = await listen(options);
