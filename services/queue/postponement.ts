@@ -1,5 +1,5 @@
 /**
- * Keeps leases and delays from ending early when timestamps leap ahead (see core/timekeeper.ts). Each replica notes the due
+ * Keeps leases and delays from ending early when timestamps leap ahead (see core/timekeeper.ts). The coordinator notes the due
  * times that it has at the leap, and orders later ones before it takes records of that log again. The command names the due
  * times that it replaces, so only the first has an effect.
  */
@@ -11,6 +11,7 @@ import { toleranceMicros } from "../../core/witnesses.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { order } from "../call/order.ts";
+import { polled } from "../call/polled.ts";
 import { lastBefore } from "../call/time.ts";
 import { queueService } from "../machines/command.ts";
 import { type Homed, plainName } from "../machines/log/command.ts";
@@ -20,6 +21,8 @@ import type { QueueMachine, Running } from "../machines/queue/machine.ts";
 import type { Hosted } from "../replica/replicas.ts";
 
 const duesMax = 2_000;
+/** How long other replicas hold their takes back, so that the coordinator's command comes first. */
+const holdMs = 2_000;
 
 /** What one leap has shortened in one log: those of `running` that began between `since` and `until`. */
 interface Owed {
@@ -41,7 +44,7 @@ export class QueuePostponement {
   readonly #hosted: Hosted<QueueMachine>;
   /** By log, oldest first. */
   readonly #owed = new Map<string, Owed[]>();
-  /** Leaps that the replica has yet to reach. */
+  /** Leaps that the replica has yet to reach, or leaves to the coordinator. */
   #awaited = 0;
 
   static of(context: Context, hosted: Hosted<QueueMachine>): QueuePostponement {
@@ -72,9 +75,18 @@ export class QueuePostponement {
     const until = replica.applied.major + toleranceMicros;
     this.#awaited++;
     replica.at({ ...start, major }, () => {
+      if (this.#isFollower) return void this.#context.after(holdMs, () => this.#awaited--);
       this.#note(leap, until);
       this.#awaited--;
     }, () => this.#awaited--);
+  }
+
+  /** A follower's leap may be its own, as after a suspension, while the group's timestamps have run normally. */
+  get #isFollower(): boolean {
+    const { orderer } = this.#context;
+    const { home } = this.#hosted.replica;
+    const coordinator = orderer.coordinatorOf?.(home) ?? 0;
+    return coordinator !== orderer.self && groupById(orderer.topology, home).learners.includes(coordinator);
   }
 
   #note({ since, from, to }: Leap, until: Stamp): void {
@@ -92,6 +104,14 @@ export class QueuePostponement {
 
   async send(log: string, options?: CallOptions): Promise<void> {
     const group = this.#hosted.replica.home;
+    if (this.#awaited > 0) {
+      await polled(
+        this.#context,
+        () => "take records after a leap of the clock",
+        options,
+        () => this.#awaited === 0,
+      );
+    }
     const all = this.#owed.get(log) ?? [];
     for (let owed = all[0]; owed !== undefined; owed = all[0]) {
       const isShortened = await shortenedIn(this.#context.replicas.log(group).machine, log, owed);

@@ -43,6 +43,9 @@ import { type ConsumerRef, deadLetter, orderSettlement } from "./settle.ts";
 import { Wait } from "./waiting.ts";
 import { dated } from "../log/record.ts";
 
+/** A leap of timestamps makes a take late once or twice. */
+const lateTriesMax = 4;
+
 interface Once {
   readonly log: Found;
   readonly jobs: readonly Job[];
@@ -180,6 +183,7 @@ export class OneConsumer implements Consumer {
     generation: number | undefined,
     given: CallOptions,
     what: () => string,
+    tries = 1,
   ): Promise<Once> {
     const { logs: { context }, log: name } = this.#ref;
     const { signal, ...options } = withoutConsistency(given)!;
@@ -200,7 +204,9 @@ export class OneConsumer implements Consumer {
     });
     if (result.kind === "late") {
       await postponement(log).send(log.name, options);
-      return { log, jobs: [], isolated: false, hasSkipped: true, position };
+      if (tries < lateTriesMax) return await this.#takeOnce(taking, generation, given, what, tries + 1);
+      const why = "its group orders commands too slowly; no record was taken, so try again";
+      throw new CarillonError("timeout", `Cannot ${what()}: ${why}`, { retryable: true });
     }
     if (result.kind !== "taken") return { log, jobs: [], isolated: false, hasSkipped: false, position };
     const { lease, records, spent, isolated = false } = result;

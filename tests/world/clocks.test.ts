@@ -365,3 +365,14 @@ story("timestamps that an earlier release has adopted delete nothing early", "aa
   await cluster.sleep(9_000);
   expect(await ended()).toEqual(["ttl", "retention"]);
 });
+
+story("a suspended replica in another region postpones no job", "aaabc", async (cluster) => {
+  await cluster.start();
+  const log = cluster.at(1).log("jobs");
+  await log.create({ group: "a" });
+  await log.append("job", { delayMs: 50_000 });
+  await cluster.sleep(200);
+  await cluster.suspend(40_000, 5);
+  await cluster.sleep(12_000);
+  expect((await log.consumer("worker").take()).jobs).toHaveLength(1);
+});
