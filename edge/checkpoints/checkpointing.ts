@@ -24,6 +24,8 @@ export interface Checkpointing {
   journalStats(): JournalStats;
   /** Total since the process started. Unlike `journalStats`, this is cheap enough to call in every tick. */
   journalBytesWritten(): number;
+  /** The node may have lost its stored configuration, so groups may have replicas that it does not know yet. */
+  mayBeWiped?(): boolean;
   /** Only the reserve is left. */
   isDiskFull(): boolean;
   /** Whether the group continues without this node, which accepts none of its commands because its disk is full. */

@@ -121,7 +121,7 @@ export class Restorer {
   take(tracked: TrackedReplica): void {
     if (tracked.busy || this.#isOver(tracked)) return;
     tracked.busy = true;
-    const { clock, limits, log } = this.#options;
+    const { clock, limits, log, node } = this.#options;
     const { replica, members } = tracked;
     const taking = this.#tryToTake(tracked);
     this.#taking.add(taking);
@@ -132,7 +132,7 @@ export class Restorer {
       return false;
     }).then((taken) => {
       if (taken || this.#isOver(tracked)) tracked.busy = false;
-      else if (members.length === 1) this.#crash(tracked);
+      else if (members.length === 1 && !node.mayBeWiped?.()) this.#crash(tracked);
       else {
         clock.wakeAt(clock.now().mono + limits.retryMs, () => {
           tracked.busy = false;

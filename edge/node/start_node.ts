@@ -425,6 +425,7 @@ export class RunningNode {
       view: this.wholeView,
       journalStats: () => this.journalStats(),
       journalBytesWritten: () => this.#parts.journal.bytesWritten,
+      mayBeWiped: () => this.standing !== "trusted",
       isDiskFull: () => this.orderer.full,
       isLeftBehind: (group) => this.disks.isLeftBehind(group),
       reserve: (bytes) => this.#parts.journal.reserve(bytes),
