@@ -56,6 +56,10 @@ export class Contacts {
     return this.#release !== "older" && isPartial(this.#context.topology);
   }
 
+  get isUpgraded(): boolean {
+    return this.#release === "current";
+  }
+
   /** Some node runs an earlier release, or all run the current one. The latter is final. */
   learn(release: "older" | "current"): void {
     if (this.#release !== "current") this.#release = release;

@@ -175,7 +175,7 @@ export class CoreNode {
       },
       readsAfter: (node) => {
         const meta = this.#groups.get(metaId);
-        return meta === undefined || meta.beatOf(node) !== null;
+        return meta === undefined || this.#contacts.isUpgraded || meta.beatOf(node) !== null;
       },
       beatNow: () => {
         this.#heartbeats.beatNow();

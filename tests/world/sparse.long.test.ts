@@ -117,3 +117,13 @@ test("a group's only acceptor stays a member until its successor knows that it h
   await world.run();
   expect(isCut).toBe(true);
 }, 120_000);
+
+test.each(
+  [
+    ["a wiped node whose file names no other replica waits for a checkpoint", "sparse-wipes", 1074],
+    ["a restarted node keeps its order before the coordinator's first heartbeat", "sparse-scans", 1083],
+  ] as const,
+)("%s", async (_, aim, seed) => {
+  const outcome = await runSeed(seed, { aim: aims[aim] });
+  expect(outcome.failure, replay(outcome)).toBeNull();
+}, 120_000);
