@@ -74,7 +74,11 @@ function gate<T extends Ordered>(context: Context, command: Command, parts: numb
   const { options } = command;
   if (context.upgraded.reached(currentLevel)) return dispatch(context, command, parts);
   // Every command passes here, so none can reach a replica of an earlier release that would skip it.
-  const level = levelOf(command.service, command.bytes, command.groups?.length ?? 1);
+  const groups = command.groups?.length ?? 1;
+  let level = levelOf(command.service, command.bytes, groups);
+  // Below level 2, only a node with all its groups can decide a command, and a new sparse cluster may not keep one.
+  const { orderer } = context;
+  if (groups > 1 && level < 2 && orderer.startedEmpty && orderer.currentNodes?.()) level = 2;
   return context.upgraded.check(command.what, options, level)?.then(() =>
     afterLevel<T>(context, command, parts)
   ) ??

@@ -122,6 +122,7 @@ test.each(
   [
     ["a wiped node whose file names no other replica waits for a checkpoint", "sparse-wipes", 1074],
     ["a restarted node keeps its order before the coordinator's first heartbeat", "sparse-scans", 1083],
+    ["a new cluster's transaction outlasts the only node with both its groups", "sparse-scans", 2284],
   ] as const,
 )("%s", async (_, aim, seed) => {
   const outcome = await runSeed(seed, { aim: aims[aim] });
