@@ -42,7 +42,12 @@ export async function buildPackage(root: string, directory: string): Promise<num
     ...runtimes.map((name) => `edge/runtime/${name}.ts`),
   ];
   const texts = new Map([
-    ...await bundle(root, ours, { splitting: true, plugins: [leftOut] }),
+    // Names and lines stay, for stack traces.
+    ...await bundle(root, ours, {
+      splitting: true,
+      plugins: [leftOut],
+      minify: { syntax: true, keepNames: true },
+    }),
     ...await bundle(root, [undici], { minify: true }),
     ...await types(root),
   ]);
