@@ -54,17 +54,22 @@ export function client(runtime: Runtime): void {
     });
     await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
     const url = `http://127.0.0.1:${(server.address() as { port: number }).port}`;
-    // Batches would need too few connections for any to wait.
-    await using carillon = await open(url, { batch: false });
+    // Batches would need too few connections for any to wait, and with back-off they would wait before the pool.
+    await using carillon = await open(url, { batch: false, backOff: false });
     const outcomes = await Promise.all(
       Array.from(
-        { length: 100 },
-        () => carillon.kv.put("k", "v", { timeoutMs: 2_000 }).then(() => "made", ({ outcome }) => outcome),
+        { length: runtime.name === "node" ? 1_100 : 100 },
+        // Those beyond the pool end first, before a connection becomes free.
+        (_, at) =>
+          carillon.kv.put("k", "v", { timeoutMs: at < 1_024 ? 4_000 : 500 }).then(
+            () => "made",
+            ({ outcome }) => outcome,
+          ),
       ),
     );
     const doubtful = outcomes.filter((outcome) => outcome === "unknown").length;
     ok(doubtful >= seen, `${seen} requests came, and ${doubtful} may have been made`);
-    // On Node the pool has 64 connections, and the other requests waited for one.
+    // On Node the pool has 1 024 connections, and the other requests waited for one.
     if (runtime.name === "node") ok(doubtful < outcomes.length, "some had no connection");
     for (const socket of sockets) socket.destroy();
     server.close();

@@ -6,8 +6,6 @@ import type { Runtime } from "../../edge/runtime.ts";
 import { until } from "../harness/until.ts";
 import { equal, test } from "./check.ts";
 
-const streams = 100;
-
 /** Both ways to send a request. They resolve when the headers arrive, to a function that reads the body. */
 const ways: Readonly<
   Record<string, (httpClient: HttpClient, url: string, outgoing: Outgoing) => Promise<Rest>>
@@ -22,6 +20,9 @@ const ways: Readonly<
 type Rest = () => Promise<Uint8Array>;
 
 export function httpClients(runtime: Runtime): void {
+  // More than Node's pool of connections for short requests has.
+  const streams = runtime.name === "node" ? 1_100 : 100;
+
   test("http clients: the built-in fetch is told from its wrappers", () => {
     const builtIn = globalThis.fetch;
     const named = function fetch(url: string): Promise<Response> {
