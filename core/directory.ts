@@ -187,7 +187,7 @@ export class Directory implements IndirectLiveness {
     const acceptors = latest[0]?.acceptors ?? spec.acceptors;
     const stalls = ballot === 0 ? latest.filter(({ missing }) => missing.length > 0) : [];
     const stalled = stalls.find(({ fullest }) => fullest !== 0) ?? stalls[0];
-    // Only a node's own word counts, because the others may just be unable to reach it.
+    // Only a node's own report counts, because the others may just be unable to reach it.
     const emptied = stalls.filter(({ node, missing, fullest }) => fullest === 0 || missing.includes(node));
     const reports = this.#byGroup.get(spec.id) ?? [];
     const epoch = latest[0]?.epoch ?? Math.max(0, ...reports.map((report) => report.epoch));

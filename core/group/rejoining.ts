@@ -202,7 +202,7 @@ export class Rejoining {
 
   /**
    * All acceptors may have lost their disks, so the other members count too. A cluster can begin without those, so the
-   * wait for them is limited, but a node never takes its own word alone, nor that of its region.
+   * wait for them is limited, but a node never relies on itself or its own region alone.
    */
   get #isEmptyEverywhere(): boolean {
     const { id, spec, shape, log, context: { peers, now, limits } } = this.#group;

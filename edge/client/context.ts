@@ -24,7 +24,7 @@ export function currentContext(): InContext {
     });
 }
 
-/** Makes a stream connect and reconnect in the current context, whoever reads it. Returns the same object. */
+/** Makes a stream connect and reconnect in the current context, not that of its reader. Returns the same object. */
 export function keepingContext<S extends AsyncIterator<unknown>>(stream: S): S {
   const inContext = currentContext();
   const [next, end] = [stream.next.bind(stream), stream.return!.bind(stream)];

@@ -215,7 +215,7 @@ export class RemoteLog implements Log {
   consume(consumer: string, options: ConsumeOptions = {}): AsyncIterableIterator<LeasedJob> {
     const transport = this.#transport;
     const remote = this.consumer(consumer);
-    // Jobs share their settlements, whoever finishes them.
+    // One settlement may cover the jobs of several callers.
     const [inContext, settle] = [currentContext(), remote.settle.bind(remote)];
     remote.settle = (settlement) => inContext(() => settle(settlement));
     return transport.owned(consume(remote, this.name, options, {
