@@ -1,7 +1,7 @@
 /** What the long tests of the etcd port share: other programs, certificates, and clusters of real processes. */
 import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { freePorts } from "../../../harness/ports.ts";
 import { type ClusterOptions, RealCluster, type RealNode } from "../../../harness/real_cluster.ts";
 import { until } from "../../../harness/until.ts";
@@ -61,6 +61,8 @@ export class Daemon implements AsyncDisposable {
   constructor(command: readonly string[], log: string) {
     const output = openSync(this.#log = log, "a");
     this.process = Bun.spawn([...command], {
+      // A program that runs as another user may have no access to the checkout.
+      cwd: dirname(log),
       stdin: "ignore",
       stdout: output,
       stderr: output,
