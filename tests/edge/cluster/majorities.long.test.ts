@@ -27,6 +27,11 @@ beforeAll(async () => {
     await node.ready();
   }
   [n4, n5] = cluster.nodes.slice(3) as [RealNode, RealNode];
+  // A node that joins before it has heard from all others leaves this to the reconciler, seconds later.
+  await until("all five vote in the configuration group", async () => {
+    const { configurationGroup, pending } = await clusterConfig(n1);
+    return configurationGroup!.acceptors.length === 5 && pending.length === 0;
+  });
 }, 60_000);
 afterAll(() => cluster[Symbol.asyncDispose]());
 
