@@ -92,7 +92,7 @@ type Appended<Rest, Last extends TxnOutcome, Done extends Outcomes = []> = Rest 
  * results, so that one variable can hold any of them.
  */
 // deno-lint-ignore no-explicit-any
-type Uncompared<R> = { taken: R; other: any }[[R] extends [Outcomes] ? "taken" : "other"];
+type Uncompared<R> = { taken: R; other: any }[R extends Outcomes ? "taken" : "other"];
 
 type Committed<Results extends Outcomes> = {
   readonly ok: true;

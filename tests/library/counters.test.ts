@@ -126,6 +126,9 @@ describe.each(["embedded", "remote"])("%s", (flavour) => {
     const resultsOf = <R extends readonly TxnOutcome[]>(one: TxnResult<R>): R | null =>
       one.ok ? one.results : null;
     expect(resultsOf(result)?.[0].value).toBe(2);
+    const kindsOf = <R extends readonly TxnOutcome[]>(one: TxnResult<R>) =>
+      one.ok && one.results.map(({ kind }) => kind);
+    expect(kindsOf(last)).toEqual(["delete", "get"]);
   });
 });
 
