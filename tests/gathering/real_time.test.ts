@@ -3,6 +3,9 @@ import { expect, test } from "bun:test";
 import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 import { readKey, snapshot } from "../../edge/facades/deno/read.ts";
+import { TxnRequest } from "../../edge/facades/etcd/messages.ts";
+import { transact as etcdTxn } from "../../edge/facades/etcd/txn.ts";
+import { decode, encode } from "../../edge/facades/protobuf.ts";
 import { readFrame, readStamp, stampFrame } from "../../edge/forwarding/frames.ts";
 import type { Entry } from "../../services/api.ts";
 import { formatCursor } from "../../services/kv/cursor.ts";
@@ -19,16 +22,20 @@ const ab = { end: "c" };
 async function inRegions(
   replicas: "home" | "all",
   act: (cluster: VirtualCluster) => Promise<void>,
-  { farMs = roundTripMs / 2, isGoverned = false, isSplit = false } = {},
+  { farMs = roundTripMs / 2, isGoverned = false, isSplit = false, hasEtcd = false } = {},
 ): Promise<void> {
   const names = ["n1", "n2", "n3"];
   const topology = withMeta(parseTopology({
     nodes: names.map((name, index) => ({ name, link: addressOf(index + 1) })),
-    groups: [{ to: "b" }, { from: "b", to: "c" }, { from: "c" }].map((keys, index) => ({
+    groups: [
+      isSplit ? [{ to: "a-u" }, { from: "a-u", to: "b" }] : [{ to: "b" }, ...hasEtcd ? [{ from: "e" }] : []],
+      [{ from: "b", to: "c" }],
+      [{ from: "c", ...hasEtcd && { to: "e" } }],
+    ].map((keys, index) => ({
       name: "abc"[index]!,
       acceptors: [names[index]!],
       learners: replicas === "all" ? names : [names[index]!],
-      keys: isSplit && index === 0 ? [{ to: "a-u" }, { from: "a-u", to: "b" }] : [keys],
+      keys,
     })),
   }));
   const delayMs = (_from: number, to: number): number => to === 3 ? farMs : roundTripMs / 2;
@@ -221,29 +228,48 @@ const ofTwo: Record<string, (services: Services) => Promise<number>> = {
   },
 };
 
+/** Reads while a write overtakes a parked transaction. `a`: the prefix of their keys, in group a. */
+async function overtake(cluster: VirtualCluster, a: string, read: (node: number) => Promise<number>) {
+  const { kv } = cluster.at(1);
+  await cluster.at(1).txn().put(`${a}next`, "").put(`${a}y`, "").put(`${a}z`, "").put("c", "").commit();
+  for (const node of [1, 2]) {
+    await Promise.all([kv.delete(`${a}txn`), kv.delete(`${a}write`), cluster.at(3).kv.delete("c")]);
+    await cluster.sleep(2_000);
+    await cluster.at(1).txn().put(`${a}next`, "").put("c-next", "").commit();
+    // Group a orders both transactions before they have reached group c.
+    const first = cluster.at(1).txn().put(`${a}txn`, "").put("c", "").commit();
+    await orderEarly(cluster);
+    const reading = read(node);
+    await cluster.sleep(2 * roundTripMs);
+    const next = cluster.at(1).txn().put(`${a}txn`, "").put("c-next", "").commit();
+    await orderEarly(cluster);
+    await kv.put(`${a}write`, "");
+    expect(await cluster.at(3).kv.get("c")).toBeNull();
+    expect(await reading).toBe(2);
+    await Promise.all([first, next]);
+  }
+}
+
 for (const [name, read] of Object.entries(ofTwo)) {
   test(`a ${name} shows no transaction without a write that has overtaken it`, () =>
-    inRegions("home", async (cluster) => {
-      const { kv } = cluster.at(1);
-      await cluster.at(1).txn().put("a-next", "").put("a-y", "").put("a-z", "").put("c", "").commit();
-      for (const node of [1, 2]) {
-        await Promise.all([kv.delete("a-txn"), kv.delete("a-write"), cluster.at(3).kv.delete("c")]);
-        await cluster.sleep(2_000);
-        await cluster.at(1).txn().put("a-next", "").put("c-next", "").commit();
-        // Group a orders both transactions before they have reached group c.
-        const first = cluster.at(1).txn().put("a-txn", "").put("c", "").commit();
-        await orderEarly(cluster);
-        const reading = read(cluster.at(node));
-        await cluster.sleep(2 * roundTripMs);
-        const next = cluster.at(1).txn().put("a-txn", "").put("c-next", "").commit();
-        await orderEarly(cluster);
-        await kv.put("a-write", "");
-        expect(await cluster.at(3).kv.get("c")).toBeNull();
-        expect(await reading).toBe(2);
-        await Promise.all([first, next]);
-      }
-    }, { farMs: 300 }));
+    inRegions("home", (cluster) => overtake(cluster, "a-", (node) => read(cluster.at(node))), {
+      farMs: 300,
+    }));
 }
+
+test("an etcd Txn shows no transaction without a write that has overtaken it", () =>
+  inRegions("home", (cluster) =>
+    overtake(cluster, "etcd/keys/", async (self) => {
+      const service = cluster.at(self);
+      const facade = { own: { service }, header: () => ({}) };
+      const call = { facade, kv: service.kv, authorize: () => {}, options: () => ({}) };
+      const success = ["write", "txn"].map((key) => ({
+        request_range: { key: new TextEncoder().encode(key) },
+      }));
+      const request = decode(TxnRequest, encode(TxnRequest, { success }));
+      const { responses } = await etcdTxn(call as never, request);
+      return responses.flatMap((one) => one.response_range!.kvs).length;
+    }), { farMs: 300, hasEtcd: true }));
 
 test("two partitions of one group are read at one position", () =>
   inRegions("home", async (cluster) => {

@@ -1,9 +1,9 @@
 /** `snapshot_read`: several key ranges, read at one position. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Entry, Kv, KvReadOptions, Page, Version } from "../../../services/api.ts";
-import { binaryBytes, binaryString } from "../../../services/memory/bytes.ts";
-import type { Service } from "../../access/service.ts";
+import { binaryString } from "../../../services/memory/bytes.ts";
 import { badRequest } from "../../formats/problems.ts";
+import { type Keys, positionFor, type Store } from "../position.ts";
 import * as pb from "../protobuf.ts";
 import { checkCount, storedKey } from "./keys.ts";
 import { SnapshotRead, SnapshotReadOutput, success } from "./messages.ts";
@@ -14,14 +14,6 @@ const denoRangesMax = 10;
 const denoEntriesMax = 1_000;
 const denoReadBytesMax = 64 << 20;
 const triesMax = 3;
-
-export type Store = Pick<Service, "kv" | "linearizablePosition">;
-
-/** Binary strings; `to` is exclusive. */
-interface Keys {
-  readonly from: string;
-  readonly to: string;
-}
 
 export interface Found {
   readonly entries: readonly Entry[];
@@ -87,22 +79,6 @@ export async function snapshot(
       // The history has moved on between the two reads, or keys have moved.
       if (!isCompacted(error) || tries === triesMax) throw error;
     }
-  }
-}
-
-async function positionFor(
-  store: Store,
-  ranges: readonly Keys[],
-  candidate: Version,
-  options: KvReadOptions,
-): Promise<Version | null> {
-  try {
-    return await store.linearizablePosition(ranges, { ...options, candidate });
-  } catch (error) {
-    if (!(error instanceof CarillonError) || error.code !== "disk-full") throw error;
-    // This node has fallen behind. A count can be forwarded, but also involves the keys between the ranges.
-    const bounds = ranges.flatMap(({ from, to }) => [from, to]).sort().map((bound) => binaryBytes(bound));
-    return (await store.kv.count({ ...options, start: bounds[0]!, end: bounds.at(-1)! })).position;
   }
 }
 

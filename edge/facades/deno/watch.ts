@@ -1,8 +1,9 @@
 /** `watch`: a stream of snapshots of up to ten keys. Like Deno's own, it may skip states that last only briefly. */
+import type { Store } from "../position.ts";
 import * as pb from "../protobuf.ts";
 import { checkCount, storedKey } from "./keys.ts";
 import { success, Watch, WatchOutput } from "./messages.ts";
-import { type Found, isCompacted, readKey, snapshot, type Store } from "./read.ts";
+import { type Found, isCompacted, readKey, snapshot } from "./read.ts";
 import { entryMessage } from "./values.ts";
 
 const denoWatchedMax = 10;

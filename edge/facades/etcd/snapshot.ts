@@ -15,6 +15,7 @@ export const local: Freshness = { consistency: "local" };
 export class Snapshot {
   readonly #call: Call;
   #freshness: Freshness;
+  #reads = 0;
 
   constructor(call: Call, freshness: Freshness) {
     this.#call = call;
@@ -26,13 +27,18 @@ export class Snapshot {
     return this.#freshness.at!;
   }
 
+  /** The store validates only the read that chooses the position. */
+  get isOneRead(): boolean {
+    return this.#reads === 1;
+  }
+
   async header(): Promise<Header> {
     if (this.#freshness.at === undefined) await this.compacted();
     return this.#call.facade.header(this.position);
   }
 
   async get(key: string, kv = this.#call.kv): Promise<Entry | null> {
-    const { entry, position } = await kv.read(asKey(key), this.#options());
+    const { entry, position } = await kv.read(asKey(key), this.#nextRead());
     this.#freshness = { at: position };
     return entry;
   }
@@ -45,7 +51,7 @@ export class Snapshot {
     if (range.from === range.to) return;
     const { pageItems } = this.#call.facade.options.access.limits;
     for (let cursor: string | null = null; limit > 0;) {
-      const scan = { ...boundsOf(range), reverse, limit: Math.min(limit, pageItems), ...this.#options() };
+      const scan = { ...boundsOf(range), reverse, limit: Math.min(limit, pageItems), ...this.#nextRead() };
       const page = await this.#call.kv.scan(cursor === null ? scan : { ...scan, cursor });
       this.#freshness = { at: page.position };
       yield* page.entries;
@@ -56,7 +62,7 @@ export class Snapshot {
 
   async count(range: StoredRange): Promise<number> {
     if (range.from === range.to) return 0;
-    const { count, position } = await this.#call.kv.count({ ...boundsOf(range), ...this.#options() });
+    const { count, position } = await this.#call.kv.count({ ...boundsOf(range), ...this.#nextRead() });
     this.#freshness = { at: position };
     return count;
   }
@@ -104,7 +110,8 @@ export class Snapshot {
     return true;
   }
 
-  #options(): KvReadOptions {
+  #nextRead(): KvReadOptions {
+    this.#reads++;
     return { ...this.#freshness, ...this.#call.options() };
   }
 }

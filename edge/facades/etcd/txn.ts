@@ -6,6 +6,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Entry, TxnOutcome, Version } from "../../../services/api.ts";
 import type { ServiceTxn } from "../../access/service.ts";
+import { positionFor } from "../position.ts";
 import type { Call } from "./call.ts";
 import { etcdError, hasCode, RpcError } from "./errors.ts";
 import {
@@ -56,13 +57,18 @@ export async function attempts(
   isTentative: boolean,
 ): Promise<m.TxnResponse> {
   for (let evictions = 0;; isTentative = false) {
-    const attempt = new Attempt(call, new Snapshot(call, freshness));
+    const snapshot = new Snapshot(call, freshness);
+    const attempt = new Attempt(call, snapshot);
     if (isTentative) freshness = linearizable;
     try {
       const respond = await attempt.plan(request);
       if (!attempt.hasWrites) {
         if (isTentative) continue;
-        return await respond(null);
+        const response = await respond(null);
+        const at = await positionToRepeatAt(call, request, snapshot, freshness);
+        if (at === null) return response;
+        freshness = { at };
+        continue;
       }
       const result = await attempt.commit();
       if (result.ok) return await respond(result).catch(applied);
@@ -71,12 +77,29 @@ export async function attempts(
     } catch (error) {
       if (hasCode(error, "compacted")) {
         // The snapshot has left the history while it was being read.
+        if (freshness.at !== undefined) freshness = linearizable;
         if (++evictions === evictionsMax) {
           throw etcdError("timedOut", `${error.message}; raise store.historyMb`);
         }
       } else if (!(error instanceof RpcError && isTentative)) throw error;
     }
   }
+}
+
+/**
+ * Null if the snapshot will do. It may never have been current if another API's multi-group transaction was parked at its
+ * position (decision 0093). Both branches count, because the compares may come out differently at a later one.
+ */
+async function positionToRepeatAt(
+  call: Call,
+  request: m.TxnRequest,
+  snapshot: Snapshot,
+  freshness: Freshness,
+): Promise<Version | null> {
+  if (freshness === local || freshness.at !== undefined) return null;
+  if (freshness === linearizable && snapshot.isOneRead) return null;
+  const ranges = validate(request).needs.map(({ from, to }) => ({ from, to: to! }));
+  return await positionFor(call.facade.own.service, ranges, snapshot.position, call.options());
 }
 
 function applied(cause: unknown): never {
