@@ -4,6 +4,7 @@
  * new catalog. Every step is idempotent, so any node can finish a move that another one started.
  */
 import { CarillonError } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
 import { groupById, type GroupSpec, metaId, type NodeSpec, type Topology } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
@@ -107,13 +108,14 @@ export function catalogArrival(
   const hasMoved = (): boolean => catalogs.get(metaId)?.machine.hasMoved !== false;
   if (hasMoved() || firstGroup === undefined || peers.has(firstGroup) || !peers.isReady) return;
   if (isWorthwhile(topology, groupById(topology, firstGroup))) {
-    return polled(
-      context,
-      () => "find logs",
-      options,
-      hasMoved,
-    );
+    return polled(context, () => "find logs", options, hasMoved);
   }
+}
+
+/** The group whose replicas must look up logs for this node; null if it has a catalog. */
+export function remoteCatalog({ replicas: { catalogs, firstGroup }, peers }: Context): GroupId | null {
+  if (firstGroup === undefined || !peers.isNeeded || peers.has(firstGroup)) return null;
+  return catalogs.get(metaId)?.machine.hasMoved ? null : firstGroup;
 }
 
 /** Completes the move. This node's replica of the first group must have applied the seal. */

@@ -33,6 +33,7 @@ import { parseValue } from "../call/values.ts";
 import { beginAt } from "./begin.ts";
 import { type CatalogResult, encodeCreate } from "../machines/log/catalog.ts";
 import { catalogPosition, hasLeftFirstGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
+import { remoteCatalog } from "./catalog_move.ts";
 import {
   asCreated,
   encodeAppend,
@@ -332,6 +333,12 @@ export class Logs {
   ): Promise<Appended[]> {
     const { context, context: { orderer: { topology } } } = this;
     const rest = withoutConsistency(options);
+    const forward = (groups: readonly GroupId[]): Promise<Appended[]> => {
+      const what = (): string => `append to logs ${names.join(", ")}`;
+      return Logs.#forward(context, { names, records }, { groups, what, options });
+    };
+    const catalog = mayForward ? remoteCatalog(context) : null;
+    if (catalog !== null && await canForward(context, [catalog], options)) return await forward([catalog]);
     let logs = await Promise.all(names.map((name) => find(context, name, rest)));
     for (;;) {
       const homes = logs.map(({ home }) => home);
@@ -340,8 +347,7 @@ export class Logs {
       if (
         mayForward && spanningGroup(topology, homes) !== null && await canForward(context, groups, options)
       ) {
-        const what = (): string => `append to logs ${names.join(", ")}`;
-        return await Logs.#forward(context, { names, records }, { groups, what, options });
+        return await forward(groups);
       }
       const appended = await this.#appendTo(logs, records, options);
       if (appended !== null) return appended;

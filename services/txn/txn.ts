@@ -9,7 +9,7 @@ import { replayed } from "../call/idempotency.ts";
 import { KvEntry } from "../kv/entry.ts";
 import { groupOfAdded } from "../kv/added.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
-import { catalogArrival } from "../log/catalog_move.ts";
+import { catalogArrival, remoteCatalog } from "../log/catalog_move.ts";
 import { checked, find, withoutConsistency } from "../log/find.ts";
 import type { Homed } from "../machines/log/command.ts";
 import { binaryBytes, binaryString } from "../memory/bytes.ts";
@@ -85,8 +85,14 @@ export class Transaction extends Steps {
   async #runAnywhere(steps: readonly Step[], options: IdempotentOptions | undefined): Promise<TxnResult> {
     const context = this.#context;
     if (!await context.peers.whenReady(options)) return await this.#runHere(steps, options);
+    const forward = (groups: readonly GroupId[]): Promise<TxnResult> => {
+      const forwarding = { groups, what: this.#what, options, isReadOnly: !writes(steps) };
+      return Transaction.#forward(context, { steps, action: this.#what() }, forwarding);
+    };
     if (steps.some(({ kind }) => kind === "append")) {
       await catalogArrival(context, withoutConsistency(options));
+      const catalog = remoteCatalog(context);
+      if (catalog !== null) return await forward([catalog]);
     }
     const logs = await Promise.all(
       steps.flatMap(({ kind, key }) =>
@@ -97,8 +103,7 @@ export class Transaction extends Steps {
     if (groups.length > 1 || context.peers.has(groups[0]!) && !context.peers.lags(groups[0]!)) {
       return await this.#runHere(steps, options);
     }
-    const forwarding = { groups, what: this.#what, options, isReadOnly: !writes(steps) };
-    return await Transaction.#forward(context, { steps, action: this.#what() }, forwarding);
+    return await forward(groups);
   }
 
   async #runHere(steps: readonly Step[], options: IdempotentOptions | undefined): Promise<TxnResult> {

@@ -1,4 +1,4 @@
-/** A new cluster is ready shortly before its catalog has left the first group. */
+/** Calls that name several logs, at a node that has no catalog because that is still in the first group. */
 import { expect, spyOn, test } from "bun:test";
 import { CatalogMove } from "../../../services/log/catalog_move.ts";
 import { VirtualCluster } from "../../harness/virtual_cluster.ts";
@@ -19,5 +19,18 @@ test("transactions and appends at a node without the first group wait for the ca
     held.mockRestore();
     for (const move of moves) move.start();
     expect((await calls).map(({ status }) => status)).toEqual(["fulfilled", "fulfilled"]);
+  });
+});
+
+test("in a cluster with one group, a node without a replica forwards them", async () => {
+  const topology = regionalTopology(2);
+  const cluster = await VirtualCluster.start({ ...topology, groups: topology.groups.slice(0, 1) }, () => 1);
+  await cluster.run(async () => {
+    await cluster.sleep(2_000);
+    const far = cluster.at(4);
+    await far.log("l").create();
+    expect(await far.txn().append("l", "a").commit()).toMatchObject({ results: [{ offset: 0 }] });
+    expect(await far.append(["l"], ["b"])).toMatchObject([{ first: 1 }]);
+    expect(await far.append(["none"], ["b"]).catch((error) => error)).toMatchObject({ code: "not-found" });
   });
 });
