@@ -414,3 +414,22 @@ test("read locks and timestamp frames keep their formats, and a full disk admits
   expect(hex(frame)).toBe("0d0000000d000000000001028304050600");
   expect(readStamp(readFrame(frame.subarray(4)).payload)).toBe(0x6_0504_8302_0100);
 });
+
+test("the peer calls that validate a read keep their formats", () =>
+  inRegions("home", async (cluster) => {
+    const ask = async (name: string, more: string): Promise<string> => {
+      const part = `"group":1,"ranges":[0,{"from":"a","to":"b"}]`;
+      const json = Buffer.from(
+        `{"kind":"call","name":"read.${name}","args":{${part}${more}},"groups":[0,1]}`,
+      );
+      const request = Buffer.concat([Uint8Array.of(1, json.length, 0, 0, 0), json]);
+      const replies = cluster.node(2).peers.send(1, request, new AbortController().signal, false);
+      return Buffer.concat(await Array.fromAsync(replies)).subarray(5).toString();
+    };
+    const [, at] = /^{"value":({"major":\d+,"group":\d+,"minor":\d+})}$/.exec(await ask("baseline", ""))!;
+    expect(await ask("check", `,"at":${at},"since":${at}`)).toBe(`{"value":"unchanged"}`);
+    await cluster.at(1).kv.put("a", "1");
+    expect(await ask("check", `,"at":${at},"since":${at}`)).toBe(`{"value":"changed"}`);
+    expect(await ask("needs-check", `,"at":${at}`)).toBe(`{"value":false}`);
+    expect(await ask("held", `,"at":${at},"name":"none"`)).toBe(`{"value":false}`);
+  }));
