@@ -80,7 +80,8 @@ withMounts(
     try {
       const [n1, n3] = [nodes[0]!, nodes[2]!];
       await again(() => n1.log("events").create());
-      const large = new Uint8Array(1_000_000).fill(7);
+      // JSON would escape a control character as six bytes, and a page would take most of its timeout.
+      const large = new Uint8Array(1_000_000).fill(0x78);
       for (let n = 0; n < 70; n++) await again(() => n1.kv.put(`large/${n}`, large));
       await again(() => n1.kv.put("small", "newest"));
       await again(() => n1.log("events").append("first"));
