@@ -13,7 +13,7 @@ const pauseMs = 20;
 const pauseMsMax = 500;
 
 /** How often a request is sent again after a refused stream, and a read after its last connection has broken. */
-export const resendsMax = 8;
+const resendsMax = 8;
 const rereadsMax = 2;
 
 /** Where an error comes from. `cluster`: the node has reported it, but may have it from another node. */

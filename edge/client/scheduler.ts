@@ -85,6 +85,7 @@ export class Scheduler {
   readonly #full = new Set<Lane<Pending>>();
   /** The calls that wait for the check of their node. */
   readonly #held = new Map<Node, Pending[]>();
+  readonly #behindHeld: (() => void)[] = [];
   #ready: Pending[] = [];
   readonly #refused: Pending["reject"][] = [];
   #isFlushing = false;
@@ -145,9 +146,17 @@ export class Scheduler {
     });
   }
 
-  /** Sends the calls of this tick now, so that a request that bypasses the scheduler does not overtake them. */
-  flush(): void {
+  /**
+   * Sends the calls of this tick now, so that a request that bypasses the scheduler does not overtake them. Returns a
+   * promise if they have to wait for the check of their node. The signal resolves it early.
+   */
+  flush(signal: AbortSignal): Promise<void> | undefined {
     if (this.#ready.length > 0) this.#flush();
+    if (this.#held.size === 0 || signal.aborted) return;
+    return new Promise((resolve) => {
+      this.#behindHeld.push(resolve);
+      signal.addEventListener("abort", () => resolve(), { once: true });
+    });
   }
 
   readonly #onClose = (): void => {
@@ -235,6 +244,7 @@ export class Scheduler {
     this.#held.delete(node);
     if (failure === null) this.#send(node, calls);
     else for (const call of calls) this.#lost(call, node, failure);
+    for (const resolve of this.#behindHeld.splice(0)) resolve();
   }
 
   /** Only consecutive calls share a batch, so that none overtakes another. */

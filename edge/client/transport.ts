@@ -6,7 +6,7 @@ import { checkDuration } from "../../services/call/duration.ts";
 import { isAmbiguous, pathOf } from "../formats/path.ts";
 import { later } from "../timer.ts";
 import { warnOnce } from "../warnings/check.ts";
-import { Attempts, resendsMax, type Source } from "./attempts.ts";
+import { Attempts, type Source } from "./attempts.ts";
 import {
   type Call,
   type CallSettings,
@@ -24,7 +24,6 @@ import {
   closed,
   failureOf,
   foreign,
-  isRefusedStream,
   neverSent,
   NoResponse,
   reasonOf,
@@ -152,10 +151,7 @@ export class Transport {
   /** Like `call`, but it never waits behind other calls, so that operators can reach an overloaded node. */
   callNow(call: Call): Promise<FullAnswer> {
     this.#nearest?.poll();
-    return this.#withToken(call, (call) => {
-      this.#scheduler?.flush();
-      return this.#request(call, null);
-    });
+    return this.#withToken(call, (call) => this.#request(call, null));
   }
 
   /** Whether the program's own code may run for a request. */
@@ -219,7 +215,6 @@ export class Transport {
   }
 
   async #open(call: Call): Promise<Answer> {
-    this.#scheduler?.flush();
     const deadline = new Deadline(call.signal, this.#closing, timeoutOf(call));
     try {
       const { answer, node } = await this.#exchange(call, deadline, null, async (answer, node) => {
@@ -234,7 +229,7 @@ export class Transport {
     }
   }
 
-  /** Forwards a caller's request. It fails over only if no connection was established. */
+  /** Forwards a caller's request. A read is repeated after a broken connection, a write only if it was not sent. */
   async forward(request: Request): Promise<Response> {
     if (this.closed) throw closed("none");
     const path = pathOf(request.url);
@@ -251,24 +246,34 @@ export class Transport {
       ...(write ? { body: new Uint8Array(await request.arrayBuffer()) } : {}),
     };
     this.#nearest?.poll();
-    this.#scheduler?.flush();
-    const order = this.#nodes.from(this.#nodes.current);
-    for (let tried = 1, resends = 0;;) {
-      const node = order[tried - 1]!;
-      const { url } = node;
+    const held = this.#scheduler?.flush(request.signal);
+    if (held !== undefined) await held;
+    const nodes = this.#nodes;
+    const attempts = new Attempts(nodes, this.#throttle, nodes.current, false, Infinity);
+    for (;;) {
+      const { node } = attempts;
+      const sentAt = performance.now();
+      let sent = false;
       try {
-        return await passUntil(
+        if (write && !nodes.isTrusted(node)) {
+          const deadline = new Deadline(request.signal, this.#closing, defaultTimeoutMs);
+          await this.#probe(node, deadline).finally(() => deadline.clear());
+        }
+        sent = write;
+        const response = await passUntil(
           request.signal,
           this.#closing,
-          (signal) => this.#pass(`${url}${pathname}${search}`, { ...outgoing, signal }),
+          (signal) => this.#pass(`${node.url}${pathname}${search}`, { ...outgoing, signal }),
         );
+        nodes.responded(node);
+        return response;
       } catch (error) {
-        const unknown = write && !neverSent(error);
+        const unknown = sent && !neverSent(error);
         if (this.closed) throw closed(unknown ? "unknown" : "none");
-        if (isRefusedStream(error) && resends++ < resendsMax) continue;
-        const last = tried++ === order.length || request.signal.aborted || !neverSent(error);
-        if (last) throw unreachable(url, error, unknown);
-        this.#nodes.leave(node);
+        const failure = unreachable(node.url, error, unknown);
+        const next = request.signal.aborted ? failure : attempts.failed(failure, "connection", sentAt);
+        if (next instanceof CarillonError) throw next;
+        if (next > 0) await this.pause(next, request.signal);
       }
     }
   }
@@ -316,13 +321,15 @@ export class Transport {
     if (ended !== null) throw ended;
   }
 
-  /** Tries the nodes in turn. `earlier`: the attempts that the call has had in batches. */
+  /** Tries the nodes in turn. `earlier`: the attempts that the call has had in batches; null if it bypasses the scheduler. */
   async #exchange<T>(
     call: Call,
     deadline: Deadline,
     earlier: Attempts | null,
     read: (answer: Answer, node: Node) => Promise<T>,
   ): Promise<T> {
+    const held = earlier === null ? this.#scheduler?.flush(deadline.signal) : undefined;
+    if (held !== undefined) await held;
     const nodes = this.#nodes;
     const write = writes(call);
     const keyed = call.idempotencyKey !== undefined;

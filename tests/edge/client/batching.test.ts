@@ -255,6 +255,32 @@ test("requests are sent in the order of their calls", async () => {
   expect(sent).toEqual(["a/check", "a/v1/batch", "a/v1/txn", "a/v1/batch", "a/v1/batch", "a/v1/cluster"]);
 });
 
+test("no request overtakes the calls that wait for the first check", async () => {
+  await using client = clientOf();
+  const puts = times(2, (n) => client.kv.put(`${n}`, "v"));
+  await Promise.all([...puts, client.status(), client.fetch(new Request("http://gateway/v1/kv/0"))]);
+  expect(sent).toEqual(["a/check", "a/v1/batch", "a/v1/cluster", "a/v1/kv/0"]);
+});
+
+test("a gateway fails over where errors do not tell whether a request was sent, and never repeats a write", async () => {
+  const lost = (): Promise<never> => Promise.reject(new Error("Network connection lost."));
+  const request = (method: string): Request => new Request("http://gateway/v1/kv/k", { method });
+  for (const method of ["PUT", "GET"]) {
+    await using client = clientOf((url, outgoing) => url.includes("//a") ? lost() : serve(url, outgoing), [
+      "a",
+      "b",
+    ]);
+    expect((await client.fetch(request(method))).ok).toBeTrue();
+  }
+  expect(sent.splice(0)).toEqual(["a/livez", "b/livez", "b/v1/kv/k", "a/v1/kv/k", "b/v1/kv/k"]);
+  await using client = clientOf(
+    (url, outgoing) => outgoing.method === "PUT" ? lost() : serve(url, outgoing),
+    ["a", "b"],
+  );
+  expect(await failure(Promise.resolve(client.fetch(request("PUT"))))).toBe("unreachable unknown");
+  expect(sent).toEqual(["a/livez", "a/v1/kv/k"]);
+});
+
 test("with one URL, a refused stream is sent again, and after a broken connection only reads are", async () => {
   let errors: Error[] = [];
   await using client = clientOf((url, outgoing) =>
