@@ -4,6 +4,9 @@ import { refuse } from "./read.ts";
 
 /** A shorter part of a random token could be guessed. */
 const strongTokenLengthMin = 16;
+/** What a script or template leaves behind when it has failed to look up the secret. */
+const placeholder =
+  /^(null|undefined|none|nil|false|["'[\]]+|<.*>|\$?\{.*\}|\$\(.*\)|\$[a-z_]+|error[: ].*)$/i;
 
 /**
  * Throws `config` if the new root tokens would protect the node less than the current ones. Addresses play no part: the
@@ -22,12 +25,11 @@ export function checkStillProtected(
         "add the setting again, or restart the node to run it without a token",
     );
   }
-  // What a script writes when it has failed to look up the secret.
-  const missing = next.find((token) =>
-    /^(null|undefined|none|nil)$/i.test(token) && !current.includes(token)
-  );
-  if (missing !== undefined) {
-    refuse(`listen.token: "${missing}" is not a secret; check the program that wrote it`);
+  if (next.some((token) => placeholder.test(token) && !current.includes(token))) {
+    refuse(
+      "listen.token: it looks like a placeholder or an error message, not a secret; check the program that wrote it, " +
+        "or restart the node to use it anyway",
+    );
   }
   const isStrong = ({ length }: string): boolean => length >= strongTokenLengthMin;
   for (const [path, text] of files) {

@@ -117,6 +117,8 @@ export function checkNodeOptions(given: readonly unknown[]): void {
   if (second !== undefined) warnOnce("open ignores its second argument unless the first is a URL");
 }
 
+const meansToken = /^(tokens|(access|auth|root|admin)_?tokens?)$/i;
+
 /** Throws `config` for values that a configuration file could not have either. Returns the options, normalized. */
 export function checkedValues(given: NodeOptions): NodeOptions {
   const { durability, links, denoKv, token, hosts } = given;
@@ -125,6 +127,12 @@ export function checkedValues(given: NodeOptions): NodeOptions {
   if (links?.mtuBytesMax) asMtu(links.mtuBytesMax, "the option links.mtuBytesMax");
   if (typeof (denoKv ?? true) !== "boolean") {
     refuse(`the option denoKv: it must be true or false, not ${JSON.stringify(denoKv)}`);
+  }
+  const misnamed = Object.entries(given).find(([name, value]) => value && meansToken.test(name));
+  if (misnamed !== undefined && token === undefined && (given.http || given.etcd)) {
+    refuse(
+      `the option ${misnamed[0]}: it does not exist, so the node would accept every request; name it token`,
+    );
   }
   return {
     ...given,

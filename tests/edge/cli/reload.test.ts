@@ -205,6 +205,10 @@ test("a token file counts as half-written only if it lacks a line break and woul
     checkStillProtected([old], [text.trim()], new Map([["f", text]]));
   for (const text of ["sec", first.slice(0, -1)]) expect(reload(first, text)).toThrow("half-written");
   for (const text of ["sec\n", first, second]) expect(reload(first, text)).not.toThrow();
-  expect(reload(first, "null\n")).toThrow("not a secret");
+  for (
+    const text of ["null", "<no value>", '""', "{}", "${TOKEN}", "{{ token }}", "Error: permission denied"]
+  ) {
+    expect(reload(first, `${text}\n`)).toThrow("not a secret");
+  }
   expect(reload("short", "new")).not.toThrow();
 });

@@ -44,6 +44,7 @@ test("values that could never work are refused at the start", async () => {
     { token: [undefined] },
     { token: Uint8Array.of(1) },
     { denoKv: "off" },
+    { tokens: ["secret"], http: { host: "127.0.0.1", port: 0 } },
     { durability: "fsync" },
     { links: { driver: "tcp" } },
     { links: { mtuBytesMax: 100 } },
