@@ -49,14 +49,16 @@ function copyOfField(name: string, field: unknown, parents: readonly unknown[]):
 function copyOfValue<T>(given: T): T {
   if (typeof given !== "object" || given === null) return given;
   if (given instanceof Uint8Array) return new Uint8Array(given) as T;
-  const { json, cbor: document, bytes, type } = given as Fields;
+  const { json, cbor: document, bytes, type, version } = given as Fields;
   // An entry, which has methods of these names.
   if (typeof json === "function") return given;
   if (json === undefined && document === undefined) {
     return bytes instanceof Uint8Array ? { ...given, type, bytes: new Uint8Array(bytes) } : copyOfData(given);
   }
   try {
-    return encodeValue(given as unknown as Value, cbor) as T;
+    const encoded = encodeValue(given as unknown as Value, cbor);
+    // It may be the program's own record of an entry, for `txn.check`.
+    return (version === undefined ? encoded : { ...encoded, version }) as T;
   } catch {
     return given;
   }

@@ -93,7 +93,10 @@ const harmless: ReadonlySet<string> = new Set([
 
 /** Throws `bad-request` where `checkOptions` would warn, unless the option cannot have been meant as a limit. */
 function refuseIgnored(call: string, options: unknown, known: Names): void {
-  if (options === undefined || options === null || options instanceof AbortSignal) return;
+  // `false` comes from `condition && { … }`.
+  if (options === undefined || options === null || options === false || options instanceof AbortSignal) {
+    return;
+  }
   if (typeof options !== "object") {
     throw unclearArgument(String(options), `${call} expects an object there; ${listed(known)}`);
   }
@@ -230,8 +233,9 @@ function refusalOf(call: string, given: readonly unknown[], takes: Call<unknown>
 }
 
 function refuseAllIgnored(call: string, given: readonly unknown[], takes: Call<unknown>["takes"]): void {
-  // `keys.map(kv.delete)` also passes an index and the array.
-  const count = typeof given[1] === "number" && Array.isArray(given[2]) ? 1 : given.length;
+  // `keys.map(kv.delete)` also passes an index and the array; `forEach` of a set, the key again and the set.
+  const isCallback = typeof given[1] === "number" && Array.isArray(given[2]) || given[2] instanceof Set;
+  const count = isCallback ? 1 : given.length;
   for (let at = 0; at < count; at++) {
     if (takes[at] !== null) refuseIgnored(call, given[at], takes[at] ?? {});
   }

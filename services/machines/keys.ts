@@ -71,7 +71,7 @@ export function parseRange(range: WatchRange, { keyBytesMax }: Pick<ServiceLimit
   const { key, prefix, start, end } = range;
   if (key !== undefined) {
     if (prefix !== undefined || start !== undefined || end !== undefined) {
-      throw new CarillonError("bad-request", "Cannot watch both a key and a range: specify only one");
+      throw new CarillonError("bad-request", "Cannot use both a key and a range: specify only one");
     }
     const from = parseKey(key, keyBytesMax);
     return { from, to: `${from}\0` };
@@ -104,7 +104,10 @@ export function parseErased(range: DeletedRange, limits: Pick<ServiceLimits, "ke
   const given: WatchRange & { readonly everything?: true } = typeof range === "object" ? range ?? {} : {};
   const { key, prefix, start, end, everything } = given;
   if (everything === true) {
-    if ([key, prefix, start, end].every((bound) => bound === undefined)) return { from: "", to: null };
+    if (
+      key === undefined && end === undefined &&
+      [prefix, start].every((bound) => bound === undefined || bound === "")
+    ) return { from: "", to: null };
     throw unclearArgument("everything", "a range is given too; specify only one of them");
   }
   const keys = parseRange(given, limits);

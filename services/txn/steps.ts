@@ -176,7 +176,8 @@ export abstract class Steps implements Txn<never> {
       throw new CarillonError("bad-request", `Cannot ${what()}: it has been committed before`);
     }
     this.#isOver = true;
-    const steps = this.#steps;
+    // The program may still add steps while the commit waits.
+    const steps = [...this.#steps];
     if (steps.length === 0) throw new CarillonError("bad-request", `Cannot ${what()}: it has no operations`);
     if (reads(steps)) refuseIdempotencyKey(options, what(), whyNotRead);
     refuseTwice(steps);

@@ -90,6 +90,15 @@ describe.each(["embedded", "client"])("%s", (flavour) => {
     expect(await state()).toEqual(before);
   });
 
+  test("a commit omits the steps that are added after it", async () => {
+    const before = await state();
+    const txn = carillon().txn().delete("x");
+    const committed = txn.commit();
+    txn.delete("a");
+    await committed;
+    expect(await state()).toEqual(before);
+  });
+
   test("accepts what cannot have been meant as a limit", async () => {
     using _ = spyOn(console, "warn").mockImplementation(() => {});
     const { kv } = carillon();
@@ -102,6 +111,16 @@ describe.each(["embedded", "client"])("%s", (flavour) => {
         async () =>
           await carillon().txn().checkRange({ prefix: "y" }, (await kv.count()).position).delete("x")
             .commit(),
+        () => kv.delete("x", false as never),
+        () => {
+          const txn = carillon().txn();
+          new Set(["x"]).forEach(txn.delete, txn);
+          return txn.commit();
+        },
+        async () => {
+          const record = { version: (await kv.get("x"))!.version, json: {} };
+          return await carillon().txn().check("x", record).delete("x").commit();
+        },
         () => kv.deleteRange({ key: "x" } as never),
         () => kv.deleteRange({ prefix: "x", everything: false, keysOnly: true } as never, shared),
         () => kv.deleteRange({ prefix: undefined, start: "x", end: "y" } as never),
@@ -112,6 +131,12 @@ describe.each(["embedded", "client"])("%s", (flavour) => {
       expect(await state()).toEqual(before);
     }
   });
+});
+
+test("an empty prefix does not contradict everything", async () => {
+  await using other = await open();
+  await other.kv.put("a", "");
+  expect(await other.kv.deleteRange({ prefix: "", everything: true } as never)).toMatchObject({ deleted: 1 });
 });
 
 const requests: [string, RequestInit][] = [
