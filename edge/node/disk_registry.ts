@@ -14,6 +14,8 @@ import type { RunningNode } from "./start_node.ts";
 
 const pollMsMin: Millis = 5;
 const pollMsMax: Millis = 250;
+/** Stands for a journal of an earlier release, whose id is unknown. */
+const earlierJournal = "earlier";
 
 export interface DiskRegistryOptions {
   /** The store of the configuration group. */
@@ -83,7 +85,9 @@ export class DiskRegistry {
     if (first === null) {
       // Below level 1, some nodes may not have the configuration group.
       const isDue = node.standing !== "trusted" || commandLevel() >= 1;
-      if (isDue && this.#meta.coordinator !== 0) await kv.put(key, journal, { ifVersion: null, signal });
+      if (!isDue || this.#meta.coordinator === 0) return false;
+      if (node.standing === "trusted") await this.#registerFounders();
+      await kv.put(key, journal, { ifVersion: null, signal });
       return false;
     }
     if (node.standing === "trusted") return true;
@@ -97,6 +101,20 @@ export class DiskRegistry {
       }
     } else if (knowsRoles) node.confirmDisk();
     return knowsRoles && this.#meta.coordinator !== 0;
+  }
+
+  /**
+   * A journal that is trusted without an entry is older than the registry. So are those of the other nodes that have
+   * founded groups, and they may be wiped before they are upgraded.
+   */
+  async #registerFounders(): Promise<void> {
+    const { kv, self, topology: { groups } } = this.#options;
+    const founders = new Set(
+      groups.flatMap((group) => group.founders?.lives ? [] : (group.founders ?? group).acceptors),
+    );
+    founders.delete(self);
+    const options = { ifVersion: null, signal: this.#closing.signal };
+    await Promise.all([...founders].map((node) => kv.put(`journals/${node}`, earlierJournal, options)));
   }
 
   /** A node without a disk is expected to restart empty, but not with roles that the cluster has changed. */

@@ -124,3 +124,23 @@ test("a wiped sole acceptor whose directory is adopted waits for a recovery", as
     expect((await cluster.at(1).kv.get("0"))?.text()).toBe("old");
   });
 });
+
+test("a region that is wiped before its turn in an upgrade does not begin again", async () => {
+  const cluster = await start(regionalTopology(2));
+  await cluster.run(async () => {
+    await cluster.sleep(3_000);
+    await cluster.at(4).kv.put("1", "old");
+    // Earlier releases register no journals.
+    await cluster.at(1).cluster!.deleteRange({ prefix: "journals/" });
+    await cluster.sleep(1_000);
+    await cluster.restart([1], () => {});
+    await cluster.sleep(3_000);
+    expect((await cluster.at(1).cluster!.get("journals/4"))?.text()).toBe("earlier");
+    await cluster.restart([4, 5, 6], wipe);
+    await cluster.sleep(5_000);
+    expect((await failure(cluster.at(4).kv.get("1"))).message).toContain("carillon recover");
+    await cluster.restart([2], () => {});
+    await cluster.sleep(3_000);
+    expect(cluster.node(2).standing).toBe("trusted");
+  });
+});
