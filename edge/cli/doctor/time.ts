@@ -9,7 +9,7 @@ export function timeFindings(reports: readonly Pick<Report, "name" | "time">[]):
       const how = `${span(Math.abs(errorMs))} ${errorMs > 0 ? "ahead of" : "behind"}`;
       return wrong(
         "clock",
-        `the clock of ${name} is ${how} the cluster's time; tokens and certificates expire by that clock`,
+        `the clock of ${name} is ${how} the cluster's time; certificates expire by that clock`,
         `run a time service such as chrony on ${name}`,
       );
     }
