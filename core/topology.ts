@@ -399,6 +399,11 @@ export function replicates({ learners, next }: GroupSpec, node: NodeId): boolean
   return learners.includes(node) || next?.learners.includes(node) === true;
 }
 
+/** Returns the new learners that have not caught up yet. */
+export function newcomersOf({ learners, next }: GroupSpec): readonly NodeId[] {
+  return next?.learners.filter((id) => !learners.includes(id) && !next.ready.includes(id)) ?? [];
+}
+
 /** Whether the node needs the group's log: it votes, has a replica, or is about to. */
 export function hasRole(group: GroupSpec, node: NodeId): boolean {
   return group.acceptors.includes(node) || replicates(group, node);

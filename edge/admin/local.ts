@@ -201,7 +201,11 @@ export class LocalAdmin implements AdminService {
     const control = this.#control();
     await control.surveyLosses();
     const emptied = control.emptied();
-    return { losses: control.losses(), silent: control.silent(), ...emptied.nodes.length > 0 && { emptied } };
+    return {
+      losses: control.losses(),
+      silent: control.silent(),
+      ...(emptied.nodes.length > 0 || emptied.changing !== undefined) && { emptied },
+    };
   }
 
   async forceRecovery(

@@ -117,4 +117,6 @@ export interface Emptied {
   readonly nodes: readonly string[];
   /** The groups of which no reachable node has a copy. */
   readonly groups: readonly string[];
+  /** For groups whose learners are changing: the nodes that have held a copy, which the roles do not tell. */
+  readonly changing?: readonly { readonly group: string; readonly holders: readonly string[] }[];
 }

@@ -1,7 +1,14 @@
 /** Cluster administration on one node: reports the configuration and pending changes, and submits new changes. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
-import { allGroups, groupName, type GroupSpec, metaId, type Topology } from "../../core/topology.ts";
+import {
+  allGroups,
+  groupName,
+  type GroupSpec,
+  metaId,
+  newcomersOf,
+  type Topology,
+} from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { Effects } from "../../services/call/effects.ts";
 import { Partitions } from "../../services/call/partitions.ts";
@@ -11,7 +18,7 @@ import { type Change, invite, type Invited } from "./changes.ts";
 import type { ClusterConfig, Emptied, GroupConfig, QuorumLoss } from "./config_view.ts";
 import { type ClusterDocument, initialDocument, type PublicKeys } from "./document.ts";
 import { addGroup, keepingTogether, type NewGroup, startMove } from "./keys.ts";
-import { learnersOf, newcomersOf } from "./learners.ts";
+import { learnersOf } from "./learners.ts";
 import { followKeys, startLogMoves } from "./log_moves.ts";
 import { isPending, logMoveStatuses, moveStatuses } from "./move_status.ts";
 import { removeGroup, unacknowledgedBy } from "./removal.ts";
@@ -360,12 +367,12 @@ export class ClusterControl {
   get #situation(): Situation & { readonly emptied: Emptied } {
     const { topology, view, configStore } = this.#options;
     const invited = configStore?.newest?.nodes.filter(isInvited).map(({ id }) => id) ?? [];
-    const { groups } = this.emptied();
+    const emptied = this.emptied();
     const incarnations = this.#incarnations;
     const nodes = topology.nodes.filter(({ id }) =>
       incarnations.has(id) && incarnations.get(id) === this.#seenEmptied.get(id)
     );
-    return { topology, view: view(), invited, emptied: { nodes: nodes.map(({ name }) => name), groups } };
+    return { topology, view: view(), invited, emptied: { ...emptied, nodes: nodes.map(({ name }) => name) } };
   }
 
   get #configStore(): Pick<ConfigStore, "document" | "change"> {

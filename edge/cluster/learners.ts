@@ -4,7 +4,7 @@
  */
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { majority } from "../../core/quorum.ts";
-import type { GroupSpec } from "../../core/topology.ts";
+import { type GroupSpec, newcomersOf } from "../../core/topology.ts";
 import type { Change } from "./changes.ts";
 import type { ClusterDocument, ClusterNode } from "./document.ts";
 import { canVote, checkCanVote, freeName, namesOf, nodeNamed, quote, refuse } from "./refusals.ts";
@@ -112,9 +112,9 @@ export function withoutNext(
 /** Returns the group, minus any learners that have left the cluster. */
 export function withoutLearners(group: GroupSpec, gone: readonly NodeId[]): GroupSpec {
   const stays = (id: NodeId): boolean => !gone.includes(id);
-  const { next } = group;
+  const { next, ...rest } = group;
   const learners = group.learners.filter(stays);
-  if (next === undefined) return { ...group, learners };
+  if (next === undefined || !next.learners.some(stays)) return { ...rest, learners };
   const [wanted, ready] = [next.learners.filter(stays), next.ready.filter(stays)];
   return settled({ ...group, learners, next: { learners: wanted, ready } });
 }
@@ -131,11 +131,6 @@ function settled(group: GroupSpec): GroupSpec {
     return group;
   }
   return { ...rest, learners: next.learners };
-}
-
-/** Returns the new learners that have not caught up yet. */
-export function newcomersOf({ learners, next }: GroupSpec): readonly NodeId[] {
-  return next?.learners.filter((id) => !learners.includes(id) && !next.ready.includes(id)) ?? [];
 }
 
 /** Whether both lists have the same nodes, in any order. */

@@ -6,7 +6,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
-import { allGroups, type GroupSpec, metaId, type Topology } from "../../core/topology.ts";
+import { allGroups, type GroupSpec, metaId, newcomersOf, type Topology } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import { type Change, dismiss } from "./changes.ts";
 import type { ClusterConfig, Emptied, QuorumLoss } from "./config_view.ts";
@@ -14,6 +14,7 @@ import type { ClusterDocument } from "./document.ts";
 import { giveUpGroups, type Survivor } from "./give_up.ts";
 import { quote, quoted } from "./refusals.ts";
 import type { RegionalTopology } from "./regions/policy.ts";
+import { hasBegun } from "./voters.ts";
 
 const settleMs = 1_000;
 
@@ -37,10 +38,26 @@ export function emptiedOf(topology: Topology, view: NodeView): Emptied {
   const groups = everyGroup(view).filter(({ emptied }) => emptied !== undefined);
   const nodes = groups.flatMap(({ emptied }) => emptied!);
   const empty = groups.filter(({ fullest }) => fullest === 0).map(({ group }) => group);
+  const changing = changingGroups(topology, view);
   return {
     nodes: topology.nodes.filter(({ id }) => nodes.includes(id)).map(({ name }) => name),
     groups: topology.groups.filter(({ id }) => empty.includes(id)).map(({ name }) => name),
+    ...changing.length > 0 && { changing },
   };
+}
+
+/** A node that was given a role after the loss has no copy, and one that was to give up its role still has. */
+function changingGroups({ nodes, groups }: Topology, view: NodeView): NonNullable<Emptied["changing"]> {
+  return groups.flatMap((group) => {
+    const { id, name, acceptors, learners, next } = group;
+    const seen = everyGroup(view).find((one) => one.group === id);
+    if (next === undefined || seen === undefined) return [];
+    const voters = hasBegun(group, view) ? acceptors : [];
+    const empty = seen.coordinator === 0 && seen.fullest === 0 ? newcomersOf(group) : [];
+    const ids = [...acceptors, ...learners, ...next.learners]
+      .filter((node) => !empty.includes(node) || voters.includes(node));
+    return { group: name, holders: nodes.filter((node) => ids.includes(node.id)).map((node) => node.name) };
+  });
 }
 
 /** The groups that cannot reach a quorum, and of which some node still has the log. */
@@ -173,7 +190,9 @@ export function uncopiedGroups(
   emptied: Emptied = noneEmptied,
 ): readonly Uncopied[] {
   return groups.flatMap(({ id, name, keys, acceptors, learners }) => {
-    const roles = new Set<NodeId | string>([...acceptors, ...learners]);
+    const roles = new Set<NodeId | string>(
+      emptied.changing?.find(({ group }) => group === name)?.holders ?? [...acceptors, ...learners],
+    );
     const holders = nodes.filter((node) => roles.has(node.id) || roles.has(node.name)).map((node) =>
       node.name
     );
@@ -273,7 +292,7 @@ export function giveUpLost(
 ): Change {
   return (document) => {
     // A successor has the same name but another id, so a concurrent request cannot give that up too.
-    const emptied = { nodes, groups: emptiedOf(document, view).groups };
+    const emptied = { ...emptiedOf(document, view), nodes };
     const ids = checkSurvivors(document, lost, giveUp, emptied).map(({ id }) => id);
     const removeNodes = removeLost(withoutEmptied(lost, emptied), view);
     return ids.length === 0 ? document : giveUpGroups(ids, survivor, removeNodes)(document);
@@ -286,7 +305,7 @@ export function removeLost(lost: readonly string[], view: NodeView): Change {
   return (document) => {
     const gone = document.nodes.filter(({ name }) => lost.includes(name)).map(({ id }) => id);
     if (gone.length === 0) return document;
-    checkSurvivors(document, lost);
+    checkSurvivors(document, lost, [], { ...noneEmptied, changing: changingGroups(document, view) });
     const survivors = (group: GroupSpec): GroupSpec => {
       const present = begun.get(group.id);
       const left = group.acceptors.filter((id) => !gone.includes(id));

@@ -3,7 +3,7 @@
  * region's group must not count at the nodes of other regions, whose own groups still work.
  */
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
-import type { GroupSpec } from "../../core/topology.ts";
+import { type GroupSpec, newcomersOf } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { RegionalTopology } from "../cluster/regions/policy.ts";
 
@@ -29,10 +29,12 @@ export function ownGroups({ self, topology }: ReadinessSources): readonly GroupS
   const hosted = topology.groups.filter((group) =>
     !isUnused(group) && (group.acceptors.includes(self) || group.learners.includes(self))
   );
-  const home = hosted.filter(({ id, acceptors }) =>
+  // A group that is still being copied here is not served here, and may have been lost before it was assigned.
+  const served = hosted.filter((group) => !newcomersOf(group).includes(self));
+  const home = served.filter(({ id, acceptors }) =>
     id === placed || acceptors.every((node) => near.has(node))
   );
-  return home.length > 0 ? home : hosted;
+  return home.length > 0 ? home : served.length > 0 ? served : hosted;
 }
 
 /**
@@ -59,6 +61,13 @@ export function withoutCoordinator(sources: ReadinessSources): string[] {
   return reasons.map((group) =>
     `group ${group.name} has no coordinator${responds(group) ? " yet" : ": too few of its acceptors respond"}`
   );
+}
+
+/** A rolling restart must wait for that in other regions' groups too. It takes a coordinator and all acceptors. */
+export function isRegainingVote({ self, view }: ReadinessSources, id: GroupId): boolean {
+  const { coordinator, acceptors } = view.groups.find(({ group }) => group === id)!;
+  return coordinator !== 0 && acceptors.includes(self) &&
+    !view.peers.some(({ node, suspected }) => suspected && acceptors.includes(node));
 }
 
 /** Returns a reason for each own group in which this node is far behind the other replicas. */

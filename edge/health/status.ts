@@ -9,7 +9,13 @@ import type { GroupSpec } from "../../core/topology.ts";
 import type { GroupView, NodeView, OutsideView } from "../../core/view.ts";
 import type { ClusterStatus, GroupStatus, Version, Wait } from "../../services/api.ts";
 import { stalledMs } from "./observer.ts";
-import { farBehind, ownGroups, type ReadinessSources, withoutCoordinator } from "./readiness.ts";
+import {
+  farBehind,
+  isRegainingVote,
+  ownGroups,
+  type ReadinessSources,
+  withoutCoordinator,
+} from "./readiness.ts";
 import { version } from "../version.ts";
 
 export interface StatusSources extends ReadinessSources {
@@ -31,6 +37,8 @@ export interface StatusSources extends ReadinessSources {
   readonly lost?: readonly string[];
   /** Why replicas are not served. */
   readonly withheld?: readonly string[];
+  /** The node has lost its disk, and cannot verify stored tokens yet. */
+  readonly lacksCredentials?: boolean;
 }
 
 export function clusterStatus(sources: StatusSources): ClusterStatus {
@@ -112,6 +120,11 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
         ]
         : []),
       ...withheld,
+      ...(sources.lacksCredentials
+        ? [
+          "this node has lost its data, and needs the configuration group once before it accepts stored tokens",
+        ]
+        : []),
       ...lost.filter((name) => !isExcused(name)).map((name) =>
         `the log that replica ${name} needs has been trimmed, and no checkpoint has been installed yet`
       ),
@@ -207,13 +220,15 @@ function rolesOf(self: NodeId, group: GroupSpec, seen: GroupView | undefined): s
 }
 
 /** A node that may have lost its promises does not vote until it has recovered them from its peers. */
-function withoutVote({ self, topology, view }: StatusSources): string[] {
+function withoutVote(sources: StatusSources): string[] {
+  const { self, topology, view } = sources;
   const toStart = view.groups.find(({ nodesToStart }) => nodesToStart)?.nodesToStart;
   return topology.groups
     .filter(({ id, acceptors }) =>
       acceptors.includes(self) &&
       view.groups.some(({ group, voting, recovering }) => group === id && !voting && recovering.length === 0)
     )
+    .filter((group) => ownGroups(sources).includes(group) || isRegainingVote(sources, group.id))
     .map(({ id, name }) =>
       toStart !== undefined
         ? `group ${name} waits, because ${toStart}`

@@ -479,6 +479,7 @@ export class LocalNode implements LocalCarillon {
       isRemoved: this.#node.isRemoved,
       lost: lostReplicas(this.#node, this.#services),
       withheld: withheldReplicas(this.#node, this.#services),
+      lacksCredentials: !this.#tokens.none && this.#node.standing === "wiped" && !this.#agent.isFilled,
       wasReady: this.#wasReady,
     });
     this.#wasReady ||= status.notReady.length === 0;

@@ -79,7 +79,7 @@ export function recover(call: Call): Promise<number> {
       );
       await output.note(
         `Nothing was changed. ${
-          emptied === undefined
+          !emptied?.nodes.length
             ? "If you can restart these machines, nothing is lost. If they and their disks are permanently lost"
             : `${
               emptied.nodes.join(", ")

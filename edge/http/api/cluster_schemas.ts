@@ -214,8 +214,13 @@ export const clusterSchemas = {
     },
     silent: nameList,
     "emptied?": object(
-      { nodes: nameList, groups: nameList },
-      "Nodes that are up without their data, and groups of which no copy is reachable.",
+      {
+        nodes: nameList,
+        groups: nameList,
+        "changing?": { type: "array", items: object({ group: { type: "string" }, holders: nameList }) },
+      },
+      "Nodes that are up without their data, and groups of which no copy is reachable. " +
+        "`changing` names the nodes that have held a copy of a group whose learners are changing.",
     ),
   }),
   Recovered: object({ groups: nameList }),

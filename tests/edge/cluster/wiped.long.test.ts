@@ -133,3 +133,19 @@ test("a node without a disk learns its roles before it serves", async () => {
   for (const node of [fra, iad]) node.start();
   await until("iad serves", async () => await read(iad, "iad/none") === 404);
 }, 180_000);
+
+test("a wiped node is not ready while it cannot verify stored tokens", async () => {
+  await using cluster = await RealCluster.start({ regions, groups });
+  const [fra, iad, sin] = cluster.nodes as Three;
+  // After this change, fra has the earlier entry of sin's first journal too.
+  await succeed(fra, "groups add late --acceptors n1 --learners n1");
+  await iad.kill();
+  await wipe(sin);
+  sin.env = { CARILLON_LISTEN_TOKEN: "root" };
+  sin.start();
+  const reasons = (): Promise<string> =>
+    fetch(`${sin.url}/readyz`, { headers: { authorization: "Bearer root" } }).then((one) => one.text());
+  await until("it says so", async () => (await reasons().catch(() => "")).includes("stored tokens"));
+  iad.start();
+  await until("it has the credentials", async () => !(await reasons()).includes("stored tokens"));
+}, 120_000);

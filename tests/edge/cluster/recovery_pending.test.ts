@@ -1,0 +1,94 @@
+/** An operator changes the placement of a group after its disks are lost, and only then recovers. On the virtual clock. */
+import { expect, test } from "bun:test";
+import { parseTopology } from "../../../core/topology.ts";
+import { type Change, replaceNode, setGroup } from "../../../edge/cluster/changes.ts";
+import { withMeta } from "../../../edge/cluster/document.ts";
+import { uncopiedGroups } from "../../../edge/cluster/recovery.ts";
+import { clusterStatus } from "../../../edge/health/status.ts";
+import { failure } from "../../harness/failure.ts";
+import { addressOf, VirtualCluster } from "../../harness/virtual_cluster.ts";
+
+const names = ["n1", "n2", "n3"];
+
+/** Each node is a region, and orders the keys from its number on. Group g3 is lost, and then changed. */
+async function afterLoss(
+  loss: string,
+  change: Change,
+  act: (cluster: VirtualCluster) => Promise<void>,
+  learners = ["n3"],
+): Promise<void> {
+  const topology = withMeta(parseTopology({
+    nodes: names.map((name, at) => ({ name, region: name, link: addressOf(at + 1) })),
+    groups: [{ to: "2" }, { from: "2", to: "3" }, { from: "3" }].map((keys, at) => ({
+      name: `g${at + 1}`,
+      acceptors: [names[at]!],
+      learners: at === 2 ? learners : [names[at]!],
+      keys: [keys],
+    })),
+  }));
+  const cluster = await VirtualCluster.start(topology, () => 1, {}, "udp", true, undefined, "sync");
+  await cluster.run(async () => {
+    await cluster.sleep(3_000);
+    await cluster.at(3).kv.put("3", "old");
+    await cluster.sleep(500);
+    if (loss === "wiped") await cluster.restart([3], ({ disk }) => disk.wipe());
+    else cluster.isolate([3]);
+    await cluster.sleep(3_000);
+    await cluster.control(1).change(change, false);
+    await cluster.sleep(4_000);
+    await act(cluster);
+  });
+}
+
+/** What `carillon recover` finds at a node. */
+function findings(cluster: VirtualCluster, node: number) {
+  const control = cluster.control(node);
+  const emptied = control.emptied();
+  const uncopied = uncopiedGroups(control.config(), [...control.silent(), ...emptied.nodes], emptied);
+  return {
+    survivors: control.losses().map(({ by }) => by),
+    uncopied: uncopied.map(({ name, holders }) => `${name} on ${holders}`),
+    emptied: emptied.nodes,
+  };
+}
+
+const changes = {
+  acceptor: setGroup("g3", { acceptors: ["n3", "n1"] }),
+  learner: setGroup("g3", { learners: ["n3", "n1"] }),
+  successor: replaceNode("n3", "n1"),
+};
+
+for (const loss of ["down", "wiped"]) {
+  test.each(Object.entries(changes))(
+    `a new %s is no copy of a group whose node is ${loss}, and stays ready`,
+    (_, change) =>
+      afterLoss(loss, change, async (cluster) => {
+        const emptied = loss === "wiped" ? ["n3"] : [];
+        for (const node of loss === "wiped" ? [1, 2, 3] : [1, 2]) {
+          expect(findings(cluster, node)).toEqual({ survivors: [], uncopied: ["g3 on n3"], emptied });
+        }
+        const { orderer: { topology }, wholeView } = cluster.node(1);
+        const sources = { self: 1, topology, view: wholeView(), now: { mono: 0, wall: 0 }, wasReady: true };
+        expect(clusterStatus(sources as never).notReady).toEqual([]);
+
+        const control = cluster.control(1);
+        expect((await failure(control.recover(["n3"]))).message).toContain("--give-up g3");
+        expect((await failure(control.removeLost(["n3"]))).message).toContain("--give-up g3");
+        await control.giveUp(["n3"], ["g3"]);
+        await cluster.sleep(3_000);
+        expect(await cluster.at(2).kv.insert("3", "new")).toMatchObject({ ok: true });
+        expect(control.config().pending).toEqual([]);
+      }),
+  );
+}
+
+test("a replica that was about to be dropped is still a copy", () =>
+  afterLoss("down", setGroup("g3", { learners: ["n3"] }), async (cluster) => {
+    expect(findings(cluster, 1)).toEqual({ survivors: ["n2"], uncopied: [], emptied: [] });
+    await cluster.control(2).recover(["n3"]);
+    await cluster.sleep(1_000);
+    await cluster.control(2).removeLost(["n3"]);
+    await cluster.sleep(3_000);
+    expect((await cluster.at(1).kv.get("3"))?.text()).toBe("old");
+    expect(cluster.control(1).config().pending).toEqual([]);
+  }, ["n3", "n2"]));
