@@ -4,7 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import { comparePositions, type Position, start } from "../../core/position.ts";
-import { groupById, groupsReaching } from "../../core/topology.ts";
+import { groupById, groupsReaching, type Topology } from "../../core/topology.ts";
 import type { CallOptions, Entry, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { ready } from "../call/ready.ts";
@@ -90,6 +90,7 @@ class Attempt {
       this.#checkReplicas(isRepeated);
       // Read before the quorum checks, so that the groups have every deletion that this list reflects.
       const before = listedNow(context);
+      const topologyBefore = { ...context.orderer.topology };
       const all = this.#served();
       const current = await this.#reached(all, (replica, options) => ready(context, replica, options, what));
       // Every write that was acknowledged before the call is at or before this position, and no replica is past it.
@@ -103,11 +104,15 @@ class Attempt {
         : { before: this.#listed, after: [] };
       this.#checkReplicas(true);
       const served = this.#served();
-      if (served.length !== all.length || served.some((replica) => !all.includes(replica))) {
+      const ids = ({ groups }: Topology): string => groups.map(({ id }) => id).join();
+      if (
+        ids(context.orderer.topology) !== ids(topologyBefore) || served.length !== all.length ||
+        served.some((replica) => !all.includes(replica))
+      ) {
         throw this.#invalidated("the groups changed during the backup");
       }
       const views = all.flatMap((replica) => this.#cuts.get(replica)?.view ?? []);
-      return new Taken(context, position, views, listing, this.#lack(isListed));
+      return new Taken(context, topologyBefore, position, views, listing, this.#lack(isListed));
     } finally {
       signal?.removeEventListener("abort", abort);
     }

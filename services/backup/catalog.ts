@@ -1,6 +1,6 @@
 /** Reads the list of logs for a backup, from whichever group holds it. */
 import { CarillonError } from "../../core/errors.ts";
-import { metaId } from "../../core/topology.ts";
+import { groupName, metaId } from "../../core/topology.ts";
 import type { Context } from "../call/context.ts";
 import { ready } from "../call/ready.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -16,7 +16,11 @@ const catalogMs = 2_000;
 export function listedNow(context: Context): readonly Listed[] {
   const { catalogs, firstGroup = 0 } = context.replicas;
   const catalog = catalogs.get(hasArrived(context) ? metaId : firstGroup);
-  return catalog === undefined ? [] : listedIn(context, catalog.machine);
+  if (catalog === undefined) return [];
+  return listedIn(context, catalog.machine).map((log) => {
+    const { moved } = catalog.machine.find(log.name)!;
+    return moved === undefined ? log : { ...log, origin: groupName(context.orderer.topology, moved.origin) };
+  });
 }
 
 /** Null unless the replica is the first group's, and still holds the catalog. */

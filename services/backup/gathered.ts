@@ -63,6 +63,7 @@ async function attempt(
   };
   // Read before the quorum checks, so that the groups have every deletion that this list reflects.
   const before = listedNow(context);
+  const topologyBefore = { ...topology };
   const opened = await Promise.all(
     groups.map((group) =>
       Part.open(context, group, options, stop).catch((error: unknown) => {
@@ -109,7 +110,7 @@ async function attempt(
   if (ids(ordinary()) !== ids(groups)) return "the groups changed during the backup";
   const listing = listed === null ? { before, after: listedNow(context) } : { before: listed, after: [] };
   const absent = groups.map(({ name }) => name).filter((name) => !taken.some(({ group }) => group === name));
-  return new Taken(context, position, taken, listing, lackOf(absent, undecided, isListed));
+  return new Taken(context, topologyBefore, position, taken, listing, lackOf(absent, undecided, isListed));
 }
 
 function ahead({ order, skipRate }: Topology, { major }: Position, leadMs: number): Position {

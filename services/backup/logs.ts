@@ -24,6 +24,8 @@ export interface Listed {
   /** The log's generation. */
   readonly generation: number;
   readonly retention: Retention | null;
+  /** The group in which it was created, if it has moved. Only in lists from this node's catalog. */
+  readonly origin?: string;
 }
 
 /** The contents of the catalog. */
@@ -51,8 +53,14 @@ export function logsOf(
 ): { readonly logs: readonly BackedUpLog[]; readonly absent: readonly Listed[] } {
   const byGroup = new Map(views.filter(({ logs }) => logs !== null).map((one) => [one.group, one]));
   const locate = locator(orderer.topology, byGroup);
-  const [before, after] = [listing.before.map(locate), listing.after.map(locate)];
-  const newest = new Map(before.map((log) => [log.name, log]));
+  const newest = new Map(listing.before.map((log) => [log.name, locate(log)]));
+  // A log may have arrived in a group after the position, and would look empty in that group's view. The views show
+  // only the moves up to the position, so the search starts from an earlier group.
+  const after = listing.after.map((log) => {
+    if (log.origin === undefined || !byGroup.has(log.group)) return locate(log);
+    const known = newest.get(log.name);
+    return locate({ ...log, group: known?.generation === log.generation ? known.group : log.origin });
+  });
   const note = (log: Listed): void => {
     if (log.generation > (newest.get(log.name)?.generation ?? -1)) newest.set(log.name, log);
   };

@@ -50,7 +50,10 @@ export function lackOf(
   return { groups, ...undecided && { undecided }, ...!isListed && { unlistedLogs: true } };
 }
 
-/** Returns the key ranges that no view has. `copies`: the moving ranges omitted from each view. */
+/**
+ * Returns the key ranges that the views may lack. `copies`: the moving ranges omitted from each view. `topology` must be
+ * from before the position: a view shows which keys have left its group, but not which will arrive.
+ */
 export function missingKeys(
   topology: Topology,
   copies: ReadonlyMap<GroupView, readonly KeyRange[]>,

@@ -1,5 +1,6 @@
 /** A backup as the union of the views of all groups at one position. */
 import { formatPosition, type Position } from "../../core/position.ts";
+import type { Topology } from "../../core/topology.ts";
 import type { Entry, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { KvEntry } from "../kv/entry.ts";
@@ -20,8 +21,10 @@ export class Taken implements Backup {
   readonly #views: readonly GroupView[];
   readonly #copies: ReadonlyMap<GroupView, readonly MovingEntries[]>;
 
+  /** `topology`: a copy from before the quorum checks, so that the views have every move that it reflects. */
   constructor(
     context: Context,
+    topology: Topology,
     position: Position,
     views: readonly GroupView[],
     listing: Listing,
@@ -42,7 +45,7 @@ export class Taken implements Backup {
     const { logs, absent } = logsOf(context, views, listing);
     this.logs = logs;
     if (lack === null) return;
-    const keys = missingKeys(context.orderer.topology, this.#copies);
+    const keys = missingKeys(topology, this.#copies);
     this.missing = { ...lack, keys, logs: absent.map(({ name, group }) => ({ name, group })) };
   }
 

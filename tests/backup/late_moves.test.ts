@@ -1,0 +1,111 @@
+/** Partial backups during which data leaves a missing group, after the backup's position. On the virtual clock. */
+import { expect, test } from "bun:test";
+import { CarillonError } from "../../core/errors.ts";
+import { parseTopology } from "../../core/topology.ts";
+import { withMeta } from "../../edge/cluster/document.ts";
+import type { Backup } from "../../services/backup/backup.ts";
+import { addressOf, VirtualCluster } from "../harness/virtual_cluster.ts";
+
+test("a log that leaves a missing group after the position is listed as missing", () =>
+  inCluster(async (cluster) => {
+    await writeLog(cluster, "b");
+    const { logs, missing } = await backupWithoutN2(cluster, () => moveLog(cluster, "a"));
+    expect([logs, missing!.logs]).toEqual([[], [{ name: "orders", group: "b" }]]);
+  }));
+
+test("a log that has moved before is listed with the group that had it at the position", () =>
+  inCluster(async (cluster) => {
+    await writeLog(cluster, "d");
+    await moveLog(cluster, "b");
+    const { logs, missing } = await backupWithoutN2(cluster, () => moveLog(cluster, "a"));
+    expect([logs, missing!.logs]).toEqual([[], [{ name: "orders", group: "b" }]]);
+  }));
+
+test("a log that is created in a missing group during the backup, and then leaves it, is listed as missing", () =>
+  inCluster(async (cluster) => {
+    // The position is 250 ms ahead.
+    const [{ logs, missing }] = await Promise.all([
+      backupWithoutN2(cluster, () => moveLog(cluster, "a")),
+      cluster.sleep(10).then(() => writeLog(cluster, "b")),
+    ]);
+    expect([logs, missing!.logs]).toEqual([[], [{ name: "orders", group: "b" }]]);
+  }));
+
+test("keys that leave a missing group after the position are listed as missing", () =>
+  inCluster(async (cluster) => {
+    await cluster.at(2).kv.put("b/1", "");
+    const { keys, missing } = await backupWithoutN2(cluster, () => moveKeys(cluster));
+    expect([keys, missing!.keys]).toEqual([0, [{ group: "b", start: { key: "b" }, end: { key: "c" } }]]);
+  }));
+
+test("keys and logs that left a missing group before the backup are saved", () =>
+  inCluster(async (cluster) => {
+    await Promise.all([writeLog(cluster, "b"), cluster.at(2).kv.put("b/1", "")]);
+    await moveLog(cluster, "a");
+    await moveKeys(cluster);
+    expect(await backupWithoutN2(cluster, () => Promise.resolve())).toMatchObject({
+      keys: 1,
+      logs: [{ name: "orders", group: "a", next: 1 }],
+      missing: { logs: [], keys: [{ end: { key: "b/" } }, { start: { key: "b0" } }] },
+    });
+  }));
+
+/** n1, n2 and n3 have the only replicas of the groups a, b and c. Group d is on n2 too. */
+async function inCluster(act: (cluster: VirtualCluster) => Promise<void>): Promise<void> {
+  const names = ["n1", "n2", "n3"];
+  const topology = withMeta(parseTopology({
+    nodes: names.map((name, index) => ({ name, link: addressOf(index + 1) })),
+    groups: [{ to: "b" }, { from: "b", to: "c" }, { from: "c" }, null].map((range, index) => ({
+      name: "abcd"[index]!,
+      acceptors: [names[index] ?? "n2"],
+      learners: [names[index] ?? "n2"],
+      keys: range === null ? [] : [range],
+    })),
+  }));
+  const cluster = await VirtualCluster.start(topology, () => 1, {}, "udp", true);
+  await cluster.run(async () => {
+    await cluster.sleep(4_000);
+    await act(cluster);
+  });
+}
+
+/** A backup at n1, which n2 refuses. `meanwhile` runs after the position, while the summary of group c is delayed. */
+async function backupWithoutN2(cluster: VirtualCluster, meanwhile: () => Promise<void>): Promise<Backup> {
+  const { peers } = cluster.node(1);
+  const send = peers.send.bind(peers);
+  const has = (bytes: Uint8Array, text: string): boolean => Buffer.from(bytes).includes(`"${text}"`);
+  peers.send = async function* (to, request, ...rest) {
+    if (to === 2 && has(request, "backup")) {
+      throw new CarillonError("no-quorum", "Cannot make a backup: no quorum");
+    }
+    for await (const reply of send(to, request, ...rest)) {
+      if (has(reply, "taken")) await cluster.sleep(200).then(meanwhile);
+      yield reply;
+    }
+  };
+  const backup = await cluster.at(1).backup({ partial: true });
+  backup.close();
+  expect(backup.missing?.groups).toEqual(["b", "d"]);
+  return backup;
+}
+
+async function writeLog(cluster: VirtualCluster, group: string): Promise<void> {
+  const log = cluster.at(2).log("orders");
+  await log.create({ group });
+  await log.append("first");
+  await cluster.sleep(100);
+}
+
+async function moveLog(cluster: VirtualCluster, target: string): Promise<void> {
+  await cluster.control(1).moveLogs({ name: "orders" }, undefined, target, false);
+  await settled(cluster);
+}
+
+async function moveKeys(cluster: VirtualCluster): Promise<void> {
+  await cluster.control(1).movePrefix("b/", "a", false);
+  await settled(cluster);
+}
+
+async function settled(cluster: VirtualCluster): Promise<void> {
+  do await cluster.sleep(10); while (cluster.control(1).config().pending.length > 0);
+}
