@@ -154,8 +154,14 @@ export class Scheduler {
     if (this.#ready.length > 0) this.#flush();
     if (this.#held.size === 0 || signal.aborted) return;
     return new Promise((resolve) => {
-      this.#behindHeld.push(resolve);
-      signal.addEventListener("abort", () => resolve(), { once: true });
+      const end = (): void => {
+        cancel();
+        resolve();
+      };
+      // A hold whose calls have been cancelled lasts as long as its check.
+      const cancel = later(holdMs, end);
+      this.#behindHeld.push(end);
+      signal.addEventListener("abort", end, { once: true });
     });
   }
 

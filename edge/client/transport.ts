@@ -148,7 +148,7 @@ export class Transport {
     });
   }
 
-  /** Like `call`, but it never waits behind other calls, so that operators can reach an overloaded node. */
+  /** Like `call`, but it never waits for other calls to finish, so that operators can reach an overloaded node. */
   callNow(call: Call): Promise<FullAnswer> {
     this.#nearest?.poll();
     return this.#withToken(call, (call) => this.#request(call, null));
@@ -270,7 +270,9 @@ export class Transport {
       } catch (error) {
         const unknown = sent && !neverSent(error);
         if (this.closed) throw closed(unknown ? "unknown" : "none");
-        const failure = unreachable(node.url, error, unknown);
+        const failure = !sent && error instanceof CarillonError
+          ? error
+          : unreachable(node.url, error, unknown);
         const next = request.signal.aborted ? failure : attempts.failed(failure, "connection", sentAt);
         if (next instanceof CarillonError) throw next;
         if (next > 0) await this.pause(next, request.signal);
