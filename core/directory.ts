@@ -7,7 +7,7 @@ import type { Contacts } from "./contacts.ts";
 import type { Context } from "./context.ts";
 import { Flooding } from "./flooding.ts";
 import type { Group } from "./group/group.ts";
-import { awaitsCopy, reportOf } from "./group/view.ts";
+import { reportOf } from "./group/view.ts";
 import { type Ballot, ballotNode, type GroupId, type Millis, type NodeId } from "./ids.ts";
 import type { GroupReport, Reports } from "./message.ts";
 import { type IndirectLiveness, startingMs } from "./peers.ts";
@@ -101,9 +101,9 @@ export class Directory implements IndirectLiveness {
     const content = {
       hears: heard.filter((node) => isListed(node) && peers.isCurrent(node)).sort((a, b) => a - b),
       misses: [...peers.nodes].filter((node) => isListed(node) && peers.suspected(node, now)),
-      groups: [...this.#groups.values()].filter((group) => !group.shape.isFollower && !awaitsCopy(group)).map(
-        reportOf,
-      ),
+      groups: [...this.#groups.values()].filter(({ shape, rejoining }) =>
+        !shape.isFollower && !rejoining.awaitsCopy
+      ).map(reportOf),
     };
     const [text, roots] = [JSON.stringify(content), heard.join()];
     if (text !== this.#published || this.flooding.isOutdated) this.flooding.publish(content);

@@ -185,7 +185,6 @@ export class CoreNode {
       watch: (nodes) => this.#contacts.watch(nodes),
       isKnown: (node) => this.#context.isSparse && this.#directory.knows(node),
       reportedCoordinator: (group) => ballotNode(this.#directory.ballotOf(group)),
-      reportedView: (group) => this.#directory.viewOf(group),
       pendingOutside: (group) => this.#outside.pendingCommands(group),
       forgetting: () => this.#merges.remember(),
       epochBegan: (group) => this.#confirmations.askAgain(group),

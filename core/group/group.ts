@@ -8,7 +8,7 @@ import type { MultiGroupTracker } from "../multi_group_tracker.ts";
 import type { Beat, ConsistencyProbe, Message } from "../message.ts";
 import type { Position } from "../position.ts";
 import { type GroupSpec, metaId, replicates } from "../topology.ts";
-import type { GroupView, OutsideView } from "../view.ts";
+import type { GroupView } from "../view.ts";
 import { Acceptor } from "./acceptor.ts";
 import { CatchUp } from "./catchup.ts";
 import { Coordinator } from "./coordinator.ts";
@@ -58,8 +58,6 @@ export interface GroupNode {
   isKnown(node: NodeId): boolean;
   /** 0 if reports name none. */
   reportedCoordinator(group: GroupId): NodeId;
-  /** The group as the reports of its other members show it. */
-  reportedView(group: GroupSpec): Omit<OutsideView, "pendingCommands">;
   /** Number of this node's commands that core/outside.ts holds for the group. */
   pendingOutside(group: GroupId): number;
 }

@@ -5,7 +5,7 @@ import { remoteWitnesses } from "../founding.ts";
 import type { Ballot, Instance, Millis, NodeId } from "../ids.ts";
 import { incarnationIn } from "../incarnations.ts";
 import type { Beat } from "../message.ts";
-import { metaId } from "../topology.ts";
+import { metaId, newcomersOf } from "../topology.ts";
 import type { Group } from "./group.ts";
 
 /**
@@ -83,9 +83,20 @@ export class Rejoining {
     return this.#group.isDurable ? this.#group.context.standing !== "trusted" : this.needsTrust;
   }
 
-  /** Whether the group had a history that this node may have lost, even if no member shows one. */
+  /** Whether the group had a history that this node may lack, even if no member shows one. */
   get hasLostHistory(): boolean {
-    return this.#memory === "gone" || this.#group.context.standing === "wiped";
+    return this.#memory === "gone" || this.#group.context.standing === "wiped" || this.awaitsCopy;
+  }
+
+  /** Whether this node is a new replica that has received nothing yet. */
+  get awaitsCopy(): boolean {
+    return this.#group.log.last === 0 && this.isNewcomer(this.#group.context.self);
+  }
+
+  /** Whether the node has been given a replica, and has neither caught up nor a vote. */
+  isNewcomer(node: NodeId): boolean {
+    const { spec } = this.#group;
+    return newcomersOf(spec).includes(node) && !spec.acceptors.includes(node);
   }
 
   /** This node may have acknowledged more than it now has. */
@@ -308,12 +319,27 @@ export class Rejoining {
     const recovering = acceptors.filter((node) =>
       node === context.self ? !this.voting : beatOf(node)?.voting === false && !this.#isEntering(node)
     );
-    if (acceptors.length - recovering.length >= q1) return [];
+    if (acceptors.length - recovering.length >= q1) return this.#emptyHolders;
     const promised = [acceptor.promised, ...members.map((node) => beatOf(node)?.promised ?? 0)];
     return this.hasLostHistory || Math.max(...promised) > 0 ? recovering : [];
   }
 
-  /** The same once it has lasted. These acceptors count as lost, although they may be up. */
+  /**
+   * An empty log is in the first epoch, whose acceptors may have left the group. So these are the reachable nodes that
+   * should have the log now, if none of them has.
+   */
+  get #emptyHolders(): NodeId[] {
+    const { id, spec, log, epochs: { wanted }, context: { self, peers, now } } = this.#group;
+    if (log.last > 0 || wanted === null || id === metaId || !this.hasLostHistory) return [];
+    const reachable = spec.members.filter((node) => !peers.suspected(node, now));
+    if (reachable.some((node) => this.#group.beatOf(node)?.last)) return [];
+    const holders = reachable.filter((node) =>
+      (wanted.acceptors.includes(node) || spec.learners.includes(node)) && !this.isNewcomer(node)
+    );
+    return holders.every((node) => node === self || this.#group.beatOf(node) !== null) ? holders : [];
+  }
+
+  /** Those of `recovering`, once it has lasted. These acceptors count as lost, although they may be up. */
   get lost(): readonly NodeId[] {
     const { id, shape, node, context: { now } } = this.#group;
     const isStalled = shape.isFollower

@@ -3,15 +3,14 @@ import { nodesToStart } from "../founding.ts";
 import type { NodeId } from "../ids.ts";
 import { type Position, slotPosition, start } from "../position.ts";
 import type { GroupReport } from "../message.ts";
-import { type GroupSpec, metaId, newcomersOf } from "../topology.ts";
+import { metaId } from "../topology.ts";
 import type { GroupView } from "../view.ts";
 import type { Group } from "./group.ts";
 
 /** Some callers take a view after every tick, so expensive fields are computed lazily. */
 export function viewOf(group: Group): GroupView {
   const { id, log, acceptor, coordinator, lease, proposer, history, context } = group;
-  const reported = lease.holder === 0 && awaitsCopy(group) ? group.node.reportedView(group.spec) : null;
-  const emptied = reported !== null ? reported.emptied ?? [] : lease.holder === 0 ? emptiedIn(group) : [];
+  const emptied = lease.holder === 0 ? emptiedIn(group) : [];
   const toStart = lease.holder === 0 ? nodesToStart(context) : null;
   return {
     group: id,
@@ -27,7 +26,7 @@ export function viewOf(group: Group): GroupView {
     ...!group.epochs.isSettled && { isUnsettled: true as const },
     acceptors: group.spec.acceptors,
     get missing() {
-      return reported?.missing.length ? reported.missing : missingIn(group);
+      return missingIn(group);
     },
     ...emptied.length > 0 && { emptied },
     ...context.standing === "unconfirmed" && !group.voting && lease.holder === 0 &&
@@ -35,7 +34,7 @@ export function viewOf(group: Group): GroupView {
       { isUnconfirmed: true as const },
     ...toStart !== null && { nodesToStart: toStart },
     get fullest() {
-      return reported?.fullest ?? fullestOf(group);
+      return fullestOf(group);
     },
     get toReplay() {
       return group.replay.left;
@@ -56,7 +55,7 @@ export function viewOf(group: Group): GroupView {
     coordinator: group.shape.isFollower ? group.node.reportedCoordinator(id) : lease.holder,
     roles: lease.roles.changes,
     clock: context.clock.last,
-    frontier: reported?.fullest ? reported.frontier : frontierOf(group),
+    frontier: frontierOf(group),
     suffix: log.suffix,
     slots: log.slots,
     trimmed: log.trimmed,
@@ -64,15 +63,6 @@ export function viewOf(group: Group): GroupView {
     pendingCommands: proposer.pendingCommands + (group.shape.isFollower ? group.node.pendingOutside(id) : 0),
     pendingBytes: proposer.pendingBytes,
   };
-}
-
-/** Whether a new replica has received nothing yet. It then knows no more about the group than other nodes report. */
-export function awaitsCopy({ spec, log, context }: Group): boolean {
-  return log.last === 0 && context.isSparse && isNewcomer(spec, context.self);
-}
-
-function isNewcomer(spec: GroupSpec, node: NodeId): boolean {
-  return newcomersOf(spec).includes(node) && !spec.acceptors.includes(node);
 }
 
 export function reportOf(group: Group): GroupReport {
@@ -100,6 +90,7 @@ export function missingIn(group: Group): readonly NodeId[] {
   const { spec: { acceptors, q1, q2 }, epochs, context: { self, peers, now } } = group;
   const { lost } = group.rejoining;
   const missing = acceptors.filter((node) => peers.suspected(node, now) || lost.includes(node));
+  if (lost.length > 0) return [...new Set([...missing, ...lost])];
   // A non-voting acceptor regains its vote only after contact with all others, so it cannot make up
   // for their loss.
   const helps = (node: NodeId): boolean => {
@@ -116,7 +107,7 @@ function emptiedIn(group: Group): readonly NodeId[] {
   const { spec, context: { self, peers, now } } = group;
   const missing = missingIn(group);
   const lost = missing.length > 0 && fullestOf(group) === 0
-    ? spec.members.filter((node) => !isNewcomer(spec, node))
+    ? spec.members.filter((node) => !group.rejoining.isNewcomer(node))
     : missing;
   return lost.filter((node) => node === self || group.beatOf(node) !== null && !peers.suspected(node, now));
 }
@@ -132,7 +123,7 @@ function fullestOf(group: Group): NodeId {
   for (const node of spec.members) {
     const beat = group.beatOf(node);
     if (beat === null || peers.suspected(node, now)) continue;
-    if (beat.last > 0 || !isNewcomer(spec, node)) logs.push({ ...beat, node });
+    if (beat.last > 0 || !group.rejoining.isNewcomer(node)) logs.push({ ...beat, node });
   }
   const { recovering, hasLostHistory } = group.rejoining;
   if (hasLostHistory && logs.every(({ last }) => last === 0)) return 0;

@@ -40,6 +40,7 @@ import {
   emptiedOf,
   forcedGroups,
   giveUpLost,
+  keepingCopies,
   lossesOf,
   removeLost,
   silentMembers,
@@ -122,6 +123,7 @@ export class ClusterControl {
 
   /** Resolves when the change is committed; `pending` lists what it still waits for. */
   async change(change: Change, dryRun: boolean): Promise<ClusterConfig> {
+    change = keepingCopies(this.#options.view, change);
     if (this.#options.servesEtcd) {
       change = keepingTogether(etcdKeys, "because listen.etcd serves them", change);
     }

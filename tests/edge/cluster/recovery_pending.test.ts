@@ -15,14 +15,14 @@ async function afterLoss(
   loss: string,
   change: Change,
   act: (cluster: VirtualCluster) => Promise<void>,
-  learners = ["n3"],
+  { learners = ["n3"], isDense = false, first = async (_: VirtualCluster) => {} } = {},
 ): Promise<void> {
   const topology = withMeta(parseTopology({
     nodes: names.map((name, at) => ({ name, region: name, link: addressOf(at + 1) })),
     groups: [{ to: "2" }, { from: "2", to: "3" }, { from: "3" }].map((keys, at) => ({
       name: `g${at + 1}`,
       acceptors: [names[at]!],
-      learners: at === 2 ? learners : [names[at]!],
+      learners: at === 2 ? learners : isDense ? names : [names[at]!],
       keys: [keys],
     })),
   }));
@@ -30,6 +30,7 @@ async function afterLoss(
   await cluster.run(async () => {
     await cluster.sleep(3_000);
     await cluster.at(3).kv.put("3", "old");
+    await first(cluster);
     await cluster.sleep(500);
     if (loss === "wiped") await cluster.restart([3], ({ disk }) => disk.wipe());
     else cluster.isolate([3]);
@@ -55,13 +56,15 @@ function findings(cluster: VirtualCluster, node: number) {
 const changes = {
   acceptor: setGroup("g3", { acceptors: ["n3", "n1"] }),
   learner: setGroup("g3", { learners: ["n3", "n1"] }),
+  // Every node then has every group, so none sends reports.
+  "learner everywhere": setGroup("g3", { learners: names }),
   successor: replaceNode("n3", "n1"),
 };
 
 for (const loss of ["down", "wiped"]) {
   test.each(Object.entries(changes))(
     `a new %s is no copy of a group whose node is ${loss}, and stays ready`,
-    (_, change) =>
+    (name, change) =>
       afterLoss(loss, change, async (cluster) => {
         const emptied = loss === "wiped" ? ["n3"] : [];
         for (const node of loss === "wiped" ? [1, 2, 3] : [1, 2]) {
@@ -78,7 +81,7 @@ for (const loss of ["down", "wiped"]) {
         await cluster.sleep(3_000);
         expect(await cluster.at(2).kv.insert("3", "new")).toMatchObject({ ok: true });
         expect(control.config().pending).toEqual([]);
-      }),
+      }, { isDense: name.endsWith("everywhere") }),
   );
 }
 
@@ -91,4 +94,40 @@ test("a replica that was about to be dropped is still a copy", () =>
     await cluster.sleep(3_000);
     expect((await cluster.at(1).kv.get("3"))?.text()).toBe("old");
     expect(cluster.control(1).config().pending).toEqual([]);
-  }, ["n3", "n2"]));
+  }, { learners: ["n3", "n2"] }));
+
+test("a new replica that has caught up is not withdrawn while it may be the last copy", () =>
+  afterLoss("down", (same) => same, async (cluster) => {
+    const undo = cluster.control(1).change(setGroup("g3", { learners: ["n3"] }), false);
+    expect((await failure(undo)).message).toContain("may need its copy on n1");
+    expect(findings(cluster, 1)).toEqual({ survivors: ["n1"], uncopied: [], emptied: [] });
+  }, {
+    first: async (cluster) => {
+      const heal = cluster.isolate([2]);
+      await cluster.control(1).change(setGroup("g3", { learners: names }), false);
+      await cluster.sleep(3_000);
+      cluster.isolate([3]);
+      heal();
+    },
+  }));
+
+test("a wiped group is found lost although its first acceptor is up, without a role in it", () =>
+  afterLoss("wiped", (same) => same, async (cluster) => {
+    for (const node of cluster.ids) {
+      expect(findings(cluster, node)).toEqual({
+        survivors: [],
+        uncopied: ["g2 on n3", "g3 on n3"],
+        emptied: ["n3"],
+      });
+    }
+    expect((await failure(cluster.at(1).kv.get("2"))).message).toContain("the data of n3 is lost");
+    await cluster.control(1).giveUp(["n3"], ["g2", "g3"]);
+    await cluster.sleep(3_000);
+    expect(await cluster.at(1).kv.insert("2", "new")).toMatchObject({ ok: true });
+  }, {
+    first: async (cluster) => {
+      await cluster.at(2).kv.put("2", "old");
+      await cluster.control(1).change(setGroup("g2", { acceptors: ["n3"], learners: ["n3"] }), false);
+      await cluster.sleep(15_000);
+    },
+  }));
