@@ -43,6 +43,8 @@ export class History {
   #missing: Acknowledged = { ballot: 0, upTo: 0 };
   /** A node that is not one of the first acceptors votes. */
   #isFirstEpochOver = false;
+  /** The member that last reported that it coordinates, even if it is foreign; 0 for none. */
+  #coordinator: NodeId = 0;
   /**
    * The divergent acceptors form a quorum and the remaining ones do not. This node takes no part in
    * the group until it has installed one of their checkpoints.
@@ -68,9 +70,14 @@ export class History {
     return this.isDiverged || this.#divergent.has(node) || peers.isDuplicate(node, now);
   }
 
-  onBeat(from: NodeId, { decided, voting }: Pick<Beat, "decided" | "voting">): void {
+  onBeat(
+    from: NodeId,
+    { decided, voting, coordinates }: Pick<Beat, "decided" | "voting" | "coordinates">,
+  ): void {
     const { epochs, spec } = this.#group;
     this.#decided.set(from, decided);
+    if (coordinates !== 0) this.#coordinator = from;
+    else if (this.#coordinator === from) this.#coordinator = 0;
     this.#isFirstEpochOver ||= voting && epochs.number === 0 && !spec.acceptors.includes(from);
   }
 
@@ -153,9 +160,15 @@ export class History {
    */
   #deciders(): Pick<GroupSpec, "acceptors" | "q2"> {
     const { spec, epochs: { wanted, number }, context: { topology } } = this.#group;
-    if (wanted !== null && number === 0 && this.#isFirstEpochOver) return wanted;
-    const left = spec.acceptors.filter((node) => topology.nodes.some(({ id }) => id === node));
-    return wanted !== null && left.length < Math.max(spec.q1, spec.q2) ? wanted : spec;
+    if (wanted === null) return spec;
+    const isMember = (node: NodeId): boolean => topology.nodes.some(({ id }) => id === node);
+    if (spec.acceptors.filter(isMember).length >= Math.max(spec.q1, spec.q2)) {
+      return number === 0 && this.#isFirstEpochOver ? wanted : spec;
+    }
+    // After a recovery, one survivor votes alone until the wanted acceptors have its log. This node may be one of them.
+    return isMember(this.#coordinator) && this.#divergent.has(this.#coordinator)
+      ? { acceptors: [this.#coordinator], q2: 1 }
+      : wanted;
   }
 
   /**

@@ -83,29 +83,37 @@ test("a survivor that has fetched decided entries has more than one that lacks t
   expect(ahead.fullest).toBe(3);
 });
 
-test("a node with more than the survivor had gives that up, once the cluster has removed its acceptors", () => {
-  const env = started();
-  isolate(env, 2);
-  isolate(env, 3);
-  env.propose(1, 1, "only at n4");
-  env.tick(1_000);
-  env.crash(1);
-  env.mend();
-  isolate(env, 4);
-  env.tick(3_000);
-  env.input(2, { kind: "force", group: 1 });
-  env.tick(1_000);
-  env.mend();
-  env.tick(3_000);
-  expect(env.view(4, 1)).toMatchObject({ isDiverged: false, divergent: expect.arrayContaining([2]) });
-  for (const id of [2, 3, 4]) env.input(id, { kind: "configure", topology: without1(env.topology, 2) });
-  env.tick(3_000);
-  expect([2, 3, 4].map((id) => env.view(id, 1)!.isDiverged)).toEqual([false, false, true]);
-  env.checkpoint(2);
-  env.takeOver(4, 2);
-  env.tick(3_000);
-  expect(env.view(4, 1)).toMatchObject({ isDiverged: false, epoch: 2, coordinator: 2 });
-});
+test.each([2, 4])(
+  "a node with more than the survivor had gives that up, once n%d replaces its acceptors",
+  (successor) => {
+    const env = started();
+    isolate(env, 2);
+    isolate(env, 3);
+    env.propose(1, 1, "only at n4");
+    env.tick(1_000);
+    env.crash(1);
+    env.mend();
+    isolate(env, 4);
+    env.tick(3_000);
+    env.input(2, { kind: "force", group: 1 });
+    env.tick(1_000);
+    env.mend();
+    env.tick(3_000);
+    expect(env.view(4, 1)).toMatchObject({ isDiverged: false, divergent: expect.arrayContaining([2]) });
+    for (const id of [2, 3, 4]) {
+      env.input(id, {
+        kind: "configure",
+        topology: without1(env.topology, successor),
+      });
+    }
+    env.tick(3_000);
+    expect([2, 3, 4].map((id) => env.view(id, 1)!.isDiverged)).toEqual([false, false, true]);
+    env.checkpoint(2);
+    env.takeOver(4, 2);
+    env.tick(3_000);
+    expect(env.view(4, 1)).toMatchObject({ isDiverged: false, epoch: 2, coordinator: successor });
+  },
+);
 
 test("a first acceptor that began the group again on an empty disk gives way to its successors", () => {
   const env = started();
