@@ -95,7 +95,11 @@ function afterLevel<T extends Ordered>(context: Context, command: Command, parts
     const { acceptors, learners } = groupById(context.orderer.topology, id);
     return [...new Set([...acceptors, ...learners])].sort().join();
   });
-  if (partOf === undefined || new Set(nodes).size < 2) return dispatch(context, command, parts);
+  // Below level 2 the groups do not vote either, so a new cluster's replicas could decide it differently after a recovery.
+  const mayBeNew = groups.length > 1 && context.orderer.startedEmpty === true && !context.upgraded.reached(2);
+  if (!mayBeNew && (partOf === undefined || new Set(nodes).size < 2)) {
+    return dispatch(context, command, parts);
+  }
   return Promise.resolve(context.upgraded.supports(2, options)).then(() => dispatch(context, command, parts));
 }
 

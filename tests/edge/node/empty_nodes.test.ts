@@ -1,10 +1,11 @@
 /** When empty nodes may begin a cluster, and what they say until then. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
 import { parseTopology, type Topology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { clusterStatus } from "../../../edge/health/status.ts";
 import { adoptDirectory } from "../../../edge/journal/superblock.ts";
+import { Decider } from "../../../services/replica/decider.ts";
 import { failure } from "../../harness/failure.ts";
 import { addressOf, VirtualCluster } from "../../harness/virtual_cluster.ts";
 import { regionalTopology } from "../../harness/virtual_regions.ts";
@@ -143,4 +144,17 @@ test("a region that is wiped before its turn in an upgrade does not begin again"
     await cluster.sleep(3_000);
     expect(cluster.node(2).standing).toBe("trusted");
   });
+});
+
+test("the groups of a new cluster vote on its very first transaction", async () => {
+  // Without votes, replicas may decide it differently after a recovery.
+  using unvoted = spyOn(Decider.prototype, "of");
+  const cluster = await start(withMeta(parseTopology({
+    nodes: acceptors.map((name, at) => ({ name, link: addressOf(at + 1) })),
+    groups: [{ name: "a", acceptors, keys: [{ to: "1" }] }, { name: "b", acceptors, keys: [{ from: "1" }] }],
+  })));
+  await cluster.run(() =>
+    Promise.all(cluster.ids.map((node) => cluster.at(node).txn().put("0", "").put("1", "").commit()))
+  );
+  expect(unvoted.mock.calls.filter(([, operations]) => operations.length > 1)).toHaveLength(0);
 });
