@@ -114,6 +114,8 @@ export class History {
     if (named !== null) {
       this.#compare(named, (isSame) => isSame ? this.#divergent.delete(from) : this.#differs(from));
     }
+    // Once the sender has trimmed its log, probes prove nothing more. The cluster may have removed acceptors since.
+    if (this.#divergent.has(from) && this.#deciders() !== this.#group.spec) this.#differs(from);
   }
 
   /**

@@ -123,6 +123,7 @@ test.each(
     ["a wiped node whose file names no other replica waits for a checkpoint", "sparse-wipes", 1074],
     ["a restarted node keeps its order before the coordinator's first heartbeat", "sparse-scans", 1083],
     ["a new cluster's transaction outlasts the only node with both its groups", "sparse-scans", 2284],
+    ["a node that diverged before it learned of a recovery rolls back after a trim", "quorum-loss", 7194],
   ] as const,
 )("%s", async (_, aim, seed) => {
   const outcome = await runSeed(seed, { aim: aims[aim] });
