@@ -93,7 +93,7 @@ export class Rejoining {
     return this.#group.log.last === 0 && this.isNewcomer(this.#group.context.self);
   }
 
-  /** Whether the node has been given a replica, and has neither caught up nor a vote. */
+  /** Whether the node has been given a replica, but has not caught up and does not vote. */
   isNewcomer(node: NodeId): boolean {
     const { spec } = this.#group;
     return newcomersOf(spec).includes(node) && !spec.acceptors.includes(node);
@@ -325,8 +325,8 @@ export class Rejoining {
   }
 
   /**
-   * An empty log is in the first epoch, whose acceptors may have left the group. So these are the reachable nodes that
-   * should have the log now, if none of them has.
+   * The reachable nodes that are configured to hold the log, if all their logs are empty. `spec.acceptors` does not name
+   * them: an empty log is in the first epoch, whose acceptors may have left the group.
    */
   get #emptyHolders(): NodeId[] {
     const { id, spec, log, epochs: { wanted }, context: { self, peers, now } } = this.#group;

@@ -53,7 +53,7 @@ export function emptiedOf(topology: Topology, view: NodeView): Emptied {
   };
 }
 
-/** A node that was given a role after the loss has no copy, and one that was to give up its role still has. */
+/** While learners change, the roles do not show who has a copy: a new one may be empty, and a leaving one is not. */
 function changingGroups({ nodes, groups }: Topology, view: NodeView): NonNullable<Emptied["changing"]> {
   return groups.flatMap((group) => {
     const { id, name, acceptors, learners, next } = group;

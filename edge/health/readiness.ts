@@ -63,7 +63,10 @@ export function withoutCoordinator(sources: ReadinessSources): string[] {
   );
 }
 
-/** A rolling restart must wait for that in other regions' groups too. It takes a coordinator and all acceptors. */
+/**
+ * Whether this node can regain its vote now, which needs a coordinator and all acceptors. A rolling restart must then wait,
+ * even for another region's group.
+ */
 export function isRegainingVote({ self, view }: ReadinessSources, id: GroupId): boolean {
   const { coordinator, acceptors } = view.groups.find(({ group }) => group === id)!;
   return coordinator !== 0 && acceptors.includes(self) &&

@@ -87,8 +87,8 @@ export async function attempts(
 }
 
 /**
- * Null if the snapshot will do. It may never have been current if another API's multi-group transaction was parked at its
- * position (decision 0093). Both branches count, because the compares may come out differently at a later one.
+ * Null if the reads need not be repeated. They may not be linearizable if a multi-group transaction was parked at their
+ * position (decision 0093). The keys of both branches are checked, because a repeat may take the other branch.
  */
 async function positionToRepeatAt(
   call: Call,
