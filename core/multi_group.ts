@@ -15,7 +15,7 @@
  * command.
  *
  * A *relayed* batch is a voted one that a node proposes on behalf of another, which is not a member
- * of all the groups (services/relay).
+ * of all the groups (services/commit).
  */
 import { type Batch, eachCommand, type Entry, packCommands } from "./entry.ts";
 import type { GroupId, Origin, Stamp } from "./ids.ts";

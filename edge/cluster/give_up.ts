@@ -1,7 +1,7 @@
 /**
  * Gives up groups of which no copy is left. An empty group with a new id takes the name, keys and policy of each, so
  * nothing that the lost nodes have stored or sent applies to it. Every node then acknowledges that its commits with the
- * lost group are logged. Only after that are the other commands aborted; see services/replica/lost_groups.ts.
+ * lost group are logged. Only after that are the other commands aborted; see services/commit/lost_groups.ts.
  */
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { type GroupSpec, type LostGroup, nextGroupOf } from "../../core/topology.ts";

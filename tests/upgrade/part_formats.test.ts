@@ -12,8 +12,8 @@ import { parkingItems, parkingLoader } from "../../services/machines/parking/sna
 import { Assembler } from "../../services/machines/restore.ts";
 import { Chunker } from "../../services/machines/snapshot.ts";
 import { Reader } from "../../services/memory/bytes.ts";
-import * as relay from "../../services/relay/notes.ts";
-import { decodeNote, encodeNote, type Note } from "../../services/replica/votes.ts";
+import * as relay from "../../services/commit/notes.ts";
+import { decodeNote, encodeNote, type Note } from "../../services/commit/votes.ts";
 import written from "../data/parts_2.json";
 
 const origin = 3 * 2 ** 32 + 77;

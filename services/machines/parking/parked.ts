@@ -33,7 +33,7 @@ export interface Taken extends CommandId {
   readonly voters: readonly GroupId[];
   /** Other groups apply it without a vote, so this group must not reject it. */
   readonly isShared: boolean;
-  /** Its origin may have no replica of this group, so every replica computes the results: see services/relay. */
+  /** Its origin may have no replica of this group, so every replica computes the results: see services/commit. */
   readonly isRelayed: boolean;
   /** The decision in this group's log, for a command with voters. */
   outcome: Outcome;
@@ -56,7 +56,7 @@ export interface Parked extends Taken {
 
   /** This group's vote. It may be known before the command is at the head: see speculation.ts. */
   vote: Vote | null;
-  /** This group's vote counts as yes, although its result may not be known yet: see replica/early_votes.ts. */
+  /** This group's vote counts as yes, although its result may not be known yet: see commit/early_votes.ts. */
   isEarlyYes: boolean;
   /** Whether all groups vote yes. This is known before the decision is logged. */
   decision: boolean | null;

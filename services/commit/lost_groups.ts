@@ -6,8 +6,8 @@
 import type { GroupId } from "../../core/ids.ts";
 import type { LostGroup } from "../../core/topology.ts";
 import { type CommandId, nameOf } from "../machines/parking/parked.ts";
-import type { Orderer } from "./orderer.ts";
-import type { Replica } from "./replica.ts";
+import type { Orderer } from "../replica/orderer.ts";
+import type { Replica } from "../replica/replica.ts";
 import { unknown, type VoteStatus } from "./votes.ts";
 
 interface Confirmation {

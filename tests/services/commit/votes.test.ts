@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { Commits } from "../../../services/machines/parking/commits.ts";
 import type { Parking } from "../../../services/machines/parking/parking.ts";
-import { decisionOf, type VoteStatus, voteStatusOf } from "../../../services/replica/votes.ts";
+import { decisionOf, type VoteStatus, voteStatusOf } from "../../../services/commit/votes.ts";
 
 const at = (major: number) => ({ major, group: 3, minor: 0 });
 const command = (major: number) => ({ position: at(major), origin: 7, service: 4 });

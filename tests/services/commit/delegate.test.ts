@@ -4,8 +4,8 @@ import { CarillonError } from "../../../core/errors.ts";
 import { type Position, start } from "../../../core/position.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { nameOf } from "../../../services/machines/parking/parked.ts";
-import { Delegate, type DelegateOptions } from "../../../services/relay/delegate.ts";
-import { type Message, positionOf } from "../../../services/relay/notes.ts";
+import { Delegate, type DelegateOptions } from "../../../services/commit/delegate.ts";
+import { type Message, positionOf } from "../../../services/commit/notes.ts";
 
 const [origin, groups, stamp] = [2 ** 33 + 1, [1, 2], 1_000];
 const position = positionOf(stamp, groups);

@@ -10,8 +10,8 @@ import { groupById, groupName, hasGroup, nextGroupOf } from "../../core/topology
 import { parkingService, stamp } from "../machines/command.ts";
 import { EarlyVotes } from "./early_votes.ts";
 import { LostGroups } from "./lost_groups.ts";
-import type { Orderer } from "./orderer.ts";
-import type { Replica } from "./replica.ts";
+import type { Orderer } from "../replica/orderer.ts";
+import type { Replica } from "../replica/replica.ts";
 import { encodeResolve } from "../machines/parking/command.ts";
 import { GroupProgress } from "./progress.ts";
 import { willCommit } from "../machines/parking/speculation.ts";

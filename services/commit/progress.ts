@@ -5,8 +5,8 @@
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { groupById, hasGroup } from "../../core/topology.ts";
 import type { Progress } from "../machines/parking/commits.ts";
-import type { Orderer } from "./orderer.ts";
-import type { Replica } from "./replica.ts";
+import type { Orderer } from "../replica/orderer.ts";
+import type { Replica } from "../replica/replica.ts";
 import { encodeNote, type Note } from "./votes.ts";
 
 export interface ProgressOptions {

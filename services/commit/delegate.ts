@@ -13,7 +13,7 @@ import type { Orderer, Relaying } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
 import type { Requests } from "../replica/requests.ts";
-import type { Resolver } from "../replica/resolver.ts";
+import type { Resolver } from "./resolver.ts";
 import type { Courier } from "./courier.ts";
 import { failureOf, type GroupState, positionOf, type Request } from "./notes.ts";
 import { type Result, Results } from "./results.ts";

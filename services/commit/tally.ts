@@ -4,7 +4,7 @@
  */
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
-import type { Requests } from "./requests.ts";
+import type { Requests } from "../replica/requests.ts";
 import { readEntriesMax } from "../machines/txn/reads.ts";
 import type { GroupVote, Reads } from "../machines/parking/parked.ts";
 import type { Reply } from "../machines/machine.ts";

@@ -11,8 +11,8 @@ import { comparePositions, type Position, start } from "../../core/position.ts";
 import { groupById, hasGroup } from "../../core/topology.ts";
 import { logService, multicastService } from "../machines/command.ts";
 import { isReadLock, type Parked } from "../machines/parking/parked.ts";
-import type { Orderer } from "./orderer.ts";
-import type { Replica } from "./replica.ts";
+import type { Orderer } from "../replica/orderer.ts";
+import type { Replica } from "../replica/replica.ts";
 import { encodeNote, type GroupFrontier, type Note } from "./votes.ts";
 
 export interface EarlyVotesOptions {

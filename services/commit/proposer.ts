@@ -7,7 +7,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Micros, Millis, Origin, Stamp } from "../../core/ids.ts";
 import { groupName, isOpen } from "../../core/topology.ts";
 import type { Requests } from "../replica/requests.ts";
-import type { Tally } from "../replica/tally.ts";
+import type { Tally } from "./tally.ts";
 import { type Contact, Contacts, type ContactsOptions, earliestAt, probeMs } from "./contacts.ts";
 import { anyIncarnation } from "./courier.ts";
 import { errorOf, positionOf, type Response } from "./notes.ts";
