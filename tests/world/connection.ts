@@ -2,7 +2,7 @@
 import type { NodeId } from "../../core/ids.ts";
 import type { OutgoingStream, OutgoingStreamEvents } from "../../edge/runtime.ts";
 import type { Incarnation, Machine } from "./machine.ts";
-import type { Network } from "./network.ts";
+import type { Network, Socket } from "./network.ts";
 import { Pipe } from "./pipe.ts";
 
 /** Bytes in flight at which a sender gets backpressure. */
@@ -10,10 +10,9 @@ const windowBytes = 256 << 10;
 
 type Reading = (result: { readonly done: boolean; readonly value: Uint8Array | undefined }) => void;
 
-export class Connection {
+export class Connection implements Socket {
   readonly stream: OutgoingStream;
-  /** The machine that has lost power without notifying the other end; 0 for none. */
-  silentAt: NodeId = 0;
+  silentAt: NodeId | null = null;
   readonly #network: Network;
   readonly #client: Incarnation;
   readonly #machine: Machine;
@@ -56,7 +55,6 @@ export class Connection {
     return this.#client.machine.id === machine || this.#machine.id === machine;
   }
 
-  /** Resets the connection: bytes in flight are lost, and both sides are notified. */
   reset(): void {
     this.#out.end();
     this.#back.end();
@@ -64,7 +62,6 @@ export class Connection {
     this.#tell("the connection broke");
   }
 
-  /** The process at one end has exited, and its operating system closes the connection. */
   hangUp(machine: NodeId): void {
     if (machine === this.#client.machine.id) {
       this.#out.send(0, () => this.#endBody());
@@ -75,7 +72,6 @@ export class Connection {
     }
   }
 
-  /** The machine at one end has lost its power. What it had sent before still arrives. */
   goSilent(machine: NodeId): void {
     this.silentAt = machine;
     if (machine === this.#client.machine.id) this.#network.forget(this);
@@ -125,7 +121,8 @@ export class Connection {
     { url, headers }: { readonly url: string; readonly headers: Readonly<Record<string, string>> },
   ): void {
     const server = this.#machine.incarnation;
-    if (server === null || server.listener === null) {
+    const port = server?.ports.get(Number(new URL(url).port));
+    if (server === null || port === undefined) {
       // A machine without power does not refuse the connection; it stays silent.
       if (server !== null || this.#machine.powered) {
         this.#back.send(40, () => this.#tell("connection refused"));
@@ -142,7 +139,7 @@ export class Connection {
         body: { getReader: () => reader },
       };
       // A link uses only these fields. A real Request has a real stream, whose timing differs between runtimes.
-      const response = server.listener?.(request as unknown as Request);
+      const response = port.isOpen ? port.fetch?.(request as unknown as Request) : null;
       if (response instanceof Response) this.#answer(response);
     });
   }

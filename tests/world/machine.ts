@@ -6,12 +6,12 @@ import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Checkpoints } from "../../edge/checkpoints/checkpoints.ts";
 import type { ClusterAgent } from "../../edge/node/cluster_agent.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
-import type { Fetch } from "../../edge/runtime.ts";
 import type { Services } from "../../services/services.ts";
 import type { NodeClock } from "../sim/clocks.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { SimDisk } from "./disk.ts";
 import type { Loop } from "./loop.ts";
+import type { Port } from "./port.ts";
 
 /** A scheduled callback. It does not run if it is cancelled or its incarnation ends first. */
 export interface Timer {
@@ -30,8 +30,8 @@ export class Incarnation {
   checkpoints: Checkpoints | null = null;
   /** Null unless the cluster's configuration can change at run time. */
   member: ClusterAgent | null = null;
-  /** The link's listener, while it listens. */
-  listener: Fetch | null = null;
+  /** The TCP ports that it listens on. */
+  readonly ports = new Map<number, Port>();
   readonly #endings = new Set<() => void>();
 
   constructor(machine: Machine, number: number, prng: Prng) {
@@ -86,7 +86,6 @@ export class Incarnation {
   end(): void {
     if (!this.alive) return;
     this.alive = false;
-    this.listener = null;
     for (const act of this.#endings) act();
     this.#endings.clear();
   }

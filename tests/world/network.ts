@@ -1,14 +1,16 @@
 /**
- * The network as the links see it: connections that carry bytes in order. They can be slow, reset, or silent in one
+ * The network as links and clients see it: connections that carry bytes in order. They can be slow, reset, or silent in one
  * direction. A cut path holds its bytes until it is repaired. When a process exits, its machine notifies the peer; a
  * machine that loses power does not.
  */
 import type { Millis, NodeId } from "../../core/ids.ts";
+import type { Pass } from "../../edge/client/send.ts";
 import type { OutgoingStream, OutgoingStreamEvents } from "../../edge/runtime.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Buggify } from "./buggify.ts";
 import { Connection } from "./connection.ts";
 import { type DatagramFaults, Datagrams } from "./datagrams.ts";
+import { type Caller, HttpCall, socketError } from "./http_call.ts";
 import type { Loop } from "./loop.ts";
 import type { Incarnation, Machine } from "./machine.ts";
 import type { Pipe } from "./pipe.ts";
@@ -30,6 +32,23 @@ export interface NetworkEvents {
   onArrival(from: NodeId, to: NodeId, bytes: number): void;
 }
 
+/** The machine of the clients. Its paths can be cut and slowed like those between nodes. */
+export const outside: NodeId = 0;
+
+/** A connection between two machines, as faults see it. */
+export interface Socket {
+  /** The machine that has lost power without notifying the other end. */
+  readonly silentAt: NodeId | null;
+  joins(a: NodeId, b: NodeId): boolean;
+  touches(machine: NodeId): boolean;
+  /** Resets the connection: bytes in flight are lost, and both sides are notified. */
+  reset(): void;
+  /** The process at one end has exited, and its operating system closes the connection. */
+  hangUp(machine: NodeId): void;
+  /** The machine at one end has lost its power. What it had sent before still arrives. */
+  goSilent(machine: NodeId): void;
+}
+
 export class Network {
   faults: NetworkFaults;
   readonly buggify: Buggify;
@@ -38,7 +57,7 @@ export class Network {
   readonly #prng: Prng;
   readonly #events: NetworkEvents;
   readonly #machines: ReadonlyMap<NodeId, Machine>;
-  readonly #connections = new Set<Connection>();
+  readonly #connections = new Set<Socket>();
   /** By path, the number of faults that currently cut it. `#waiting` has the pipes that wait for its repair. */
   readonly #cuts = new Map<string, number>();
   readonly #extraMs = new Map<string, Millis>();
@@ -69,10 +88,39 @@ export class Network {
     headers: Readonly<Record<string, string>>,
     events: OutgoingStreamEvents,
   ): OutgoingStream {
-    const to = this.#machines.get(nodeOf(url))!;
+    const to = this.#machineAt(url)!;
     const connection = new Connection(this, incarnation, to, { url, headers }, events);
     this.#connections.add(connection);
     return connection.stream;
+  }
+
+  /** An HTTP client with its own connections, in a node's process or else on the machine `outside`. */
+  pass(process?: Incarnation): Pass {
+    const caller: Caller = {
+      id: process?.machine.id ?? outside,
+      now: (act) => process === undefined ? act() : process.now(act),
+      connections: new Map(),
+    };
+    return (url, outgoing) => {
+      if (outgoing.signal.aborted) return Promise.reject(outgoing.signal.reason);
+      const machine = this.#machineAt(url);
+      if (machine === undefined) return Promise.reject(socketError("getaddrinfo", "ENOTFOUND", url));
+      const call = new HttpCall(this, caller, machine, url, outgoing);
+      this.#connections.add(call);
+      return call.response;
+    };
+  }
+
+  /** Like the global `fetch`, on the machine `outside`. The request is sent once its body is complete. */
+  fetcher(): (input: string | URL | Request, init?: RequestInit) => Promise<Response> {
+    const pass = this.pass();
+    return async (input, init) => {
+      const request = new Request(input as Request, init);
+      const { method, signal } = request;
+      const body = request.body === null ? {} : { body: new Uint8Array(await request.arrayBuffer()) };
+      const url = typeof input === "string" ? input : request.url;
+      return await pass(url, { method, headers: Object.fromEntries(request.headers), signal, ...body });
+    };
   }
 
   cut(from: NodeId, to: NodeId): void {
@@ -164,16 +212,21 @@ export class Network {
     this.#events.onArrival(from, to, bytes);
   }
 
-  forget(connection: Connection): void {
+  forget(connection: Socket): void {
     this.#connections.delete(connection);
+  }
+
+  /** `http://10.0.0.7:4000/…` is on the machine of node 7. */
+  #machineAt(url: string): Machine | undefined {
+    return this.#machines.get(Number(/^https?:\/\/10\.0\.0\.(\d+)\b/.exec(url)?.[1]));
   }
 }
 
-/** `http://10.0.0.7:4000/…` is node 7. */
-function nodeOf(url: string): NodeId {
-  return Number(/^http:\/\/10\.0\.0\.(\d+):/.exec(url)![1]);
+export function hostOf(node: NodeId): string {
+  return `10.0.0.${node}`;
 }
 
+/** The address of a node's link. */
 export function addressOf(node: NodeId): string {
-  return `10.0.0.${node}:4000`;
+  return `${hostOf(node)}:4000`;
 }

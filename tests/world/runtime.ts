@@ -3,10 +3,13 @@ import { crc32 } from "node:zlib";
 import type { Millis } from "../../core/ids.ts";
 import { cryptography } from "../../edge/runtime/cryptography.ts";
 import type { Clock, Runtime } from "../../edge/runtime.ts";
+import { wallStart } from "../sim/clocks.ts";
 import type { Buggify } from "./buggify.ts";
+import type { Loop } from "./loop.ts";
 import type { Incarnation } from "./machine.ts";
 import type { Network } from "./network.ts";
 import type { Plan } from "./plan.ts";
+import { Port } from "./port.ts";
 import { cheapCryptography } from "./sealing.ts";
 
 /** Timer resolution. Timers never fire early. */
@@ -23,17 +26,7 @@ export function simulatedRuntime(
     version: "simulated",
     clock: simulatedClock(incarnation, tickMs, buggify),
     openDisk: () => Promise.resolve(incarnation.machine.disk.open(incarnation)),
-    serveHttp: ({ host, port }, fetch) => {
-      incarnation.listener = fetch;
-      return Promise.resolve({
-        host,
-        port,
-        close: () => {
-          incarnation.listener = null;
-          return Promise.resolve();
-        },
-      });
-    },
+    serveHttp: async (address, fetch) => await Promise.resolve(new Port(incarnation, address, { fetch })),
     openStream: (url, headers, events) => network.connect(incarnation, url, headers, events),
     // An address in use is a rejected promise.
     openDatagrams: async ({ host, port }, events) =>
@@ -64,6 +57,19 @@ function simulatedClock(incarnation: Incarnation, tickMs: Millis, buggify: Buggi
       const late = buggify.strikes("late-turn");
       incarnation.after(late === null ? tickMs : tickMs + late * 20, callback);
     },
+  };
+}
+
+/** The clock of the machine `outside`, for clients: true time, without faults. */
+export function outsideClock({ queue }: Loop): Clock {
+  return {
+    now: () => ({ mono: queue.now, wall: wallStart + Math.floor(queue.now * 1_000) }),
+    wakeAt(at, callback) {
+      if (at === Infinity) return nothing;
+      const event = queue.at(at, callback);
+      return () => queue.cancel(event);
+    },
+    soon: (callback) => void queue.after(0, callback),
   };
 }
 
