@@ -29,7 +29,7 @@
 // All of the client's exports. `open` is replaced by one that can also start a node.
 export * from "./client.ts";
 export { type LocalCarillon, type NodeOptions, open, type PublicKeys } from "./edge/open.ts";
-export { newJoinToken, newNodeKey } from "./edge/node/identity.ts";
+export { newJoinToken, newNodeKey } from "./edge/node_keys.ts";
 export type { Durability } from "./core/node.ts";
 export type { Shape, TopologyInput } from "./core/topology.ts";
 export type { ClusterInput, RegionInput } from "./edge/cluster/regions/input.ts";

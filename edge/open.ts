@@ -6,6 +6,7 @@ import { newHttpClient, usesWrappedFetch } from "./client/http_client.ts";
 import { detectingTlsPorts } from "./client/tls_failure.ts";
 import type { LocalCarillon, NodeOptions } from "./node/options.ts";
 import { checkConnectOptions, withWarnings } from "./warnings/calls.ts";
+import { runtime } from "#runtime";
 
 export type { ConnectOptions } from "./client.ts";
 export type { LocalCarillon, NodeOptions, PublicKeys } from "./node/options.ts";
@@ -37,7 +38,7 @@ export async function open(
     import("./node/option_warnings.ts"),
   ]);
   checkNodeOptions(given);
-  return withWarnings(await openNode(checkedValues(target as NodeOptions)));
+  return withWarnings(await openNode(checkedValues(target as NodeOptions), runtime));
 }
 
 /** Matches loopback URLs in the form that `connect` normalizes them to. Each request is checked. */

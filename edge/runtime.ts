@@ -3,6 +3,9 @@
  * simulator implement it.
  */
 import { type Micros, type Millis, type Now, wallBeginsAtMs } from "../core/ids.ts";
+import type { MemoryLimit } from "./runtime/memory_limit.ts";
+import type { Exchange, RpcAddress, RpcServer } from "./runtime/serve_rpc.ts";
+import type { Timers } from "./timer.ts";
 
 export interface Clock {
   now(): Now;
@@ -185,10 +188,20 @@ export interface Cryptography {
   block(key: Uint8Array): (bytes: Uint8Array, at: number) => Uint8Array;
 }
 
+/** What the process may use of its machine, and what it does use. */
+export interface Resources {
+  /** Infinity if the system does not report it. */
+  readonly openFilesMax: number;
+  memoryLimit(): MemoryLimit;
+  residentBytes(): number;
+  cpuSeconds(): number;
+}
+
 export interface Runtime {
   readonly name: "bun" | "deno" | "node";
   readonly version: string;
-  readonly clock: Clock;
+  readonly clock: Clock & Timers;
+  readonly resources: Resources;
   openDisk(directory: string): Promise<Disk>;
   /**
    * HTTP/1.1 and HTTP/2 on one port: by prior knowledge, or with `tls` by ALPN. Port 0 picks a free one. Throws
@@ -199,6 +212,8 @@ export interface Runtime {
     fetch: Fetch,
     events?: HttpEvents,
   ): Promise<HttpServer>;
+  /** gRPC and HTTP/1.1 on one port. Throws as `serveHttp` does. */
+  serveRpc(address: RpcAddress, serve: (exchange: Exchange) => void): Promise<RpcServer>;
   /** POST over HTTP/2 with a streamed body. */
   openStream(
     url: string,

@@ -1,8 +1,24 @@
-/** A timer for any duration. `setTimeout` fires immediately if its delay exceeds about 25 days. */
+/** Time and timers for code that serves or sends requests. The platform implements them, or a simulator. */
 
+export interface Timers {
+  /** Monotonic milliseconds. */
+  mono(): number;
+  /** The wall clock, in whole milliseconds since 1970. */
+  unixMs(): number;
+  /** Calls back once, after about `ms`; never, for Infinity. Returns a function that cancels it. */
+  after(ms: number, callback: () => void): () => void;
+  /** Calls back in this tick of the event loop, after whatever is already queued. */
+  soon(callback: () => void): void;
+}
+
+export function sleep(clock: Pick<Timers, "after">, ms: number): Promise<void> {
+  return new Promise((resolve) => clock.after(ms, resolve));
+}
+
+/** `setTimeout` fires immediately if its delay exceeds about 25 days. */
 const timeoutMsMax = 2 ** 31 - 1;
 
-/** Calls back once, after `ms`; never, for Infinity. Returns a function that cancels it. */
+/** The platform's `Timers.after`. */
 export function later(ms: number, callback: () => void): () => void {
   let timer: ReturnType<typeof setTimeout>;
   const wait = (leftMs: number): void => {

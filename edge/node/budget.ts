@@ -14,7 +14,7 @@ import { responseBytesMax } from "../http/large_responses.ts";
 import { queuedBytesMax } from "../http/streams/readers.ts";
 import { delayedBytesMax } from "../http/token_refusals.ts";
 import { payloadBytesMax } from "../link/queue.ts";
-import { memoryLimit } from "../runtime/memory_limit.ts";
+import type { Resources } from "../runtime.ts";
 
 export interface Budget {
   readonly bytes: number;
@@ -44,9 +44,9 @@ const readBytesMax = 64 << 20;
 const workingBytes = 256 << 20;
 
 /** `memoryMb`: the option of that name. `groups`: how many the node is a member of. Throws `config`. */
-export function budgetOf(memoryMb: number | undefined, groups: number): Budget {
+export function budgetOf(memoryMb: number | undefined, groups: number, resources: Resources): Budget {
   const { bytes, source } = memoryMb === undefined
-    ? memoryLimit()
+    ? resources.memoryLimit()
     : { bytes: memoryBytesOf(memoryMb, "the option memoryMb"), source: "setting" as const };
   /** The budget divided by `parts`, but at most `most`, and at least `leastMb`. */
   const share = (parts: number, most: number, leastMb = 0): number =>

@@ -11,21 +11,23 @@ import { isListing } from "../cluster/refusals.ts";
 import { save } from "../cluster/config_file.ts";
 import { ConfigStore } from "../cluster/config_store.ts";
 import { nameOf } from "../health/status.ts";
+import { newToken } from "../link/join/token.ts";
 import { keyText } from "../link/keys/key.ts";
 import { DiskRegistry } from "./disk_registry.ts";
-import { newJoinToken, type OwnIdentity } from "./identity.ts";
+import type { OwnIdentity } from "./identity.ts";
 import { LeftReplicas } from "./left_replicas.ts";
 import type { PublicKeys } from "./options.ts";
 import { removed, type ResolvedOptions } from "./resolve.ts";
 import type { RunningNode } from "./start_node.ts";
 import type { Runtime } from "../runtime.ts";
+import { sleep } from "../timer.ts";
 
 /** How long an invitation is valid. */
 const inviteMs = 3_600_000;
 const pollMs = 50;
 
 export interface ClusterAgentOptions {
-  readonly runtime: Pick<Runtime, "clock" | "crc32" | "entropy">;
+  readonly runtime: Runtime;
   readonly resolved: Omit<ResolvedOptions, "budget">;
   readonly identity: OwnIdentity | null;
   readonly node: RunningNode;
@@ -126,7 +128,11 @@ export class ClusterAgent {
       homesOf: async (
         selection,
       ) => [...new Set((await services.logMover.list(selection)).map(({ home }) => home))],
-      newToken: () => newJoinToken(inviteMs - Math.round(node.orderer.timekeeping.times().error / 1_000)),
+      newToken: () => {
+        const validMs = inviteMs - Math.round(node.orderer.timekeeping.times().error / 1_000);
+        const { token, listing } = newToken(runtime, runtime.clock.unixMs() + validMs);
+        return { token, join: listing.text };
+      },
     });
   }
 
@@ -172,14 +178,15 @@ export class ClusterAgent {
   /** Resolves when this node has stored the full cluster configuration, and that lists its key. */
   async joined(withinMs: number): Promise<ClusterDocument> {
     const { topology: { nodes }, self } = this.#options.resolved;
-    const end = performance.now() + withinMs;
-    while (performance.now() < end) {
+    const { clock } = this.#options.runtime;
+    const end = clock.mono() + withinMs;
+    while (clock.mono() < end) {
       const document = this.#configStore?.isAdopted ? this.#configStore.document : null;
       const own = document?.nodes.find(({ id }) => id === self);
       if (document !== null && document.version > 0 && own?.keys.every((key) => !isListing(key))) {
         return document;
       }
-      await new Promise((resolve) => setTimeout(resolve, pollMs));
+      await sleep(clock, pollMs);
     }
     const others = nodes.filter(({ id }) => id !== self).map(({ link }) => link).join(", ");
     throw new CarillonError(

@@ -3,17 +3,18 @@ import { isLoopback } from "../config/read.ts";
 import type { App } from "../http/app.ts";
 import type { HttpOptions } from "../http/context.ts";
 import { hostNames, hostOf, nameOf } from "../http/guard.ts";
-import type { HttpServer } from "../runtime.ts";
-import { openFilesMax } from "../runtime/files.ts";
+import type { HttpServer, Runtime } from "../runtime.ts";
 import type { ServedCertificate } from "../tls/served.ts";
 import type { NodeOptions } from "./options.ts";
 import type { ResolvedOptions } from "./resolve.ts";
-import { runtime } from "#runtime";
 
 /** Null if the port is off. Throws `config`. */
 export async function openHttpPort(
   { http, hosts = [], onNotice }: NodeOptions,
-  { topology, self, certificate }: ResolvedOptions & { readonly certificate: ServedCertificate | null },
+  { runtime, topology, self, certificate }: ResolvedOptions & {
+    readonly runtime: Runtime;
+    readonly certificate: ServedCertificate | null;
+  },
   newApp: (options: Pick<HttpOptions, "hosts">) => App,
 ): Promise<HttpServer | null> {
   if (http === undefined || http === false) return null;
@@ -31,7 +32,7 @@ export async function openHttpPort(
   return await runtime.serveHttp(address, app.fetch, {
     onFilesShort: () =>
       onNotice?.(
-        `Cannot keep idle connections: this process may open ${openFilesMax()} files, and has nearly reached that number. Raise that limit (LimitNOFILE= of ` +
+        `Cannot keep idle connections: this process may open ${runtime.resources.openFilesMax} files, and has nearly reached that number. Raise that limit (LimitNOFILE= of ` +
           "systemd, ulimit -n), or let a proxy hold the clients' connections",
       ),
   });

@@ -6,34 +6,17 @@ import { hasLeft } from "../cluster/document.ts";
 import { checkJoins, checkKeys, joinOf, type NodeKeys, withoutKeys } from "../config/keys.ts";
 import { type Identity, Roster } from "../link/keys/identity.ts";
 import { type KeyPair, keyText, parseKey } from "../link/keys/key.ts";
-import { newToken, parseToken } from "../link/join/token.ts";
+import { parseToken } from "../link/join/token.ts";
 import type { JoinListing } from "../link/keys/joins.ts";
 import { checkToken, readTokenFile } from "../link/join/token_file.ts";
 import { checkListed, makeKeyFile, readKeyFile } from "../link/keys/key_file.ts";
-import { keyFileText, newKeyPair, parseKeyFile } from "../link/keys/node_key.ts";
+import { parseKeyFile } from "../link/keys/node_key.ts";
 import { type JoinFacts, OwnJoins } from "./joins.ts";
 import type { NodeOptions, PublicKeys } from "./options.ts";
 import { nameOf } from "../health/status.ts";
-import { unixMillis } from "../runtime.ts";
-import { runtime } from "#runtime";
+import type { Runtime } from "../runtime.ts";
 
-/**
- * Generates a node key. Pass the private key as `privateKey` to `open`, or store it in a key file. List the public
- * key in the `keys` of every node.
- */
-export function newNodeKey(): { readonly privateKey: string; readonly publicKey: string } {
-  const pair = newKeyPair(runtime.cryptography, () => runtime.entropy());
-  return { privateKey: keyFileText([pair]), publicKey: keyText(pair.publicKey) };
-}
-
-/**
- * Generates a join token for a node whose key is not known yet. Pass `token` as `joinToken` to that node only, and
- * list `join` in the `keys` of every node in place of its key. The join handshake must happen within `validMs`.
- */
-export function newJoinToken(validMs: number): { readonly token: string; readonly join: string } {
-  const { token, listing } = newToken(runtime, unixMillis(runtime.clock.now().wall) + validMs);
-  return { token, join: listing.text };
-}
+type KeyOptions = NodeOptions & { readonly runtime: Runtime };
 
 /** The public keys added to and removed from a node. */
 export interface KeyChange {
@@ -49,11 +32,11 @@ export class OwnIdentity implements Identity {
   readonly joins: OwnJoins;
   /** Set once the node runs. */
   time?: () => number;
-  readonly #options: NodeOptions;
+  readonly #options: KeyOptions;
   readonly #topology: Topology;
   #facts: JoinFacts;
 
-  private constructor(options: NodeOptions, { topology, self, facts, joins }: {
+  private constructor(options: KeyOptions, { topology, self, facts, joins }: {
     readonly topology: Topology;
     readonly self: NodeId;
     readonly facts: JoinFacts;
@@ -70,9 +53,9 @@ export class OwnIdentity implements Identity {
   }
 
   /** Throws CarillonError `config` for keys that are missing, damaged, readable by others, or not this node's. */
-  static async of(options: NodeOptions, topology: Topology, self: NodeId): Promise<OwnIdentity> {
+  static async of(options: KeyOptions, topology: Topology, self: NodeId): Promise<OwnIdentity> {
     const facts = await factsOf(options, { keys: options.keys ?? {}, topology, self, starts: true });
-    const disk = options.data === undefined ? null : await runtime.openDisk(options.data);
+    const disk = options.data === undefined ? null : await options.runtime.openDisk(options.data);
     return new OwnIdentity(options, {
       topology,
       self,
@@ -125,7 +108,7 @@ export class OwnIdentity implements Identity {
 
 /** Throws CarillonError `config` for keys that cannot be used. */
 async function factsOf(
-  options: NodeOptions,
+  options: KeyOptions,
   { keys, topology, self, starts }: {
     readonly keys: PublicKeys;
     readonly topology: Topology;
@@ -142,7 +125,7 @@ async function factsOf(
 }
 
 async function tokenOf(
-  { joinToken, joinFile, data }: NodeOptions,
+  { runtime, joinToken, joinFile, data }: KeyOptions,
   { name, join }: { readonly name: string; readonly join: JoinListing },
 ): Promise<KeyPair> {
   const { cryptography } = runtime;
@@ -188,7 +171,7 @@ function listed(keys: PublicKeys, topology: Topology): NodeKeys {
 }
 
 async function heldBy(
-  { privateKey, keyFile, data }: NodeOptions,
+  { runtime, privateKey, keyFile, data }: KeyOptions,
   keys: NodeKeys,
   { name, starts }: { readonly name: string; readonly starts: boolean },
 ): Promise<readonly KeyPair[]> {

@@ -4,8 +4,11 @@ import type { ClusterDocument } from "../cluster/document.ts";
 import type { Invitation } from "../cluster/invitation.ts";
 import type { Saved } from "../cluster/config_file.ts";
 import type { NodeEvent } from "../health/event.ts";
-import { openNode } from "./open.ts";
-import type { LocalCarillon, NodeOptions } from "./options.ts";
+import type { Runtime } from "../runtime.ts";
+import { sleep } from "../timer.ts";
+import type { LocalNode } from "./node.ts";
+import { type Internals, openNode } from "./open.ts";
+import type { NodeOptions } from "./options.ts";
 
 const withinMs = 60_000;
 /** After its token is rejected, a machine waits this long to see whether its node key is accepted. */
@@ -18,17 +21,26 @@ const keyMs = 2_000;
 export async function join(
   options: NodeOptions,
   { self, token, document }: Invitation,
-): Promise<LocalCarillon> {
+  runtime: Runtime,
+  more: Internals = {},
+): Promise<LocalNode> {
   const { topology: _, ...rest } = options;
   const own = { ...rest, self };
   const { id } = document.nodes.find(({ name }) => name === self)!;
-  const known = await learn({ ...own, joinToken: token }, { document, self: id });
-  return await openNode(own, { document: known, self: id });
+  const known = await learn({ ...own, joinToken: token }, runtime, {
+    ...more,
+    invited: { document, self: id },
+  });
+  return await openNode(own, runtime, { ...more, invited: { document: known, self: id } });
 }
 
 /** Throws CarillonError `joining` once every node in the invitation has rejected this machine. */
-async function learn(options: NodeOptions, invited: Saved): Promise<ClusterDocument> {
-  const waiting = new Set(invited.document.nodes.map(({ name }) => name));
+async function learn(
+  options: NodeOptions,
+  runtime: Runtime,
+  more: Internals & { readonly invited: Saved },
+): Promise<ClusterDocument> {
+  const waiting = new Set(more.invited.document.nodes.map(({ name }) => name));
   waiting.delete(options.self!);
   const names = [...waiting].join(", ");
   let refuse: () => void;
@@ -40,13 +52,13 @@ async function learn(options: NodeOptions, invited: Saved): Promise<ClusterDocum
     waiting.delete(event.peer);
     if (waiting.size === 0) refuse();
   };
-  const node = await openNode({ ...options, onEvent, http: false, readyWithinMs: 0 }, invited);
+  const node = await openNode({ ...options, onEvent, http: false, readyWithinMs: 0 }, runtime, more);
   try {
     const joined = node.joined(withinMs);
     const known = await Promise.race([joined, refused]);
     if (known !== null) return known;
     // The cluster replaces the token with the key once it has that. An interrupted join may have missed the change.
-    await Promise.race([joined, new Promise((resolve) => setTimeout(resolve, keyMs))]);
+    await Promise.race([joined, sleep(runtime.clock, keyMs)]);
     const { nodes } = await node.status();
     if (nodes.some(({ name, connected }) => connected && name !== options.self)) return await joined;
     throw uninvited(options.self!, names);

@@ -1,15 +1,15 @@
 /** Enforces a node's memory budget while it runs, and reports its use. */
 import type { MemoryStatus } from "../../services/api/status.ts";
 import type { Admission } from "../access/admission.ts";
-import { residentBytes } from "../runtime/usage.ts";
+import type { Runtime } from "../runtime.ts";
 import type { Budget } from "./budget.ts";
 import { FullIndexes } from "./full_indexes.ts";
 import { MemoryGuard } from "./memory_guard.ts";
 import type { ResolvedOptions } from "./resolve.ts";
 import type { RunningNode } from "./start_node.ts";
-import { runtime } from "#runtime";
 
 export interface NodeMemoryOptions extends Pick<ResolvedOptions, "self" | "topology" | "budget"> {
+  readonly runtime: Runtime;
   readonly node: RunningNode;
   readonly admission: Admission;
   /** The size of all key indexes. */
@@ -25,9 +25,11 @@ export class NodeMemory {
   readonly indexes: FullIndexes;
   readonly #budget: Budget;
   readonly #keyBytes: () => number;
+  readonly #residentBytes: () => number;
 
-  constructor({ self, topology, budget, node, admission, keyBytes, log }: NodeMemoryOptions) {
-    const { clock } = runtime;
+  constructor({ runtime, self, topology, budget, node, admission, keyBytes, log }: NodeMemoryOptions) {
+    const { clock, resources: { residentBytes } } = runtime;
+    this.#residentBytes = residentBytes;
     this.#budget = budget;
     this.#keyBytes = keyBytes;
     this.indexes = new FullIndexes({
@@ -68,7 +70,7 @@ export class NodeMemory {
     return {
       budgetBytes: this.#budget.bytes,
       source: this.#budget.source,
-      residentBytes: residentBytes(),
+      residentBytes: this.#residentBytes(),
       isUnderPressure: this.guard.isUnderPressure,
       keyBytes: this.#keyBytes(),
       keyBytesMax: this.#budget.keyBytes,

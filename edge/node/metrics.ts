@@ -4,8 +4,7 @@ import type { Topology } from "../../core/topology.ts";
 import type { Services } from "../../services/services.ts";
 import { keyText } from "../link/keys/key.ts";
 import type { PeerStats, UdpPath } from "../link/link.ts";
-import type { Clock } from "../runtime.ts";
-import { processUsage } from "../runtime/usage.ts";
+import type { Clock, Resources } from "../runtime.ts";
 import type { ServedCertificate } from "../tls/served.ts";
 import type { RunningNode } from "./start_node.ts";
 import type { OwnIdentity } from "./identity.ts";
@@ -18,6 +17,7 @@ export interface Measured {
   readonly identity: Pick<OwnIdentity, "joins"> | null;
   readonly topology: Topology;
   readonly clock: Clock;
+  readonly resources: Resources;
   /** Why the node has stopped, if it has. */
   readonly failed: () => string | null;
   readonly eventLoopDelayMs: () => number;
@@ -28,8 +28,19 @@ export interface Measured {
 }
 
 export function metricsOf(
-  { node, services, identity, topology, clock, failed, eventLoopDelayMs, certificate, listener, issuers }:
-    Measured,
+  {
+    node,
+    services,
+    identity,
+    topology,
+    clock,
+    resources,
+    failed,
+    eventLoopDelayMs,
+    certificate,
+    listener,
+    issuers,
+  }: Measured,
 ): MetricsSources {
   return {
     journal: (): JournalMetrics => {
@@ -43,7 +54,11 @@ export function metricsOf(
         null;
       return key === null ? null : keyText(key);
     },
-    process: () => ({ ...processUsage(), eventLoopDelayMs: eventLoopDelayMs() }),
+    process: () => ({
+      residentBytes: resources.residentBytes(),
+      cpuSeconds: resources.cpuSeconds(),
+      eventLoopDelayMs: eventLoopDelayMs(),
+    }),
     services: () => services.stats(),
     listener,
     issuers,

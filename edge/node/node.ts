@@ -38,8 +38,8 @@ import { AuditTrail } from "../credentials/audit.ts";
 import { adminGrants, rootName, type TokenCredential } from "../credentials/record.ts";
 import { CredentialStore } from "../credentials/store.ts";
 import { Tokens } from "../access/tokens.ts";
-import { type HttpServer, wallMicros } from "../runtime.ts";
-import { openFilesMax } from "../runtime/files.ts";
+import { type HttpServer, type Runtime, wallMicros } from "../runtime.ts";
+import { sleep } from "../timer.ts";
 import type { RunningNode } from "./start_node.ts";
 import { version } from "../version.ts";
 import { keyText } from "../link/keys/key.ts";
@@ -52,6 +52,7 @@ import { ClusterAgent } from "./cluster_agent.ts";
 import { healthOf, lostReplicas, withheldReplicas } from "./health.ts";
 import { NodeMemory } from "./memory.ts";
 import { metricsOf } from "./metrics.ts";
+import type { Components } from "./open.ts";
 import type { LocalCarillon, NodeOptions, PublicKeys } from "./options.ts";
 import { PeerReads } from "./peer_reads.ts";
 import { Poller } from "./poller.ts";
@@ -60,7 +61,6 @@ import type { ResolvedOptions } from "./resolve.ts";
 import { clusterStatus, nameOf } from "../health/status.ts";
 import type { ServedCertificate } from "../tls/served.ts";
 import type { Traces } from "./traces.ts";
-import { runtime } from "#runtime";
 import { Access, type AccessOptions } from "../access/access.ts";
 import { WriteSamples } from "../access/write_samples.ts";
 import { limitQueues } from "../http/streams/readers.ts";
@@ -77,6 +77,7 @@ const readsWithinMs = 250;
 const responsesWithinMs = 3_000;
 
 export interface Parts extends ResolvedOptions {
+  readonly runtime: Runtime;
   /** Null for a node without peers. */
   readonly identity: OwnIdentity | null;
   /** Null unless tracing is enabled. */
@@ -92,6 +93,7 @@ export interface Parts extends ResolvedOptions {
 export class LocalNode implements LocalCarillon {
   readonly #options: NodeOptions;
   readonly #resolved: Parts;
+  readonly #clock: Runtime["clock"];
   readonly #node: RunningNode;
   readonly #services: Services;
   readonly #checkpoints: Checkpoints;
@@ -100,7 +102,7 @@ export class LocalNode implements LocalCarillon {
   readonly #responses: LargeResponses;
   readonly #memory: NodeMemory;
   readonly #writes = new WriteSamples(
-    () => runtime.clock.now().mono,
+    () => this.#clock.mono(),
     () => this.#resolved.topology.nodes.some(({ region }, _, [first]) => region !== first!.region),
   );
   readonly #tokens: Tokens;
@@ -111,9 +113,9 @@ export class LocalNode implements LocalCarillon {
   readonly #events: Events;
   readonly #poller: Poller;
   readonly #agent: ClusterAgent;
-  readonly #startedAt = performance.now();
+  readonly #startedAt: number;
   readonly #health: NodeHealth;
-  readonly #nowMs = (): number => clusterMs(runtime.clock.now().wall, this.#health);
+  readonly #nowMs = (): number => clusterMs(this.#clock.now().wall, this.#health);
   /** Looks names up on every call, because nodes and groups can be added at any time. */
   readonly #names = {
     node: (id: number) => nameOf(this.#resolved.topology.nodes)(id),
@@ -139,14 +141,16 @@ export class LocalNode implements LocalCarillon {
     this.#ownToken = [options.token ?? []].flat()[0];
     this.#resolved = resolved;
     this.#node = node;
-    const { budget } = resolved;
+    const { runtime, budget } = resolved;
+    this.#clock = runtime.clock;
+    this.#startedAt = runtime.clock.mono();
     const log = (message: string): void => options.onNotice?.(message);
-    this.#admission = new Admission(limitsWithin(openFilesMax(), budget.admission));
+    this.#admission = new Admission(limitsWithin(runtime.resources.openFilesMax, budget.admission));
     this.#responses = new LargeResponses(budget.responseBytes);
     limitQueues(budget.streamBytes);
     const keyBytes = (): number => this.#services.keyBytes();
     this.#memory = new NodeMemory({ ...resolved, node, admission: this.#admission, keyBytes, log });
-    this.#services = servicesOf(node, log, resolved.serviceLimits, this.#memory.indexes);
+    this.#services = servicesOf(runtime, node, log, resolved.serviceLimits, this.#memory.indexes);
     this.#credentials = new CredentialStore({
       kv: this.#services.cluster,
       isUpgraded: () => this.#services.supports(2),
@@ -233,6 +237,18 @@ export class LocalNode implements LocalCarillon {
     });
   }
 
+  /** For simulators, whose oracles look inside the node. */
+  get components(): Components {
+    const { topology } = this.#resolved;
+    return {
+      topology,
+      node: this.#node,
+      services: this.#services,
+      checkpoints: this.#checkpoints,
+      agent: this.#agent,
+    };
+  }
+
   /** Starts reporting node events. */
   watch(): void {
     this.#poller.start();
@@ -300,7 +316,7 @@ export class LocalNode implements LocalCarillon {
     this.#etcd = await openEtcdPort(this.#options, this.#resolved, () => this.#access, ownToken);
     const servers = [this.#server, this.#etcd].filter((server) => server !== null);
     const certificate = servers.length === 0 ? null : this.#resolved.certificate;
-    certificate?.follow(servers, runtime.clock, (event) => this.tell(event));
+    certificate?.follow(servers, this.#clock, (event) => this.tell(event));
     for (const problem of certificate?.dateProblems ?? []) this.#options.onNotice?.(problem);
   }
 
@@ -312,14 +328,14 @@ export class LocalNode implements LocalCarillon {
   async ready(withinMs: number): Promise<void> {
     // A deadline that has passed gives a negative time.
     checkDuration(Math.max(0, withinMs ?? Infinity), "withinMs", { maxMs: Infinity });
-    const started = performance.now();
+    const started = this.#clock.mono();
     for (;;) {
       const { notReady } = this.#status();
       if (this.#failed !== null || this.#closing !== null) {
         throw new CarillonError("closed", "Cannot become ready: this node is closed");
       }
       if (notReady.length === 0) return;
-      const waitedMs = performance.now() - started;
+      const waitedMs = this.#clock.mono() - started;
       if (waitedMs > withinMs) {
         throw new CarillonError(
           "joining",
@@ -330,7 +346,7 @@ export class LocalNode implements LocalCarillon {
         );
       }
       // After a second, only other nodes can be the cause, so poll less often.
-      await new Promise((resolve) => setTimeout(resolve, waitedMs < 1_000 ? pollMs : slowPollMs));
+      await sleep(this.#clock, waitedMs < 1_000 ? pollMs : slowPollMs);
     }
   }
 
@@ -451,15 +467,15 @@ export class LocalNode implements LocalCarillon {
   /** Waits for requests in progress to complete. Long polls get little time, and after a crash nothing is awaited. */
   async #drainRequests(): Promise<void> {
     const waiting = this.#services.finish();
-    const started = performance.now();
+    const started = this.#clock.mono();
     for (;;) {
       const { writes, others } = waiting();
-      const forMs = performance.now() - started;
+      const forMs = this.#clock.mono() - started;
       if (
         this.#failed !== null || forMs > writesWithinMs ||
         writes === 0 && (others === 0 || forMs > readsWithinMs)
       ) return;
-      await new Promise((resolve) => setTimeout(resolve, pollMs));
+      await sleep(this.#clock, pollMs);
     }
   }
 
@@ -469,9 +485,9 @@ export class LocalNode implements LocalCarillon {
       position: this.#services.position(),
       view: this.#node.view(),
       wholeView: this.#node.wholeView(),
-      now: { mono: runtime.clock.now().mono, wall: this.#node.orderer.timekeeping.now() },
+      now: { mono: this.#clock.mono(), wall: this.#node.orderer.timekeeping.now() },
       journalBytes: this.#node.journalStats().bytes,
-      upMs: performance.now() - this.#startedAt,
+      upMs: this.#clock.mono() - this.#startedAt,
       commandLevel: this.#services.commandLevel(),
       url: this.url,
       stopping: this.#draining,
@@ -508,7 +524,7 @@ export class LocalNode implements LocalCarillon {
   }
 
   #parts(): AccessOptions {
-    const { topology, self } = this.#resolved;
+    const { runtime, topology, self } = this.#resolved;
     const names = this.#names;
     return {
       carillon: {
@@ -539,6 +555,7 @@ export class LocalNode implements LocalCarillon {
         identity: this.#resolved.identity,
         topology,
         clock: runtime.clock,
+        resources: runtime.resources,
         failed: () => this.#failed?.message ?? null,
         eventLoopDelayMs: () => this.#poller.delayMs,
         certificate: this.#resolved.certificate,

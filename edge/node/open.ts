@@ -9,7 +9,7 @@ import { publicKeysOf } from "../cluster/document.ts";
 import { readSaved, type Saved } from "../cluster/config_file.ts";
 import type { Address } from "../config/read.ts";
 import { checkedTokens, checkRootToken } from "../config/tokens.ts";
-import { startNode, type StartNodeOptions } from "./start_node.ts";
+import { type RunningNode, startNode, type StartNodeOptions } from "./start_node.ts";
 import { checkMayFound } from "./founding.ts";
 import { OwnIdentity } from "./identity.ts";
 import { LocalNode } from "./node.ts";
@@ -17,37 +17,73 @@ import type { NodeOptions } from "./options.ts";
 import { distances, linkAddress, resolveOptions } from "./resolve.ts";
 import { nameOf } from "../health/status.ts";
 import type { ServedCertificate } from "../tls/served.ts";
+import type { ServiceLimits } from "../../services/limits.ts";
+import type { Services } from "../../services/services.ts";
+import type { Checkpoints } from "../checkpoints/checkpoints.ts";
+import type { ClusterAgent } from "./cluster_agent.ts";
+import type { NodeInfo } from "../cluster/changes.ts";
+import type { Identity } from "../link/keys/identity.ts";
+import type { Runtime } from "../runtime.ts";
 import { Traces } from "./traces.ts";
-import { runtime } from "#runtime";
 
 const aloneReadyWithinMs = 15_000;
 
-if (runtime.copyPart !== undefined) copyWith(runtime.copyPart);
+/** What is no option for programs: an invitation, and what a simulator sets or observes. */
+export interface Internals extends Pick<StartNodeOptions, "limits" | "segmentBytes"> {
+  /** The cluster configuration from an invitation. A stored configuration is newer and takes precedence. */
+  readonly invited?: Saved;
+  /** Replaces the option of that name, and gets no configuration group unless it has one. */
+  readonly topology?: Topology;
+  /** Node keys that never change, instead of those in the options. */
+  readonly identity?: (topology: Topology, self: NodeId) => Identity;
+  /** What the node publishes about itself, instead of its entry in the topology. */
+  readonly advertised?: NodeInfo;
+  /** Like `limits`, these take precedence over what follows from the memory budget. */
+  readonly serviceLimits?: Partial<ServiceLimits>;
+  /** The journal is replayed and the links are open, but there are no services yet. */
+  readonly onRecovered?: (node: RunningNode, topology: Topology) => void;
+  /** All components exist, and none has been restored or started. */
+  readonly onAssembled?: (node: LocalNode) => void;
+}
 
-/** `invited`: the cluster configuration from an invitation. A stored configuration is newer and takes precedence. */
+export interface Components {
+  /** Changes in place with the cluster. */
+  readonly topology: Topology;
+  readonly node: RunningNode;
+  readonly services: Services;
+  readonly checkpoints: Checkpoints;
+  readonly agent: ClusterAgent;
+}
+
+/** The only assembly of a node. Its time, randomness, disk and sockets are those of `runtime`. */
 export async function openNode(
   given: NodeOptions,
-  invited: Saved | null = null,
+  runtime: Runtime,
+  more: Internals = {},
 ): Promise<LocalNode> {
+  if (runtime.copyPart !== undefined) copyWith(runtime.copyPart);
   checkDuration(Math.max(0, given.readyWithinMs ?? 0), "readyWithinMs", { maxMs: Infinity });
   checkAddress("http", given.http === false ? undefined : given.http);
   checkAddress("link", given.link);
   checkAddress("etcd", given.etcd);
   checkRootToken([given.token ?? []].flat(), checkedTokens(given.credentials ?? []));
   const { certificate, ca } = await tlsOf(given);
-  const saved = await readIfThere(given) ?? invited;
+  const saved = await readIfThere(given, runtime) ?? more.invited ?? null;
   const options = saved === null
     ? given
     : { ...given, keys: { ...given.keys, ...publicKeysOf(saved.document) } };
-  const resolved = resolveOptions(options, saved);
+  const resolved = resolveOptions(options, saved, runtime.resources, more.topology);
   const { durability, topology, self, budget } = resolved;
   const link = linkAddress(options, resolved);
-  const identity = link === null ? null : await OwnIdentity.of(options, topology, self);
+  const own = link === null || more.identity
+    ? null
+    : await OwnIdentity.of({ ...options, runtime }, topology, self);
+  const identity = more.identity?.(topology, self) ?? own;
   if (link !== null && saved === null && durability !== "memory") {
     const peerOptions = { runtime, topology, self, link, identity, links: linksOf(options, null) };
     await checkMayFound(peerOptions, await runtime.openDisk(options.data!));
   }
-  const traces = identity === null ? null : await tracesOf(options, topology, self);
+  const traces = identity === null ? null : await tracesOf(options, runtime, topology, self);
   const crashed: { node: LocalNode | null; error: Error | null } = { node: null, error: null };
   const node = await startNode({
     runtime,
@@ -60,7 +96,8 @@ export async function openNode(
     link,
     identity,
     links: { ...linksOf(options, traces), laneBytes: budget.laneBytes },
-    limits: budget.core,
+    limits: { ...budget.core, ...more.limits },
+    ...(more.segmentBytes === undefined ? {} : { segmentBytes: more.segmentBytes }),
     backlogBytes: budget.backlogBytes,
     forwarding: budget.forwarding,
     ...(options.delays === undefined ? {} : { delays: distances(topology, self, options.delays) }),
@@ -71,15 +108,27 @@ export async function openNode(
     },
   });
   try {
+    more.onRecovered?.(node, topology);
     // Client requests are forwarded between nodes unchanged, so they must not pass through a proxy.
     const httpClient = await newHttpClient(() => false, ca);
     const local = new LocalNode(
       options,
-      { ...resolved, identity, traces, httpClient, certificate, ca },
+      {
+        ...resolved,
+        advertised: more.advertised ?? resolved.advertised,
+        serviceLimits: { ...resolved.serviceLimits, ...more.serviceLimits },
+        runtime,
+        identity: own,
+        traces,
+        httpClient,
+        certificate,
+        ca,
+      },
       node,
     );
     crashed.node = local;
-    if (identity !== null) identity.joins.onEvent = (event) => local.tell(event);
+    if (own !== null) own.joins.onEvent = (event) => local.tell(event);
+    more.onAssembled?.(local);
     await local.begin();
     if (crashed.error !== null) throw crashed.error;
     await local.listen();
@@ -124,6 +173,7 @@ function checkAddress(name: string, address: Address | undefined): void {
 /** Reads the cluster configuration stored by the node's previous run. */
 export async function readIfThere(
   { data, durability }: Pick<NodeOptions, "data" | "durability">,
+  runtime: Runtime,
 ): Promise<Saved | null> {
   if (data === undefined || durability === "memory") return null;
   return await readSaved(await runtime.openDisk(data), runtime.crc32);
@@ -132,13 +182,14 @@ export async function readIfThere(
 /** Opens the link traces, which use separate files for each incarnation of the node. */
 async function tracesOf(
   { links, onNotice }: NodeOptions,
+  { clock }: Runtime,
   topology: Topology,
   self: NodeId,
 ): Promise<Traces | null> {
   const directory = links?.trace ?? null;
   if (directory === null) return null;
   const nodeName = nameOf(topology.nodes);
-  const incarnation = new Date().toISOString().replaceAll(":", "");
+  const incarnation = new Date(clock.unixMs()).toISOString().replaceAll(":", "");
   return await Traces.open(directory, {
     self: nodeName(self),
     incarnation,

@@ -31,7 +31,7 @@ export class Poller {
   }
 
   start(): void {
-    this.#tick(performance.now());
+    this.#tick(this.#options.clock.now().mono);
   }
 
   /** Does nothing before `start`: a node that cannot start reports no events. */
@@ -45,7 +45,7 @@ export class Poller {
 
   #tick(dueAt: Millis): void {
     const { clock, onDelay, poll } = this.#options;
-    const now = performance.now();
+    const now = clock.now().mono;
     const lateMs = Math.max(0, now - dueAt);
     onDelay(lateMs);
     this.#delayMs = Math.max(lateMs, this.#delayMs * 0.98);

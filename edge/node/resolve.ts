@@ -12,6 +12,7 @@ import type { NodeInfo } from "../cluster/changes.ts";
 import { type ClusterDocument, withMeta } from "../cluster/document.ts";
 import type { Saved } from "../cluster/config_file.ts";
 import { parseCluster } from "../cluster/regions/input.ts";
+import type { Resources } from "../runtime.ts";
 import { type Budget, budgetOf } from "./budget.ts";
 import type { NodeOptions } from "./options.ts";
 
@@ -30,10 +31,15 @@ export interface ResolvedOptions {
 }
 
 /**
- * Fills in the defaults. `saved` is the cluster configuration stored by the node's previous run, if any. Throws
- * CarillonError `config` for missing or conflicting options.
+ * Fills in the defaults. `saved` is the cluster configuration stored by the node's previous run, if any. `given`
+ * replaces the option `topology`, as it is. Throws CarillonError `config` for missing or conflicting options.
  */
-export function resolveOptions(options: NodeOptions, saved: Saved | null): ResolvedOptions {
+export function resolveOptions(
+  options: NodeOptions,
+  saved: Saved | null,
+  resources: Resources,
+  given?: Topology,
+): ResolvedOptions {
   const document = saved?.document ?? null;
   const durability = options.durability ?? (options.data === undefined ? "memory" : "sync");
   if (durability !== "memory" && options.data === undefined) {
@@ -42,8 +48,9 @@ export function resolveOptions(options: NodeOptions, saved: Saved | null): Resol
       `Cannot open a node: durability "${durability}" needs a data directory`,
     );
   }
-  const configured = parseCluster(options.topology ?? { nodes: [{ name: options.self ?? "local" }] });
-  const topology = document ?? withMeta(configured);
+  const configured = given ??
+    parseCluster(options.topology ?? { nodes: [{ name: options.self ?? "local" }] });
+  const topology = document ?? given ?? withMeta(configured);
   if (options.self === undefined && configured.nodes.length > 1) {
     throw new CarillonError(
       "config",
@@ -65,6 +72,7 @@ export function resolveOptions(options: NodeOptions, saved: Saved | null): Resol
   const budget = budgetOf(
     options.memoryMb,
     topology.groups.filter(({ members }) => members.includes(own.id)).length,
+    resources,
   );
   // The node's components share this object, which is updated when the cluster changes.
   return {

@@ -3,12 +3,11 @@ import type { KeySpace } from "../../services/call/key_space.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { createServices, type Services } from "../../services/services.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
-import { later } from "../timer.ts";
+import type { Runtime } from "../runtime.ts";
 import { warnOnce } from "../warnings/check.ts";
 import { coordinatorsAt, startExpiryTimer } from "./expiry.ts";
 import { failureLog } from "../failure_log.ts";
 import type { RunningNode } from "./start_node.ts";
-import { runtime } from "#runtime";
 
 /** Interval at which retention policies are applied. */
 const trimEveryMs = 3_000;
@@ -17,13 +16,14 @@ const graceMs = 1_000;
 
 /** The services receive no deliveries before `start` is called. `log` receives unexpected errors. */
 export function servicesOf(
+  runtime: Runtime,
   node: RunningNode,
   log: (message: string) => void,
   limits: Partial<ServiceLimits>,
   keySpace: KeySpace,
 ): Services {
   const services = createServices(node.orderer, {
-    after: later,
+    after: runtime.clock.after,
     encodeCbor,
     decodeCbor,
     checksum: runtime.crc32,

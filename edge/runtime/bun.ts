@@ -14,6 +14,7 @@ import { openStream } from "./http2_stream.ts";
 import { longLived } from "./long_lived_bun.ts";
 import { hasProxy } from "./proxy_variables.ts";
 import { serveHttp } from "./serve_bun.ts";
+import { resources } from "./usage.ts";
 
 const { copy } = Buffer.prototype;
 
@@ -21,8 +22,10 @@ export const runtime: Runtime = {
   name: "bun",
   version: Bun.version,
   clock: newClock(),
+  resources,
   openDisk: (directory) => openDisk(directory, { flags: true }),
   serveHttp,
+  serveRpc: async (address, serve) => (await import("./serve_rpc.ts")).serveRpc(address, serve),
   openStream,
   longLived,
   connectHttp2,

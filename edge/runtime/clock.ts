@@ -5,6 +5,7 @@
 import { setImmediate } from "node:timers";
 import type { Millis, Now } from "../../core/ids.ts";
 import { type Clock, wallMicros } from "../runtime.ts";
+import { later, type Timers } from "../timer.ts";
 
 /** A longer `setTimeout` overflows and fires immediately. */
 const timeoutMsMax = 2 ** 31 - 1;
@@ -26,7 +27,7 @@ interface Alarm {
   readonly callback: () => void;
 }
 
-export function newClock(): Clock {
+export function newClock(): Clock & Timers {
   const alarms = new Set<Alarm>();
   let timer: ReturnType<typeof setTimeout> | null = null;
   let armedFor: Millis = Infinity;
@@ -103,6 +104,10 @@ export function newClock(): Clock {
         else if (alarm.latestAt === armedFor) postpone();
       };
     },
+    mono: () => performance.now(),
+    unixMs: () => Date.now(),
+    // Requests set thousands of timers, which the platform keeps more cheaply than the set of alarms.
+    after: later,
     soon(callback: () => void): void {
       setImmediate(callback);
     },

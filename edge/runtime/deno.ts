@@ -16,6 +16,7 @@ import { hasProxy } from "./proxy_variables.ts";
 import type { WholeBodies } from "./serve.ts";
 import { serveHttp } from "./serve_deno.ts";
 import { collectInV8 } from "./v8_gc.ts";
+import { resources } from "./usage.ts";
 
 export { clientAddress } from "./client_address.ts";
 export { directly } from "./deno_direct.ts";
@@ -24,9 +25,11 @@ export const runtime: Runtime = {
   name: "deno",
   version: Deno.version.deno,
   clock: newClock(),
+  resources,
   // Deno's node:fs silently drops the flags that it does not know.
   openDisk: (directory) => openDisk(directory, { flags: false }),
   serveHttp,
+  serveRpc: async (address, serve) => (await import("./serve_rpc.ts")).serveRpc(address, serve),
   openStream(url, headers, events) {
     // Each client has its own connection, so a stalled link does not block others.
     const client = newDirectClient({ http1: false, http2: true, poolMaxIdlePerHost: 0 });

@@ -13,13 +13,16 @@ import { openStream } from "./http2_stream.ts";
 import type { WholeBodies } from "./serve.ts";
 import { serveHttp } from "./serve_node.ts";
 import { collectInV8 } from "./v8_gc.ts";
+import { resources } from "./usage.ts";
 
 export const runtime: Runtime = {
   name: "node",
   version: versions.node,
   clock: newClock(),
+  resources,
   openDisk: (directory) => openDisk(directory, { flags: true }),
   serveHttp,
+  serveRpc: async (address, serve) => (await import("./serve_rpc.ts")).serveRpc(address, serve),
   openStream,
   connectHttp2,
   openDatagrams,

@@ -1,11 +1,15 @@
-/** The memory and CPU time that this process uses. */
+/** The files, memory and CPU time of this process. */
 import process from "node:process";
+import type { Resources } from "../runtime.ts";
+import { openFilesMax } from "./files.ts";
+import { memoryLimit } from "./memory_limit.ts";
 
-export function residentBytes(): number {
-  return process.memoryUsage.rss();
-}
-
-export function processUsage(): { readonly residentBytes: number; readonly cpuSeconds: number } {
-  const { user, system } = process.cpuUsage();
-  return { residentBytes: residentBytes(), cpuSeconds: (user + system) / 1e6 };
-}
+export const resources: Resources = {
+  openFilesMax: openFilesMax(),
+  memoryLimit,
+  residentBytes: () => process.memoryUsage.rss(),
+  cpuSeconds(): number {
+    const { user, system } = process.cpuUsage();
+    return (user + system) / 1e6;
+  },
+};

@@ -11,6 +11,7 @@ import { RealCluster, type RealNode, sourceCommand } from "../harness/real_clust
 import { testedBinary } from "../harness/tested_binary.ts";
 import { mountSmall, unmount, withMounts } from "../harness/small_mount.ts";
 import { until } from "../harness/until.ts";
+import { runtime } from "#runtime";
 
 /** Retries the request while it is refused for a temporary reason. */
 function answered(url: string, init: RequestInit = {}): Promise<Response> {
@@ -75,7 +76,7 @@ withMounts(
         keys,
         privateKey: privateKeyOf(self),
         token: "secret",
-      })
+      }, runtime)
     ));
     try {
       const [n1, n3] = [nodes[0]!, nodes[2]!];

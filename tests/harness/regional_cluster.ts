@@ -11,6 +11,7 @@ import { newKeyRing, type NodeKeyRing } from "./node_keys.ts";
 import { freePorts } from "./ports.ts";
 import { Relay } from "./relay.ts";
 import { until } from "./until.ts";
+import { runtime } from "#runtime";
 
 type Groups = NonNullable<TopologyInput["groups"]>;
 
@@ -123,7 +124,7 @@ export class RegionalCluster implements AsyncDisposable {
       privateKey: this.#ring.privateKeyOf(name),
       http: { host: "127.0.0.1", port: Number(new URL(this.url(name)).port) },
       ...this.#options.options?.(name),
-    });
+    }, runtime);
     this.#nodes.set(name, node);
   }
 

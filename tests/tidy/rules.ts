@@ -24,7 +24,7 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
     "core/",
   ]],
   ["services/", ["services/", "core/"]],
-  ["edge/runtime/", ["edge/runtime/", "edge/runtime.ts", "edge/text.ts", "core/"]],
+  ["edge/runtime/", ["edge/runtime/", "edge/runtime.ts", "edge/text.ts", "edge/timer.ts", "core/"]],
   // It runs in a browser, and knows of a node what every client may know.
   ["edge/console/", [
     "edge/console/",

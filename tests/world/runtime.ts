@@ -2,7 +2,7 @@
 import { crc32 } from "node:zlib";
 import type { Millis } from "../../core/ids.ts";
 import { cryptography } from "../../edge/runtime/cryptography.ts";
-import type { Clock, Runtime } from "../../edge/runtime.ts";
+import { type Clock, type Runtime, unixMillis } from "../../edge/runtime.ts";
 import { wallStart } from "../sim/clocks.ts";
 import type { Buggify } from "./buggify.ts";
 import type { Loop } from "./loop.ts";
@@ -25,6 +25,13 @@ export function simulatedRuntime(
     name: "node",
     version: "simulated",
     clock: simulatedClock(incarnation, tickMs, buggify),
+    resources: {
+      openFilesMax: Infinity,
+      memoryLimit: () => ({ bytes: 16 * 2 ** 30, source: "machine" }),
+      residentBytes: () => 0,
+      cpuSeconds: () => 0,
+    },
+    serveRpc: () => Promise.reject(new Error("Cannot serve gRPC: this machine is simulated")),
     openDisk: () => Promise.resolve(incarnation.machine.disk.open(incarnation)),
     serveHttp: async (address, fetch) => await Promise.resolve(new Port(incarnation, address, { fetch })),
     openStream: (url, headers, events) => network.connect(incarnation, url, headers, events),
@@ -41,10 +48,13 @@ export function simulatedRuntime(
 }
 
 /** `tickMs` is the delay before a node's next tick. Everything that arrives until then is handled in that tick. */
-function simulatedClock(incarnation: Incarnation, tickMs: Millis, buggify: Buggify): Clock {
+function simulatedClock(incarnation: Incarnation, tickMs: Millis, buggify: Buggify): Runtime["clock"] {
   const { clock, loop: { queue } } = incarnation.machine;
-  return {
+  const simulated: Runtime["clock"] = {
     now: () => clock.now(queue.now),
+    mono: () => clock.now(queue.now).mono,
+    unixMs: () => Math.floor(unixMillis(clock.now(queue.now).wall)),
+    after: (ms, callback) => simulated.wakeAt(simulated.mono() + ms, callback),
     wakeAt(at, callback) {
       if (at === Infinity) return nothing;
       let due = Math.max(Math.ceil(clock.trueTimeOf(at) / grainMs) * grainMs, queue.now);
@@ -58,6 +68,7 @@ function simulatedClock(incarnation: Incarnation, tickMs: Millis, buggify: Buggi
       incarnation.after(late === null ? tickMs : tickMs + late * 20, callback);
     },
   };
+  return simulated;
 }
 
 /** The clock of the machine `outside`, for clients: true time, without faults. */

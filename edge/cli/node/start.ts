@@ -15,6 +15,7 @@ import { ignoreLostOutput, nodeHooks, serveUntilStopped } from "./serve.ts";
 import { followConfig } from "./reload.ts";
 import { afterRemoval } from "./removed.ts";
 import { checkNotRemoved, configOf, invitationIn, ownIn } from "./settings.ts";
+import { runtime } from "#runtime";
 
 export async function start(call: Call): Promise<number> {
   keepFreedMemory();
@@ -79,7 +80,9 @@ async function run(call: Call): Promise<number> {
       }),
       work,
     ]);
-  const node = invitation === null ? await openNode(options) : await unlessRemoved(join(options, invitation));
+  const node = invitation === null
+    ? await openNode(options, runtime)
+    : await unlessRemoved(join(options, invitation, runtime));
   const { node: name, cluster } = await node.status();
   const facts = {
     node: name,

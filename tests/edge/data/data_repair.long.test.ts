@@ -140,7 +140,7 @@ test("damage in a deleted value fails no backup of a node alone", async () => {
 
 test("files that are repaired at a start are events, and are counted in the metrics", async () => {
   await inDirectory(async (data) => {
-    const first = await openNode({ data, checkpoints: { everyMs: 0, lookMs: 10 } });
+    const first = await openNode({ data, checkpoints: { everyMs: 0, lookMs: 10 } }, runtime);
     await first.kv.put("key", "value");
     const checkpoints = (): string[] =>
       readdirSync(data).filter((name) => /^checkpoint-main-\w+$/.test(name)).sort();
@@ -152,7 +152,7 @@ test("files that are repaired at a start are events, and are counted in the metr
       writeFileSync(join(data, name), bytes);
     }
     const events: NodeEvent[] = [];
-    await using node = await openNode({ data, onEvent: (event) => events.push(event) });
+    await using node = await openNode({ data, onEvent: (event) => events.push(event) }, runtime);
     expect((await node.kv.get("key"))!.text()).toBe("value");
     await until("the repair is reported", () => events.some(({ kind }) => kind === "repaired"));
     expect(events.filter(({ kind }) => kind === "damage-found" || kind === "repaired")).toMatchObject([

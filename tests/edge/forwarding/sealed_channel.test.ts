@@ -11,7 +11,7 @@ function end(send: number, receive: number) {
     return () => state.tick = () => {};
   };
   const channel = new SealedChannel({
-    runtime: { ...runtime, clock: { now: () => runtime.clock.now(), soon: queueMicrotask, wakeAt } },
+    runtime: { ...runtime, clock: { ...runtime.clock, soon: queueMicrotask, wakeAt } },
     keys: {
       hash: new Uint8Array(32),
       send: new Uint8Array(32).fill(send),

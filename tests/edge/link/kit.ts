@@ -87,7 +87,7 @@ export function stepped(): { readonly runtime: Runtime; advance(ms: number): voi
     soon: runtime.clock.soon,
   };
   return {
-    runtime: { ...runtime, clock },
+    runtime: { ...runtime, clock: { ...runtime.clock, ...clock } },
     advance(ms) {
       mono += ms;
       for (const alarm of [...alarms]) if (alarm.at <= mono && alarms.delete(alarm)) alarm.callback();

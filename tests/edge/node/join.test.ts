@@ -54,8 +54,8 @@ test("a machine joins although its disk is slow, and needs no invitation afterwa
   await using cluster = await withSlowDisks("cluster");
   const { invitation } = await cluster.invite();
   const data = joinPath(cluster.folder, "n2");
-  await using joined = await join({ data }, parseInvitation(invitation!));
-  const { document } = (await readIfThere({ data }))!;
+  await using joined = await join({ data }, parseInvitation(invitation!), runtime);
+  const { document } = (await readIfThere({ data }, runtime))!;
   expect(document.nodes.find(({ name }) => name === "n2")!.keys).toEqual([expect.stringMatching(/^ck1_/)]);
   await joined.ready(30_000);
 });
@@ -73,7 +73,7 @@ test("closing waits for a learned key that is being stored", async () => {
   const { self, token, document } = parseInvitation((await cluster.invite()).invitation!);
   const { id } = document.nodes.find(({ name }) => name === self)!;
   const options = { data: joinPath(cluster.folder, "n2"), self, joinToken: token, readyWithinMs: 0 };
-  await using _joining = await openNode(options, { document, self: id });
+  await using _joining = await openNode(options, runtime, { invited: { document, self: id } });
   await until("the key is being written", () => cluster.writes.pending > 0);
   await cluster.first.close();
   expect(cluster.writes.pending).toBe(0);

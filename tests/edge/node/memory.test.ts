@@ -14,6 +14,7 @@ import { open } from "../../../mod.ts";
 import { ReadGate } from "../../../services/call/read_gate.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
 import { until } from "../../harness/until.ts";
+import { runtime } from "#runtime";
 
 const mebibyte = 1 << 20;
 
@@ -53,11 +54,14 @@ test.each(
 });
 
 test("a large budget keeps the defaults, and a setting overrides its part of a small one", () => {
-  expect(defaultCheckpointLimits).toMatchObject(budgetOf(8_192, 1).checkpoints);
-  const historyOf = (store = {}) => resolveOptions({ memoryMb: 256, store }, null).serviceLimits.historyBytes;
+  expect(defaultCheckpointLimits).toMatchObject(budgetOf(8_192, 1, runtime.resources).checkpoints);
+  const historyOf = (store = {}) =>
+    resolveOptions({ memoryMb: 256, store }, null, runtime.resources).serviceLimits.historyBytes;
   expect([historyOf(), historyOf({ valueKb: 1_100 }), historyOf({ historyMb: 8 })])
     .toEqual([2 * mebibyte, 2 * mebibyte, 8 * mebibyte]);
-  for (const megabytes of [0, 127, 256.5, NaN]) expect(() => budgetOf(megabytes, 1)).toThrow("from 128");
+  for (const megabytes of [0, 127, 256.5, NaN]) {
+    expect(() => budgetOf(megabytes, 1, runtime.resources)).toThrow("from 128");
+  }
 });
 
 test("the guard collects near the budget, and restricts admission only if that does not help", async () => {

@@ -8,6 +8,7 @@ import { openNode } from "../../../edge/node/open.ts";
 import { newNodeKey } from "../../../mod.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { until } from "../../harness/until.ts";
+import { runtime } from "#runtime";
 
 async function founded() {
   const folder = mkdtempSync(`${tmpdir()}/carillon-invited-`);
@@ -20,7 +21,7 @@ async function founded() {
     privateKey,
     keys: { n1: publicKey },
   };
-  const first = await openNode(options);
+  const first = await openNode(options, runtime);
   return {
     folder,
     options,
@@ -39,19 +40,18 @@ async function founded() {
 test("a node that has only its invitation tells no member that it was removed", async () => {
   await using cluster = await founded();
   const [second, third] = [await cluster.invite(2), await cluster.invite(3)];
-  await using healthy = await join({ data: `${cluster.folder}/n2` }, second);
+  await using healthy = await join({ data: `${cluster.folder}/n2` }, second, runtime);
   const data = `${cluster.folder}/n3`;
-  await (await join({ data }, third)).close();
+  await (await join({ data }, third, runtime)).close();
   await until("n2 knows n3", async () => (await healthy.admin.config()).nodes[2]!.state === "member");
   // Without n1, it cannot learn of n2.
   await cluster.first.close();
   for (const file of readdirSync(data)) if (file !== "node.key") rmSync(`${data}/${file}`);
   let isRefused = false;
   const onNotice = (text: string) => void (isRefused ||= text.includes("claims to be node 2"));
-  await using _wiped = await openNode(
-    { data, self: "n3", joinToken: third.token, onNotice },
-    { document: third.document, self: 3 },
-  );
+  await using _wiped = await openNode({ data, self: "n3", joinToken: third.token, onNotice }, runtime, {
+    invited: { document: third.document, self: 3 },
+  });
   const isRemoved = async () => (await healthy.status()).notReady.join().includes("has removed");
   await until("n2 has dialled it", async () => isRefused || await isRemoved());
   expect(await isRemoved()).toBe(false);
@@ -62,12 +62,12 @@ test.each(["h2", "udp"] as const)(
   async (driver) => {
     await using cluster = await founded();
     const { options, first, folder } = cluster;
-    await (await join({ data: `${folder}/n2` }, await cluster.invite(2))).close();
+    await (await join({ data: `${folder}/n2` }, await cluster.invite(2), runtime)).close();
     await first.close();
     const links = { driver, mtuBytesMax: null, trace: null };
-    await using peer = await openNode({ data: `${folder}/n2`, links });
+    await using peer = await openNode({ data: `${folder}/n2`, links }, runtime);
     rmSync(options.data, { recursive: true });
-    const start = () => openNode(options).then((node) => node.close()).then(() => "started", String);
+    const start = () => openNode(options, runtime).then((node) => node.close()).then(() => "started", String);
     expect(await start()).toContain("carillon config export");
     await peer.close();
     expect(await start()).toContain("carillon config export");
@@ -75,7 +75,7 @@ test.each(["h2", "udp"] as const)(
     expect(await start()).toBe("started");
 
     // Once it has a journal, no sender can stop it.
-    await using _stranger = await openNode({ data: `${folder}/n2`, links });
+    await using _stranger = await openNode({ data: `${folder}/n2`, links }, runtime);
     expect(await start()).toBe("started");
   },
   60_000,
@@ -98,7 +98,7 @@ test("a wiped node of the first region rejoins, but the whole region begins no c
         privateKey: pairs[at]!.privateKey,
         keys: Object.fromEntries(pairs.map(({ publicKey }, at) => [`n${at}`, publicKey])),
         readyWithinMs: 30_000,
-      }),
+      }, runtime),
     );
   const nodes = await Promise.all([0, 1, 2].map(start));
   const wipe = async (at: number) => {
@@ -107,7 +107,7 @@ test("a wiped node of the first region rejoins, but the whole region begins no c
   };
   await nodes[0]!.kv.put("a", "old", { ttlMs: 600_000 });
   const { invitation } = await nodes[0]!.admin.inviteNode("far", { link: `127.0.0.1:${ports[3]}` });
-  stack.use(await join({ data: `${folder}/far` }, parseInvitation(invitation!)));
+  stack.use(await join({ data: `${folder}/far` }, parseInvitation(invitation!), runtime));
 
   await wipe(0);
   nodes[0] = await start(0);

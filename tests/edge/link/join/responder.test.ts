@@ -67,7 +67,7 @@ async function house(listed: Record<string, string> = {}, data?: string): Promis
     ...listed,
   };
   const options = { keys, privateKey: keyFileText([a]), ...(data === undefined ? {} : { data }) };
-  const identity = await OwnIdentity.of(options, topology, 1);
+  const identity = await OwnIdentity.of({ ...options, runtime }, topology, 1);
   const [told, notices]: [JoinEvent[], string[]] = [[], []];
   identity.joins.onEvent = (event) => told.push(event);
   const nobody = () => {
