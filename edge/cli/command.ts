@@ -3,7 +3,9 @@
  * implementation is imported only when it runs, to keep startup fast.
  */
 import { type DurationRange, readDuration } from "../../services/call/duration.ts";
+import { type Runtime, unixMillis } from "../runtime.ts";
 import type { Output } from "./io/output.ts";
+import type { System } from "./system.ts";
 
 export interface Flag {
   /** Without the dashes. May contain a dot: `listen.http`. */
@@ -69,12 +71,14 @@ export class UsageError extends Error {
   }
 }
 
-/** A parsed command line and its output. */
+/** A parsed command line, its output, and the process that runs it. */
 export class Call {
   readonly command: Command;
   readonly operands: readonly string[];
   readonly output: Output;
   readonly environment: Readonly<Record<string, string | undefined>>;
+  readonly system: System;
+  readonly runtime: Runtime;
   readonly #flags: ReadonlyMap<string, string | boolean | readonly string[]>;
 
   constructor(options: {
@@ -83,11 +87,14 @@ export class Call {
     readonly flags: ReadonlyMap<string, string | boolean | readonly string[]>;
     readonly output: Output;
     readonly environment: Readonly<Record<string, string | undefined>>;
+    readonly system: System;
   }) {
     this.command = options.command;
     this.operands = options.operands;
     this.output = options.output;
     this.environment = options.environment;
+    this.system = options.system;
+    this.runtime = options.system.runtime;
     this.#flags = options.flags;
   }
 
@@ -135,6 +142,18 @@ export class Call {
     const text = this.text(name);
     if (text === undefined || choices.includes(text as T)) return text as T | undefined;
     this.fail(`--${name} must be ${choices.join(" or ")}, not "${text}"`);
+  }
+
+  monoMs(): number {
+    return this.runtime.clock.now().mono;
+  }
+
+  unixMs(): number {
+    return unixMillis(this.runtime.clock.now().wall);
+  }
+
+  sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => this.runtime.clock.wakeAt(this.monoMs() + ms, resolve));
   }
 
   fail(message: string): never {

@@ -38,12 +38,12 @@ export async function completion(call: Call): Promise<number> {
 
 /** Queries the node that the unfinished line addresses. Errors yield no candidates, because they cannot be shown. */
 async function askNode(
-  { command, output, environment }: Call,
+  { command, output, environment, system }: Call,
   { flags }: Typed,
   { kind, prefix, before }: Exclude<Wanted, { readonly kind: "words" | "files" }>,
 ): Promise<readonly Candidate[]> {
   try {
-    const call = new Call({ command, operands: [], flags, output, environment });
+    const call = new Call({ command, operands: [], flags, output, environment, system });
     const names = await withNode(call, (carillon) => namesOf(carillon, kind, prefix));
     return names.map((name) => ({ text: before + name }));
   } catch {

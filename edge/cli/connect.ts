@@ -4,10 +4,8 @@ import type { Value } from "../../services/api.ts";
 import type { CarillonWithAdmin } from "../admin/api.ts";
 import { isLoopback } from "../config/read.ts";
 import { connectFromHere } from "../open.ts";
-import { inputChunks } from "../runtime/system.ts";
 import { type Call, UsageError } from "./command.ts";
 import { authoritiesOf, prefersTls } from "./trust.ts";
-import { runtime } from "#runtime";
 
 const defaultUrl = "localhost:4100";
 /** A week. Commands set timers of up to twice the timeout, which must stay below 2^31 ms. */
@@ -49,7 +47,7 @@ export async function withNode<T>(
   try {
     return await work(carillon);
   } catch (error) {
-    throw namingProxy(proxyFor(urls, call.environment), error);
+    throw namingProxy(proxyFor(urls, call), error);
   }
 }
 
@@ -80,7 +78,7 @@ interface Proxied {
 }
 
 /** The environment variable that sends requests for one of these hosts to a proxy; null if there is none. */
-function proxyFor(urls: readonly string[], environment: Call["environment"]): Proxied | null {
+function proxyFor(urls: readonly string[], { environment, runtime }: Call): Proxied | null {
   if (runtime.name === "node") return null;
   for (const { protocol, hostname } of urls.map((url) => new URL(url))) {
     const host = hostname.replace(/^\[|\]$/g, "");
@@ -150,12 +148,12 @@ export async function valueOf(call: Call, operand: string): Promise<Value> {
   if (operand !== "-") {
     return type === undefined ? operand : { bytes: new TextEncoder().encode(operand), type };
   }
-  return { bytes: await allInput(), type: type ?? "" };
+  return { bytes: await allInput(call), type: type ?? "" };
 }
 
-async function allInput(): Promise<Uint8Array> {
+async function allInput({ system }: Call): Promise<Uint8Array> {
   const chunks: Uint8Array[] = [];
-  for await (const chunk of inputChunks()) chunks.push(chunk);
+  for await (const chunk of system.inputChunks()) chunks.push(chunk);
   const bytes = new Uint8Array(chunks.reduce((sum, chunk) => sum + chunk.byteLength, 0));
   let at = 0;
   for (const chunk of chunks) {

@@ -43,8 +43,8 @@ export async function doctor(call: Call): Promise<number> {
     ...memoryFindings(reports),
     ...exposureFindings(reports),
     ...issuerFindings(reports),
-    ...certificateFindings(reports, Date.now()),
-    ...authorityFindings(reports, await authoritiesOf(call, urlsOf(call)), Date.now()),
+    ...certificateFindings(reports, call.unixMs()),
+    ...authorityFindings(reports, await authoritiesOf(call, urlsOf(call)), call.unixMs()),
     ...(cluster === null ? [] : [
       ...membershipFindings(cluster),
       ...configurationFindings(cluster, status),
@@ -70,7 +70,7 @@ async function clusterOf(admin: Admin): Promise<ClusterConfig | null> {
 
 async function examine(call: Call, name: string, urls: readonly string[]): Promise<Report> {
   try {
-    return await withNode(call, (carillon) => ask(carillon, name, urls[0]!), urls);
+    return await withNode(call, (carillon) => ask(call, carillon, name, urls[0]!), urls);
   } catch (error) {
     const report = unanswered(name, urls[0]!, error instanceof Error ? error.message : String(error));
     const remedy = error instanceof CarillonError ? nextForTls(error, name) : null;
@@ -78,17 +78,17 @@ async function examine(call: Call, name: string, urls: readonly string[]): Promi
   }
 }
 
-async function ask(carillon: CarillonWithAdmin, name: string, url: string): Promise<Report> {
+async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: string): Promise<Report> {
   const { admin } = carillon;
-  const end = performance.now() + nodeMs;
-  const timeLeft = (): AdminOptions => ({ timeoutMs: Math.max(1, end - performance.now()) });
+  const end = call.monoMs() + nodeMs;
+  const timeLeft = (): AdminOptions => ({ timeoutMs: Math.max(1, end - call.monoMs()) });
   const { node, durability, commandLevel, blocked = [], memory } = await carillon.status({
     timeoutMs: nodeMs,
   });
   if (node !== name) return unanswered(name, url, `node ${node} responds at that address`);
-  const askedAt = Date.now();
+  const askedAt = call.unixMs();
   const links = linksSeen(await admin.links(timeLeft()));
-  const answeredAt = Date.now();
+  const answeredAt = call.unixMs();
   const metrics = await admin.metrics(timeLeft());
   return {
     name,
@@ -112,7 +112,7 @@ async function ask(carillon: CarillonWithAdmin, name: string, url: string): Prom
     ...memory && { memory },
     states: statesIn(metrics),
     writes: await writesOf(admin, timeLeft()),
-    refusalsHaveStopped: await haveRefusalsStopped(admin, links.handshakesRefused ?? 0),
+    refusalsHaveStopped: await haveRefusalsStopped(call, admin, links.handshakesRefused ?? 0),
   };
 }
 
@@ -129,9 +129,9 @@ async function writesOf(admin: Admin, options: AdminOptions): Promise<WriteRepor
 }
 
 /** The count never falls, and every join adds to it: a new node connects before the others have learned its key. */
-async function haveRefusalsStopped(admin: Admin, refused: number): Promise<boolean> {
+async function haveRefusalsStopped(call: Call, admin: Admin, refused: number): Promise<boolean> {
   if (refused === 0) return true;
-  await new Promise((resolve) => setTimeout(resolve, retryMs));
+  await call.sleep(retryMs);
   return (await admin.links({ timeoutMs: nodeMs })).counts?.handshakesRefused === refused;
 }
 

@@ -6,22 +6,27 @@ import { commands } from "./commands.ts";
 import { type Failure, failureOf } from "./failure.ts";
 import { commandHelp, familyHelp, overview } from "./help.ts";
 import { Output } from "./io/output.ts";
+import { ownSystem, type System } from "./system.ts";
 import { version } from "../version.ts";
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
 /** Never throws: errors are printed to standard error. */
-export async function run(argv: readonly string[], environment: Environment): Promise<number> {
-  let output = new Output("text", "auto", environment);
+export async function run(
+  argv: readonly string[],
+  environment: Environment,
+  system: System = ownSystem,
+): Promise<number> {
+  let output = new Output("text", "auto", environment, system);
   let words: readonly string[] = [];
   let given: readonly string[] = [];
   try {
     const [first, ...rest] = argv;
     if (rest.length === 1 && ["--help", "-h"].includes(rest[0]!) && isFamily(first!)) {
-      return await help(output, [first!]);
+      return await help(output, [first!], system);
     }
     const { command, operands, flags } = parseCommandLine([...commands, helpCommand], argv);
-    output = outputOf(flags, environment);
+    output = outputOf(flags, environment, system);
     if (command === null) {
       if (flags.get("version") === true) await output.line(version);
       else await overview(output);
@@ -33,7 +38,7 @@ export async function run(argv: readonly string[], environment: Environment): Pr
       await commandHelp(output, command);
       return exits.fine;
     }
-    return await command.run(new Call({ command, operands, flags, output, environment }));
+    return await command.run(new Call({ command, operands, flags, output, environment, system }));
   } catch (error) {
     const failure = failureOf(error, words, given);
     await output.note(`${output.paint("red", "✗", "stderr")} ${failure.message}`);
@@ -63,7 +68,7 @@ const helpCommand: Command = {
   summary: "show help for a command, or list all commands",
   operands: [{ name: "COMMAND", help: "such as kv, or kv put", optional: true, many: true }],
   examples: ["help", "help kv put"],
-  run: ({ output, operands }) => help(output, operands),
+  run: ({ output, operands, system }) => help(output, operands, system),
 };
 
 /** Whether several commands start with this word, as with `kv`. */
@@ -72,7 +77,7 @@ function isFamily(word: string): boolean {
 }
 
 /** `carillon help`, `carillon help kv`, `carillon help kv put`. */
-async function help(output: Output, words: readonly string[]): Promise<number> {
+async function help(output: Output, words: readonly string[], system: System): Promise<number> {
   if (words.length === 0) {
     await overview(output);
     return exits.fine;
@@ -82,11 +87,11 @@ async function help(output: Output, words: readonly string[]): Promise<number> {
   if (exact !== undefined) await commandHelp(output, exact);
   else if (words.length === 1 && family.length > 0) await familyHelp(output, family);
   // Unknown command: the parser reports it, with a suggestion.
-  else return await run([...words, "--help"], {});
+  else return await run([...words, "--help"], {}, system);
   return exits.fine;
 }
 
-function outputOf(flags: ReadonlyMap<string, unknown>, environment: Environment): Output {
+function outputOf(flags: ReadonlyMap<string, unknown>, environment: Environment, system: System): Output {
   const colour = flags.get("color") ?? "auto";
   if (colour !== "auto" && colour !== "always" && colour !== "never") {
     throw new UsageError(
@@ -95,5 +100,5 @@ function outputOf(flags: ReadonlyMap<string, unknown>, environment: Environment)
     );
   }
   const format = flags.get("ndjson") === true ? "ndjson" : flags.get("json") === true ? "json" : "text";
-  return new Output(format, colour, environment);
+  return new Output(format, colour, environment, system);
 }

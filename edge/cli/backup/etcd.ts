@@ -11,7 +11,7 @@ const defaultTimeoutMs = 30_000;
 
 export async function importFromEtcd(call: Call): Promise<number> {
   const options = await sourceOf(call);
-  const progress = new Progress(0);
+  const progress = new Progress(call, 0);
   const imported = await withNode(call, async (carillon) => {
     const source = new EtcdSource(options);
     try {

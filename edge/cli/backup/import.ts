@@ -13,7 +13,6 @@ import {
   type NumberedRecord,
   recordOfLine,
 } from "../../formats/entries.ts";
-import { isTerminal } from "../../runtime/system.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
@@ -135,7 +134,7 @@ async function open(call: Call, log: Log, first: number): Promise<LogInfo> {
 /** The operand with this index, or standard input. */
 function fileOf(call: Call, index: number): string {
   const path = call.operands[index] ?? "-";
-  if (path === "-" && isTerminal("stdin")) call.fail("FILE is missing (or pipe the lines in)");
+  if (path === "-" && call.system.isTerminal("stdin")) call.fail("FILE is missing (or pipe the lines in)");
   return path;
 }
 
@@ -173,7 +172,7 @@ async function inBatches<T extends NewEntry | NumberedRecord>(
   const remedy = appends
     ? "continue with a file that starts after them, or they will be appended twice"
     : "then import the file again: nothing is written twice";
-  const progress = new Progress(0);
+  const progress = new Progress(call, 0);
   let done = 0;
   let total = 0;
   let number = 0;
@@ -232,7 +231,7 @@ async function inBatches<T extends NewEntry | NumberedRecord>(
         number++;
         if (line.every((byte) => byte === 0x20 || byte === 0x09)) continue;
         item = readLine(line, place(number), source, read);
-        checkItem(item, place(number), widestServiceLimits, Date.now());
+        checkItem(item, place(number), widestServiceLimits, call.unixMs());
       } catch (error) {
         await flush();
         throw after(error, "correct the line, ");
@@ -246,7 +245,7 @@ async function inBatches<T extends NewEntry | NumberedRecord>(
     await flush();
   };
   try {
-    await interruptible("the import", all).catch((error: unknown) => {
+    await interruptible(call, "the import", all).catch((error: unknown) => {
       throw error instanceof CarillonError && error.code === "cancelled" ? after(error, "") : error;
     });
   } finally {

@@ -42,13 +42,15 @@ async function restoreFile(call: Call): Promise<number> {
   const partial = call.on("partial");
   return await withNode(call, async (carillon) => {
     // A damaged file is refused before anything is written. A pipe can be read only once.
-    const summary = isReadOnce(path) ? null : await summaryOf(readBackup(chunksOf(call, path), nameOf(path)));
+    const summary = isReadOnce(path)
+      ? null
+      : await summaryOf(call, readBackup(chunksOf(call, path), nameOf(path)));
     if (summary !== null && !partial) refusePartial(summary);
     if (existing === undefined) await refuseData(call, carillon, partial);
     const keep = existing !== "replace";
     const options = timeoutOf(call);
     const { groups } = await carillon.status(options);
-    const progress = new Progress(summary?.bytes ?? 0);
+    const progress = new Progress(call, summary?.bytes ?? 0);
     const restoring: Restore = new Restore(carillon, {
       keep,
       partial,
@@ -62,7 +64,11 @@ async function restoreFile(call: Call): Promise<number> {
       },
     });
     try {
-      await interruptible("the restore", () => restoring.run(readBackup(chunksOf(call, path), nameOf(path))));
+      await interruptible(
+        call,
+        "the restore",
+        () => restoring.run(readBackup(chunksOf(call, path), nameOf(path))),
+      );
     } catch (error) {
       throw stopped(error, restoring, keep);
     } finally {

@@ -3,7 +3,6 @@ import { CarillonError } from "../../../core/errors.ts";
 import { type Head, type Part, readBackup, type SavedLog, type Totals } from "../../backup/content.ts";
 import { describeMissing } from "../../backup/missing.ts";
 import { isStandardOutput, newFile } from "../../runtime/large_files.ts";
-import { isTerminal } from "../../runtime/system.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { type Call, exits, UsageError } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
@@ -20,7 +19,7 @@ export interface Summary extends Head, Pick<Totals, "records"> {
 export async function save(call: Call): Promise<number> {
   const path = call.operands[0]!;
   const isOutput = isStandardOutput(path);
-  if (isOutput && isTerminal("stdout")) {
+  if (isOutput && call.system.isTerminal("stdout")) {
     call.fail("a backup cannot be shown on a terminal; name a file, or send the output to a program");
   }
   return await withNode(call, async (carillon) => {
@@ -31,10 +30,10 @@ export async function save(call: Call): Promise<number> {
       );
     });
     try {
-      const summary = await interruptible("the backup", async () => {
+      const summary = await interruptible(call, "the backup", async () => {
         const received = carillon.admin.backup({ ...timeoutOf(call), partial: call.on("partial") });
         const chunks = written(received, file.write, path);
-        return await summaryOf(readBackup(chunks, "the backup that the node sends"));
+        return await summaryOf(call, readBackup(chunks, "the backup that the node sends"));
       });
       await file.finish().catch((error: unknown) => {
         throw new CarillonError(
@@ -63,25 +62,25 @@ export async function save(call: Call): Promise<number> {
 
 export async function inspect(call: Call): Promise<number> {
   const path = call.operands[0]!;
-  const summary = await summaryOf(readBackup(chunksOf(call, path), nameOf(path)));
+  const summary = await summaryOf(call, readBackup(chunksOf(call, path), nameOf(path)));
   await show(call, summary);
   await noteMissing(call, summary.missing);
   return exits.fine;
 }
 
 /** Reads the whole backup, which verifies it. */
-export async function summaryOf(parts: AsyncIterable<Part>): Promise<Summary> {
+export async function summaryOf(call: Call, parts: AsyncIterable<Part>): Promise<Summary> {
   let head: Head | null = null;
   let records = 0;
   let bytes = 0;
   let keys = 0;
   const logList: SavedLog[] = [];
-  let progress = new Progress(0);
+  let progress = new Progress(call, 0);
   try {
     for await (const { kind, content } of parts) {
       if (kind === "head") {
         head = content;
-        progress = new Progress(content.bytes);
+        progress = new Progress(call, content.bytes);
       } else if (kind === "keys") {
         keys += content.length;
         for (const item of content) bytes += item.bytes.byteLength;

@@ -176,20 +176,21 @@ export function change(
       await warnOfPolicies(call, config, before);
       return exits.fine;
     }
-    const end = performance.now() + withinMs;
+    const end = call.monoMs() + withinMs;
     const asked = config;
     // The node that responds next may not have seen the change yet.
     const isUnderWay = (): boolean => config.version < asked.version || awaited(config, asked).length > 0;
     const wait = async (): Promise<void> => {
-      for (let told = ""; isUnderWay() && performance.now() < end;) {
+      for (let told = ""; isUnderWay() && call.monoMs() < end;) {
         const state = awaited(config, asked).join("; ") || told;
         if (state !== told && output.format === "text") await output.note(`… ${state}`);
         told = state;
-        await new Promise((resolve) => setTimeout(resolve, askMs));
+        await call.sleep(askMs);
         config = await carillon.admin.config(timeoutOf(call)).catch(() => askOthers(call, config));
       }
     };
     await interruptible(
+      call,
       "waiting",
       wait,
       ". The change is committed, and continues in the background; try: carillon nodes ls",

@@ -1,6 +1,5 @@
 /** carillon events: prints a node's events, one per line; with --follow, also new ones. */
 import type { Admin, DescribedEvent } from "../../admin/api.ts";
-import { onSignals } from "../../runtime/system.ts";
 import { isTroubleKind } from "../../health/event.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
@@ -25,7 +24,7 @@ async function follow(call: Call, admin: Admin): Promise<number> {
   let code: number = exits.fine;
   const stop = new AbortController();
   const { signal } = stop;
-  const off = onSignals((name) => {
+  const off = call.system.onSignals((name) => {
     if (name === "SIGINT") code = exits.interrupted;
     stop.abort();
   });

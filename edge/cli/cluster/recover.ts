@@ -97,10 +97,11 @@ export function recover(call: Call): Promise<number> {
       : [];
     const run = async (): Promise<void> => {
       await regainQuorums(call, admin, lost, giveUp);
-      await retry(() => admin.finishRecovery(namesIn(lost), { ...timeoutOf(call), giveUp }));
-      if (givenUp.length > 0) await retry(() => checkGivenUp(call, admin));
+      await retry(call, () => admin.finishRecovery(namesIn(lost), { ...timeoutOf(call), giveUp }));
+      if (givenUp.length > 0) await retry(call, () => checkGivenUp(call, admin));
     };
     await interruptible(
+      call,
       "the recovery",
       run,
       `; try: carillon ${recoverCommand(namesIn(lost), giveUp ?? [])}`,
@@ -139,7 +140,7 @@ async function settledStatus(call: Call, admin: Admin, config: ClusterConfig): P
     return status?.node === name && status.cluster === config.cluster ? [status] : [];
   }))).flat();
   if (running.length === 0) return first;
-  await new Promise((resolve) => setTimeout(resolve, connectMs));
+  await call.sleep(connectMs);
   const status = await admin.recoveryStatus(timeoutOf(call));
   for (const { node, notReady } of running.filter(({ node }) => status.silent.includes(node))) {
     if (notReady.some((reason) => reason.includes(unconfirmedReason))) {
@@ -225,9 +226,9 @@ async function regainQuorums(
   lost: string,
   giveUp?: readonly string[],
 ): Promise<void> {
-  const end = performance.now() + withinMs;
+  const end = call.monoMs() + withinMs;
   let hasBegun = false;
-  while (performance.now() < end) {
+  while (call.monoMs() < end) {
     const { losses, silent } = await admin.recoveryStatus(timeoutOf(call));
     if (losses.length === 0) return;
     const survivors = [...new Set(losses.map(({ http }) => http))].map((url) =>
@@ -260,19 +261,19 @@ async function regainQuorums(
         { outcome: "unknown", facts: error.facts, cause: error },
       );
     }
-    await new Promise((resolve) => setTimeout(resolve, pollMs));
+    await call.sleep(pollMs);
   }
 }
 
 /** Retries, because the configuration group may have only just recovered. */
-async function retry(act: () => Promise<unknown>): Promise<void> {
-  const end = performance.now() + withinMs;
+async function retry(call: Call, act: () => Promise<unknown>): Promise<void> {
+  const end = call.monoMs() + withinMs;
   for (;;) {
     try {
       return void await act();
     } catch (error) {
-      if (!(error instanceof CarillonError) || !error.retryable || performance.now() > end) throw error;
-      await new Promise((resolve) => setTimeout(resolve, pollMs));
+      if (!(error instanceof CarillonError) || !error.retryable || call.monoMs() > end) throw error;
+      await call.sleep(pollMs);
     }
   }
 }

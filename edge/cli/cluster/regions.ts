@@ -94,10 +94,11 @@ export async function removeRegion(call: Call): Promise<number> {
 }
 
 /** Lets the command directly follow the start of the region's nodes. If some are late, it continues with the others. */
-async function untilJoined({ output }: Call, carillon: CarillonWithAdmin, name: string): Promise<void> {
-  const end = performance.now() + joinMs;
+async function untilJoined(call: Call, carillon: CarillonWithAdmin, name: string): Promise<void> {
+  const { output } = call;
+  const end = call.monoMs() + joinMs;
   const wait = async (): Promise<void> => {
-    for (let told = ""; performance.now() < end;) {
+    for (let told = ""; call.monoMs() < end;) {
       const [config, status] = await Promise.all([carillon.admin.config(), carillon.status()]);
       if (regionIn(config, name)?.policy) return;
       const late = config.nodes.filter((node) =>
@@ -109,10 +110,10 @@ async function untilJoined({ output }: Call, carillon: CarillonWithAdmin, name: 
         await output.note(`… waiting for ${late} to come online`);
       }
       told = late;
-      await new Promise((resolve) => setTimeout(resolve, askMs));
+      await call.sleep(askMs);
     }
   };
-  await interruptible("waiting", wait, ". Nothing was changed");
+  await interruptible(call, "waiting", wait, ". Nothing was changed");
 }
 
 /** Waits for the moves from and to the region's group, and for no others. */

@@ -3,7 +3,6 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { DeleteResult, Entry, LastingOptions, WriteResult } from "../../../services/api.ts";
 import { toBase64Url } from "../../../services/memory/text.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
-import { isTerminal } from "../../runtime/system.ts";
 import { type Call, exits } from "../command.ts";
 import { readingOf, timeoutOf, valueOf, withNode, writingOf } from "../connect.ts";
 import { payload, preview } from "../io/content.ts";
@@ -23,7 +22,9 @@ export function get(call: Call): Promise<number> {
       await call.output.bytes(bytes);
       // On a terminal, start a new line for the prompt. It goes to standard error because it is not part of the
       // value.
-      if (isTerminal("stdout") && isTerminal("stderr") && bytes.at(-1) !== 10) await call.output.note("");
+      if (call.system.isTerminal("stdout") && call.system.isTerminal("stderr") && bytes.at(-1) !== 10) {
+        await call.output.note("");
+      }
     }
     return exits.fine;
   });

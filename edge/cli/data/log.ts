@@ -12,7 +12,6 @@ import type {
 import { limitNames, limits, retentionText } from "../../../services/log/amounts.ts";
 import { msMax } from "../../../services/queue/times.ts";
 import { causedBy } from "../../formats/entries.ts";
-import { inputChunks, isTerminal } from "../../runtime/system.ts";
 import { type Call, exits } from "../command.ts";
 import { readingOf, timeoutOf, valueOf, withNode, writingOf } from "../connect.ts";
 import { payload, preview, size } from "../io/content.ts";
@@ -88,7 +87,7 @@ export async function append(call: Call): Promise<number> {
       async (carillon) => await appendOnce(call, carillon, [name, ...also], values, expect),
     );
   }
-  if (isTerminal("stdin")) call.fail("RECORD is missing (or pipe records in, one per line)");
+  if (call.system.isTerminal("stdin")) call.fail("RECORD is missing (or pipe records in, one per line)");
   if (expect !== undefined) {
     call.fail("--expect needs the records on the command line, not on standard input");
   }
@@ -143,7 +142,7 @@ async function appendLines(call: Call, carillon: Carillon, names: readonly strin
     bytes = 0;
   };
   try {
-    for await (const line of linesOf(inputChunks(), "standard input")) {
+    for await (const line of linesOf(call.system.inputChunks(), "standard input")) {
       if (lines.length >= batchRecords || bytes + line.byteLength > batchBytes) await flush();
       lines.push(line);
       bytes += line.byteLength;

@@ -1,6 +1,5 @@
 /** Prints a node's stream until the command is interrupted or `--count` is reached. */
 import type { Carillon } from "../../../services/api.ts";
-import { onSignals } from "../../runtime/system.ts";
 import { type Call, exits } from "../command.ts";
 import { warnOfTimeout, withNode } from "../connect.ts";
 
@@ -18,7 +17,7 @@ export function printStream<T>(call: Call, { open, show, counts }: Stream<T>): P
     let left = call.number("count", { min: 1 }) ?? Infinity;
     const stop = new AbortController();
     let code: number = exits.fine;
-    const off = onSignals((signal) => {
+    const off = call.system.onSignals((signal) => {
       if (signal === "SIGINT") code = exits.interrupted;
       stop.abort();
     });
@@ -41,7 +40,7 @@ export function printStream<T>(call: Call, { open, show, counts }: Stream<T>): P
 
 /** A stream waits 30 seconds for its node, which may be starting. This reports a mistyped address immediately. */
 export async function warnIfUnreachable(
-  { output }: Call,
+  call: Call,
   carillon: Carillon,
   signal: AbortSignal,
 ): Promise<void> {
@@ -49,7 +48,7 @@ export async function warnIfUnreachable(
     await (await carillon.fetch(new Request("http://node/livez", { signal }))).body?.cancel();
   } catch (error) {
     // Some streams make another request first and fail with the same error; do not report it twice.
-    await new Promise((resolve) => setTimeout(resolve, 200));
-    if (!signal.aborted) await output.note(`${(error as Error).message}; retrying for 30 seconds`);
+    await call.sleep(200);
+    if (!signal.aborted) await call.output.note(`${(error as Error).message}; retrying for 30 seconds`);
   }
 }

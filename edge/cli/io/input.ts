@@ -3,7 +3,6 @@ import { CarillonError } from "../../../core/errors.ts";
 import { joined, utf8Chunks } from "../../text.ts";
 import { fileChunks } from "../../runtime/large_files.ts";
 import { descriptorOf } from "../../runtime/pipes.ts";
-import { inputChunks } from "../../runtime/system.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { type Call, UsageError } from "../command.ts";
 
@@ -11,8 +10,8 @@ import { type Call, UsageError } from "../command.ts";
 const lineBytesMax = 8 << 20;
 
 /** Reads a file, or standard input for `-`. */
-export async function* chunksOf({ command }: Call, path: string): AsyncGenerator<Uint8Array> {
-  if (path === "-" || descriptorOf(path) === 0) return yield* inputChunks();
+export async function* chunksOf({ command, system }: Call, path: string): AsyncGenerator<Uint8Array> {
+  if (path === "-" || descriptorOf(path) === 0) return yield* system.inputChunks();
   try {
     yield* fileChunks(path);
   } catch (error) {

@@ -3,9 +3,8 @@
  * without headings; `--json` and `--ndjson` select JSON. Results go to standard output, everything else to standard
  * error. Control characters are escaped, except in results that go to a file or pipe.
  */
-import { write } from "../../runtime/print.ts";
-import { columns, isTerminal } from "../../runtime/system.ts";
 import { printable, printableLines } from "../../escape.ts";
+import type { System } from "../system.ts";
 
 export type Tone = "bold" | "dim" | "red" | "green" | "yellow" | "cyan";
 
@@ -27,22 +26,26 @@ export class Output {
   readonly format: Format;
   /** The results are text, and go to a terminal. */
   readonly human: boolean;
-  readonly #isTerminal: boolean = isTerminal("stdout");
+  readonly #system: System;
+  readonly #isTerminal: boolean;
   readonly #colours: { readonly stdout: boolean; readonly stderr: boolean };
 
   constructor(
     format: Format,
     colour: "auto" | "always" | "never",
     environment: Readonly<Record<string, string | undefined>>,
+    system: System,
   ) {
     const wanted = (stream: "stdout" | "stderr"): boolean => {
       if (colour !== "auto") return colour === "always";
       if (environment.NO_COLOR) return false;
       if (environment.FORCE_COLOR) return environment.FORCE_COLOR !== "0";
-      return isTerminal(stream) && environment.TERM !== "dumb";
+      return system.isTerminal(stream) && environment.TERM !== "dumb";
     };
+    this.#system = system;
+    this.#isTerminal = system.isTerminal("stdout");
     this.format = format;
-    this.human = format === "text" && isTerminal("stdout");
+    this.human = format === "text" && this.#isTerminal;
     this.#colours = { stdout: wanted("stdout"), stderr: wanted("stderr") };
   }
 
@@ -59,21 +62,24 @@ export class Output {
   }
 
   line(text: string = ""): Promise<void> {
-    return write("stdout", `${this.rendered(text)}\n`);
+    return this.#system.write("stdout", `${this.rendered(text)}\n`);
   }
 
   bytes(bytes: Uint8Array): Promise<void> {
-    return write("stdout", this.#isTerminal ? printableLines(new TextDecoder().decode(bytes)) : bytes);
+    return this.#system.write(
+      "stdout",
+      this.#isTerminal ? printableLines(new TextDecoder().decode(bytes)) : bytes,
+    );
   }
 
   /** Prints a line to standard error. */
   note(text: string): Promise<void> {
-    return write("stderr", `${this.rendered(text, "stderr")}\n`);
+    return this.#system.write("stderr", `${this.rendered(text, "stderr")}\n`);
   }
 
   json(document: unknown): Promise<void> {
     return this.line(
-      this.human || (this.format === "json" && isTerminal("stdout"))
+      this.human || (this.format === "json" && this.#isTerminal)
         ? JSON.stringify(document, null, 2)
         : JSON.stringify(document),
     );
@@ -91,7 +97,7 @@ export class Output {
     const [heading, ...lines] = align(
       headings,
       rows.map((row) => row.map((cell) => printable(oneLine(cell ?? "-")))),
-      columns(),
+      this.#system.columns(),
     );
     await this.line([this.paint("dim", heading!), ...lines].join("\n"));
   }

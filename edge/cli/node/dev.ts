@@ -12,7 +12,7 @@ import { homeOf } from "./settings.ts";
 
 export async function dev(call: Call): Promise<number> {
   keepFreedMemory();
-  ignoreLostOutput();
+  ignoreLostOutput(call);
   const { home } = await homeOf(call);
   const data = call.text("data") === undefined ? undefined : fromHome(call.text("data")!, home);
   const port = call.number("port", { max: 65_535 }) ?? 4_100;
@@ -36,7 +36,7 @@ export async function dev(call: Call): Promise<number> {
       `! carillon dev ignores ${ignored.join(", ")}; to apply settings, use "carillon start"`,
     );
   }
-  const hooks = nodeHooks(call.output, { node: "dev", quiet: true });
+  const hooks = nodeHooks(call, { node: "dev", quiet: true });
   const node = await open({
     ...(data === undefined ? { durability: "memory" } : { data }),
     self: "dev",
@@ -46,7 +46,7 @@ export async function dev(call: Call): Promise<number> {
     ...hooks,
   });
   // Install the signal handlers before printing, so that a signal after the first line always stops the node cleanly.
-  const stopped = serveUntilStopped(node, call.output, { ...hooks, withInput: false, reloads: false });
+  const stopped = serveUntilStopped(node, call, { ...hooks, withInput: false, reloads: false });
   await banner(call, node, data);
   return await stopped;
 }

@@ -1,5 +1,4 @@
 /** carillon journal …: inspects, verifies and adopts the data directory of a stopped node. */
-import { runtime } from "#runtime";
 import { ballotNode, ballotRound } from "../../../core/ids.ts";
 import { CarillonError } from "../../../core/errors.ts";
 import { inspect as look, type Inspection } from "../../journal/inspect.ts";
@@ -9,7 +8,7 @@ import { isDirectory } from "../../runtime/system.ts";
 import { type Call, exits } from "../command.ts";
 
 export async function inspect(call: Call): Promise<number> {
-  const seen = await withLocked(call, (disk) => look(disk, (bytes, seed) => runtime.crc32(bytes, seed)));
+  const seen = await withLocked(call, (disk) => look(disk, (bytes, seed) => call.runtime.crc32(bytes, seed)));
   const { output } = call;
   if (output.format !== "text") await output.json(seen);
   else await show(call, seen);
@@ -17,7 +16,7 @@ export async function inspect(call: Call): Promise<number> {
 }
 
 export async function verify(call: Call): Promise<number> {
-  const seen = await withLocked(call, (disk) => look(disk, (bytes, seed) => runtime.crc32(bytes, seed)));
+  const seen = await withLocked(call, (disk) => look(disk, (bytes, seed) => call.runtime.crc32(bytes, seed)));
   const { output } = call;
   const { directory, damage, torn } = seen;
   if (output.format !== "text") await output.json({ ok: damage.length === 0, directory, damage, torn });
@@ -37,8 +36,8 @@ export async function adopt(call: Call): Promise<number> {
   const adopted = await withLocked(call, async (disk) => {
     const tools = {
       disk,
-      crc32: (bytes: Uint8Array, seed?: number) => runtime.crc32(bytes, seed),
-      entropy: () => runtime.entropy(),
+      crc32: (bytes: Uint8Array, seed?: number) => call.runtime.crc32(bytes, seed),
+      entropy: () => call.runtime.entropy(),
     };
     return await adoptDirectory(tools, await disk.list(), call.on("moved"));
   });
@@ -69,7 +68,7 @@ async function withLocked<T>(call: Call, act: (disk: Disk) => Promise<T>): Promi
       `Cannot find a journal in "${directory}": there is no such directory`,
     );
   }
-  const disk = await runtime.openDisk(directory);
+  const disk = await call.runtime.openDisk(directory);
   const release = await disk.lock();
   try {
     return await act(disk);

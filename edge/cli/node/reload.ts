@@ -8,11 +8,10 @@ import { CarillonError } from "../../../core/errors.ts";
 import { checkSafety, type Config, type ConfigSources, loadConfig } from "../../config.ts";
 import { changesNeedingRestart, checkStillExpiring, checkStillProtected } from "../../config/changes.ts";
 import type { LocalCarillon } from "../../open.ts";
-import { fileMark, onHangup, readTextIfThere, readTextNow } from "../../runtime/system.ts";
+import { fileMark, readTextIfThere, readTextNow } from "../../runtime/system.ts";
 import { isPemText } from "../../tls/pem.ts";
 import type { Call } from "../command.ts";
 import { sourcesOf } from "./settings.ts";
-import { runtime } from "#runtime";
 
 const pollMs = 1_000;
 /** Longer than an idle node's heartbeat interval, so that a poll shares a wake-up with a heartbeat. */
@@ -31,7 +30,7 @@ export interface Started {
 export function followConfig(call: Call, node: LocalCarillon, started: Started): () => void {
   const reloader = new Reloader(call, node, started);
   void reloader.begin();
-  const off = onHangup(() => void reloader.apply());
+  const off = call.system.onHangup(() => void reloader.apply());
   return () => {
     off();
     reloader.stop();
@@ -96,7 +95,7 @@ class Reloader {
 
   #schedulePoll(): void {
     if (this.#stopped) return;
-    const { clock } = runtime;
+    const { clock } = this.#call.runtime;
     this.#cancel = clock.wakeAt(
       clock.now().mono + pollMs,
       () => void this.#poll().then(() => this.#schedulePoll()),

@@ -6,10 +6,8 @@ import { CarillonError } from "../../../core/errors.ts";
 import { loadTls, waitingAddress } from "../../config.ts";
 import { problemDocument } from "../../formats/problems.ts";
 import { canListen } from "../../runtime/interfaces.ts";
-import { onInputEnd, onSignals } from "../../runtime/system.ts";
 import { type Call, exits } from "../command.ts";
 import { sourcesOf } from "./settings.ts";
-import { runtime } from "#runtime";
 
 /** Resolves to the exit code. The node must be closed. `reason` is the error that reported the removal. */
 export async function afterRemoval(call: Call, reason: CarillonError): Promise<number> {
@@ -20,10 +18,10 @@ export async function afterRemoval(call: Call, reason: CarillonError): Promise<n
   const { ServedCertificate } = await import("../../tls/served.ts");
   const certificate = await ServedCertificate.load(loadTls(sources));
   const stopped = new Promise<number>((resolve) => {
-    onSignals((name) => resolve(name === "SIGINT" ? exits.interrupted : exits.fine));
-    if (call.on("stop-with-input")) onInputEnd(() => resolve(exits.fine));
+    call.system.onSignals((name) => resolve(name === "SIGINT" ? exits.interrupted : exits.fine));
+    if (call.on("stop-with-input")) call.system.onInputEnd(() => resolve(exits.fine));
   });
-  const server = await runtime.serveHttp({
+  const server = await call.runtime.serveHttp({
     ...canListen(address),
     ...certificate && { tls: certificate.current.pair },
   }, respond);

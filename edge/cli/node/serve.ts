@@ -5,9 +5,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { describe, isTroubleKind, type NodeEvent } from "../../health/event.ts";
 import type { LocalCarillon, NodeOptions } from "../../open.ts";
-import { onOutputLost } from "../../runtime/print.ts";
-import { exit, isTerminal, onHangup, onInputEnd, onSignals } from "../../runtime/system.ts";
-import { exits } from "../command.ts";
+import { type Call, exits } from "../command.ts";
 import type { Output } from "../io/output.ts";
 import { printable } from "../../escape.ts";
 
@@ -16,14 +14,15 @@ import { printable } from "../../escape.ts";
  * so that a service manager can restart it. With `quiet`, only events that may need attention are printed.
  */
 export function nodeHooks(
-  output: Output,
+  call: Call,
   { node, quiet }: { readonly node: string; readonly quiet: boolean },
 ): Required<Pick<NodeOptions, "onNotice" | "onEvent" | "onCrash">> {
-  const human = output.format === "text" && isTerminal("stderr");
+  const { output, system } = call;
+  const human = output.format === "text" && system.isTerminal("stderr");
   const log = (line: Record<string, unknown>, text: string): void =>
     void output.note(human ? printable(text) : JSON.stringify(line));
   return {
-    onNotice: (text) => log({ at: new Date().toISOString(), node, kind: "notice", text }, text),
+    onNotice: (text) => log({ at: new Date(call.unixMs()).toISOString(), node, kind: "notice", text }, text),
     onEvent(event: NodeEvent) {
       const trouble = isTroubleKind(event.kind);
       if (quiet && !trouble) return;
@@ -34,7 +33,7 @@ export function nodeHooks(
         `${at.slice(11, 19)} ${node} ${trouble ? output.paint("yellow", text, "stderr") : text}`,
       );
     },
-    onCrash: (error) => void reportCrash(error, output).then(() => exit(exits.failed)),
+    onCrash: (error) => void reportCrash(error, output).then(() => system.exit(exits.failed)),
   };
 }
 
@@ -57,9 +56,9 @@ async function reportCrash(error: Error, output: Output): Promise<void> {
 }
 
 /** Keeps the process running if its output is closed, or if SIGHUP arrives during startup. Call this first. */
-export function ignoreLostOutput(): void {
-  onOutputLost(() => {});
-  onHangup(() => {});
+export function ignoreLostOutput({ system }: Call): void {
+  system.onOutputLost(() => {});
+  system.onHangup(() => {});
 }
 
 export interface ServeOptions {
@@ -76,20 +75,20 @@ export interface ServeOptions {
  */
 export async function serveUntilStopped(
   node: LocalCarillon,
-  output: Output,
+  { output, system }: Call,
   options: ServeOptions,
 ): Promise<number> {
   const { withInput, reloads, onNotice } = options;
   const signal = await new Promise<"SIGINT" | "SIGTERM">((resolve) => {
     let asked = false;
-    onSignals((name) => {
-      if (asked) exit(exits.interrupted);
+    system.onSignals((name) => {
+      if (asked) system.exit(exits.interrupted);
       asked = true;
       resolve(name);
     });
-    if (withInput) onInputEnd(() => resolve("SIGTERM"));
+    if (withInput) system.onInputEnd(() => resolve("SIGTERM"));
     if (!reloads) {
-      onHangup((terminalClosed) => {
+      system.onHangup((terminalClosed) => {
         if (terminalClosed) resolve("SIGTERM");
         else onNotice("SIGHUP: there is no configuration file to reload; the node keeps running");
       });

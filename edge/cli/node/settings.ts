@@ -11,7 +11,6 @@ import { removed } from "../../node/resolve.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { hostName, isDirectory, readTextIfThere, readTextNow } from "../../runtime/system.ts";
 import type { Call } from "../command.ts";
-import { runtime } from "#runtime";
 
 const usualFile = "carillon.toml";
 
@@ -33,7 +32,7 @@ export async function ownIn(
   given: Invitation | null = null,
 ): Promise<ClusterNode | undefined> {
   const invitation = given ?? await invitationIn(call);
-  const saved = await savedIn(loadOwn(await sourcesOf(call)).data);
+  const saved = await savedIn(call, loadOwn(await sourcesOf(call)).data);
   const { nodes } = (saved ?? invitation)?.document ?? { nodes: [] };
   return nodes.find(({ id, name }) => saved === null ? name === invitation?.self : id === saved.self);
 }
@@ -43,7 +42,7 @@ export async function invitationIn(call: Call): Promise<Invitation | null> {
   const { data, joinFile } = loadOwn(await sourcesOf(call));
   // A leftover file must not stop a node. One that needs its join token reports why it cannot read it.
   if (!isInvitation(await readTextIfThere(joinFile).catch(() => null) ?? "")) return null;
-  const saved = await savedIn(data);
+  const saved = await savedIn(call, data);
   if (saved !== null && !saved.document.nodes.some((node) => node.id === saved.self && isInvited(node))) {
     return null;
   }
@@ -53,12 +52,12 @@ export async function invitationIn(call: Call): Promise<Invitation | null> {
 /** Throws if the data directory records that the node was removed, regardless of the configuration file. */
 export async function checkNotRemoved(call: Call): Promise<void> {
   const { name, data } = loadOwn(await sourcesOf(call));
-  const saved = await savedIn(data);
+  const saved = await savedIn(call, data);
   if (saved === null || saved.document.nodes.some(({ id }) => id === saved.self)) return;
   throw removed(saved.document.departures?.find(({ id }) => id === saved.self)?.name ?? name, data);
 }
 
-async function savedIn(data: string): Promise<Saved | null> {
+async function savedIn({ runtime }: Call, data: string): Promise<Saved | null> {
   return await isDirectory(data) ? await readSaved(await runtime.openDisk(data), runtime.crc32) : null;
 }
 

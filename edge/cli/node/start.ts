@@ -19,7 +19,7 @@ import { runtime } from "#runtime";
 
 export async function start(call: Call): Promise<number> {
   keepFreedMemory();
-  ignoreLostOutput();
+  ignoreLostOutput(call);
   try {
     return await run(call);
   } catch (error) {
@@ -41,7 +41,7 @@ async function run(call: Call): Promise<number> {
     await output.note(`${output.paint("yellow", "!", "stderr")} ${warning}`);
   }
   for (const line of riskWarnings(config)) await output.note(output.paint("red", `! ${line}`, "stderr"));
-  const hooks = nodeHooks(output, { node: own?.name ?? config.self, quiet: false });
+  const hooks = nodeHooks(call, { node: own?.name ?? config.self, quiet: false });
   let onRemoved: (reason: Error) => void;
   const removal = new Promise<Error>((resolve) => onRemoved = resolve);
   const options: NodeOptions = {
@@ -109,7 +109,7 @@ async function run(call: Call): Promise<number> {
   const isAlone = file === null && node.linkAddress === null && config.tokenFiles.length === 0;
   const forget = isAlone ? () => {} : followConfig(call, node, { config, file, own });
   try {
-    return await unlessRemoved(serveUntilStopped(node, output, {
+    return await unlessRemoved(serveUntilStopped(node, call, {
       ...hooks,
       withInput: call.on("stop-with-input"),
       reloads: file !== null,
