@@ -7,6 +7,7 @@ import type { CallOptions, IdempotentOptions } from "../api.ts";
 import type { Context } from "./context.ts";
 import { carrying, Effects } from "./effects.ts";
 import { peerCall } from "./peers/operations.ts";
+import { trailOf } from "./peers/trail.ts";
 
 export interface Forwarding {
   /** The serving node must replicate all of them. */
@@ -46,6 +47,12 @@ export function forwardedCall<Args, Result>(
       ...strict === true && { strict },
     };
     const effect = isReadOnly ? "read" : idempotencyKey === undefined ? "write" : "repeatable";
-    return context.peers.call(call, groups, { args, passed }, { what, options, effect, avoidsLag: true });
+    return context.peers.call(call, groups, { args, passed }, {
+      what,
+      options,
+      effect,
+      avoidsLag: true,
+      trail: trailOf(options),
+    });
   };
 }

@@ -11,6 +11,7 @@ import { partitionsOf } from "../call/partitions.ts";
 import { peerCall } from "../call/peers/operations.ts";
 import type { Effect } from "../call/peers/peers.ts";
 import { followingRedirects } from "../call/peers/redirects.ts";
+import { trailOf } from "../call/peers/trail.ts";
 import { parseValue } from "../call/values.ts";
 import { KvStore } from "../kv/kv.ts";
 import { OneLog } from "../log.ts";
@@ -121,7 +122,14 @@ export function routed<T>(context: Context, call: RoutedCall, here: () => Promis
       methodCall,
       groups,
       { subject, method, args: portable(context, route, args) },
-      { what, options: given ?? undefined, effect, waitMs: given?.waitMs, avoidsLag: true },
+      {
+        what,
+        options: given ?? undefined,
+        effect,
+        waitMs: given?.waitMs,
+        avoidsLag: true,
+        trail: trailOf(given),
+      },
     ) as T;
   });
 }

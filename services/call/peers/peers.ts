@@ -14,6 +14,7 @@ import { type Kind, PeerCodec } from "./codec.ts";
 import { Liveness } from "./liveness.ts";
 import type { PeerCall, PeerStream } from "./operations.ts";
 import { PeerServer } from "./server.ts";
+import type { Trail } from "./trail.ts";
 import type { PeerReply, PeerRequest, PeerTransport } from "./transport.ts";
 
 /** A `write` that may have arrived is not sent again. A `repeatable` write is, because it is idempotent. */
@@ -28,9 +29,14 @@ export interface Calling {
   readonly avoidsLag?: boolean;
   /** The wait of a long poll, in addition to the timeout. */
   readonly waitMs?: number | undefined;
+  /**
+   * `trailOf` the client's options, if this is the client's whole call and not one step of it. The serving node then
+   * applies admission control, which must not interrupt a call between its steps.
+   */
+  readonly trail?: Trail | undefined;
 }
 
-export interface Opening {
+export interface Opening extends Pick<Calling, "avoidsLag" | "trail"> {
   readonly what: () => string;
   /** Ends the stream. It must abort eventually, unless the stream has ended. */
   readonly signal: AbortSignal;
@@ -80,7 +86,7 @@ export class Peers {
     // The exchange has recorded a failure, which is all that a ping is for.
     const ping = (node: NodeId): Promise<void> => this.#tell(node, { kind: "ping" }).catch(() => {});
     this.#liveness = new Liveness(context.after, ping);
-    this.#server = new PeerServer(context, this.#codec);
+    this.#server = new PeerServer(context, this.#codec, transport);
   }
 
   /** Call once the replicas have been restored. */
@@ -94,13 +100,18 @@ export class Peers {
     for (const exchange of this.#exchanges) exchange.abort();
   }
 
-  /** Whether this node serves the group itself. */
+  /** Whether this node has a replica of the group. */
   has(group: GroupId): boolean {
     const { orderer } = this.#context;
     return hasGroup(orderer.topology, group) && learns(orderer, group);
   }
 
-  /** Whether this node has the group, but is so far behind that calls go to another replica. */
+  /** Whether calls for the group run at this node now. */
+  serves(group: GroupId): boolean {
+    return this.has(group) && !this.lags(group);
+  }
+
+  /** Whether this node has the group, but is far behind, or has stopped following it because its disk is full. */
   lags(group: GroupId): boolean {
     return this.#context.orderer.laggingGroups?.()?.has(group) === true && this.isReady;
   }
@@ -136,19 +147,30 @@ export class Peers {
     args: Args,
     calling: Calling,
   ): Promise<Result> {
-    const { options = {}, effect = "read" } = calling;
-    if (groups.every((group) => this.has(group) && !(calling.avoidsLag && this.lags(group)))) {
-      return await run(this.#context, args, options);
-    }
+    const { options = {}, effect = "read", waitMs, trail } = calling;
+    if (this.#runsHere(groups, calling)) return await run(this.#context, args, options);
     const { timeoutMs } = options;
     const request = this.#codec.encode(
-      { kind: "call", name, args, groups, ...timeoutMs !== undefined && { timeoutMs } } satisfies PeerRequest,
+      {
+        kind: "call",
+        name,
+        args,
+        groups,
+        ...timeoutMs !== undefined && { timeoutMs },
+        ...trail && { load: waitMs ? "waiting" : "working" },
+      } satisfies PeerRequest,
     );
     const effects = effect === "read" ? undefined : effectsOf(options);
     effects?.add();
     try {
       const result = await this.#atNearest(groups, calling, async (node, alternatives, signal) => {
-        const exchange = { signal, alternatives, endsIfSilent: effect !== "write", isLongLived: false };
+        const exchange = {
+          signal,
+          alternatives,
+          endsIfSilent: effect !== "write",
+          isLongLived: false,
+          trail,
+        };
         return await single(this.#exchange(node, request, exchange)) as Result;
       });
       if ((result as { readonly ok?: unknown } | null | undefined)?.ok === false) effects?.remove();
@@ -164,32 +186,58 @@ export class Peers {
     { name, open }: PeerStream<Args, Item, Message>,
     groups: readonly GroupId[],
     args: Args,
-    { what, signal, timeoutMs, isPinned = false }: Opening,
+    given: Opening,
   ): Promise<PeerConnection<Item, Message>> {
-    if (groups.every((group) => this.has(group))) {
+    const { what, signal, timeoutMs, isPinned = false, trail } = given;
+    if (this.#runsHere(groups, given)) {
       const { items, receive } = await open(this.#context, args, signal);
       return { [Symbol.asyncIterator]: () => items[Symbol.asyncIterator](), send: (one) => receive?.(one) };
     }
     const options = { signal, ...timeoutMs !== undefined && { timeoutMs } };
-    return await this.#atNearest(groups, { what, options }, async (node, alternatives, opening) => {
-      const stream = `${this.#context.orderer.origin}/${++this.#lastStream}`;
-      const request = { kind: "open", name, args, stream, groups: isPinned ? [] : groups } as const;
-      const stop = new AbortController();
-      const abort = (): void => stop.abort();
-      const exchange = { signal: stop.signal, alternatives, endsIfSilent: true, isLongLived: !isPinned };
-      const replies = this.#exchange(node, this.#codec.encode(request satisfies PeerRequest), exchange);
-      opening.addEventListener("abort", abort);
-      await replies.next();
-      opening.removeEventListener("abort", abort);
-      exchange.endsIfSilent = !isPinned;
-      signal.addEventListener("abort", abort);
-      if (signal.aborted) abort();
-      return {
-        [Symbol.asyncIterator]: () => this.#items(node, replies) as AsyncIterator<Item>,
-        // The reader would wait for the response to a lost message for ever, so the stream fails instead.
-        send: (message) => void this.#tell(node, { kind: "send", stream, message }, !isPinned).catch(abort),
-      };
-    });
+    const opened = this.#atNearest<PeerConnection<Item, Message>>(
+      groups,
+      { what, options },
+      async (node, alternatives, opening) => {
+        const stream = `${this.#context.orderer.origin}/${++this.#lastStream}`;
+        const request = {
+          kind: "open",
+          name,
+          args,
+          stream,
+          groups: isPinned ? [] : groups,
+          ...trail && { load: "waiting" as const },
+        } as const;
+        const stop = new AbortController();
+        const abort = (): void => stop.abort();
+        const exchange = {
+          signal: stop.signal,
+          alternatives,
+          endsIfSilent: true,
+          isLongLived: !isPinned,
+          trail,
+        };
+        const replies = this.#exchange(node, this.#codec.encode(request satisfies PeerRequest), exchange);
+        opening.addEventListener("abort", abort);
+        await replies.next();
+        opening.removeEventListener("abort", abort);
+        exchange.endsIfSilent = !isPinned;
+        signal.addEventListener("abort", abort);
+        if (signal.aborted) abort();
+        return {
+          [Symbol.asyncIterator]: () => this.#items(node, replies) as AsyncIterator<Item>,
+          // The reader would wait for the response to a lost message for ever, so the stream fails instead.
+          send: (message) => void this.#tell(node, { kind: "send", stream, message }, !isPinned).catch(abort),
+        };
+      },
+    );
+    if (trail !== undefined) trail.opening = opened.catch(() => {});
+    return await opened;
+  }
+
+  /** A replica that lags still serves what no other node could. */
+  #runsHere(groups: readonly GroupId[], { avoidsLag }: Pick<Calling, "avoidsLag">): boolean {
+    return groups.every((group) => this.has(group)) &&
+      !(avoidsLag && groups.some((group) => this.lags(group)) && this.#replicasOf(groups).length > 0);
   }
 
   async *#items(node: NodeId, replies: AsyncGenerator<unknown>): AsyncGenerator<unknown> {
@@ -299,7 +347,7 @@ export class Peers {
 
   /** Yields the values of the replies, of which there is at least one. Throws `Broken`, or the serving node's error. */
   async *#exchange(node: NodeId, request: Uint8Array, exchange: Exchange): AsyncGenerator<unknown> {
-    const { signal, alternatives, isLongLived } = exchange;
+    const { signal, alternatives, isLongLived, trail } = exchange;
     const stop = new AbortController();
     const unmonitor = this.#liveness.monitor(node, {
       alternatives,
@@ -318,10 +366,15 @@ export class Peers {
     this.#exchanges.add(stop);
     signal?.addEventListener("abort", abort);
     let reply: PeerReply | undefined;
+    if (trail !== undefined) trail.servedBy = undefined;
     try {
       for await (const bytes of this.#transport!.send(node, request, stop.signal, isLongLived)) {
         this.#liveness.responded(node);
         reply = this.#codec.decode(bytes) as PeerReply;
+        if (trail !== undefined) {
+          trail.servedBy = node;
+          trail.position = reply.position ?? trail.position;
+        }
         if ("value" in reply) yield reply.value;
       }
     } catch (error) {
@@ -343,6 +396,7 @@ interface Exchange {
   readonly alternatives: readonly NodeId[];
   readonly endsIfSilent: boolean;
   readonly isLongLived: boolean;
+  readonly trail?: Trail | undefined;
 }
 
 /** Reads to the end, which follows the reply immediately, so that the request need not be cancelled. */

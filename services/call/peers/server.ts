@@ -4,11 +4,12 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
+import { formatPosition } from "../../../core/position.ts";
 import type { Context } from "../context.ts";
 import { prolongedOutage } from "../outages.ts";
 import type { PeerCodec } from "./codec.ts";
 import { callNamed, streamNamed } from "./operations.ts";
-import type { PeerReply, PeerRequest } from "./transport.ts";
+import type { PeerReply, PeerRequest, PeerTransport } from "./transport.ts";
 
 const quorumCheckMs = 1_000;
 
@@ -22,18 +23,30 @@ interface OpenStream {
 export class PeerServer {
   readonly #context: Context;
   readonly #codec: PeerCodec;
+  readonly #transport: PeerTransport | undefined;
   readonly #streams = new Map<string, OpenStream>();
   #cancelCheck: (() => void) | null = null;
 
-  constructor(context: Context, codec: PeerCodec) {
+  constructor(context: Context, codec: PeerCodec, transport: PeerTransport | undefined) {
+    this.#transport = transport;
     this.#context = context;
     this.#codec = codec;
   }
 
   async *serve(bytes: Uint8Array, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-    const encode = (reply: PeerReply): Uint8Array => this.#codec.encode(reply);
+    let reportsPosition = false;
+    let leave: (() => void) | undefined;
+    const encode = (reply: PeerReply): Uint8Array => {
+      if (!reportsPosition) return this.#codec.encode(reply);
+      reportsPosition = false;
+      return this.#codec.encode({ ...reply, position: formatPosition(this.#context.replicas.position()) });
+    };
     try {
       const request = this.#codec.decode(bytes) as PeerRequest;
+      if ("load" in request) {
+        reportsPosition = true;
+        leave = this.#transport?.admit?.(request.load!, bytes.byteLength);
+      }
       if (request.kind !== "open") yield encode({ value: await this.#respond(request, signal) });
       else for await (const value of this.#stream(request, signal)) yield encode({ value });
     } catch (thrown) {
@@ -41,6 +54,8 @@ export class PeerServer {
       const { code, message, outcome, retryable, retryAfterMs, facts } = this.#errorOf(thrown);
       const retry = retryAfterMs === undefined ? {} : { retryAfterMs };
       yield encode({ error: { code, message, outcome, retryable, ...retry, facts } });
+    } finally {
+      leave?.();
     }
   }
 
@@ -55,8 +70,7 @@ export class PeerServer {
       return this.#streams.get(request.stream)?.receive?.(request.message as never);
     }
     const { name, args, groups, timeoutMs } = request;
-    if (this.#context.requests.closed) throw closing();
-    if (groups?.some((group) => this.#context.peers.lags(group))) throw lagging();
+    this.#checkServes(groups ?? []);
     const options = timeoutMs === undefined ? { signal } : { signal, timeoutMs };
     return (callNamed(name) ?? unknown(name)).run(this.#context, args as never, options);
   }
@@ -65,7 +79,7 @@ export class PeerServer {
     { name, args, stream: id, groups }: Extract<PeerRequest, { kind: "open" }>,
     signal: AbortSignal,
   ): AsyncGenerator<unknown> {
-    if (this.#context.requests.closed) throw closing();
+    this.#checkServes(groups);
     const stream: OpenStream = { groups, stop: new AbortController(), receive: undefined };
     const { stop } = stream;
     signal.addEventListener("abort", () => stop.abort());
@@ -86,6 +100,14 @@ export class PeerServer {
       this.#streams.delete(id);
       stop.abort();
     }
+  }
+
+  /** Throws an error after which the caller tries the next replica. */
+  #checkServes(groups: readonly GroupId[]): void {
+    const { requests, peers, orderer } = this.#context;
+    if (requests.closed) throw closing();
+    const group = groups.find((group) => peers.lags(group));
+    if (group !== undefined) throw orderer.isLeftBehind?.(group) ? leftBehind() : lagging();
   }
 
   /** If only this node is cut off from its group, the readers can continue at another replica. */
@@ -118,6 +140,14 @@ function closing(): CarillonError {
 function lagging(): CarillonError {
   const why = "the replicas that respond are still catching up; try again";
   return new CarillonError("joining", `Cannot serve this request: ${why}`, { retryable: true });
+}
+
+function leftBehind(): CarillonError {
+  const why = "the replicas that respond have fallen behind because their disks are full; free disk space";
+  return new CarillonError("disk-full", `Cannot serve this request: ${why}`, {
+    retryable: true,
+    retryAfterMs: 5_000,
+  });
 }
 
 function unknown(name: string): never {

@@ -1,6 +1,7 @@
 /** How the services of a node reach those of other nodes, and the messages that they exchange. */
 import type { ErrorCode, ErrorDetails } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
+import type { Version } from "../../api.ts";
 
 /** The edge implements this over the encrypted links. */
 export interface PeerTransport {
@@ -17,7 +18,15 @@ export interface PeerTransport {
   ): AsyncIterable<Uint8Array>;
   serve(handler: (request: Uint8Array, signal: AbortSignal) => AsyncIterable<Uint8Array>): void;
   nearestFirst(nodes: readonly NodeId[]): readonly NodeId[];
+  /**
+   * Admission control for a request of this size that serves a client of another node. Returns a function that ends the
+   * request. Throws `overloaded`. Default: no limit.
+   */
+  admit?(load: Load, bytes: number): () => void;
 }
+
+/** `waiting`: a stream or long poll, which needs memory but little CPU time. */
+export type Load = "working" | "waiting";
 
 export const protocolVersion = 1;
 
@@ -30,6 +39,8 @@ export type PeerRequest =
     /** A node that lags in one of these refuses the call. 3731bca9 omits them. */
     readonly groups?: readonly GroupId[];
     readonly timeoutMs?: number;
+    /** Present if the request is subject to admission control. 3731bca9 omits and ignores it. */
+    readonly load?: Load;
   }
   | {
     readonly kind: "open";
@@ -39,10 +50,16 @@ export type PeerRequest =
     readonly stream: string;
     /** The stream ends if one of these groups has no quorum at the serving node. */
     readonly groups: readonly GroupId[];
+    readonly load?: Load;
   }
   | { readonly kind: "send"; readonly stream: string; readonly message: unknown };
 
 /** A request gets one reply. A stream gets one when it is open, and then one for each item. An error is the last. */
 export type PeerReply =
-  | { readonly value: unknown }
-  | { readonly error: { readonly code: ErrorCode; readonly message: string } & ErrorDetails };
+  & ({ readonly value: unknown } | { readonly error: PeerError })
+  & {
+    /** What the serving node has applied. Only in the first reply to a request with a `load`. */
+    readonly position?: Version | undefined;
+  };
+
+type PeerError = { readonly code: ErrorCode; readonly message: string } & ErrorDetails;
