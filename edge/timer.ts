@@ -11,6 +11,23 @@ export interface Timers {
   soon(callback: () => void): void;
 }
 
+/** The time and randomness of a node or client. A `Runtime` is one. */
+export interface Platform {
+  readonly clock: Timers;
+  /** 32 cryptographically secure random bits. */
+  entropy(): number;
+}
+
+/** Calls back every `ms`, until the returned function is called. */
+export function every(clock: Timers, ms: number, callback: () => void): () => void {
+  const tick = (): void => {
+    cancel = clock.after(ms, tick);
+    callback();
+  };
+  let cancel = clock.after(ms, tick);
+  return () => cancel();
+}
+
 export function sleep(clock: Pick<Timers, "after">, ms: number): Promise<void> {
   return new Promise((resolve) => clock.after(ms, resolve));
 }

@@ -33,9 +33,11 @@ import type { NodeFigures, Telemetry } from "./telemetry.ts";
 import { Tokens } from "./tokens.ts";
 import { WriteSamples } from "./write_samples.ts";
 import { clusterMs, timeAt } from "../health/health.ts";
+import type { Platform, Timers } from "../timer.ts";
 
 /** The node behind the boundary. `edge/node` provides it, and so do tests. */
 export interface AccessOptions extends NodeFigures {
+  readonly platform: Platform;
   readonly carillon:
     & Pick<Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
     & Pick<Services, "commands" | "linearizablePosition" | "backup" | "isUpgraded">
@@ -96,6 +98,8 @@ export class Access {
   readonly admission: Pick<Admission, "callsPerBatch" | "full" | "count" | "refusal" | "refuse">;
   readonly position: () => Version;
   readonly now: () => Now;
+  readonly clock: Timers;
+  readonly entropy: () => number;
   /** Unlike `now`, right even if this node's wall clock is not. */
   readonly time = (): ReturnType<typeof timeAt> => timeAt(this.now().wall, this.#node.health);
   readonly isDraining: () => boolean;
@@ -106,7 +110,8 @@ export class Access {
   readonly #remotes: Remotes;
 
   constructor(node: AccessOptions) {
-    const { nodeName, tokens = new Tokens(), policy = byGrants, admission = new Admission() } = node;
+    const { clock, entropy } = node.platform;
+    const { nodeName, tokens = new Tokens(), policy = byGrants, admission = new Admission(clock) } = node;
     const { credentials = new CredentialStore(), verifier } = node;
     this.#node = node;
     this.nodeName = nodeName;
@@ -116,10 +121,12 @@ export class Access {
     this.admission = admission;
     this.position = node.position;
     this.now = node.now;
+    this.clock = clock;
+    this.entropy = entropy;
     this.isDraining = node.draining ?? (() => false);
     this.pass = node.passToNode ?? passToAddress(node.pass ?? passByFetch());
     this.lostWith = node.lostWith;
-    const quotas = new Quotas(credentials);
+    const quotas = new Quotas(clock, credentials);
     const { writes = new WriteSamples(() => node.now().mono, () => false) } = node;
     const local = localBackends(node, { admission, quotas, tokens, credentials, policy, writes });
     this.#remotes = new Remotes(
@@ -131,6 +138,7 @@ export class Access {
       nodeName,
       limits: this.limits,
       authenticator: new Authenticator({
+        clock,
         tokens,
         credentials,
         verifier,
@@ -231,7 +239,8 @@ function localBackends(
   { admission, quotas, policy, tokens, credentials, writes }: Shared,
 ): Stages["local"] {
   const { carillon, nodeName, version, runtime = "", view, now, names, metrics = {}, health = {} } = node;
-  const { cluster, events = new Events(nodeName), audit = new AuditTrail({ kv: null, nodeName }) } = node;
+  const { platform, cluster, events = new Events(platform.clock, nodeName) } = node;
+  const { audit = new AuditTrail({ platform, kv: null, nodeName }) } = node;
   const telemetry = (): Telemetry => ({
     ...{ nodeName, version, runtime, view, now, names, metrics, health },
     invited: cluster?.invited ?? [],
@@ -245,6 +254,7 @@ function localBackends(
     telemetry: () => Promise.resolve(telemetry()),
   };
   const sources = {
+    platform,
     carillon,
     view,
     now,

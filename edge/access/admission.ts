@@ -4,6 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import { Effects } from "../../services/call/effects.ts";
+import type { Timers } from "../timer.ts";
 
 export interface AdmissionLimits {
   /** Maximum requests in flight while the node keeps up. */
@@ -60,6 +61,7 @@ const slowBodyMs = 500;
 const pollMs = 250;
 
 export class Admission {
+  readonly clock: Timers;
   readonly #usual: AdmissionLimits;
   #limits: AdmissionLimits;
   #room: number;
@@ -72,7 +74,8 @@ export class Admission {
   /** Whether the timer that checks them is running. */
   #isPolling = false;
 
-  constructor(limits: Partial<AdmissionLimits> = {}) {
+  constructor(clock: Timers, limits: Partial<AdmissionLimits> = {}) {
+    this.clock = clock;
     this.#usual = this.#limits = { ...defaultAdmissionLimits, ...limits };
     this.#room = this.#limits.requestsMax;
   }
@@ -161,7 +164,7 @@ export class Admission {
     this.#receiving.add(admitted);
     if (this.#isPolling) return;
     this.#isPolling = true;
-    setTimeout(() => this.#poll(), pollMs);
+    this.clock.after(pollMs, () => this.#poll());
   }
 
   received(admitted: Admitted): void {
@@ -190,18 +193,18 @@ export class Admission {
 
   #poll(): void {
     this.#isPolling = false;
-    const now = performance.now();
+    const now = this.clock.mono();
     for (const admitted of this.#receiving) {
       if (now >= admitted.since + admitted.timeoutMs) admitted.abandon(late(admitted.timeoutMs));
     }
     if (this.#receiving.size === 0) return;
     this.#isPolling = true;
-    setTimeout(() => this.#poll(), pollMs);
+    this.clock.after(pollMs, () => this.#poll());
   }
 
   #slowest(): Admitted | null {
     for (const admitted of this.#receiving) {
-      return performance.now() > admitted.since + slowBodyMs ? admitted : null;
+      return admitted.ageMs() > slowBodyMs ? admitted : null;
     }
     return null;
   }
@@ -252,7 +255,7 @@ function ended(): CarillonError {
 /** A request that has been admitted. The caller that admitted it has to call `leave` when it ends. */
 export class Admitted {
   /** The time of arrival, from which the timeout is measured. */
-  readonly since: number = performance.now();
+  readonly since: number;
   /** For the whole request. The default, until the request's own timeout has been parsed. */
   timeoutMs: number;
   /** Called before the request becomes a stream. Throws to refuse that. */
@@ -266,9 +269,14 @@ export class Admitted {
   #refuseBody: ((reason: AbandonedBody) => void) | null = null;
 
   constructor(admission: Admission, bytes: number, timeoutMs: number) {
+    this.since = admission.clock.mono();
     this.#admission = admission;
     this.#bytes = bytes;
     this.timeoutMs = timeoutMs;
+  }
+
+  ageMs(): number {
+    return this.#admission.clock.mono() - this.since;
   }
 
   /** What the request has written. */

@@ -4,7 +4,7 @@ import { type Credential, type IssuerCredential, rootName } from "../credentials
 import { hashOf, isGenerated } from "../credentials/secret.ts";
 import type { CredentialStore } from "../credentials/store.ts";
 import { grantsOfSubject } from "../credentials/subjects.ts";
-import { later } from "../timer.ts";
+import type { Timers } from "../timer.ts";
 import { type Caller, callerOf, expiryOf, rootCaller } from "./caller.ts";
 import { forbidden, type Need } from "./needs.ts";
 import { Rights } from "./rights.ts";
@@ -34,6 +34,7 @@ export interface Verifier {
 }
 
 export interface AuthenticatorOptions {
+  readonly clock: Timers;
   readonly tokens: Tokens;
   readonly credentials: CredentialStore;
   readonly verifier?: Verifier | undefined;
@@ -165,7 +166,7 @@ export class Authenticator {
 
   /** Calls `end` once, when `refusal` returns an error, which may be now. Returns a function that unsubscribes. */
   watch(caller: Caller, needs: () => readonly Need[], end: (reason: CarillonError) => void): () => void {
-    const { credentials, nowMs } = this.#options;
+    const { clock, credentials, nowMs } = this.#options;
     let cancelTimer = (): void => {};
     const unwatch = (): void => {
       cancelTimer();
@@ -181,7 +182,7 @@ export class Authenticator {
       }
       const expiresAtMs = expiryOf(credentials.named(caller.name), caller.claims);
       if (expiresAtMs !== Infinity) {
-        cancelTimer = later(Math.min(Math.max(1, expiresAtMs - nowMs()), expiryCheckMsMax), check);
+        cancelTimer = clock.after(Math.min(Math.max(1, expiresAtMs - nowMs()), expiryCheckMsMax), check);
       }
     };
     this.#watchers.add(check);

@@ -3,6 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { CredentialStore } from "../credentials/store.ts";
 import { Bucket } from "../link/bucket.ts";
 import type { Caller } from "./caller.ts";
+import type { Timers } from "../timer.ts";
 
 /** Beyond this, the oldest bucket is evicted, which lets its caller burst once more. */
 export const rateBucketsMax = 50_000;
@@ -17,12 +18,14 @@ export interface CredentialUsage {
 export class Quotas {
   /** By the name of a credential that exists. */
   readonly usage = new Map<string, CredentialUsage>();
+  readonly #clock: Timers;
   readonly #credentials: CredentialStore;
   /** By `Caller.scope`. */
   readonly #buckets = new Map<string, { readonly rate: number; readonly bucket: Bucket }>();
   readonly #streams = new Map<string, number>();
 
-  constructor(credentials: CredentialStore) {
+  constructor(clock: Timers, credentials: CredentialStore) {
+    this.#clock = clock;
     this.#credentials = credentials;
     credentials.onChange(() => {
       for (const name of this.usage.keys()) {
@@ -41,7 +44,7 @@ export class Quotas {
       if (this.#buckets.size >= rateBucketsMax) this.#buckets.delete(this.#buckets.keys().next().value!);
       this.#buckets.set(scope, entry = { rate, bucket: new Bucket({ perSecond: rate, burst: rate }) });
     }
-    if (entry.bucket.take(performance.now())) return;
+    if (entry.bucket.take(this.#clock.mono())) return;
     throw this.#limited(name, `${rate} requests per second`, rate, Math.ceil(1_000 / rate));
   }
 

@@ -7,6 +7,7 @@ import type { Intent } from "./intents.ts";
 import { Pipeline, type Stages } from "./pipeline.ts";
 import type { Target } from "./routing.ts";
 import type { Service } from "./service.ts";
+import type { Timers } from "../timer.ts";
 
 /**
  * Most adapters only need `service`, and may keep it for a whole connection: each call is then a request of its own, and
@@ -28,6 +29,10 @@ export class Session {
     this.#isForwarded = isForwarded;
     this.#changes = stages.authenticator.changes;
     this.service = guardedService(this.#pipeline);
+  }
+
+  get clock(): Timers {
+    return this.#stages.admission.clock;
   }
 
   /** A new session of the same caller, for a request that counts as not forwarded. */

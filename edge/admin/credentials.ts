@@ -25,8 +25,10 @@ import type {
   RevokeOptions,
   TokenTerms,
 } from "./api.ts";
+import type { Platform } from "../timer.ts";
 
 export interface CredentialSources {
+  readonly platform: Platform;
   readonly credentials: CredentialStore;
   /** The node's root tokens. */
   readonly tokens: { readonly none: boolean };
@@ -55,7 +57,7 @@ export async function createToken(
   options: ChangeOptions = {},
 ): Promise<CreatedToken> {
   const terms = tokenTerms(name, given, clusterMs(sources.now().wall, sources.health));
-  const { token, credential } = newToken(name, terms);
+  const { token, credential } = newToken(name, terms, sources.platform.entropy);
   await store(sources, [credential], add([credential]), options);
   return { name, ...terms, token: options.dryRun ? null : token };
 }

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import { carrying, Effects } from "../../services/call/effects.ts";
-import { later } from "../timer.ts";
+import type { Timers } from "../timer.ts";
 import { type Admin, type AdminOptions, type AdminService, changeTimeoutMs } from "./api.ts";
 import { createIssuer } from "./issuers.ts";
 import { validated } from "./validate.ts";
@@ -12,7 +12,8 @@ export function embeddedAdmin(
   service: AdminService,
   monitoring: Omit<Admin, keyof AdminService>,
   isClosed: () => boolean,
-  nowMs: () => number = Date.now,
+  nowMs: () => number,
+  clock: Timers,
 ): Admin {
   const checkOpen = (): void => {
     if (isClosed()) throw new CarillonError("closed", "Cannot administer the cluster: this node is closed");
@@ -22,7 +23,7 @@ export function embeddedAdmin(
     run: (options: O) => Promise<T>,
   ): Promise<T> => {
     checkOpen();
-    return await bounded(options ?? {} as O, run);
+    return await bounded(clock, options ?? {} as O, run);
   };
   return validated({
     config: (options) => call(options, (o) => service.config(o)),
@@ -75,7 +76,11 @@ export function embeddedAdmin(
  * Rejects as soon as the caller cancels or the time is up. `run` sees the same abort, so it proposes nothing afterwards,
  * and the outcome that is reported at that moment stays true.
  */
-function bounded<O extends AdminOptions, T>(options: O, run: (options: O) => Promise<T>): Promise<T> {
+function bounded<O extends AdminOptions, T>(
+  clock: Timers,
+  options: O,
+  run: (options: O) => Promise<T>,
+): Promise<T> {
   const { signal } = options;
   const timeoutMs = checkDuration(options.timeoutMs ?? changeTimeoutMs, "timeoutMs", { minMs: 1 });
   const effects = new Effects();
@@ -92,7 +97,7 @@ function bounded<O extends AdminOptions, T>(options: O, run: (options: O) => Pro
           cause: signal!.reason,
         }),
       );
-    const cancelTimer = later(timeoutMs, () =>
+    const cancelTimer = clock.after(timeoutMs, () =>
       fail(
         new CarillonError("timeout", `Cannot finish this request within ${timeoutMs} ms`, {
           retryable: true,

@@ -244,7 +244,13 @@ export class LocalAdmin implements AdminService {
         heardMsAgo: wasSeen ? Math.max(0, Math.round(now().mono - peer.lastSeenAt)) : null,
       };
     });
-    return { node, at: new Date().toISOString(), links, counts: metrics?.linkCounts?.() ?? null, position };
+    return {
+      node,
+      at: new Date(this.#sources.platform.clock.unixMs()).toISOString(),
+      links,
+      counts: metrics?.linkCounts?.() ?? null,
+      position,
+    };
   }
 
   async writes(): Promise<WriteReport> {

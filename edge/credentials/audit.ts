@@ -5,7 +5,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Kv } from "../../services/api.ts";
-import { later } from "../timer.ts";
+import type { Platform } from "../timer.ts";
 import type { AuditRecord } from "./audit_record.ts";
 import { explain } from "./store.ts";
 
@@ -22,6 +22,7 @@ const timeoutMs = 2_000;
 const retryMs = 1_000;
 
 export interface AuditOptions {
+  readonly platform: Platform;
   /** The store of the configuration group; null if there is none. */
   readonly kv: Kv | null;
   readonly nodeName: string;
@@ -40,7 +41,7 @@ export class AuditTrail {
   readonly #options: AuditOptions;
   readonly #unstored = new Set<AuditRecord>();
   /** Distinguishes the ids of nodes, and of incarnations. */
-  readonly #origin = crypto.randomUUID().slice(0, 8);
+  readonly #origin: string;
   #lastMs = 0;
   #stored = 0;
   #cancelRetry: (() => void) | null = null;
@@ -48,10 +49,11 @@ export class AuditTrail {
 
   constructor(options: AuditOptions) {
     this.#options = options;
+    this.#origin = options.platform.entropy().toString(16).padStart(8, "0");
   }
 
   nowMs(): number {
-    return this.#options.nowMs?.() ?? Date.now();
+    return this.#options.nowMs?.() ?? this.#options.platform.clock.unixMs();
   }
 
   /** Runs a request, and records it with its outcome. */
@@ -138,7 +140,7 @@ export class AuditTrail {
       .catch(() => undefined);
     if (result === undefined) {
       if (!this.#isClosed && this.#options.kv !== null) {
-        this.#cancelRetry ??= later(retryMs, () => void this.#retry());
+        this.#cancelRetry ??= this.#options.platform.clock.after(retryMs, () => void this.#retry());
       }
       return false;
     }

@@ -1,6 +1,6 @@
 /** Generates and hashes tokens. A token has 256 random bits, so a fast hash without a salt is enough. */
-import { runtime } from "#runtime";
 import { toBase64Url } from "../../services/memory/text.ts";
+import { cryptography } from "../runtime/cryptography.ts";
 import { parseCredential } from "./parse.ts";
 import type { CredentialTerms, TokenCredential } from "./record.ts";
 
@@ -12,7 +12,7 @@ export function isGenerated(token: string): boolean {
 }
 
 export function sha256(text: string): Uint8Array {
-  return runtime.cryptography.sha256(utf8.encode(text));
+  return cryptography.sha256(utf8.encode(text));
 }
 
 export function hashOf(token: string): string {
@@ -25,7 +25,8 @@ export function hashOf(token: string): string {
 export function newToken(
   name: string,
   terms: CredentialTerms,
+  entropy: () => number,
 ): { readonly token: string; readonly credential: TokenCredential } {
-  const token = `ct1_${toBase64Url(crypto.getRandomValues(new Uint8Array(32)))}`;
+  const token = `ct1_${toBase64Url(new Uint8Array(Uint32Array.from({ length: 8 }, entropy).buffer))}`;
   return { token, credential: parseCredential({ ...terms, name, hash: hashOf(token) }) as TokenCredential };
 }

@@ -1,10 +1,12 @@
 /** A bounded in-memory buffer of a node's recent events, which clients can read and follow. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Happening, NodeEvent } from "./event.ts";
+import type { Timers } from "../timer.ts";
 
 export const eventsMax = 1_000;
 
 export class Events {
+  readonly #clock: Timers;
   readonly #node: string;
   /** Part of every id, so that ids are unique across restarts. */
   readonly #incarnation: string;
@@ -16,7 +18,8 @@ export class Events {
   readonly #followers = new Set<() => void>();
   #closed = false;
 
-  constructor(node: string, incarnation: string = Date.now().toString(36)) {
+  constructor(clock: Timers, node: string, incarnation: string = clock.unixMs().toString(36)) {
+    this.#clock = clock;
     this.#node = node;
     this.#incarnation = incarnation;
   }
@@ -32,7 +35,7 @@ export class Events {
     this.counts.set(kind, (this.counts.get(kind) ?? 0) + 1);
     const event = {
       id: this.last,
-      at: new Date().toISOString(),
+      at: new Date(this.#clock.unixMs()).toISOString(),
       node: this.#node,
       kind,
       ...facts,

@@ -7,7 +7,7 @@ import { quote } from "../formats/problems.ts";
 import { batchParsers, type NewRecord } from "../formats/records.ts";
 import { joined } from "../text.ts";
 import type { HttpLimits } from "./limits.ts";
-import { admittedOf } from "./sessions.ts";
+import { admittedOf, sessionOf } from "./sessions.ts";
 
 const empty: Uint8Array = new Uint8Array(0);
 
@@ -34,7 +34,8 @@ export async function readBody(request: Request, limit: number): Promise<Uint8Ar
   const bytes = await arriving(request, gather(request.body, limit, admittedOf(request)));
   // Bun before 1.5 mistakes trailer fields for a malformed next request, and responds with 400. The client takes that
   // for the response to its request, so the request must not be executed.
-  await new Promise((resolve) => setImmediate(resolve));
+  const clock = sessionOf(request)?.clock;
+  if (clock !== undefined) await new Promise<void>((resolve) => clock.soon(resolve));
   if (request.signal.aborted) {
     throw new CarillonError(
       "cancelled",

@@ -15,12 +15,16 @@ import { Histogram } from "./metrics/histogram.ts";
 import type { Query } from "./params.ts";
 import { publicPaths } from "./public_paths.ts";
 import type { Reply } from "./reply.ts";
+import { Readers } from "./streams/readers.ts";
+import { TimeSlices } from "./streams/time_slices.ts";
 import { TokenRefusals } from "./token_refusals.ts";
 
 export interface HttpOptions {
   readonly limits?: Partial<HttpLimits>;
-  /** Shared by all apps of a node, since its limit is the node's. */
+  /** These are shared by all apps of a node, since their limits are the node's. */
   readonly responses?: LargeResponses;
+  readonly readers?: Readers;
+  readonly slices?: TimeSlices;
   /** The memory for requests that wait for the refusal of their token. */
   readonly refusalBytes?: number;
   /**
@@ -95,6 +99,8 @@ export class ServerContext {
   readonly options: HttpOptions;
   readonly limits: HttpLimits;
   readonly responses: LargeResponses;
+  readonly readers: Readers;
+  readonly slices: TimeSlices;
   readonly refusals: TokenRefusals;
   readonly hono: Hono<AppEnv> = new Hono<AppEnv>({ getPath: routedPath });
   /** By method and Hono's path. */
@@ -109,8 +115,10 @@ export class ServerContext {
     const growth = Math.max(1, access.limits.batchBytesMax / defaultHttpLimits.batchBytesMax);
     const batchBodyBytesMax = growth * defaultHttpLimits.batchBodyBytesMax;
     this.limits = { ...defaultHttpLimits, ...access.limits, batchBodyBytesMax, ...options.limits };
-    this.refusals = new TokenRefusals(() => this.access.isDraining(), options.refusalBytes);
-    this.responses = options.responses ?? new LargeResponses();
+    this.refusals = new TokenRefusals(access.clock, () => this.access.isDraining(), options.refusalBytes);
+    this.responses = options.responses ?? new LargeResponses(access.clock);
+    this.readers = options.readers ?? new Readers(access.clock);
+    this.slices = options.slices ?? new TimeSlices(access.clock);
   }
 
   /** A guarded route. Calls for data that this node lacks are served by another node, through the `Service`. */

@@ -22,8 +22,7 @@ export function withinDeadline<T extends CallOptions>(request: Request, options:
 
 /** At least one millisecond. Throws `timeout` if none is left; `outcome` is that of the attempts so far. */
 export function leftMs(request: Request, timeoutMs: number, outcome: Outcome = "none"): number {
-  const admitted = admittedOf(request);
-  const left = Math.floor(timeoutMs - (admitted === undefined ? 0 : performance.now() - admitted.since));
+  const left = Math.floor(timeoutMs - (admittedOf(request)?.ageMs() ?? 0));
   if (left >= 1) return left;
   throw new CarillonError(
     "timeout",

@@ -32,7 +32,7 @@ export class Exchange {
   readonly #received: Request;
   readonly #method: string;
   readonly #reads: boolean;
-  readonly #started = performance.now();
+  readonly #started: number;
   #request: Request;
   #session: Session | undefined;
   #query: Query = none;
@@ -43,6 +43,7 @@ export class Exchange {
 
   constructor(server: ServerContext, route: Route, request: Request) {
     this.#server = server;
+    this.#started = server.access.clock.mono();
     this.#route = route;
     this.#received = this.#request = request;
     this.#method = request.method;
@@ -130,7 +131,7 @@ export class Exchange {
 
   /** Records the request in the metrics, and releases its admission unless a stream follows. Never throws. */
   finish(reply: Reply | Response): Response {
-    const seconds = (performance.now() - this.#started) / 1_000;
+    const seconds = (this.#server.access.clock.mono() - this.#started) / 1_000;
     this.#server.observe(this.#method, this.#route.name, reply.status, seconds);
     const admitted = this.#session?.admitted;
     if (!this.#isStreaming) admitted?.leave();
@@ -188,12 +189,12 @@ export class Exchange {
       if (event !== null || this.#method === "HEAD" || access.isDraining()) {
         return event ?? problemReply(error);
       }
-      return refusals.response(error, performance.now(), () => {
+      return refusals.response(error, access.clock.mono(), () => {
         const reply = problemReply(error);
         return [this.respond(reply, 0), reply.body as string];
       });
     };
-    const delay = refusals.delay(this.#request, performance.now());
+    const delay = refusals.delay(this.#request, access.clock.mono());
     return delay === null ? refusal() : delay.then(refusal);
   }
 

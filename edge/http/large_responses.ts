@@ -3,6 +3,7 @@
  * all of them together. When it is reached, the client that has read nothing for the longest time is cut off.
  */
 import { wholeBodies } from "#runtime";
+import type { Timers } from "../timer.ts";
 
 /** Shorter responses fit into the buffers of the operating system, whether their client reads or not. */
 export const largeBytes: number = 1 << 20;
@@ -23,12 +24,14 @@ interface Sending {
 export const responseBytesMax: number = 128 << 20;
 
 export class LargeResponses {
+  readonly #clock: Timers;
   readonly #bytesMax: number;
   #bytes = 0;
   /** In the order in which their clients last read something. */
   readonly #sending = new Set<Sending>();
 
-  constructor(bytesMax: number = responseBytesMax) {
+  constructor(clock: Timers, bytesMax: number = responseBytesMax) {
+    this.#clock = clock;
     this.#bytesMax = bytesMax;
   }
 
@@ -39,7 +42,7 @@ export class LargeResponses {
     if (!server.isSending(request)) return this.#inOneChunk(bytes);
     this.#begin({
       bytes: bytes.byteLength,
-      takenAt: performance.now(),
+      takenAt: this.#clock.mono(),
       isOver: () => !server.isSending(request),
       cut(): boolean {
         server.dropIfStalled(request);
@@ -70,7 +73,7 @@ export class LargeResponses {
     // A response that is larger than the limit is sent when it is the only one.
     const fits = (): boolean =>
       this.#bytes === 0 || this.#bytes - Math.min(leaving, this.#bytesMax) + bytes <= this.#bytesMax;
-    const now = performance.now();
+    const now = this.#clock.mono();
     for (const sending of this.#sending) {
       if (fits()) return true;
       if (sending.isCut || now - sending.takenAt < stalledMs) continue;
@@ -86,7 +89,7 @@ export class LargeResponses {
     let controller!: ReadableStreamDefaultController<Uint8Array>;
     const sending = this.#begin({
       bytes: bytes.byteLength,
-      takenAt: performance.now(),
+      takenAt: this.#clock.mono(),
       cut: () => cutOff(controller),
     });
     return new ReadableStream<Uint8Array>({
@@ -96,7 +99,7 @@ export class LargeResponses {
       pull: () => {
         this.#sending.delete(sending);
         this.#sending.add(sending);
-        sending.takenAt = performance.now();
+        sending.takenAt = this.#clock.mono();
         controller.enqueue(bytes.subarray(at, at += pieceBytes));
         if (at < bytes.byteLength) return;
         controller.close();
@@ -116,7 +119,7 @@ export class LargeResponses {
     controller.close();
     this.#begin({
       bytes: bytes.byteLength,
-      takenAt: performance.now(),
+      takenAt: this.#clock.mono(),
       isOver: () => stream.locked || (controller.desiredSize ?? 0) <= 0,
       cut: () => cutOff(controller),
     });

@@ -16,7 +16,7 @@ export function loadShedder(server: ServerContext): (route: Route, request: Requ
     if (isEventSource(request)) {
       return new Exchange(server, route, request).respond(errorAsEvent(request, admission.refusal())!, 0);
     }
-    const now = performance.now();
+    const now = access.clock.mono();
     if (now > cached.until) {
       const { status, body, headers } = problemReply(admission.refusal());
       const common = {

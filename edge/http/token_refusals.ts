@@ -1,6 +1,7 @@
 /** Responses to invalid tokens. Anyone can cause them at any rate, so they must not use up the node (decision 0065). */
 import type { CarillonError } from "../../core/errors.ts";
 import { Bucket } from "../link/bucket.ts";
+import type { Timers } from "../timer.ts";
 
 /** Further refusals wait in a queue, which is drained at the same rate. */
 export const promptRefusalsPerSecond = 1_000;
@@ -27,6 +28,7 @@ interface Prepared {
 
 export class TokenRefusals {
   readonly #prompt = new Bucket({ perSecond: promptRefusalsPerSecond, burst: promptRefusalsPerSecond });
+  readonly #clock: Timers;
   readonly #isDraining: () => boolean;
   readonly #bytesMax: number;
   readonly #queue: Delayed[] = [];
@@ -35,7 +37,8 @@ export class TokenRefusals {
   readonly #prepared = new Map<string, Prepared>();
   #preparedUntil = -Infinity;
 
-  constructor(isDraining: () => boolean, bytesMax: number = delayedBytesMax) {
+  constructor(clock: Timers, isDraining: () => boolean, bytesMax: number = delayedBytesMax) {
+    this.#clock = clock;
     this.#bytesMax = bytesMax;
     this.#isDraining = isDraining;
   }
@@ -52,7 +55,7 @@ export class TokenRefusals {
     let bytes = overheadBytes + url.length + length;
     headers.forEach((value, name) => bytes += name.length + value.length);
     this.#queuedBytes += bytes;
-    if (this.#queue.length === 0) setTimeout(() => this.#release(), releaseMs);
+    if (this.#queue.length === 0) this.#clock.after(releaseMs, () => this.#release());
     return new Promise((release) => this.#queue.push({ bytes, signal, release }));
   }
 
@@ -84,6 +87,6 @@ export class TokenRefusals {
       count++;
     }
     this.#queue.splice(0, count);
-    if (this.#queue.length > 0) setTimeout(() => this.#release(), releaseMs);
+    if (this.#queue.length > 0) this.#clock.after(releaseMs, () => this.#release());
   }
 }

@@ -8,6 +8,7 @@ import type { Fields } from "../credentials/fields.ts";
 import { isLoopback, type Issuer, parseJwksUrl } from "../credentials/issuer.ts";
 import { parsePublicKey, type PublicKey } from "../credentials/public_key.ts";
 import { joined } from "../text.ts";
+import type { Timers } from "../timer.ts";
 
 export const jwksBytesMax = 256 << 10;
 export const jwksKeysMax = 100;
@@ -24,10 +25,11 @@ export async function fetchJwks(
   issuer: Issuer,
   ca: string | undefined,
   closing: AbortSignal,
+  clock: Timers,
 ): Promise<readonly PublicKey[]> {
-  const first = await fetchJson(issuer.jwks!, ca, closing);
+  const first = await fetchJson(issuer.jwks!, ca, closing, clock);
   const isDiscovery = first.keys === undefined && first.jwks_uri !== undefined;
-  const { keys } = isDiscovery ? await fetchJson(discovered(issuer, first), ca, closing) : first;
+  const { keys } = isDiscovery ? await fetchJson(discovered(issuer, first), ca, closing, clock) : first;
   if (!Array.isArray(keys)) {
     throw new Error(
       'the response is not JSON with a list "keys"; set --jwks to the jwks_uri of the identity provider',
@@ -59,8 +61,13 @@ function discovered({ iss, jwks }: Issuer, document: Fields): string {
 }
 
 /** Returns no fields for a response that is not JSON. */
-async function fetchJson(url: string, ca: string | undefined, closing: AbortSignal): Promise<Fields> {
-  const bytes = await download(url, ca, closing);
+async function fetchJson(
+  url: string,
+  ca: string | undefined,
+  closing: AbortSignal,
+  clock: Timers,
+): Promise<Fields> {
+  const bytes = await download(url, ca, closing, clock);
   try {
     return JSON.parse(new TextDecoder().decode(bytes)) ?? {};
   } catch {
@@ -69,11 +76,16 @@ async function fetchJson(url: string, ca: string | undefined, closing: AbortSign
   }
 }
 
-async function download(url: string, ca: string | undefined, closing: AbortSignal): Promise<Uint8Array> {
+async function download(
+  url: string,
+  ca: string | undefined,
+  closing: AbortSignal,
+  clock: Timers,
+): Promise<Uint8Array> {
   closing.throwIfAborted();
   const ending = new AbortController();
   const end = (): void => ending.abort();
-  const timer = setTimeout(end, jwksTimeoutMs);
+  const cancelTimer = clock.after(jwksTimeoutMs, end);
   closing.addEventListener("abort", end);
   try {
     // Two attempts, because a runtime that is given CAs may drop the system's, which public providers need.
@@ -87,7 +99,7 @@ async function download(url: string, ca: string | undefined, closing: AbortSigna
       ending.signal.aborted ? `no response within ${jwksTimeoutMs / 1_000} s` : reasonOf(error),
     );
   } finally {
-    clearTimeout(timer);
+    cancelTimer();
     closing.removeEventListener("abort", end);
     end();
   }

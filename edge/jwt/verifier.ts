@@ -11,7 +11,7 @@ import { parseGrants } from "../credentials/grants.ts";
 import { algorithmsOf, type PublicKey } from "../credentials/public_key.ts";
 import type { Grant, IssuerCredential } from "../credentials/record.ts";
 import { grantsOfSubject } from "../credentials/subjects.ts";
-import { later } from "../timer.ts";
+import type { Timers } from "../timer.ts";
 import { narrow } from "./allow.ts";
 import { SignatureBudget } from "./budget.ts";
 import {
@@ -25,7 +25,7 @@ import {
   looksLikeJwt,
 } from "./claims.ts";
 import { fetchJwks } from "./jwks.ts";
-import { jwksPauseMs, KeySet, type KeySetOptions } from "./key_set.ts";
+import { jwksPauseMs, KeySet } from "./key_set.ts";
 import { Recent } from "./recent.ts";
 import type { SavedKeys } from "./saved_keys.ts";
 
@@ -37,10 +37,7 @@ export const waitingJwtsMax = 1_024;
 export interface JwtVerifierOptions {
   /** Unix milliseconds. */
   readonly nowMs: () => number;
-  /** Monotonic milliseconds. Default: `performance.now`. */
-  readonly monotonicMs?: () => number;
-  /** Default: a real timer. */
-  readonly after?: KeySetOptions["after"];
+  readonly clock: Timers;
   /** CAs that providers may use besides the system's, as PEM. */
   readonly ca?: string | undefined;
   readonly saved: SavedKeys;
@@ -102,7 +99,7 @@ export class JwtVerifier implements Verifier {
 
   constructor(options: JwtVerifierOptions) {
     this.#options = options;
-    this.#now = options.monotonicMs ?? (() => performance.now());
+    this.#now = options.clock.mono;
   }
 
   verify(
@@ -240,13 +237,13 @@ export class JwtVerifier implements Verifier {
 
   #newSource(credential: IssuerCredential): Source {
     const { name, issuer } = credential;
-    const { ca, saved, after = later } = this.#options;
+    const { ca, saved, clock } = this.#options;
     const keySet = new KeySet(issuer, {
-      download: (closing) => fetchJwks(issuer, ca, closing),
+      download: (closing) => fetchJwks(issuer, ca, closing, clock),
       saved: () => saved.of(issuer),
       onFetched: (keys) => saved.set(issuer, keys),
       onWithdrawn: () => this.#listeners.forEach((listener) => listener()),
-      after,
+      after: clock.after,
       now: this.#now,
       onProblem: (reason) => {
         this.#options.log?.(

@@ -3,10 +3,15 @@ import { isLoopback } from "../config/read.ts";
 import type { App } from "../http/app.ts";
 import type { HttpOptions } from "../http/context.ts";
 import { hostNames, hostOf, nameOf } from "../http/guard.ts";
+import { LargeResponses } from "../http/large_responses.ts";
+import { Readers } from "../http/streams/readers.ts";
+import { TimeSlices } from "../http/streams/time_slices.ts";
 import type { HttpServer, Runtime } from "../runtime.ts";
 import type { ServedCertificate } from "../tls/served.ts";
+import type { Budget } from "./budget.ts";
 import type { NodeOptions } from "./options.ts";
 import type { ResolvedOptions } from "./resolve.ts";
+import type { Timers } from "../timer.ts";
 
 /** Null if the port is off. Throws `config`. */
 export async function openHttpPort(
@@ -36,4 +41,17 @@ export async function openHttpPort(
           "systemd, ulimit -n), or let a proxy hold the clients' connections",
       ),
   });
+}
+
+/** The limits that apply to all HTTP apps of a node together. */
+export function sharedByApps(
+  clock: Timers,
+  { responseBytes, streamBytes, refusalBytes }: Budget,
+): HttpOptions {
+  return {
+    responses: new LargeResponses(clock, responseBytes),
+    readers: new Readers(clock, streamBytes),
+    slices: new TimeSlices(clock),
+    refusalBytes,
+  };
 }

@@ -46,7 +46,7 @@ import { keyText } from "../link/keys/key.ts";
 import { type EtcdServer, openEtcdPort } from "./etcd_port.ts";
 import { passToPeers } from "./forwarding.ts";
 import { staggered } from "./gc.ts";
-import { openHttpPort } from "./http_port.ts";
+import { openHttpPort, sharedByApps } from "./http_port.ts";
 import type { OwnIdentity } from "./identity.ts";
 import { ClusterAgent } from "./cluster_agent.ts";
 import { healthOf, lostReplicas, withheldReplicas } from "./health.ts";
@@ -63,8 +63,6 @@ import type { ServedCertificate } from "../tls/served.ts";
 import type { Traces } from "./traces.ts";
 import { Access, type AccessOptions } from "../access/access.ts";
 import { WriteSamples } from "../access/write_samples.ts";
-import { limitQueues } from "../http/streams/readers.ts";
-import { LargeResponses } from "../http/large_responses.ts";
 
 const pollMs = 2;
 const slowPollMs = 50;
@@ -99,7 +97,7 @@ export class LocalNode implements LocalCarillon {
   readonly #checkpoints: Checkpoints;
   readonly #peerReads: PeerReads;
   readonly #admission: Admission;
-  readonly #responses: LargeResponses;
+  readonly #shared: HttpOptions;
   readonly #memory: NodeMemory;
   readonly #writes = new WriteSamples(
     () => this.#clock.mono(),
@@ -145,9 +143,11 @@ export class LocalNode implements LocalCarillon {
     this.#clock = runtime.clock;
     this.#startedAt = runtime.clock.mono();
     const log = (message: string): void => options.onNotice?.(message);
-    this.#admission = new Admission(limitsWithin(runtime.resources.openFilesMax, budget.admission));
-    this.#responses = new LargeResponses(budget.responseBytes);
-    limitQueues(budget.streamBytes);
+    this.#admission = new Admission(
+      runtime.clock,
+      limitsWithin(runtime.resources.openFilesMax, budget.admission),
+    );
+    this.#shared = sharedByApps(runtime.clock, budget);
     const keyBytes = (): number => this.#services.keyBytes();
     this.#memory = new NodeMemory({ ...resolved, node, admission: this.#admission, keyBytes, log });
     this.#services = servicesOf(runtime, node, log, resolved.serviceLimits, this.#memory.indexes);
@@ -162,6 +162,7 @@ export class LocalNode implements LocalCarillon {
     this.#credentials.configure(checkedTokens(options.credentials ?? []));
     this.#savedKeys = new SavedKeys(node.checkpointing.disk, runtime.crc32, log);
     this.#verifier = new JwtVerifier({
+      clock: runtime.clock,
       ca: resolved.ca,
       saved: this.#savedKeys,
       nowMs: this.#nowMs,
@@ -169,6 +170,7 @@ export class LocalNode implements LocalCarillon {
     });
     this.#credentials.onChange(() => this.#verifier.follow(this.#credentials.issuers));
     this.#audit = new AuditTrail({
+      platform: runtime,
       kv: this.#services.cluster,
       nodeName: this.#names.node(resolved.self),
       nowMs: this.#nowMs,
@@ -216,7 +218,7 @@ export class LocalNode implements LocalCarillon {
       log: (message) => options.onNotice?.(message),
       onRemoved: (reason) => this.crash(reason),
     });
-    this.#events = new Events(this.#names.node(resolved.self));
+    this.#events = new Events(runtime.clock, this.#names.node(resolved.self));
     if (options.onEvent !== undefined) this.#events.listen(options.onEvent);
     const observer = new Observer({
       self: resolved.self,
@@ -267,6 +269,7 @@ export class LocalNode implements LocalCarillon {
       inProcessAdmin((request) => (this.#listener ?? this).fetch(request), () => this.#ownToken),
       () => this.#closing !== null,
       this.#nowMs,
+      this.#clock,
     );
   }
 
@@ -513,8 +516,7 @@ export class LocalNode implements LocalCarillon {
       ...more,
       origins: this.#resolved.origins,
       denoKv: this.#options.denoKv ?? true,
-      responses: this.#responses,
-      refusalBytes: this.#resolved.budget.refusalBytes,
+      ...this.#shared,
       onCut: (path) => this.#events.tell({ kind: "slow-reader", path }),
       report: (error, route) =>
         onNotice?.(
@@ -527,6 +529,7 @@ export class LocalNode implements LocalCarillon {
     const { runtime, topology, self } = this.#resolved;
     const names = this.#names;
     return {
+      platform: runtime,
       carillon: {
         ...this.#services,
         log: (name) => this.#peerReads.coverLog(this.#services.log(name)),

@@ -1,6 +1,6 @@
 /** Every response that is not a stream has a Content-Length, however large it is, even when it is forwarded. */
 import { connect } from "node:net";
-import { wholeBodies } from "#runtime";
+import { runtime, wholeBodies } from "#runtime";
 import { createApp } from "../../edge/http/app.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { open } from "../../mod.ts";
@@ -26,9 +26,14 @@ async function lengthsAt(port: number, path: string): Promise<readonly [number, 
 /** The API of a node without data, which forwards everything to `url`. */
 function forwarder(
   url: string,
-  responses: LargeResponses = new LargeResponses(),
+  responses: LargeResponses = new LargeResponses(runtime.clock),
 ): ReturnType<typeof createApp> {
-  const context = { nodeName: "front", position: () => "0".repeat(20), locate: () => [url] };
+  const context = {
+    platform: runtime,
+    nodeName: "front",
+    position: () => "0".repeat(20),
+    locate: () => [url],
+  };
   return createApp(new Access(context as unknown as AccessOptions), { responses });
 }
 
@@ -56,7 +61,7 @@ export function lengths(runtime: Runtime): void {
   test("lengths: a response that the server holds whole counts until its client has gone", async () => {
     const bytes = 24 << 20;
     const source = await runtime.serveHttp(http, () => new Response(new Uint8Array(bytes)));
-    const responses = new LargeResponses(bytes);
+    const responses = new LargeResponses(runtime.clock, bytes);
     const front = await runtime.serveHttp(
       http,
       forwarder(`http://127.0.0.1:${source.port}`, responses).fetch,

@@ -1,5 +1,6 @@
 /** Invalid JWTs, at ten times the rate that a node verifies, do not starve valid callers. */
 import { expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import { delayedBytesMax, promptRefusalsPerSecond, TokenRefusals } from "../../edge/http/token_refusals.ts";
 import { signaturesPerSecond, suspectSignaturesPerSecond } from "../../edge/jwt/budget.ts";
 import { forged, newSigner, serveKeys } from "../harness/provider.ts";
@@ -60,7 +61,7 @@ test("a repeated forgery is checked once, and unknown key ids cause one more fet
 
 test("during a flood, refusals wait within a bound on memory, until the node stops", async () => {
   let isDraining = false;
-  const refusals = new TokenRefusals(() => isDraining);
+  const refusals = new TokenRefusals(runtime.clock, () => isDraining);
   const tokenBytes = 64 << 10;
   const get = new Request("http://localhost/v1/kv/a", { headers: { authorization: "x".repeat(tokenBytes) } });
   const delayed = (count: number, request: Request, now = 0): Promise<void>[] =>
@@ -81,7 +82,7 @@ test("during a flood, refusals wait within a bound on memory, until the node sto
 });
 
 test("abandoned requests leave the queue together", async () => {
-  const refusals = new TokenRefusals(() => false);
+  const refusals = new TokenRefusals(runtime.clock, () => false);
   const request = new Request("http://localhost/v1/kv/a", { signal: AbortSignal.abort() });
   const waiting = Array.from({ length: 2 * promptRefusalsPerSecond }, () => refusals.delay(request, 0))
     .filter((delay) => delay !== null);

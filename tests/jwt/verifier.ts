@@ -27,8 +27,11 @@ export class TestVerifier {
   constructor(issuer: IssuerCredential, saved: SavedKeys = new SavedKeys(null, runtime.crc32, () => {})) {
     this.verifier = new JwtVerifier({
       nowMs: () => Date.now() + this.elapsedMs,
-      monotonicMs: () => this.elapsedMs,
-      after: (ms, callback) => this.timers.wakeAt(this.timers.now().mono + ms, callback),
+      clock: {
+        ...runtime.clock,
+        mono: () => this.elapsedMs,
+        after: (ms, callback) => this.timers.wakeAt(this.timers.now().mono + ms, callback),
+      },
       saved,
       log: (message) => this.logged.push(message),
     });

@@ -2,6 +2,7 @@
  * The demo's HTTP server: the page, and the routes that inject and repair failures. All other requests are forwarded
  * to a running node.
  */
+import { runtime } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import { consoleResponse } from "../../http/routes/console.ts";
 import { forward } from "../../http/forward.ts";
@@ -19,6 +20,8 @@ import type { ShownNode } from "../../console/api/demo.ts";
 import type { Controls } from "./controls.ts";
 import type { Users } from "./users.ts";
 import { defaultHttpLimits } from "../../http/limits.ts";
+import { Readers } from "../../http/streams/readers.ts";
+import { TimeSlices } from "../../http/streams/time_slices.ts";
 
 interface Route {
   readonly method: "GET" | "POST";
@@ -149,6 +152,9 @@ async function timesOf(users: Users, request: Request): Promise<Reply> {
   // Measure before responding: a stream that has nothing to send yet would start with an empty line.
   const first = headOnly ? new Uint8Array(0) : await measured();
   return await streamReply({
+    clock: runtime.clock,
+    readers: new Readers(runtime.clock),
+    slices: new TimeSlices(runtime.clock),
     format,
     heartbeatMs: defaultHttpLimits.heartbeatMs,
     stallMs: defaultHttpLimits.stallMs,

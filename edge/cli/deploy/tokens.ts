@@ -60,7 +60,7 @@ export async function tokensOf(
     }
     // An earlier release made these secrets. It could not read a file that lists tokens, after a rollback.
     if (stored === undefined && root.file.text === null) continue;
-    const token = stored ?? newToken(name, { grants }).token;
+    const token = stored ?? newToken(name, { grants }, runtime.entropy).token;
     credentials.push({ name, hash: hashOf(token), grants });
     files.push({ path, text: stored === undefined ? `${token}\n` : null, purpose });
   }

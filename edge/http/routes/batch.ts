@@ -55,7 +55,7 @@ async function serve(server: ServerContext, request: Request, query: Query): Pro
   const calls = isCbor ? callsOfCbor(body) : callsOfJson(body);
   const formats: readonly Format[] = isCbor ? ["cbor-seq", "ndjson"] : ["ndjson", "cbor-seq"];
   const format = accepted(request.headers.get("accept"), formats);
-  const results = new BatchResults(format, calls.length);
+  const results = new BatchResults(server.access.clock, format, calls.length);
   const batch = new Batch(server, request, format, { timeoutMs, strict });
   batch.start(calls, results);
   return await results.reply;
@@ -94,7 +94,7 @@ class Batch {
   /** Starts the next calls, in order, as far as the batch's share of the node allows. */
   start(calls: readonly unknown[], results: BatchResults): void {
     const { callsPerBatch } = this.#server.access.admission;
-    this.#waitedMs = performance.now() - this.#since;
+    this.#waitedMs = this.#server.access.clock.mono() - this.#since;
     while (this.#started < calls.length && this.#running < callsPerBatch) {
       void this.#run(calls, this.#started++, results);
     }
@@ -124,7 +124,12 @@ class Batch {
     if (this.#started < calls.length) queueMicrotask(() => this.start(calls, results));
     if (call === undefined) return;
     const [method, route, usual] = counted[call.verb];
-    this.#server.observe(method, route, status || usual, (performance.now() - this.#since) / 1_000);
+    this.#server.observe(
+      method,
+      route,
+      status || usual,
+      (this.#server.access.clock.mono() - this.#since) / 1_000,
+    );
   }
 
   #start({ verb, key, groups, value, by, version, options }: BatchCall): Promise<unknown> {

@@ -133,7 +133,12 @@ function refuseRange(query: Query): void {
 const nameOfKey = (key: Key): string =>
   typeof key === "string" ? JSON.stringify(key) : `of ${key.byteLength} bytes`;
 
-function getEntry({ limits }: ServerContext, request: Request, key: Key, query: Query): Prepared {
+function getEntry(
+  { limits, access: { clock } }: ServerContext,
+  request: Request,
+  key: Key,
+  query: Query,
+): Prepared {
   const options = kvReadOptions(request, query, limits);
   const wait = query.get("wait");
   if (wait !== undefined && options.at !== undefined) {
@@ -149,12 +154,12 @@ function getEntry({ limits }: ServerContext, request: Request, key: Key, query: 
     async serve({ kv }): Promise<Reply> {
       if (waitMs > 0) admittedOf(request)?.linger();
       const signal = waitMs > 0 ? waitSignal(request) : null;
-      const until = waitMs > 0 ? performance.now() + waitMs : 0;
+      const until = waitMs > 0 ? clock.mono() + waitMs : 0;
       for (;;) {
         const { entry, position } = await kv.read(key, options);
-        const left = waitMs > 0 ? until - performance.now() : 0;
+        const left = waitMs > 0 ? until - clock.mono() : 0;
         if (
-          left > 0 && !hasChanged(request, entry) && await changed(kv, key, position, left, signal!)
+          left > 0 && !hasChanged(request, entry) && await changed(clock, kv, key, position, left, signal!)
         ) {
           continue;
         }
@@ -329,10 +334,17 @@ function scan(server: ServerContext, request: Request, query: Query): Prepared {
         options.limit = format === "cbor" ? Math.min(limit ?? limits.pageItems, cborPageItems) : limit!;
       }
       const { entries, cursor: next, position } = await kv.scan(options);
-      return pageReply(format, "entries", entries, (entry) => entryData(format, entry, keysOnly), {
-        cursor: next,
-        position,
-      });
+      return pageReply(
+        server.slices,
+        format,
+        "entries",
+        entries,
+        (entry) => entryData(format, entry, keysOnly),
+        {
+          cursor: next,
+          position,
+        },
+      );
     },
   };
 }

@@ -90,7 +90,12 @@ export function readLog(server: ServerContext, request: Request, name: string, q
       }
       const { records, next, tail, generation, position } = await log.read(options);
       const dataOf = (record: LogRecord): Record<string, unknown> => recordData(format, record);
-      return await pageReply(format, "records", records, dataOf, { next, tail, generation, position }, {
+      return await pageReply(server.slices, format, "records", records, dataOf, {
+        next,
+        tail,
+        generation,
+        position,
+      }, {
         [generationHeader]: String(generation),
         "carillon-tail": String(tail),
       });

@@ -5,7 +5,7 @@ import { encodeResponse } from "../../codec/cbor_response.ts";
 import { joined } from "../../text.ts";
 import { envelope, type Format } from "../negotiate.ts";
 import type { Reply } from "../reply.ts";
-import { endSlice, nextSlice } from "../streams/time_slices.ts";
+import type { TimeSlices } from "../streams/time_slices.ts";
 
 /** Bytes of values that are encoded without a pause. A piece has more if a single item does. */
 const pieceBytes = 64 << 10;
@@ -21,6 +21,7 @@ const utf8 = new TextEncoder();
 
 /** `{ "entries": [ … ], … }`: `name` is the field with the list, and `rest` are the other fields. */
 export async function pageReply<T extends Valued>(
+  slices: TimeSlices,
   format: Format,
   name: string,
   items: readonly T[],
@@ -38,11 +39,11 @@ export async function pageReply<T extends Valued>(
     ? [(body as Uint8Array).subarray(0, -1), arrayHead(items.length)]
     : [utf8.encode((body as string).slice(0, -"]}\n".length))];
   for (const piece of pieces) {
-    await nextSlice();
+    await slices.next();
     const data = piece.map(dataOf);
     if (isCbor) encoded.push(encodeResponse(data).subarray(arrayHead(data.length).length));
     else encoded.push(utf8.encode((piece === pieces[0] ? "" : ",") + JSON.stringify(data).slice(1, -1)));
-    endSlice();
+    slices.end();
   }
   return { ...reply, body: joined(isCbor ? encoded : [...encoded, utf8.encode("]}\n")]) };
 }

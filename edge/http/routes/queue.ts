@@ -76,7 +76,7 @@ function forget({ limits }: ServerContext, request: Request, query: Query): Prep
   };
 }
 
-function take({ limits }: ServerContext, request: Request, query: Query): Prepared {
+function take({ limits, slices }: ServerContext, request: Request, query: Query): Prepared {
   const { log, name } = namesIn(request);
   const options: Mutable<TakeOptions> = writeOptions(request, query, limits);
   Object.assign(options, generationIn(request));
@@ -102,7 +102,7 @@ function take({ limits }: ServerContext, request: Request, query: Query): Prepar
         tries: job.tries,
         ...recordData(format, job),
       });
-      return await pageReply(format, "jobs", jobs, dataOf, rest);
+      return await pageReply(slices, format, "jobs", jobs, dataOf, rest);
     },
   };
 }

@@ -14,6 +14,7 @@ import {
   type Query,
 } from "../params.ts";
 import { streamFor, streamReply } from "../streams/streams.ts";
+import { every, type Timers } from "../../timer.ts";
 
 /** Each report of progress needs a quorum. */
 const progressMsMin = 100;
@@ -48,7 +49,11 @@ function watch(server: ServerContext, request: Request, query: Query): Prepared 
         open: async function* (signal) {
           let left = limit;
           const changes = kv.watch(range, after === undefined ? { signal } : { after, signal });
-          for await (const change of progressMs === null ? changes : withProgress(changes, progressMs)) {
+          for await (
+            const change of progressMs === null
+              ? changes
+              : withProgress(server.access.clock, changes, progressMs)
+          ) {
             if (change.kind === "caught-up") isResumable = true;
             // A client that resumed after the first of several changes at one position would miss the others.
             const isLast = change.kind === "caught-up" || change.more === undefined;
@@ -63,12 +68,12 @@ function watch(server: ServerContext, request: Request, query: Query): Prepared 
   };
 }
 
-async function* withProgress(changes: Watch, everyMs: number): AsyncGenerator<Change> {
-  const timer = setInterval(() => changes.requestProgress(), everyMs);
+async function* withProgress(clock: Timers, changes: Watch, everyMs: number): AsyncGenerator<Change> {
+  const stop = every(clock, everyMs, () => changes.requestProgress());
   try {
     yield* changes;
   } finally {
-    clearInterval(timer);
+    stop();
   }
 }
 
@@ -90,6 +95,7 @@ function positionOf(change: Change): string {
  * disconnects.
  */
 export async function changed(
+  clock: Timers,
   kv: Kv,
   key: NonNullable<WatchRange["key"]>,
   after: string,
@@ -98,7 +104,7 @@ export async function changed(
 ): Promise<boolean> {
   const ending = new AbortController();
   const end = (): void => ending.abort();
-  const timer = setTimeout(end, ms);
+  const cancelTimer = clock.after(ms, end);
   leaving.addEventListener("abort", end, { once: true });
   if (leaving.aborted) end();
   try {
@@ -110,7 +116,7 @@ export async function changed(
     // The history does not go back that far, so the key may have changed. The caller reads it again.
     if (!(error instanceof CarillonError) || error.code !== "compacted") throw error;
   } finally {
-    clearTimeout(timer);
+    cancelTimer();
     leaving.removeEventListener("abort", end);
   }
   return true;

@@ -4,21 +4,24 @@
  */
 import { type Format, mediaTypeOf, streamItems } from "../negotiate.ts";
 import type { Reply } from "../reply.ts";
+import type { Timers } from "../../timer.ts";
 
 export class BatchResults {
   /** Resolves with the first results. */
   readonly reply: Promise<Reply>;
+  readonly #clock: Timers;
   readonly #format: Format;
   #respond: ((reply: Reply) => void) | null = null;
   #missing: number;
   #ready: Record<string, unknown>[] = [];
-  #flushing: ReturnType<typeof setImmediate> | undefined;
+  #isFlushDue = false;
   /** Null until the stream has begun, and once its client has left. */
   #controller: ReadableStreamDefaultController<Uint8Array> | null = null;
   /** Releases the request's admission. Its body stays in memory until the last call has ended. */
   #ended: (() => void) | null = null;
 
-  constructor(format: Format, count: number) {
+  constructor(clock: Timers, format: Format, count: number) {
+    this.#clock = clock;
     this.#format = format;
     this.#missing = count;
     this.reply = new Promise((resolve) => this.#respond = resolve);
@@ -27,13 +30,16 @@ export class BatchResults {
 
   add(result: Record<string, unknown>): void {
     this.#ready.push(result);
-    if (--this.#missing === 0) this.#flush();
-    else this.#flushing ??= setImmediate(() => this.#flush());
+    if (--this.#missing === 0) return this.#flush();
+    if (this.#isFlushDue) return;
+    this.#isFlushDue = true;
+    this.#clock.soon(() => {
+      if (this.#isFlushDue) this.#flush();
+    });
   }
 
   #flush(): void {
-    clearImmediate(this.#flushing);
-    this.#flushing = undefined;
+    this.#isFlushDue = false;
     if (this.#respond !== null) return this.#begin(this.#respond);
     if (this.#ended === null) return;
     const bytes = this.#take();

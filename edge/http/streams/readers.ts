@@ -1,8 +1,9 @@
 /**
- * Monitors the clients of all streams in this process, and cuts off those that read nothing for too long. The bytes
+ * Monitors the clients of all streams of a node, and cuts off those that read nothing for too long. The bytes
  * queued for all clients together are limited too, since thousands of streams may never be read. Above that limit,
  * stalled clients are cut off, the longest stalled first.
  */
+import { every, type Timers } from "../../timer.ts";
 
 /** The client of one stream. */
 export interface Reader {
@@ -25,46 +26,52 @@ const shareMin = 4 << 10;
 const shareMax = 64 << 10;
 const pollMs = 250;
 
-const readers = new Set<Reader>();
-let limitBytes = queuedBytesMax;
-let pollTimer: ReturnType<typeof setInterval> | undefined;
+export class Readers {
+  readonly #clock: Timers;
+  readonly #limitBytes: number;
+  readonly #readers = new Set<Reader>();
+  #stopPolling: (() => void) | null = null;
 
-/** Sets the limit, which the nodes of a process share like their memory. */
-export function limitQueues(bytes: number): void {
-  limitBytes = bytes;
-}
-
-/** How many bytes a stream that begins now should queue before it waits for its client. */
-export function queueShare(): number {
-  return Math.max(shareMin, Math.min(shareMax, Math.floor(limitBytes / 2 / (readers.size + 1))));
-}
-
-/** Watches a client until the returned function is called. */
-export function watchOver(reader: Reader): () => void {
-  readers.add(reader);
-  pollTimer ??= setInterval(poll, pollMs);
-  return () => {
-    readers.delete(reader);
-    if (readers.size > 0) return;
-    clearInterval(pollTimer);
-    pollTimer = undefined;
-  };
-}
-
-function poll(): void {
-  const now = performance.now();
-  let queued = 0;
-  for (const reader of readers) {
-    if (now - reader.stalledSince >= reader.stallMs) reader.cut();
-    queued += reader.queued();
+  constructor(clock: Timers, limitBytes: number = queuedBytesMax) {
+    this.#clock = clock;
+    this.#limitBytes = limitBytes;
   }
-  if (queued <= limitBytes) return;
-  const stalled = [...readers].filter(({ stalledSince }) => stalledSince < Infinity).sort((a, b) =>
-    a.stalledSince - b.stalledSince
-  );
-  for (const reader of stalled) {
-    if (queued <= limitBytes) return;
-    queued -= reader.queued();
-    reader.drop();
+
+  /** How many bytes a stream that begins now should queue before it waits for its client. */
+  queueShare(): number {
+    return Math.max(
+      shareMin,
+      Math.min(shareMax, Math.floor(this.#limitBytes / 2 / (this.#readers.size + 1))),
+    );
+  }
+
+  /** Watches a client until the returned function is called. */
+  watchOver(reader: Reader): () => void {
+    this.#readers.add(reader);
+    this.#stopPolling ??= every(this.#clock, pollMs, () => this.#poll());
+    return () => {
+      this.#readers.delete(reader);
+      if (this.#readers.size > 0) return;
+      this.#stopPolling?.();
+      this.#stopPolling = null;
+    };
+  }
+
+  #poll(): void {
+    const now = this.#clock.mono();
+    let queued = 0;
+    for (const reader of this.#readers) {
+      if (now - reader.stalledSince >= reader.stallMs) reader.cut();
+      queued += reader.queued();
+    }
+    if (queued <= this.#limitBytes) return;
+    const stalled = [...this.#readers].filter(({ stalledSince }) => stalledSince < Infinity).sort((a, b) =>
+      a.stalledSince - b.stalledSince
+    );
+    for (const reader of stalled) {
+      if (queued <= this.#limitBytes) return;
+      queued -= reader.queued();
+      reader.drop();
+    }
   }
 }

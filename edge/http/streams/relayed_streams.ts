@@ -5,7 +5,6 @@
 import { pathOf } from "../../formats/path.ts";
 import type { ServerContext } from "../context.ts";
 import { admittedOf, sessionOf } from "../sessions.ts";
-import { queueShare, watchOver } from "./readers.ts";
 
 /**
  * The serving node also detects a stalled client, and ends the stream with the position to resume from. This node waits
@@ -34,7 +33,7 @@ export function relayStream(server: ServerContext, request: Request, response: R
     body?.cancel().catch(() => {});
     throw error;
   }
-  const watched = watchedBody(body ?? new Blob().stream(), {
+  const watched = watchedBody(server, body ?? new Blob().stream(), {
     signal: request.signal,
     stallMs: server.limits.stallMs * stallFactor,
     onCut: () => server.options.onCut?.(pathOf(request.url)),
@@ -56,11 +55,12 @@ interface Watch {
 }
 
 function watchedBody(
+  { readers }: ServerContext,
   body: ReadableStream<Uint8Array>,
   { signal, stallMs, onCut, onEnd, onRevoked }: Watch,
 ): ReadableStream<Uint8Array> {
   const source = body.getReader();
-  const highWaterMark = queueShare();
+  const highWaterMark = readers.queueShare();
   let controller!: ReadableStreamDefaultController<Uint8Array>;
   const drop = (): void => {
     onCut();
@@ -74,7 +74,7 @@ function watchedBody(
     cut: drop,
     drop,
   };
-  const unwatch = watchOver(client);
+  const unwatch = readers.watchOver(client);
   let cutOff: ReturnType<typeof setTimeout> | undefined;
   const unsubscribe = onRevoked(() => {
     cutOff = setTimeout(() => {

@@ -6,12 +6,13 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Admitted } from "../../access/admission.ts";
 import { pathOf } from "../../formats/path.ts";
 import { asCarillonError, problemDocument } from "../../formats/problems.ts";
+import { every, type Timers } from "../../timer.ts";
 import type { ServerContext } from "../context.ts";
 import { type Format, heartbeatOf, mediaTypeOf, streamItem } from "../negotiate.ts";
 import type { Reply } from "../reply.ts";
 import { sessionOf } from "../sessions.ts";
-import { queueShare, watchOver } from "./readers.ts";
-import { endSlice, nextSlice } from "./time_slices.ts";
+import type { Readers } from "./readers.ts";
+import type { TimeSlices } from "./time_slices.ts";
 
 /** Encoded items, one or several in each piece. */
 type Pieces = AsyncIterator<Uint8Array>;
@@ -27,7 +28,14 @@ interface Framing {
   readonly heartbeat: Uint8Array;
 }
 
-export interface StreamOptions {
+/** What all streams of a node share. */
+export interface StreamPacing {
+  readonly clock: Timers;
+  readonly readers: Readers;
+  readonly slices: TimeSlices;
+}
+
+export interface StreamOptions extends StreamPacing {
   readonly format: Format | Framing;
   readonly heartbeatMs: number;
   /** A client is cut off when it has read nothing for this long although data was waiting. */
@@ -69,11 +77,22 @@ export function streamFor(
   request: Request,
 ): Pick<
   StreamOptions,
-  "heartbeatMs" | "stallMs" | "signal" | "admitted" | "headOnly" | "onCut" | "onError" | "onRevoked"
+  | keyof StreamPacing
+  | "heartbeatMs"
+  | "stallMs"
+  | "signal"
+  | "admitted"
+  | "headOnly"
+  | "onCut"
+  | "onError"
+  | "onRevoked"
 > {
   const { heartbeatMs, stallMs } = server.limits;
   const session = sessionOf(request);
   return {
+    clock: server.access.clock,
+    readers: server.readers,
+    slices: server.slices,
     heartbeatMs,
     stallMs,
     signal: request.signal,
@@ -87,21 +106,23 @@ export function streamFor(
 
 /** An error before the first item is thrown, so that the client gets a status. A later error becomes the last item. */
 export async function streamReply(options: StreamOptions): Promise<Reply> {
-  const { format, headers = {} } = options;
+  const { clock, slices, format, headers = {} } = options;
   headers["content-type"] = typeof format === "string" ? mediaTypeOf(format) : format.type;
   // nginx would otherwise send nothing until its buffer is full.
   headers["x-accel-buffering"] = "no";
   if (options.headOnly) return { status: 200, headers, ...positionOf(options) };
   options.admitted?.linger();
-  const waits = nextSlice();
+  const waits = slices.next();
   if (waits !== null) await waits;
   const ending = new AbortController();
   const pieces = options.open(ending.signal)[Symbol.asyncIterator]();
   const first = pieces.next();
   // If it fails before anything waits for it, the runtime would report an unhandled rejection.
   first.catch(() => {});
-  let timer: ReturnType<typeof setTimeout> | undefined;
-  const waited = new Promise<"late">((resolve) => timer = setTimeout(resolve, firstItemMs, "late"));
+  let cancelTimer!: () => void;
+  const waited = new Promise<"late">((resolve) =>
+    cancelTimer = clock.after(firstItemMs, () => resolve("late"))
+  );
   let late = false;
   try {
     late = await Promise.race([first, options.opened?.then(() => waited) ?? waited]) === "late";
@@ -109,8 +130,8 @@ export async function streamReply(options: StreamOptions): Promise<Reply> {
     ending.abort();
     throw error;
   } finally {
-    clearTimeout(timer);
-    endSlice();
+    cancelTimer();
+    slices.end();
   }
   const id = format === "sse" ? options.initialId?.() ?? null : null;
   // Runtimes send the headers together with the first bytes, so something has to be sent immediately.
@@ -139,11 +160,11 @@ function bodyOf(
   opening: Uint8Array | null,
   ended: () => void,
 ): ReadableStream<Uint8Array> {
-  const { format, heartbeatMs, stallMs, signal, resume, onCut, onRevoked } = options;
+  const { clock, readers, slices, format, heartbeatMs, stallMs, signal, resume, onCut, onRevoked } = options;
   const heartbeat = heartbeatIn(format);
-  const highWaterMark = queueShare();
+  const highWaterMark = readers.queueShare();
   let controller!: ReadableStreamDefaultController<Uint8Array>;
-  let beat: ReturnType<typeof setInterval> | undefined;
+  let stopBeat = (): void => {};
   let forget = (): void => {};
   let unwatch = (): void => {};
   /** Whether no item has been sent since the last heartbeat. */
@@ -162,7 +183,7 @@ function bodyOf(
       // `desiredSize` is 0 once a closed stream has been read to its end.
       if (room === 0) leave();
       // `pull` is not called after the end, so this is the only way to see that the client reads.
-      if (bytes !== rest) reader.stalledSince = performance.now();
+      if (bytes !== rest) reader.stalledSince = clock.mono();
       rest = bytes;
       return room === 0 ? 0 : bytes;
     },
@@ -182,7 +203,7 @@ function bodyOf(
 
   /** Stops producing items. The client can still read what is queued. */
   function end(): void {
-    clearInterval(beat);
+    stopBeat();
     forget();
     ended();
     if (ending.signal.aborted) return;
@@ -200,7 +221,7 @@ function bodyOf(
 
   function add(bytes: Uint8Array): void {
     controller.enqueue(bytes);
-    if ((controller.desiredSize ?? 0) <= 0) reader.stalledSince = performance.now();
+    if ((controller.desiredSize ?? 0) <= 0) reader.stalledSince = clock.mono();
   }
 
   function close(): void {
@@ -222,11 +243,11 @@ function bodyOf(
     start(given): void {
       controller = given;
       if (opening !== null) controller.enqueue(opening);
-      beat = setInterval(() => {
+      stopBeat = every(clock, heartbeatMs, () => {
         if (quiet && (controller.desiredSize ?? 0) > 0) add(heartbeat);
         quiet = true;
-      }, heartbeatMs);
-      unwatch = watchOver(reader);
+      });
+      unwatch = readers.watchOver(reader);
       signal.addEventListener("abort", leave);
       if (signal.aborted) return leave();
       forget = onRevoked?.(endWith) ?? forget;
@@ -234,12 +255,12 @@ function bodyOf(
     async pull(): Promise<void> {
       reader.stalledSince = Infinity;
       try {
-        const waits = nextSlice();
+        const waits = slices.next();
         if (waits !== null) await waits;
         const { done, value } = await (next ?? pieces.next());
         next = null;
         quiet = false;
-        endSlice();
+        slices.end();
         if (done) close();
         else add(value);
       } catch (thrown) {

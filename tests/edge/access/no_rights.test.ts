@@ -1,5 +1,6 @@
 /** Walks every route and every method of `Service`, as found in the code, as a caller without rights. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import { Admission } from "../../../edge/access/admission.ts";
 import type { Service } from "../../../edge/access/service.ts";
 import type { Session } from "../../../edge/access/session.ts";
@@ -10,7 +11,7 @@ import { unbatched } from "../http/batches.ts";
 import { startNodes, type TestCluster, type TestNode } from "../http/nodes.ts";
 import { described, requestFor } from "../http/requests.ts";
 
-const admission = new Admission();
+const admission = new Admission(runtime.clock);
 let cluster: TestCluster;
 let node: TestNode;
 let before: unknown;

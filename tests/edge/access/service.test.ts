@@ -1,5 +1,6 @@
 /** What an adapter other than HTTP gets from a `Service`: routing, admission and revocation. */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import { parseTopology } from "../../../core/topology.ts";
 import { Admission } from "../../../edge/access/admission.ts";
 import { onKey, onRange } from "../../../edge/access/intents.ts";
@@ -138,7 +139,7 @@ describe("routing", () => {
 });
 
 test("each call is admitted, except those that monitor the node", async () => {
-  const admission = new Admission({ requestsMax: 1, streamsMax: 1 });
+  const admission = new Admission(runtime.clock, { requestsMax: 1, streamsMax: 1 });
   let isDraining = false;
   await using cluster = await startNodes(
     { nodes: [{ name: "n1" }] },
@@ -161,7 +162,7 @@ test("each call is admitted, except those that monitor the node", async () => {
 });
 
 test("removing a token ends its streams, and refuses its later calls", async () => {
-  const [tokens, admission] = [new Tokens(["old", "new"]), new Admission()];
+  const [tokens, admission] = [new Tokens(["old", "new"]), new Admission(runtime.clock)];
   await using cluster = await startNodes({ nodes: [{ name: "n1" }] }, () => ({ tokens, admission }));
   const node = cluster.nodes[0]!;
   const { kv } = serviceAt(node, "old");

@@ -1,6 +1,7 @@
 /** Credentials in clusters of processes: propagation, forwarding, a lost quorum, an upgrade, and the commands. */
 import { expect, test } from "bun:test";
 import { appendFile, readFile, writeFile } from "node:fs/promises";
+import { runtime } from "#runtime";
 import { tokenEntry } from "../../../edge/config/tokens.ts";
 import { newToken } from "../../../edge/credentials/secret.ts";
 import { open } from "../../../mod.ts";
@@ -16,7 +17,7 @@ const unknown = `ct1_${"A".repeat(43)}`;
 const env = { CARILLON_LISTEN_TOKEN: root };
 
 test("three nodes: new tokens, revocation, and what works without a quorum", async () => {
-  const listed = newToken("listed", { grants: grants("keys *=read") });
+  const listed = newToken("listed", { grants: grants("keys *=read") }, runtime.entropy);
   await using cluster = await RealCluster.start({
     durability: "async",
     // n3 forwards every key, and n1 alone can serve them.

@@ -3,6 +3,7 @@ import { afterEach, beforeEach, describe, expect, test } from "bun:test";
 import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { runtime } from "#runtime";
 import type { Session } from "../../../edge/access/session.ts";
 import { Tokens } from "../../../edge/access/tokens.ts";
 import { connect } from "../../../edge/client.ts";
@@ -95,7 +96,7 @@ describe("administration", () => {
     expect((await failure(tokenFor(unprotected, "x", ["cluster observe"]))).message).toContain(
       "no root token",
     );
-    const { credential } = newToken("x", { grants: grants("cluster observe") });
+    const { credential } = newToken("x", { grants: grants("cluster observe") }, runtime.entropy);
     expect((await failure(open({ credentials: [credential] }))).message).toContain("set listen.token");
   });
 
@@ -181,7 +182,7 @@ describe("configured credentials", () => {
     expiresAtMs: 4_000_000_000_000,
     rate: 1_000,
     streams: 3,
-  });
+  }, runtime.entropy);
   const load = (text: string): ReturnType<typeof loadConfig> =>
     loadConfig({
       file: { path: "c.toml", text },
@@ -490,7 +491,7 @@ describe("the audit trail", () => {
   const request = { by: "root", action: "backup", target: "", details: "" };
 
   test("a request is recorded before it has ended", async () => {
-    const trail = new AuditTrail({ kv: node.kv, nodeName: "n1" });
+    const trail = new AuditTrail({ platform: runtime, kv: node.kv, nodeName: "n1" });
     const during = await trail.record(
       request,
       () => until("the record is stored", async () => (await trail.list(10, undefined, false, undefined))[0]),
@@ -500,7 +501,7 @@ describe("the audit trail", () => {
   });
 
   test("only the newest records are kept", async () => {
-    const trail = new AuditTrail({ kv: node.kv, nodeName: "n1", recordsKept: 10 });
+    const trail = new AuditTrail({ platform: runtime, kv: node.kv, nodeName: "n1", recordsKept: 10 });
     for (let count = 0; count <= 100; count++) {
       await trail.record({ ...request, target: `${count}` }, () => Promise.resolve());
     }

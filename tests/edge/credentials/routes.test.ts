@@ -1,5 +1,6 @@
 /** Every route, for a token with each single right, with rights on neighbouring names, and with all other rights. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import { Tokens } from "../../../edge/access/tokens.ts";
 import { CredentialStore } from "../../../edge/credentials/store.ts";
 import { newToken } from "../../../edge/credentials/secret.ts";
@@ -55,7 +56,7 @@ beforeAll(async () => {
 afterAll(() => cluster[Symbol.asyncDispose]());
 
 function tokenWith(...texts: readonly string[]): string {
-  const { token, credential } = newToken("tested", { grants: grants(...texts) });
+  const { token, credential } = newToken("tested", { grants: grants(...texts) }, runtime.entropy);
   credentials.configure([credential]);
   return token;
 }

@@ -18,7 +18,7 @@ class WithoutEviction extends Admission {
 async function withAdmission(
   limits: Partial<AdmissionLimits>,
 ): Promise<{ cluster: TestCluster; node: TestNode; admission: Admission }> {
-  const admission = new WithoutEviction(limits);
+  const admission = new WithoutEviction(runtime.clock, limits);
   const cluster = await startNodes(
     { nodes: [{ name: "n1" }] },
     () => ({ admission, limits: { heartbeatMs: 20 } }),
@@ -198,7 +198,7 @@ describe("a full house", () => {
 });
 
 test("a node whose event loop runs late takes on less at a time, and more again once it keeps up", () => {
-  const admission = new Admission({ requestsMax: 1_000, requestsMin: 100 });
+  const admission = new Admission(runtime.clock, { requestsMax: 1_000, requestsMin: 100 });
   const room = (): number => admission.stats().room;
   admission.adapt(10);
   expect(room()).toBe(1_000);
@@ -281,7 +281,7 @@ describe("a deadline", () => {
 });
 
 test("a body that evicts itself releases all its bytes", async () => {
-  const admission = new Admission({ requestBytesMax: 100 });
+  const admission = new Admission(runtime.clock, { requestBytesMax: 100 });
   const admitted = admission.enter(0);
   const body = admitted.body(new Promise<never>(() => {}));
   admitted.hold(60);

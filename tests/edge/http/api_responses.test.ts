@@ -3,6 +3,7 @@
  * this folder check with each of their requests: see `described.ts`.)
  */
 import { afterAll, expect, spyOn, test } from "bun:test";
+import { runtime } from "#runtime";
 import { CarillonError, type ErrorCode } from "../../../core/errors.ts";
 import { HostOrderer } from "../../../edge/node/orderer.ts";
 import type { ClusterControl } from "../../../edge/cluster/control.ts";
@@ -318,9 +319,9 @@ test("nodes that cannot be reached", async () => {
 });
 
 test("a node that is overloaded, draining, or out of disk space", async () => {
-  const events = new Events("n1");
+  const events = new Events(runtime.clock, "n1");
   const throttle = Array.from({ length: 256 }, () => events.listen(() => {}));
-  const admission = new Admission({ requestsMax: 1 });
+  const admission = new Admission(runtime.clock, { requestsMax: 1 });
   await using busy = await start({ admission, events });
   const held = admission.enter(0);
   await askAll(busy.node, described);

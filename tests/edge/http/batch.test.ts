@@ -1,6 +1,7 @@
 /** POST /v1/batch: its formats and limits, and that each call passes the service boundary alone. */
 import { expect, spyOn, test } from "bun:test";
 import fc from "fast-check";
+import { runtime } from "#runtime";
 import { Admission } from "../../../edge/access/admission.ts";
 import { locator } from "../../../edge/access/routing.ts";
 import { Tokens } from "../../../edge/access/tokens.ts";
@@ -105,8 +106,8 @@ test("rights, the rate and idempotency keys apply to each call", async () => {
   const credentials = new CredentialStore();
   await using cluster = await startNodes(one, () => ({ tokens: new Tokens(["root"]), credentials }));
   const node = cluster.nodes[0]!;
-  const shop = newToken("shop", { grants: grants("keys shop/*=write") });
-  const slow = newToken("slow", { grants: grants("keys shop/*=write"), rate: 1 });
+  const shop = newToken("shop", { grants: grants("keys shop/*=write") }, runtime.entropy);
+  const slow = newToken("slow", { grants: grants("keys shop/*=write"), rate: 1 }, runtime.entropy);
   credentials.configure([shop.credential, slow.credential]);
   const keyed = (text: string): object => ({ put: "shop/a", text, idempotencyKey: "same" });
   expect(await codesOf(post(node, [keyed("root")], "root"))).toEqual(["ok"]);
@@ -119,7 +120,7 @@ test("rights, the rate and idempotency keys apply to each call", async () => {
 });
 
 test("each call is admitted, and a draining node still serves the reads", async () => {
-  const admission = new Admission({ requestsMax: 3 });
+  const admission = new Admission(runtime.clock, { requestsMax: 3 });
   let isDraining = false;
   await using cluster = await startNodes(one, () => ({ admission, draining: () => isDraining }));
   const node = cluster.nodes[0]!;
@@ -135,7 +136,7 @@ test("each call is admitted, and a draining node still serves the reads", async 
 });
 
 test("results stream past a blocked read, which fails if its token is revoked meanwhile", async () => {
-  const [tokens, admission] = [new Tokens(["old", "new"]), new Admission()];
+  const [tokens, admission] = [new Tokens(["old", "new"]), new Admission(runtime.clock)];
   await using cluster = await startNodes(one, () => ({ tokens, admission }));
   const node = cluster.nodes[0]!;
   for (const isCancelled of [true, false]) {

@@ -1,5 +1,6 @@
 /** What happens around the handler of every route. */
 import { expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import { Access, type AccessOptions } from "../../../edge/access/access.ts";
 import { Admission } from "../../../edge/access/admission.ts";
 import { ServerContext } from "../../../edge/http/context.ts";
@@ -7,8 +8,8 @@ import { Exchange } from "../../../edge/http/exchange.ts";
 
 test("a stream that cannot begin gets a problem document, is reported, and releases its admission", async () => {
   const reported: string[] = [];
-  const admission = new Admission();
-  const node = { nodeName: "n1", position: () => "0".repeat(20), admission };
+  const admission = new Admission(runtime.clock);
+  const node = { platform: runtime, nodeName: "n1", position: () => "0".repeat(20), admission };
   const server = new ServerContext(new Access(node as unknown as AccessOptions), {
     report: (_, route) => void reported.push(route),
   });

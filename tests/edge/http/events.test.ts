@@ -1,12 +1,13 @@
 /** A node's events: as a page, as a resumable stream, and the ring buffer behind both. */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import type { NodeHealth } from "../../../edge/health/health.ts";
 import { describe as sentence, type Happening } from "../../../edge/health/event.ts";
 import { Events, eventsMax } from "../../../edge/health/events.ts";
 import { startNodes, type TestCluster } from "./nodes.ts";
 
 const stalled = (group: string): Happening => ({ kind: "stalled", group, forMs: 1_200 });
-const events = new Events("n1", "life");
+const events = new Events(runtime.clock, "n1", "life");
 const damage = { found: 3, repaired: 2 };
 const health: NodeHealth = {
   checkpoints: () => [{ group: "main", ageMs: 1_500, bytes: 4_096, made: 2, installed: 0 }],
@@ -109,7 +110,7 @@ describe("/v1/events", () => {
 
 describe("the ring", () => {
   test("keeps the newest thousand, whatever came before", () => {
-    const ring = new Events("n", "l");
+    const ring = new Events(runtime.clock, "n", "l");
     for (let count = 1; count <= 3 * eventsMax + 7; count++) {
       ring.tell({ kind: "ready" });
       if (count % 500 !== 0) continue;
@@ -124,7 +125,7 @@ describe("the ring", () => {
   });
 
   test("a reader that takes its time misses nothing", async () => {
-    const ring = new Events("n", "l");
+    const ring = new Events(runtime.clock, "n", "l");
     const stop = new AbortController();
     const seen: string[] = [];
     ring.tell(stalled("1"));

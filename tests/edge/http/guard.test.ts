@@ -1,5 +1,6 @@
 /** Authentication, and the checks of the Host and Origin headers. */
 import { expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import type { CarillonError } from "../../../core/errors.ts";
 import { authenticate, hostNames } from "../../../edge/http/guard.ts";
 import { Tokens } from "../../../edge/access/tokens.ts";
@@ -14,7 +15,10 @@ function asked(context: Partial<AppContext>, host: string, headers: Record<strin
     const request = Object.defineProperty(new Request("http://h/", { headers }), "url", {
       value: `http://${host}/v1/kv`,
     });
-    authenticate({ access: new Access(context as AppContext), options: context }, request);
+    authenticate(
+      { access: new Access({ platform: runtime, ...context } as AppContext), options: context },
+      request,
+    );
     return "fine";
   } catch (error) {
     return `${(error as CarillonError).code}: ${(error as CarillonError).message}`;

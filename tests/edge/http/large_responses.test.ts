@@ -1,11 +1,12 @@
 /** Responses of several megabytes, and clients that do not read them. */
 import { expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import { startNodes } from "./nodes.ts";
 import { LargeResponses } from "../../../edge/http/large_responses.ts";
 import { elapse } from "../../harness/until.ts";
 
 test("unread large responses are bounded, and are evicted for clients that read", async () => {
-  const responses = new LargeResponses(8 << 20);
+  const responses = new LargeResponses(runtime.clock, 8 << 20);
   await using cluster = await startNodes({ nodes: [{ name: "n1" }] }, () => ({ responses }));
   const { request, services } = cluster.nodes[0]!;
   await services.log("l").create();
@@ -32,7 +33,7 @@ test("unread large responses are bounded, and are evicted for clients that read"
 });
 
 test("a response above the limit is sent when it is the only one", () => {
-  const responses = new LargeResponses(1 << 20);
+  const responses = new LargeResponses(runtime.clock, 1 << 20);
   expect(responses.hasRoom(2 << 20)).toBeTrue();
   responses.send(new Uint8Array(2 << 20), new Request("http://node/"));
   expect(responses.hasRoom(2 << 20)).toBeFalse();

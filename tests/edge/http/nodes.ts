@@ -151,7 +151,7 @@ function nodeOf(
       upMs: 0,
     });
   const names = { node: nameOfNode, group: nameOfGroup };
-  const events = new Events(name);
+  const events = new Events(runtime.clock, name);
   const observer = new Observer({
     self,
     names,
@@ -162,8 +162,14 @@ function nodeOf(
     refused: () => 0,
   }, (event) => events.tell(event));
   // Records stay in memory, so that tests can check that a refused request changes no replica.
-  const audit = new AuditTrail({ kv: services.cluster, nodeName: name, canStore: () => false });
+  const audit = new AuditTrail({
+    platform: runtime,
+    kv: services.cluster,
+    nodeName: name,
+    canStore: () => false,
+  });
   const context: AppContext = {
+    platform: runtime,
     carillon: { ...services, status: () => Promise.resolve({ ...status(), blocked: services.blocked() }) },
     nodeName: name,
     version: "0.0.0-test",

@@ -3,6 +3,7 @@
  * turn, and the replicated state is compared.
  */
 import { afterEach, expect, spyOn, test } from "bun:test";
+import { runtime } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import { connect } from "../../../edge/client.ts";
 import { sendBy } from "../../../edge/client/send.ts";
@@ -169,7 +170,7 @@ function problem(error: CarillonError): Response {
 }
 
 test("a transaction whose response finds no room is applied once, and its result is sent", async () => {
-  const responses = new LargeResponses(2 << 20);
+  const responses = new LargeResponses(runtime.clock, 2 << 20);
   await using made = await scene({ responses });
   const { services, request, unchecked } = made.node;
   for (const key of ["b", "c", "d"]) await services.kv.put(key, "x".repeat(1_000_000));

@@ -1,8 +1,10 @@
 /** Pages with large values. */
 import { expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import { decodeCbor } from "../../../edge/codec/cbor.ts";
 import { pageReply } from "../../../edge/http/routes/pages.ts";
 import { startNodes } from "./nodes.ts";
+import { TimeSlices } from "../../../edge/http/streams/time_slices.ts";
 
 test("a page of large values holds what a small one would", async () => {
   await using cluster = await startNodes({ nodes: [{ name: "n1" }] });
@@ -46,7 +48,7 @@ test("other work runs while a large page is encoded", async () => {
   const rounds = setInterval(() => round++);
   const seen = new Set<number>();
   const items = Array.from({ length: 10 }, () => ({ bytes: () => new Uint8Array(70_000) }));
-  await pageReply("json", "items", items, () => {
+  await pageReply(new TimeSlices(runtime.clock), "json", "items", items, () => {
     for (const until = performance.now() + 3; performance.now() < until;);
     seen.add(round);
     return {};

@@ -1,5 +1,6 @@
 /** Streams that a node passes on from another one: they count here too, and their clients have to read. */
 import { expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import { Admission } from "../../../edge/access/admission.ts";
 import { type AppContext, startNodes, type TestCluster } from "./nodes.ts";
 import { until } from "../../harness/until.ts";
@@ -17,7 +18,7 @@ async function passing(
 }
 
 test("relayed streams count as open streams until they end or their clients disconnect", async () => {
-  const admission = new Admission({ streamsMax: 2 });
+  const admission = new Admission(runtime.clock, { streamsMax: 2 });
   const sources: ReadableStreamDefaultController<Uint8Array>[] = [];
   let cancelled = 0;
   const stream = (): ReadableStream<Uint8Array> =>
@@ -42,7 +43,7 @@ test("relayed streams count as open streams until they end or their clients disc
 });
 
 test("a client that leaves ends the stream at the other node", async () => {
-  const admission = new Admission();
+  const admission = new Admission(runtime.clock);
   let cancelled = false;
   const stream = (): ReadableStream<Uint8Array> =>
     new ReadableStream({ cancel: () => void (cancelled = true) });
@@ -54,7 +55,7 @@ test("a client that leaves ends the stream at the other node", async () => {
 });
 
 test("a client that reads nothing is cut off", async () => {
-  const admission = new Admission();
+  const admission = new Admission(runtime.clock);
   const cut: string[] = [];
   let cancelled = false;
   const stream = (): ReadableStream<Uint8Array> =>

@@ -1,12 +1,13 @@
 /** The shortcut for the get and put of one key responds exactly as the Hono app does. */
 import { expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import { Admission } from "../../../edge/access/admission.ts";
 import { Tokens } from "../../../edge/access/tokens.ts";
 import { startNodes } from "./nodes.ts";
 
 test("with and without the shortcut, responses are the same", async () => {
   const origin = "https://app.example";
-  const admission = new Admission({ requestsMax: 1 });
+  const admission = new Admission(runtime.clock, { requestsMax: 1 });
   await using cluster = await startNodes(
     { nodes: [{ name: "n1" }] },
     () => ({ tokens: new Tokens(["t"]), origins: [origin], admission }),

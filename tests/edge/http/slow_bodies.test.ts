@@ -12,7 +12,7 @@ async function withServer(
   limits: Partial<AdmissionLimits>,
   body: (served: Served) => Promise<void>,
 ): Promise<void> {
-  const admission = new Admission(limits);
+  const admission = new Admission(runtime.clock, limits);
   await using cluster = await startNodes({ nodes: [{ name: "n1" }] }, () => ({ admission }));
   const server = await runtime.serveHttp({ host: "127.0.0.1", port: 0 }, cluster.nodes[0]!.app.fetch);
   const url = `http://127.0.0.1:${server.port}/v1/kv`;

@@ -1,13 +1,19 @@
 /** Streaming responses: order, back-pressure, heartbeats, and how they end. */
 import { expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import { type StreamOptions, streamReply } from "../../../edge/http/streams/streams.ts";
 import { elapse, until } from "../../harness/until.ts";
+import { Readers } from "../../../edge/http/streams/readers.ts";
+import { TimeSlices } from "../../../edge/http/streams/time_slices.ts";
 
 const utf8 = new TextEncoder();
+const { clock } = runtime;
+const pacing = { clock, readers: new Readers(clock), slices: new TimeSlices(clock) };
 
 function options(open: StreamOptions["open"], more: Partial<StreamOptions> = {}): StreamOptions {
   return {
+    ...pacing,
     format: "ndjson",
     heartbeatMs: 1_000,
     stallMs: 60_000,

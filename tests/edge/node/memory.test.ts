@@ -66,7 +66,7 @@ test("a large budget keeps the defaults, and a setting overrides its part of a s
 
 test("the guard collects near the budget, and restricts admission only if that does not help", async () => {
   const clock = new ManualClock();
-  const admission = new Admission();
+  const admission = new Admission(runtime.clock);
   const memory = { live: 100, garbage: 0, collections: 0 };
   new MemoryGuard({
     clock,
