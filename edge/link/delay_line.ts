@@ -1,6 +1,8 @@
 /** Simulated latency for experiments on one machine: every item arrives after the same delay, in order. */
 import type { Millis } from "../../core/ids.ts";
+import { DecodeError } from "../codec/bytes.ts";
 import type { Clock } from "../runtime.ts";
+import type { AcceptChannel } from "./channel.ts";
 
 export class DelayLine<Item> {
   readonly #clock: Clock;
@@ -37,4 +39,30 @@ export class DelayLine<Item> {
       this.#arrive(arrived.map(({ item }) => item));
     });
   }
+}
+
+/** Delays the bytes that a channel receives. Those that are still in flight when it closes are lost. */
+export function delayedChannels(accept: AcceptChannel, clock: Clock, delayMs: Millis): AcceptChannel {
+  if (delayMs === 0) return accept;
+  return (channel) => {
+    const listener = accept(channel);
+    let isClosed = false;
+    const line = new DelayLine<Uint8Array>(clock, delayMs, (chunks) => {
+      try {
+        for (const chunk of chunks) if (!isClosed) listener.onBytes(chunk);
+      } catch (error) {
+        channel.close();
+        if (!(error instanceof DecodeError)) throw error;
+      }
+    });
+    return {
+      onBytes: (bytes) => line.push(bytes),
+      onDrain: () => listener.onDrain(),
+      onClose(): void {
+        isClosed = true;
+        line.clear();
+        listener.onClose();
+      },
+    };
+  };
 }

@@ -27,8 +27,13 @@ export interface Pair {
 }
 
 /** `fetch` serves the requests at b. Null: b is still starting. */
-export async function linkedPair(runtime: Runtime, driver: LinkDriver, fetch: Fetch | null): Promise<Pair> {
-  const [a, b] = [await end(runtime, driver, 1), await end(runtime, driver, 2)];
+export async function linkedPair(
+  runtime: Runtime,
+  driver: LinkDriver,
+  fetch: Fetch | null,
+  delayMs = 0,
+): Promise<Pair> {
+  const [a, b] = [await end(runtime, driver, 1, delayMs), await end(runtime, driver, 2, delayMs)];
   if (fetch !== null) b.requests.serveWith(fetch);
   a.link.open(2, b.link.address);
   // If both dialled at once, one UDP connection could replace the other in the middle of a test.
@@ -58,14 +63,14 @@ export async function linkedPair(runtime: Runtime, driver: LinkDriver, fetch: Fe
   };
 }
 
-async function end(runtime: Runtime, driver: LinkDriver, self: number): Promise<End> {
+async function end(runtime: Runtime, driver: LinkDriver, self: number, delayMs: number): Promise<End> {
   const { cryptography, clock } = runtime;
   const keys = [self, self + 10].map((number) => testKey(cryptography, number));
   const identity = { ...testIdentity(cryptography, topology, self), keys };
   const requests: PeerRequests = new PeerRequests({ clock, link: () => link, isSuspected: () => false });
   const link = await openLink(
     driver,
-    { runtime, topology, identity, listen: { host: "127.0.0.1", port: 0 } },
+    { runtime, topology, identity, listen: { host: "127.0.0.1", port: 0 }, delayMs: () => delayMs },
     {
       onMessage: (from, message) => {
         if (message.kind === "seek" || message.kind === "offer") requests.probes.onMessage(from, message);

@@ -7,7 +7,8 @@ import type { Envelope } from "../../../core/effects.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import { decodeMessage } from "../../codec/message.ts";
 import type { HttpServer } from "../../runtime.ts";
-import { type Channel, channelLane } from "../channel.ts";
+import { type AcceptChannel, type Channel, channelLane } from "../channel.ts";
+import { delayedChannels } from "../delay_line.ts";
 import { ChannelDialer } from "./channel_dialer.ts";
 import { StreamInitiator } from "./handshake.ts";
 import { frameBytesMax, FrameWriter } from "../frames.ts";
@@ -63,7 +64,7 @@ class Http2Link implements Driver {
       },
       onFrame: (from, frame) => this.#receive(from, frame),
       onNotice: (sentence) => this.#notices.once(sentence),
-      onChannel: events.onChannel,
+      channelsOf: (peer) => this.#channelsOf(peer),
     });
     this.#ignoreKeys = options.identity.roster.onChange(() => {
       this.#server.review();
@@ -121,9 +122,15 @@ class Http2Link implements Driver {
       onNotice: (sentence) => this.#notices.once(sentence),
     });
     this.#joiners.set(peer, joiner);
+    const accept = this.#channelsOf(peer);
+    if (accept === undefined) return;
+    this.#dialers.set(peer, new ChannelDialer(this.#options.runtime, call(channelLane), accept));
+  }
+
+  #channelsOf(peer: NodeId): AcceptChannel | undefined {
     const { onChannel } = this.#events;
-    if (onChannel === undefined) return;
-    this.#dialers.set(peer, new ChannelDialer(this.#options.runtime, call(channelLane), onChannel));
+    const { runtime, delayMs } = this.#options;
+    return onChannel && delayedChannels(onChannel, runtime.clock, delayMs?.(peer) ?? 0);
   }
 
   forget(peer: NodeId): void {

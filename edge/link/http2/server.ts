@@ -30,7 +30,8 @@ export interface ServerEvents {
   /** The frame's buffer is never modified again. Throwing DecodeError ends the stream. */
   onFrame(from: NodeId, frame: Uint8Array): void;
   onNotice(sentence: string): void;
-  readonly onChannel?: AcceptChannel | undefined;
+  /** Returns what accepts the channels of this peer, if channels are served. */
+  channelsOf?(peer: NodeId): AcceptChannel | undefined;
 }
 
 /** An accepted stream, and the keys that authenticated it. */
@@ -92,7 +93,7 @@ export class LinkServer {
     if ("refusal" in answered) return this.#refuse(claim, answered.refusal, "access denied");
     this.#nonces.spend(nonce);
     this.#handshakes.reserve(claim.from, host);
-    const accept = claim.lane === channelLane ? this.#events.onChannel : undefined;
+    const accept = claim.lane === channelLane ? this.#events.channelsOf?.(claim.from) : undefined;
     if (accept === undefined && !this.#lanes.has(claim.lane)) {
       return this.#refuse(claim, `there is no group for lane ${claim.lane}`);
     }
