@@ -116,11 +116,6 @@ export type Input =
     readonly groups: readonly GroupId[];
     readonly atLeast?: Position;
   }
-  /**
-   * The first half of such a read, for any group: yields a `Confirmation` whose position is at or after every write in the
-   * group that is complete by now.
-   */
-  | { readonly kind: "bound"; readonly request: number; readonly group: GroupId }
   /** The caller no longer waits for this confirmation. */
   | { readonly kind: "cancel"; readonly request: number }
   /**

@@ -37,8 +37,6 @@ export type Message =
   | Trace
   | Submit
   | Receipt
-  | Query
-  | Bound
   | Reports
   | Noted
   | HostMessage;
@@ -299,20 +297,6 @@ export interface Answer {
   readonly slots: number;
 }
 
-/** Like `ask`, from a node that does not see the group's log: see bounds.ts. */
-export interface Query {
-  readonly kind: "query";
-  readonly group: GroupId;
-  readonly request: number;
-}
-
-export interface Bound extends Omit<Answer, "kind"> {
-  readonly kind: "bound";
-  /** The instance of the entry that began the acceptor's epoch, and how many of its acceptors must respond. */
-  readonly epoch: Instance;
-  readonly quorum: number;
-}
-
 /** What a node tells all others about itself: see directory.ts. */
 export interface Report {
   readonly node: NodeId;
@@ -460,9 +444,6 @@ export function describe(message: Message): string {
       return `${message.kind} g${message.group} ${message.batches.map(describeBatch).join("+")}`;
     case "receipt":
       return `receipt g${message.group} ${message.sequences.map((sequence) => `#${sequence}`).join(" ")}`;
-    case "query":
-    case "bound":
-      return `${message.kind} g${message.group} #${message.request}`;
     case "reports":
       return `reports ${message.reports.map(describeReport).join(" · ")}`;
     case "noted":

@@ -3,7 +3,6 @@
  * inputs and drains its effects.
  */
 import { assert, unreachable } from "./assert.ts";
-import { Bounds } from "./bounds.ts";
 import { MultiGroupProposer, type Timing } from "./multi_group_proposer.ts";
 import { HybridClock } from "./clock.ts";
 import { Ceiling } from "./ceiling.ts";
@@ -74,7 +73,6 @@ export class CoreNode {
   readonly #groups = new Map<GroupId, Group>();
   readonly #merges: Merges;
   readonly #confirmations: Confirmations;
-  readonly #bounds: Bounds;
   readonly #hosting: Hosting;
   readonly #contacts: Contacts;
   readonly #directory: Directory;
@@ -141,7 +139,6 @@ export class CoreNode {
     };
     this.#hosting = new Hosting(this.#context, hosting);
     this.#outside = new Outside(this.#context, { groups, directory, contacts });
-    this.#bounds = new Bounds(this.#context, { groups, directory, contacts });
     this.#relay = new Relay(contacts);
     this.#heartbeats = new Heartbeats(this.#context, groups, contacts);
     this.#confirmations = new Confirmations(this.#context, groups, contacts);
@@ -288,10 +285,7 @@ export class CoreNode {
         return this.#unsubscribe(input.subscription);
       case "confirm":
         return this.#confirm(input);
-      case "bound":
-        return this.#bounds.begin(input.request, input.group);
       case "cancel":
-        this.#bounds.cancel(input.request);
         return this.#confirmations.cancel(input.request);
       case "checkpointed":
         for (const { group, instance } of input.groups) {
@@ -360,7 +354,6 @@ export class CoreNode {
     for (const group of this.#groups.values()) group.flush();
     this.#multiGroup.flush();
     this.#confirmations.flush();
-    this.#bounds.flush();
     if (this.#context.isSparse) this.#relay.flush(this.#groups.get(metaId));
     this.#merges.pump((merge) => {
       const { subscription, lost: oldest } = merge;
@@ -491,10 +484,6 @@ export class CoreNode {
         return this.#directory.flooding.onNoted(from, message);
       case "receipt":
         return this.#outside.onReceipt(message);
-      case "query":
-        return this.#bounds.onQuery(from, message);
-      case "bound":
-        return this.#bounds.onBound(from, message);
       case "ask":
         this.#heartbeats.onAsk(from, message.group);
         return this.#confirmations.onAsk(from, message);

@@ -54,7 +54,6 @@ import { Upgraded } from "./call/upgraded.ts";
 import { carillonWrites, consumerWrites, kvWrites, logWrites, txnWrites } from "./call/writes.ts";
 import { find, knownLog, withoutConsistency } from "./log/find.ts";
 import { postponeQueues } from "./queue/postponement.ts";
-import { noTimes } from "../core/timekeeper.ts";
 
 export type { ReplicaStats };
 
@@ -191,7 +190,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const requests = new Requests(
     options.after,
     limits,
-    () => orderer.nodesToStart?.() ?? timeoutCause(orderer.leaderless?.() ?? []),
+    () => orderer.nodesToStart() ?? timeoutCause(orderer.leaderless()),
   );
   const replicas = new Replicas(orderer, requests, limits, options.checksum);
   const outcomeQueries = new OutcomeQueries(orderer, replicas.decider, options.after);
@@ -203,9 +202,9 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     replicas: () => replicas.ofUsers,
     replicaOf: (group, service) => replicas.replicaOf(group, service),
     commitsKept: limits.commitsKept,
-    hasRelayed: (group, command) => relay?.delegate.hasProposed(group, command) ?? false,
+    hasRelayed: (group, command) => relay.delegate.hasProposed(group, command),
   });
-  const relay: Relay | null = openRelay({
+  const relay: Relay = openRelay({
     orderer,
     after: options.after,
     codec: new PeerCodec([]),
@@ -217,7 +216,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   });
   replicas.parkingEvents = {
     onVote: (command, cast) =>
-      command.isRelayed ? relay?.delegate.onVote(command, cast) : tally.onVote(command.request, cast),
+      command.isRelayed ? relay.delegate.onVote(command, cast) : tally.onVote(command.request, cast),
     changed: (command) => resolver.changed(command),
   };
   const feeds = new Set<Endable>();
@@ -233,15 +232,15 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     replicas,
     outages: new Outages(orderer, requests, options.after),
     tally,
-    relay: relay?.proposer ?? null,
+    relay: relay.proposer,
     isParking: () => resolver.isBusy,
     limits,
     keySpace: options.keySpace ?? unlimitedKeys,
     readGate: new ReadGate(limits.readBytes, options.after),
     cbor: options,
     after: options.after,
-    now: () => orderer.timekeeping?.now() ?? 0,
-    times: () => orderer.timekeeping?.times() ?? noTimes,
+    now: () => orderer.timekeeping.now(),
+    times: () => orderer.timekeeping.times(),
     activities: new Activities(options.warn),
     feeds,
     sources: new Sources(),
@@ -254,7 +253,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const logs = new Logs(context);
   const catalogMove = new CatalogMove(context);
   const expiry = new Expiry(context);
-  orderer.timekeeping?.onLeap((leap) => {
+  orderer.timekeeping.onLeap((leap) => {
     expiry.onLeap(leap);
     postponeQueues(context, leap);
   });
@@ -338,7 +337,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
       context.outages.close();
       outcomeQueries.close();
       resolver.close();
-      relay?.close();
+      relay.close();
       upgraded.close();
       catalogMove.close();
       for (const feed of [...feeds]) {

@@ -10,12 +10,12 @@ import { encodeAppend } from "../../services/machines/log/command.ts";
 import { LogMachine } from "../../services/machines/log/machine.ts";
 import { DataFiles } from "../../services/machines/store/data_files.ts";
 import { Reader } from "../../services/memory/bytes.ts";
-import type { Orderer } from "../../services/replica/orderer.ts";
 import { Replica } from "../../services/replica/replica.ts";
 import { Requests } from "../../services/replica/requests.ts";
 import { flag, parseFlags } from "../command/flags.ts";
 import { printTable } from "../report/results.ts";
 import { count } from "../report/table.ts";
+import { IdleOrderer } from "../../tests/harness/idle_orderer.ts";
 
 const { only: which, records, size } = parseFlags("machine", {
   only: flag.choice(["kv", "log", "replica"], "the state machine", "kv"),
@@ -118,16 +118,10 @@ function measureLog(): void {
 /** Delivers another node's commands one at a time, so that no caller waits for a response. */
 function measureReplica(): void {
   let deliver: (delivery: Delivery) => void = () => {};
-  const orderer: Orderer = {
-    self: 1,
-    topology: parseTopology({ nodes: [{ name: "n1" }] }),
-    origin: origin(1, 1),
-    propose() {},
-    subscribe({ onDelivery }) {
-      deliver = onDelivery;
-      return { more() {}, close() {} };
-    },
-    confirm: () => () => {},
+  const orderer = new IdleOrderer(1, parseTopology({ nodes: [{ name: "n1" }] }), origin(1, 1));
+  orderer.subscribe = ({ onDelivery }) => {
+    deliver = onDelivery;
+    return { more() {}, close() {} };
   };
   const requests = new Requests(() => () => {}, { timeoutMs: 1, timeoutMsMax: 1 });
   new Replica({

@@ -193,8 +193,6 @@ export class Group {
       case "answer":
       case "trace":
       case "receipt":
-      case "query":
-      case "bound":
       case "reports":
       case "noted":
       case "seek":

@@ -65,8 +65,6 @@ export function isValid(
     case "answer":
     case "trace":
     case "receipt":
-    case "query":
-    case "bound":
     case "reports":
     case "noted":
     case "seek":

@@ -191,7 +191,7 @@ export function lostWith(
     const node = nodeAt(topology.nodes, url)?.id ?? 0;
     for (const { id, learners } of topology.groups) {
       if (!learners.includes(node) || learners.includes(self)) continue;
-      const outage = orderer.outage?.(id) ?? null;
+      const outage = orderer.outage(id);
       if (outage !== null && outage.forMs >= outageMs && isSilent(node)) {
         return noQuorum(topology, id, outage, "forward this request");
       }

@@ -50,8 +50,7 @@ const kind = {
   /** These go only to nodes whose heartbeats have a mode, or that have sent a report. */
   submit: 21,
   receipt: 22,
-  query: 23,
-  bound: 24,
+  // 23 and 24 are reserved: 3731bca9 decodes them, but no release sends them.
   reports: 25,
   noted: 26,
 } as const;
@@ -96,14 +95,6 @@ export function encodeMessage(writer: Writer, message: Message): void {
       writer.u53(message.origin);
       writer.u32(message.sequences.length);
       for (const sequence of message.sequences) writer.u53(sequence);
-      return;
-    case "bound":
-      writer.u16(message.group);
-      writer.u53(message.request);
-      writer.u53(message.epoch);
-      writer.u16(message.quorum);
-      writer.u53(message.stamp);
-      writer.u53(message.slots);
       return;
     case "reports":
       writer.u53(message.upTo);
@@ -189,7 +180,6 @@ export function encodeMessage(writer: Writer, message: Message): void {
       for (const probe of message.probes) writeBeat(writer, beatOf(probe));
       return;
     case "ask":
-    case "query":
       writer.u16(message.group);
       writer.u53(message.request);
       return;
@@ -277,18 +267,6 @@ function readMessage(reader: Reader): Message {
         group: reader.u16(),
         origin: reader.u53(),
         sequences: readMany(reader, 8, () => reader.u53()),
-      };
-    case kind.query:
-      return { kind: "query", group: reader.u16(), request: reader.u53() };
-    case kind.bound:
-      return {
-        kind: "bound",
-        group: reader.u16(),
-        request: reader.u53(),
-        epoch: reader.u53(),
-        quorum: reader.u16(),
-        stamp: reader.u53(),
-        slots: reader.u53(),
       };
     case kind.reports:
       return { kind: "reports", upTo: reader.u53(), reports: readMany(reader, reportBytes, readReport) };

@@ -286,13 +286,6 @@ export class HostOrderer implements Orderer {
     return () => this.#cancel(request);
   }
 
-  bound(group: GroupId, found: (position: Position) => void): () => void {
-    const request = ++this.#lastRequest;
-    this.#requests.set(request, { subscription: 0, confirmed: found });
-    this.#host?.submit({ kind: "bound", request, group });
-    return () => this.#cancel(request);
-  }
-
   #cancel(request: number): void {
     if (this.#requests.delete(request)) this.#host?.submit({ kind: "cancel", request });
   }

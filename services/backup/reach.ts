@@ -30,8 +30,7 @@ export async function reach(
   // A replica that merges a spanning group may also wait for the other groups which that spans.
   const spanned = groups.length === 1 ? [] : groups.flatMap(({ spans }) => spans);
   const needed = [...names, ...spanned.map((id) => groupById(orderer.topology, id).name)];
-  const leaderless = (): readonly string[] =>
-    (orderer.leaderless?.() ?? []).filter((name) => needed.includes(name));
+  const leaderless = (): readonly string[] => orderer.leaderless().filter((name) => needed.includes(name));
   const stop = new AbortController();
   let down: readonly string[] = [];
   const poll = (): void => {

@@ -146,7 +146,7 @@ export function blockedError(
     {
       retryable: true,
       retryAfterMs: 1_000,
-      facts: { groups, sinceMs: unixMs(position.major, timekeeping?.times()) },
+      facts: { groups, sinceMs: unixMs(position.major, timekeeping.times()) },
     },
   );
 }

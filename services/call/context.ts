@@ -24,8 +24,8 @@ export interface Context {
   readonly peers: Peers;
   /** Resolves requests whose commands several groups vote on. */
   readonly tally: Tally;
-  /** Orders commands in groups of which this node has no replica. Null if the orderer cannot. */
-  readonly relay: RelayProposer | null;
+  /** Orders commands in groups of which this node has no replica. */
+  readonly relay: RelayProposer;
   /** False while no replica here has a parked command. */
   readonly isParking: () => boolean;
   readonly limits: ServiceLimits;

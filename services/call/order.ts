@@ -96,7 +96,7 @@ function afterLevel<T extends Ordered>(context: Context, command: Command, parts
     return [...new Set([...acceptors, ...learners])].sort().join();
   });
   // Below level 2 the groups do not vote either, so a new cluster's replicas could decide it differently after a recovery.
-  const mayBeNew = groups.length > 1 && context.orderer.startedEmpty === true && !context.upgraded.reached(2);
+  const mayBeNew = groups.length > 1 && context.orderer.startedEmpty && !context.upgraded.reached(2);
   if (!mayBeNew && (partOf === undefined || new Set(nodes).size < 2)) {
     return dispatch(context, command, parts);
   }
@@ -198,7 +198,7 @@ function send<T>(context: Context, command: Command, parts: number): Promise<T> 
     // Replicas of earlier releases do not vote. They wait for all groups, and so do all later commands.
     const isVoted = context.upgraded.reached(2);
     if (isVoted) forget = context.tally.expect(request, groups.length);
-    orderer.multicast!(
+    orderer.multicast(
       groups,
       payload,
       refused,
@@ -225,7 +225,7 @@ function relay(context: Context, command: Command, request: number): () => void 
   const { what, service, groups, bytes } = command;
   const parts = partsOf(command, request) ?? new Map(groups!.map((group) => [group, bytes]));
   const forget = context.tally.expect(request, parts.size);
-  const cancel = context.relay!.multicast({ request, what, service: service % keyedBit, parts });
+  const cancel = context.relay.multicast({ request, what, service: service % keyedBit, parts });
   return () => {
     forget();
     cancel();

@@ -52,7 +52,7 @@ export class Outages {
 
   /** Call when a request with a `replica` starts to wait. */
   watch(): void {
-    if (this.#cancel === null && this.#orderer.outage) this.#cancel = this.#after(checkMs, this.#check);
+    if (this.#cancel === null) this.#cancel = this.#after(checkMs, this.#check);
   }
 
   /**
@@ -71,7 +71,7 @@ export class Outages {
    * Throws `no-quorum`.
    */
   holds(group: GroupId, request: number, what: () => string, start: (request: number) => void): boolean {
-    const outage = this.#orderer.outage?.(group) ?? null;
+    const outage = this.#orderer.outage(group);
     if (outage === null || outage.forMs < 0) {
       if (this.#writes.size > 0) this.#release(group);
       return false;
@@ -92,7 +92,7 @@ export class Outages {
   readonly #check = (): void => {
     this.#cancel = null;
     for (const group of [...this.#writes.keys()]) {
-      const outage = this.#orderer.outage!(group);
+      const outage = this.#orderer.outage(group);
       if (outage === null || outage.forMs >= outageMs) this.#release(group);
     }
     const reads = this.#requests.reads();
@@ -135,7 +135,7 @@ export class Outages {
   }
 
   #prolonged(group: GroupId): GroupOutage | null {
-    const outage = this.#orderer.outage?.(group) ?? null;
+    const outage = this.#orderer.outage(group);
     return outage !== null && outage.forMs >= outageMs ? outage : null;
   }
 
@@ -146,7 +146,7 @@ export class Outages {
 
 /** The error of a request that needs the group; null unless it is known to have had no quorum for a while. */
 export function prolongedOutage(orderer: Orderer, group: GroupId, what: string): CarillonError | null {
-  const outage = hasGroup(orderer.topology, group) ? orderer.outage?.(group) ?? null : null;
+  const outage = hasGroup(orderer.topology, group) ? orderer.outage(group) : null;
   return outage !== null && outage.forMs >= outageMs ? noQuorum(orderer.topology, group, outage, what) : null;
 }
 

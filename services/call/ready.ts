@@ -48,7 +48,7 @@ function reliable(
   options: CallOptions | undefined,
   what: () => string,
 ): Promise<void> {
-  return context.orderer.isUnreliable?.(replica.home) ? confirmed(context, replica, options, what) : done;
+  return context.orderer.isUnreliable(replica.home) ? confirmed(context, replica, options, what) : done;
 }
 
 /** Gets the current position of each group from a quorum, and waits until the replica has reached it. */
@@ -76,7 +76,7 @@ async function confirmed(
 /** Throws `disk-full` if the replica has stopped applying commands, since waiting would be futile. */
 function checkFollows({ orderer }: Context, { groups }: Replica, what: () => string): void {
   for (const group of groups) {
-    if (orderer.isLeftBehind?.(group) !== true) continue;
+    if (!orderer.isLeftBehind(group)) continue;
     throw new CarillonError(
       "disk-full",
       `Cannot ${what()}: the disk of this node is full, and its replica has fallen behind; ask another node, ` +
@@ -95,7 +95,7 @@ async function reached(
   what: () => string,
 ): Promise<void> {
   const after = parseAfter(text);
-  if (context.orderer.isUnreliable?.(replica.home)) await confirmed(context, replica, options, what);
+  if (context.orderer.isUnreliable(replica.home)) await confirmed(context, replica, options, what);
   await checkHistory(context, after, options);
   if (comparePositions(replica.applied, after) >= 0) return;
   await passed(context, replica, after, options, what);

@@ -29,10 +29,10 @@ export function isLocal({ orderer: { topology, self } }: Context, id: GroupId): 
 
 /** Whether commands for other groups can go through their replicas: see services/relay. */
 export function canRelay(
-  { orderer, relay, upgraded }: Context,
+  { orderer, upgraded }: Context,
   options: CallOptions | undefined,
 ): boolean | Promise<boolean> {
-  return relay !== null && orderer.topology.order.merge === "ts" && upgraded.supports(2, options);
+  return orderer.topology.order.merge === "ts" && upgraded.supports(2, options);
 }
 
 /**

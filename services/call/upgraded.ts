@@ -71,7 +71,7 @@ export class Upgraded {
     this.#level = cluster === null || this.#peers.length === 0 ? currentLevel : 0;
     // Only nodes from c2bd5cb on can have changed the cluster, or be members of one that was changed.
     if (this.#level === 0 && "nextNode" in orderer.topology) this.#level = 1;
-    orderer.listen?.((from, bytes) => this.#onNote(from, bytes));
+    orderer.listen((from, bytes) => this.#onNote(from, bytes));
   }
 
   /** Starts raising the level in the background. Call it again when the membership changes. */
@@ -167,7 +167,7 @@ export class Upgraded {
   /** A node is ready before the configuration group has a coordinator, and may refuse writes to it until then. */
   #isElecting(error: unknown): boolean {
     if (!(error instanceof CarillonError) || error.code !== "no-quorum") return false;
-    return (this.#orderer.outage?.(metaId)?.forMs ?? 0) < outageMs;
+    return (this.#orderer.outage(metaId)?.forMs ?? 0) < outageMs;
   }
 
   /** Adopts the recorded levels and records those up to `upTo` that all nodes have. */
@@ -195,7 +195,7 @@ export class Upgraded {
 
   /** The nodes that must have a level before it is recorded. */
   get #awaited(): readonly NodeSpec[] {
-    const heard = this.#isFounder ? this.#orderer.heardNodes?.() : undefined;
+    const heard = this.#isFounder ? this.#orderer.heardNodes() : undefined;
     const isNew = heard !== undefined && heard.every((id) => this.#empty.has(id));
     return isNew ? this.#peers.filter(({ id }) => heard.includes(id)) : this.#peers;
   }
@@ -205,7 +205,7 @@ export class Upgraded {
     const current = level > 2 ? null : this.#orderer.currentNodes?.() ?? null;
     if (current !== null) return this.#awaited.filter(({ id }) => !current.includes(id));
     const unseen = this.#orderer.unseen?.() ?? [];
-    const showsInHeartbeats = level <= 1 || this.#orderer.tell === undefined;
+    const showsInHeartbeats = level <= 1;
     return this.#awaited.filter(({ id, name }) =>
       (this.#reported.get(id) ?? 0) < level && (!showsInHeartbeats || unseen.includes(name))
     );
@@ -216,13 +216,13 @@ export class Upgraded {
     const unseen = this.#orderer.unseen?.() ?? [];
     [this.#reportedBefore, this.#reported] = [this.#reported, new Map()];
     const asked = this.#peers.filter(({ name }) => !unseen.includes(name));
-    this.#orderer.tell?.(asked.map(({ id }) => id), Uint8Array.of(request, currentLevel));
+    this.#orderer.tell(asked.map(({ id }) => id), Uint8Array.of(request, currentLevel));
   }
 
   #onNote(from: NodeId, [kind, level, isEmpty]: Uint8Array): void {
     if (level === undefined || this.#closed) return;
     if (kind === request) {
-      this.#orderer.tell?.([from], Uint8Array.of(response, currentLevel, this.#orderer.startedEmpty ? 1 : 0));
+      this.#orderer.tell([from], Uint8Array.of(response, currentLevel, this.#orderer.startedEmpty ? 1 : 0));
     }
     if (kind !== response) return;
     this.#reported.set(from, level);
@@ -247,7 +247,7 @@ export class Upgraded {
     const timer = this.#cancelPoll;
     const orderer = this.#orderer;
     const isReported = (orderer.currentNodes?.() ?? null) !== null;
-    const coordinator = orderer.coordinatorOf?.(metaId) ?? 0;
+    const coordinator = orderer.coordinatorOf(metaId);
     // One node is enough, and all of them would have to connect to each other.
     const records = !isReported || coordinator === orderer.self;
     if (orderer.startedEmpty && coordinator !== 0) {
@@ -257,7 +257,7 @@ export class Upgraded {
       await this.#raise({}, records ? currentLevel : 0);
     } catch (error) {
       // No quorum, a full disk, a closing node: the next poll tries again, and a call that needs the level reports it.
-      if (!(error instanceof CarillonError)) this.#orderer.report?.(error);
+      if (!(error instanceof CarillonError)) this.#orderer.report(error);
     }
     // A response has started another poll in the meantime.
     if (timer !== this.#cancelPoll) return;

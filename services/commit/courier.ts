@@ -32,7 +32,7 @@ export class Courier {
     this.#relaying = relaying;
     this.#codec = codec;
     this.#receive = receive;
-    orderer.listen?.((_from, bytes) => this.#onNote(bytes));
+    orderer.listen((_from, bytes) => this.#onNote(bytes));
   }
 
   /** Best-effort. `to` may be this node. */
@@ -57,7 +57,7 @@ export class Courier {
       }
       const head = { from, to, clock: this.#relaying.clock().stamp };
       const tell = (encoded: readonly Uint8Array[]): void =>
-        this.#orderer.tell?.([originNode(to)], encodeNote(head, encoded));
+        this.#orderer.tell([originNode(to)], encodeNote(head, encoded));
       let [shared, bytes] = [[] as Uint8Array[], 0];
       for (const encoded of messages.map((message) => this.#codec.encode(message))) {
         if (shared.length > 0 && bytes + encoded.byteLength > sharedBytesMax) {
@@ -87,7 +87,7 @@ export class Courier {
       this.#receive(from, read());
     } catch (error) {
       // No message changes replicated state, so a faulty one is no reason to stop the node.
-      this.#orderer.report?.(error);
+      this.#orderer.report(error);
     }
   }
 }

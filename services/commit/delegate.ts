@@ -58,9 +58,9 @@ export class Delegate {
     }
     const { learners, proposers } = groupById(topology, group);
     const isAble = learners.includes(self) && proposers.includes(self) && !requests.closed &&
-      orderer.isLeftBehind?.(group) !== true && orderer.laggingGroups?.()?.has(group) !== true;
+      !orderer.isLeftBehind(group) && orderer.laggingGroups()?.has(group) !== true;
     const timing = isAble ? relaying.timing(group) : null;
-    return { timing, missing: timing === null ? orderer.outage?.(group)?.missing ?? [] : [] };
+    return { timing, missing: timing === null ? orderer.outage(group)?.missing ?? [] : [] };
   }
 
   receive(from: Origin, request: Request): void {
@@ -176,7 +176,7 @@ export class Delegate {
     // If this replica cannot read the values, the entry node asks another.
     loaded(reply.result).then(
       (result) => courier.send(asker, { ...vote, reply: { ...reply, result } }),
-      (error) => orderer.report?.(error),
+      (error) => orderer.report(error),
     );
   }
 

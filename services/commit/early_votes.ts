@@ -60,7 +60,7 @@ export class EarlyVotes {
   onQuery(from: NodeId, { asker, group, position }: Note & { readonly kind: "frontier-query" }): void {
     const frontier = this.#local(group, position);
     if (frontier === undefined) return;
-    this.#options.orderer.tell?.([from], encodeNote({ kind: "frontier", asker, group, frontier }));
+    this.#options.orderer.tell([from], encodeNote({ kind: "frontier", asker, group, frontier }));
   }
 
   onFrontier({ group, frontier }: Note & { readonly kind: "frontier" }): void {
@@ -105,6 +105,6 @@ export class EarlyVotes {
     const { orderer, orderer: { topology, self } } = this.#options;
     if (!hasGroup(topology, group)) return;
     const others = groupById(topology, group).learners.filter((node) => node !== self);
-    orderer.tell?.(others, encodeNote({ kind: "frontier-query", asker, group, position }));
+    orderer.tell(others, encodeNote({ kind: "frontier-query", asker, group, position }));
   }
 }

@@ -57,7 +57,7 @@ export class GroupProgress {
     }
     const progress = this.#local(asker, group, note.service);
     if (progress === undefined) return;
-    this.#options.orderer.tell?.([from], encodeNote({ kind: "progress", asker, group, progress }));
+    this.#options.orderer.tell([from], encodeNote({ kind: "progress", asker, group, progress }));
   }
 
   #local(asker: GroupId, group: GroupId, service: number): Progress | undefined {
@@ -78,7 +78,7 @@ export class GroupProgress {
     if (nodes.length === 0) return undefined;
     const count = this.#queries.get(group) ?? 0;
     this.#queries.set(group, count + 1);
-    orderer.tell?.(
+    orderer.tell(
       [nodes[count % nodes.length]!],
       encodeNote({ kind: "progress-query", asker, group, service }),
     );

@@ -127,7 +127,7 @@ export class RelayProposer {
     const { isYes, reply, reads, failure } = response;
     const { request, route, attempt } = command;
     attempt!.open.delete(group);
-    this.#options.orderer.session?.follow(stamp);
+    this.#options.orderer.session.follow(stamp);
     const result = failure === undefined ? { reply: reply! } : { error: errorOf(failure) };
     this.#options.tally.onVote(request, {
       group,
@@ -231,7 +231,7 @@ export class RelayProposer {
     const { mono: sentMs, stamp: clock } = this.#options.relaying.clock();
     const extra = Math.max(...commands.map(({ extra }) => extra));
     const needed = Math.max(...contacts.map((contact) => earliestAt(contact, sentMs))) + extra;
-    const seen = this.#options.orderer.session?.latest() ?? 0;
+    const seen = this.#options.orderer.session.latest();
     const at = Math.max(needed, clock + 1, seen + 1, this.#newest + 1);
     this.#newest = at + commands.length - 1;
     const batch = { sentMs, left: commands.length, isMissed: false };

@@ -36,10 +36,8 @@ export interface Relay {
   close(): void;
 }
 
-/** Null if the orderer cannot relay. */
-export function openRelay(options: RelayOptions): Relay | null {
+export function openRelay(options: RelayOptions): Relay {
   const { relaying } = options.orderer;
-  if (relaying === undefined) return null;
   const courier: Courier = new Courier(options.orderer, relaying, options.codec, (from, message) => {
     switch (message.kind) {
       case "probe":

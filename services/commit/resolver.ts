@@ -120,7 +120,7 @@ export class Resolver {
       healthy: (group, service) => this.#healthy(group, service),
       passed: (replica) => this.#passed(replica),
       pass: (replica, position) => {
-        if (!options.orderer.leaderless?.().includes(this.#nameOf(replica.home))) {
+        if (!options.orderer.leaderless().includes(this.#nameOf(replica.home))) {
           this.#await(replica, { position });
         }
       },
@@ -129,7 +129,7 @@ export class Resolver {
         if (options.hasRelayed(home, parked)) this.announce(home, parked, false);
       },
     });
-    options.orderer.listen?.((from, bytes) => this.#onNote(from, bytes));
+    options.orderer.listen((from, bytes) => this.#onNote(from, bytes));
   }
 
   /** True while something is parked, and for a moment longer. */
@@ -225,7 +225,7 @@ export class Resolver {
   #isPreferred(home: GroupId, parked: Parked): boolean {
     const { voters, origin, isRelayed } = parked;
     const { orderer, hasRelayed } = this.#options;
-    const coordinator = orderer.coordinatorOf?.(home) ?? 0;
+    const coordinator = orderer.coordinatorOf(home);
     const isAble = voters.every((group) =>
       hasGroup(orderer.topology, group) && groupById(orderer.topology, group).learners.includes(coordinator)
     );
@@ -295,7 +295,7 @@ export class Resolver {
     this.#nowMs += ms;
     this.#progress.tick();
     const replicas = this.#options.replicas();
-    const leaderless = this.#options.orderer.leaderless?.() ?? [];
+    const leaderless = this.#options.orderer.leaderless();
     let isAllBlocked = true;
     for (const replica of replicas) {
       const queries = new Map<GroupId, Parked[]>();
@@ -365,7 +365,7 @@ export class Resolver {
     const isOverdue = this.#nowMs - this.#watchOf(replica, parked).sinceMs >= overdueMs;
     for (const group of parked.voters) {
       // A node with a replica of the group gets no announcement of its vote, so one that lags asks early.
-      if (!isOverdue && !this.#options.orderer.laggingGroups?.()?.has(group)) continue;
+      if (!isOverdue && !this.#options.orderer.laggingGroups()?.has(group)) continue;
       const { kind } = this.#statusOf(group, replica, parked);
       if (group === replica.home || kind !== "unknown" && kind !== "waiting") continue;
       const other = this.#healthy(group, parked.service);
@@ -452,7 +452,7 @@ export class Resolver {
     const others = groupById(orderer.topology, group).learners.filter((node) => node !== orderer.self);
     for (let from = 0; from < commands.length; from += itemsMax) {
       const some = commands.slice(from, from + itemsMax);
-      orderer.tell?.(others, encodeNote({ kind: "query", asker, group, commands: some }));
+      orderer.tell(others, encodeNote({ kind: "query", asker, group, commands: some }));
     }
   }
 
@@ -476,7 +476,7 @@ export class Resolver {
       const nodes = groupById(topology, note.asker).learners.filter((node) => !informed.includes(node));
       for (let from = 0; from < all.length; from += itemsMax) {
         const bytes = encodeNote({ ...note, statuses: all.slice(from, from + itemsMax) });
-        orderer.tell?.(nodes.filter((node) => node !== self), bytes);
+        orderer.tell(nodes.filter((node) => node !== self), bytes);
         if (nodes.includes(self)) this.#onNote(self, bytes);
       }
     }
@@ -532,7 +532,7 @@ export class Resolver {
 
   #respond(to: NodeId, asker: GroupId, group: GroupId, commands: readonly Asked[]): void {
     const { orderer } = this.#options;
-    const isLeaderless = orderer.leaderless?.().includes(this.#nameOf(group)) ?? false;
+    const isLeaderless = orderer.leaderless().includes(this.#nameOf(group));
     const known: Causes = new Map();
     const statuses = commands.flatMap((command) => {
       const own = this.#localStatus(group, command, asker);
@@ -543,6 +543,6 @@ export class Resolver {
         ? []
         : [{ position: command.position, origin: command.origin, status }];
     });
-    if (statuses.length > 0) orderer.tell?.([to], encodeNote({ kind: "response", asker, group, statuses }));
+    if (statuses.length > 0) orderer.tell([to], encodeNote({ kind: "response", asker, group, statuses }));
   }
 }

@@ -50,7 +50,7 @@ export async function linearizable<T extends Snapshot>(
 ): Promise<T> {
   const { orderer, peers, upgraded, limits } = context;
   const isWanted = options?.at === undefined && (options?.consistency ?? "linearizable") === "linearizable";
-  const canLock = orderer.topology.order.merge === "ts" && context.relay !== null;
+  const canLock = orderer.topology.order.merge === "ts";
   const all = isWanted && canLock ? byGroup(context, ranges) : null;
   if (all === null || all.size === 0) return await read(options);
   const first = all.size === 1 ? await read(options) : null;

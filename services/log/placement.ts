@@ -16,7 +16,7 @@ export function defaultGroup(context: Context, name: string): GroupId {
 
 /** A group in which this node is an acceptor, since the writers are probably here; preferably one with a coordinator. */
 function nearest({ orderer, replicas }: Context): GroupId {
-  const leaderless = orderer.leaderless?.() ?? [];
+  const leaderless = orderer.leaderless();
   const rank = ({ name, acceptors }: GroupSpec): number =>
     (acceptors.includes(orderer.self) ? 0 : 2) + (leaderless.includes(name) ? 1 : 0);
   const ordinary = orderer.topology.groups.filter(({ spans, closed }) =>

@@ -85,7 +85,7 @@ export class QueuePostponement {
   get #isFollower(): boolean {
     const { orderer } = this.#context;
     const { home } = this.#hosted.replica;
-    const coordinator = orderer.coordinatorOf?.(home) ?? 0;
+    const coordinator = orderer.coordinatorOf(home);
     return coordinator !== orderer.self && groupById(orderer.topology, home).learners.includes(coordinator);
   }
 

@@ -121,7 +121,7 @@ export interface Orderer {
    * it does so without waiting for the others, and possibly in several attempts; see machines/parking. Each group
    * then gets its entry of `parts`, if there is one, instead of the whole payload.
    */
-  multicast?(
+  multicast(
     groups: readonly GroupId[],
     payload: Uint8Array,
     refused: (error: CarillonError) => void,
@@ -129,14 +129,14 @@ export interface Orderer {
     isVoted?: boolean,
     parts?: ReadonlyMap<GroupId, Uint8Array>,
   ): void;
-  readonly relaying?: Relaying;
-  readonly session?: SessionOrder;
-  readonly timekeeping?: Timekeeping;
+  readonly relaying: Relaying;
+  readonly session: SessionOrder;
+  readonly timekeeping: Timekeeping;
   subscribe(options: SubscribeOptions): Subscription;
   /**
    * The subscription's current cursor, from which a checkpoint can resume. Null if it cannot be determined right now.
    */
-  cursor?(subscription: Subscription): Cursor | null;
+  cursor(subscription: Subscription): Cursor | null;
   /**
    * Calls `confirmed` once `subscription` has delivered everything completed in `groups` before this call, and
    * everything ordered at or before `atLeast`. Returns a cancel function, since without a quorum it would wait
@@ -148,25 +148,20 @@ export interface Orderer {
     confirmed: (position: Position) => void,
     atLeast?: Position,
   ): () => void;
-  /**
-   * Calls `found` with a position at or after every write in the group that completed before this call. The node needs no
-   * replica of the group. Returns a cancel function, like `confirm`.
-   */
-  bound?(group: GroupId, found: (position: Position) => void): () => void;
   /** Null unless too few of the group's acceptors can be reached. */
-  outage?(group: GroupId): GroupOutage | null;
+  outage(group: GroupId): GroupOutage | null;
   /** Whether the group continues without this node, because its disk is full. */
-  isLeftBehind?(group: GroupId): boolean;
+  isLeftBehind(group: GroupId): boolean;
   /** The groups in which another replica is seconds ahead of this node's. */
-  laggingGroups?(): ReadonlySet<GroupId> | undefined;
+  laggingGroups(): ReadonlySet<GroupId> | undefined;
   /** Whether the local replicas of the group may be empty after the loss of a disk, or have diverged. */
-  isUnreliable?(group: GroupId): boolean;
+  isUnreliable(group: GroupId): boolean;
   /** The names of the groups in which this node has a role but knows no coordinator. Used in timeout errors. */
-  leaderless?(): readonly string[];
+  leaderless(): readonly string[];
   /** A sentence that names the nodes that a new cluster waits for; null if there are none. */
-  nodesToStart?(): string | null;
+  nodesToStart(): string | null;
   /** 0 if this node knows none. */
-  coordinatorOf?(group: GroupId): NodeId;
+  coordinatorOf(group: GroupId): NodeId;
   /**
    * The names of the nodes that have been silent in the cluster's own group since this node started: they are down,
    * or run an earlier version.
@@ -178,21 +173,21 @@ export interface Orderer {
    */
   currentNodes?(): readonly NodeId[] | null;
   /** The other nodes that have been up since this one started, whichever release they run. */
-  heardNodes?(): readonly NodeId[];
+  heardNodes(): readonly NodeId[];
   /** This node had never been a working member when it started, as far as its directory shows. */
-  readonly startedEmpty?: boolean;
+  readonly startedEmpty: boolean;
   /** Logs an error in a callback that only reads, and so is no reason to stop the node. */
-  report?(error: unknown): void;
+  report(error: unknown): void;
   /** Sends a note to the services of other nodes. Delivery is best-effort, without retries. */
-  tell?(nodes: readonly NodeId[], bytes: Uint8Array): void;
+  tell(nodes: readonly NodeId[], bytes: Uint8Array): void;
   /**
    * Adds a listener for notes from other nodes. Every listener gets every note, and the first byte identifies its
    * kind. 1 and 2: outcome_notes.ts; 16 and 17: call/upgraded.ts; 18, 19 and 21 to 24: votes.ts; 20: relay/notes.ts.
    */
-  listen?(onNote: (from: NodeId, bytes: Uint8Array) => void): void;
+  listen(onNote: (from: NodeId, bytes: Uint8Array) => void): void;
   /**
    * The group that a subscription's merge waits for, and for how long it has waited; null if it waits for
    * none. For `stalled` events.
    */
-  blocked?(subscription: Subscription): { readonly group: GroupId; readonly forMs: number } | null;
+  blocked(subscription: Subscription): { readonly group: GroupId; readonly forMs: number } | null;
 }

@@ -44,7 +44,7 @@ export class OutcomeQueries {
     this.#orderer = orderer;
     this.#decider = decider;
     this.#after = after;
-    orderer.listen?.((from, bytes) => {
+    orderer.listen((from, bytes) => {
       const note = decodeNote(bytes);
       if (note?.kind === "query") this.#onQuery(from, note);
       else if (note !== null) this.#onResponse(from, note);
@@ -71,7 +71,7 @@ export class OutcomeQueries {
     const { groups, upTo } = open.blocked;
     const able = this.#ableTo(group, groups);
     const asked = able.includes(this.#lastResponder) ? [this.#lastResponder] : able;
-    this.#orderer.tell?.(asked, encodeQuery({ group, after: replica.applied, upTo }));
+    this.#orderer.tell(asked, encodeQuery({ group, after: replica.applied, upTo }));
     open.cancel = this.#after(againMs, () => {
       this.#lastResponder = 0;
       this.#send(group, open);
@@ -109,7 +109,7 @@ export class OutcomeQueries {
     const answer = (): void => {
       this.#asked.delete(name);
       const response = this.#decider.respond(query);
-      if (response !== null) this.#orderer.tell?.([from], encodeResponse(response));
+      if (response !== null) this.#orderer.tell([from], encodeResponse(response));
     };
     if (comparePositions(replica.applied, upTo) >= 0) answer();
     else this.#asked.set(name, replica.confirm([], answer, upTo));

@@ -100,7 +100,7 @@ export class Replica {
   /** The current delivery is for several groups that do not vote: multi-group, or from a spanning group. */
   #isShared = false;
   readonly #confirmations: Confirmations;
-  readonly #hooks = new PositionHooks((error) => this.#orderer.report?.(error));
+  readonly #hooks = new PositionHooks((error) => this.#orderer.report(error));
   /** Null before `start` and after `close`. */
   #subscription: Subscription | null = null;
   /** True from `start` to `close`, even while there is no subscription. */
@@ -170,7 +170,7 @@ export class Replica {
         reply instanceof CarillonError
           ? this.#requests.fail(request, reply)
           : this.#requests.settle(request, reply, this.home),
-      report: (error) => this.#orderer.report?.(error),
+      report: (error) => this.#orderer.report(error),
     });
     this.sections = [
       ...this.idempotency.sections,
@@ -307,7 +307,7 @@ export class Replica {
    * be called during a delivery.
    */
   checkpoint(): { readonly cursor: Cursor; readonly snapshot: ReplicaSnapshot } | null {
-    const cursor = this.#subscription === null ? null : this.#orderer.cursor?.(this.#subscription) ?? null;
+    const cursor = this.#subscription === null ? null : this.#orderer.cursor(this.#subscription);
     return cursor && { cursor, snapshot: this.snapshot(cursor.position) };
   }
 

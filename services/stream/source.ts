@@ -205,11 +205,11 @@ export class Source<E extends Positioned> {
   /** Reports the group that the merge is waiting for, after `stalledMs` and then at that interval. */
   #watch(inMs: number): void {
     const { orderer, after, limits } = this.#context;
-    if (orderer.blocked === undefined || this.#closed) return;
+    if (this.#closed) return;
     this.#cancelWatch = after(
       inMs,
       this.#guard(() => {
-        const blocked = orderer.blocked!(this.#subscription);
+        const blocked = orderer.blocked(this.#subscription);
         if (blocked === null || !this.#sink.hasPendingRead) return this.#watch(limits.stalledMs);
         // A tiny remainder would be rounded to a zero delay.
         if (blocked.forMs < limits.stalledMs) {

@@ -72,20 +72,6 @@ test("a former acceptor votes until its epoch ends, also after a restart, and th
   expect(env.view(1, 1)!.promised).toBeGreaterThanOrEqual(promised);
 });
 
-test("an acceptor that has accepted the end of its epoch gives no bound", () => {
-  const env = started();
-  env.holdDisk(1);
-  configure(env, withAcceptors(1, [2, 3]));
-  env.tick(300);
-  expect(env.view(2, 1)!.suffix.at(-1)!.kind).toBe("epoch");
-  env.input(4, { kind: "bound", request: 7, group: 1 });
-  env.tick(50);
-  expect(env.take()).not.toContain("n4 confirms read 7");
-  env.persist(1);
-  env.tick(1_000);
-  expect(env.take()).toContain("n4 confirms read 7");
-});
-
 test("a node that does not know of the upgrade yet gets no data from those that do", () => {
   const env = started();
   for (const id of [1, 2, 3]) env.input(id, { kind: "release", release: "current" });

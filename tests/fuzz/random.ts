@@ -108,8 +108,6 @@ export const messageKinds: readonly Message["kind"][] = [
   "trace",
   "submit",
   "receipt",
-  "query",
-  "bound",
   "reports",
   "noted",
   "seek",
@@ -207,21 +205,10 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
       return { kind, group, after: u53(), batches: many(random, 4, () => randomBatch(random)) };
     case "receipt":
       return { kind, group, origin: u53(), sequences: many(random, 4, u53) };
-    case "bound":
-      return {
-        kind,
-        group,
-        request: u53(),
-        epoch: u53(),
-        quorum: random.number(16),
-        stamp: u53(),
-        slots: u53(),
-      };
     case "reports":
       return { kind, upTo: u53(), reports: many(random, 3, () => randomReport(random)) };
     case "noted":
       return { kind, incarnation: random.number(32), upTo: u53() };
-    case "query":
     case "ask":
       return { kind, group, request: u53() };
     case "answer":

@@ -184,10 +184,6 @@ export class CoreEnv {
     this.#step(id, { kind: "confirm", request: ++this.#requests, subscription: 1, groups });
   }
 
-  bound(id: NodeId, group: GroupId): void {
-    this.#step(id, { kind: "bound", request: ++this.#requests, group });
-  }
-
   /** What the node knows of the other nodes, and of the groups that it does not host. */
   showOthers(id: NodeId): void {
     const { peers, outside = [] } = this.#node(id).core!.view();

@@ -13,12 +13,8 @@ import { type GroupId, type Instance, type NodeId, type Origin, origin } from ".
 import { commandPosition, comparePositions, type Position, start } from "../../core/position.ts";
 import { Prng } from "../../core/prng.ts";
 import type { Topology } from "../../core/topology.ts";
-import type {
-  Orderer,
-  ResumePoints,
-  SubscribeOptions,
-  Subscription,
-} from "../../services/replica/orderer.ts";
+import type { ResumePoints, SubscribeOptions, Subscription } from "../../services/replica/orderer.ts";
+import { IdleOrderer } from "./idle_orderer.ts";
 import { elapse } from "./until.ts";
 
 interface Ordered {
@@ -183,22 +179,15 @@ interface TestSubscription extends Subscription {
   readonly waiting: { readonly upTo: number; readonly confirmed: (position: Position) => void }[];
 }
 
-export class TestOrderer implements Orderer {
-  readonly self: NodeId;
-  readonly origin: Origin;
+export class TestOrderer extends IdleOrderer {
   readonly #sequencer: Sequencer;
   readonly #subscriptions: TestSubscription[] = [];
   #paused = false;
   #cutOff = false;
 
   constructor(sequencer: Sequencer, self: NodeId, incarnation: number) {
+    super(self, sequencer.topology, origin(self, incarnation));
     this.#sequencer = sequencer;
-    this.self = self;
-    this.origin = origin(self, incarnation);
-  }
-
-  get topology(): Topology {
-    return this.#sequencer.topology;
   }
 
   /** Number of open subscriptions. */
@@ -246,7 +235,7 @@ export class TestOrderer implements Orderer {
     this.#cutOff = true;
   }
 
-  propose(group: GroupId, payload: Uint8Array, refused: (error: CarillonError) => void): void {
+  override propose(group: GroupId, payload: Uint8Array, refused: (error: CarillonError) => void): void {
     const code = this.#sequencer.refusing;
     if (code !== null) {
       refused(new CarillonError(code, "Cannot order this: the test says so", { retryable: true }));
@@ -255,7 +244,7 @@ export class TestOrderer implements Orderer {
     }
   }
 
-  multicast(
+  override multicast(
     groups: readonly GroupId[],
     payload: Uint8Array,
     refused: (error: CarillonError) => void,
@@ -265,7 +254,7 @@ export class TestOrderer implements Orderer {
     else if (!this.#sequencer.losing) this.#sequencer.multicast(groups, this.origin, payload.slice());
   }
 
-  subscribe(
+  override subscribe(
     { groups, after, demand, onDelivery, onLost = () => {}, from = [] }: SubscribeOptions,
   ): Subscription {
     const { ordered, topology: { order } } = this.#sequencer;
@@ -302,7 +291,7 @@ export class TestOrderer implements Orderer {
    * `atLeast` needs no check: a subscription that has delivered everything ordered by now has passed it as
    * well.
    */
-  confirm(
+  override confirm(
     subscription: Subscription,
     _groups: readonly GroupId[],
     confirmed: (position: Position) => void,
@@ -317,7 +306,7 @@ export class TestOrderer implements Orderer {
     };
   }
 
-  blocked(_subscription: Subscription): { readonly group: GroupId; readonly forMs: number } | null {
+  override blocked(_subscription: Subscription): { readonly group: GroupId; readonly forMs: number } | null {
     return this.#sequencer.blocked;
   }
 

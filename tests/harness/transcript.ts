@@ -19,7 +19,6 @@
  *   take n3 n1                   n3 restores n1's checkpoint
  *   cut n1>n2 …   partition n1 | n2 n3   deaf n1   mute n1   heal
  *   confirm n3 g1 g2             a linearizable read
- *   bound n4 g1                  the bound of such a read, without a replica
  *   others n4                    what n4 knows of other nodes and groups
  *   show n1   log n1 g1   flight
  */
@@ -168,9 +167,6 @@ class Story {
         return false;
       case "others":
         this.env.showOthers(nodeOf(words[0]));
-        return false;
-      case "bound":
-        this.env.bound(nodeOf(words[0]), groupOf(words[1]));
         return false;
       case "log":
         this.env.log(nodeOf(words[0]), groupOf(words[1]));

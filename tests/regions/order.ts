@@ -9,9 +9,10 @@ import { type GroupId, type NodeId, type Origin, origin } from "../../core/ids.t
 import { isMissed, packMultiGroup, packRelayed } from "../../core/multi_group.ts";
 import { commandPosition, comparePositions, type Position, start } from "../../core/position.ts";
 import type { Topology } from "../../core/topology.ts";
-import type { Orderer, Relaying, SubscribeOptions, Subscription } from "../../services/replica/orderer.ts";
+import type { Relaying, SubscribeOptions, Subscription } from "../../services/replica/orderer.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Loop } from "../world/loop.ts";
+import { IdleOrderer } from "../harness/idle_orderer.ts";
 
 /** Time until other nodes detect that a group is down. */
 const leaseMs = 400;
@@ -143,10 +144,7 @@ interface Reading extends Subscription {
 }
 
 /** One incarnation of a node. */
-export class ModelOrderer implements Orderer {
-  readonly self: NodeId;
-  readonly topology: Topology;
-  readonly origin: Origin;
+export class ModelOrderer extends IdleOrderer {
   isAlive = true;
   /** Groups whose deliveries are currently delayed. */
   readonly lagging = new Set<GroupId>();
@@ -160,19 +158,19 @@ export class ModelOrderer implements Orderer {
   #delayMicros = 0;
 
   constructor(regions: Regions, self: NodeId, incarnation: number) {
-    [this.#regions, this.self, this.topology] = [regions, self, regions.topology];
-    this.origin = origin(self, incarnation);
+    super(self, regions.topology, origin(self, incarnation));
+    this.#regions = regions;
     regions.orderers.set(self, this);
     for (const [group, log] of regions.logs) log.whenUp(() => this.learn(group, log.entries.length));
   }
 
-  propose(group: GroupId, payload: Uint8Array, refused: (error: CarillonError) => void): void {
+  override propose(group: GroupId, payload: Uint8Array, refused: (error: CarillonError) => void): void {
     if (this.#refuses([group], refused)) return;
     const [log, bytes] = [this.#regions.logs.get(group)!, packCommands([payload])];
     this.#regions.travel(this.self, group, () => log.whenUp(() => log.append(this.origin, bytes)));
   }
 
-  multicast(
+  override multicast(
     groups: readonly GroupId[],
     payload: Uint8Array,
     refused: (error: CarillonError) => void,
@@ -213,7 +211,7 @@ export class ModelOrderer implements Orderer {
     this.#delayMicros *= 0.99;
   }
 
-  readonly relaying: Relaying = {
+  override readonly relaying: Relaying = {
     propose: (part, refused) => {
       const { group, at, payloads } = part;
       if (this.#refuses([group], refused)) return;
@@ -249,7 +247,7 @@ export class ModelOrderer implements Orderer {
     return true;
   }
 
-  subscribe(options: SubscribeOptions): Subscription {
+  override subscribe(options: SubscribeOptions): Subscription {
     const reading: Reading = {
       group: options.groups[0]!,
       options,
@@ -268,7 +266,7 @@ export class ModelOrderer implements Orderer {
     return reading;
   }
 
-  confirm(
+  override confirm(
     subscription: Subscription,
     groups: readonly GroupId[],
     confirmed: (position: Position) => void,
@@ -323,17 +321,17 @@ export class ModelOrderer implements Orderer {
     }
   }
 
-  leaderless(): readonly string[] {
+  override leaderless(): readonly string[] {
     return this.topology.groups.filter(({ id }) => this.#regions.logs.get(id)!.isHeadless).map(({ name }) =>
       name
     );
   }
 
-  coordinatorOf(group: GroupId): NodeId {
+  override coordinatorOf(group: GroupId): NodeId {
     return this.#regions.logs.get(group)!.isHeadless ? 0 : group;
   }
 
-  tell(nodes: readonly NodeId[], bytes: Uint8Array): void {
+  override tell(nodes: readonly NodeId[], bytes: Uint8Array): void {
     const regions = this.#regions;
     for (const node of nodes) {
       if (
@@ -354,11 +352,11 @@ export class ModelOrderer implements Orderer {
     }
   }
 
-  listen(onNote: (from: NodeId, bytes: Uint8Array) => void): void {
+  override listen(onNote: (from: NodeId, bytes: Uint8Array) => void): void {
     this.#listeners.push(onNote);
   }
 
-  report(error: unknown): void {
+  override report(error: unknown): void {
     this.#regions.loop.fail(error);
   }
 }

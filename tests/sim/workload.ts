@@ -2,15 +2,9 @@
  * Simulated clients. They propose in bursts, subscribe to any set of groups, lag, resume, and request linearizable
  * reads.
  */
-import type { Confirmation, Delivery, Effects, Input } from "../../core/effects.ts";
+import type { Delivery, Effects, Input } from "../../core/effects.ts";
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
-import {
-  commandPosition,
-  comparePositions,
-  formatPosition,
-  type Position,
-  start,
-} from "../../core/position.ts";
+import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
 import type { Host } from "./host.ts";
 import type { SubscriptionOracle } from "./oracle/order.ts";
 import { demand } from "./oracle/violation.ts";
@@ -42,12 +36,6 @@ export class Workload {
   /** Subscriptions to reopen after the tick that closes them. */
   readonly #reopen = new Map<string, () => void>();
 
-  /** Open requests for the bound of a read, with the last command that the group had decided by then. */
-  readonly #bounds = new Map<
-    number,
-    { readonly node: NodeId; readonly group: GroupId; readonly least: Position }
-  >();
-
   #refused: Uint8Array<ArrayBuffer> | null = null;
 
   constructor(
@@ -74,7 +62,6 @@ export class Workload {
       every(work.demandEveryMs, () => this.#more(host));
       every(work.resubscribeEveryMs, () => this.#change(host));
       every(work.confirmEveryMs, () => this.#confirm(host));
-      if (this.#plan.denseMs < Infinity) every(work.confirmEveryMs, () => this.#bound(host));
     }
   }
 
@@ -192,7 +179,6 @@ export class Workload {
   }
 
   crashed(host: Host): void {
-    for (const [request, { node }] of this.#bounds) if (node === host.id) this.#bounds.delete(request);
     for (const key of [...this.#reopen.keys()]) if (key.startsWith(`${host.id}/`)) this.#reopen.delete(key);
     for (const { subscription } of this.#open.get(host.id) ?? []) {
       this.#oracles.unsubscribed(host.id, subscription);
@@ -285,38 +271,6 @@ export class Workload {
     if (open.length === 0) return;
     const { subscription, groups } = this.#prng.pick(open);
     host.submit({ kind: "confirm", request: ++this.#requests, subscription, groups: this.#someOf(groups) });
-  }
-
-  #bound(host: Host): void {
-    const { id: group } = this.#prng.pick(this.#plan.topology.groups);
-    const last = this.#oracles.groups.get(group)!.chosen.findLast(({ entry }) => entry.kind === "batch")
-      ?.entry;
-    const least = last === undefined
-      ? start
-      : commandPosition(this.#plan.topology.order, group, last, last.count - 1);
-    this.#bounds.set(++this.#requests, { node: host.id, group, least });
-    host.submit({ kind: "bound", request: this.#requests, group });
-  }
-
-  /** The oracle `bound`. Returns false if the confirmation is for another kind of request. */
-  bounded({ request, position }: Confirmation): boolean {
-    const asked = this.#bounds.get(request);
-    if (asked === undefined) return false;
-    demand(
-      comparePositions(position, asked.least) >= 0,
-      "bound",
-      () =>
-        `n${asked.node} gets ${formatPosition(position)} for g${asked.group}, which had decided ${
-          formatPosition(asked.least)
-        }`,
-    );
-    return this.#bounds.delete(request);
-  }
-
-  boundsOwed(isHealthy: (node: NodeId) => boolean): string[] {
-    return [...this.#bounds.values()].filter(({ node }) => isHealthy(node)).map(({ node, group }) =>
-      `a bound of g${group} for n${node}`
-    );
   }
 
   /** Ends the subscriptions to groups that the node no longer learns. */

@@ -197,7 +197,7 @@ export class World implements Environment {
 
   confirmed(host: Host, confirmation: Confirmation): void {
     this.note(host, () => `confirms ${confirmation.request}`);
-    if (!this.workload.bounded(confirmation)) this.oracles.confirmed(host.id, confirmation);
+    this.oracles.confirmed(host.id, confirmation);
   }
 
   ticked(host: Host, inputs: readonly Input[], effects: Effects): void {
@@ -249,7 +249,7 @@ export class World implements Environment {
         result.push(`${subscription.asked.size} confirmations of ${subscription.who}`);
       }
     }
-    result.push(...this.replicas.owed(isHealthy), ...this.workload.boundsOwed(isHealthy));
+    result.push(...this.replicas.owed(isHealthy));
     for (const host of this.hosts.values()) {
       if (!isHealthy(host.id)) continue;
       for (const { group, pendingCommands } of host.view?.outside ?? []) {

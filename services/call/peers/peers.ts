@@ -113,11 +113,11 @@ export class Peers {
 
   /** Whether this node has the group, but is far behind, or has stopped following it because its disk is full. */
   lags(group: GroupId): boolean {
-    return this.#context.orderer.laggingGroups?.()?.has(group) === true && this.isReady;
+    return this.#context.orderer.laggingGroups()?.has(group) === true && this.isReady;
   }
 
   get lagsAnywhere(): boolean {
-    return (this.#context.orderer.laggingGroups?.()?.size ?? 0) > 0 && this.isReady;
+    return (this.#context.orderer.laggingGroups()?.size ?? 0) > 0 && this.isReady;
   }
 
   /** False if this node has all groups and keeps up with them, or has no transport. Calls then skip all routing. */

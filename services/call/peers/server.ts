@@ -127,7 +127,7 @@ export class PeerServer {
 
   #errorOf(thrown: unknown): CarillonError {
     if (thrown instanceof CarillonError) return thrown;
-    this.#context.orderer.report?.(thrown);
+    this.#context.orderer.report(thrown);
     const why = "the node that has the data had an internal error; see its log";
     return new CarillonError("internal", `Cannot serve this request: ${why}`, { outcome: "unknown" });
   }

@@ -220,7 +220,7 @@ describe("bytes", () => {
 test("the messages between nodes without a common group keep their encoding", () => {
   const file = new URL("../../data/sparse_messages_2.json", import.meta.url);
   const written = JSON.parse(readFileSync(file, "utf8")) as { message: Message; hex: string }[];
-  expect(written).toHaveLength(7);
+  expect(written).toHaveLength(5);
   for (const { message, hex } of written) {
     expect(Buffer.from(encoded(message)).toString("hex")).toBe(hex);
     expect(decodeMessage(Buffer.from(hex, "hex"))).toEqual(message);

@@ -10,10 +10,10 @@ import { DataStore, type DataStoreOptions } from "../../../edge/data/store.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import { stamp } from "../../../services/machines/command.ts";
-import type { Orderer } from "../../../services/replica/orderer.ts";
 import { Replica } from "../../../services/replica/replica.ts";
 import { Requests } from "../../../services/replica/requests.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
+import { IdleOrderer } from "../../harness/idle_orderer.ts";
 
 export const pause = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 export const all = { from: "", to: null, reverse: false, keysOnly: false, limit: Infinity, bytes: Infinity };
@@ -47,16 +47,10 @@ export class Written {
     files.storeIn(store);
     this.kv = new KvMachine({ historyBytes }, files);
     this.logs = new LogMachine(1, files);
-    const orderer: Orderer = {
-      self: 1,
-      topology: parseTopology({ nodes: [{ name: "n1" }] }),
-      origin: origin(1, 1),
-      propose() {},
-      subscribe: ({ onDelivery }) => {
-        this.#deliver = onDelivery;
-        return { more() {}, close() {} };
-      },
-      confirm: () => () => {},
+    const orderer = new IdleOrderer(1, parseTopology({ nodes: [{ name: "n1" }] }), origin(1, 1));
+    orderer.subscribe = ({ onDelivery }) => {
+      this.#deliver = onDelivery;
+      return { more() {}, close() {} };
     };
     this.replica = new Replica({
       name: "main",

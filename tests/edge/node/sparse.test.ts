@@ -1,7 +1,6 @@
 /** Nodes that have few groups and few links still reach, and know about, all others. On the virtual clock. */
 import { expect, test } from "bun:test";
 import type { NodeId } from "../../../core/ids.ts";
-import { comparePositions, parsePosition, type Position } from "../../../core/position.ts";
 import { metaId } from "../../../core/topology.ts";
 import type { VirtualCluster } from "../../harness/virtual_cluster.ts";
 import { farMs, nodesOf, prefixOf, quietMs, startRegions } from "../../harness/virtual_regions.ts";
@@ -72,10 +71,6 @@ test("a node knows all nodes and groups, and has the configuration promptly, whi
     // Entries are pushed down the tree. A heartbeat and a fetch for each hop would take longer.
     expect(await learnsIn(1, "issued", cluster.ids)).toBeLessThan(2 * farMs);
 
-    await cluster.at(7).kv.put(`${prefixOf(2)}key`, "value");
-    const { version } = (await cluster.at(7).kv.get(`${prefixOf(2)}key`))!;
-    const bound = await new Promise<Position>((resolve) => orderer.bound(3, resolve));
-    expect(comparePositions(bound, parsePosition(version)!)).toBeGreaterThanOrEqual(0);
     await cluster.node(18).survey([11]);
     expect(cluster.node(18).view().peers.find(({ node }) => node === 11)!.rttMs).toBeGreaterThanOrEqual(
       2 * farMs,

@@ -14,10 +14,15 @@ function start(outage = null as { missing: number[]; forMs: number } | null, mor
         ? Promise.resolve(group.keys.set(key, value))
         : Promise.reject(new CarillonError("no-quorum", "no coordinator", { retryable: true })),
   };
+  let onNote = (_from: number, _bytes: Uint8Array) => {};
   const orderer = {
     self: 1,
     topology: { nodes: [{ id: 1, name: "n1" }, { id: 2, name: "n2" }] },
     outage: () => outage,
+    coordinatorOf: () => 0,
+    heardNodes: () => [2],
+    listen: (listener: (from: number, bytes: Uint8Array) => void) => onNote = listener,
+    tell: () => queueMicrotask(() => onNote(2, Uint8Array.of(17, 3))),
     ...more,
   };
   const timers = new Set<{ at: number; callback: () => void }>();

@@ -6,6 +6,7 @@ import { parseTopology } from "../../../core/topology.ts";
 import { nameOf } from "../../../services/machines/parking/parked.ts";
 import { Delegate, type DelegateOptions } from "../../../services/commit/delegate.ts";
 import { type Message, positionOf } from "../../../services/commit/notes.ts";
+import { IdleOrderer } from "../../harness/idle_orderer.ts";
 
 const [origin, groups, stamp] = [2 ** 33 + 1, [1, 2], 1_000];
 const position = positionOf(stamp, groups);
@@ -30,7 +31,7 @@ function setUp() {
     expire: () => {},
   };
   const delegate = new Delegate({
-    orderer: { self: 1, topology: parseTopology({ nodes: [{ name: "n1" }] }) },
+    orderer: new IdleOrderer(1, parseTopology({ nodes: [{ name: "n1" }] }), 0),
     relaying: { timing: () => ({ coordinator: 1, earliest: 0 }), propose: () => state.proposed++ },
     courier: { send: (_: number, { kind }: Message) => kind !== "state" && state.sent.push(kind) },
     after: (_: number, callback: () => void) => (state.expire = callback, () => {}),

@@ -2,12 +2,12 @@
 import { afterEach, expect, test } from "bun:test";
 import { origin } from "../../../core/ids.ts";
 import { parseTopology, replaceTopology, type Topology } from "../../../core/topology.ts";
-import type { Orderer } from "../../../services/replica/orderer.ts";
 import { Requests } from "../../../services/replica/requests.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { Replicas } from "../../../services/replica/replicas.ts";
 import { settled } from "../../harness/sequencer.ts";
 import { closedAfterEach } from "../../harness/services_cluster.ts";
+import { IdleOrderer } from "../../harness/idle_orderer.ts";
 
 const cluster = closedAfterEach(afterEach);
 
@@ -18,14 +18,7 @@ const learnedBy = (...first: string[]): Topology =>
 
 test("a node serves a group as long as it learns it, and only with a complete replica", () => {
   const topology = { ...learnedBy("n1", "n2") };
-  const orderer = {
-    self: 1,
-    topology,
-    origin: origin(1, 1),
-    propose: () => {},
-    subscribe: () => ({ more: () => {}, close: () => {} }),
-    confirm: () => () => {},
-  } as Orderer;
+  const orderer = new IdleOrderer(1, topology, origin(1, 1));
   const replicas = new Replicas(orderer, new Requests(() => () => {}, defaultServiceLimits, () => ""));
   const served = (): string[] =>
     ["kv", "log", "messages", "catalog"].filter((service) => {

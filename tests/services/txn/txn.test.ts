@@ -43,13 +43,13 @@ test("numbers are not asked for before they are added to", async () => {
   expect(requests).toBe(0);
 });
 
-test("a transaction needs one node with all of its groups, and is refused if there is none", async () => {
+test("under rr, a transaction is refused if no node has all of its groups", async () => {
   const groups = [{ name: "eu", keys: [{ to: "m" }], learners: ["n1"] }, {
     name: "us",
     keys: [{ from: "m" }],
     learners: ["n2"],
   }];
-  const made = servicesCluster({ topology: { groups } });
+  const made = servicesCluster({ topology: { groups, merge: "rr" } });
   open.push(made);
   const both = made.services[0]!.txn().put("anna", "1").put("zoe", "1").commit();
   await expect(both).rejects.toMatchObject({ code: "no-spanning-group", facts: { groups: ["eu", "us"] } });
