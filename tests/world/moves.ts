@@ -140,11 +140,8 @@ export async function retried<T>(world: World, read: () => Promise<T>): Promise<
     try {
       return await read();
     } catch (error) {
-      if (
-        !(error instanceof CarillonError) || !["unreachable", "no-quorum", "disk-full"].includes(error.code)
-      ) {
-        throw error;
-      }
+      if (!(error instanceof CarillonError) || !error.retryable) throw error;
+      if (!["unreachable", "no-quorum", "disk-full"].includes(error.code)) throw error;
       await world.loop.sleep(retryMs);
     }
   }

@@ -57,7 +57,7 @@ export interface Work {
   readonly restore?: BackupFile;
   /** The only kinds of clients that run, also in the final checks; default all. */
   readonly kinds?: readonly Kind[];
-  /** The number of nodes at which the final checks read everything; default all. */
+  /** The number of nodes at which the final checks read everything in most runs; default all. */
   readonly visitors?: number;
   /** Mean pause between two calls of one client. */
   readonly thinkMs: Millis;

@@ -8,6 +8,7 @@ import type { MissingKeys } from "../../../services/backup/missing.ts";
 import type { NamedKey } from "../../../services/memory/text.ts";
 import type { Services } from "../../../services/services.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import { observeTakes } from "../check/takes.ts";
 import type { Client, Reply } from "../client.ts";
 import { type Kit, newValue, type Users } from "./kit.ts";
 import { type BackupFile, read, save, type Saved, textOf } from "./saved.ts";
@@ -50,7 +51,7 @@ export class Backups implements Users {
   }[] = [];
   /** Of each value that was sent: whether it has a TTL. */
   readonly #expires = new Map<string, boolean>();
-  #firstTakeAt: Millis | undefined;
+  readonly #firstTakes = observeTakes(ledger);
 
   constructor(kit: Kit) {
     this.#kit = kit;
@@ -172,7 +173,6 @@ export class Backups implements Users {
   /** Leases never expire here, so a record is taken once, and finished at most once. */
   async #work(client: Client): Promise<void> {
     const stateIn = ({ logs }: Saved) => logs.get(ledger)?.consumers.find(({ name }) => name === consumer);
-    this.#firstTakeAt ??= client.now;
     const taken = await this.#ask(
       client,
       (services, options) =>
@@ -182,14 +182,13 @@ export class Backups implements Users {
     if (!taken.ok || job === undefined) return;
     const { id, offset } = job;
     const isTaken = (saved: Saved): boolean => (stateIn(saved)?.next ?? 0) > offset;
-    this.#writes.push({
-      ...taken,
-      position: taken.value.position,
-      what: `the lease of ${offset}`,
-      isIn: isTaken,
-      // A node that closes gives back what it has just taken for another node, which asks the next replica.
-      ...this.#kit.world.plan.isSparse && { repeatableSince: this.#firstTakeAt },
-    });
+    const position = this.#firstTakes.get(offset);
+    demand(
+      position !== undefined && position <= taken.value.position,
+      "backup",
+      () => `job ${offset} was handed out at ${taken.value.position}, but first taken at ${position}`,
+    );
+    this.#writes.push({ ...taken, position: position!, what: `the lease of ${offset}`, isIn: isTaken });
     if (offset > 3 && client.prng.chance(0.2)) return;
     const done = await this.#ask(
       client,

@@ -31,6 +31,8 @@ import { Watches } from "./watches.ts";
 
 /** Timeout of the clients that run the final checks. */
 const finalTimeoutMs = 5_000;
+/** The share of runs whose final reads use all nodes, although the plan limits its visitors to save time. */
+const everyNodeChance = 0.25;
 
 export type Kind =
   | "registers"
@@ -122,7 +124,8 @@ export class Workload implements Kit {
       // Writers finish first, because the other clients must see the final state.
       const { visitors } = this.world.plan.work;
       const all = this.world.reachable();
-      const nodes = visitors === undefined ? all : this.prng.split("visitors").sample(all, visitors);
+      const prng = this.prng.split("visitors");
+      const nodes = visitors === undefined || prng.chance(everyNodeChance) ? all : prng.sample(all, visitors);
       const writers = this.#kinds().filter(([kind]) => ["logs", "messages", "transfers"].includes(kind));
       await Promise.all(nodes.map((node) => this.#finish(node, writers)));
       await this.#awaited("all nodes to converge", this.#converge());
