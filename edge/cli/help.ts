@@ -5,7 +5,7 @@ import type { Command, Flag } from "./command.ts";
 import { commands } from "./commands.ts";
 import type { Output } from "./io/output.ts";
 
-const families: readonly (readonly [title: string, names: readonly string[]])[] = [
+export const families: readonly (readonly [title: string, names: readonly string[]])[] = [
   ["Start", ["dev", "demo", "init", "cert", "start", "deploy"]],
   ["Data", ["kv", "lock", "log", "queue", "txn", "multicast", "backup", "etcd"]],
   ["Inspect", ["status", "links", "doctor", "events", "config", "journal", "version"]],
@@ -76,7 +76,7 @@ export async function commandHelp(output: Output, command: Command): Promise<voi
   }
 }
 
-function usage(command: Command): string {
+export function usage(command: Command): string {
   const operands = (command.operands ?? []).map(({ name, optional, many }) => {
     const shown = many ? `${name}…` : name;
     return optional ? `[${shown}]` : shown;
@@ -85,7 +85,7 @@ function usage(command: Command): string {
     .join(" ");
 }
 
-function flagRow(flag: Flag): [string, string] {
+export function flagRow(flag: Flag): [string, string] {
   const short = flag.short === undefined ? "" : `-${flag.short}, `;
   const value = flag.value === undefined ? "" : ` ${flag.value}`;
   return [`${short}--${flag.name}${value}${flag.many ? " …" : ""}`, flag.help];

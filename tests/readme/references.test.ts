@@ -1,0 +1,26 @@
+/** The reference pages list everything that the product has. */
+import { expect, test } from "bun:test";
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { commands } from "../../edge/cli/commands.ts";
+import { cliReference, referencePath } from "../../tools/cli_reference.ts";
+
+const root = join(import.meta.dir, "../..");
+
+test("docs/cli-reference.md is what `npm run reference` writes, and has every command", () => {
+  const page = readFileSync(referencePath, "utf8");
+  expect(page).toBe(cliReference());
+  const headings = Array.from(page.matchAll(/^### carillon (.+)$/gm), ([, words]) => words);
+  expect(headings.sort()).toEqual(commands.map(({ words }) => words.join(" ")).sort());
+});
+
+test("docs/metrics.md names every metric in full, and no others", () => {
+  const folder = join(root, "edge/http/metrics");
+  const source = readdirSync(folder).map((file) => readFileSync(join(folder, file), "utf8")).join("");
+  const namesIn = (text: string, pattern: RegExp) => Array.from(text.matchAll(pattern), ([, name]) => name!);
+  // These four are put together in a loop.
+  const ofQueues = ["consumers", "unfinished", "retried", "failed"].map((name) => `carillon_queue_${name}`);
+  const page = readFileSync(join(root, "docs/metrics.md"), "utf8");
+  expect(namesIn(page, /`(carillon_\w+)/g).sort())
+    .toEqual([...new Set([...namesIn(source, /"(carillon_\w+)"/g), ...ofQueues])].sort());
+});
