@@ -11,15 +11,15 @@ import { isTransient } from "../call/peers/peers.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import { plainName } from "../machines/log/command.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
-import { type Backup, type BackupOptions, takeBackup, triesMax } from "./backup.ts";
-import { confirmCatalog, listedNow } from "./catalog.ts";
-import type { MovingEntries } from "./copies.ts";
-import { awaitingVotes, invalidated, unavailable, what } from "./errors.ts";
-import { lackOf, type Undecided } from "./missing.ts";
-import type { Absence } from "./reach.ts";
-import { type PartItem, type PartRequest, partStream, type PartSummary } from "./served.ts";
-import { Taken } from "./taken.ts";
-import type { GroupView, LogSummary } from "./view.ts";
+import { type Backup, type BackupOptions, takeBackup, triesMax } from "../backup/backup.ts";
+import { confirmCatalog, listedNow } from "../backup/catalog.ts";
+import type { MovingEntries } from "../backup/copies.ts";
+import { awaitingVotes, invalidated, unavailable, what } from "../backup/errors.ts";
+import { lackOf, type Undecided } from "../backup/missing.ts";
+import type { Absence } from "../backup/reach.ts";
+import { type PartItem, type PartRequest, partStream, type PartSummary } from "../backup/source.ts";
+import { Taken } from "../backup/taken.ts";
+import type { GroupView, LogSummary } from "../backup/view.ts";
 
 /** About the longest round trip between regions. It doubles with each attempt. */
 const firstLeadMs = 250;
