@@ -22,6 +22,10 @@ export function comparePositions(a: Position, b: Position): number {
   return a.major - b.major || a.group - b.group || a.minor - b.minor;
 }
 
+export function latest(a: Position, b: Position): Position {
+  return comparePositions(a, b) >= 0 ? a : b;
+}
+
 /**
  * The greatest position before this one. Within a turn groups follow each other by number, and no group has
  * the number 0.

@@ -8,7 +8,7 @@ import { formatPosition } from "../core/position.ts";
 import { Activities } from "./call/activities.ts";
 import type { Blocked, CallOptions, Carillon, Consumer, Kv, Log, Txn, Version } from "./api.ts";
 import type { Backup, BackupOptions } from "./backup/backup.ts";
-import { gatherBackup } from "./dispatch/backup.ts";
+import { takeBackup } from "./dispatch/backup.ts";
 import type { Level } from "./call/command_levels.ts";
 import { type CommandEvent, type CommandOptions, commands } from "./stream/commands.ts";
 import { barrier, hasLoggedCommits } from "./call/barrier.ts";
@@ -318,7 +318,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     knownGroupOfLog: (name) => knownLog(context, name)?.home,
     gathers: () => peers.isReady,
     isUpgraded: () => upgraded.reached(2),
-    backup: (options) => gatherBackup(context, options),
+    backup: (options) => takeBackup(context, options),
     applyRetention: (now, coordinatorOf) =>
       applyRetention(context, (name) => new OneLog(logs, name), coordinatorOf, now),
     expiry,

@@ -9,8 +9,9 @@ export const partialAdvice = "to save the rest, use --partial (HTTP: ?partial=tr
 
 /** `hasRest`: other groups have responded. */
 export function unavailable(absences: readonly Absence[], hasRest: boolean): CarillonError {
-  const down = absences.filter(({ timeout }) => timeout === null);
-  if (down.length === 0 && !hasRest) return absences[0]!.timeout!;
+  const down = absences.filter(({ isDown }) => isDown);
+  const { cause } = absences[0]!;
+  if (down.length === 0 && !hasRest && cause !== undefined) return cause;
   const groups = [...new Set((down.length > 0 ? down : absences).flatMap(({ groups }) => groups))];
   const [who, has] = groups.length === 1 ? ["group", "has"] : ["groups", "have"];
   const why = `${who} ${groups.map((name) => `"${name}"`).join(", ")} ${has} ${

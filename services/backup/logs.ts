@@ -71,9 +71,9 @@ export function logsOf(
       note(locate({ name: plainName(name), group, generation: generationOf(name), retention: null }));
     }
   }
-  const partOf = ({ name, group, generation }: Listed): LogSummary | undefined =>
+  const summaryOf = ({ name, group, generation }: Listed): LogSummary | undefined =>
     byGroup.get(group)?.logs?.get(storedName(name, generation));
-  const isDeleted = (log: Listed): boolean => partOf(log)?.log?.isDeleted === true;
+  const isDeleted = (log: Listed): boolean => summaryOf(log)?.log?.isDeleted === true;
   for (const log of after) {
     const known = newest.get(log.name);
     // A log that existed at the position is kept, even if its name has been reused since.
@@ -86,7 +86,7 @@ export function logsOf(
   );
   const logs = existing.filter(({ group }) => byGroup.has(group)).map((listed): BackedUpLog => {
     const { name, group, generation } = listed;
-    const { log, queue = { consumers: [] }, retention = listed.retention } = partOf(listed) ?? {};
+    const { log, queue = { consumers: [] }, retention = listed.retention } = summaryOf(listed) ?? {};
     return {
       name,
       group,

@@ -58,7 +58,7 @@ export function missingKeys(
   topology: Topology,
   copies: ReadonlyMap<GroupView, readonly KeyRange[]>,
 ): readonly MissingKeys[] {
-  const views = [...copies.keys()].filter(({ keys }) => keys !== null);
+  const views = [...copies.keys()];
   const isWhole = topology.groups.every(({ name, spans }) =>
     spans.length > 0 || views.some(({ group }) => group === name)
   );

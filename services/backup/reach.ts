@@ -13,8 +13,9 @@ const pollMs = 100;
 export interface Absence {
   /** The names of the unavailable groups. */
   readonly groups: readonly string[];
-  /** Null if they are known to have no quorum. Otherwise the replica did not catch up in time. */
-  readonly timeout: CarillonError | null;
+  /** They are known to have no quorum. Otherwise the replica did not catch up in time. */
+  readonly isDown: boolean;
+  readonly cause?: CarillonError;
 }
 
 /** Returns null if `wait` resolves. `wait` must end when the signal in its options aborts. */
@@ -46,13 +47,13 @@ export async function reach(
     await wait({ ...options, signal: stop.signal });
     return null;
   } catch (error) {
-    if (down.length > 0) return { groups: down, timeout: null };
+    if (down.length > 0) return { groups: down, isDown: true };
     if (!(error instanceof CarillonError) || error.code !== "timeout" && error.code !== "no-quorum") {
       throw error;
     }
     down = leaderless();
-    if (down.length > 0) return { groups: down, timeout: null };
-    return { groups: names, timeout: error.code === "timeout" ? error : null };
+    if (down.length > 0) return { groups: down, isDown: true };
+    return { groups: names, isDown: error.code !== "timeout", cause: error };
   } finally {
     cancel();
     options?.signal?.removeEventListener("abort", abort);

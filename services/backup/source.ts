@@ -1,10 +1,10 @@
 /**
- * One group's part of a backup that another node gathers (gathered.ts). The stream holds the group's view until it ends, and
+ * One group's share of a backup, for a reader on this node or another (dispatch/backup.ts). The stream holds the group's view until it ends, and
  * responds to the reader's requests in order.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { comparePositions, type Position } from "../../core/position.ts";
+import { comparePositions, latest, type Position, start } from "../../core/position.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { type PeerStream, peerStream } from "../call/peers/operations.ts";
@@ -21,16 +21,16 @@ import type { Size } from "./keys.ts";
 import type { Listed } from "./logs.ts";
 import { type Undecided, undecidedIn } from "./missing.ts";
 import { complete, Cut, takeAt } from "./parked.ts";
-import { reach } from "./reach.ts";
+import { type Absence, reach } from "./reach.ts";
 import type { LogSummary, ReplicaView } from "./view.ts";
 
-export type PartRequest =
+export type SourceRequest =
   | { readonly kind: "take"; readonly position: Position }
   /** `copies`: indexes into `moving`. */
   | { readonly kind: "keys"; readonly copies: readonly number[] }
   | { readonly kind: "records"; readonly logs: readonly string[] };
 
-export interface PartSummary {
+export interface ViewSummary {
   readonly size: Size;
   /** With the amounts by which `size` is smaller if the range is omitted. */
   readonly moving: readonly (MovingEntries & { readonly omitted: Size })[];
@@ -41,105 +41,136 @@ export interface PartSummary {
   readonly undecided: Undecided | null;
 }
 
-export type PartItem =
+/** `absentLogs`: the group's keys are available, but its logs wait for a spanning group. */
+export type SourceItem =
   /** The first item: the replica has every write that was acknowledged before the stream was opened. */
-  | { readonly kind: "confirmed"; readonly position: Position }
-  | { readonly kind: "taken"; readonly summary: PartSummary }
+  | { readonly kind: "confirmed"; readonly position: Position; readonly absentLogs?: Absence | undefined }
+  | { readonly kind: "taken"; readonly summary: ViewSummary; readonly absentLogs?: Absence | undefined }
   | { readonly kind: "invalidated"; readonly why: string }
   | { readonly kind: "batch"; readonly items: readonly (Stored | StoredRecord)[] }
   /** Follows the keys, and the records of each log. */
   | { readonly kind: "end" };
 
-interface PartArgs extends Pick<BackupOptions, "partial" | "timeoutMs"> {
+interface SourceArgs extends Pick<BackupOptions, "partial" | "timeoutMs"> {
   readonly group: GroupId;
+  /** The reader understands `absentLogs`. 3731bca9 neither sends this nor reads it. */
+  readonly mayOmitLogs?: boolean;
+  /** The reader is on this node, which limits its own backups. */
+  readonly isLocal?: boolean;
 }
 
-/** Each keeps old data files on disk, and up to 16 MiB in memory. */
-const partsMax = 8;
+/** For other nodes. Each keeps old data files on disk, and up to 16 MiB in memory. */
+const sourcesMax = 8;
 const batchBytes = 256 << 10;
 
-const openParts = new WeakMap<Replica, number>();
+const openSources = new WeakMap<Replica, number>();
 
-export const partStream: PeerStream<PartArgs, PartItem, PartRequest> = peerStream(
+export const backupStream: PeerStream<SourceArgs, SourceItem, SourceRequest> = peerStream(
   "backup",
-  async (context, { group, ...given }: PartArgs, signal) => {
+  async (context, { group, mayOmitLogs = false, isLocal = false, ...given }: SourceArgs, signal) => {
     const { replica } = context.replicas.kv(group);
-    const replicas = [...new Set([replica, context.replicas.logs.get(group)?.replica ?? replica])];
-    const count = openParts.get(replica) ?? 0;
-    if (count >= partsMax) {
-      const why = `a replica of group ${replica.name} is sending ${partsMax} already`;
+    const count = openSources.get(replica) ?? 0;
+    const weight = isLocal ? 0 : 1;
+    if (count + weight > sourcesMax) {
+      const why = `a replica of group ${replica.name} is sending ${sourcesMax} already`;
       throw new CarillonError("overloaded", `Cannot make another backup: ${why}`, { retryable: true });
     }
-    const cuts: Cut[] = [];
-    const queue: PartRequest[] = [];
-    openParts.set(replica, count + 1);
+    const ended = new AbortController();
+    const source: Source = {
+      context,
+      replicas: replicasOf(context, group),
+      cuts: [],
+      options: { ...given, signal: ended.signal },
+      mayOmitLogs,
+    };
+    const queue: Pending[] = [];
+    openSources.set(replica, count + weight);
     const stop = (): void => {
-      openParts.set(replica, openParts.get(replica)! - 1);
-      for (const cut of cuts) {
+      ended.abort();
+      openSources.set(replica, openSources.get(replica)! - weight);
+      for (const cut of source.cuts) {
         cut.end();
         cut.view.close();
       }
     };
     // As a feed, it also ends when this node closes or gives up the replica.
     const requests = new Feed({ take: () => queue.shift() ?? null, stop }, context.feeds, signal);
-    const part = { context, replicas, cuts, options: { ...given, signal } };
-    await reachAll(part, (replica, options) => ready(context, replica, options, what));
+    await reachAll(source, (replica, options) => ready(context, replica, options, what)).catch((error) => {
+      // The feed has the better reason if it has ended already.
+      requests.fail(error);
+      return requests.next();
+    });
     return {
-      items: respond(part, requests, () => !context.feeds.has(requests)),
-      receive(request: PartRequest): void {
-        queue.push(request);
+      items: respond(source, requests),
+      receive(request: SourceRequest): void {
+        // A reader on this node leaves no lead, so the replicas must get the position in this tick.
+        queue.push(
+          request.kind === "take"
+            ? { kind: "take", taken: take(source, request.position).catch((error) => requests.fail(error)) }
+            : request,
+        );
         requests.wake();
       },
     };
   },
 );
 
-interface Part {
-  readonly context: Context;
-  /** The replica of the keys, and that of the logs if it is another. */
-  readonly replicas: readonly Replica[];
-  readonly cuts: Cut[];
-  readonly options: BackupOptions;
+/** The furthest position that this node has applied to the keys and logs of the group. */
+export function appliedIn(context: Context, group: GroupId): Position {
+  return replicasOf(context, group).map(({ applied }) => applied).reduce(latest, start);
 }
 
-async function* respond(
-  part: Part,
-  requests: AsyncIterable<PartRequest>,
-  hasEnded: () => boolean,
-): AsyncGenerator<PartItem> {
-  const { replicas, cuts } = part;
-  yield {
-    kind: "confirmed",
-    position: replicas.map(({ applied }) => applied).sort(comparePositions).at(-1)!,
-  };
+/** The replica of the keys, and that of the logs if it is another. */
+function replicasOf({ replicas }: Context, group: GroupId): Replica[] {
+  return [...new Set([replicas.kvs, replicas.logs].flatMap((hosts) => hosts.get(group)?.replica ?? []))];
+}
+
+interface Source {
+  readonly context: Context;
+  readonly replicas: Replica[];
+  readonly cuts: Cut[];
+  /** Their signal aborts when the stream ends. */
+  readonly options: BackupOptions & { readonly signal: AbortSignal };
+  readonly mayOmitLogs: boolean;
+  absentLogs?: Absence;
+}
+
+type Pending =
+  | { readonly kind: "take"; readonly taken: Promise<SourceItem | void> }
+  | Exclude<SourceRequest, { kind: "take" }>;
+
+async function* respond(source: Source, requests: AsyncIterable<Pending>): AsyncGenerator<SourceItem> {
+  const { replicas, cuts, options, absentLogs } = source;
+  yield { kind: "confirmed", position: replicas.map(({ applied }) => applied).reduce(latest), absentLogs };
   for await (const request of requests) {
     if (request.kind === "take") {
-      yield await take(part, request.position, hasEnded);
+      // A failure has ended the feed, which throws it.
+      const taken = await request.taken;
+      if (taken !== undefined) yield taken;
       continue;
     }
     const { keys } = viewWith(cuts, "keys")!;
-    const sources = request.kind === "keys"
+    const sections = request.kind === "keys"
       ? [() => keys!.entries(request.copies.map((index) => keys!.moving[index]!))]
       : request.logs.map((name) => () => viewWith(cuts, "logs")!.records(name));
-    for (const source of sources) {
-      for await (const item of inBatches(source())) {
+    for (const section of sections) {
+      for await (const item of inBatches(section())) {
         // The view is closed, so nothing more may be read from it.
-        if (hasEnded()) return;
+        if (options.signal.aborted) return;
         yield item;
       }
     }
   }
 }
 
-async function take(part: Part, position: Position, hasEnded: () => boolean): Promise<PartItem> {
-  const { context, replicas, cuts, options } = part;
+async function take(source: Source, position: Position): Promise<SourceItem> {
+  const { context, replicas, cuts, options } = source;
   if (replicas.some(({ applied }) => comparePositions(applied, position) > 0)) {
     return { kind: "invalidated", why: `group ${replicas[0]!.name} had passed the position of the backup` };
   }
   let listed: readonly Listed[] | null = null;
-  await reachAll(part, async (replica, options) => {
+  await reachAll(source, async (replica, options) => {
     await takeAt(context, replica, position, options, () => {
-      if (hasEnded()) return;
       cuts.push(new Cut(context, replica));
       listed ??= activeCatalogIn(context, replica);
     });
@@ -159,6 +190,7 @@ async function take(part: Part, position: Position, hasEnded: () => boolean): Pr
   return {
     kind: "taken",
     summary: { size, moving, logs: logs && Array.from(logs, summarize), listed, undecided },
+    absentLogs: source.absentLogs,
   };
 }
 
@@ -180,19 +212,23 @@ function viewWith(cuts: readonly Cut[], content: "keys" | "logs"): ReplicaView |
 
 /** Calls `wait` for all replicas in this tick. Throws `no-quorum` or `timeout`. */
 async function reachAll(
-  { context, replicas, options }: Part,
+  source: Source,
   wait: (replica: Replica, options: CallOptions) => Promise<void>,
 ): Promise<void> {
+  const { context, replicas, options, mayOmitLogs } = source;
   const absences = await Promise.all(
     replicas.map((replica) => reach(context, replica, options, (own) => wait(replica, own))),
   );
   const found = absences.filter((absence) => absence !== null);
-  if (found.length > 0) throw unavailable(found, false);
+  if (found.length === 0) return;
+  if (absences[0] !== null || !mayOmitLogs) throw unavailable(found, false);
+  replicas.pop();
+  source.absentLogs = { groups: found[0]!.groups, isDown: found[0]!.isDown };
 }
 
 async function* inBatches(
   source: AsyncIterable<readonly (Stored | StoredRecord)[]>,
-): AsyncGenerator<PartItem> {
+): AsyncGenerator<SourceItem> {
   let [items, bytes]: [(Stored | StoredRecord)[], number] = [[], 0];
   for await (const some of source) {
     for (const item of some) {

@@ -32,11 +32,11 @@ export class Taken implements Backup {
   ) {
     this.#context = context;
     this.#views = views;
-    const moving = views.flatMap(({ keys }) => keys?.moving ?? []);
+    const moving = views.flatMap(({ keys }) => keys.moving);
     this.#copies = new Map(
-      views.map((view) => [view, copiesAmong(view.keys?.moving ?? [], moving)]),
+      views.map((view) => [view, copiesAmong(view.keys.moving, moving)]),
     );
-    const sizes = views.flatMap((view) => view.keys?.size(this.#copies.get(view)!) ?? []);
+    const sizes = views.map((view) => view.keys.size(this.#copies.get(view)!));
     const parts = views.flatMap(({ logs }) => [...logs?.values() ?? []]);
     this.position = formatPosition(position);
     this.groups = context.orderer.topology.groups.map(({ name }) => name);
@@ -51,7 +51,7 @@ export class Taken implements Backup {
 
   async *entries(): AsyncGenerator<readonly Entry[]> {
     for (const view of this.#views) {
-      for await (const entries of view.keys?.entries(this.#copies.get(view)!) ?? []) {
+      for await (const entries of view.keys.entries(this.#copies.get(view)!)) {
         yield entries.map((entry) => new KvEntry(entry, this.#context));
       }
     }

@@ -1,5 +1,5 @@
 /**
- * One replica's part of a backup: a view of its state at one position, readable while the replica advances.
+ * One replica's share of a backup: a view of its state at one position, readable while the replica advances.
  */
 import type { GroupId, Micros } from "../../core/ids.ts";
 import { groupById } from "../../core/topology.ts";
@@ -32,7 +32,7 @@ export interface LogSummary {
   readonly holding: Holding | undefined;
 }
 
-interface LogPart extends LogSummary {
+interface CapturedLog extends LogSummary {
   readonly log: LogView | undefined;
   /** The files that hold its records. */
   readonly files: FilesView;
@@ -42,9 +42,8 @@ interface LogPart extends LogSummary {
 export interface GroupView {
   /** The name of the group whose state this is. */
   readonly group: string;
-  /** Null if the group's keys are in another view. */
-  readonly keys: Pick<KeysView, "moving" | "size" | "entries"> | null;
-  /** By stored name. Null if the group's logs are in another view. */
+  readonly keys: Pick<KeysView, "moving" | "size" | "entries">;
+  /** By stored name. Null if the group's logs are unavailable. */
   readonly logs: ReadonlyMap<string, LogSummary> | null;
   /** Yields all records of a log that has been written, in batches. */
   records(name: string): AsyncIterable<readonly StoredRecord[]>;
@@ -58,10 +57,10 @@ interface LogMachines {
   readonly moves: LogMoves | undefined;
 }
 
-export class ReplicaView implements GroupView {
+export class ReplicaView {
   readonly group: string;
   readonly keys: KeysView | null;
-  readonly logs: Map<string, LogPart> | null;
+  readonly logs: Map<string, CapturedLog> | null;
   readonly #replica: Replica;
   readonly #machines: LogMachines | null;
   /** The files of the logs that have not been captured again. */
@@ -90,7 +89,7 @@ export class ReplicaView implements GroupView {
     const ranges = written.flatMap((claim) => keysOf(claim) ?? []);
     this.keys = kv === undefined ? null : new KeysView(kv, () => this.#filesOfKeys(), ranges);
     const files = this.#files = machines && new FilesView(replica.files);
-    this.logs = machines && new Map(namesIn(machines).map((name) => [name, this.#partOf(name, files!)]));
+    this.logs = machines && new Map(namesIn(machines).map((name) => [name, this.#capture(name, files!)]));
   }
 
   /** Captures the current state of these keys and logs. */
@@ -99,7 +98,7 @@ export class ReplicaView implements GroupView {
     if (this.logs === null) return;
     for (const name of claims.flatMap((claim) => logOf(claim) ?? [])) {
       const before = this.logs.get(name)?.files;
-      this.logs.set(name, this.#partOf(name, new FilesView(this.#replica.files)));
+      this.logs.set(name, this.#capture(name, new FilesView(this.#replica.files)));
       if (before !== this.#files) before?.close();
     }
   }
@@ -115,7 +114,7 @@ export class ReplicaView implements GroupView {
     for (const { files } of this.logs?.values() ?? []) files.close();
   }
 
-  #partOf(name: string, files: FilesView): LogPart {
+  #capture(name: string, files: FilesView): CapturedLog {
     const { logs, queues, retentions, moves } = this.#machines!;
     const holding = moves?.holding(name);
     const isCopy = holding?.data === "none";

@@ -1,33 +1,40 @@
 /**
- * A backup of groups that are on different nodes. Each replica must open its view when it is exactly at the backup's position,
- * so that position has to lie ahead of all of them when they learn it. It is chosen with a lead, which grows if a replica has
- * passed it already. The views are then streamed through this node, which stores nothing.
+ * Takes a backup from the nearest replica of each group. Each must open its view when it is exactly at the backup's position,
+ * so none may have passed that position when it learns it. For replicas on other nodes it is chosen with a lead, which grows
+ * if one has passed it already. The views are then streamed through this node, which stores nothing.
  */
 import { CarillonError } from "../../core/errors.ts";
-import { comparePositions, type Position } from "../../core/position.ts";
+import { latest, type Position } from "../../core/position.ts";
 import { groupById, type GroupSpec, groupsReaching, metaId, type Topology } from "../../core/topology.ts";
 import type { Context } from "../call/context.ts";
-import { isTransient } from "../call/peers/peers.ts";
+import { isTransient, type PeerConnection } from "../call/peers/peers.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import { plainName } from "../machines/log/command.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
-import { type Backup, type BackupOptions, takeBackup, triesMax } from "../backup/backup.ts";
+import type { Backup, BackupOptions } from "../backup/backup.ts";
 import { confirmCatalog, listedNow } from "../backup/catalog.ts";
 import type { MovingEntries } from "../backup/copies.ts";
 import { awaitingVotes, invalidated, unavailable, what } from "../backup/errors.ts";
 import { lackOf, type Undecided } from "../backup/missing.ts";
 import type { Absence } from "../backup/reach.ts";
-import { type PartItem, type PartRequest, partStream, type PartSummary } from "../backup/source.ts";
+import {
+  appliedIn,
+  backupStream,
+  type SourceItem,
+  type SourceRequest,
+  type ViewSummary,
+} from "../backup/source.ts";
 import { Taken } from "../backup/taken.ts";
 import type { GroupView, LogSummary } from "../backup/view.ts";
 
 /** About the longest round trip between regions. It doubles with each attempt. */
 const firstLeadMs = 250;
+/** An attempt is also invalidated if a replica installs a checkpoint or keys move, which rarely happens repeatedly. */
+const triesMax = 5;
+const groupsChanged = "the groups changed during the backup";
 
-/** Like `takeBackup`, on any node. */
-export async function gatherBackup(context: Context, options: BackupOptions = {}): Promise<Backup> {
-  const { peers } = context;
-  if (!peers.isNeeded || !await peers.whenReady(options)) return await takeBackup(context, options);
+/** Unless `partial` is set, throws `no-quorum` if a group is down. */
+export async function takeBackup(context: Context, options: BackupOptions = {}): Promise<Backup> {
   for (let tries = 1;; tries++) {
     const stop = new AbortController();
     const abort = (): void => stop.abort();
@@ -66,33 +73,38 @@ async function attempt(
   const topologyBefore = { ...topology };
   const opened = await Promise.all(
     groups.map((group) =>
-      Part.open(context, group, options, stop).catch((error: unknown) => {
+      Connection.open(context, group, options, stop).catch((error: unknown) => {
         absences.push(absenceOf(context, group, error));
         return null;
       })
     ),
   );
-  const parts = opened.filter((part) => part !== null);
-  checkAbsences(parts.length > 0);
+  const sources = opened.filter((source) => source !== null);
+  // This node may have given up a replica, which another one still has.
+  if (absences.length > 0 && topology.groups !== topologyBefore.groups) return groupsChanged;
+  absences.push(...sources.flatMap(({ confirmed }) => confirmed.absentLogs ?? []));
+  checkAbsences(sources.length > 0);
 
-  const position = ahead(
-    topology,
-    parts.map(({ confirmed }) => confirmed).sort(comparePositions).at(-1)!,
-    leadMs,
-  );
-  const views: RemoteView[] = [];
+  const confirmed = sources.map(({ confirmed }) => confirmed.position).reduce(latest);
+  const local = sources.filter(({ isLocal }) => isLocal);
+  // The replicas on this node get the position in this tick, so they cannot advance in between.
+  const position = local.map(({ group }) => appliedIn(context, group.id))
+    .reduce(latest, local.length < sources.length ? ahead(topology, confirmed, leadMs) : confirmed);
+  const views: SourceView[] = [];
   let invalidReason: string | null = null;
-  await Promise.all(parts.map(async (part, index) => {
+  await Promise.all(sources.map(async (source, index) => {
     try {
-      const item = await part.ask({ kind: "take", position });
-      if (item.kind === "taken") views[index] = new RemoteView(part, item.summary);
-      else if (item.kind === "invalidated") invalidReason ??= item.why;
+      const item = await source.ask({ kind: "take", position });
+      if (item.kind === "taken") {
+        views[index] = new SourceView(source, item.summary);
+        if (item.absentLogs !== undefined) absences.push(item.absentLogs);
+      } else if (item.kind === "invalidated") invalidReason ??= item.why;
     } catch (error) {
       if (invalidReason !== null) return;
-      const absence = absenceOf(context, part.group, error);
+      const absence = absenceOf(context, source.group, error);
       // Another replica can serve the next attempt.
       if ((error as CarillonError).code !== "unreachable") absences.push(absence);
-      else invalidReason = `a replica of group ${part.group.name} failed during the backup`;
+      else invalidReason = `a replica of group ${source.group.name} failed during the backup`;
     }
     // The others need not wait for the position.
     if (invalidReason !== null) stop.abort();
@@ -107,9 +119,13 @@ async function attempt(
   const isListed = listed !== null || await confirmCatalog(context, options);
   if (!isListed && options.partial !== true) return "the list of logs moved during the backup";
   const ids = (some: readonly GroupSpec[]): string => some.map(({ id }) => id).join();
-  if (ids(ordinary()) !== ids(groups)) return "the groups changed during the backup";
+  if (ids(ordinary()) !== ids(groups)) return groupsChanged;
   const listing = listed === null ? { before, after: listedNow(context) } : { before: listed, after: [] };
-  const absent = groups.map(({ name }) => name).filter((name) => !taken.some(({ group }) => group === name));
+  const absent = topology.groups.filter(({ name, spans }) =>
+    spans.length === 0
+      ? !taken.some(({ group }) => group === name)
+      : absences.some(({ groups }) => groups.includes(name))
+  ).map(({ name }) => name);
   return new Taken(context, topologyBefore, position, taken, listing, lackOf(absent, undecided, isListed));
 }
 
@@ -121,10 +137,7 @@ function ahead({ order, skipRate }: Topology, { major }: Position, leadMs: numbe
 /** Throws the error unless it means that the group is unavailable. */
 function absenceOf({ requests }: Context, { name }: GroupSpec, error: unknown): Absence {
   if (!isTransient(error) || error.code === "overloaded" || requests.closed) throw error;
-  return {
-    groups: [name],
-    timeout: error.code === "no-quorum" || error.code === "unreachable" ? null : error,
-  };
+  return { groups: [name], isDown: error.code === "no-quorum" || error.code === "unreachable", cause: error };
 }
 
 function unionOf(all: readonly Undecided[]): Undecided | null {
@@ -137,24 +150,26 @@ function unionOf(all: readonly Undecided[]): Undecided | null {
 }
 
 /** The stream from one group's replica. */
-class Part {
+class Connection {
   readonly group: GroupSpec;
-  readonly send: (request: PartRequest) => void;
+  readonly isLocal: boolean;
   /** Ends the streams of all groups. */
   readonly close: () => void;
-  confirmed!: Position;
-  readonly #items: AsyncIterator<PartItem>;
+  readonly send: (request: SourceRequest) => void;
+  confirmed!: Extract<SourceItem, { kind: "confirmed" }>;
+  readonly #items: AsyncIterator<SourceItem>;
 
   private constructor(
     group: GroupSpec,
-    items: AsyncIterator<PartItem>,
-    send: Part["send"],
+    isLocal: boolean,
+    stream: PeerConnection<SourceItem, SourceRequest>,
     close: () => void,
   ) {
     this.group = group;
-    this.#items = items;
-    this.send = send;
+    this.isLocal = isLocal;
     this.close = close;
+    this.send = stream.send;
+    this.#items = stream[Symbol.asyncIterator]();
   }
 
   static async open(
@@ -162,29 +177,37 @@ class Part {
     group: GroupSpec,
     { partial, timeoutMs }: BackupOptions,
     stop: AbortController,
-  ): Promise<Part> {
+  ): Promise<Connection> {
     // A group that others span has logs only on nodes that replicate these too.
     const reaching = groupsReaching(topology, group.id);
     const hasLogs = group.learners.some((node) =>
       reaching.every((id) => groupById(topology, id).learners.includes(node))
     );
-    const connection = await peers.open(
-      partStream,
-      hasLogs ? reaching : [group.id],
-      { group: group.id, ...partial && { partial }, ...timeoutMs !== undefined && { timeoutMs } },
-      { what, signal: stop.signal, timeoutMs, isPinned: true },
+    const needed = hasLogs ? reaching : [group.id];
+    const isLocal = needed.every((id) => peers.serves(id));
+    const stream = await peers.open(
+      backupStream,
+      needed,
+      {
+        group: group.id,
+        mayOmitLogs: true,
+        ...isLocal && { isLocal },
+        ...partial && { partial },
+        ...timeoutMs !== undefined && { timeoutMs },
+      },
+      { what, signal: stop.signal, timeoutMs, isPinned: true, avoidsLag: true },
     );
-    const part = new Part(group, connection[Symbol.asyncIterator](), connection.send, () => stop.abort());
-    part.confirmed = (await part.next() as Extract<PartItem, { kind: "confirmed" }>).position;
-    return part;
+    const source = new Connection(group, isLocal, stream, () => stop.abort());
+    source.confirmed = await source.next() as Connection["confirmed"];
+    return source;
   }
 
-  ask(request: PartRequest): Promise<PartItem> {
+  ask(request: SourceRequest): Promise<SourceItem> {
     this.send(request);
     return this.next();
   }
 
-  async next(): Promise<PartItem> {
+  async next(): Promise<SourceItem> {
     let cause: unknown;
     try {
       const { done, value } = await this.#items.next();
@@ -201,22 +224,22 @@ class Part {
 /** No log has this name. */
 const keysSection = "";
 
-class RemoteView implements GroupView {
+class SourceView implements GroupView {
   readonly group: string;
-  readonly summary: PartSummary;
+  readonly summary: ViewSummary;
   readonly keys: GroupView["keys"];
   readonly logs: ReadonlyMap<string, LogSummary> | null;
-  readonly #part: Part;
+  readonly #source: Connection;
   /** The sections that have been requested and not read to their end, the next one last. */
   #upcoming: string[] = [];
 
-  constructor(part: Part, summary: PartSummary) {
+  constructor(source: Connection, summary: ViewSummary) {
     const { size, moving, logs } = summary;
     const indexesOf = (copies: readonly MovingEntries[]): number[] =>
       moving.flatMap((range, index) => copies.includes(range) ? [index] : []);
-    this.group = part.group.name;
+    this.group = source.group.name;
     this.summary = summary;
-    this.#part = part;
+    this.#source = source;
     this.logs = logs && new Map(logs);
     this.keys = {
       moving,
@@ -245,18 +268,18 @@ class RemoteView implements GroupView {
   }
 
   close(): void {
-    this.#part.close();
+    this.#source.close();
   }
 
-  #request(request: PartRequest, sections: readonly string[]): void {
+  #request(request: SourceRequest, sections: readonly string[]): void {
     this.#upcoming = sections.toReversed().concat(this.#upcoming);
-    this.#part.send(request);
+    this.#source.send(request);
   }
 
   /** Skips the sections before it, which the reader has not wanted. */
   async *#read<T>(section: string): AsyncGenerator<readonly T[]> {
     for (;;) {
-      const item = await this.#part.next();
+      const item = await this.#source.next();
       if (item.kind !== "batch") {
         if (this.#upcoming.pop() === section) return;
       } else if (this.#upcoming.at(-1) === section) yield item.items as readonly T[];

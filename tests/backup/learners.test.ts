@@ -1,7 +1,8 @@
-/** A node may stop learning a group while it takes a backup. The backup fails, and the node keeps running. */
+/** A node may stop learning a group while it takes a backup. The node keeps running, and reads the group from another. */
 import { afterEach, expect, test } from "bun:test";
 import { replaceTopology, type Topology } from "../../core/topology.ts";
-import { failure } from "../harness/failure.ts";
+import type { Backup } from "../../services/backup/backup.ts";
+import { PeerNetwork } from "../harness/peer_network.ts";
 import { closedAfterEach } from "../harness/services_cluster.ts";
 
 const cluster = closedAfterEach(afterEach);
@@ -15,10 +16,21 @@ function leave(topology: Topology, name: string): void {
   });
 }
 
+async function keysOf(backup: Backup): Promise<string[]> {
+  expect(backup.missing).toBeUndefined();
+  const entries = await Array.fromAsync(backup.entries());
+  backup.close();
+  return entries.flat().map(({ key }) => key);
+}
+
 test.each(["eu", "us"])(
   "leaving group %s before the snapshot throws nothing at the replica",
   async (name) => {
-    const { services: [, asked], sequencer } = cluster({ topology: { groups } });
+    const { services: [writer, asked], sequencer } = cluster({
+      topology: { groups },
+      peers: new PeerNetwork(),
+    });
+    for (const key of ["a", "z"]) await writer!.kv.put(key, "1");
     const thrown: unknown[] = [];
     for (const replica of asked!.replicas) {
       const at = replica.at.bind(replica);
@@ -34,14 +46,16 @@ test.each(["eu", "us"])(
           }
         }, missed);
     }
-    const error = await failure(asked!.backup());
+    expect(await keysOf(await asked!.backup())).toEqual(["a", "z"]);
     expect(thrown).toEqual([]);
-    expect(error).toMatchObject({ code: "unreachable", retryable: true, facts: { nodes: ["n1"] } });
   },
 );
 
 test("a backup never lacks a group whose replica was dropped while it waited", async () => {
-  const { services: [writer, asked], sequencer } = cluster({ topology: { groups } });
+  const { services: [writer, asked], sequencer } = cluster({
+    topology: { groups },
+    peers: new PeerNetwork(),
+  });
   await writer!.kv.put("z", "1");
   const first = asked!.replicas[0]!;
   const second = asked!.replicas[1]!;
@@ -56,5 +70,6 @@ test("a backup never lacks a group whose replica was dropped while it waited", a
         asked!.dropReplicas();
       }, atLeast);
   }
-  expect(await failure(asked!.backup())).toMatchObject({ code: "unreachable", facts: { group: "us" } });
+  expect(await keysOf(await asked!.backup())).toEqual(["z"]);
+  expect(confirmed).toBeGreaterThan(2);
 });

@@ -68,8 +68,7 @@ test("if no node has all groups, keys can be written, and a backup reports what 
   for (const key of keys) expect((await carillon.kv.get(key))?.text()).toBe(key);
   const answer = await fetch(`${served.urls[0]}/v1/backup`);
   expect([answer.status, (await answer.json()).detail]).toEqual([
-    502,
-    'Cannot make a backup here: this node has no replica of group "us"; ' +
-    "gathering it from other nodes requires that all nodes are upgraded",
+    503,
+    'Cannot make a whole backup: group "us" has no quorum; to save the rest, use --partial (HTTP: ?partial=true)',
   ]);
 });
