@@ -1,12 +1,25 @@
-/** The reconciler's part in key and log moves: decides whether this node drives a move, and performs its next stage. */
+/**
+ * The reconciler's part in key and log moves: decides whether this node drives a move, and performs its next stage.
+ * Both kinds pass through the same stages, each of which is recorded in the configuration:
+ *
+ *   copying → committed → over, and the source's copies are cleared
+ *   copying → cancelled → reclaimed, and the target's copies are discarded
+ */
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { metaId } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
-import type { LogMoveTask } from "../../services/log/mover.ts";
 import { textBinary } from "../../services/memory/text.ts";
 import type { Services } from "../../services/services.ts";
+import type { Change } from "./changes.ts";
 import type { ConfigStore } from "./config_store.ts";
-import { type ClusterDocument, isActive, type KeyMove, type LogMove, movesOf } from "./document.ts";
+import {
+  type ClusterDocument,
+  isActive,
+  type KeyMove,
+  type LogMove,
+  type MoveProgress,
+  movesOf,
+} from "./document.ts";
 import { advanceMove, endMove, groupsNeeded, moveIn, switchKeys } from "./keys.ts";
 import { advanceBatch, batchIn, endBatch, waitsForKeys } from "./log_moves.ts";
 
@@ -17,10 +30,24 @@ export interface MoveDriverOptions {
   readonly view: () => NodeView;
   readonly services: Pick<
     Services,
-    "moveKeys" | "clearKeys" | "reclaimKeys" | "discardKeys" | "logMover" | "isUpgraded"
+    "moveKeys" | "clearKeys" | "reclaimKeys" | "discardKeys" | "logMover"
   >;
   /** Returns an unpredictable number from 1 to 2^32 - 1. */
   readonly newAttempt: () => number;
+}
+
+/** What differs between the move of a key range and that of a batch of logs. */
+interface Steps {
+  find(document: ClusterDocument): MoveProgress | undefined;
+  /** The change that records a stage. It does nothing unless the move is in the preceding one. */
+  advance(stage: "committed" | "moved" | "reclaimed"): Change;
+  /** Copies the data, commits, and lets the target serve it. `over`: the source has nothing to move. */
+  copy(signal: AbortSignal): Promise<"moved" | "over" | "cancelled">;
+  clear(): Promise<void>;
+  reclaim(): Promise<void>;
+  discard(): Promise<void>;
+  /** The change that ends the move, whose last stage was seen in `document`. */
+  end(document: ClusterDocument): Change | Promise<Change>;
 }
 
 export class MoveDriver {
@@ -52,12 +79,15 @@ export class MoveDriver {
     for (const move of movesOf(document)) {
       const needed = groupsNeeded(move);
       if (!this.#drives(document, needed)) continue;
-      yield [`move ${move.number} in ${needed}`, () => this.#moveKeys(document, move)];
+      yield [`move ${move.number} in ${needed}`, () => this.#drive(document, this.#keySteps(document, move))];
     }
     for (const move of document.logMoves ?? []) {
       const needed = groupsNeeded(move);
       if (waitsForKeys(document, move) || !this.#drives(document, needed)) continue;
-      yield [`log move ${move.number} in ${needed}`, () => this.#moveLogs(document, move)];
+      yield [
+        `log move ${move.number} in ${needed}`,
+        () => this.#drive(document, this.#logSteps(document, move)),
+      ];
     }
   }
 
@@ -66,10 +96,8 @@ export class MoveDriver {
    * reaches no third node, and if possible of the second.
    */
   #drives(document: ClusterDocument, needed: readonly GroupId[]): boolean {
-    const { self, services } = this.#options;
+    const { self } = this.#options;
     const view = this.#options.view();
-    // Earlier releases choose in this way, and need both groups on one node.
-    if (!services.isUpgraded()) return chosenAmong(document, view, needed, metaId) === self;
     // Without the configuration group, a move could hand its data over but not commit.
     if (coordinatorIn(view, metaId) === 0) return false;
     const [first] = needed as [GroupId];
@@ -77,78 +105,94 @@ export class MoveDriver {
       self;
   }
 
-  async #moveKeys(document: ClusterDocument, move: KeyMove): Promise<void> {
-    const { configStore, services, newAttempt } = this.#options;
-    const { number, stage } = move;
-    const range = { from: textBinary(move.from), to: move.to === null ? null : textBinary(move.to) };
-    const concurrent = {
-      settled: movesOf(document)[0]!.number - 1,
-      commit: async () =>
-        moveIn(await configStore.change(advanceMove(move, "committed")), number)?.stage === "committed",
-    };
-    const task = { ...move, ...range, attempt: newAttempt(), ...stage !== undefined && { concurrent } };
-    if (stage === "cancelled") {
-      // The source goes first: a backup finds handed-over keys through the target's record of the move.
-      await services.reclaimKeys(task);
-      await configStore.change(advanceMove(move, "reclaimed"));
+  async #drive(document: ClusterDocument, steps: Steps): Promise<void> {
+    const { configStore } = this.#options;
+    const move = steps.find(document)!;
+    if (move.stage === "cancelled") {
+      // The source goes first: a backup finds handed-over data through the target's record of the move.
+      await steps.reclaim();
+      await configStore.change(steps.advance("reclaimed"));
       return;
     }
     if (isActive(move)) {
-      await this.#copy((now) => moveIn(now, number), (signal) => services.moveKeys(task, signal));
-      if (!moveIn(await configStore.change(switchKeys(move)), number)?.isOver) return;
+      const outcome = await this.#copy(steps);
+      if (outcome === "cancelled") return;
+      if (outcome === "moved") {
+        document = await configStore.change(steps.advance("moved"));
+        if (!steps.find(document)?.isOver) return;
+      }
     }
-    if (stage === "reclaimed") await services.discardKeys(task);
-    else if (!move.isSourceLost) await services.clearKeys(move.source, task);
-    await configStore.change(endMove(move));
+    if (move.stage === "reclaimed") await steps.discard();
+    else if (steps.find(document)!.isOver) await steps.clear();
+    await configStore.change(await steps.end(document));
   }
 
-  async #moveLogs(document: ClusterDocument, move: LogMove): Promise<void> {
-    const { configStore, services: { logMover }, view } = this.#options;
-    const { number, selection, source, target, stage } = move;
-    const task: LogMoveTask = {
+  /** The copy is aborted when the move ends. */
+  async #copy(steps: Steps): ReturnType<Steps["copy"]> {
+    const copying = new AbortController();
+    this.#copying.set(copying, (document) => isActive(steps.find(document) ?? { isOver: true }));
+    if (this.#isClosed) copying.abort();
+    return await steps.copy(copying.signal).finally(() => this.#copying.delete(copying));
+  }
+
+  /** Records that the move can no longer be cancelled. False if it has been cancelled, or completed. */
+  async #commit(steps: Steps): Promise<boolean> {
+    return steps.find(await this.#options.configStore.change(steps.advance("committed")))?.stage ===
+      "committed";
+  }
+
+  #keySteps(document: ClusterDocument, move: KeyMove): Steps {
+    const { services, newAttempt } = this.#options;
+    const concurrent = {
+      settled: movesOf(document)[0]!.number - 1,
+      commit: (): Promise<boolean> => this.#commit(steps),
+    };
+    const task = {
+      ...move,
+      from: textBinary(move.from),
+      to: move.to === null ? null : textBinary(move.to),
+      attempt: newAttempt(),
+      ...move.stage !== undefined && { concurrent },
+    };
+    const steps: Steps = {
+      find: (now) => moveIn(now, move.number),
+      advance: (stage) => stage === "moved" ? switchKeys(move) : advanceMove(move, stage),
+      // If the move was cancelled, `switchKeys` does nothing.
+      copy: (signal) => services.moveKeys(task, signal).then(() => "moved"),
+      clear: () => move.isSourceLost ? Promise.resolve() : services.clearKeys(move.source, task),
+      reclaim: () => services.reclaimKeys(task),
+      discard: () => services.discardKeys(task),
+      end: () => endMove(move),
+    };
+    return steps;
+  }
+
+  #logSteps(document: ClusterDocument, move: LogMove): Steps {
+    const { services: { logMover }, view } = this.#options;
+    const { number, selection, source, target } = move;
+    const task = {
       number,
       selection,
       source,
       target,
       settled: Math.min(...document.logMoves!.map((one) => one.number)) - 1,
       epoch: view().groups.find(({ group }) => group === source)?.epoch ?? 0,
-      commit: async () =>
-        batchIn(await configStore.change(advanceBatch(move, "committed")), number)?.stage === "committed",
+      commit: (): Promise<boolean> => this.#commit(steps),
     };
-    if (stage === "cancelled") {
-      await logMover.reclaim(task);
-      await configStore.change(advanceBatch(move, "reclaimed"));
-      return;
-    }
-    if (stage === "reclaimed") {
-      await logMover.discard(task);
-      await configStore.change(endBatch(move, false));
-      return;
-    }
-    let seen: LogMove | undefined = move;
-    if (!move.isOver) {
-      const outcome = await this.#copy(
-        (now) => batchIn(now, number),
-        (signal) => logMover.move(task, signal),
-      );
-      if (outcome === "cancelled") return;
-      if (outcome === "moved") seen = batchIn(await configStore.change(advanceBatch(move, "moved")), number);
-      if (seen === undefined) return;
-    }
-    if (seen.isOver) await logMover.clear(task);
-    const left = await logMover.list(selection, { group: source, limit: 1 });
-    await configStore.change(endBatch(seen, left.length > 0));
-  }
-
-  /** Runs a copy, whose signal aborts when the move that `find` returns has ended. */
-  async #copy<T>(
-    find: (document: ClusterDocument) => KeyMove | LogMove | undefined,
-    run: (signal: AbortSignal) => Promise<T>,
-  ): Promise<T> {
-    const copying = new AbortController();
-    this.#copying.set(copying, (document) => isActive(find(document) ?? { isOver: true }));
-    if (this.#isClosed) copying.abort();
-    return await run(copying.signal).finally(() => this.#copying.delete(copying));
+    const steps: Steps = {
+      find: (now) => batchIn(now, number),
+      advance: (stage) => advanceBatch(move, stage),
+      copy: (signal) => logMover.move(task, signal),
+      clear: () => logMover.clear(task),
+      reclaim: () => logMover.reclaim(task),
+      discard: () => logMover.discard(task),
+      async end(seen) {
+        const hasMore = move.stage !== "reclaimed" &&
+          (await logMover.list(selection, { group: source, limit: 1 })).length > 0;
+        return endBatch(batchIn(seen, number)!, hasMore);
+      },
+    };
+    return steps;
   }
 }
 

@@ -30,7 +30,7 @@ export interface ReconcilerOptions extends MoveDriverOptions, Pick<KeeperOptions
   readonly handOver: (group: GroupId) => void;
   readonly services:
     & MoveDriverOptions["services"]
-    & Pick<Services, "barrier" | "hasLoggedCommits" | "replicas">;
+    & Pick<Services, "barrier" | "hasLoggedCommits" | "isUpgraded" | "replicas">;
   /** Checkpoints every replica that has changed since its last checkpoint. */
   readonly makeCheckpoints: () => Promise<void>;
   /** The names of the logs in a group. Throws CarillonError `unreachable` if this node cannot tell. */

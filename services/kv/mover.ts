@@ -8,7 +8,7 @@ import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, parsePosition, type Position } from "../../core/position.ts";
 import type { Context } from "../call/context.ts";
 import { binaryString } from "../memory/bytes.ts";
-import { orderAt } from "../call/order_at.ts";
+import { beforeRetry, checkNotCancelled, orderStep, overtaken } from "../call/move_steps.ts";
 import { peerCall } from "../call/peers/operations.ts";
 import { ready } from "../call/ready.ts";
 import { executed, readable } from "../call/blocked.ts";
@@ -44,7 +44,6 @@ import { watchGroup } from "./watch.ts";
 
 /** The number of keys compared at a time. */
 const pageKeys = 1_000;
-const earlyMs = 5;
 const what = "move keys";
 
 export interface KeyMove extends Move {
@@ -72,12 +71,7 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     ? [encodeStep(opBegin, move), encodeStep(opYield, move)]
     : [opOpen, opHandOver].map((op) => encodeConcurrentStep(op, move, concurrent.settled));
   if ((await step(context, target, open!)).isDone) return;
-  const copies = new Copies(async (copy) => {
-    const command = encodeAdopt(move, copy);
-    while ((await step(context, target, command)).isEarly) {
-      await new Promise<void>((resolve) => context.after(earlyMs, resolve));
-    }
-  });
+  const copies = new Copies(async (copy) => void await step(context, target, encodeAdopt(move, copy)));
   const renewed = new RenewalCopier(context, move, copies, signal);
   const idempotency = new IdempotencyCopier(context, source, {
     group: target,
@@ -150,12 +144,7 @@ async function syncRange(
   const began = replica.applied;
   await executed(context, replica, rangeClaim(move), began, { signal }, () => what);
   for (let from = move.from, more = true; more;) {
-    if (signal.aborted) {
-      throw new CarillonError(
-        "cancelled",
-        "Cannot move keys any further: the move is cancelled, or this node is closing",
-      );
-    }
+    checkNotCancelled(signal, what);
     const { applied } = replica;
     const page = await keysOf(machine, from, move.to, pageKeys);
     more = page.more;
@@ -296,29 +285,20 @@ async function follow(
     if (!(error instanceof CarillonError) || error.code !== "compacted") throw error;
   }
   // With an empty range, nothing else here waits for I/O, and a repeated error would block the event loop.
-  await new Promise<void>((resolve) => context.after(earlyMs, resolve));
+  await beforeRetry(context);
   return await follow(context, move, copies, await syncRange(context, move, copies, signal), signal);
 }
 
-interface Step {
+interface Stepped {
+  /** The step has more to do. */
   readonly more: boolean;
+  /** The move is over in this group. */
   readonly isDone: boolean;
-  readonly isEarly: boolean;
 }
 
-async function step(context: Context, group: GroupId, bytes: Uint8Array): Promise<Step> {
+async function step(context: Context, group: GroupId, bytes: Uint8Array): Promise<Stepped> {
   // A late duplicate of a copy could undo a later deletion. After a failure, the next attempt fences it off.
-  const { result } = await orderAt<MoveResult>(context, { service: kvService, group, bytes, what }, false);
-  const none = { more: false, isDone: false, isEarly: false };
-  switch (result.kind) {
-    case "moving":
-      return { ...none, more: result.more };
-    case "early":
-      return { ...none, isEarly: true };
-    case "overtaken":
-      if (result.isDone) return { ...none, isDone: true };
-      throw new CarillonError("in-progress", "Cannot move keys: another node has taken over the move", {
-        retryable: true,
-      });
-  }
+  const { result } = await orderStep<MoveResult>(context, { service: kvService, group, bytes, what }, false);
+  if (result.kind === "overtaken" && !result.isDone) throw overtaken(what);
+  return { more: result.kind === "moving" && result.more, isDone: result.kind === "overtaken" };
 }

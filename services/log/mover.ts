@@ -3,12 +3,11 @@
  * the records while clients use the logs, and blocks them only for the last records and the state of the queues. A
  * restarted move continues where the copy ends.
  */
-import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { type Position, start } from "../../core/position.ts";
 import type { Context } from "../call/context.ts";
 import { IdempotencyCopier } from "../call/idempotency_copier.ts";
-import { orderAt } from "../call/order_at.ts";
+import { checkNotCancelled, orderStep, overtaken } from "../call/move_steps.ts";
 import { passed } from "../call/ready.ts";
 import { logMoveService } from "../machines/command.ts";
 import type { Reply } from "../machines/machine.ts";
@@ -28,7 +27,6 @@ const recordsPerItem = 1_000;
 const bytesPerItem = 256 << 10;
 /** The logs are handed over once catching up takes at most this many commands. */
 const lastCommands = 2;
-const earlyMs = 5;
 const what = "move logs";
 
 export interface LogMoveTask extends Pick<command.Step, "number" | "settled" | "epoch"> {
@@ -184,7 +182,7 @@ class Copier {
       const original = machine.extent(this.#logs[index]!.name);
       return first === original.first && next === original.next;
     });
-    if (isComplete === false) throw overtaken();
+    if (isComplete === false) throw overtaken(what);
   }
 
   /** Adds what the target lacks of each log, up to its tail at that time. */
@@ -224,10 +222,7 @@ class Copier {
   }
 
   async #send(op: number, fields: Fields): Promise<void> {
-    if (this.#signal.aborted) {
-      const why = "the move is cancelled, or this node is closing";
-      throw new CarillonError("cancelled", `Cannot move logs any further: ${why}`);
-    }
+    checkNotCancelled(this.#signal, what);
     const { result } = await step(this.#context, this.#task, "target", op, fields);
     this.#copied = result.kind === "copies" ? result.extents : null;
   }
@@ -247,22 +242,9 @@ async function step(
   { logs = [], after = start, items }: Fields = {},
 ): Promise<Reply<LogMoveResult>> {
   const other = side === "source" ? task.target : task.source;
-  for (;;) {
-    const bytes = command.encodeStep(op, { ...task, other, after, logs }, items);
-    const reply = await orderAt<LogMoveResult>(context, {
-      group: task[side],
-      service: logMoveService,
-      bytes,
-      what,
-    }, true);
-    if (reply.result.kind === "conflict") throw overtaken();
-    if (reply.result.kind !== "early") return reply;
-    await new Promise<void>((resolve) => context.after(earlyMs, resolve));
-  }
-}
-
-function overtaken(): CarillonError {
-  return new CarillonError("in-progress", `Cannot ${what} yet: another move or node is working on them`, {
-    retryable: true,
-  });
+  const bytes = command.encodeStep(op, { ...task, other, after, logs }, items);
+  const ordered = { group: task[side], service: logMoveService, bytes, what };
+  const reply = await orderStep<LogMoveResult>(context, ordered, true);
+  if (reply.result.kind === "conflict") throw overtaken(what);
+  return reply;
 }
