@@ -42,13 +42,13 @@ import {
 import { callOf, documentIn, RemoteKv } from "./client/kv.ts";
 import { laneOfAll } from "./client/lanes.ts";
 import { appendToSeveral, listLogs, RemoteLog } from "./client/log.ts";
-import { isFetchWrapped } from "./client/platform.ts";
+import { globalPlatform, isFetchWrapped } from "./client/platform.ts";
 import { type Pass, passByFetch, type Send, sendBy } from "./client/send.ts";
 import { parseToken, type TokenFunction } from "./client/token.ts";
 import { Transport } from "./client/transport.ts";
 import { RemoteConsumer } from "./client/queue.ts";
 import { RemoteTransaction } from "./client/txn.ts";
-import { later } from "./timer.ts";
+import type { Platform } from "./timer.ts";
 
 export interface ConnectOptions<Token extends string | TokenFunction = string> {
   /**
@@ -87,8 +87,10 @@ export interface ConnectOptions<Token extends string | TokenFunction = string> {
 /** What `open` takes. The plain `ConnectOptions` has a text as its token, because programs also read that field. */
 export type ClientOptions = ConnectOptions<string | TokenFunction>;
 
-/** What the creator of a client knows about its `send` and `pass`. */
+/** What the creator of a client knows about its `send` and `pass`, and about time. */
 interface Path {
+  /** Default: the global clock, timers and randomness. */
+  readonly platform?: Platform;
   /** Whether the program's own code sees the requests now. */
   readonly isObserved?: () => boolean;
   /** See `TransportOptions`. */
@@ -116,7 +118,12 @@ export function connect(
   }
   const hasSend = options.send !== undefined;
   const isObserved = (): boolean => hasSend || pass === undefined && isFetchWrapped();
-  return new RemoteCarillon(bases, options, pass ?? passByFetch(), { isObserved, isDirect: false, ...path });
+  return new RemoteCarillon(bases, options, pass ?? passByFetch(), {
+    platform: globalPlatform,
+    isObserved,
+    isDirect: false,
+    ...path,
+  });
 }
 
 class RemoteCarillon implements CarillonWithAdmin {
@@ -131,6 +138,7 @@ class RemoteCarillon implements CarillonWithAdmin {
     // A program's own transport may expect exactly one request for each call.
     const { batch, nearest = send === undefined } = options;
     this.#transport = new Transport({
+      platform: path.platform,
       urls: bases,
       send: send ?? sendBy(pass),
       pass,
@@ -235,8 +243,8 @@ class RemoteCarillon implements CarillonWithAdmin {
   }
 
   async #close(): Promise<void> {
-    const { activities } = this.#transport;
-    const released = activities.close(later);
+    const { activities, clock } = this.#transport;
+    const released = activities.close(clock.after);
     if (!activities.isEmpty) await released;
     this.#transport.close();
     await this.#onClose?.();

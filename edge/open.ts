@@ -5,6 +5,7 @@ import { neverSent } from "./client/failure.ts";
 import { newHttpClient, usesWrappedFetch } from "./client/http_client.ts";
 import { detectingTlsPorts } from "./client/tls_failure.ts";
 import type { LocalCarillon, NodeOptions } from "./node/options.ts";
+import type { Runtime } from "./runtime.ts";
 import { checkConnectOptions, withWarnings } from "./warnings/calls.ts";
 import { runtime } from "#runtime";
 
@@ -48,6 +49,7 @@ const here = /^https?:\/\/(localhost|127\.\d+\.\d+\.\d+|\[::1\])[:/]/;
 export async function connectFromHere(
   urls: string | readonly string[],
   given: ClientOptions,
+  on: Runtime = runtime,
 ): Promise<CarillonWithAdmin> {
   // `connect` refuses a CA, which is right if the caller's own `send` would ignore it.
   const { ca, ...options } = given;
@@ -55,7 +57,7 @@ export async function connectFromHere(
   const pem = ca === undefined
     ? ca
     : await (await import("./tls/load.ts")).loadAuthorities(ca, "the option ca");
-  const { send, pass, close } = await newHttpClient((url) => !here.test(url), pem);
+  const { send, pass, close } = await newHttpClient((url) => !here.test(url), pem, on);
   const onClose = async (): Promise<void> => {
     await close();
     await options.onClose?.();
@@ -63,8 +65,8 @@ export async function connectFromHere(
   const { nearest = options.send === undefined } = options;
   return connect(
     urls,
-    { send: detectingTlsPorts(send, pass, neverSent), ...options, nearest, onClose },
-    detectingTlsPorts(pass, pass, neverSent),
-    { isObserved: () => options.send !== undefined || usesWrappedFetch() },
+    { send: detectingTlsPorts(on.clock, send, pass, neverSent), ...options, nearest, onClose },
+    detectingTlsPorts(on.clock, pass, pass, neverSent),
+    { platform: on, isObserved: () => options.send !== undefined || usesWrappedFetch() },
   );
 }

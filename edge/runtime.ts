@@ -230,6 +230,8 @@ export interface Runtime {
    * addresses.
    */
   resolve(host: string, attempt?: number): Promise<string | null>;
+  /** Sends HTTP requests where the platform's client cannot, as in a simulation. */
+  readonly request?: (url: string, request: ClientRequest) => Promise<Response>;
   /** Present only where `fetch` limits concurrent requests. */
   readonly longLived?: LongLivedRequests;
   /** Opens a client connection. Rejects unless the server speaks HTTP/2: by prior knowledge, or with TLS by ALPN. */

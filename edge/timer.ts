@@ -18,6 +18,16 @@ export interface Platform {
   entropy(): number;
 }
 
+/** A number from 0 to 1, excluding 1. */
+export function randomFraction({ entropy }: Platform): number {
+  return entropy() / 2 ** 32;
+}
+
+/** 128 random bits as text, such as an idempotency key. */
+export function randomId({ entropy }: Platform): string {
+  return Array.from({ length: 4 }, () => entropy().toString(36)).join("-");
+}
+
 /** Calls back every `ms`, until the returned function is called. */
 export function every(clock: Timers, ms: number, callback: () => void): () => void {
   const tick = (): void => {

@@ -112,7 +112,7 @@ export class Access {
   constructor(node: AccessOptions) {
     const { clock, entropy } = node.platform;
     const { nodeName, tokens = new Tokens(), policy = byGrants, admission = new Admission(clock) } = node;
-    const { credentials = new CredentialStore(), verifier } = node;
+    const { credentials = new CredentialStore(clock), verifier } = node;
     this.#node = node;
     this.nodeName = nodeName;
     this.version = node.version;

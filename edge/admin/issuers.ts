@@ -14,8 +14,8 @@ export async function createIssuer(
   admin: Pick<CredentialChanges, "importCredentials">,
   name: string,
   terms: IssuerTerms,
-  { replace = false, ...options }: IssuerOptions = {},
-  nowMs: number = Date.now(),
+  { replace = false, ...options }: IssuerOptions,
+  nowMs: number,
 ): Promise<IssuerCredential> {
   const credential = await credentialOf(name, terms, nowMs);
   await admin.importCredentials([credential], replace ? { ...options, existing: "replace" } : options);

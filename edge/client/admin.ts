@@ -47,6 +47,7 @@ import { type Document, documentsOf, numberOf, parseDocument, textOf, textsOf } 
 import { documentIn } from "./kv.ts";
 import { type Pass, sendBy } from "./send.ts";
 import { type Call, type FullAnswer, Transport } from "./transport.ts";
+import type { Platform } from "../timer.ts";
 
 /** Long enough for a node to restart while its events are followed. */
 const eventsRetryForMs = 60_000;
@@ -216,7 +217,7 @@ export class RemoteAdmin implements Admin {
   }
 
   createIssuer(name: string, terms: IssuerTerms, options?: IssuerOptions): Promise<IssuerCredential> {
-    return createIssuer(this, name, terms, options);
+    return createIssuer(this, name, terms, options ?? {}, this.#transport.clock.unixMs());
   }
 
   importCredentials(credentials: readonly Credential[], options: ImportOptions = {}): Promise<ImportResult> {
@@ -325,6 +326,7 @@ export class RemoteAdmin implements Admin {
 
 /** A client of the HTTP API in this process. `token` returns the access token to send, if one is required. */
 export function inProcessAdmin(
+  platform: Platform,
   api: (request: Request) => Response | Promise<Response>,
   token: () => string | undefined,
 ): Admin {
@@ -335,7 +337,9 @@ export function inProcessAdmin(
   };
   // An IP address passes every check of the host name.
   const urls = ["http://127.0.0.1"];
-  return new RemoteAdmin(new Transport({ urls, send: sendBy(pass), pass, token: null, quietMs: Infinity }));
+  return new RemoteAdmin(
+    new Transport({ platform, urls, send: sendBy(pass), pass, token: null, quietMs: Infinity }),
+  );
 }
 
 function nodePath(name: string): string {

@@ -4,6 +4,7 @@
  */
 import type { CarillonError } from "../../core/errors.ts";
 import { withOutcome } from "../../services/call/effects.ts";
+import { randomFraction } from "../timer.ts";
 import { isRefusedStream, neverSent, NoResponse } from "./failure.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { Throttle } from "./throttle.ts";
@@ -60,14 +61,15 @@ export class Attempts {
     this.mayHaveApplied ||= isDoubtful;
     // A credential's quota says nothing about the node, and its caller has to see it.
     const isOverload = error.code === "overloaded" && error.facts["credential"] === undefined;
-    if (isOverload && !this.#throttle.refused(sentAt)) return this.#final(error);
+    const { platform } = this.#nodes;
+    if (isOverload && !this.#throttle.refused(sentAt, platform.clock.mono())) return this.#final(error);
     const order = this.#order ??= this.#nodes.from(this.node);
     this.node = order[++this.#tried % order.length]!;
     if (this.#tried < order.length) return 0;
     if (isOverload && this.#throttle.isEnabled && error.retryAfterMs !== undefined) {
       // With jitter, so that the refused calls do not all return together.
-      const waitMs = error.retryAfterMs * (1 + Math.random() / 2);
-      if (performance.now() + waitMs < this.#endsAt) return waitMs;
+      const waitMs = error.retryAfterMs * (1 + randomFraction(platform) / 2);
+      if (platform.clock.mono() + waitMs < this.#endsAt) return waitMs;
     }
     const isBroken = isFromProxy(error) ||
       source === "connection" && error.code === "unreachable" && !neverSent(error.cause);

@@ -4,7 +4,6 @@ import { checkDuration } from "../../services/call/duration.ts";
 import { readU32 } from "../../services/memory/bytes.ts";
 import { type BackupOptions, readTimeoutMs } from "../admin/api.ts";
 import { backupType, brace, firstLine, headBytes, lineFeed, sumBytes } from "../formats/backup_frame.ts";
-import { later } from "../timer.ts";
 import { failureOf, problemOf, reasonOf } from "./failure.ts";
 import type { Transport } from "./transport.ts";
 
@@ -19,7 +18,7 @@ export async function* backupChunks(
   const stop = new AbortController();
   const abort = (): void => stop.abort();
   // The node may use the timeout for each of several steps before it responds.
-  let cancelTimer = later(3 * timeoutMs, abort);
+  let cancelTimer = transport.clock.after(3 * timeoutMs, abort);
   if (signal?.aborted) abort();
   signal?.addEventListener("abort", abort);
   let reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
@@ -39,7 +38,7 @@ export async function* backupChunks(
     const frames = new FrameTracker();
     for (;;) {
       cancelTimer();
-      cancelTimer = later(quietMs, abort);
+      cancelTimer = transport.clock.after(quietMs, abort);
       const { done, value } = await reader.read();
       stop.signal.throwIfAborted();
       if (done) return frames.finish();

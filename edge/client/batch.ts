@@ -10,6 +10,7 @@ import { failureOf, foreign, neverSent, unreachable } from "./failure.ts";
 import { asDocument, type Document, numberOf } from "./items.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { Answer, Send } from "./send.ts";
+import type { Timers } from "../timer.ts";
 
 const resultsType = "application/cbor-seq";
 
@@ -42,9 +43,9 @@ const failedMs = 5_000;
 const refusedMs = 60_000;
 const checkMs = 5_000;
 
-export function stopBatches(node: Node, isLasting: boolean): void {
+export function stopBatches(clock: Timers, node: Node, isLasting: boolean): void {
   node.hasBatches = false;
-  node.recheckAt = performance.now() + (isLasting ? refusedMs : failedMs);
+  node.recheckAt = clock.mono() + (isLasting ? refusedMs : failedMs);
 }
 
 /**
@@ -58,7 +59,8 @@ export async function checkBatches(
   send: Send,
   closing: Closing,
 ): Promise<BatchFailure | null> {
-  const deadline = new Deadline(undefined, closing, checkMs);
+  const { clock } = nodes.platform;
+  const deadline = new Deadline(clock, undefined, closing, checkMs);
   let isStopping = false;
   const failure = await sendBatch({
     url: node.url,
@@ -71,8 +73,9 @@ export async function checkBatches(
   });
   deadline.clear();
   if (failure?.kind === "failed" && failure.source === "connection" && !failure.isForeign) return failure;
-  if (failure !== null || isStopping) stopBatches(node, failure?.kind === "refused" && failure.isLasting);
-  else {
+  if (failure !== null || isStopping) {
+    stopBatches(clock, node, failure?.kind === "refused" && failure.isLasting);
+  } else {
     node.hasBatches = true;
     nodes.responded(node);
   }

@@ -1,5 +1,5 @@
 /** The timeout of a call, and each node's share of it. */
-import { later } from "../timer.ts";
+import type { Timers } from "../timer.ts";
 import type { Closing } from "./closing.ts";
 
 /**
@@ -12,6 +12,7 @@ export function graceFor(ms: number, share: number = 1): number {
 
 /** One signal that aborts when the caller cancels, the client closes, or the timeout expires. */
 export class Deadline {
+  readonly clock: Timers;
   readonly #controller = new AbortController();
   readonly #caller: AbortSignal | undefined;
   readonly #client: Closing;
@@ -23,7 +24,8 @@ export class Deadline {
   /** Why the signal aborted; null until then. */
   ended: "timeout" | "cancelled" | "closed" | null = null;
 
-  constructor(caller: AbortSignal | undefined, client: Closing, ms: number) {
+  constructor(clock: Timers, caller: AbortSignal | undefined, client: Closing, ms: number) {
+    this.clock = clock;
     this.ms = ms;
     this.#caller = caller;
     this.#client = client;
@@ -36,7 +38,7 @@ export class Deadline {
   /** Starts a new timeout of `ms` plus `moreMs`. Error messages report only `ms`. */
   arm(ms: number, moreMs: number = 0): void {
     this.ms = ms;
-    if (this.ended === null) this.#cancel = later(ms + moreMs, () => this.#end("timeout"));
+    if (this.ended === null) this.#cancel = this.clock.after(ms + moreMs, () => this.#end("timeout"));
   }
 
   get signal(): AbortSignal {
@@ -82,7 +84,7 @@ export class Share {
   constructor(deadline: Deadline, nodes: number, waitMs = 0) {
     this.ms = waitMs + Math.ceil((deadline.ms - waitMs) / nodes);
     const end = (): void => this.#controller.abort(deadline.reason);
-    this.#cancel = later(this.ms + graceFor(this.ms, 1 / nodes), () => {
+    this.#cancel = deadline.clock.after(this.ms + graceFor(this.ms, 1 / nodes), () => {
       this.over = true;
       end();
     });

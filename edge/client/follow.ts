@@ -62,7 +62,7 @@ export async function* follow(
       });
       onOpen?.(answer);
       opened = true;
-      openedAt = performance.now();
+      openedAt = transport.clock.mono();
       for await (const event of eventsOf(answer.chunks(), begins)) {
         if (event.event === "problem") {
           throw problemOf(event.data, false) ?? malformed("its last event is not a problem document");
@@ -84,7 +84,7 @@ export async function* follow(
       broken = error;
     }
     // A stream may be idle for hours, so a stable connection counts as success even without events.
-    if (performance.now() - openedAt > pauseMsMax) {
+    if (transport.clock.mono() - openedAt > pauseMsMax) {
       hasBegun ||= broken.code !== "no-quorum";
       nextMs = pauseMs;
       brokenSince = null;
@@ -94,8 +94,8 @@ export async function* follow(
       if (!hasBegun) throw broken;
       brokenSince = null;
     }
-    brokenSince ??= performance.now();
-    if (next === null || performance.now() - brokenSince > retryForMs) throw broken;
+    brokenSince ??= transport.clock.mono();
+    if (next === null || transport.clock.mono() - brokenSince > retryForMs) throw broken;
     await transport.pause(Math.max(nextMs, broken.retryAfterMs ?? 0), signal);
     nextMs = Math.min(nextMs * 2, pauseMsMax);
   }

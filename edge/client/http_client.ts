@@ -1,5 +1,6 @@
 /** Chooses the HTTP client for this runtime. */
 import { directly, runtime, trusting } from "#runtime";
+import type { Runtime } from "../runtime.ts";
 import { withHttp2 } from "./http2.ts";
 import { isFetchWrapped } from "./platform.ts";
 import { type HttpClient, isLongLived, type Pass, passByFetch, sendBy } from "./send.ts";
@@ -10,14 +11,19 @@ let fetches = 0;
 
 /** Whether requests go through a wrapper of `fetch`. Its program expects to see all of them. Node's client has no `fetch`. */
 export function usesWrappedFetch(): boolean {
-  return runtime.name !== "node" && isFetchWrapped();
+  return runtime.name !== "node" && runtime.request === undefined && isFetchWrapped();
 }
 
 /**
  * `proxied`: whether requests to a URL may use the environment's proxy. On Node, all requests go directly. `ca`: the CAs
  * to trust, as PEM.
  */
-export async function newHttpClient(proxied: (url: string) => boolean, ca?: string): Promise<HttpClient> {
+export async function newHttpClient(
+  proxied: (url: string) => boolean,
+  ca?: string,
+  { request }: Runtime = runtime,
+): Promise<HttpClient> {
+  if (request !== undefined) return { pass: request, send: sendBy(request), close: () => Promise.resolve() };
   const client = await newHttp1Client(proxied, ca);
   const { connectHttp2, hasProxy } = runtime;
   if (connectHttp2 === undefined) return client;

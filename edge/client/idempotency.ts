@@ -3,8 +3,9 @@ import type { Entry, IdempotentOptions } from "../../services/api.ts";
 import { carrying, effectsOf } from "../../services/call/effects.ts";
 import { parseIdempotencyKey, replayed } from "../../services/call/idempotency.ts";
 import { OverwrittenEntry } from "../../services/kv/overwritten.ts";
+import { randomId } from "../timer.ts";
 import { type Document, entryOfDocument } from "./items.ts";
-import { inBrowser, newIdempotencyKey } from "./platform.ts";
+import { globalPlatform, inBrowser } from "./platform.ts";
 import type { CallSettings, FullAnswer } from "./call.ts";
 
 /**
@@ -15,7 +16,7 @@ export function writeOf(
   options: IdempotentOptions,
 ): CallSettings {
   const { signal, timeoutMs, strict, idempotencyKey } = options;
-  const given = idempotencyKey ?? (inBrowser ? newIdempotencyKey() : undefined);
+  const given = idempotencyKey ?? (inBrowser ? randomId(globalPlatform) : undefined);
   const key = given === undefined ? undefined : parseIdempotencyKey(given);
   return carrying({ signal, timeoutMs, strict, idempotencyKey: key }, effectsOf(options));
 }

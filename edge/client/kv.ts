@@ -44,7 +44,7 @@ import {
   whyNotDeleteRange,
 } from "../../services/call/idempotency.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
-import { later } from "../timer.ts";
+import { randomId } from "../timer.ts";
 import { parseOperand } from "../../services/machines/txn/numbers.ts";
 import { foundEntry, replayedIn, replayedOf, writeOf } from "./idempotency.ts";
 import { expiryOf, ttlHeader, withTtl } from "./ttl.ts";
@@ -68,7 +68,7 @@ import {
   withContent,
 } from "./items.ts";
 import { laneOf } from "./lanes.ts";
-import { inWorkerd, newIdempotencyKey } from "./platform.ts";
+import { inWorkerd } from "./platform.ts";
 import type { FullAnswer, Transport } from "./transport.ts";
 
 const { keyBytesMax } = defaultServiceLimits;
@@ -247,7 +247,8 @@ export class RemoteKv implements Kv {
   async lock(name: string, options?: LockOptions): Promise<Lock> {
     // Contenders that use one store object wait for each other's signals.
     const kv = inWorkerd ? new RemoteKv(this.#transport) : this;
-    return await takeLock(kv, later, name, options, newIdempotencyKey, this.#transport.activities);
+    const { platform, activities } = this.#transport;
+    return await takeLock(kv, platform.clock.after, name, options, () => randomId(platform), activities);
   }
 
   async delete(key: Key, options: WriteOptions = {}): Promise<DeleteResult> {

@@ -47,7 +47,6 @@ import {
 } from "./items.ts";
 import { callOf, documentIn, positionOf, readRequest } from "./kv.ts";
 import { laneOfAll, laneOfLog } from "./lanes.ts";
-import { later } from "../timer.ts";
 import { delayRecords, listConsumers, RemoteConsumer } from "./queue.ts";
 import type { FullAnswer, Transport } from "./transport.ts";
 import { parseRetention, parseTimes } from "../../services/log/arguments.ts";
@@ -144,10 +143,10 @@ export class RemoteLog implements Log {
     if (options.limit !== undefined) query.set("limit", String(options.limit));
     if (options.bytes !== undefined) query.set("bytes", String(options.bytes));
     if (options.clamp) query.set("clamp", "1");
-    const until = performance.now() + (options.waitMs ?? 0);
+    const until = this.#transport.clock.mono() + (options.waitMs ?? 0);
     let { generation } = options;
     for (;;) {
-      const left = Math.max(0, Math.round(until - performance.now()));
+      const left = Math.max(0, Math.round(until - this.#transport.clock.mono()));
       const waitMs = Math.min(left, waitMsMax);
       if (options.waitMs !== undefined) query.set("wait", `${waitMs}ms`);
       const { path, headers } = readRequest(`${this.#path}/records?${query}`, options);
@@ -219,7 +218,7 @@ export class RemoteLog implements Log {
     const [inContext, settle] = [currentContext(), remote.settle.bind(remote)];
     remote.settle = (settlement) => inContext(() => settle(settlement));
     return transport.owned(consume(remote, this.name, options, {
-      after: later,
+      after: transport.clock.after,
       activities: transport.activities,
       get isClosed() {
         return transport.closed;

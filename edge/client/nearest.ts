@@ -6,6 +6,7 @@ import type { Closing } from "./closing.ts";
 import { Deadline } from "./deadline.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { Send } from "./send.ts";
+import type { Timers } from "../timer.ts";
 
 const intervalMs = 30_000;
 /** The fastest counts: the first includes the connection, and any may have waited. */
@@ -23,6 +24,7 @@ interface Measurement {
 const unreachable: Measurement = { roundTripMs: Infinity, isReady: false };
 
 export class Nearest {
+  readonly #clock: Timers;
   readonly #nodes: Nodes;
   readonly #send: Send;
   readonly #closing: Closing;
@@ -31,6 +33,7 @@ export class Nearest {
   #isRechecking = false;
 
   constructor(nodes: Nodes, send: Send, closing: Closing) {
+    this.#clock = nodes.platform.clock;
     this.#nodes = nodes;
     this.#send = send;
     this.#closing = closing;
@@ -38,7 +41,7 @@ export class Nearest {
 
   /** To be called with every call. A program that makes only one measures nothing. */
   poll(): void {
-    const now = performance.now();
+    const now = this.#clock.mono();
     if (now < this.#dueAt || !this.#nodes.hasResponded) return;
     this.#dueAt = now + intervalMs;
     this.#rechecksLeft = rechecks;
@@ -53,12 +56,12 @@ export class Nearest {
   }
 
   async #measure({ url }: Node): Promise<Measurement> {
-    const deadline = new Deadline(undefined, this.#closing, probeMs);
+    const deadline = new Deadline(this.#clock, undefined, this.#closing, probeMs);
     let roundTripMs = Infinity;
     let isReady = false;
     try {
       for (let sample = 0; sample < samples; sample++) {
-        const sentAt = performance.now();
+        const sentAt = this.#clock.mono();
         const answer = await this.#send(`${url}/readyz`, {
           method: "GET",
           headers: {},
@@ -66,7 +69,7 @@ export class Nearest {
         });
         await answer.bytes();
         if (answer.header("carillon-position") === null) return unreachable;
-        roundTripMs = Math.min(roundTripMs, performance.now() - sentAt);
+        roundTripMs = Math.min(roundTripMs, this.#clock.mono() - sentAt);
         isReady = answer.status === 200;
       }
       return { roundTripMs, isReady };
@@ -94,7 +97,7 @@ export class Nearest {
     if (measured.get(nodes.current) !== unreachable && this.#rechecksLeft-- > 0) {
       return void this.#recheck(nodes.current, measured);
     }
-    const now = performance.now();
+    const now = this.#clock.mono();
     const nearest = nodes.all.find(({ rank, avoidedUntil }) => rank === 0 && avoidedUntil <= now);
     if (nearest !== undefined) nodes.use(nearest);
   }

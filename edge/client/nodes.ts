@@ -1,4 +1,5 @@
 /** The nodes of a client: which one gets the next call, and in which order the others are tried. */
+import type { Platform } from "../timer.ts";
 
 /** A node that has failed is tried last for this long, unless it responds. */
 const avoidMs = 10_000;
@@ -20,6 +21,7 @@ export interface Node {
 }
 
 export class Nodes {
+  readonly platform: Platform;
   readonly all: readonly Node[];
   /** The node that gets the next call. */
   current: Node;
@@ -28,7 +30,8 @@ export class Nodes {
   /** The current node has responded, and has not failed since. */
   #isResponsive = false;
 
-  constructor(urls: readonly string[], hasBatches: true | null = null) {
+  constructor(platform: Platform, urls: readonly string[], hasBatches: true | null = null) {
+    this.platform = platform;
     this.all = urls.map((url) => ({
       url,
       rank: 0,
@@ -47,7 +50,7 @@ export class Nodes {
     const { all } = this;
     if (all.length === 1) return all;
     const at = all.indexOf(first);
-    const now = performance.now();
+    const now = this.platform.clock.mono();
     const others = [...all.slice(at + 1), ...all.slice(0, at)].sort((a, b) =>
       Number(a.avoidedUntil > now) - Number(b.avoidedUntil > now) || a.rank - b.rank
     );
@@ -61,10 +64,12 @@ export class Nodes {
 
   responded(node: Node): void {
     this.hasResponded = true;
-    node.heardAt = performance.now();
+    node.heardAt = this.platform.clock.mono();
     node.avoidedUntil = 0;
     const { avoidedUntil } = this.current;
-    if (node === this.current || avoidedUntil > 0 && avoidedUntil > performance.now()) this.use(node);
+    if (node === this.current || avoidedUntil > 0 && avoidedUntil > this.platform.clock.mono()) {
+      this.use(node);
+    }
   }
 
   /** Sends the next calls to a node that has just responded. */
@@ -75,7 +80,7 @@ export class Nodes {
 
   /** Starts the next call at another node, because this one has failed. */
   leave(node: Node): void {
-    node.avoidedUntil = performance.now() + avoidMs;
+    node.avoidedUntil = this.platform.clock.mono() + avoidMs;
     node.failingSince = Infinity;
     if (node !== this.current) return;
     this.#isResponsive = false;
@@ -89,7 +94,7 @@ export class Nodes {
 
   /** A call has succeeded at another node, after it had failed at this one. */
   servedElsewhere(node: Node): void {
-    const now = performance.now();
+    const now = this.platform.clock.mono();
     node.failingSince = Math.min(node.failingSince, now);
     if (now - node.failingSince >= failingMs) this.leave(node);
   }

@@ -2,6 +2,7 @@
  * How `fetch` differs in browsers. They stream a request body only over HTTP/2, if at all, and they automatically
  * resend a request of any method when a reused connection turns out to be closed.
  */
+import { later, type Platform } from "../timer.ts";
 
 /** Only browsers have a user agent with this prefix. */
 export const inBrowser: boolean = /^Mozilla\//.test(globalThis.navigator?.userAgent ?? "");
@@ -28,17 +29,18 @@ export function isFetchWrapped(): boolean {
   return isWrapper;
 }
 
-/** A new idempotency key. `crypto.randomUUID` does not exist on pages that came over plain HTTP. */
-export function newIdempotencyKey(): string {
-  return [...crypto.getRandomValues(new Uint32Array(4))].map((word) => word.toString(36)).join("-");
-}
-
 const { setImmediate } = globalThis as { readonly setImmediate?: (callback: () => void) => unknown };
 
 /**
  * Calls back when the event loop has handled the events that are ready. Browsers have no cheap way to do that, and
  * workerd does not let one request use the I/O of another.
  */
-export const afterTick: (callback: () => void) => void = setImmediate === undefined || inBrowser || inWorkerd
+const afterTick: (callback: () => void) => void = setImmediate === undefined || inBrowser || inWorkerd
   ? (callback) => queueMicrotask(callback)
   : (callback) => void setImmediate(callback);
+
+/** What a client uses unless it is given a runtime. Browsers and edge platforms have all of this too. */
+export const globalPlatform: Platform = {
+  clock: { mono: () => performance.now(), unixMs: () => Date.now(), after: later, soon: afterTick },
+  entropy: () => crypto.getRandomValues(new Uint32Array(1))[0]!,
+};

@@ -18,7 +18,6 @@ import type {
 } from "../../services/api.ts";
 import { refuseIdempotencyKey } from "../../services/call/idempotency.ts";
 import { parseConsumer } from "../../services/log/names.ts";
-import { later } from "../timer.ts";
 import { type Document, documentsOf, numberOf, recordOf, textOf, textsOf } from "./items.ts";
 import { callOf, documentIn, readRequest } from "./kv.ts";
 import type { Transport } from "./transport.ts";
@@ -51,11 +50,11 @@ export class RemoteConsumer implements Consumer {
     const { signal, timeoutMs } = options;
     if (signal === undefined || signal.aborted) return await this.#take(options);
     const request = new AbortController();
-    const sentAt = performance.now();
+    const sentAt = this.#transport.clock.mono();
     let cancel = (): void => {};
     const abort = (): void => {
-      cancel = later(
-        Math.max(0, sentAt + responseMs - performance.now()),
+      cancel = this.#transport.clock.after(
+        Math.max(0, sentAt + responseMs - this.#transport.clock.mono()),
         () => request.abort(signal.reason),
       );
     };
@@ -77,9 +76,9 @@ export class RemoteConsumer implements Consumer {
   async #take(options: TakeOptions): Promise<Taken> {
     const { limit, leaseMs, maxTries, failures } = options;
     let { generation } = options;
-    const until = performance.now() + (options.waitMs ?? 0);
+    const until = this.#transport.clock.mono() + (options.waitMs ?? 0);
     for (;;) {
-      const left = Math.max(0, Math.round(until - performance.now()));
+      const left = Math.max(0, Math.round(until - this.#transport.clock.mono()));
       const waitMs = Math.min(left, waitMsMax);
       const query = queryOf({
         limit,

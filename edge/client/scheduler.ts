@@ -6,7 +6,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { effectsOf, withOutcome } from "../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
-import { later } from "../timer.ts";
+import type { Timers } from "../timer.ts";
 import { Attempts, type Source } from "./attempts.ts";
 import { type BatchFailure, checkBatches, failureBy, sendBatch, stopBatches } from "./batch.ts";
 import { type Call, type CallSettings, type FullAnswer, type Operation, timeoutOf } from "./call.ts";
@@ -17,7 +17,6 @@ import { cancelled, closed, errorOfProblem, NoResponse } from "./failure.ts";
 import { asDocument, type Document, malformed } from "./items.ts";
 import { type Lane, Lanes } from "./lanes.ts";
 import type { Node, Nodes } from "./nodes.ts";
-import { afterTick } from "./platform.ts";
 import type { Send } from "./send.ts";
 
 /** Smaller than a node allows, so that the client and the node work on different batches at the same time. */
@@ -78,6 +77,7 @@ interface Pending {
 }
 
 export class Scheduler {
+  readonly #clock: Timers;
   readonly #options: SchedulerOptions;
   readonly #pending = new Set<Pending>();
   readonly #lanes: Lanes<Pending>;
@@ -96,6 +96,7 @@ export class Scheduler {
   #refusal: { readonly error: CarillonError; readonly until: number } | null = null;
 
   constructor(options: SchedulerOptions) {
+    this.#clock = options.nodes.platform.clock;
     this.#options = options;
     this.#lanes = new Lanes(options.backsOff);
   }
@@ -108,7 +109,7 @@ export class Scheduler {
       const timeoutMs = timeoutOf(settings);
       if (closing.closed) return reject(closed("none"));
       if (signal?.aborted) return reject(cancelled("none", signal.reason));
-      const now = performance.now();
+      const now = this.#clock.mono();
       const lane = this.#lanes.enter(operation.lane, now);
       const { backlog, throttle } = lane;
       const waits = operation.isUrgent !== true && (backlog.length > 0 || !throttle.hasRoom);
@@ -159,7 +160,7 @@ export class Scheduler {
         resolve();
       };
       // A hold whose calls have been cancelled lasts as long as its check.
-      const cancel = later(holdMs, end);
+      const cancel = this.#clock.after(holdMs, end);
       this.#behindHeld.push(end);
       signal.addEventListener("abort", end, { once: true });
     });
@@ -175,7 +176,7 @@ export class Scheduler {
   #refuse(reject: Pending["reject"]): void {
     if (this.#refused.push(reject) > 1) return;
     queueMicrotask(() => {
-      const error = this.#overloaded(performance.now());
+      const error = this.#overloaded(this.#clock.mono());
       for (const reject of this.#refused.splice(0)) reject(error);
     });
   }
@@ -192,12 +193,12 @@ export class Scheduler {
   #flushSoon(): void {
     if (this.#isFlushing) return;
     this.#isFlushing = true;
-    if (this.#pending.size > 1) afterTick(this.#flush);
+    if (this.#pending.size > 1) this.#clock.soon(this.#flush);
     else queueMicrotask(this.#flush);
   }
 
   readonly #flush = (): void => {
-    const now = performance.now();
+    const now = this.#clock.mono();
     for (const lane of this.#full) {
       while (lane.backlog.length > 0 && lane.throttle.hasRoom) {
         const call = lane.backlog.shift();
@@ -231,7 +232,7 @@ export class Scheduler {
       if (!isDue || !calls.some((call, at) => this.#joins(call, calls[at + 1]))) return false;
       const checked = checkBatches(nodes, node, sendFor(calls[0]!.operation.settings), closing);
       if (node.hasBatches === false) {
-        stopBatches(node, false);
+        stopBatches(this.#clock, node, false);
         return false;
       }
       this.#held.set(node, held = []);
@@ -294,7 +295,7 @@ export class Scheduler {
     this.#takeSlot(call);
     call.state = "alone";
     call.dueAt = Infinity;
-    const timeoutMs = leftMs(call, performance.now());
+    const timeoutMs = leftMs(call, this.#clock.mono());
     const send = async (): Promise<unknown> => {
       const request = { ...operation.request(), ...operation.settings, timeoutMs };
       const reply = await this.#options.request(request, this.#attemptsOf(call, this.#options.nodes.current));
@@ -313,7 +314,7 @@ export class Scheduler {
 
   async #sendBatch(node: Node, calls: Pending[]): Promise<void> {
     const { nodes, closing, sendFor, pingBefore } = this.#options;
-    const now = performance.now();
+    const now = this.#clock.mono();
     const controller = new AbortController();
     const batch: Batch = {
       node,
@@ -344,7 +345,7 @@ export class Scheduler {
     for (const cancel of pings) cancel();
     if (batch.open === 0) return;
     const cause = failure ?? failureBy(node.url, new Error("its response lacks a result"));
-    if (cause.kind === "refused" && cause.isLasting) stopBatches(node, true);
+    if (cause.kind === "refused" && cause.isLasting) stopBatches(this.#clock, node, true);
     if (cause.kind === "failed" && cause.isForeign && node.hasBatches) node.hasBatches = null;
     for (const call of batch.calls) {
       if (call === null) continue;
@@ -420,7 +421,7 @@ export class Scheduler {
   #retry(call: Pending, node: Node, error: CarillonError, source: Source): void {
     const next = this.#attemptsOf(call, node).failed(error, source, call.sentAt);
     if (next instanceof CarillonError) return this.#fail(call, next);
-    const now = performance.now();
+    const now = this.#clock.mono();
     if (next === 0 && now < call.endsAt) return this.#makeReady(call);
     this.#release(call);
     call.state = "paused";
@@ -431,15 +432,15 @@ export class Scheduler {
     if (at >= this.#timerAt - pollMs) return;
     this.#cancelTimer();
     this.#timerAt = at;
-    this.#cancelTimer = later(Math.max(pollMs, at - performance.now()), () => this.#poll());
+    this.#cancelTimer = this.#clock.after(Math.max(pollMs, at - this.#clock.mono()), () => this.#poll());
   }
 
   #poll(): void {
-    const now = performance.now();
+    const now = this.#clock.mono();
     let next = this.#timerAt = Infinity;
     for (const [node, calls] of this.#held) {
       if (!calls.some(({ state, dueAt }) => state === "held" && dueAt <= now)) continue;
-      stopBatches(node, false);
+      stopBatches(this.#clock, node, false);
       this.#endHold(node, null);
     }
     for (const call of this.#pending) {

@@ -62,11 +62,11 @@ export class Throttle {
   }
 
   /** A node was overloaded. Returns whether the call may be retried. */
-  refused(sentAt: number): boolean {
+  refused(sentAt: number, now: number): boolean {
     if (!this.isEnabled) return true;
     // Calls that were sent before the last decrease say nothing about the current limit.
     if (sentAt > this.#reducedAt) {
-      this.#reducedAt = performance.now();
+      this.#reducedAt = now;
       this.limit = Math.max(inFlightMin, Math.min(this.limit, this.#load.inFlight) * decrease);
     }
     if (this.#retries < 1) return false;

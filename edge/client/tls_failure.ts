@@ -1,6 +1,7 @@
 /** Recognizes and explains TLS failures, which each runtime reports differently. None of them has sent a request. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Outgoing } from "./send.ts";
+import type { Timers } from "../timer.ts";
 
 /** The fact `tls` of an `unreachable` error. */
 export type TlsFailure =
@@ -76,6 +77,7 @@ const probeMs = 2_000;
  * wrapper tells the two apart with probes that carry no token. `isUnsent`: errors that need no probe.
  */
 export function detectingTlsPorts<T>(
+  clock: Timers,
   send: Sender<T>,
   probe: Sender<unknown>,
   isUnsent: (error: unknown) => boolean,
@@ -93,16 +95,21 @@ export function detectingTlsPorts<T>(
       if (outgoing.signal.aborted || isUnsent(error)) throw error;
       const mayHaveApplied = wasResponsive || origin === responsive;
       if (origin === responsive) responsive = null;
-      if (mayHaveApplied || !await acceptsOnlyTls(origin, probe, outgoing.signal)) throw error;
+      if (mayHaveApplied || !await acceptsOnlyTls(clock, origin, probe, outgoing.signal)) throw error;
       throw Object.assign(new Error(tlsReasons["tls-only"]), { code: "TLS_ONLY" });
     });
   };
 }
 
-async function acceptsOnlyTls(origin: string, probe: Sender<unknown>, caller: AbortSignal): Promise<boolean> {
+async function acceptsOnlyTls(
+  clock: Timers,
+  origin: string,
+  probe: Sender<unknown>,
+  caller: AbortSignal,
+): Promise<boolean> {
   const stop = new AbortController();
   const abort = (): void => stop.abort();
-  const timer = setTimeout(abort, probeMs);
+  const cancelTimer = clock.after(probeMs, abort);
   caller.addEventListener("abort", abort);
   const { hostname, port } = new URL(origin);
   const ask = (scheme: string): Promise<unknown> =>
@@ -119,7 +126,7 @@ async function acceptsOnlyTls(origin: string, probe: Sender<unknown>, caller: Ab
     // Some proxies serve both on one port.
     return hasTls && await ask("http").then(() => false, () => !stop.signal.aborted);
   } finally {
-    clearTimeout(timer);
+    cancelTimer();
     caller.removeEventListener("abort", abort);
   }
 }

@@ -5,6 +5,7 @@ import { type Call, type CallSettings, remainderOf, timeoutOf } from "./call.ts"
 import type { Closing } from "./closing.ts";
 import { Deadline } from "./deadline.ts";
 import { cancelled, closed } from "./failure.ts";
+import type { Timers } from "../timer.ts";
 
 /** Without a result, the call is sent without a token. */
 export type TokenFunction = () => string | null | undefined | Promise<string | null | undefined>;
@@ -24,6 +25,7 @@ export function parseToken(given: unknown): string | null {
 
 /** Calls the function immediately, and waits for it no longer than the call may take. All errors have outcome `none`. */
 export async function askForToken(
+  clock: Timers,
   ask: TokenFunction,
   settings: CallSettings,
   closing: Closing,
@@ -35,7 +37,7 @@ export async function askForToken(
   try {
     token = ask();
     if (typeof token === "object") {
-      const { signal } = deadline = new Deadline(settings.signal, closing, timeoutMs);
+      const { signal } = deadline = new Deadline(clock, settings.signal, closing, timeoutMs);
       token = await new Promise((resolve, reject) => {
         Promise.resolve(token).then(resolve, reject);
         signal.throwIfAborted();
@@ -63,19 +65,20 @@ const acceptedMs = 1_000;
 
 /** Runs `attempt` with the `first` token. If a node refuses that and `again` has another, it repeats the attempt. */
 export async function withRenewal<S extends Partial<Call>, T>(
+  clock: Timers,
   settings: S,
   first: Promise<string | null>,
   again: () => Promise<string | null>,
   attempt: (settings: S) => Promise<T>,
 ): Promise<T> {
-  const calledAt = performance.now();
+  const calledAt = clock.mono();
   for (let token = await first, isRenewed = false;; isRenewed = true) {
-    const sentAt = performance.now();
+    const sentAt = clock.mono();
     try {
       return await attempt({ ...remainderOf(settings, Math.floor(sentAt - calledAt)), token });
     } catch (error) {
       if (!(error instanceof CarillonError) || error.code !== "unauthenticated") throw error;
-      if (isRenewed && performance.now() - sentAt < acceptedMs) throw error;
+      if (isRenewed && clock.mono() - sentAt < acceptedMs) throw error;
       if (error.outcome !== "none") {
         // Only a take waits and writes. It may be repeated, because lost jobs are redelivered.
         if (!settings.waitMs) throw error;

@@ -4,7 +4,7 @@ import type { Activities } from "../../services/call/activities.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import { isAmbiguous, pathOf } from "../formats/path.ts";
-import { later } from "../timer.ts";
+import type { Platform, Timers } from "../timer.ts";
 import { warnOnce } from "../warnings/check.ts";
 import { Attempts, type Source } from "./attempts.ts";
 import {
@@ -46,6 +46,7 @@ export type { Call, FullAnswer };
 
 /** The options of the same names in `ConnectOptions` are off by default here. */
 export interface TransportOptions {
+  readonly platform: Platform;
   readonly urls: readonly string[];
   readonly send: Send;
   readonly pass: Pass;
@@ -72,6 +73,8 @@ interface Scope {
 export class Transport {
   /** Must be closed before the transport. */
   readonly activities: Activities = new CallersActivities(warnOnce, () => this.#needsContext);
+  readonly platform: Platform;
+  readonly clock: Timers;
   readonly #nodes: Nodes;
   readonly #sendPublic: Send;
   readonly #pass: Pass;
@@ -88,9 +91,12 @@ export class Transport {
   #scope: Scope | null = null;
 
   constructor(
-    { urls, send, pass, token, quietMs, mayShare, isDirect, nearest, backOff = false }: TransportOptions,
+    { platform, urls, send, pass, token, quietMs, mayShare, isDirect, nearest, backOff = false }:
+      TransportOptions,
   ) {
-    const nodes = this.#nodes = new Nodes(urls, isDirect || null);
+    this.platform = platform;
+    this.clock = platform.clock;
+    const nodes = this.#nodes = new Nodes(platform, urls, isDirect || null);
     this.#sendPublic = send;
     this.#pass = pass;
     this.#token = typeof token === "function" ? null : token;
@@ -174,8 +180,10 @@ export class Transport {
   #withToken<S extends CallSettings, T>(settings: S, attempt: (settings: S) => Promise<T>): Promise<T> {
     if (this.#tokenFunction === null) return attempt(settings);
     const scope = this.#scope;
-    const ask = (): Promise<string | null> => askForToken(this.#tokenFunction!, settings, this.#closing);
+    const ask = (): Promise<string | null> =>
+      askForToken(this.clock, this.#tokenFunction!, settings, this.#closing);
     return withRenewal(
+      this.clock,
       settings,
       scope === null ? ask() : scope.token ??= ask(),
       scope === null ? ask : () => scope.renewed ??= ask(),
@@ -193,7 +201,7 @@ export class Transport {
   async #request(call: Call, attempts: Attempts | null): Promise<FullAnswer> {
     const timeoutMs = timeoutOf(call) +
       (call.waitMs === undefined ? 0 : checkDuration(call.waitMs, "waitMs"));
-    const deadline = new Deadline(call.signal, this.#closing, timeoutMs);
+    const deadline = new Deadline(this.clock, call.signal, this.#closing, timeoutMs);
     try {
       return await this.#exchange(call, deadline, attempts, async (answer, node) => {
         const bytes = await answer.bytes();
@@ -215,7 +223,7 @@ export class Transport {
   }
 
   async #open(call: Call): Promise<Answer> {
-    const deadline = new Deadline(call.signal, this.#closing, timeoutOf(call));
+    const deadline = new Deadline(this.clock, call.signal, this.#closing, timeoutOf(call));
     try {
       const { answer, node } = await this.#exchange(call, deadline, null, async (answer, node) => {
         if (answer.status >= 300) throw failureOf(answer, await answer.bytes(), writes(call));
@@ -239,7 +247,7 @@ export class Transport {
     const write = method !== "GET" && method !== "HEAD";
     const token = this.#tokenFunction === null || request.headers.has("authorization")
       ? this.#token
-      : await askForToken(this.#tokenFunction, { signal: request.signal }, this.#closing);
+      : await askForToken(this.clock, this.#tokenFunction, { signal: request.signal }, this.#closing);
     const outgoing = {
       method,
       headers: Object.fromEntries(forNode(request, token)),
@@ -252,11 +260,11 @@ export class Transport {
     const attempts = new Attempts(nodes, this.#throttle, nodes.current, false, Infinity);
     for (;;) {
       const { node } = attempts;
-      const sentAt = performance.now();
+      const sentAt = this.clock.mono();
       let sent = false;
       try {
         if (write && !nodes.isTrusted(node)) {
-          const deadline = new Deadline(request.signal, this.#closing, defaultTimeoutMs);
+          const deadline = new Deadline(this.clock, request.signal, this.#closing, defaultTimeoutMs);
           await this.#probe(node, deadline).finally(() => deadline.clear());
         }
         sent = write;
@@ -286,8 +294,8 @@ export class Transport {
 
   /** Resolves after `ms`, or as soon as the signal aborts or this client is closed. */
   async pause(ms: number, signal: AbortSignal | undefined): Promise<void> {
-    const deadline = new Deadline(signal, this.#closing, Infinity);
-    await pause(ms, deadline.signal);
+    const deadline = new Deadline(this.clock, signal, this.#closing, Infinity);
+    await pause(this.clock, ms, deadline.signal);
     deadline.clear();
   }
 
@@ -315,7 +323,7 @@ export class Transport {
     } finally {
       deadline.clear();
       if (deadline.ended === "timeout") {
-        this.#nodes.timedOut(node, performance.now() - deadline.ms, deadline.ms);
+        this.#nodes.timedOut(node, this.clock.mono() - deadline.ms, deadline.ms);
       }
     }
     // On some runtimes the body of an aborted request ends as if it were complete.
@@ -336,12 +344,12 @@ export class Transport {
     const write = writes(call);
     const keyed = call.idempotencyKey !== undefined;
     const attempts = earlier ??
-      new Attempts(nodes, this.#throttle, nodes.current, keyed, performance.now() + deadline.ms);
+      new Attempts(nodes, this.#throttle, nodes.current, keyed, this.clock.mono() + deadline.ms);
     for (;;) {
       const { node } = attempts;
       const before = this.#ended(deadline, node, attempts.mayHaveApplied);
       if (before !== null) throw before;
-      const sentAt = performance.now();
+      const sentAt = this.clock.mono();
       let sent = false;
       let source: Source = "node";
       try {
@@ -357,7 +365,7 @@ export class Transport {
         const unknown = sent && !neverSent(error);
         const ended = this.#ended(deadline, node, unknown || attempts.mayHaveApplied);
         // A late attempt may have had only a moment.
-        if (ended instanceof NoResponse && performance.now() - sentAt > ended.ms / 2) {
+        if (ended instanceof NoResponse && this.clock.mono() - sentAt > ended.ms / 2) {
           nodes.timedOut(node, sentAt, ended.ms);
         }
         if (ended !== null) throw attempts.ended(ended);
@@ -365,7 +373,7 @@ export class Transport {
           ? attempts.failed(error, source, sentAt)
           : attempts.failed(unreachable(node.url, error, unknown), "connection", sentAt);
         if (next instanceof CarillonError) throw next;
-        if (next > 0) await pause(next, deadline.signal);
+        if (next > 0) await pause(this.clock, next, deadline.signal);
       }
     }
   }
@@ -410,10 +418,10 @@ export class Transport {
   #pingBefore(node: Node, timeoutMs: number, waitMs: number = 0): () => void {
     if (this.#nodes.all.length === 1) return () => {};
     const leadMs = (timeoutMs - waitMs) / 4;
-    return later(timeoutMs - leadMs, async () => {
-      if (performance.now() - Math.max(node.heardAt, node.pingedAt) < leadMs / 2) return;
-      node.pingedAt = performance.now();
-      const deadline = new Deadline(undefined, this.#closing, Math.min(leadMs, pingMs));
+    return this.clock.after(timeoutMs - leadMs, async () => {
+      if (this.clock.mono() - Math.max(node.heardAt, node.pingedAt) < leadMs / 2) return;
+      node.pingedAt = this.clock.mono();
+      const deadline = new Deadline(this.clock, undefined, this.#closing, Math.min(leadMs, pingMs));
       try {
         const answer = await this.#sendPublic(`${node.url}/livez`, {
           method: "GET",
@@ -422,7 +430,7 @@ export class Transport {
         });
         await answer.bytes();
         if (answer.status === 200 && answer.header("carillon-position") !== null) {
-          node.heardAt = performance.now();
+          node.heardAt = this.clock.mono();
         }
       } catch {
         // The request reports its own failure.

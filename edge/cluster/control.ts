@@ -70,8 +70,7 @@ export interface ControlOptions {
   readonly force: (group: GroupId) => void;
   /** Contacts these nodes (default: all), with which this node may exchange no heartbeats otherwise. */
   readonly survey?: (nodes?: readonly NodeId[]) => Promise<void>;
-  /** Defaults to `setTimeout`. */
-  readonly after?: (ms: number, callback: () => void) => unknown;
+  readonly after: (ms: number, callback: () => void) => unknown;
   /** The logs of a group, as far as this node can tell. */
   readonly logsIn: (group: string) => Promise<readonly string[]>;
   /** The groups that have some of these logs. If absent, there are no logs. */
@@ -229,7 +228,7 @@ export class ClusterControl {
     const own = topology.nodes[0]!.name;
     // A node that has just been restarted with a link address announces it shortly.
     for (let tries = 0; hasNoLink() && keys()[own] !== undefined && tries < announcePollsMax; tries++) {
-      await new Promise((resolve) => setTimeout(resolve, announcePollMs));
+      await new Promise<void>((resolve) => this.#options.after(announcePollMs, resolve));
     }
     if (hasNoLink()) {
       // After the first change, the stored configuration fixes this node's name.
@@ -307,7 +306,7 @@ export class ClusterControl {
    * of these groups, and of those that were forced earlier.
    */
   async recover(lost: readonly string[], giveUp: readonly string[] = []): Promise<readonly string[]> {
-    const { topology, view, self, force, after = (ms, callback) => setTimeout(callback, ms) } = this.#options;
+    const { topology, view, self, force, after } = this.#options;
     const pause = (ms: number): Promise<void> => new Promise((resolve) => after(ms, resolve));
     await this.surveyLosses();
     const groups = await confirmedGroupsToForce(self, lost, () => ({ ...this.#situation, giveUp }), pause);

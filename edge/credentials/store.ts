@@ -8,7 +8,7 @@ import { sleep } from "../../services/call/activities.ts";
 import { carrying, type Effects } from "../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { failureLog } from "../failure_log.ts";
-import { later } from "../timer.ts";
+import type { Timers } from "../timer.ts";
 import { type CredentialChange, full, isSame } from "./changes.ts";
 import type { Credential, IssuerCredential, TokenCredential } from "./record.ts";
 
@@ -41,6 +41,7 @@ export interface StoreCallOptions {
 
 export class CredentialStore {
   readonly isUpgraded: CredentialStoreOptions["isUpgraded"];
+  readonly #clock: Timers;
   readonly #options: CredentialStoreOptions;
   readonly #closing = new AbortController();
   readonly #listeners = new Set<() => void>();
@@ -59,7 +60,8 @@ export class CredentialStore {
   #pause: Promise<unknown> = Promise.resolve();
   #nextCatchUp: Promise<void> | null = null;
 
-  constructor(options: CredentialStoreOptions = { kv: null, isUpgraded: () => false }) {
+  constructor(clock: Timers, options: CredentialStoreOptions = { kv: null, isUpgraded: () => false }) {
+    this.#clock = clock;
     this.#options = options;
     this.isUpgraded = options.isUpgraded;
   }
@@ -123,7 +125,7 @@ export class CredentialStore {
         this.#cannotVerify(error);
       });
     });
-    const pause = (): Promise<void> => sleep(later, catchUpPauseMs, this.#closing.signal);
+    const pause = (): Promise<void> => sleep(this.#clock.after, catchUpPauseMs, this.#closing.signal);
     this.#pause = next.then(pause, pause);
     return next;
   }
@@ -223,7 +225,7 @@ export class CredentialStore {
         // After a recovery, the replica may continue from an earlier position.
         this.#position = "";
         onFailure(error);
-        await sleep(later, retryMs, signal);
+        await sleep(this.#clock.after, retryMs, signal);
       } finally {
         begun.abort();
       }
@@ -233,7 +235,7 @@ export class CredentialStore {
   /** Stands in for the watch until that has a quorum. The replica may advance meanwhile. */
   async #poll(signal: AbortSignal): Promise<void> {
     for (;;) {
-      await sleep(later, retryMs, signal);
+      await sleep(this.#clock.after, retryMs, signal);
       if (signal.aborted) return;
       await this.catchUp().catch(() => {});
     }

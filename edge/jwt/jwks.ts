@@ -8,7 +8,7 @@ import type { Fields } from "../credentials/fields.ts";
 import { isLoopback, type Issuer, parseJwksUrl } from "../credentials/issuer.ts";
 import { parsePublicKey, type PublicKey } from "../credentials/public_key.ts";
 import { joined } from "../text.ts";
-import type { Timers } from "../timer.ts";
+import type { Runtime } from "../runtime.ts";
 
 export const jwksBytesMax = 256 << 10;
 export const jwksKeysMax = 100;
@@ -25,11 +25,11 @@ export async function fetchJwks(
   issuer: Issuer,
   ca: string | undefined,
   closing: AbortSignal,
-  clock: Timers,
+  runtime: Runtime,
 ): Promise<readonly PublicKey[]> {
-  const first = await fetchJson(issuer.jwks!, ca, closing, clock);
+  const first = await fetchJson(issuer.jwks!, ca, closing, runtime);
   const isDiscovery = first.keys === undefined && first.jwks_uri !== undefined;
-  const { keys } = isDiscovery ? await fetchJson(discovered(issuer, first), ca, closing, clock) : first;
+  const { keys } = isDiscovery ? await fetchJson(discovered(issuer, first), ca, closing, runtime) : first;
   if (!Array.isArray(keys)) {
     throw new Error(
       'the response is not JSON with a list "keys"; set --jwks to the jwks_uri of the identity provider',
@@ -65,9 +65,9 @@ async function fetchJson(
   url: string,
   ca: string | undefined,
   closing: AbortSignal,
-  clock: Timers,
+  runtime: Runtime,
 ): Promise<Fields> {
-  const bytes = await download(url, ca, closing, clock);
+  const bytes = await download(url, ca, closing, runtime);
   try {
     return JSON.parse(new TextDecoder().decode(bytes)) ?? {};
   } catch {
@@ -80,14 +80,15 @@ async function download(
   url: string,
   ca: string | undefined,
   closing: AbortSignal,
-  clock: Timers,
+  runtime: Runtime,
 ): Promise<Uint8Array> {
   closing.throwIfAborted();
   const ending = new AbortController();
   const end = (): void => ending.abort();
-  const cancelTimer = clock.after(jwksTimeoutMs, end);
+  const cancelTimer = runtime.clock.after(jwksTimeoutMs, end);
   closing.addEventListener("abort", end);
   try {
+    if (runtime.request !== undefined) return await read(sendBy(runtime.request), url, ending.signal);
     // Two attempts, because a runtime that is given CAs may drop the system's, which public providers need.
     return await read(sendByDefault, url, ending.signal).catch(async (error: unknown) => {
       if (ca === undefined || tlsFailureOf(error) === null) throw error;

@@ -11,7 +11,7 @@ import { parseGrants } from "../credentials/grants.ts";
 import { algorithmsOf, type PublicKey } from "../credentials/public_key.ts";
 import type { Grant, IssuerCredential } from "../credentials/record.ts";
 import { grantsOfSubject } from "../credentials/subjects.ts";
-import type { Timers } from "../timer.ts";
+import type { Runtime } from "../runtime.ts";
 import { narrow } from "./allow.ts";
 import { SignatureBudget } from "./budget.ts";
 import {
@@ -37,7 +37,7 @@ export const waitingJwtsMax = 1_024;
 export interface JwtVerifierOptions {
   /** Unix milliseconds. */
   readonly nowMs: () => number;
-  readonly clock: Timers;
+  readonly runtime: Runtime;
   /** CAs that providers may use besides the system's, as PEM. */
   readonly ca?: string | undefined;
   readonly saved: SavedKeys;
@@ -99,7 +99,7 @@ export class JwtVerifier implements Verifier {
 
   constructor(options: JwtVerifierOptions) {
     this.#options = options;
-    this.#now = options.clock.mono;
+    this.#now = options.runtime.clock.mono;
   }
 
   verify(
@@ -237,13 +237,13 @@ export class JwtVerifier implements Verifier {
 
   #newSource(credential: IssuerCredential): Source {
     const { name, issuer } = credential;
-    const { ca, saved, clock } = this.#options;
+    const { ca, saved, runtime } = this.#options;
     const keySet = new KeySet(issuer, {
-      download: (closing) => fetchJwks(issuer, ca, closing, clock),
+      download: (closing) => fetchJwks(issuer, ca, closing, runtime),
       saved: () => saved.of(issuer),
       onFetched: (keys) => saved.set(issuer, keys),
       onWithdrawn: () => this.#listeners.forEach((listener) => listener()),
-      after: clock.after,
+      after: runtime.clock.after,
       now: this.#now,
       onProblem: (reason) => {
         this.#options.log?.(

@@ -43,6 +43,7 @@ import { sleep } from "../timer.ts";
 import type { RunningNode } from "./start_node.ts";
 import { version } from "../version.ts";
 import { keyText } from "../link/keys/key.ts";
+import { drainRequests } from "./drain.ts";
 import { type EtcdServer, openEtcdPort } from "./etcd_port.ts";
 import { passToPeers } from "./forwarding.ts";
 import { staggered } from "./gc.ts";
@@ -66,12 +67,7 @@ import { WriteSamples } from "../access/write_samples.ts";
 
 const pollMs = 2;
 const slowPollMs = 50;
-/**
- * Shutdown timeouts: for writes and reads in progress, and then for sending responses. Their sum is below the grace
- * period of container runtimes.
- */
-const writesWithinMs = 4_000;
-const readsWithinMs = 250;
+/** How long a closing node sends responses. With the timeouts of drain.ts, it is below the grace period of container runtimes. */
 const responsesWithinMs = 3_000;
 
 export interface Parts extends ResolvedOptions {
@@ -151,7 +147,7 @@ export class LocalNode implements LocalCarillon {
     const keyBytes = (): number => this.#services.keyBytes();
     this.#memory = new NodeMemory({ ...resolved, node, admission: this.#admission, keyBytes, log });
     this.#services = servicesOf(runtime, node, log, resolved.serviceLimits, this.#memory.indexes);
-    this.#credentials = new CredentialStore({
+    this.#credentials = new CredentialStore(runtime.clock, {
       kv: this.#services.cluster,
       isUpgraded: () => this.#services.supports(2),
       isReplayed: () =>
@@ -162,7 +158,7 @@ export class LocalNode implements LocalCarillon {
     this.#credentials.configure(checkedTokens(options.credentials ?? []));
     this.#savedKeys = new SavedKeys(node.checkpointing.disk, runtime.crc32, log);
     this.#verifier = new JwtVerifier({
-      clock: runtime.clock,
+      runtime,
       ca: resolved.ca,
       saved: this.#savedKeys,
       nowMs: this.#nowMs,
@@ -266,7 +262,11 @@ export class LocalNode implements LocalCarillon {
     const access = { tokens: this.#tokens, credentials: this.#credentials, audit: this.#audit };
     return this.#admin = embeddedAdmin(
       audited(new LocalAdmin({ ...this.#parts(), ...access, events: this.#events }, root), this.#audit, root),
-      inProcessAdmin((request) => (this.#listener ?? this).fetch(request), () => this.#ownToken),
+      inProcessAdmin(
+        this.#resolved.runtime,
+        (request) => (this.#listener ?? this).fetch(request),
+        () => this.#ownToken,
+      ),
       () => this.#closing !== null,
       this.#nowMs,
       this.#clock,
@@ -443,7 +443,7 @@ export class LocalNode implements LocalCarillon {
     const released = this.#services.endActivities();
     if (this.#failed === null) await released;
     await this.#node.transferLeadership();
-    await this.#drainRequests();
+    await drainRequests(this.#clock, this.#services, () => this.#failed !== null);
     // Report the leadership transfers as the last events.
     this.#poller.pollNow();
     this.#poller.stop();
@@ -465,21 +465,6 @@ export class LocalNode implements LocalCarillon {
     await this.#node.close();
     await this.#resolved.traces?.close();
     await this.#resolved.httpClient.close();
-  }
-
-  /** Waits for requests in progress to complete. Long polls get little time, and after a crash nothing is awaited. */
-  async #drainRequests(): Promise<void> {
-    const waiting = this.#services.finish();
-    const started = this.#clock.mono();
-    for (;;) {
-      const { writes, others } = waiting();
-      const forMs = this.#clock.mono() - started;
-      if (
-        this.#failed !== null || forMs > writesWithinMs ||
-        writes === 0 && (others === 0 || forMs > readsWithinMs)
-      ) return;
-      await sleep(this.#clock, pollMs);
-    }
   }
 
   #status(): ClusterStatus {

@@ -110,7 +110,7 @@ export async function openNode(
   try {
     more.onRecovered?.(node, topology);
     // Client requests are forwarded between nodes unchanged, so they must not pass through a proxy.
-    const httpClient = await newHttpClient(() => false, ca);
+    const httpClient = await newHttpClient(() => false, ca, runtime);
     const local = new LocalNode(
       options,
       {
@@ -191,6 +191,7 @@ async function tracesOf(
   const nodeName = nameOf(topology.nodes);
   const incarnation = new Date(clock.unixMs()).toISOString().replaceAll(":", "");
   return await Traces.open(directory, {
+    clock,
     self: nodeName(self),
     incarnation,
     nameOf: nodeName,

@@ -6,6 +6,7 @@ import type { NodeId } from "../../core/ids.ts";
 import { qlogHead, qlogRecord, type TraceEvent } from "../link/udp/trace.ts";
 import { appendText, joinPath, makeDirectory } from "../runtime/system.ts";
 import { describeSystemError } from "../runtime/system_errors.ts";
+import type { Timers } from "../timer.ts";
 
 const writeMs = 200;
 const fileBytesMax: number = 64 << 20;
@@ -20,11 +21,13 @@ export class Traces {
   readonly #pathOf: (peer: NodeId) => string;
   readonly #log: (message: string) => void;
   readonly #traces = new Map<NodeId, Trace>();
-  #timer: ReturnType<typeof setTimeout> | undefined;
+  readonly #clock: Timers;
+  #cancelTimer: (() => void) | undefined;
   #writing: Promise<void> = Promise.resolve();
   #failed = false;
 
-  private constructor(pathOf: (peer: NodeId) => string, log: (message: string) => void) {
+  private constructor(clock: Timers, pathOf: (peer: NodeId) => string, log: (message: string) => void) {
+    this.#clock = clock;
     this.#pathOf = pathOf;
     this.#log = log;
   }
@@ -33,6 +36,7 @@ export class Traces {
   static async open(
     directory: string,
     options: {
+      readonly clock: Timers;
       readonly self: string;
       readonly incarnation: string;
       readonly nameOf: (peer: NodeId) => string;
@@ -40,8 +44,12 @@ export class Traces {
     },
   ): Promise<Traces> {
     await makeDirectory(directory);
-    const { self, incarnation, nameOf, log } = options;
-    return new Traces((peer) => joinPath(directory, `${self}-${nameOf(peer)}-${incarnation}.qlog`), log);
+    const { clock, self, incarnation, nameOf, log } = options;
+    return new Traces(
+      clock,
+      (peer) => joinPath(directory, `${self}-${nameOf(peer)}-${incarnation}.qlog`),
+      log,
+    );
   }
 
   readonly add = (peer: NodeId, event: TraceEvent): void => {
@@ -58,18 +66,18 @@ export class Traces {
     if (trace.bytes >= fileBytesMax) {
       this.#log(`The trace ${trace.path} has reached its size limit and is stopped`);
     }
-    this.#timer ??= setTimeout(() => this.#write(), writeMs);
+    this.#cancelTimer ??= this.#clock.after(writeMs, () => this.#write());
   };
 
   /** Resolves when everything is written. */
   async close(): Promise<void> {
-    clearTimeout(this.#timer);
+    this.#cancelTimer?.();
     this.#write();
     await this.#writing;
   }
 
   #write(): void {
-    this.#timer = undefined;
+    this.#cancelTimer = undefined;
     this.#writing = this.#writing.then(async () => {
       for (const trace of this.#traces.values()) {
         const { waiting } = trace;

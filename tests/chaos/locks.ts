@@ -7,7 +7,6 @@
  *   --ttl 3           seconds
  *   --troubles kills  `none`: only holders die; `all`: links are cut as well, and all nodes killed at once
  */
-import { newIdempotencyKey } from "../../edge/client/platform.ts";
 import { CarillonError, type Kv, type Lock, open } from "../../mod.ts";
 import { takeLock } from "../../services/kv/lock.ts";
 import { builtCommand, RealCluster } from "../harness/real_cluster.ts";
@@ -48,7 +47,7 @@ class Clients {
     };
     while (holder === undefined) {
       try {
-        const lock = await takeLock(kv, after, name, { ttlMs }, newIdempotencyKey);
+        const lock = await takeLock(kv, after, name, { ttlMs }, () => crypto.randomUUID());
         holder = { lock, isDone: false, diedAt: null };
       } catch (error) {
         if (!(error instanceof CarillonError) || error.code === "internal") throw error;

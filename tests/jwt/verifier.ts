@@ -13,7 +13,7 @@ import { ownKeys } from "../harness/provider.ts";
 /** Validates the terms as `createIssuer` does, and stores nothing. */
 export function issuerOf(terms: Partial<IssuerTerms>): Promise<IssuerCredential> {
   const admin = { importCredentials: () => Promise.resolve({ changed: [] }) };
-  return createIssuer(admin, "web", { ...ownKeys, ...terms });
+  return createIssuer(admin, "web", { ...ownKeys, ...terms }, {}, Date.now());
 }
 
 export class TestVerifier {
@@ -27,10 +27,13 @@ export class TestVerifier {
   constructor(issuer: IssuerCredential, saved: SavedKeys = new SavedKeys(null, runtime.crc32, () => {})) {
     this.verifier = new JwtVerifier({
       nowMs: () => Date.now() + this.elapsedMs,
-      clock: {
-        ...runtime.clock,
-        mono: () => this.elapsedMs,
-        after: (ms, callback) => this.timers.wakeAt(this.timers.now().mono + ms, callback),
+      runtime: {
+        ...runtime,
+        clock: {
+          ...runtime.clock,
+          mono: () => this.elapsedMs,
+          after: (ms, callback) => this.timers.wakeAt(this.timers.now().mono + ms, callback),
+        },
       },
       saved,
       log: (message) => this.logged.push(message),

@@ -7,6 +7,7 @@ import { databasePrefix } from "./keys.ts";
 import { snapshotRead } from "./read.ts";
 import { watch } from "./watch.ts";
 import { atomicWrite } from "./write.ts";
+import type { Platform } from "../../timer.ts";
 
 /** Version 1 has no relative endpoints, and a node behind a proxy does not know its URL. */
 const versions: readonly number[] = [3, 2];
@@ -30,7 +31,7 @@ export interface Call {
   readonly body: Uint8Array;
 }
 
-export async function answer(service: Service, call: Call): Promise<Answer> {
+export async function answer(platform: Platform, service: Service, call: Call): Promise<Answer> {
   const { method, body } = call;
   const prefix = new TextEncoder().encode(databasePrefix(call.database));
   const type = "application/x-protobuf";
@@ -40,12 +41,12 @@ export async function answer(service: Service, call: Call): Promise<Answer> {
     case "snapshot_read":
       return { type, body: await snapshotRead(service, prefix, body) };
     case "atomic_write":
-      return { type, body: await atomicWrite(service, prefix, body, call.nowMs) };
+      return { type, body: await atomicWrite(platform, service, prefix, body, call.nowMs) };
     case "watch":
       return {
         type: "application/octet-stream",
         heartbeat: new Uint8Array(4),
-        open: (signal) => watch(service, prefix, body, signal),
+        open: (signal) => watch(platform.clock, service, prefix, body, signal),
       };
     default:
       throw badRequest(`Cannot serve ${quote(method)}: KV Connect has snapshot_read, atomic_write and watch`);

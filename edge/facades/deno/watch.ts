@@ -5,12 +5,14 @@ import { checkCount, storedKey } from "./keys.ts";
 import { success, Watch, WatchOutput } from "./messages.ts";
 import { type Found, isCompacted, readKey, snapshot } from "./read.ts";
 import { entryMessage } from "./values.ts";
+import { sleep, type Timers } from "../../timer.ts";
 
 const denoWatchedMax = 10;
 const restartMs = 50;
 
 /** Yields messages, each after its length. */
 export async function* watch(
+  clock: Timers,
   store: Store,
   prefix: Uint8Array,
   body: Uint8Array,
@@ -38,7 +40,7 @@ export async function* watch(
     } catch (error) {
       // The keys have moved, or the client is slow. A new snapshot replaces the changes that were missed.
       if (!isCompacted(error)) throw error;
-      await new Promise((resolve) => setTimeout(resolve, restartMs));
+      await sleep(clock, restartMs);
     }
   }
 }

@@ -12,6 +12,7 @@ import { checkCount, storedKey } from "./keys.ts";
 import { AtomicWrite, AtomicWriteOutput, checkFailure, success } from "./messages.ts";
 import { addStep, changesOf, type KeyChange, plainSum, readsEntry, resultOf } from "./mutations.ts";
 import { stampOf, versionOf } from "./values.ts";
+import { type Platform, randomFraction, randomId, sleep } from "../../timer.ts";
 
 /** Deno's limits. */
 const denoChecksMax = 100;
@@ -23,12 +24,14 @@ const pauseMsMax = 200;
 type Writer = Pick<Service, "kv" | "txn">;
 
 interface Write {
+  readonly platform: Platform;
   readonly checks: readonly (readonly [key: Uint8Array, version: Version | null])[];
   readonly changes: readonly KeyChange[];
   readonly deadline: number;
 }
 
 export async function atomicWrite(
+  platform: Platform,
   service: Writer,
   prefix: Uint8Array,
   body: Uint8Array,
@@ -44,9 +47,10 @@ export async function atomicWrite(
   const result = checks.length + mutations.length === 0
     ? { ok: true as const, position: (await service.kv.read(prefix)).position }
     : await apply(service, {
+      platform,
       checks: checks.map(({ key, versionstamp }) => [storedKey(prefix, key, 23), versionOf(versionstamp)]),
       changes: changesOf(prefix, mutations, nowMs),
-      deadline: performance.now() + retryMs,
+      deadline: platform.clock.mono() + retryMs,
     });
   return pb.encode(
     AtomicWriteOutput,
@@ -59,13 +63,13 @@ export async function atomicWrite(
 
 /** Repeats the write while entries that it has read turn out to have changed. */
 async function apply(service: Writer, write: Write): Promise<TxnResult> {
-  for (let tries = 0; performance.now() < write.deadline || tries === 0; tries++) {
+  for (let tries = 0; write.platform.clock.mono() < write.deadline || tries === 0; tries++) {
     const entries = await Promise.all(
       write.changes.map((change) => readsEntry(change) ? service.kv.get(change.key) : null),
     );
     const result = await attempt(service, write, entries, tries === 0);
     if (result !== null) return result;
-    await pause(tries);
+    await pause(write.platform, tries);
   }
   throw new CarillonError(
     "overloaded",
@@ -77,7 +81,7 @@ async function apply(service: Writer, write: Write): Promise<TxnResult> {
 /** Null if the entries are stale. */
 async function attempt(
   service: Writer,
-  { checks, changes, deadline }: Write,
+  { platform, checks, changes, deadline }: Write,
   entries: readonly (Entry | null)[],
   isFirst: boolean,
 ): Promise<TxnResult | null> {
@@ -101,7 +105,7 @@ async function attempt(
   };
   let result: TxnResult;
   try {
-    result = await commitOnce(build, deadline);
+    result = await commitOnce(platform, build, deadline);
   } catch (error) {
     // The stored value is no longer a small integer. The next attempt computes the sum itself.
     const isNoNumber = error instanceof CarillonError && error.code === "bad-request" &&
@@ -114,23 +118,21 @@ async function attempt(
 }
 
 /** Once an attempt may have been applied, no error reports the outcome `none`. */
-async function commitOnce(build: () => Txn, deadline: number): Promise<TxnResult> {
-  const idempotencyKey = crypto.randomUUID();
+async function commitOnce(platform: Platform, build: () => Txn, deadline: number): Promise<TxnResult> {
+  const idempotencyKey = randomId(platform);
   for (let tries = 0;; tries++) {
     try {
       return await build().commit({ idempotencyKey });
     } catch (error) {
       if (!(error instanceof CarillonError) || tries === 0 && error.outcome === "none") throw error;
       const mayHelp = error.code !== "closed" && (error.retryable || error.outcome === "unknown");
-      if (!mayHelp || performance.now() > deadline) throw withOutcome(error, "unknown");
+      if (!mayHelp || platform.clock.mono() > deadline) throw withOutcome(error, "unknown");
     }
-    await pause(tries);
+    await pause(platform, tries);
   }
 }
 
 /** Random, so that writers which have collided do not collide again. */
-async function pause(tries: number): Promise<void> {
-  if (tries > 0) {
-    await new Promise((resolve) => setTimeout(resolve, Math.random() * Math.min(2 ** tries, pauseMsMax)));
-  }
+async function pause(platform: Platform, tries: number): Promise<void> {
+  if (tries > 0) await sleep(platform.clock, randomFraction(platform) * Math.min(2 ** tries, pauseMsMax));
 }

@@ -12,6 +12,7 @@ import { sha256 } from "../../credentials/secret.ts";
 import { countIn, revisionOf } from "./layout.ts";
 import type { Header } from "./messages.ts";
 import { etcdKeys } from "./prefix.ts";
+import type { Timers } from "../../timer.ts";
 
 export interface FacadeOptions {
   readonly access: Access;
@@ -31,6 +32,7 @@ const scope = { kind: "keys", range: etcdKeys } as const;
 
 export class Facade {
   readonly options: FacadeOptions;
+  readonly clock: Timers;
   readonly #partitions: Partitions;
   readonly #clusterId: bigint;
   /** For each key that is being written, when the last writer in line has finished. */
@@ -41,6 +43,7 @@ export class Facade {
 
   constructor(options: FacadeOptions) {
     this.options = options;
+    this.clock = options.access.clock;
     this.#partitions = new Partitions(options.topology);
     this.#clusterId = sha256(options.topology.cluster).subarray(0, 8)
       .reduce((id, byte) => id << 8n | BigInt(byte), 0n);
@@ -128,12 +131,12 @@ export class Call {
     this.session = session;
     this.service = session.service;
     this.kv = session.service.kv;
-    this.#deadline = performance.now() + Math.min(timeoutMs, facade.options.access.limits.timeoutMs);
+    this.#deadline = facade.clock.mono() + Math.min(timeoutMs, facade.options.access.limits.timeoutMs);
   }
 
   /** For the next step of the call. Throws `timeout` once its time is up, which also ends retries. */
   options(): CallOptions {
-    const timeoutMs = Math.ceil(this.#deadline - performance.now());
+    const timeoutMs = Math.ceil(this.#deadline - this.facade.clock.mono());
     // The services keep a timer for each distinct timeout.
     if (timeoutMs > 0) return { timeoutMs: Math.ceil(timeoutMs / timeoutStepMs) * timeoutStepMs };
     throw new CarillonError("timeout", "Cannot finish this call in time", { retryable: true });

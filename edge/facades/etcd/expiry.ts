@@ -8,7 +8,6 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Change, Version } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
 import { failureLog } from "../../failure_log.ts";
-import { later } from "../../timer.ts";
 import { Call, type Facade } from "./call.ts";
 import {
   extendedKey,
@@ -30,7 +29,7 @@ const concurrentMax = 16;
 
 interface Renewal {
   readonly version: Version;
-  /** By `performance.now()`. */
+  /** By the monotonic clock. */
   readonly seenAt: number;
 }
 
@@ -64,7 +63,7 @@ export class LeaseExpiry {
         this.#wasInterrupted = true;
         this.#onFailure(error);
       }
-      await sleep(later, tickMs, this.#signal);
+      await sleep(this.#facade.clock.after, tickMs, this.#signal);
     }
   }
 
@@ -84,7 +83,7 @@ export class LeaseExpiry {
     const { key } = change.kind === "put" ? change.entry : change;
     const name = key.slice(key.lastIndexOf("/") + 1);
     if (change.kind === "delete") return void (key === grantedPrefix + name && this.#leases.delete(name));
-    const { version } = change.entry, seenAt = performance.now();
+    const { version } = change.entry, seenAt = this.#facade.clock.mono();
     if (key === extendedKey) this.#extension = { version, seenAt };
     else if (key.startsWith(grantedPrefix) && recordedTtl(change.entry) === null) {
       this.#leases.delete(key.slice(grantedPrefix.length));
@@ -105,11 +104,11 @@ export class LeaseExpiry {
   async #tick(): Promise<void> {
     if (!this.#isCurrent) return;
     if (this.#leases.size === 0) {
-      [this.#wasInterrupted, this.#ballot, this.#confirmedAt] = [false, undefined, performance.now()];
+      [this.#wasInterrupted, this.#ballot, this.#confirmedAt] = [false, undefined, this.#facade.clock.mono()];
       return;
     }
     for (let hasMore = true; hasMore && !this.#signal.aborted;) {
-      const askedAt = performance.now();
+      const askedAt = this.#facade.clock.mono();
       const dueAt = askedAt - (await this.#confirm() ? 0 : deputyMs);
       const extension = this.#extension;
       const due = [...this.#leases]
@@ -128,7 +127,7 @@ export class LeaseExpiry {
     await call.kv.get(extendedKey, call.options());
     const { node, groups } = await call.service.status();
     const group = groups.find(({ id }) => id === this.#facade.home());
-    const now = performance.now();
+    const now = this.#facade.clock.mono();
     const hasElected = this.#ballot !== undefined && this.#ballot !== group?.ballot;
     if (this.#wasInterrupted || hasElected || now - this.#confirmedAt > outageMs) {
       this.#extension = { ...this.#extension, seenAt: now };

@@ -43,7 +43,8 @@ const renewalsMax = 64;
 export async function grant(call: Call, request: Decoded<typeof m.GrantRequest>): Promise<m.LeaseResponse> {
   if (request.TTL > ttlMax) throw etcdError("ttlTooLarge");
   const ttl = Math.max(request.TTL, ttlMin);
-  const id = request.ID || crypto.getRandomValues(new BigUint64Array(1))[0]! >> 1n | 1n;
+  const { entropy } = call.facade.options.access;
+  const id = request.ID || (BigInt(entropy() >>> 1) << 32n | BigInt(entropy()) | 1n);
   const result = await call.kv.insert(grantedPrefix + leaseName(id), { json: { ttl } }, call.options());
   if (!result.ok) throw etcdError("leaseExists");
   return { header: call.facade.header(result.version), ID: id, TTL: ttl };

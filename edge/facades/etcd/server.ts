@@ -2,15 +2,9 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Session } from "../../access/session.ts";
 import { formatAddress } from "../../config/read.ts";
-import type { PemPair } from "../../runtime.ts";
-import {
-  ClientGone,
-  type Exchange,
-  type RpcAddress,
-  type RpcServer,
-  serveRpc,
-} from "../../runtime/serve_rpc.ts";
-import { later } from "../../timer.ts";
+import type { PemPair, Runtime } from "../../runtime.ts";
+import { ClientGone, type Exchange, type RpcAddress, type RpcServer } from "../../runtime/serve_rpc.ts";
+import { sleep } from "../../timer.ts";
 import { Call, Facade, type FacadeOptions } from "./call.ts";
 import { codes, etcdError, RpcError, toRpcError } from "./errors.ts";
 import { LeaseExpiry, outageMs } from "./expiry.ts";
@@ -49,13 +43,13 @@ export class EtcdServer {
    * Throws `config`. Keys that are split over groups are only logged, because it takes
    * a running cluster to repair that.
    */
-  static async start(address: RpcAddress, options: FacadeOptions): Promise<EtcdServer> {
+  static async start(runtime: Runtime, address: RpcAddress, options: FacadeOptions): Promise<EtcdServer> {
     if (options.topology.order.merge !== "ts") {
       const why = 'its revisions are timestamps, which need cluster.merge = "ts"; remove listen.etcd';
       throw new CarillonError("config", `Cannot serve etcd clients: ${why}`);
     }
     const etcd = new EtcdServer(options, address.tls !== undefined);
-    etcd.#server = await serveRpc(address, (exchange) => void etcd.#serve(exchange));
+    etcd.#server = await runtime.serveRpc(address, (exchange) => void etcd.#serve(exchange));
     new LeaseExpiry(etcd.#facade, etcd.#stopping.signal);
     return etcd;
   }
@@ -81,10 +75,11 @@ export class EtcdServer {
 
   async close(withinMs: number): Promise<void> {
     this.drain();
-    const deadline = performance.now() + withinMs;
+    const { clock } = this.#facade;
+    const deadline = clock.mono() + withinMs;
     // The last pause lets the last response reach the socket.
-    do await new Promise((resolve) => later(closePollMs, () => resolve(null))); while (
-      this.#calls > 0 && performance.now() < deadline
+    do await sleep(clock, closePollMs); while (
+      this.#calls > 0 && clock.mono() < deadline
     );
     await this.#server.close();
   }
@@ -186,7 +181,10 @@ export class EtcdServer {
       exchange.whenClosed(() => stop.abort(new ClientGone()));
       admitted.onLeave(session.onRevoked((reason) => stop.abort(reason)));
       admitted.onLeave(
-        later(timeoutMs, () => stop.abort(new RpcError(codes.deadlineExceeded, "deadline exceeded"))),
+        this.#facade.clock.after(
+          timeoutMs,
+          () => stop.abort(new RpcError(codes.deadlineExceeded, "deadline exceeded")),
+        ),
       );
       signal.throwIfAborted();
       const next = async (): Promise<unknown> =>

@@ -1,7 +1,6 @@
 /** One Watch stream, which carries many watches. */
 import type { Change, Watch } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
-import { later } from "../../timer.ts";
 import type { Encodable } from "../protobuf.ts";
 import { Call, type Duplex, type Latch, latch } from "./call.ts";
 import { etcdError, hasCode, toRpcError } from "./errors.ts";
@@ -87,7 +86,7 @@ export class WatchStream {
 
   async #periodically(needsLeader: boolean): Promise<void> {
     const { signal } = this.#stream;
-    while (await sleep(later, progressMs, signal), !signal.aborted) {
+    while (await sleep(this.#opening.facade.clock.after, progressMs, signal), !signal.aborted) {
       // Throws if the keys have been split over groups.
       const snapshot = this.#snapshot();
       if (needsLeader) {

@@ -37,7 +37,13 @@ async function serve(server: ServerContext, request: Request, service: Service):
   try {
     const body = await readBody(request, server.limits.batchBodyBytesMax);
     const nowMs = unixMillis(server.access.time().time);
-    const answered = await answer(service, { database, method, body, nowMs, token: bearerToken(request) });
+    const answered = await answer(server.access, service, {
+      database,
+      method,
+      body,
+      nowMs,
+      token: bearerToken(request),
+    });
     if ("body" in answered) {
       return { status: 200, headers: { "content-type": answered.type }, body: answered.body };
     }

@@ -1,5 +1,6 @@
 /** How a client behaves towards overloaded nodes, and which of several nodes it prefers. */
 import { expect, spyOn, test } from "bun:test";
+import { runtime } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import { connect } from "../../../edge/client.ts";
 import { Backlog } from "../../../edge/client/backlog.ts";
@@ -56,7 +57,8 @@ test("a client finds the concurrency that a node accepts, and all calls of a bur
 
 test("retries have a budget, which successes refill", () => {
   const throttle = new Throttle(true);
-  const retries = (): number => Array.from({ length: 5_000 }).filter(() => throttle.refused(0)).length;
+  const retries = (): number =>
+    Array.from({ length: 5_000 }).filter(() => throttle.refused(0, performance.now())).length;
   expect(retries()).toBe(1_024);
   for (let call = 0; call < 105; call++) throttle.succeeded(0, false);
   expect(retries()).toBe(10);
@@ -90,7 +92,7 @@ test("the nearest healthy node is preferred, and the choice is revised", async (
       });
     })
   );
-  const nodes = new Nodes(Object.keys(world).map((host) => `http://${host}`));
+  const nodes = new Nodes(runtime, Object.keys(world).map((host) => `http://${host}`));
   const nearest = new Nearest(nodes, send, new Closing());
   const orderAfter = async (ms: number): Promise<string> => {
     now += ms;

@@ -1,5 +1,6 @@
 /** A client's stream resumes where the last connection ended, even if only the start position had arrived. */
 import { expect, spyOn, test } from "bun:test";
+import { runtime } from "#runtime";
 import { passByFetch, type Send, sendBy } from "../../../edge/client/send.ts";
 import { follow } from "../../../edge/client/follow.ts";
 import type { Transport } from "../../../edge/client/transport.ts";
@@ -87,6 +88,7 @@ test("a stream that is quiet for hours outlives any number of restarts", async (
         },
       });
     },
+    clock: runtime.clock,
   } as unknown as Transport;
   for await (const { id } of follow(transport, { path: () => "/", signal: undefined })) {
     expect(id).toBe(position(8));

@@ -1,5 +1,6 @@
 /** A node follows the stored cluster configuration. */
 import { expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import { parseTopology } from "../../../core/topology.ts";
 import { drainNode } from "../../../edge/cluster/changes.ts";
 import { ClusterControl } from "../../../edge/cluster/control.ts";
@@ -49,6 +50,7 @@ test("a node shows a change that was made through it, even before its watch has 
     log: unused,
   });
   const control = new ClusterControl({
+    after: runtime.clock.after,
     ...parts,
     configStore,
     self: 1,

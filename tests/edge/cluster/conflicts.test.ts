@@ -1,5 +1,6 @@
 /** Administration commands that run at the same time: only those succeed whose change is in effect. */
 import { expect, test } from "bun:test";
+import { runtime } from "#runtime";
 import { parseTopology } from "../../../core/topology.ts";
 import * as outcomes from "../../../edge/cli/cluster/cluster_outcomes.ts";
 import {
@@ -41,7 +42,15 @@ function controlOn(kv: Kv, groups: readonly object[] = []): ClusterControl {
     log: unused,
   });
   const newToken = () => ({ token: "token", join: `cj1_${crypto.randomUUID()}` });
-  return new ClusterControl({ ...parts, configStore, self: 1, force: unused, logsIn: unused, newToken });
+  return new ClusterControl({
+    after: runtime.clock.after,
+    ...parts,
+    configStore,
+    self: 1,
+    force: unused,
+    logsIn: unused,
+    newToken,
+  });
 }
 
 test("a replacement can be repeated, but not with another successor, also after the node has left", () => {

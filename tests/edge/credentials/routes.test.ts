@@ -42,7 +42,7 @@ const everywhere = (right: string): string => right.replace(/^(keys|logs|groups)
 
 let cluster: TestCluster;
 let node: TestNode;
-const credentials = new CredentialStore();
+const credentials = new CredentialStore(runtime.clock);
 beforeAll(async () => {
   cluster = await startNodes(
     { nodes: [{ name: "n1" }] },

@@ -103,7 +103,7 @@ test("the CBOR reader agrees with the general decoder, waits for the rest, and s
 });
 
 test("rights, the rate and idempotency keys apply to each call", async () => {
-  const credentials = new CredentialStore();
+  const credentials = new CredentialStore(runtime.clock);
   await using cluster = await startNodes(one, () => ({ tokens: new Tokens(["root"]), credentials }));
   const node = cluster.nodes[0]!;
   const shop = newToken("shop", { grants: grants("keys shop/*=write") }, runtime.entropy);

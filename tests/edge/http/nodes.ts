@@ -179,7 +179,10 @@ function nodeOf(
     names,
     nodes: topology.nodes,
     cluster: controlOf(member, services),
-    credentials: new CredentialStore({ kv: services.cluster, isUpgraded: () => services.supports(2) }),
+    credentials: new CredentialStore(runtime.clock, {
+      kv: services.cluster,
+      isUpgraded: () => services.supports(2),
+    }),
     audit,
     events,
     metrics: { services: () => services.stats() },
@@ -227,6 +230,7 @@ function controlOf({ core, orderer: { self, topology } }: Member, { cluster }: S
     log: () => {},
   });
   return new ClusterControl({
+    after: runtime.clock.after,
     configStore,
     topology,
     keys: () => ({}),

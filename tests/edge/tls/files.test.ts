@@ -3,6 +3,7 @@ import { afterAll, expect, test } from "bun:test";
 import { mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { runtime } from "#runtime";
 import {
   authorityFindings,
   caExpiriesIn,
@@ -204,6 +205,7 @@ test("a broken request is blamed on TLS only if the port cannot have applied it"
   const probe = (url: string): Promise<void> =>
     port[url.startsWith("https:") ? "tls" : "plain"] ? Promise.resolve() : Promise.reject(new Error("reset"));
   const send = detectingTlsPorts(
+    runtime.clock,
     (url) => port.breaks ? Promise.reject(new Error("reset")) : probe(url),
     probe,
     () => false,

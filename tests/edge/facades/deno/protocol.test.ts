@@ -1,6 +1,7 @@
 /** KV Connect without a client: errors, retries, and bodies that no client sends. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
+import { runtime } from "#runtime";
 import { CarillonError } from "../../../../core/errors.ts";
 import { statusOf } from "../../../../edge/facades/deno/connect.ts";
 import { AtomicWrite, SnapshotRead, success, Watch } from "../../../../edge/facades/deno/messages.ts";
@@ -19,7 +20,7 @@ const prefix = new TextEncoder().encode("deno/app/");
 const key = packed("n");
 
 /** The first commit is applied, but reports a timeout. Later ones throw `later`, if that is given. */
-function losingReply(node: Carillon, later?: CarillonError): Parameters<typeof atomicWrite>[0] {
+function losingReply(node: Carillon, later?: CarillonError): Parameters<typeof atomicWrite>[1] {
   let commits = 0;
   return {
     kv: node.kv,
@@ -44,11 +45,11 @@ function losingReply(node: Carillon, later?: CarillonError): Parameters<typeof a
 
 test("a sum whose reply is lost is applied once, and a client is never told to repeat it", async () => {
   await using node = await open();
-  expect(writeStatus(await atomicWrite(losingReply(node), prefix, sumOf(key, 2), 0))).toBe(success);
+  expect(writeStatus(await atomicWrite(runtime, losingReply(node), prefix, sumOf(key, 2), 0))).toBe(success);
   const noQuorum = new CarillonError("no-quorum", "Cannot commit; nothing was written", { retryable: true });
-  const error = await atomicWrite(losingReply(node, noQuorum), prefix, sumOf(key, 3), 0, 20).catch((error) =>
-    error
-  );
+  const error = await atomicWrite(runtime, losingReply(node, noQuorum), prefix, sumOf(key, 3), 0, 20).catch((
+    error,
+  ) => error);
   expect([statusOf(noQuorum), statusOf(error), error.message]).toEqual([
     503,
     409,
