@@ -3,7 +3,8 @@
  * implementation is imported only when it runs, to keep startup fast.
  */
 import { type DurationRange, readDuration } from "../../services/call/duration.ts";
-import { type Runtime, unixMillis } from "../runtime.ts";
+import type { Runtime } from "../runtime.ts";
+import type { Timers } from "../timer.ts";
 import type { Output } from "./io/output.ts";
 import type { System } from "./system.ts";
 
@@ -78,7 +79,6 @@ export class Call {
   readonly output: Output;
   readonly environment: Readonly<Record<string, string | undefined>>;
   readonly system: System;
-  readonly runtime: Runtime;
   readonly #flags: ReadonlyMap<string, string | boolean | readonly string[]>;
 
   constructor(options: {
@@ -94,8 +94,15 @@ export class Call {
     this.output = options.output;
     this.environment = options.environment;
     this.system = options.system;
-    this.runtime = options.system.runtime;
     this.#flags = options.flags;
+  }
+
+  get runtime(): Runtime {
+    return this.system.runtime;
+  }
+
+  get clock(): Timers {
+    return this.runtime.clock;
   }
 
   /** Whether a switch was given. */
@@ -142,18 +149,6 @@ export class Call {
     const text = this.text(name);
     if (text === undefined || choices.includes(text as T)) return text as T | undefined;
     this.fail(`--${name} must be ${choices.join(" or ")}, not "${text}"`);
-  }
-
-  monoMs(): number {
-    return this.runtime.clock.now().mono;
-  }
-
-  unixMs(): number {
-    return unixMillis(this.runtime.clock.now().wall);
-  }
-
-  sleep(ms: number): Promise<void> {
-    return new Promise((resolve) => this.runtime.clock.wakeAt(this.monoMs() + ms, resolve));
   }
 
   fail(message: string): never {

@@ -43,7 +43,11 @@ export async function withNode<T>(
 ): Promise<T> {
   const token = tokenOf(call);
   const ca = await authoritiesOf(call, urls);
-  await using carillon = await connectFromHere(urls, { ca, ...token === undefined ? {} : { token } });
+  await using carillon = await connectFromHere(
+    urls,
+    { ca, ...token === undefined ? {} : { token } },
+    call.runtime,
+  );
   try {
     return await work(carillon);
   } catch (error) {
@@ -59,7 +63,11 @@ export async function peerUrl(call: Call, http: string, timeoutMs: number): Prom
   if (!http.startsWith("http:") || !urlsOf(call).some((url) => /^https:/i.test(url))) return http;
   const { hostname, port, pathname } = new URL(http);
   const secure = `https://${hostname}:${port || 80}${pathname.replace(/\/+$/, "")}`;
-  await using carillon = await connectFromHere(secure, { ca: await authoritiesOf(call, [secure]) });
+  await using carillon = await connectFromHere(
+    secure,
+    { ca: await authoritiesOf(call, [secure]) },
+    call.runtime,
+  );
   const request = new Request("http://node/livez", {
     method: "HEAD",
     signal: AbortSignal.timeout(timeoutMs),

@@ -18,6 +18,7 @@ import { writerFindings } from "./doctor/writers.ts";
 import { nextForTls } from "./failure.ts";
 import { timeFindings } from "./doctor/time.ts";
 import { authoritiesOf } from "./trust.ts";
+import { sleep } from "../timer.ts";
 
 /** Timeout for all requests to one node, so that an unresponsive node does not delay the others. */
 const nodeMs = 5_000;
@@ -43,8 +44,8 @@ export async function doctor(call: Call): Promise<number> {
     ...memoryFindings(reports),
     ...exposureFindings(reports),
     ...issuerFindings(reports),
-    ...certificateFindings(reports, call.unixMs()),
-    ...authorityFindings(reports, await authoritiesOf(call, urlsOf(call)), call.unixMs()),
+    ...certificateFindings(reports, call.clock.unixMs()),
+    ...authorityFindings(reports, await authoritiesOf(call, urlsOf(call)), call.clock.unixMs()),
     ...(cluster === null ? [] : [
       ...membershipFindings(cluster),
       ...configurationFindings(cluster, status),
@@ -80,15 +81,15 @@ async function examine(call: Call, name: string, urls: readonly string[]): Promi
 
 async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: string): Promise<Report> {
   const { admin } = carillon;
-  const end = call.monoMs() + nodeMs;
-  const timeLeft = (): AdminOptions => ({ timeoutMs: Math.max(1, end - call.monoMs()) });
+  const end = call.clock.mono() + nodeMs;
+  const timeLeft = (): AdminOptions => ({ timeoutMs: Math.max(1, end - call.clock.mono()) });
   const { node, durability, commandLevel, blocked = [], memory } = await carillon.status({
     timeoutMs: nodeMs,
   });
   if (node !== name) return unanswered(name, url, `node ${node} responds at that address`);
-  const askedAt = call.unixMs();
+  const askedAt = call.clock.unixMs();
   const links = linksSeen(await admin.links(timeLeft()));
-  const answeredAt = call.unixMs();
+  const answeredAt = call.clock.unixMs();
   const metrics = await admin.metrics(timeLeft());
   return {
     name,
@@ -131,7 +132,7 @@ async function writesOf(admin: Admin, options: AdminOptions): Promise<WriteRepor
 /** The count never falls, and every join adds to it: a new node connects before the others have learned its key. */
 async function haveRefusalsStopped(call: Call, admin: Admin, refused: number): Promise<boolean> {
   if (refused === 0) return true;
-  await call.sleep(retryMs);
+  await sleep(call.clock, retryMs);
   return (await admin.links({ timeoutMs: nodeMs })).counts?.handshakesRefused === refused;
 }
 

@@ -11,8 +11,12 @@ const blocks = { first: 6_700, size: 150, count: 22 } as const;
 let reserved: Promise<number> | undefined;
 let allocated = 0;
 
+/** A simulation has ports of its own. */
+export const simulated: { freePort: (() => number) | null } = { freePort: null };
+
 /** Returns `count` different ports that are free for TCP and UDP. They are reused only after all others of the block. */
 export async function freePorts(count: number): Promise<number[]> {
+  if (simulated.freePort !== null) return Array.from({ length: count }, simulated.freePort);
   const first = await (reserved ??= reserveBlock());
   const ports: number[] = [];
   for (let attempt = 1; ports.length < count; attempt++) {

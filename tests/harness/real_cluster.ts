@@ -1,5 +1,6 @@
-/** Nodes as real processes on loopback, to be killed, paused, cut off and started again. */
+/** Nodes as processes of `carillon start` on loopback, to be killed, paused, cut off and started again. In a simulation, so are they. */
 import {
+  appendFileSync,
   closeSync,
   existsSync,
   mkdirSync,
@@ -19,6 +20,9 @@ import type { TestAuthority } from "./certificates.ts";
 import { freePorts } from "./ports.ts";
 import { newNodeKey } from "../../mod.ts";
 import { Relay } from "./relay.ts";
+import { type Child, type Signal, SimulatedProgram } from "./simulation/program.ts";
+import { Simulation } from "./simulation/simulation.ts";
+import type { Machine } from "../world/machine.ts";
 import { testedBinary } from "./tested_binary.ts";
 import { until } from "./until.ts";
 
@@ -135,7 +139,9 @@ export class RealNode {
   /** The CA of its certificate, if it serves TLS. */
   readonly ca: string | undefined;
   #command: readonly string[];
-  #process: Bun.Subprocess<"pipe", number, number> | null = null;
+  #process: Child | null = null;
+  /** In a simulation. */
+  readonly machine: Machine | undefined = Simulation.current?.machine();
 
   constructor(
     name: string,
@@ -188,10 +194,21 @@ export class RealNode {
    */
   start(command?: readonly string[]): void {
     this.#command = command ?? this.#command;
+    const args = ["start", ...this.args, "--stop-with-input"];
+    const environment = { ...process.env, ...this.env };
+    if (Simulation.current !== null) {
+      const onOutput = (_: unknown, bytes: Uint8Array): void => appendFileSync(this.#outputFile, bytes);
+      this.#process = new SimulatedProgram(Simulation.current, args, {
+        environment,
+        machine: this.machine,
+        onOutput,
+      });
+      return;
+    }
     const output = openSync(this.#outputFile, "a");
-    this.#process = Bun.spawn([...this.#command, "start", ...this.args, "--stop-with-input"], {
+    this.#process = Bun.spawn([...this.#command, ...args], {
       cwd: root,
-      env: { ...process.env, ...this.env },
+      env: environment,
       stdin: "pipe",
       stdout: output,
       stderr: output,
@@ -225,7 +242,7 @@ export class RealNode {
     await this.#process?.exited;
   }
 
-  signal(name: "SIGKILL" | "SIGSTOP" | "SIGCONT" | "SIGTERM"): void {
+  signal(name: Signal): void {
     this.#process?.kill(name);
   }
 

@@ -78,7 +78,7 @@ export class Datagrams {
   #carry(from: Bound, { host, port, bytes }: Datagram): void {
     const { faults, loop: { queue } } = this.#network;
     const { loss, duplicate, late, corrupt, bytesMax } = faults.datagrams;
-    const to = nodeAt(host);
+    const to = this.#network.nodeAt(host, port);
     if (to === null || bytes.byteLength > bytesMax || this.#prng.chance(loss)) return;
     const path = this.#path(from.incarnation.machine.id, to);
     const leaves = Math.max(queue.now, path.until) + bytes.byteLength / faults.bytesPerMs;
@@ -143,10 +143,4 @@ export class Datagrams {
     this.#busy.set(key, path);
     return path;
   }
-}
-
-/** 10.0.0.7 is node 7; null for an address that no node has. */
-function nodeAt(host: string): NodeId | null {
-  const match = /^10\.0\.0\.(\d+)$/.exec(host);
-  return match === null ? null : Number(match[1]);
 }

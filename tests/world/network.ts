@@ -49,6 +49,9 @@ export interface Socket {
   goSilent(machine: NodeId): void;
 }
 
+/** The machine of an address other than 10.0.0.N; null if there is none. */
+type Locate = (host: string, port: number) => NodeId | null;
+
 export class Network {
   faults: NetworkFaults;
   readonly buggify: Buggify;
@@ -57,6 +60,7 @@ export class Network {
   readonly #prng: Prng;
   readonly #events: NetworkEvents;
   readonly #machines: ReadonlyMap<NodeId, Machine>;
+  readonly #locate: Locate;
   readonly #connections = new Set<Socket>();
   /** By path, the number of faults that currently cut it. `#waiting` has the pipes that wait for its repair. */
   readonly #cuts = new Map<string, number>();
@@ -71,12 +75,14 @@ export class Network {
       readonly machines: ReadonlyMap<NodeId, Machine>;
       readonly buggify: Buggify;
       readonly events: NetworkEvents;
+      readonly locate?: Locate;
     },
   ) {
     this.#loop = options.loop;
     this.#prng = options.prng;
     this.faults = options.faults;
     this.#machines = options.machines;
+    this.#locate = options.locate ?? (() => null);
     this.#events = options.events;
     this.buggify = options.buggify;
     this.datagrams = new Datagrams(this, options.prng.split("datagrams"));
@@ -216,9 +222,15 @@ export class Network {
     this.#connections.delete(connection);
   }
 
-  /** `http://10.0.0.7:4000/…` is on the machine of node 7. */
+  /** 10.0.0.7 is the machine of node 7. Null for an address that no machine has. */
+  nodeAt(host: string, port: number): NodeId | null {
+    const match = /^10\.0\.0\.(\d+)$/.exec(host);
+    return match === null ? this.#locate(host, port) : Number(match[1]);
+  }
+
   #machineAt(url: string): Machine | undefined {
-    return this.#machines.get(Number(/^https?:\/\/10\.0\.0\.(\d+)\b/.exec(url)?.[1]));
+    const { hostname, port } = new URL(url);
+    return this.#machines.get(this.nodeAt(hostname, Number(port)) ?? -1);
   }
 }
 

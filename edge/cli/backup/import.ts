@@ -231,7 +231,7 @@ async function inBatches<T extends NewEntry | NumberedRecord>(
         number++;
         if (line.every((byte) => byte === 0x20 || byte === 0x09)) continue;
         item = readLine(line, place(number), source, read);
-        checkItem(item, place(number), widestServiceLimits, call.unixMs());
+        checkItem(item, place(number), widestServiceLimits, call.clock.unixMs());
       } catch (error) {
         await flush();
         throw after(error, "correct the line, ");

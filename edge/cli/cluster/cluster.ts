@@ -15,6 +15,7 @@ import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { unmetPolicies } from "../doctor/regions.ts";
 import { interruptible } from "../io/interruptible.ts";
+import { sleep } from "../../timer.ts";
 
 /** The poll interval and the timeout while waiting for a change to complete. */
 export const askMs = 300;
@@ -176,16 +177,16 @@ export function change(
       await warnOfPolicies(call, config, before);
       return exits.fine;
     }
-    const end = call.monoMs() + withinMs;
+    const end = call.clock.mono() + withinMs;
     const asked = config;
     // The node that responds next may not have seen the change yet.
     const isUnderWay = (): boolean => config.version < asked.version || awaited(config, asked).length > 0;
     const wait = async (): Promise<void> => {
-      for (let told = ""; isUnderWay() && call.monoMs() < end;) {
+      for (let told = ""; isUnderWay() && call.clock.mono() < end;) {
         const state = awaited(config, asked).join("; ") || told;
         if (state !== told && output.format === "text") await output.note(`… ${state}`);
         told = state;
-        await call.sleep(askMs);
+        await sleep(call.clock, askMs);
         config = await carillon.admin.config(timeoutOf(call)).catch(() => askOthers(call, config));
       }
     };

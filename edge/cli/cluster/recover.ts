@@ -19,6 +19,7 @@ import { type Call, exits } from "../command.ts";
 import { peerUrl, timeoutOf, urlsOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { warnOfPolicies } from "./cluster.ts";
+import { sleep } from "../../timer.ts";
 
 const pollMs = 300;
 const withinMs = 60_000;
@@ -140,7 +141,7 @@ async function settledStatus(call: Call, admin: Admin, config: ClusterConfig): P
     return status?.node === name && status.cluster === config.cluster ? [status] : [];
   }))).flat();
   if (running.length === 0) return first;
-  await call.sleep(connectMs);
+  await sleep(call.clock, connectMs);
   const status = await admin.recoveryStatus(timeoutOf(call));
   for (const { node, notReady } of running.filter(({ node }) => status.silent.includes(node))) {
     if (notReady.some((reason) => reason.includes(unconfirmedReason))) {
@@ -226,9 +227,9 @@ async function regainQuorums(
   lost: string,
   giveUp?: readonly string[],
 ): Promise<void> {
-  const end = call.monoMs() + withinMs;
+  const end = call.clock.mono() + withinMs;
   let hasBegun = false;
-  while (call.monoMs() < end) {
+  while (call.clock.mono() < end) {
     const { losses, silent } = await admin.recoveryStatus(timeoutOf(call));
     if (losses.length === 0) return;
     const survivors = [...new Set(losses.map(({ http }) => http))].map((url) =>
@@ -261,19 +262,19 @@ async function regainQuorums(
         { outcome: "unknown", facts: error.facts, cause: error },
       );
     }
-    await call.sleep(pollMs);
+    await sleep(call.clock, pollMs);
   }
 }
 
 /** Retries, because the configuration group may have only just recovered. */
 async function retry(call: Call, act: () => Promise<unknown>): Promise<void> {
-  const end = call.monoMs() + withinMs;
+  const end = call.clock.mono() + withinMs;
   for (;;) {
     try {
       return void await act();
     } catch (error) {
-      if (!(error instanceof CarillonError) || !error.retryable || call.monoMs() > end) throw error;
-      await call.sleep(pollMs);
+      if (!(error instanceof CarillonError) || !error.retryable || call.clock.mono() > end) throw error;
+      await sleep(call.clock, pollMs);
     }
   }
 }

@@ -11,6 +11,7 @@ import { interruptible } from "../io/interruptible.ts";
 import { policyIn } from "../policy.ts";
 import { askMs, change, pendingButMoves, warnOfPolicies } from "./cluster.ts";
 import { type Judge, overwritten } from "./cluster_outcomes.ts";
+import { sleep } from "../../timer.ts";
 
 /** How long `regions add` waits for the invited nodes of its region. */
 const joinMs = 60_000;
@@ -96,9 +97,9 @@ export async function removeRegion(call: Call): Promise<number> {
 /** Lets the command directly follow the start of the region's nodes. If some are late, it continues with the others. */
 async function untilJoined(call: Call, carillon: CarillonWithAdmin, name: string): Promise<void> {
   const { output } = call;
-  const end = call.monoMs() + joinMs;
+  const end = call.clock.mono() + joinMs;
   const wait = async (): Promise<void> => {
-    for (let told = ""; call.monoMs() < end;) {
+    for (let told = ""; call.clock.mono() < end;) {
       const [config, status] = await Promise.all([carillon.admin.config(), carillon.status()]);
       if (regionIn(config, name)?.policy) return;
       const late = config.nodes.filter((node) =>
@@ -110,7 +111,7 @@ async function untilJoined(call: Call, carillon: CarillonWithAdmin, name: string
         await output.note(`… waiting for ${late} to come online`);
       }
       told = late;
-      await call.sleep(askMs);
+      await sleep(call.clock, askMs);
     }
   };
   await interruptible(call, "waiting", wait, ". Nothing was changed");

@@ -2,6 +2,7 @@
 import type { Carillon } from "../../../services/api.ts";
 import { type Call, exits } from "../command.ts";
 import { warnOfTimeout, withNode } from "../connect.ts";
+import { sleep } from "../../timer.ts";
 
 export interface Stream<T> {
   open(carillon: Carillon, signal: AbortSignal): AsyncIterable<T>;
@@ -48,7 +49,7 @@ export async function warnIfUnreachable(
     await (await carillon.fetch(new Request("http://node/livez", { signal }))).body?.cancel();
   } catch (error) {
     // Some streams make another request first and fail with the same error; do not report it twice.
-    await call.sleep(200);
+    await sleep(call.clock, 200);
     if (!signal.aborted) await call.output.note(`${(error as Error).message}; retrying for 30 seconds`);
   }
 }

@@ -17,12 +17,12 @@ export class Progress {
     this.#total = total;
     this.#call = call;
     this.#isShown = call.system.isTerminal("stderr");
-    this.#since = call.monoMs();
+    this.#since = call.clock.mono();
   }
 
   /** Updates the line at most a few times per second. */
   async show(what: string, bytes: number): Promise<void> {
-    const now = this.#call.monoMs();
+    const now = this.#call.clock.mono();
     if (!this.#isShown || now - this.#last < everyMs) return;
     this.#last = now;
     const part = this.#total === 0 ? "" : `${Math.min(100, Math.floor(100 * bytes / this.#total))} %  `;

@@ -34,7 +34,7 @@ export async function check(call: Call): Promise<number> {
     ...expiredJoins(config),
     ...await keyWarnings(config),
     ...await tlsWarnings(config),
-    ...await memberWarnings(config),
+    ...await memberWarnings(call, config),
   ];
   if (output.format !== "text") {
     await output.json({ ok: true, file, warnings });
@@ -135,7 +135,10 @@ async function tlsWarnings({ tls = {} }: Config): Promise<string[]> {
  * Throws if the node's data directory was used with different members. A missing directory is accepted, because the
  * check may run on a different machine.
  */
-async function memberWarnings({ data, durability, topology, self }: Config): Promise<string[]> {
+async function memberWarnings(
+  { runtime }: Call,
+  { data, durability, topology, self }: Config,
+): Promise<string[]> {
   if (durability === "memory" || !await isDirectory(data)) return [];
   const parsed = parseCluster(topology);
   const warnings: string[] = [];

@@ -2,7 +2,8 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { fromHome, isLoopback } from "../../config/read.ts";
 import { settings, variableOf } from "../../config/settings.ts";
-import { type LocalCarillon, open } from "../../open.ts";
+import { openNode } from "../../node/open.ts";
+import type { LocalCarillon } from "../../node/options.ts";
 import { keepFreedMemory } from "../../runtime/freed_memory.ts";
 import { sinceStartMs } from "../../runtime/system.ts";
 import { version } from "../../version.ts";
@@ -37,14 +38,14 @@ export async function dev(call: Call): Promise<number> {
     );
   }
   const hooks = nodeHooks(call, { node: "dev", quiet: true });
-  const node = await open({
+  const node = await openNode({
     ...(data === undefined ? { durability: "memory" } : { data }),
     self: "dev",
     http: { host, port },
     ...etcdPort !== undefined && { etcd: { host, port: etcdPort } },
     ...(token === undefined ? {} : { token }),
     ...hooks,
-  });
+  }, call.runtime);
   // Install the signal handlers before printing, so that a signal after the first line always stops the node cleanly.
   const stopped = serveUntilStopped(node, call, { ...hooks, withInput: false, reloads: false });
   await banner(call, node, data);

@@ -30,7 +30,7 @@ export async function init(call: Call): Promise<number> {
     );
   }
   const given = loadOwn(await sourcesOf(call));
-  const known = await knownOf(given);
+  const known = await knownOf(call, given);
   const own = known === undefined ? given : { ...given, name: known.name, node: entryOf(known, given.node) };
   const { keys, messages } = rotate
     ? await added(own, known)
@@ -118,7 +118,7 @@ async function added({ name, keyFile }: OwnSettings, known: ClusterNode | undefi
  * Returns this node's entry in the cluster's stored configuration, with its newest key last. Undefined while the
  * configuration file still applies.
  */
-async function knownOf({ data }: OwnSettings): Promise<ClusterNode | undefined> {
+async function knownOf({ runtime }: Call, { data }: OwnSettings): Promise<ClusterNode | undefined> {
   const saved = await isDirectory(data) ? await readSaved(await runtime.openDisk(data), runtime.crc32) : null;
   return saved?.document.nodes.find(({ id }) => id === saved.self);
 }

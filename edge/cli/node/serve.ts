@@ -22,7 +22,8 @@ export function nodeHooks(
   const log = (line: Record<string, unknown>, text: string): void =>
     void output.note(human ? printable(text) : JSON.stringify(line));
   return {
-    onNotice: (text) => log({ at: new Date(call.unixMs()).toISOString(), node, kind: "notice", text }, text),
+    onNotice: (text) =>
+      log({ at: new Date(call.clock.unixMs()).toISOString(), node, kind: "notice", text }, text),
     onEvent(event: NodeEvent) {
       const trouble = isTroubleKind(event.kind);
       if (quiet && !trouble) return;

@@ -15,7 +15,6 @@ import { ignoreLostOutput, nodeHooks, serveUntilStopped } from "./serve.ts";
 import { followConfig } from "./reload.ts";
 import { afterRemoval } from "./removed.ts";
 import { checkNotRemoved, configOf, invitationIn, ownIn } from "./settings.ts";
-import { runtime } from "#runtime";
 
 export async function start(call: Call): Promise<number> {
   keepFreedMemory();
@@ -30,7 +29,7 @@ export async function start(call: Call): Promise<number> {
 
 /** If the cluster removes the node, this closes it and throws that error. */
 async function run(call: Call): Promise<number> {
-  const { output } = call;
+  const { output, runtime } = call;
   const invited = call.text("join") ?? (call.environment[invitationVariable] || undefined);
   const invitation = invited === undefined ? await invitationIn(call) : parseInvitation(invited);
   const own = await ownIn(call, invitation);

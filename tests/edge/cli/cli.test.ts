@@ -5,9 +5,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { commands } from "../../../edge/cli/commands.ts";
 import { version } from "../../../edge/version.ts";
-import { type Ended, fromSource, Running, runProgram } from "../../harness/program.ts";
-import { testedBinary } from "../../harness/tested_binary.ts";
+import { type Ended, Running, runProgram, Started } from "../../harness/program.ts";
 import { elapse, until } from "../../harness/until.ts";
+import { inRealTime, onVirtualTimeUnlessBinary } from "../../harness/virtual_time.ts";
+
+onVirtualTimeUnlessBinary();
 
 let node: Running;
 let directory: string;
@@ -26,18 +28,8 @@ function carillon(args: readonly string[], input?: string | Uint8Array): Promise
   return runProgram(args, { env: { CARILLON_URL: node.url }, ...(input === undefined ? {} : { input }) });
 }
 
-/** Starts a command whose output can be read while it runs. */
-function inBackground(args: readonly string[]) {
-  const child = Bun.spawn([...testedBinary ?? fromSource, ...args], {
-    env: { ...process.env, CARILLON_URL: node.url },
-    stdio: ["ignore", "pipe", "pipe"],
-  });
-  const printed = { stdout: "", stderr: "" };
-  const collect = async (name: keyof typeof printed): Promise<void> => {
-    for await (const text of child[name].pipeThrough(new TextDecoderStream())) printed[name] += text;
-  };
-  const ended = Promise.all([child.exited, collect("stdout"), collect("stderr")]).then(([code]) => code);
-  return { child, printed, ended, [Symbol.dispose]: () => child.kill("SIGKILL") };
+function inBackground(args: readonly string[]): Started {
+  return new Started(args, { env: { CARILLON_URL: node.url } });
 }
 
 const position = /^[0-9a-f]{20}\n$/;
@@ -457,7 +449,7 @@ describe("errors", () => {
 describe("shutdown", () => {
   test(
     "SIGTERM ends a node cleanly with 0, Ctrl-C with 130, and what was written is there again",
-    async () => {
+    inRealTime(async () => {
       const data = join(directory, "kept");
       const first = await Running.start(["dev", "--port", "0", "--data", data]);
       await runProgram(["kv", "put", "kept", "yes", "--url", first.url]);
@@ -465,15 +457,18 @@ describe("shutdown", () => {
       const second = await Running.start(["dev", "--port", "0", "--data", data]);
       expect((await runProgram(["kv", "get", "kept", "--url", second.url])).stdout).toBe("yes");
       expect(await second.stop("SIGINT")).toBe(130);
-    },
+    }),
   );
 
-  test("kill -9 loses nothing that was acknowledged", async () => {
-    const data = join(directory, "killed");
-    const first = await Running.start(["dev", "--port", "0", "--data", data]);
-    await runProgram(["kv", "put", "kept", "yes", "--url", first.url]);
-    await first.stop("SIGKILL");
-    await using second = await Running.start(["dev", "--port", "0", "--data", data]);
-    expect((await runProgram(["kv", "get", "kept", "--url", second.url])).stdout).toBe("yes");
-  });
+  test(
+    "kill -9 loses nothing that was acknowledged",
+    inRealTime(async () => {
+      const data = join(directory, "killed");
+      const first = await Running.start(["dev", "--port", "0", "--data", data]);
+      await runProgram(["kv", "put", "kept", "yes", "--url", first.url]);
+      await first.stop("SIGKILL");
+      await using second = await Running.start(["dev", "--port", "0", "--data", data]);
+      expect((await runProgram(["kv", "get", "kept", "--url", second.url])).stdout).toBe("yes");
+    }),
+  );
 });

@@ -5,6 +5,9 @@ import { expect, test } from "bun:test";
 import { RealCluster } from "../../harness/real_cluster.ts";
 import { runProgram } from "../../harness/program.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTimeUnlessBinary } from "../../harness/virtual_time.ts";
+
+onVirtualTimeUnlessBinary();
 
 /** The lines a node wrote that are events. */
 function logged(output: string): Record<string, unknown>[] {

@@ -6,6 +6,9 @@ import { join } from "node:path";
 import { parseTopology, type Topology } from "../../../core/topology.ts";
 import { loadConfig } from "../../../edge/config.ts";
 import { Running, runProgram } from "../../harness/program.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const folder = mkdtempSync(join(tmpdir(), "carillon-export-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));

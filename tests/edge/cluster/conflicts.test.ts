@@ -19,6 +19,9 @@ import { open } from "../../../mod.ts";
 import type { Kv } from "../../../services/api.ts";
 import { carillon, clusterConfig, succeed } from "../../harness/operator.ts";
 import { RealCluster } from "../../harness/real_cluster.ts";
+import { onVirtualTimeUnlessBinary } from "../../harness/virtual_time.ts";
+
+onVirtualTimeUnlessBinary();
 
 const names = ["a", "b", "c", "d", "e"];
 const keys = Object.fromEntries(names.map((name) => [name, `ck1_${name}`]));

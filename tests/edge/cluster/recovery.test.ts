@@ -3,6 +3,9 @@ import { expect, test } from "bun:test";
 import { carillon, clusterConfig, put, succeed } from "../../harness/operator.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTimeUnlessBinary } from "../../harness/virtual_time.ts";
+
+onVirtualTimeUnlessBinary();
 
 /** Resolves to the survivor, which is now the only acceptor. The lost nodes are still listed. */
 async function halfRecovered({ nodes }: RealCluster): Promise<RealNode> {

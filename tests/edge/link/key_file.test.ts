@@ -9,6 +9,9 @@ import { heldKeysMax } from "../../../edge/link/keys/node_key.ts";
 import { newNodeKey } from "../../../mod.ts";
 import { runtime } from "#runtime";
 import { runProgram } from "../../harness/program.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const directory = mkdtempSync(join(tmpdir(), "carillon-keys-"));
 afterAll(() => rmSync(directory, { recursive: true, force: true }));

@@ -10,6 +10,9 @@ import { failure } from "../../harness/failure.ts";
 import { carillon } from "../../harness/operator.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
 import { elapse, until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const longTimeout = { timeoutMs: 50_000 };
 let cluster: RealCluster;

@@ -15,6 +15,9 @@ import { checkSafety, type Config, loadConfig } from "../../../../edge/config.ts
 import { blocksOf } from "../../../readme/console.ts";
 import { deployed, filesIn, newFolder } from "./kit.ts";
 import { type Ended, runProgram } from "../../../harness/program.ts";
+import { inRealTime, onVirtualTime } from "../../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const platforms = ["systemd", "docker", "compose", "kubernetes", "fly"] as const;
 const several = ["--nodes", "fra-1,iad-1,sin-1", "--regions", "fra,iad,sin"];
@@ -160,21 +163,24 @@ test(
   },
 );
 
-test("docs/operations.md shows a command and what it prints", async () => {
-  const page = readFileSync(join(import.meta.dir, "../../../../docs/operations.md"), "utf8");
-  const [typed, ...shown] = blocksOf(page, "sh")[0]!.trim().split("\n");
-  const place = join(root, "page");
-  mkdirSync(place);
-  const printed = await deployed(place, typed!.split("#")[0]!.trim().split(/ +/).slice(2));
-  // Where the executable comes from is different in a checkout.
-  expect(shown.filter((line) => !line.startsWith("cp "))).toEqual(printed.slice(1, 3));
-  const [, claim, pod] = /delete pvc (\S+) .* delete pod (\S+)`/.exec(page)!;
-  const manifest = readFileSync(join(written, "deploy/kubernetes/nodes.yaml"), "utf8");
-  const [, volume] = /volumeClaimTemplates:\n +- metadata: { name: (\w+) }/.exec(manifest)!;
-  expect([claim, pod]).toEqual([`${volume}-carillon-1`, "carillon-1"]);
-  const [, label] = /kubectl wait .* --selector app=(\S+)/.exec(page)!;
-  expect(manifest).toContain(`selector: { app: ${label} }`);
-});
+test(
+  "docs/operations.md shows a command and what it prints",
+  inRealTime(async () => {
+    const page = readFileSync(join(import.meta.dir, "../../../../docs/operations.md"), "utf8");
+    const [typed, ...shown] = blocksOf(page, "sh")[0]!.trim().split("\n");
+    const place = join(root, "page");
+    mkdirSync(place);
+    const printed = await deployed(place, typed!.split("#")[0]!.trim().split(/ +/).slice(2));
+    // Where the executable comes from is different in a checkout.
+    expect(shown.filter((line) => !line.startsWith("cp "))).toEqual(printed.slice(1, 3));
+    const [, claim, pod] = /delete pvc (\S+) .* delete pod (\S+)`/.exec(page)!;
+    const manifest = readFileSync(join(written, "deploy/kubernetes/nodes.yaml"), "utf8");
+    const [, volume] = /volumeClaimTemplates:\n +- metadata: { name: (\w+) }/.exec(manifest)!;
+    expect([claim, pod]).toEqual([`${volume}-carillon-1`, "carillon-1"]);
+    const [, label] = /kubectl wait .* --selector app=(\S+)/.exec(page)!;
+    expect(manifest).toContain(`selector: { app: ${label} }`);
+  }),
+);
 
 test("--image is the image of every platform", async () => {
   const image = async (platform: string, name: string): Promise<string> => {

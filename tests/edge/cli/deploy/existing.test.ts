@@ -4,6 +4,9 @@ import { appendFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "
 import { join } from "node:path";
 import { parseToml } from "../../../../edge/config/toml.ts";
 import { deployment, newFolder } from "./kit.ts";
+import { onVirtualTime } from "../../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const root = newFolder();
 afterAll(() => rmSync(root, { recursive: true, force: true }));

@@ -6,6 +6,9 @@ import { afterAll, expect, test } from "bun:test";
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { deployed, newFolder, runHere } from "./kit.ts";
+import { onVirtualTime } from "../../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const root = newFolder();
 afterAll(() => rmSync(root, { recursive: true, force: true }));

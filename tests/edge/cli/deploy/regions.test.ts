@@ -6,6 +6,9 @@ import { loadAsNode } from "../../../../edge/cli/deploy/cluster.ts";
 import { parseCluster } from "../../../../edge/cluster/regions/input.ts";
 import { runProgram } from "../../../harness/program.ts";
 import { deployment, filesIn, newFolder, runHere } from "./kit.ts";
+import { onVirtualTime } from "../../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const root = newFolder();
 afterAll(() => rmSync(root, { recursive: true, force: true }));

@@ -7,6 +7,9 @@ import { newToken } from "../../../../edge/link/join/token.ts";
 import { newNodeKey } from "../../../../mod.ts";
 import { runtime } from "#runtime";
 import { runProgram } from "../../../harness/program.ts";
+import { onVirtualTime } from "../../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const directory = mkdtempSync(join(tmpdir(), "carillon-join-"));
 afterAll(() => rmSync(directory, { recursive: true, force: true }));
