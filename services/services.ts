@@ -40,7 +40,7 @@ import { Tally } from "./commit/tally.ts";
 import { Partitions, partitionsOf } from "./call/partitions.ts";
 import { Peers } from "./call/peers/peers.ts";
 import type { PeerTransport } from "./call/peers/transport.ts";
-import { kindsOf } from "./routed/kinds.ts";
+import { kindsOf } from "./dispatch/kinds.ts";
 import { RoutedKv, RoutedLog, routedLogs } from "./routed/routed.ts";
 import { OneConsumer } from "./queue/queue.ts";
 import type { Orderer } from "./replica/orderer.ts";

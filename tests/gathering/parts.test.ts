@@ -6,7 +6,7 @@ import { decodeCbor, encodeCbor } from "../../edge/codec/cbor.ts";
 import { proximity } from "../../edge/forwarding/proximity.ts";
 import type { Delivered, Entry, Job, LogRecord } from "../../services/api.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";
-import { kindsOf } from "../../services/routed/kinds.ts";
+import { kindsOf } from "../../services/dispatch/kinds.ts";
 
 test("the codec keeps what JSON would lose, and refuses other versions and truncated messages", () => {
   const codec = new PeerCodec([]);
