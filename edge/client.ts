@@ -24,7 +24,7 @@ import type {
 } from "../services/api.ts";
 import { checkDuration } from "../services/call/duration.ts";
 import { trackWrites } from "../services/call/effects.ts";
-import { carillonWrites, consumerWrites, kvWrites, logWrites, txnWrites } from "../services/call/writes.ts";
+import { carillonWrites, consumerWrites, kvWrites, logWrites } from "../services/call/writes.ts";
 import type { Admin, CarillonWithAdmin } from "./admin/api.ts";
 import { validated } from "./admin/validate.ts";
 import { RemoteAdmin } from "./client/admin.ts";
@@ -259,7 +259,6 @@ class RemoteCarillon implements CarillonWithAdmin {
 trackWrites<Kv>(RemoteKv.prototype, { ...kvWrites, put: null, insert: null, update: null });
 trackWrites<Log>(RemoteLog.prototype, logWrites);
 trackWrites<Consumer>(RemoteConsumer.prototype, consumerWrites);
-trackWrites<Pick<Txn, "commit">>(RemoteTransaction.prototype, txnWrites);
 trackWrites<Pick<Carillon, "append" | "multicast">>(RemoteCarillon.prototype, carillonWrites);
 
 function namesOf(groups: readonly string[]): string {

@@ -1,35 +1,29 @@
-/** The implementation of `Log`. It combines the records of log/ with the consumers of queue/. */
+/** The operations of a log whose group this node replicates. It combines the records of log/ with the consumers of queue/. */
 import { CarillonError } from "../core/errors.ts";
 import { formatPosition } from "../core/position.ts";
 import type {
   AppendOptions,
   AppendResult,
   CallOptions,
-  ConsumeOptions,
-  Consumer,
   ConsumerInfo,
   Delay,
   GenerationOptions,
   IdempotentOptions,
-  LeasedJob,
   Log,
   LogDeleted,
   LogInfo,
   LogPage,
   LogReadOptions,
-  LogRecord,
   LogSettings,
   ReadOptions,
   Retention,
-  TailOptions,
   Value,
 } from "./api.ts";
 import { refuseIdempotencyKey, replayed, whyIdempotent } from "./call/idempotency.ts";
 import { logClaim } from "./machines/parking/claims.ts";
 import { parseCount } from "./call/parse.ts";
-import { consume } from "./queue/consume.ts";
 import { appendDelayed, delayRecords } from "./queue/delays.ts";
-import { infoOf, OneConsumer } from "./queue/queue.ts";
+import { infoOf } from "./queue/queue.ts";
 import { parseDelay } from "./queue/times.ts";
 import { within } from "./call/ready.ts";
 import { passedByAll } from "./call/strict.ts";
@@ -40,10 +34,9 @@ import { type Logs, unexpectedResult } from "./log/logs.ts";
 import { parseFrom, parseOffset, pastTail, resolveOffset, trimmed } from "./log/offsets.ts";
 import { dated, OneRecord } from "./log/record.ts";
 import { listedRetentions, orderRetention } from "./log/retain.ts";
-import { tailFeed } from "./log/tail.ts";
 import { parseTimes } from "./log/arguments.ts";
 
-export class OneLog implements Log {
+export class OneLog implements Omit<Log, "tail" | "consume" | "consumer"> {
   readonly name: string;
   readonly #logs: Logs;
 
@@ -84,8 +77,8 @@ export class OneLog implements Log {
     return await this.#logs.info(log);
   }
 
-  async append(value: Value, options?: AppendOptions): Promise<AppendResult> {
-    return await this.appendAll([value], options);
+  append(value: Value, options?: AppendOptions): Promise<AppendResult> {
+    return this.appendAll([value], options);
   }
 
   async appendAll(values: readonly Value[], options?: AppendOptions): Promise<AppendResult> {
@@ -166,16 +159,6 @@ export class OneLog implements Log {
     };
   }
 
-  tail(options?: TailOptions): AsyncIterable<LogRecord> {
-    return tailFeed(
-      this.#logs,
-      this.name,
-      parseFrom(options?.from ?? "tail-0"),
-      options ?? {},
-      (rest) => this.tail(rest),
-    );
-  }
-
   async trim(
     offset: number,
     options?: IdempotentOptions & GenerationOptions,
@@ -201,23 +184,8 @@ export class OneLog implements Log {
     };
   }
 
-  consume(consumer: string, options: ConsumeOptions = {}): AsyncIterableIterator<LeasedJob> {
-    const { after, activities, requests } = this.#logs.context;
-    return consume(this.consumer(consumer), this.name, options, {
-      after,
-      activities,
-      get isClosed() {
-        return requests.closed;
-      },
-    });
-  }
-
   async delay(delays: readonly Delay[], options?: CallOptions): Promise<{ readonly position: string }> {
     return await delayRecords(this.#logs.context, this.name, delays, options);
-  }
-
-  consumer(name: string): Consumer {
-    return new OneConsumer(this.#logs, this.name, name);
   }
 
   async consumers(options?: ReadOptions): Promise<readonly ConsumerInfo[]> {

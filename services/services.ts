@@ -6,62 +6,49 @@ import { CarillonError } from "../core/errors.ts";
 import type { GroupId, Micros, NodeId } from "../core/ids.ts";
 import { formatPosition } from "../core/position.ts";
 import { Activities } from "./call/activities.ts";
-import type { Blocked, CallOptions, Carillon, Consumer, Kv, Log, Txn, Version } from "./api.ts";
+import type { Blocked, CallOptions, Carillon, Kv, Version } from "./api.ts";
 import type { Backup, BackupOptions } from "./backup/backup.ts";
 import { takeBackup } from "./dispatch/backup.ts";
 import type { Level } from "./call/command_levels.ts";
 import { type CommandEvent, type CommandOptions, commands } from "./stream/commands.ts";
 import { barrier, hasLoggedCommits } from "./call/barrier.ts";
-import type { Context, Endable } from "./call/context.ts";
-import { trackWrites } from "./call/effects.ts";
+import type { Endable } from "./call/context.ts";
 import { type KeySpace, unlimitedKeys } from "./call/key_space.ts";
 import { ReadGate } from "./call/read_gate.ts";
 import { Expiry } from "./kv/expiry.ts";
-import { KvStore } from "./kv/kv.ts";
 import { clearKeys, discardKeys, type KeyMove, moveKeys, reclaimKeys } from "./kv/mover.ts";
 import type { Move } from "./machines/kv/moves.ts";
 import { checkServiceLimits, defaultServiceLimits, type ServiceLimits } from "./limits.ts";
-import { catalogArrival, CatalogMove } from "./log/catalog_move.ts";
+import { CatalogMove } from "./log/catalog_move.ts";
 import { OneLog } from "./log.ts";
 import { linearizablePosition } from "./kv/gathered_reads.ts";
 import type { KeyRange } from "./machines/keys.ts";
 import { Logs } from "./log/logs.ts";
 import { LogMover } from "./log/mover.ts";
-import { parseLogName } from "./log/names.ts";
 import { applyRetention } from "./log/retain.ts";
 import { deliveries } from "./multicast/deliveries.ts";
-import { multicast } from "./multicast/multicast.ts";
 import { Outages } from "./call/outages.ts";
 import { blockedAt, refusalOfPart } from "./call/blocked.ts";
 import { PeerCodec } from "./call/peers/codec.ts";
 import { openRelay, type Relay } from "./commit/relay.ts";
 import { Resolver } from "./commit/resolver.ts";
 import { Tally } from "./commit/tally.ts";
-import { Partitions, partitionsOf } from "./call/partitions.ts";
+import { partitionsOf } from "./call/partitions.ts";
 import { Peers } from "./call/peers/peers.ts";
 import type { PeerTransport } from "./call/peers/transport.ts";
 import { kindsOf } from "./dispatch/kinds.ts";
-import { RoutedKv, RoutedLog, routedLogs } from "./routed/routed.ts";
-import { OneConsumer } from "./queue/queue.ts";
+import { clusterKv, dispatched } from "./dispatch/objects.ts";
 import type { Orderer } from "./replica/orderer.ts";
 import type { Replica } from "./replica/replica.ts";
 import { Requests } from "./replica/requests.ts";
 import { Replicas, type ReplicaStats } from "./replica/replicas.ts";
 import { Sources, type StreamContext } from "./stream/shared.ts";
 import { OutcomeQueries } from "./replica/outcome_queries.ts";
-import { Transaction } from "./txn/txn.ts";
 import { Upgraded } from "./call/upgraded.ts";
-import { carillonWrites, consumerWrites, kvWrites, logWrites, txnWrites } from "./call/writes.ts";
 import { find, knownLog, withoutConsistency } from "./log/find.ts";
 import { postponeQueues } from "./queue/postponement.ts";
 
 export type { ReplicaStats };
-
-// Puts skip effect tracking: a put is one command, and nothing can throw after it succeeds.
-trackWrites<Kv>(KvStore.prototype, { ...kvWrites, put: null, insert: null, update: null });
-trackWrites<Log>(OneLog.prototype, logWrites);
-trackWrites<Consumer>(OneConsumer.prototype, consumerWrites);
-trackWrites<Pick<Txn, "commit">>(Transaction.prototype, txnWrites);
 
 export interface ServiceOptions {
   /**
@@ -186,7 +173,8 @@ export interface Services
  */
 export function createServices(orderer: Orderer, options: ServiceOptions): Services {
   const limits = checkServiceLimits({ ...defaultServiceLimits, ...options.limits });
-  const partitions = partitionsOf(orderer.topology);
+  // Throws if key ranges overlap.
+  partitionsOf(orderer.topology);
   const requests = new Requests(
     options.after,
     limits,
@@ -248,7 +236,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     running: new Set(),
   };
   const peers = new Peers(context, options.peers, kindsOf(options, context.times));
-  const cluster = clusterOf(context);
+  const cluster = clusterKv(context);
   const upgraded = new Upgraded(orderer, cluster, options.after);
   const logs = new Logs(context);
   const catalogMove = new CatalogMove(context);
@@ -301,16 +289,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     barrier: () => barrier(context),
     hasLoggedCommits: (lost) => hasLoggedCommits(context, lost),
     cluster,
-    kv: kvOf(context, partitions, RoutedKv),
-    txn: () => new Transaction(context, partitions),
-    log: (name) => new RoutedLog(logs, parseLogName(name)),
-    logs: (options) => routedLogs(logs, options),
-    ...trackWrites<Pick<Carillon, "append" | "multicast">>({
-      append: (names, values, options) =>
-        catalogArrival(context, options)?.then(() => logs.append(names, values, options)) ??
-          logs.append(names, values, options),
-      multicast: (groups, value, options) => multicast(context, groups, value, options),
-    }, carillonWrites),
+    ...dispatched(context),
     deliveries: (groups, options) => deliveries(context, groups, options),
     linearizablePosition: (ranges, options) => linearizablePosition(context, ranges, options),
     commands: (groups, options) => commands(context, groups, options),
@@ -348,16 +327,6 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
       return Promise.resolve();
     },
   };
-}
-
-function kvOf(context: Context, partitions: Partitions, Store = KvStore): Kv {
-  return new Store(context, partitions, (what) => new Transaction(context, partitions, what));
-}
-
-function clusterOf(context: Context): Kv | null {
-  const { topology } = context.orderer;
-  const { meta } = topology;
-  return meta === undefined ? null : kvOf(context, new Partitions({ ...topology, groups: [meta] }));
 }
 
 /** A likely cause of a timeout; "" if this node knows of none. */

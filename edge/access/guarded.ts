@@ -8,11 +8,8 @@ import type {
   Kv,
   KvReadOptions,
   Log,
-  Txn,
   TxnResult,
 } from "../../services/api.ts";
-import { trackWrites } from "../../services/call/effects.ts";
-import { txnWrites } from "../../services/call/writes.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import { parseConsumer, parseLogName } from "../../services/log/names.ts";
 import { type Step, Steps } from "../../services/txn/steps.ts";
@@ -161,5 +158,3 @@ class GuardedTxn extends Steps implements ServiceTxn {
       : run(cleared, [options]);
   }
 }
-
-trackWrites<Pick<Txn, "commit">>(GuardedTxn.prototype, txnWrites);

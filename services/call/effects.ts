@@ -93,6 +93,19 @@ export function trackWrites<T extends object>(target: T, writes: NoInfer<Writes<
   return target;
 }
 
+/** Runs a write with options that carry its effects, and corrects its error. */
+export function tracked<Options extends object, T>(
+  options: Options | undefined,
+  run: (options: Options) => Promise<T>,
+): Promise<T> {
+  // This is part of an enclosing call, which corrects the error.
+  if (effectsOf(options) !== undefined) return run(options!);
+  const effects = new Effects();
+  return run(copyWith(options, effects) as Options).catch((error: unknown) => {
+    throw effects.correct(error);
+  });
+}
+
 /** The caller's object is not changed, since it may be frozen or shared between calls. */
 function copyWith(options: object | undefined, effects: Effects): object {
   const copy = carrying({ ...options }, effects);

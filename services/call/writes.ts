@@ -1,5 +1,5 @@
 /** Lists the methods that write, and the command results that mean nothing was written; see effects.ts. */
-import type { Carillon, Consumer, Kv, Log, Txn } from "../api.ts";
+import type { Carillon, Consumer, Kv, Log } from "../api.ts";
 import type { Writes } from "./effects.ts";
 
 export const kvWrites: Writes<Kv> = {
@@ -40,8 +40,6 @@ export const logWrites: Writes<Log> = {
 };
 
 export const consumerWrites: Writes<Consumer> = { take: 0, settle: 0, seek: 1, forget: 0, info: null };
-
-export const txnWrites: Writes<Pick<Txn, "commit">> = { commit: 0 };
 
 export const carillonWrites: Writes<Pick<Carillon, "append" | "multicast">> = { append: 2, multicast: 2 };
 

@@ -1,14 +1,8 @@
-/**
- * The implementation of `Kv`: validates arguments, picks the partition, orders writes, and waits before
- * reads.
- */
+/** The operations on one key, at this node's replica: validates arguments, orders writes, and waits before reads. */
 import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
 import type {
   Added,
   CallOptions,
-  Counted,
-  CountOptions,
-  DeletedRange,
   DeleteResult,
   Entry,
   IdempotentOptions,
@@ -17,20 +11,12 @@ import type {
   Kv,
   KvReadOptions,
   LastingOptions,
-  Lock,
-  LockOptions,
-  Page,
-  RangeDeleted,
   ReadOptions,
   Refused,
   RenewResult,
-  ScanOptions,
   Txn,
   Value,
   Version,
-  Watch,
-  WatchOptions,
-  WatchRange,
   WriteOptions,
   WriteResult,
 } from "../api.ts";
@@ -52,8 +38,6 @@ import { passedByAll } from "../call/strict.ts";
 import { parseValue } from "../call/values.ts";
 import { addedRange, positionDigits } from "../machines/txn/ranges.ts";
 import { groupOfAdded } from "./added.ts";
-import { gatherCount, gatherPage } from "./gathered_reads.ts";
-import { gatherWatch } from "./gathered_watch.ts";
 import { arrived } from "./arrived.ts";
 import { parseAt, readAt, waitingFor } from "./at.ts";
 import {
@@ -66,24 +50,23 @@ import {
 } from "../machines/kv/command.ts";
 import { requiredVersion } from "./condition.ts";
 import { KvEntry } from "./entry.ts";
-import { deleteRange } from "./delete_range.ts";
-import { getMany } from "./get_many.ts";
 import { OverwrittenEntry } from "./overwritten.ts";
-import { parseBounds, parseKey } from "../machines/keys.ts";
-import { takeLock } from "./lock.ts";
+import { parseKey } from "../machines/keys.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import type { MoveResult } from "../machines/kv/moves.ts";
 import { remapped } from "./remapped.ts";
 import type { KvResult, Stored } from "../machines/kv/outcome.ts";
-import { parseScan, type Scan } from "./scan.ts";
 import { checkTtl } from "./ttl.ts";
 import type { Reply } from "../machines/machine.ts";
 import { checkTimed, unixMs } from "../call/time.ts";
-import type { Micros } from "../../core/ids.ts";
+import type { GroupId, Micros } from "../../core/ids.ts";
 import { assert } from "../../core/assert.ts";
 import { deadlineAfter } from "../machines/kv/deadlines.ts";
 
-export class KvStore implements Kv {
+/** The others span groups or consist of other calls: see dispatch/objects.ts. */
+type OnOneKey = Omit<Kv, "getMany" | "deleteRange" | "lock" | "scan" | "list" | "count" | "watch">;
+
+export class KvStore implements OnOneKey {
   readonly #context: Context;
   readonly #partitions: Partitions;
   readonly #newTxn: (what: () => string) => Txn;
@@ -100,11 +83,8 @@ export class KvStore implements Kv {
     const binary = this.#key(key);
     const at = parseAt(options);
     const hosted = await this.#ready(binary, waitingFor(options, at));
-    return this.#entry(await this.#within(binary, options, readAt(hosted, at, binary)));
-  }
-
-  getMany(keys: readonly Key[], options?: KvReadOptions): Promise<(Entry | null)[]> {
-    return getMany(this, keys, options);
+    const stored = this.#within(binary, options, readAt(hosted, at, binary));
+    return this.#entry(stored instanceof Promise ? await stored : stored);
   }
 
   async read(
@@ -202,49 +182,6 @@ export class KvStore implements Kv {
     };
   }
 
-  async deleteRange(range: DeletedRange, options?: CallOptions): Promise<RangeDeleted> {
-    return await deleteRange(this.#context, this.#partitions, range, options);
-  }
-
-  async lock(name: string, options?: LockOptions): Promise<Lock> {
-    const { after, activities } = this.#context;
-    return await takeLock(this, after, name, options, undefined, activities);
-  }
-
-  async scan(options?: ScanOptions): Promise<Page> {
-    return await this.#page(parseScan(options, this.#context.limits), options);
-  }
-
-  async *list(options?: ScanOptions): AsyncIterable<Entry> {
-    let cursor = options?.cursor;
-    do {
-      const page: Page = await this.scan(cursor === undefined ? options : { ...options, cursor });
-      yield* page.entries;
-      cursor = page.cursor ?? undefined;
-    } while (cursor !== undefined);
-  }
-
-  async count(options?: CountOptions): Promise<Counted> {
-    const range = parseBounds(options ?? {}, this.#context.limits);
-    const counted = await gatherCount(this.#context, this.#partitions, range, options);
-    await passedByAll(this.#context, counted.position, "none", () => "count keys", options);
-    return { count: counted.count, position: formatPosition(counted.position) };
-  }
-
-  watch(range: WatchRange, options?: WatchOptions): Watch {
-    return gatherWatch(this.#context, this.#partitions, range, options);
-  }
-
-  async #page(scan: Scan, options: ScanOptions | undefined): Promise<Page> {
-    const { entries, cursor, position } = await gatherPage(this.#context, this.#partitions, scan, options);
-    await passedByAll(this.#context, position, "none", () => "scan", options);
-    return {
-      entries: entries.map((entry) => new KvEntry(entry, this.#context)),
-      cursor,
-      position: formatPosition(position),
-    };
-  }
-
   async #put(
     verb: "put" | "insert" | "update",
     key: Key,
@@ -264,7 +201,10 @@ export class KvStore implements Kv {
     const command = ttl === null
       ? encodePut(binary, type, bytes, wanted)
       : encodePutFor(binary, type, bytes, wanted, ttl);
-    const reply = await this.#order(binary, verb, command, options);
+    // As in `#order`, whose promise a put can do without.
+    const group = this.#partitions.groupOf(binary);
+    const first = await this.#orderIn(group, binary, verb, command, options);
+    const reply = isOwned(first) ? first : await this.#order(binary, verb, command, options, group);
     const { result, position } = reply;
     if (result.kind === "refused" || result.kind === "lost") {
       return await this.#refused(binary, reply, result);
@@ -306,21 +246,34 @@ export class KvStore implements Kv {
     return within(this.#context, () => `read ${quoted(key)}`, options, value);
   }
 
+  /** `left`: a group that has refused the command, because the key has moved. */
   async #order(
     key: string,
     verb: string,
     bytes: Uint8Array,
     options: IdempotentOptions | undefined,
+    left?: GroupId,
   ): Promise<Reply<OrderedResult>> {
-    const what = (): string => `${verb} ${quoted(key)}`;
-    for (;;) {
-      const group = this.#partitions.groupOf(key);
-      // Throws if this node has no replica of the group, which it needs to learn the result.
-      this.#context.replicas.kv(group);
-      const reply = await order<KvResult>(this.#context, { service: kvService, group, bytes, what, options });
-      if (isOwned(reply)) return reply;
-      await remapped(this.#context, this.#partitions, { key, group, what, options });
+    if (left !== undefined) {
+      const what = (): string => `${verb} ${quoted(key)}`;
+      await remapped(this.#context, this.#partitions, { key, group: left, what, options });
     }
+    const group = this.#partitions.groupOf(key);
+    const reply = await this.#orderIn(group, key, verb, bytes, options);
+    return isOwned(reply) ? reply : await this.#order(key, verb, bytes, options, group);
+  }
+
+  #orderIn(
+    group: GroupId,
+    key: string,
+    verb: string,
+    bytes: Uint8Array,
+    options: IdempotentOptions | undefined,
+  ): Promise<Reply<KvResult>> {
+    // Throws if this node has no replica of the group, which it needs to learn the result.
+    this.#context.replicas.kv(group);
+    const what = (): string => `${verb} ${quoted(key)}`;
+    return order<KvResult>(this.#context, { service: kvService, group, bytes, what, options });
   }
 
   async #refused(key: string, reply: Reply<OrderedResult>, result: RefusedResult): Promise<Refused> {

@@ -4,12 +4,10 @@
  * new catalog. Every step is idempotent, so any node can finish a move that another one started.
  */
 import { CarillonError } from "../../core/errors.ts";
-import type { GroupId } from "../../core/ids.ts";
 import { groupById, type GroupSpec, metaId, type NodeSpec, type Topology } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { order } from "../call/order.ts";
-import { polled } from "../call/polled.ts";
 import { ready } from "../call/ready.ts";
 import { catalogService } from "../machines/command.ts";
 import { type CopyResult, encodeCopy, encodeSeal } from "../machines/log/catalog.ts";
@@ -97,25 +95,6 @@ function isWorthwhile({ nodes, groups, meta }: Topology, first: GroupSpec): bool
     acceptors.filter((id) => !lost.some((node) => node.id === id)).length >= Math.max(q1, q2);
   const losses = nodes.flatMap((node) => [[node], nodes.filter(({ region }) => region === node.region)]);
   return losses.every((lost) => survives(meta!, lost) || !survives(first, lost));
-}
-
-/** For calls that must look up logs on this node. Waits if it has no catalog yet, but the move will bring one. */
-export function catalogArrival(
-  context: Context,
-  options: CallOptions | undefined,
-): Promise<void> | undefined {
-  const { replicas: { catalogs, firstGroup }, orderer: { topology }, peers } = context;
-  const hasMoved = (): boolean => catalogs.get(metaId)?.machine.hasMoved !== false;
-  if (hasMoved() || firstGroup === undefined || peers.has(firstGroup) || !peers.isReady) return;
-  if (isWorthwhile(topology, groupById(topology, firstGroup))) {
-    return polled(context, () => "find logs", options, hasMoved);
-  }
-}
-
-/** The group whose replicas must look up logs for this node; null if it has a catalog. */
-export function remoteCatalog({ replicas: { catalogs, firstGroup }, peers }: Context): GroupId | null {
-  if (firstGroup === undefined || !peers.isNeeded || peers.has(firstGroup)) return null;
-  return catalogs.get(metaId)?.machine.hasMoved ? null : firstGroup;
 }
 
 /** Completes the move. This node's replica of the first group must have applied the seal. */

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { formatPosition, parsePosition } from "../../core/position.ts";
-import { groupById, groupsReaching, isOpen, spanningGroup } from "../../core/topology.ts";
+import { groupById, groupsReaching, isOpen } from "../../core/topology.ts";
 import type {
   Appended,
   CallOptions,
@@ -18,7 +18,6 @@ import type { Context } from "../call/context.ts";
 import { carrying, Effects } from "../call/effects.ts";
 import { refuseIdempotencyKey, replayed, whyNotCreate } from "../call/idempotency.ts";
 import type { Content } from "../memory/content.ts";
-import { canForward, forwardedCall } from "../call/forwarded.ts";
 import { routeTo } from "../call/route.ts";
 import { orderParts } from "../call/order.ts";
 import { parseCount, parseGroup } from "../call/parse.ts";
@@ -33,7 +32,6 @@ import { parseValue } from "../call/values.ts";
 import { beginAt } from "./begin.ts";
 import { type CatalogResult, encodeCreate } from "../machines/log/catalog.ts";
 import { catalogPosition, hasLeftFirstGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
-import { remoteCatalog } from "./catalog_move.ts";
 import {
   asCreated,
   encodeAppend,
@@ -316,39 +314,9 @@ export class Logs {
     const { context } = this;
     const records = this.parseBatch(values);
     checkNames(names, context.limits.logsMax);
-    return await this.#append(names, records, options, true);
-  }
-
-  static readonly #forward = forwardedCall(
-    "append",
-    (context, { names, records }: { names: readonly string[]; records: readonly Content[] }, options) =>
-      new Logs(context).#append(names, records, options, false),
-  );
-
-  async #append(
-    names: readonly string[],
-    records: readonly Content[],
-    options: IdempotentOptions | undefined,
-    mayForward: boolean,
-  ): Promise<Appended[]> {
-    const { context, context: { orderer: { topology } } } = this;
     const rest = withoutConsistency(options);
-    const forward = (groups: readonly GroupId[]): Promise<Appended[]> => {
-      const what = (): string => `append to logs ${names.join(", ")}`;
-      return Logs.#forward(context, { names, records }, { groups, what, options });
-    };
-    const catalog = mayForward ? remoteCatalog(context) : null;
-    if (catalog !== null && await canForward(context, [catalog], options)) return await forward([catalog]);
     let logs = await Promise.all(names.map((name) => find(context, name, rest)));
     for (;;) {
-      const homes = logs.map(({ home }) => home);
-      // The replicas of a log merge the groups that span its own.
-      const groups = [...new Set(homes.flatMap((home) => groupsReaching(topology, home)))];
-      if (
-        mayForward && spanningGroup(topology, homes) !== null && await canForward(context, groups, options)
-      ) {
-        return await forward(groups);
-      }
       const appended = await this.#appendTo(logs, records, options);
       if (appended !== null) return appended;
       logs = await Promise.all(logs.map((log) => checked(context, log, rest)));
@@ -449,7 +417,8 @@ export function unexpectedResult(
   });
 }
 
-function checkNames(names: readonly string[], max: number): void {
+/** Throws `bad-request` or `too-large`. */
+export function checkNames(names: readonly string[], max: number): void {
   if (!Array.isArray(names) || names.length === 0) {
     throw new CarillonError("bad-request", "Cannot append: no log is named");
   }

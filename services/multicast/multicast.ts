@@ -5,7 +5,6 @@ import { formatPosition } from "../../core/position.ts";
 import type { IdempotentOptions, Multicasted, Value } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { withOutcome } from "../call/effects.ts";
-import { canForward, forwardedCall } from "../call/forwarded.ts";
 import type { Content } from "../memory/content.ts";
 import { replayed } from "../call/idempotency.ts";
 import { orderParts } from "../call/order.ts";
@@ -25,12 +24,8 @@ export async function multicast(
   options: IdempotentOptions | undefined,
 ): Promise<Multicasted> {
   const groups = parseGroups(context, names).map(({ id }) => id);
-  return await send(
-    context,
-    { names, groups, content: parseValue(value, context.cbor, context.limits) },
-    options,
-    true,
-  );
+  const content = parseValue(value, context.cbor, context.limits);
+  return await sendMessage(context, { names, groups, content }, options);
 }
 
 interface Addressed {
@@ -39,23 +34,14 @@ interface Addressed {
   readonly content: Content;
 }
 
-const forward = forwardedCall(
-  "multicast",
-  (context, message: Addressed, options) => send(context, message, options, false),
-);
-
-async function send(
+export async function sendMessage(
   context: Context,
   message: Addressed,
   options: IdempotentOptions | undefined,
-  mayForward: boolean,
 ): Promise<Multicasted> {
   const { names, groups, content } = message;
   const what = () => `multicast to ${names.join(", ")}`;
   const route = await routeTo(context, groups, what, options);
-  if (mayForward && route.groups.length === 1 && await canForward(context, route.groups, options)) {
-    return await forward(context, message, { groups: route.groups, what, options });
-  }
   if (!route.isRelayed) { for (const id of route.groups) context.replicas.messages(id); }
   const command = { ...route, service: multicastService, bytes: encodeMessage({ groups, ...content }), what };
   const replies = await orderParts<MulticastResult>(context, command, route.groups);

@@ -15,6 +15,7 @@ import type {
   Value,
   Version,
 } from "../api.ts";
+import { tracked } from "../call/effects.ts";
 import { refuseIdempotencyKey } from "../call/idempotency.ts";
 import { versionOf } from "../kv/condition.ts";
 import {
@@ -151,7 +152,8 @@ export abstract class Steps implements Txn<never> {
 
   /** Only the interface `Txn` knows the result types, and `never` is assignable to all of them. */
   async commit(options?: IdempotentOptions): Promise<TxnResult<never>> {
-    return await this.run(this.#finish(options), options) as TxnResult<never>;
+    const steps = this.#finish(options);
+    return await tracked(options, (options) => this.run(steps, options)) as TxnResult<never>;
   }
 
   /** The steps that have been added so far. */

@@ -9,7 +9,6 @@ import { replayed } from "../call/idempotency.ts";
 import { KvEntry } from "../kv/entry.ts";
 import { groupOfAdded } from "../kv/added.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
-import { catalogArrival, remoteCatalog } from "../log/catalog_move.ts";
 import { checked, find, withoutConsistency } from "../log/find.ts";
 import type { Homed } from "../machines/log/command.ts";
 import { binaryBytes, binaryString } from "../memory/bytes.ts";
@@ -22,8 +21,7 @@ import { distinctFailures, distinctResults } from "./replay.ts";
 import type { Content } from "../memory/content.ts";
 import { refuseNewKey } from "../call/new_keys.ts";
 import { orderParts } from "../call/order.ts";
-import { type Partitions, partitionsOf } from "../call/partitions.ts";
-import { forwardedCall } from "../call/forwarded.ts";
+import type { Partitions } from "../call/partitions.ts";
 import { within } from "../call/ready.ts";
 import { txnService } from "../machines/command.ts";
 import { encodeTxn, type Known, type Operation } from "../machines/txn/command.ts";
@@ -64,12 +62,6 @@ export class Transaction extends Steps {
   readonly #partitions: Partitions;
   readonly #what: () => string;
 
-  static readonly #forward = forwardedCall(
-    "txn",
-    (context, { steps, action }: { steps: readonly Step[]; action: string }, options) =>
-      new Transaction(context, partitionsOf(context.orderer.topology), () => action).#runHere(steps, options),
-  );
-
   /** `action`: how error messages describe this transaction. */
   constructor(context: Context, partitions: Partitions, action: () => string = what) {
     super(context);
@@ -78,42 +70,13 @@ export class Transaction extends Steps {
     this.#what = action;
   }
 
-  protected run(steps: readonly Step[], options?: IdempotentOptions): Promise<TxnResult> {
-    return this.#context.peers.isNeeded ? this.#runAnywhere(steps, options) : this.#runHere(steps, options);
-  }
-
-  async #runAnywhere(steps: readonly Step[], options: IdempotentOptions | undefined): Promise<TxnResult> {
-    const context = this.#context;
-    if (!await context.peers.whenReady(options)) return await this.#runHere(steps, options);
-    const forward = (groups: readonly GroupId[]): Promise<TxnResult> => {
-      const forwarding = { groups, what: this.#what, options, isReadOnly: !writes(steps) };
-      return Transaction.#forward(context, { steps, action: this.#what() }, forwarding);
-    };
-    if (steps.some(({ kind }) => kind === "append")) {
-      await catalogArrival(context, withoutConsistency(options));
-      const catalog = remoteCatalog(context);
-      if (catalog !== null) return await forward([catalog]);
-    }
-    const logs = await Promise.all(
-      steps.flatMap(({ kind, key }) =>
-        kind === "append" ? find(context, key, withoutConsistency(options)) : []
-      ),
-    );
-    const groups = [...new Set([...this.#groupsOf(steps), ...logs.map(({ home }) => home)])];
-    if (groups.length > 1 || context.peers.has(groups[0]!) && !context.peers.lags(groups[0]!)) {
-      return await this.#runHere(steps, options);
-    }
-    return await forward(groups);
-  }
-
-  async #runHere(steps: readonly Step[], options: IdempotentOptions | undefined): Promise<TxnResult> {
+  async run(steps: readonly Step[], options?: IdempotentOptions): Promise<TxnResult> {
     const context = this.#context;
     if (steps.some((step) => "micros" in step && step.micros !== 0)) checkTimed(context, "set a TTL");
     const expires = steps.some((step) => step.kind === "number" && step.micros !== 0);
     await context.upgraded.check(this.#what, options, expires ? 2 : 1);
-    const { topology } = context.orderer;
-    const mayRelay = !topology.groups.every(({ id }) => isLocal(context, id)) &&
-      await canRelay(context, options);
+    // Also if this node has all groups now: it may lose one before the transaction is ordered.
+    const mayRelay = await canRelay(context, options);
     // A read-only transaction changes nothing, so during an upgrade this node's own limit is enough.
     const needsChecks = steps.some(({ kind }) => kind === "number") ||
       reads(steps) && (writes(steps) || context.upgraded.reached(2));

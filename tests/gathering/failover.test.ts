@@ -2,6 +2,7 @@
 import { afterEach, expect, test } from "bun:test";
 import { replaceTopology } from "../../core/topology.ts";
 import type { Change } from "../../services/api.ts";
+import { PeerCodec } from "../../services/call/peers/codec.ts";
 import type { Services } from "../../services/services.ts";
 import { failure } from "../harness/failure.ts";
 import { PeerNetwork } from "../harness/peer_network.ts";
@@ -91,11 +92,42 @@ test("a write is validated before it is routed, and runs here if this node has g
   expect(await failure(bare.kv.put("zoe", "1", { ifEntry: undefined as never }))).toMatchObject({
     code: "bad-request",
   });
+  expect(peers.requests).toEqual([]);
   const put = bare.kv.put("zoe", "1");
-  const groups = topology.groups.map((group) => ({ ...group, learners: [...group.learners, 5] }));
+  const groups = topology.groups.map((group) => ({ ...group, learners: [5] }));
   replaceTopology(topology, { ...topology, groups });
   bare.remap();
-  expect([await put, peers.requests]).toMatchObject([{ ok: true }, []]);
+  expect(await put).toMatchObject({ ok: true });
+  expect(peers.requests).toEqual(["5>3 method", "5>4 method", "5>6 method"]);
+});
+
+test("a write that began at a node with all groups follows its key when the node loses the group", async () => {
+  const { peers, sequencer: { topology }, full } = cluster();
+  await full.kv.put("zoe", "1");
+  const put = full.kv.put("zoe", "2", { ttlMs: 60_000 });
+  const groups = topology.groups.map((group) => ({ ...group, learners: group.learners.slice(0, 2) }));
+  replaceTopology(topology, { ...topology, groups });
+  expect([await put, peers.requests]).toMatchObject([{ ok: true }, ["6>3 method"]]);
+});
+
+test("a peer can name only the operations on one key or one log", async () => {
+  const { peers } = cluster();
+  await settled();
+  const codec = new PeerCodec([]);
+  const replyTo = async (subject: unknown, method: string): Promise<unknown> => {
+    const request = codec.encode({
+      kind: "call",
+      name: "method",
+      args: { subject, method, args: ["zoe", {}] },
+    });
+    const [reply] = await Array.fromAsync(peers.of(5).send(3, request, new AbortController().signal, false));
+    return codec.decode(reply!);
+  };
+  expect(await replyTo("kv", "get")).toMatchObject({ value: null });
+  const others = [["kv", "constructor"], ["kv", "lock"], ["logs", "create"], [{ log: "l" }, "tail"]] as const;
+  for (const [subject, method] of others) {
+    expect(await replyTo(subject, method)).toMatchObject({ error: { code: "joining", outcome: "none" } });
+  }
 });
 
 test("a read leaves a silent replica, and a long poll stays with one that responds to pings", async () => {

@@ -4,7 +4,7 @@ import { CatalogMove } from "../../../services/log/catalog_move.ts";
 import { VirtualCluster } from "../../harness/virtual_cluster.ts";
 import { regionalTopology } from "../../harness/virtual_regions.ts";
 
-test("transactions and appends at a node without the first group wait for the catalog", async () => {
+test("transactions and appends at a node without the first group succeed before the catalog has moved", async () => {
   const moves = new Set<CatalogMove>();
   using held = spyOn(CatalogMove.prototype, "start").mockImplementation(function (this: CatalogMove) {
     moves.add(this);

@@ -1,0 +1,48 @@
+/** Runs a call where its data is. It asks once whether this node serves the data, and then runs here or at a peer. */
+import type { CarillonError } from "../../core/errors.ts";
+import type { Context } from "../call/context.ts";
+import { followingRedirects, isRedirect } from "../call/peers/redirects.ts";
+import { type Invoker, type Operation, optionsIn, runOn } from "../operations/operation.ts";
+import { forward } from "./forward.ts";
+import { locate } from "./locate.ts";
+import { type Call, describe, localObject, type Subject } from "./subject.ts";
+
+/** Not for streams, or for ranges of keys: objects.ts gathers those from their groups. */
+export class Dispatcher implements Invoker {
+  readonly #context: Context;
+  readonly #subject: Subject;
+  readonly #here: object;
+
+  constructor(context: Context, subject: Subject) {
+    this.#context = context;
+    this.#subject = subject;
+    this.#here = localObject(context, subject);
+  }
+
+  invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
+    return this.#attempt(operation, args, null).catch((error: unknown) => {
+      if (!isRedirect(error)) throw error;
+      // The data has moved since it was located, or a topology was stale. Nothing has been written.
+      return followingRedirects(
+        this.#context,
+        () => describe({ subject: this.#subject, operation, args }),
+        optionsIn(operation, args),
+        (redirect) => this.#attempt(operation, args, redirect ?? error),
+      );
+    }) as Result;
+  }
+
+  #attempt(operation: Operation, args: readonly unknown[], redirect: CarillonError | null): Promise<unknown> {
+    return this.#context.peers.isNeeded
+      ? this.#locateAndRun({ subject: this.#subject, operation, args }, redirect)
+      : runOn(this.#here, operation, args) as Promise<unknown>;
+  }
+
+  async #locateAndRun(call: Call, redirect: CarillonError | null): Promise<unknown> {
+    const located = locate(this.#context, call, redirect);
+    const groups = located instanceof Promise ? await located : located;
+    return await (groups === null
+      ? runOn(this.#here, call.operation, call.args)
+      : forward(this.#context, call, groups));
+  }
+}

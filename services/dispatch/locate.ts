@@ -1,0 +1,150 @@
+/** Finds where a call runs, from the scope in its operation's record. */
+import { CarillonError } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
+import { groupsReaching, hasGroup, isOpen, metaId, spanningGroup } from "../../core/topology.ts";
+import type { Key, LogSettings, ReadOptions } from "../api.ts";
+import type { Context } from "../call/context.ts";
+import { parseGroup, parseGroups } from "../call/parse.ts";
+import { partitionsOf } from "../call/partitions.ts";
+import { groupOfAdded } from "../kv/added.ts";
+import { find, knownLog, withoutConsistency } from "../log/find.ts";
+import { checkNames } from "../log/logs.ts";
+import { defaultGroup } from "../log/placement.ts";
+import { parseKey } from "../machines/keys.ts";
+import { positionDigits } from "../machines/txn/ranges.ts";
+import { logOperations } from "../operations/log.ts";
+import { optionsIn } from "../operations/operation.ts";
+import { partsOf } from "../txn/ranges.ts";
+import { rangeOf, type Step } from "../txn/steps.ts";
+import type { Call } from "./subject.ts";
+
+/** The groups that the serving node must replicate. None if any node can serve the call, or report its error. */
+type Groups = readonly GroupId[];
+
+const anywhere: Groups = [];
+
+/**
+ * Returns the groups whose replicas serve the call, or null if this node does. `redirect`: the error of the previous
+ * attempt, which found that the data is elsewhere.
+ */
+export function locate(
+  context: Context,
+  call: Call,
+  redirect: CarillonError | null,
+): Groups | null | Promise<Groups | null> {
+  const named = redirect &&
+    context.orderer.topology.groups.find(({ name }) => name === redirect.facts["group"]);
+  const groups = groupsOf(context, call, named?.id);
+  const unlessServed = (groups: Groups): Groups | null => isServed(context, call, groups) ? null : groups;
+  return groups instanceof Promise ? groups.then(unlessServed) : unlessServed(groups);
+}
+
+function isServed({ peers }: Context, { operation, args }: Call, groups: Groups): boolean {
+  // A local read does not wait for the replica, so it does not matter whether that lags.
+  const isLocalRead = operation.effect === "read" &&
+    optionsIn<ReadOptions>(operation, args)?.consistency === "local";
+  return groups.every((group) => isLocalRead ? peers.has(group) : peers.serves(group));
+}
+
+/** `named`: where another node has found the data. It may know of a move that this one does not. */
+function groupsOf(context: Context, call: Call, named: GroupId | undefined): Groups | Promise<Groups> {
+  const { orderer: { topology }, limits: { keyBytesMax, logsMax } } = context;
+  const { subject, operation: { scope }, args: [first] } = call;
+  switch (scope) {
+    case "key":
+      return [named ?? partitionsOf(topology).groupOf(parseKey(first as Key, keyBytesMax))];
+    case "prefix":
+      return [
+        named ?? groupOfAdded(partitionsOf(topology), parseKey(first as Key, keyBytesMax - positionDigits)),
+      ];
+    case "log":
+      return named === undefined
+        ? ofLog(context, call, (subject as { readonly log: string }).log)
+        : groupsReaching(topology, named);
+    case "catalog":
+      return ofCatalog(context, named);
+    case "logs":
+      checkNames(first as string[], logsMax);
+      return hasCatalog(context) ? ofAppend(context, call, first as string[]) : ofCatalog(context, named);
+    case "groups": {
+      const carrier = spanningGroup(topology, parseGroups(context, first as string[]).map(({ id }) => id));
+      return carrier === null ? anywhere : [carrier.id];
+    }
+    case "steps": {
+      const steps = first as Step[];
+      const needsCatalog = steps.some(({ kind }) => kind === "append");
+      return needsCatalog && !hasCatalog(context) ? ofCatalog(context, named) : ofSteps(context, call, steps);
+    }
+    default:
+      return anywhere;
+  }
+}
+
+/** Until the catalog has moved to the configuration group, only the replicas of the first group can look up logs. */
+function catalogGroup({ replicas: { catalogs, firstGroup } }: Context): GroupId | undefined {
+  return catalogs.get(metaId)?.machine.hasMoved ? undefined : firstGroup;
+}
+
+function hasCatalog(context: Context): boolean {
+  const group = catalogGroup(context);
+  return group === undefined || context.peers.has(group);
+}
+
+function ofCatalog(context: Context, named?: GroupId): Groups {
+  const group = named ?? catalogGroup(context);
+  return group === undefined ? anywhere : groupsReaching(context.orderer.topology, group);
+}
+
+/** The replicas of a log merge the groups that span its own. */
+function ofLog(context: Context, { operation, args }: Call, name: string): Groups | Promise<Groups> {
+  const { topology } = context.orderer;
+  if (!hasCatalog(context)) return ofCatalog(context);
+  const known = knownLog(context, name)?.home;
+  if (known !== undefined && hasGroup(topology, known) && isOpen(topology, known)) {
+    return groupsReaching(topology, known);
+  }
+  // A lookup would wait until this node's catalog has caught up.
+  const catalog = catalogGroup(context);
+  if (catalog !== undefined && context.peers.lags(catalog)) return ofCatalog(context);
+  const options = optionsIn<ReadOptions & LogSettings>(operation, args);
+  if (operation === logOperations.create) {
+    const home = options?.group === undefined
+      ? defaultGroup(context, name)
+      : parseGroup(context, options.group).id;
+    return groupsReaching(topology, home);
+  }
+  return find(context, name, operation.effect === "read" ? options : withoutConsistency(options)).then(
+    ({ home }) => groupsReaching(topology, home),
+    (error: unknown) => {
+      // What a missing log means depends on the operation.
+      if (error instanceof CarillonError && error.code === "not-found") return anywhere;
+      throw error;
+    },
+  );
+}
+
+/** Any node can order a command in several groups. One that a single group orders runs at its replicas, and is not parked. */
+async function ofAppend(context: Context, call: Call, names: readonly string[]): Promise<Groups> {
+  const { topology } = context.orderer;
+  const homes = await homesOf(context, call, names);
+  if (spanningGroup(topology, homes) === null) return anywhere;
+  return [...new Set(homes.flatMap((home) => groupsReaching(topology, home)))];
+}
+
+async function ofSteps(context: Context, call: Call, steps: readonly Step[]): Promise<Groups> {
+  const { topology } = context.orderer;
+  const partitions = partitionsOf(topology);
+  const logs = steps.flatMap(({ kind, key }) => kind === "append" ? [key] : []);
+  const parts = steps.flatMap((step) => step.kind === "append" ? [] : partsOf(partitions, rangeOf(step)));
+  const groups = new Set([...parts.map(({ group }) => group), ...await homesOf(context, call, logs)]);
+  if (groups.size > 1) return anywhere;
+  // See `checkColocated`.
+  if (logs.length > 0 && topology.order.merge !== "ts") groups.add(context.replicas.firstGroup!);
+  return [...groups];
+}
+
+/** Throws `not-found`. */
+function homesOf(context: Context, { operation, args }: Call, names: readonly string[]): Promise<GroupId[]> {
+  const options = withoutConsistency(optionsIn(operation, args));
+  return Promise.all(names.map(async (name) => (await find(context, name, options)).home));
+}

@@ -1,0 +1,141 @@
+/**
+ * The store, logs and transactions that callers get: they work whether or not this node has the data. The methods that
+ * are written here gather from several groups, or consist of other calls. All others go to the dispatcher.
+ */
+import { formatPosition } from "../../core/position.ts";
+import type * as api from "../api.ts";
+import type { Context } from "../call/context.ts";
+import { tracked } from "../call/effects.ts";
+import { Partitions, partitionsOf } from "../call/partitions.ts";
+import { passedByAll } from "../call/strict.ts";
+import { deleteRange } from "../kv/delete_range.ts";
+import { KvEntry } from "../kv/entry.ts";
+import { gatherCount, gatherPage } from "../kv/gathered_reads.ts";
+import { gatherWatch } from "../kv/gathered_watch.ts";
+import { getMany } from "../kv/get_many.ts";
+import { takeLock } from "../kv/lock.ts";
+import { parseScan } from "../kv/scan.ts";
+import { Logs } from "../log/logs.ts";
+import { parseConsumer, parseLogName } from "../log/names.ts";
+import { parseFrom } from "../log/offsets.ts";
+import { tailFeed } from "../log/tail.ts";
+import { parseBounds } from "../machines/keys.ts";
+import { carillonOperations, InvokedTxn } from "../operations/carillon.ts";
+import { InvokedKv } from "../operations/kv.ts";
+import { InvokedConsumer, InvokedLog } from "../operations/log.ts";
+import { type Invoker, Runner } from "../operations/operation.ts";
+import { consume } from "../queue/consume.ts";
+import { routedTail } from "../routed/tail.ts";
+import { Dispatcher } from "./dispatcher.ts";
+import { localKv } from "./subject.ts";
+
+export function dispatched(
+  context: Context,
+): Pick<api.Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast"> {
+  const dispatcher = new Dispatcher(context, "logs");
+  return {
+    kv: new DispatchedKv(context, partitionsOf(context.orderer.topology), new Dispatcher(context, "kv")),
+    txn: () => new InvokedTxn(dispatcher, context),
+    log: (name) => new DispatchedLog(context, parseLogName(name)),
+    logs: (...args) => dispatcher.invoke(carillonOperations.logs, args),
+    append: (...args) => dispatcher.invoke(carillonOperations.append, args),
+    multicast: (...args) => dispatcher.invoke(carillonOperations.multicast, args),
+  };
+}
+
+/** The store of the configuration group, which every node replicates. Null if the cluster has none. */
+export function clusterKv(context: Context): api.Kv | null {
+  const { topology } = context.orderer;
+  if (topology.meta === undefined) return null;
+  const partitions = new Partitions({ ...topology, groups: [topology.meta] });
+  return new DispatchedKv(context, partitions, new Runner(localKv(context, partitions)));
+}
+
+class DispatchedKv extends InvokedKv {
+  readonly #context: Context;
+  readonly #partitions: Partitions;
+
+  constructor(context: Context, partitions: Partitions, invoker: Invoker) {
+    super(invoker);
+    this.#context = context;
+    this.#partitions = partitions;
+  }
+
+  override getMany(keys: readonly api.Key[], options?: api.KvReadOptions): Promise<(api.Entry | null)[]> {
+    return getMany(this, keys, options);
+  }
+
+  override deleteRange(range: api.DeletedRange, options?: api.CallOptions): Promise<api.RangeDeleted> {
+    return tracked(options, (options) => deleteRange(this.#context, this.#partitions, range, options));
+  }
+
+  override async lock(name: string, options?: api.LockOptions): Promise<api.Lock> {
+    const { after, activities } = this.#context;
+    return await takeLock(this, after, name, options, undefined, activities);
+  }
+
+  override async scan(options?: api.ScanOptions): Promise<api.Page> {
+    const scan = parseScan(options, this.#context.limits);
+    const { entries, cursor, position } = await gatherPage(this.#context, this.#partitions, scan, options);
+    await passedByAll(this.#context, position, "none", () => "scan", options);
+    return {
+      entries: entries.map((entry) => new KvEntry(entry, this.#context)),
+      cursor,
+      position: formatPosition(position),
+    };
+  }
+
+  override async *list(options?: api.ScanOptions): AsyncIterable<api.Entry> {
+    let cursor = options?.cursor;
+    do {
+      const page: api.Page = await this.scan(cursor === undefined ? options : { ...options, cursor });
+      yield* page.entries;
+      cursor = page.cursor ?? undefined;
+    } while (cursor !== undefined);
+  }
+
+  override async count(options?: api.CountOptions): Promise<api.Counted> {
+    const range = parseBounds(options ?? {}, this.#context.limits);
+    const counted = await gatherCount(this.#context, this.#partitions, range, options);
+    await passedByAll(this.#context, counted.position, "none", () => "count keys", options);
+    return { count: counted.count, position: formatPosition(counted.position) };
+  }
+
+  override watch(range: api.WatchRange, options?: api.WatchOptions): api.Watch {
+    return gatherWatch(this.#context, this.#partitions, range, options);
+  }
+}
+
+class DispatchedLog extends InvokedLog {
+  readonly #context: Context;
+
+  constructor(context: Context, name: string) {
+    super(name, new Dispatcher(context, { log: name }));
+    this.#context = context;
+  }
+
+  consumer(name: string): api.Consumer {
+    return new InvokedConsumer(
+      name,
+      new Dispatcher(this.#context, { log: this.name, consumer: parseConsumer(name) }),
+    );
+  }
+
+  override tail(options?: api.TailOptions): AsyncIterable<api.LogRecord> {
+    const context = this.#context;
+    if (context.peers.isNeeded) return routedTail(context, this, options ?? {});
+    const from = parseFrom(options?.from ?? "tail-0");
+    return tailFeed(new Logs(context), this.name, from, options ?? {}, (rest) => this.tail(rest));
+  }
+
+  override consume(consumer: string, options: api.ConsumeOptions = {}): AsyncIterableIterator<api.LeasedJob> {
+    const { after, activities, requests } = this.#context;
+    return consume(this.consumer(consumer), this.name, options, {
+      after,
+      activities,
+      get isClosed() {
+        return requests.closed;
+      },
+    });
+  }
+}

@@ -1,0 +1,158 @@
+/** The operations of the key-value store. */
+import type * as api from "../api.ts";
+import type { Kv } from "../api.ts";
+import { lockPrefix } from "../kv/lock.ts";
+import { type ArgsOf, type Invoker, type Operations, operationsOf, type ResultOf } from "./operation.ts";
+import { call, defined, idempotent, type Known, read } from "./options.ts";
+
+export const bounds: Known<api.KeyBounds> = { prefix: true, start: true, end: true };
+const range: Known<api.WatchRange> = { ...bounds, key: true };
+export const deletedRange: Known<api.DeletedRange> = { ...range, everything: true };
+
+const kvRead: Known<api.KvReadOptions> = { ...read, at: true };
+const expiring: Known<api.LastingOptions> = { ...idempotent, ttlMs: true };
+const conditional: Known<api.WriteOptions> = {
+  ...idempotent,
+  ifVersion: defined(
+    "ifVersion: undefined, so the write is unconditional; to require that the key is as you read it, " +
+      "pass { ifEntry: entry }, which also accepts null",
+  ),
+  ifEntry: true,
+};
+const scan: Known<api.ScanOptions> = {
+  ...kvRead,
+  ...bounds,
+  limit: true,
+  cursor: true,
+  reverse: true,
+  keysOnly: true,
+};
+
+const reads = { right: "read", effect: "read" } as const;
+const writes = { right: "write", effect: "write" } as const;
+const puts = { ...writes, scope: "key", isOneCommand: true } as const;
+
+export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
+  get: { ...reads, scope: "key", parameters: ["key"], options: kvRead },
+  // It consists of gets, which are authorized and dispatched separately.
+  getMany: { ...reads, scope: () => ({}), parameters: ["other"], options: kvRead },
+  read: { ...reads, scope: "key", parameters: ["key"], options: kvRead },
+  put: { ...puts, parameters: ["key", "value"], options: { ...conditional, ...expiring } },
+  insert: { ...puts, parameters: ["key", "value"], options: expiring },
+  update: { ...puts, parameters: ["key", "value"], options: expiring },
+  add: { ...writes, scope: "prefix", parameters: ["key", "value"], options: expiring },
+  increment: { ...writes, scope: "key", parameters: ["key", "by"], options: expiring },
+  renew: {
+    right: "write",
+    effect: "repeatable",
+    scope: "key",
+    parameters: ["key", "version", "ttl"],
+    options: call,
+    warning: (result) =>
+      result.ok && !result.renewed
+        ? "kv.renew did nothing, because the key has no TTL; to give it one, put it again with { ttlMs }"
+        : null,
+  },
+  delete: { ...writes, deletes: true, scope: "key", parameters: ["key"], options: conditional },
+  deleteRange: { ...writes, deletes: true, scope: erased, parameters: [deletedRange], options: call },
+  lock: {
+    right: "write",
+    effect: "ongoing",
+    scope: (name) => ({ prefix: lockPrefix(name) }),
+    parameters: ["other"],
+    options: { ttlMs: true, waitMs: true, signal: true, note: true, onError: true },
+  },
+  scan: { ...reads, scope: scanned, parameters: [], options: scan },
+  list: { ...reads, isStream: true, scope: scanned, parameters: [], options: scan },
+  count: { ...reads, scope: scanned, parameters: [], options: { ...kvRead, ...bounds } },
+  watch: {
+    ...reads,
+    isStream: true,
+    scope: (range) => range,
+    parameters: [range],
+    options: { after: true, signal: true },
+  },
+});
+
+/** A cursor only narrows the range. Other fields are not bounds of a scan, so they must not narrow what is authorized. */
+function scanned({ prefix, start, end }: api.KeyBounds = {}): api.WatchRange {
+  return { prefix, start, end } as api.WatchRange;
+}
+
+function erased(range: api.DeletedRange): api.WatchRange {
+  const isEverything = (range as { readonly everything?: true } | null)?.everything === true;
+  return isEverything ? {} : range as api.WatchRange;
+}
+
+/** A `Kv` whose calls go to an invoker. */
+export class InvokedKv implements Kv {
+  readonly #invoker: Invoker;
+
+  constructor(invoker: Invoker) {
+    this.#invoker = invoker;
+  }
+
+  get(...args: ArgsOf<Kv, "get">): ResultOf<Kv, "get"> {
+    return this.#invoker.invoke(kvOperations.get, args);
+  }
+
+  getMany(...args: ArgsOf<Kv, "getMany">): ResultOf<Kv, "getMany"> {
+    return this.#invoker.invoke(kvOperations.getMany, args);
+  }
+
+  read(...args: ArgsOf<Kv, "read">): ResultOf<Kv, "read"> {
+    return this.#invoker.invoke(kvOperations.read, args);
+  }
+
+  put(...args: ArgsOf<Kv, "put">): ResultOf<Kv, "put"> {
+    return this.#invoker.invoke(kvOperations.put, args);
+  }
+
+  insert(...args: ArgsOf<Kv, "insert">): ResultOf<Kv, "insert"> {
+    return this.#invoker.invoke(kvOperations.insert, args);
+  }
+
+  update(...args: ArgsOf<Kv, "update">): ResultOf<Kv, "update"> {
+    return this.#invoker.invoke(kvOperations.update, args);
+  }
+
+  add(...args: ArgsOf<Kv, "add">): ResultOf<Kv, "add"> {
+    return this.#invoker.invoke(kvOperations.add, args);
+  }
+
+  increment(...args: ArgsOf<Kv, "increment">): ResultOf<Kv, "increment"> {
+    return this.#invoker.invoke(kvOperations.increment, args);
+  }
+
+  renew(...args: ArgsOf<Kv, "renew">): ResultOf<Kv, "renew"> {
+    return this.#invoker.invoke(kvOperations.renew, args);
+  }
+
+  delete(...args: ArgsOf<Kv, "delete">): ResultOf<Kv, "delete"> {
+    return this.#invoker.invoke(kvOperations.delete, args);
+  }
+
+  deleteRange(...args: ArgsOf<Kv, "deleteRange">): ResultOf<Kv, "deleteRange"> {
+    return this.#invoker.invoke(kvOperations.deleteRange, args);
+  }
+
+  lock(...args: ArgsOf<Kv, "lock">): ResultOf<Kv, "lock"> {
+    return this.#invoker.invoke(kvOperations.lock, args);
+  }
+
+  scan(...args: ArgsOf<Kv, "scan">): ResultOf<Kv, "scan"> {
+    return this.#invoker.invoke(kvOperations.scan, args);
+  }
+
+  list(...args: ArgsOf<Kv, "list">): ResultOf<Kv, "list"> {
+    return this.#invoker.invoke(kvOperations.list, args);
+  }
+
+  count(...args: ArgsOf<Kv, "count">): ResultOf<Kv, "count"> {
+    return this.#invoker.invoke(kvOperations.count, args);
+  }
+
+  watch(...args: ArgsOf<Kv, "watch">): ResultOf<Kv, "watch"> {
+    return this.#invoker.invoke(kvOperations.watch, args);
+  }
+}

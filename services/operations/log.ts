@@ -1,0 +1,182 @@
+/** The operations of a log and of its consumers. */
+import type * as api from "../api.ts";
+import type { Consumer, Log } from "../api.ts";
+import { type ArgsOf, type Invoker, type Operations, operationsOf, type ResultOf } from "./operation.ts";
+import { call, defined, idempotent, type Known, read } from "./options.ts";
+
+const append: Known<api.AppendOptions> = {
+  ...idempotent,
+  appendedAtMs: true,
+  generation: true,
+  delayMs: true,
+  expect: defined(
+    "expect: undefined, so the append is unconditional; pass an offset, or leave the option out",
+  ),
+};
+const leasing = { leaseMs: true, maxTries: true, failures: true } as const;
+
+const reads = { scope: "log", right: "read", effect: "read" } as const;
+const appends = { scope: "log", right: "append", effect: "write" } as const;
+const manages = { scope: "log", right: "manage", effect: "write" } as const;
+const consumes = { scope: "log", right: "consume" } as const;
+
+/** `consumer` only returns a handle. */
+type LogCalls = Omit<Log, "consumer">;
+
+export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log.", {
+  // A retention rejects unknown names itself.
+  create: {
+    ...manages,
+    parameters: [],
+    options: { ...call, group: true, retention: true, consumers: true, first: true },
+  },
+  retain: { ...manages, deletes: true, parameters: ["other"], options: call },
+  delete: { ...manages, deletes: true, parameters: [], options: idempotent },
+  info: { ...reads, parameters: [], options: read },
+  append: { ...appends, parameters: ["value"], options: append },
+  appendAll: { ...appends, parameters: ["values"], options: append },
+  read: {
+    ...reads,
+    parameters: [],
+    options: { ...read, from: true, limit: true, bytes: true, generation: true, clamp: true, waitMs: true },
+  },
+  tail: { ...reads, isStream: true, parameters: [], options: { from: true, generation: true, signal: true } },
+  trim: { ...manages, deletes: true, parameters: ["other"], options: { ...idempotent, generation: true } },
+  delay: { ...manages, parameters: ["other"], options: call },
+  consume: {
+    ...consumes,
+    effect: "ongoing",
+    isStream: true,
+    parameters: ["other"],
+    options: { ...leasing, batch: true, onError: true, signal: true },
+  },
+  consumers: { ...reads, parameters: [], options: read },
+});
+
+export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("consumer.", {
+  take: {
+    ...consumes,
+    // Jobs whose response is lost are redelivered.
+    effect: "repeatable",
+    parameters: [],
+    options: { ...call, ...leasing, limit: true, waitMs: true, generation: true },
+  },
+  settle: {
+    ...consumes,
+    effect: "repeatable",
+    parameters: [],
+    options: {
+      ...call,
+      done: true,
+      retry: true,
+      afterMs: true,
+      release: true,
+      extend: true,
+      leaseMs: true,
+      fail: true,
+      reason: true,
+      failures: true,
+    },
+  },
+  info: { ...reads, parameters: [], options: read },
+  seek: {
+    ...consumes,
+    effect: "write",
+    deletes: true,
+    parameters: ["other"],
+    options: { ...call, unfinished: true, delays: true },
+  },
+  forget: { ...consumes, effect: "write", deletes: true, parameters: [], options: call },
+});
+
+/** A `Log` whose calls go to an invoker. */
+export abstract class InvokedLog implements Log {
+  readonly name: string;
+  readonly #invoker: Invoker;
+
+  constructor(name: string, invoker: Invoker) {
+    this.name = name;
+    this.#invoker = invoker;
+  }
+
+  abstract consumer(name: string): Consumer;
+
+  create(...args: ArgsOf<Log, "create">): ResultOf<Log, "create"> {
+    return this.#invoker.invoke(logOperations.create, args);
+  }
+
+  retain(...args: ArgsOf<Log, "retain">): ResultOf<Log, "retain"> {
+    return this.#invoker.invoke(logOperations.retain, args);
+  }
+
+  delete(...args: ArgsOf<Log, "delete">): ResultOf<Log, "delete"> {
+    return this.#invoker.invoke(logOperations.delete, args);
+  }
+
+  info(...args: ArgsOf<Log, "info">): ResultOf<Log, "info"> {
+    return this.#invoker.invoke(logOperations.info, args);
+  }
+
+  append(...args: ArgsOf<Log, "append">): ResultOf<Log, "append"> {
+    return this.#invoker.invoke(logOperations.append, args);
+  }
+
+  appendAll(...args: ArgsOf<Log, "appendAll">): ResultOf<Log, "appendAll"> {
+    return this.#invoker.invoke(logOperations.appendAll, args);
+  }
+
+  read(...args: ArgsOf<Log, "read">): ResultOf<Log, "read"> {
+    return this.#invoker.invoke(logOperations.read, args);
+  }
+
+  tail(...args: ArgsOf<Log, "tail">): ResultOf<Log, "tail"> {
+    return this.#invoker.invoke(logOperations.tail, args);
+  }
+
+  trim(...args: ArgsOf<Log, "trim">): ResultOf<Log, "trim"> {
+    return this.#invoker.invoke(logOperations.trim, args);
+  }
+
+  delay(...args: ArgsOf<Log, "delay">): ResultOf<Log, "delay"> {
+    return this.#invoker.invoke(logOperations.delay, args);
+  }
+
+  consume(...args: ArgsOf<Log, "consume">): ResultOf<Log, "consume"> {
+    return this.#invoker.invoke(logOperations.consume, args);
+  }
+
+  consumers(...args: ArgsOf<Log, "consumers">): ResultOf<Log, "consumers"> {
+    return this.#invoker.invoke(logOperations.consumers, args);
+  }
+}
+
+/** A `Consumer` whose calls go to an invoker. */
+export class InvokedConsumer implements Consumer {
+  readonly name: string;
+  readonly #invoker: Invoker;
+
+  constructor(name: string, invoker: Invoker) {
+    this.name = name;
+    this.#invoker = invoker;
+  }
+
+  take(...args: ArgsOf<Consumer, "take">): ResultOf<Consumer, "take"> {
+    return this.#invoker.invoke(consumerOperations.take, args);
+  }
+
+  settle(...args: ArgsOf<Consumer, "settle">): ResultOf<Consumer, "settle"> {
+    return this.#invoker.invoke(consumerOperations.settle, args);
+  }
+
+  info(...args: ArgsOf<Consumer, "info">): ResultOf<Consumer, "info"> {
+    return this.#invoker.invoke(consumerOperations.info, args);
+  }
+
+  seek(...args: ArgsOf<Consumer, "seek">): ResultOf<Consumer, "seek"> {
+    return this.#invoker.invoke(consumerOperations.seek, args);
+  }
+
+  forget(...args: ArgsOf<Consumer, "forget">): ResultOf<Consumer, "forget"> {
+    return this.#invoker.invoke(consumerOperations.forget, args);
+  }
+}

@@ -1,0 +1,19 @@
+/** The names of the options that many operations share. */
+import type { CallOptions, IdempotentOptions, ReadOptions } from "../api.ts";
+
+/** Checks the value of a known option, and returns what is wrong with it, or null. */
+export type Rule = (value: unknown, call: string) => string | null;
+
+/** Every option of `T`, so that the compiler reports one that is missing. */
+export type Known<T> = { readonly [Name in T extends unknown ? keyof T : never]-?: true | Rule };
+
+export type Names = Readonly<Record<string, true | Rule>>;
+
+export const call: Known<CallOptions> = { signal: true, timeoutMs: true, strict: true };
+export const idempotent: Known<IdempotentOptions> = { ...call, idempotencyKey: true };
+export const read: Known<ReadOptions> = { ...call, consistency: true, after: true };
+
+/** For an option whose absence changes what the call means, and which is easily undefined by accident. */
+export function defined(consequence: string): Rule {
+  return (value, call) => value === undefined ? `${call} got ${consequence}` : null;
+}
