@@ -3,6 +3,8 @@
  * to be throttled.
  */
 import { CarillonError } from "../../core/errors.ts";
+import { globalPlatform } from "../client/platform.ts";
+import { sleep, type Timers } from "../timer.ts";
 
 /** A cluster that accepts nothing for this long needs an operator. */
 const retryWithinMs = 60_000;
@@ -28,15 +30,18 @@ export interface RetryClock {
   pause(ms: number): Promise<void>;
 }
 
-const systemClock: RetryClock = {
-  nowMs: () => performance.now(),
-  pause: (ms) => new Promise((resolve) => setTimeout(resolve, ms)),
-};
+export function retriesOn(clock: Timers): Retry {
+  return (work) => withRetries(work, retryWithinMs, retryClockOf(clock));
+}
+
+function retryClockOf(clock: Timers): RetryClock {
+  return { nowMs: clock.mono, pause: (ms) => sleep(clock, ms) };
+}
 
 export async function withRetries<T>(
   work: () => Promise<T>,
   withinMs: number = retryWithinMs,
-  clock: RetryClock = systemClock,
+  clock: RetryClock = retryClockOf(globalPlatform.clock),
 ): Promise<T> {
   const until = clock.nowMs() + withinMs;
   for (let tries = 0;; tries++) {

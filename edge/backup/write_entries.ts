@@ -5,7 +5,9 @@ import { failureOf } from "../client/failure.ts";
 import { encodeResponse } from "../codec/cbor_response.ts";
 import { type NewEntry, remainingTtl } from "../formats/entries.ts";
 import { joined } from "../text.ts";
-import { withRetries } from "./retry.ts";
+import { retriesOn } from "./retry.ts";
+import { globalPlatform } from "../client/platform.ts";
+import type { Timers } from "../timer.ts";
 
 export interface Written {
   readonly written: number;
@@ -19,6 +21,8 @@ export interface EntryOptions {
   /** Keep existing keys unchanged. */
   readonly keep: boolean;
   readonly timeoutMs?: number;
+  /** Default: the global one, as for a client. */
+  readonly clock?: Timers;
 }
 
 const defaultTimeoutMs = 10_000;
@@ -46,9 +50,10 @@ export async function writeEntries(
       encodeResponse({ key, type, bytes, ...(expiresAtMs === undefined ? {} : { expiresAtMs }) })
     ),
   );
-  return await withRetries(async () => {
-    const together = await writeTogether(carillon, body, options);
-    return together ?? await writeSingly(carillon, entries, options);
+  const { clock = globalPlatform.clock } = options;
+  return await retriesOn(clock)(async () => {
+    const together = await writeTogether(carillon, body, options, clock);
+    return together ?? await writeSingly(carillon, entries, options, clock.unixMs);
   });
 }
 
@@ -57,8 +62,10 @@ async function writeTogether(
   carillon: Carillon,
   body: Uint8Array,
   { keep, timeoutMs = defaultTimeoutMs }: EntryOptions,
+  clock: Timers,
 ): Promise<Written | null> {
-  const signal = AbortSignal.timeout(2 * timeoutMs);
+  const stop = new AbortController();
+  const { signal } = stop;
   const request = new Request("http://node/v1/kv", {
     method: "POST",
     headers: {
@@ -69,6 +76,7 @@ async function writeTogether(
     body: body as Uint8Array<ArrayBuffer>,
     signal,
   });
+  const cancelTimer = clock.after(2 * timeoutMs, () => stop.abort());
   try {
     const response = await carillon.fetch(request);
     const bytes = new Uint8Array(await response.arrayBuffer());
@@ -82,6 +90,8 @@ async function writeTogether(
       retryable: true,
       cause: error,
     });
+  } finally {
+    cancelTimer();
   }
 }
 
@@ -90,7 +100,7 @@ export async function writeSingly(
   { kv }: Pick<Carillon, "kv">,
   entries: readonly NewEntry[],
   { keep, timeoutMs = defaultTimeoutMs }: EntryOptions,
-  nowMs: () => number = Date.now,
+  nowMs: () => number,
 ): Promise<Written> {
   let written = 0;
   let ended = 0;

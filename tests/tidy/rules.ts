@@ -176,6 +176,40 @@ export function purity({ sources }: Tree): Violation[] {
   });
 }
 
+/** What a simulator cannot replace. The last two are imports: the global timer, and this process's runtime. */
+const ambient =
+  /(?<![\w$#.])(set(Timeout|Interval|Immediate)|performance|Date\.now|new Date\(\)|Math\.random|crypto\.(randomUUID|getRandomValues)|AbortSignal\.timeout)(?![\w$])|(?<=^import \{[^}]*)\b(later|runtime)\b(?=[^}]*\} from)/gm;
+
+/** The files and folders of edge/ that use them, and why. */
+const ambientAllowed: Readonly<Record<string, string>> = {
+  "edge/runtime/": "implements the runtime",
+  "edge/timer.ts": "has the global timer",
+  "edge/open.ts": "is an entry point",
+  "edge/node_keys.ts": "is an entry point",
+  "edge/cli/": "is an entry point, and runs child programs in real time",
+  "edge/console/": "runs in a browser",
+  "edge/client/platform.ts": "is the default of a client",
+  "edge/client/http_client.ts": "chooses among the platform's HTTP clients, which `Runtime.request` replaces",
+  "edge/client/http2.ts": "pools the connections of those clients",
+  "edge/tls/": "issues and checks certificates for real TLS libraries, which use the system's clock",
+  "edge/backup/blocks.ts": "takes only a checksum function from the runtime",
+  "edge/http/forward.ts": "relays over the platform's HTTP clients",
+  "edge/http/streams/relayed_streams.ts": "relays over the platform's HTTP clients",
+};
+
+/** A node and a client run on virtual time, and a seed determines all that they do. */
+export function givenTime({ sources }: Tree): Violation[] {
+  return eachSource(sources, ({ path, text, code }, complain) => {
+    if (!path.startsWith("edge/") || Object.keys(ambientAllowed).some((one) => path.startsWith(one))) return;
+    for (const match of code.matchAll(ambient)) {
+      complain(
+        lineAt(text, match.index),
+        `Cannot use ${match[0]} here: take time and randomness from the node's runtime`,
+      );
+    }
+  });
+}
+
 /**
  * Requests to nodes bypass proxies. The platform's `fetch` uses the proxy of the environment, unless
  * it is given `directly()`. The console runs in a browser, which has its user's proxies.
@@ -296,6 +330,7 @@ export const rules: Readonly<Record<string, (tree: Tree) => Violation[]>> = {
   "every import goes the way the layers go": imports,
   "only edge/runtime names a runtime": runtimeNames,
   "core and services are pure": purity,
+  "nodes and clients are given their time and randomness": givenTime,
   "requests to nodes bypass proxies": asking,
   "every file is one finished idea": shape,
   "every file is part of the product": reachable,

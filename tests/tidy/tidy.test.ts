@@ -149,7 +149,21 @@ describe("tidy finds", () => {
       "services/a.ts:5: Cannot use fetch in services: it is given what it needs",
       "services/a.ts:3: Cannot use Math.random in services: a run must be repeatable from its seed",
     ]);
-    expect(found({ "edge/a.ts": text })).toEqual([]);
+    expect(found({ "edge/runtime/a.ts": text })).toEqual([]);
+  });
+
+  test("a global clock, timer or random number in a node", () => {
+    const text = [
+      "/** A. */",
+      'import { bodyOf, runtime } from "#runtime";',
+      'import { later, sleep } from "./timer.ts";',
+      "setInterval(() => Date.now() + Math.random(), performance.now());",
+      "const a = [new Date(), crypto.randomUUID(), AbortSignal.timeout(1)];",
+      "const b = [new Date(1), socket.setTimeout(1), crypto.subtle, { runtime, later }];",
+    ].join("\n");
+    expect(found({ "edge/a.ts": text }).map((line) => /Cannot use (.*) here/.exec(line)?.[1]).join(" ")).toBe(
+      "runtime later setInterval Date.now Math.random performance new Date() crypto.randomUUID AbortSignal.timeout",
+    );
   });
 
   test("anything asynchronous in the core", () => {

@@ -8,6 +8,7 @@ import type { Admin } from "../../admin/api.ts";
 import { readBackup } from "../../backup/content.ts";
 import { refusePartial } from "../../backup/missing.ts";
 import { Restore, type RestoreOptions } from "../../backup/restore.ts";
+import { retriesOn } from "../../backup/retry.ts";
 import { writeEntries } from "../../backup/write_entries.ts";
 import { isReadOnce } from "../../runtime/pipes.ts";
 import { noteMissing, summaryOf } from "./save.ts";
@@ -56,7 +57,9 @@ async function restoreFile(call: Call): Promise<number> {
       partial,
       only: await selection(call, carillon.admin),
       groups: groups.filter(({ spans }) => spans.length === 0).map(({ name }) => name),
-      writeEntries: (entries) => writeEntries(carillon, entries, { keep, ...options }),
+      writeEntries: (entries) =>
+        writeEntries(carillon, entries, { keep, clock: call.runtime.clock, ...options }),
+      withRetries: retriesOn(call.runtime.clock),
       ...options,
       onProgress() {
         const { keys, records, bytes } = restoring.counts;
