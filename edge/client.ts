@@ -93,8 +93,6 @@ interface Path {
   readonly platform?: Platform;
   /** Whether the program's own code sees the requests now. */
   readonly isObserved?: () => boolean;
-  /** See `TransportOptions`. */
-  readonly isDirect?: boolean;
 }
 
 /**
@@ -121,7 +119,6 @@ export function connect(
   return new RemoteCarillon(bases, options, pass ?? passByFetch(), {
     platform: globalPlatform,
     isObserved,
-    isDirect: false,
     ...path,
   });
 }
@@ -145,7 +142,6 @@ class RemoteCarillon implements CarillonWithAdmin {
       token: typeof token === "function" ? token : parseToken(token),
       quietMs: checkDuration(quietMs ?? 40_000, "quietMs", { minMs: 1, maxMs: Infinity }),
       mayShare: () => batch ?? !path.isObserved(),
-      isDirect: path.isDirect,
       nearest,
       backOff,
     });

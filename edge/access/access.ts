@@ -1,20 +1,19 @@
 /**
  * The boundary between protocol adapters and a node. An adapter is given an `Access` and nothing else of the node:
- * `authenticate` is its only way to data, and the other members are public information or what it needs to relay.
+ * `authenticate` is its only way to data, and the other members are public information, or serve `?node=`.
  */
-import type { CarillonError } from "../../core/errors.ts";
-import type { Now } from "../../core/ids.ts";
+import type { NodeId, Now } from "../../core/ids.ts";
 import type { NodeSpec } from "../../core/topology.ts";
 import type { Carillon, Version } from "../../services/api.ts";
 import { defaultServiceLimits, type ServiceLimits } from "../../services/limits.ts";
 import type { Services } from "../../services/services.ts";
-import { type Pass, passByFetch } from "../client/send.ts";
+import { notSent } from "../client/failure.ts";
+import type { Outgoing } from "../client/send.ts";
 import type { ClusterControl } from "../cluster/control.ts";
 import { AuditTrail } from "../credentials/audit.ts";
 import { CredentialStore } from "../credentials/store.ts";
 import { Events } from "../health/events.ts";
 import { unixMillis } from "../runtime.ts";
-import { passToAddress, type PassToNode } from "./addresses.ts";
 import { Admission } from "./admission.ts";
 import { Authenticator, type Verifier } from "./authenticator.ts";
 import { callerBackends } from "./backends.ts";
@@ -26,8 +25,6 @@ import type { Stages } from "./pipeline.ts";
 import { byGrants, type Policy } from "./policy.ts";
 import { type Check, liveness, type Readiness, readiness } from "./probes.ts";
 import { Quotas } from "./quotas.ts";
-import { Remotes } from "./remote.ts";
-import type { Locate } from "./routing.ts";
 import { Session } from "./session.ts";
 import type { NodeFigures, Telemetry } from "./telemetry.ts";
 import { Tokens } from "./tokens.ts";
@@ -64,19 +61,15 @@ export interface AccessOptions extends NodeFigures {
   readonly writes?: WriteSamples;
   /** True once the node is shutting down. */
   readonly draining?: () => boolean;
-  /** Default: this node serves everything. */
-  readonly locate?: Locate;
   /** The members of the cluster. Default: only this node. */
   readonly nodes?: readonly Peer[];
-  /** The `no-quorum` error for requests that would be forwarded to this URL; null if that node may respond. */
-  readonly lostWith?: (url: string) => CarillonError | null;
-  /** Sends a request to another node. Default: `pass` calls the node's address. */
-  readonly passToNode?: PassToNode;
-  /** Default: the platform's `fetch`, which uses the environment's proxy. */
-  readonly pass?: Pass;
+  /** See `PeerRequests.send`. Default: this node has no links. */
+  readonly sendToNode?: SendToNode;
 }
 
-type Peer = Pick<NodeSpec, "name" | "http">;
+type Peer = Pick<NodeSpec, "id" | "name" | "http">;
+
+export type SendToNode = (node: NodeId, path: string, outgoing: Outgoing) => Promise<Response>;
 
 export interface Credentials {
   /** Null if none was sent. */
@@ -103,11 +96,9 @@ export class Access {
   /** Unlike `now`, right even if this node's wall clock is not. */
   readonly time = (): ReturnType<typeof timeAt> => timeAt(this.now().wall, this.#node.health);
   readonly isDraining: () => boolean;
-  readonly pass: PassToNode;
-  readonly lostWith: AccessOptions["lostWith"];
+  readonly sendToNode: SendToNode;
   readonly #node: AccessOptions;
   readonly #stages: Stages;
-  readonly #remotes: Remotes;
 
   constructor(node: AccessOptions) {
     const { clock, entropy } = node.platform;
@@ -124,16 +115,9 @@ export class Access {
     this.clock = clock;
     this.entropy = entropy;
     this.isDraining = node.draining ?? (() => false);
-    this.pass = node.passToNode ?? passToAddress(node.pass ?? passByFetch());
-    this.lostWith = node.lostWith;
+    this.sendToNode = node.sendToNode ?? (() => Promise.reject(notSent("this node has no links")));
     const quotas = new Quotas(clock, credentials);
     const { writes = new WriteSamples(() => node.now().mono, () => false) } = node;
-    const local = localBackends(node, { admission, quotas, tokens, credentials, policy, writes });
-    this.#remotes = new Remotes(
-      local,
-      this,
-      (caller, revoked) => this.#stages.authenticator.watch(caller, () => [], revoked),
-    );
     this.#stages = {
       nodeName,
       limits: this.limits,
@@ -148,10 +132,8 @@ export class Access {
       policy,
       admission,
       isDraining: this.isDraining,
-      locate: node.locate ?? (() => null),
       writes,
-      local,
-      remote: (urls, caller) => this.#remotes.backend(urls, caller),
+      backendOf: backends(node, { admission, quotas, tokens, credentials, policy, writes }),
     };
   }
 
@@ -172,12 +154,12 @@ export class Access {
     // such a node runs, since it serves the internal entries on its own HTTP port.
     const mayBeAdapter = isForwarded && caller.rights.needsAdapter &&
       this.#node.carillon.commandLevel?.() === 2;
-    return new Session(this.#stages, mayBeAdapter ? atAdapter(caller, null) : caller, isForwarded);
+    return new Session(this.#stages, mayBeAdapter ? atAdapter(caller) : caller, isForwarded);
   }
 
   /**
-   * Like `authenticate`, for a client whose verified certificate names a credential, or `root`. It has no token that
-   * other nodes could verify, so its calls are authorized here, and forwarded with `rootToken`.
+   * Like `authenticate`, for a client whose verified certificate names a credential, or `root`. `rootToken` stands
+   * in for the token that it does not have.
    */
   authenticateCertified(name: string, rootToken: string): Session | Promise<Session> {
     const stages = this.#stages;
@@ -189,6 +171,16 @@ export class Access {
 
   get requiresToken(): boolean {
     return this.#stages.authenticator.requiresToken;
+  }
+
+  /** Whether the bearer of this token has all rights here. */
+  isRoot(token: string | null): boolean {
+    const { tokens } = this.#node;
+    return tokens === undefined || tokens.none || tokens.accepts(token);
+  }
+
+  nameOf(node: NodeId): string {
+    return this.#node.names.node(node);
   }
 
   /** Names and addresses, for requests that name their node. */
@@ -223,21 +215,16 @@ export class Access {
     const { groups } = await this.#node.carillon.status();
     return groups.find(({ spans }) => spans.length === 0)?.name ?? "main";
   }
-
-  /** Ends the calls that other nodes are serving, and releases their locks and leases. */
-  close(): Promise<void> {
-    return this.#remotes.close();
-  }
 }
 
 type Shared =
   & Pick<Stages, "admission" | "quotas" | "policy" | "writes">
   & Required<Pick<AccessOptions, "tokens" | "credentials">>;
 
-function localBackends(
+function backends(
   node: AccessOptions,
   { admission, quotas, policy, tokens, credentials, writes }: Shared,
-): Stages["local"] {
+): Stages["backendOf"] {
   const { carillon, nodeName, version, runtime = "", view, now, names, metrics = {}, health = {} } = node;
   const { platform, cluster, events = new Events(platform.clock, nodeName) } = node;
   const { audit = new AuditTrail({ platform, kv: null, nodeName }) } = node;

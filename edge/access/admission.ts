@@ -4,6 +4,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import { Effects } from "../../services/call/effects.ts";
+import type { Load } from "../../services/call/peers/transport.ts";
 import type { Timers } from "../timer.ts";
 
 export interface AdmissionLimits {
@@ -220,6 +221,18 @@ export class Admission {
     this.#refused++;
     return error;
   }
+}
+
+/** See `PeerTransport.admit`. The clients of other nodes share the limits of this node's own. */
+export function admitPeer(admission: Admission, load: Load, bytes: number): () => void {
+  const admitted = admission.enter(bytes);
+  try {
+    if (load === "waiting") admitted.linger();
+  } catch (error) {
+    admitted.leave();
+    throw error;
+  }
+  return () => admitted.leave();
 }
 
 function overloaded(state: string): CarillonError {

@@ -23,8 +23,6 @@ export interface Caller {
   readonly rights: Rights;
   /** Identifies name and subject in idempotency keys and limits. Empty if there is no credential. */
   readonly scope: string;
-  /** Replaces `token` in calls that this node has authorized, and forwards. */
-  readonly forwardingToken?: string | null;
 }
 
 /** What a verified JWT says. */
@@ -53,12 +51,11 @@ export function callerOf(token: string, credential: Credential, claims: Claims |
 
 const adapterCallers = new WeakMap<Caller, Caller>();
 
-/** The caller with its grants on internal entries. Other nodes would refuse its token there, so they get `rootToken`. */
-export function atAdapter(caller: Caller, rootToken: string | null): Caller {
+/** The caller with its grants on internal entries. */
+export function atAdapter(caller: Caller): Caller {
   if (!caller.rights.needsAdapter) return caller;
-  if (adapterCallers.get(caller)?.forwardingToken !== rootToken) {
-    const rights = new Rights(caller.rights.grants, true);
-    adapterCallers.set(caller, { ...caller, rights, forwardingToken: rootToken });
+  if (!adapterCallers.has(caller)) {
+    adapterCallers.set(caller, { ...caller, rights: new Rights(caller.rights.grants, true) });
   }
   return adapterCallers.get(caller)!;
 }

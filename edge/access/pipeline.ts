@@ -1,4 +1,4 @@
-/** The steps between an authenticated caller and the services: authorize, admit, route. */
+/** The steps between an authenticated caller and the services: authorize and admit. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Watch } from "../../services/api.ts";
 import { withOutcome } from "../../services/call/effects.ts";
@@ -11,7 +11,6 @@ import { type Intent, isWrite } from "./intents.ts";
 import { forbidden, type Need } from "./needs.ts";
 import type { Policy } from "./policy.ts";
 import type { Quotas } from "./quotas.ts";
-import type { Locate, Target } from "./routing.ts";
 import type { Backend } from "./service.ts";
 import type { WriteSamples } from "./write_samples.ts";
 
@@ -24,10 +23,8 @@ export interface Stages {
   readonly policy: Policy;
   readonly admission: Admission;
   readonly isDraining: () => boolean;
-  readonly locate: Locate;
   readonly writes: WriteSamples;
-  readonly local: (caller: Caller) => Backend;
-  readonly remote: (urls: readonly string[], caller: Caller) => Backend;
+  readonly backendOf: (caller: Caller) => Backend;
 }
 
 /**
@@ -44,20 +41,18 @@ type Run<T> = (backend: Backend, args: readonly unknown[]) => T;
 export class Pipeline {
   /** Set once an adapter has admitted a whole request. Until then, each call is admitted separately. */
   admitted: Admitted | undefined;
-  /** The local backend, once no step is left that could refuse, redirect or change a call. */
+  /** The backend, once no step is left that could refuse, sample or change a call. */
   cleared: Backend | null = null;
   /** The next call has been counted towards the caller's rate, as the request that holds it. */
   isPrepaid = false;
   readonly #stages: Stages;
   readonly #caller: Caller;
   readonly #isForwarded: boolean;
-  /** The request has been routed to this node, and all of its calls stay here. */
-  #isLocal = false;
   /** The session is one request, which has been counted towards the caller's rate. */
   #isCharged = false;
-  /** What the request was routed for, or else what its last call needed. */
+  /** What the request was authorized for, or else what its last call needed. */
   #needs = noNeeds;
-  #isRouted = false;
+  #isAuthorized = false;
 
   constructor(stages: Stages, caller: Caller, isForwarded: boolean) {
     this.#stages = stages;
@@ -81,16 +76,21 @@ export class Pipeline {
 
   admit(writes: boolean, bytes: number): Admitted {
     this.charge();
-    return this.admitted = this.#enter(writes, bytes);
+    const { policy, writes: samples, backendOf } = this.#stages;
+    const caller = this.#caller;
+    this.admitted = this.#enter(writes, bytes);
+    // Nothing can narrow the rights of a caller without a credential.
+    if (
+      caller.credential === null && policy.allowsAll?.(caller) === true && !(writes && samples.isWanted())
+    ) {
+      this.cleared = backendOf(caller);
+    }
+    return this.admitted;
   }
 
-  route(intent: Intent): Target | Promise<Target> {
-    const isUnrestricted = this.#authorize(intent);
-    this.#isRouted = true;
-    const target = this.#locate(intent, !this.#isForwarded);
-    return target instanceof Promise
-      ? target.then((target) => this.#routed(target, isUnrestricted))
-      : this.#routed(target, isUnrestricted);
+  authorize(needs: readonly Need[]): void {
+    this.#authorize(needs);
+    this.#isAuthorized = true;
   }
 
   /**
@@ -103,19 +103,17 @@ export class Pipeline {
     run: Run<Promise<T>>,
     optionsAt = 0,
   ): Promise<T> {
-    if (!this.#isLocal || this.admitted === undefined) {
-      return this.#routedCall(describe, args, run, optionsAt);
-    }
+    if (this.admitted === undefined) return this.#admittedCall(describe, args, run, optionsAt);
     // The usual case over HTTP has nothing to wait for or release, so it needs no promise of its own.
     try {
       this.#begin(describe(), false);
-      return this.#run(null, args, run);
+      return this.#run(args, run);
     } catch (error) {
       return Promise.reject(error);
     }
   }
 
-  async #routedCall<T>(
+  async #admittedCall<T>(
     describe: () => Intent,
     args: readonly unknown[],
     run: Run<Promise<T>>,
@@ -124,10 +122,8 @@ export class Pipeline {
     const intent = describe();
     const admitted = this.#begin(intent, intent.waits === true);
     try {
-      const located = this.#targetOf(intent);
-      const target = located instanceof Promise ? await located : located;
-      if (intent.waits !== true || admitted === undefined) return await this.#run(target, args, run);
-      return await this.#wait(intent, args, optionsAt, (args) => this.#run(target, args, run));
+      if (intent.waits !== true || admitted === undefined) return await this.#run(args, run);
+      return await this.#wait(intent, args, optionsAt, (args) => this.#run(args, run));
     } finally {
       admitted?.leave();
     }
@@ -141,8 +137,7 @@ export class Pipeline {
       if (intent.kind === "monitor" && this.admitted === undefined && this.#caller.credential !== null) {
         leave = this.#stages.quotas.open(this.#caller);
       }
-      // Only transactions are located asynchronously.
-      const source = this.#run(this.#targetOf(intent) as Target, args, open);
+      const source = this.#run(args, open);
       if (this.admitted !== undefined) return source;
       const { authenticator } = this.#stages;
       return supervised(source, (end) => authenticator.watch(this.#caller, () => intent.needs, end), leave);
@@ -157,7 +152,9 @@ export class Pipeline {
     // A session may outlive its token, and a body may arrive late. A root caller's admitted request may finish.
     if (this.admitted === undefined || this.#caller.credential !== null) this.#checkCaller(intent);
     this.#charge();
-    this.#authorize(intent);
+    this.#authorize(intent.needs);
+    // The node that has forwarded a request has sampled it.
+    if (intent.kind === "write" && !this.#isForwarded) this.#stages.writes.note(intent.scope);
     if (this.admitted !== undefined || intent.kind === "monitor") return undefined;
     const admitted = this.#enter(isWrite(intent.kind), 0);
     try {
@@ -179,21 +176,18 @@ export class Pipeline {
     else if (!this.#isCharged && this.#caller.credential !== null) this.#stages.quotas.charge(this.#caller);
   }
 
-  /** Throws `forbidden`. Returns whether the caller may do everything, and nothing can narrow that. */
-  #authorize({ needs }: Intent): boolean {
+  /** Throws `forbidden`. */
+  #authorize(needs: readonly Need[]): void {
     const { policy } = this.#stages;
     const caller = this.#caller;
-    if (!this.#isRouted) this.#needs = needs;
-    if (policy.allowsAll?.(caller) === true) return caller.credential === null;
+    if (!this.#isAuthorized) this.#needs = needs;
+    if (policy.allowsAll?.(caller) === true) return;
     for (const need of needs) if (!policy.allows(caller, need)) throw forbidden(need, caller.name);
-    return false;
   }
 
-  #run<T>(target: Target, args: readonly unknown[], run: Run<T>): T {
+  #run<T>(args: readonly unknown[], run: Run<T>): T {
     const caller = this.#caller;
-    // The node that serves a call scopes its idempotency key.
-    if (target !== null) return run(this.#stages.remote(target, caller), args);
-    const backend = this.#stages.local(caller);
+    const backend = this.#stages.backendOf(caller);
     return caller.scope === ""
       ? run(backend, args)
       : withScopedKey(caller.scope, args, (args) => run(backend, args));
@@ -240,32 +234,6 @@ export class Pipeline {
       admitted.beforeLinger = () => admitted.onLeave(quotas.open(this.#caller));
     }
     return admitted;
-  }
-
-  #locate({ scope, kind }: Intent, mayRelay: boolean): Target | Promise<Target> {
-    if (scope.kind === "node") return null;
-    if (kind === "write" && !this.#isForwarded) this.#stages.writes.note(scope);
-    // A full node refuses what has been forwarded to it, and the forwarding node then tries the next one.
-    return this.#stages.locate(
-      scope,
-      !this.#isForwarded && (kind === "read" || kind === "cleanup"),
-      mayRelay,
-    );
-  }
-
-  #routed(target: Target, isUnrestricted: boolean): Target {
-    this.#isLocal = target === null;
-    if (this.#isLocal && isUnrestricted && this.admitted !== undefined) {
-      this.cleared = this.#stages.local(this.#caller);
-    }
-    return target;
-  }
-
-  /** A request is forwarded at most once, so nodes that disagree about the topology cannot form a loop. */
-  #targetOf(intent: Intent): Target | Promise<Target> {
-    return this.#isLocal || this.#isForwarded
-      ? null
-      : this.#locate(intent, intent.scope.kind === "transaction");
   }
 }
 

@@ -1,20 +1,23 @@
 /** What an adapter holds for an authenticated caller. */
 import type { CarillonError } from "../../core/errors.ts";
+import type { Trail } from "../../services/call/peers/trail.ts";
 import type { Admitted } from "./admission.ts";
 import { atAdapter, type Caller } from "./caller.ts";
 import { guardedService } from "./guarded.ts";
 import type { Intent } from "./intents.ts";
+import type { Need } from "./needs.ts";
 import { Pipeline, type Stages } from "./pipeline.ts";
-import type { Target } from "./routing.ts";
 import type { Service } from "./service.ts";
 import type { Timers } from "../timer.ts";
 
 /**
  * Most adapters only need `service`, and may keep it for a whole connection: each call is then a request of its own, and
- * fails once the token is revoked. `admit` and `route` are for an adapter that uses one session for each request.
+ * fails once the token is revoked. `admit`, `authorize` and `trail` are for an adapter that uses one session for each request.
  */
 export class Session {
   readonly service: Service;
+  /** For the options of the request's calls. */
+  readonly trail: Trail = {};
   readonly #pipeline: Pipeline;
   readonly #stages: Stages;
   readonly #caller: Caller;
@@ -41,8 +44,8 @@ export class Session {
   }
 
   /** A session for the etcd adapter, in which the caller's grants on its internal entries hold. */
-  atAdapter(rootToken: string | null): Session {
-    const caller = atAdapter(this.#caller, rootToken);
+  atAdapter(): Session {
+    const caller = atAdapter(this.#caller);
     return caller === this.#caller ? this : new Session(this.#stages, caller, this.#isForwarded);
   }
 
@@ -86,12 +89,9 @@ export class Session {
     return this.#pipeline.admit(writes, bytes);
   }
 
-  /**
-   * Authorizes the request and decides where it runs, for an adapter that relays requests itself. If the target is this
-   * node, all calls of the session run here, and each is still authorized. Throws `forbidden`.
-   */
-  route(intent: Intent): Target | Promise<Target> {
-    return this.#pipeline.route(intent);
+  /** Authorizes the whole request ahead of its calls, each of which is still authorized. Throws `forbidden`. */
+  authorize(needs: readonly Need[]): void {
+    this.#pipeline.authorize(needs);
   }
 
   /**

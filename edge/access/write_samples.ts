@@ -15,24 +15,24 @@ const gapMin = 4;
 const gapMax = 1_024;
 
 export class WriteSamples {
+  /** Whether the cluster has several regions. */
+  readonly isWanted: () => boolean;
   readonly #now: () => Millis;
-  readonly #isWanted: () => boolean;
   readonly #random = new Prng(1);
   /** Oldest first. */
   #samples: (WriteSample & { readonly at: Millis })[] = [];
   #gap = gapMin;
   #untilNext = gapMin;
 
-  /** `isWanted`: whether the cluster has several regions. */
   constructor(now: () => Millis, isWanted: () => boolean) {
     this.#now = now;
-    this.#isWanted = isWanted;
+    this.isWanted = isWanted;
   }
 
   /** Counts a write. Most calls only decrement a number. */
   note(scope: Scope): void {
-    if (--this.#untilNext > 0) return;
-    if (!this.#isWanted()) {
+    if (scope.kind === "node" || --this.#untilNext > 0) return;
+    if (!this.isWanted()) {
       this.#untilNext = gapMax;
       return;
     }

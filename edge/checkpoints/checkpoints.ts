@@ -254,11 +254,6 @@ export class Checkpoints {
     return this.#integrity.health();
   }
 
-  /** Forwarded reads use the file transfer protocol. */
-  get reads(): Pick<Exchange, "ask" | "answerWith"> {
-    return this.#exchange;
-  }
-
   /** Starts checkpointing the replica. */
   add(replica: Replica): void {
     const { topology, clock } = this.#options;

@@ -10,7 +10,6 @@ import type { Offer } from "../../core/message.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
 import { majority } from "../../core/quorum.ts";
 import { type Copy, salvage } from "../data/salvage.ts";
-import { readPrefix, type ReadResponses } from "./read_responses.ts";
 import { blockHeaderBytes, contentBytes, type Head } from "./blocks.ts";
 import type { CheckpointMessage } from "./checkpointing.ts";
 import {
@@ -41,7 +40,6 @@ export class Exchange {
   readonly #distrusted = new Set<string>();
   /** Checkpoints that were damaged when assembled from several nodes. */
   readonly #mixed = new Set<string>();
-  #reads = 0;
   #closed = false;
 
   constructor(options: ExchangeOptions) {
@@ -53,28 +51,6 @@ export class Exchange {
   /** Bytes sent to peers. */
   get served(): number {
     return this.#provider.served;
-  }
-
-  /** Sets the handler for reads forwarded by peers. */
-  answerWith(answer: ReadResponses["answer"]): void {
-    this.#provider.responses.answer = answer;
-  }
-
-  /** Forwards a read to a peer. Returns null if the peer declines or becomes unreachable, or if `signal` aborts. */
-  async ask(peer: NodeId, request: string, signal: AbortSignal): Promise<Uint8Array | null> {
-    const { self, clock, node } = this.#options;
-    const name = `${readPrefix}${self}.${clock.now().wall}.${this.#reads++} ${request}`;
-    const aborted = new Promise<null>((resolve) => signal.addEventListener("abort", () => resolve(null)));
-    // Retry, because a read may be a long poll and a message may be lost.
-    while (!signal.aborted && !this.#closed && node.isReachable(peer)) {
-      const offer = await Promise.race([this.#puller.seek(peer, name), aborted]);
-      if (offer === null) continue;
-      const found = { name, position: anyPosition, bytes: offer.bytes, sources: [peer] };
-      return offer.bytes === 0
-        ? null
-        : await Promise.race([this.#puller.piece(found, 0, offer.bytes), aborted]);
-    }
-    return null;
   }
 
   onMessage(from: NodeId, message: CheckpointMessage): void {

@@ -5,7 +5,6 @@ import { comparePositions, type Position, start } from "../../core/position.ts";
 import type { DataStore } from "../data/store.ts";
 import { failureLog } from "../failure_log.ts";
 import type { Clock } from "../runtime.ts";
-import { readPrefix, ReadResponses } from "./read_responses.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import type { CheckpointStore, Stored } from "./store.ts";
 
@@ -69,7 +68,6 @@ export interface FileProviderOptions {
 }
 
 export class FileProvider {
-  readonly responses: ReadResponses;
   readonly #options: FileProviderOptions;
   readonly #holds = new Map<string, Hold>();
   /** Number of seeks since the last fetch, by peer and replica. */
@@ -85,21 +83,14 @@ export class FileProvider {
 
   constructor(options: FileProviderOptions) {
     this.#options = options;
-    this.responses = new ReadResponses(options.clock);
   }
 
   close(): void {
     this.#closed = true;
-    this.responses.close();
     for (const { cancel } of this.#holds.values()) cancel();
   }
 
-  onSeek(from: NodeId, seek: Seek): void {
-    if (!seek.replica.startsWith(readPrefix)) return this.#offer(from, seek);
-    void this.responses.ask(seek.replica).then(() => this.#closed || this.#offer(from, seek));
-  }
-
-  #offer(from: NodeId, { request, replica }: Seek): void {
+  onSeek(from: NodeId, { request, replica }: Seek): void {
     if (replica.endsWith(formatSuffix + doneSuffix)) {
       const held = this.#holds.get(`${from} ${replica.slice(0, -(formatSuffix + doneSuffix).length)}`);
       held?.release();
@@ -155,11 +146,6 @@ export class FileProvider {
       const bytes = this.#options.data.sizeOf(id);
       const read = (offset: number, length: number) => this.#options.data.bytesOf(id, offset, length);
       return bytes === 0 ? null : { position: anyPosition, bytes, checkpoint: null, read };
-    }
-    if (name.startsWith(readPrefix)) {
-      const read = (offset: number, length: number) =>
-        Promise.resolve(this.responses.read(name, offset, length));
-      return { position: anyPosition, bytes: this.responses.sizeOf(name), checkpoint: null, read };
     }
     const [sum, size] = itemPattern.exec(name)?.slice(1).map(Number) ?? [];
     if (sum !== undefined && size !== undefined) {

@@ -30,7 +30,7 @@ export class Nodes {
   /** The current node has responded, and has not failed since. */
   #isResponsive = false;
 
-  constructor(platform: Platform, urls: readonly string[], hasBatches: true | null = null) {
+  constructor(platform: Platform, urls: readonly string[]) {
     this.platform = platform;
     this.all = urls.map((url) => ({
       url,
@@ -39,7 +39,7 @@ export class Nodes {
       heardAt: -Infinity,
       pingedAt: -Infinity,
       failingSince: Infinity,
-      hasBatches,
+      hasBatches: null,
       recheckAt: 0,
     }));
     this.current = this.all[0]!;

@@ -55,8 +55,6 @@ export interface TransportOptions {
   readonly quietMs: number;
   /** Whether a call that is made now may be sent with others, and so from another caller's context. */
   readonly mayShare?: () => boolean;
-  /** No proxy is on the way, so the first batch needs no check. */
-  readonly isDirect?: boolean;
   readonly nearest?: boolean;
   readonly backOff?: boolean;
 }
@@ -91,12 +89,11 @@ export class Transport {
   #scope: Scope | null = null;
 
   constructor(
-    { platform, urls, send, pass, token, quietMs, mayShare, isDirect, nearest, backOff = false }:
-      TransportOptions,
+    { platform, urls, send, pass, token, quietMs, mayShare, nearest, backOff = false }: TransportOptions,
   ) {
     this.platform = platform;
     this.clock = platform.clock;
-    const nodes = this.#nodes = new Nodes(platform, urls, isDirect || null);
+    const nodes = this.#nodes = new Nodes(platform, urls);
     this.#sendPublic = send;
     this.#pass = pass;
     this.#token = typeof token === "function" ? null : token;

@@ -1,8 +1,10 @@
 /**
- * HTTP requests between nodes, over the channels of the link (decision 0064). Nothing is sent to a node, not even a
+ * Peer calls and HTTP requests between nodes, over the channels of the link (decision 0064). Nothing is sent to a node, not even a
  * handshake, until its link is up, which proves that it holds a member's key.
  */
 import type { Millis, NodeId } from "../../core/ids.ts";
+import type { Offer, Seek } from "../../core/message.ts";
+import { start } from "../../core/position.ts";
 import type { SessionOrder } from "../../services/replica/orderer.ts";
 import { notSent } from "../client/failure.ts";
 import type { Outgoing } from "../client/send.ts";
@@ -13,12 +15,15 @@ import type { Clock, Fetch } from "../runtime.ts";
 import { abortedBeforeSending, Caller } from "./caller.ts";
 import { isForResponder, kinds, readFrame, readStamp } from "./frames.ts";
 import { Outbox } from "./outbox.ts";
-import { Probes } from "./probes.ts";
 import { type CallHandler, Responder } from "./responder.ts";
 
 /** How long a request waits for the link to a peer that is not suspected, as after a restart of either node. */
 const connectMs: Millis = 2_000;
 const pollMs: Millis = 5;
+/** A probe is a `seek` for this name, which no replica can have. 3731bca9 sends requests only after an offer of one byte. */
+const probeName = "requests:1";
+const probeMs: Millis = 250;
+const probesMax = 12;
 /** How long a stopping node waits for a peer to confirm that it has all responses. */
 const confirmMs: Millis = 500;
 
@@ -38,10 +43,11 @@ export interface PeerRequestsOptions {
 }
 
 export class PeerRequests {
-  readonly probes: Probes;
   readonly #options: PeerRequestsOptions;
   readonly #sessions = new Map<Channel, { readonly caller: Caller; readonly responder: Responder }>();
-  readonly #connecting = new Map<NodeId, Promise<Channel | "older">>();
+  readonly #connecting = new Map<NodeId, Promise<Channel>>();
+  /** Ends the wait for the reply of a peer, with whether it has replied. */
+  readonly #probes = new Map<NodeId, (hasReplied: boolean) => void>();
   #fetch: Fetch | null = null;
   #callHandler: CallHandler | null = null;
   #isFinishing = false;
@@ -49,7 +55,6 @@ export class PeerRequests {
 
   constructor(options: PeerRequestsOptions) {
     this.#options = options;
-    this.probes = new Probes(options.clock, (to, message) => options.link()?.send({ to: [to], message }));
   }
 
   /** Until this is called, requests of peers are refused. */
@@ -62,14 +67,11 @@ export class PeerRequests {
     this.#callHandler = handler;
   }
 
-  /**
-   * `path` includes the query. Resolves to "older", without sending anything, if the peer has just stated over the link
-   * that it has no channels. Rejects with an error for which `neverSent` holds, unless the peer may have the request.
-   */
-  async send(peer: NodeId, path: string, outgoing: Outgoing): Promise<Response | "older"> {
+  /** `path` includes the query. Rejects with an error for which `neverSent` holds, unless the peer may have the request. */
+  async send(peer: NodeId, path: string, outgoing: Outgoing): Promise<Response> {
     const channel = this.#options.link()?.channelTo(peer) ??
       await unlessAborted(outgoing.signal, this.#connect(peer));
-    return channel === "older" ? channel : await this.#callerOf(channel).send(path, outgoing);
+    return await this.#callerOf(channel).send(path, outgoing);
   }
 
   /** Like `send`, for the peer's services. `window`: the bytes that it may send ahead at first. */
@@ -80,13 +82,24 @@ export class PeerRequests {
     signal: AbortSignal,
   ): Promise<ReadableStream<Uint8Array>> {
     const channel = this.#options.link()?.channelTo(peer) ?? await unlessAborted(signal, this.#connect(peer));
-    if (channel === "older") throw notSent("it runs an older release");
     return this.#callerOf(channel).call(request, window, signal);
   }
 
   /** Whether requests of this node are in progress on the channel. */
   isBusy(channel: Channel): boolean {
     return this.#sessions.get(channel)?.caller.isBusy === true;
+  }
+
+  /** Returns false if the message is not about a probe. */
+  onMessage(from: NodeId, { kind, request, replica }: Seek | Offer): boolean {
+    if (replica !== probeName) return false;
+    if (kind === "offer") this.#probes.get(from)?.(true);
+    else this.#send(from, { kind: "offer", request, replica, position: start, bytes: 1 });
+    return true;
+  }
+
+  onUnreachable(peer: NodeId): void {
+    this.#probes.get(peer)?.(false);
   }
 
   /** For the link's event of the same name. */
@@ -139,7 +152,7 @@ export class PeerRequests {
   /** The channels close with the link. */
   close(): void {
     this.#isClosed = true;
-    this.probes.close();
+    for (const settle of this.#probes.values()) settle(false);
   }
 
   #callerOf(channel: Channel): Caller {
@@ -148,7 +161,7 @@ export class PeerRequests {
     return session.caller;
   }
 
-  #connect(peer: NodeId): Promise<Channel | "older"> {
+  #connect(peer: NodeId): Promise<Channel> {
     let connecting = this.#connecting.get(peer);
     if (connecting === undefined) {
       connecting = this.#open(peer).finally(() => this.#connecting.delete(peer));
@@ -157,7 +170,7 @@ export class PeerRequests {
     return connecting;
   }
 
-  async #open(peer: NodeId): Promise<Channel | "older"> {
+  async #open(peer: NodeId): Promise<Channel> {
     const link = this.#options.link();
     for (const end = this.#now() + connectMs; !this.#isClosed && !link?.carries(peer); await this.#pause()) {
       if (link === null || this.#options.isSuspected(peer) || this.#now() >= end) {
@@ -165,11 +178,32 @@ export class PeerRequests {
       }
     }
     if (this.#isClosed) throw notSent("this node is stopping");
-    const release = await this.probes.ask(peer);
-    if (release === "older") return release;
-    const channel = release === null ? null : await link!.openChannel(peer);
+    const channel = await this.#responds(peer) ? await link!.openChannel(peer) : null;
     if (channel === null) throw notSent("it does not respond on its link (see carillon links)");
     return channel;
+  }
+
+  /** The peer may have died, or be about to close an idle link. A write that is sent then would have an unknown outcome. */
+  #responds(peer: NodeId): Promise<boolean> {
+    return new Promise((resolve) => {
+      let cancel = (): void => {};
+      const settle = (hasReplied: boolean): void => {
+        cancel();
+        this.#probes.delete(peer);
+        resolve(hasReplied);
+      };
+      const probe = (sent: number): void => {
+        if (sent === probesMax) return settle(false);
+        this.#send(peer, { kind: "seek", request: 0, replica: probeName });
+        cancel = this.#options.clock.wakeAt(this.#now() + probeMs, () => probe(sent + 1));
+      };
+      this.#probes.set(peer, settle);
+      probe(0);
+    });
+  }
+
+  #send(peer: NodeId, message: Seek | Offer): void {
+    this.#options.link()?.send({ to: [peer], message });
   }
 
   #pause(): Promise<void> {

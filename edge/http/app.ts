@@ -97,7 +97,7 @@ function useMiddleware(server: ServerContext): void {
     let reply: Reply | Response;
     try {
       await (route === noRoute ? exchange.run() : next());
-      reply = await exchange.complete(exchange.reply ?? c.res);
+      reply = exchange.complete(exchange.reply ?? c.res);
     } catch (thrown) {
       reply = await exchange.fail(thrown);
     }
@@ -138,8 +138,7 @@ function withShortcut(server: ServerContext): App["fetch"] {
       if (authenticated !== undefined) await authenticated;
       exchange.validate();
       exchange.admit();
-      const completed = exchange.complete(await exchange.handle());
-      reply = completed instanceof Promise ? await completed : completed;
+      reply = exchange.complete(await exchange.handle());
     } catch (thrown) {
       reply = await exchange.fail(thrown);
     }

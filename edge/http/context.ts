@@ -1,14 +1,11 @@
 /** The server context: what the routes of one app share, and how they are registered with Hono. */
 import { Hono } from "hono";
 import type { Access } from "../access/access.ts";
-import type { Intent } from "../access/intents.ts";
-import type { Target } from "../access/routing.ts";
 import type { Service } from "../access/service.ts";
 import type { Session } from "../access/session.ts";
 import { isAmbiguous, pathOf } from "../formats/path.ts";
 import { type Check, checkOf, ignoresBody } from "./api/check.ts";
 import type { Exchange } from "./exchange.ts";
-import { forward } from "./forward.ts";
 import { LargeResponses } from "./large_responses.ts";
 import { defaultHttpLimits, type HttpLimits } from "./limits.ts";
 import { Histogram } from "./metrics/histogram.ts";
@@ -52,17 +49,7 @@ export interface AppEnv {
 export type Result = Reply | Response | Promise<Reply | Response>;
 
 /** `query` has been checked against the route's description in `api/`. */
-type Handler<T> = (request: Request, query: Query, service: Service) => T;
-
-/** A parsed request about data that not every node holds. */
-export interface Prepared {
-  /** Decides where the request is served. The calls that `serve` makes are authorized separately. */
-  readonly intent: Intent;
-  /** The body, if it had to be read to know the intent. */
-  readonly body?: Uint8Array;
-  /** Called if this node serves the request. */
-  readonly serve: (service: Service) => Reply | Promise<Reply>;
-}
+type Handler = (request: Request, query: Query, service: Service) => Result;
 
 interface RouteOptions {
   /** Exempt from admission control, so that operators can inspect an overloaded node. */
@@ -122,40 +109,10 @@ export class ServerContext {
   }
 
   /** A guarded route. Calls for data that this node lacks are served by another node, through the `Service`. */
-  add(method: Method, path: string, handler: Handler<Result>, options: RouteOptions = {}): void {
+  add(method: Method, path: string, handler: Handler, options: RouteOptions = {}): void {
     this.#register(method, path, {
       ...options,
       handle: (request, query, session) => handler(request, query, session!.service),
-    });
-  }
-
-  /**
-   * A guarded route that states its intent first. If another node has the data, the request and its response are relayed
-   * as bytes, which is cheaper and keeps the serving node's headers.
-   */
-  addForwarded(
-    method: Method,
-    path: string,
-    prepare: Handler<Prepared | Promise<Prepared>>,
-    options: RouteOptions = {},
-  ): void {
-    // Most requests need no promise here, and then the work begins in this tick of the event loop.
-    const serve = (request: Request, session: Session, prepared: Prepared, target: Target): Result =>
-      target === null ? prepared.serve(session.service) : this.#relay(request, target, prepared.body);
-    const route = (request: Request, session: Session, prepared: Prepared): Result => {
-      const target = session.route(prepared.intent);
-      return target instanceof Promise
-        ? target.then((target) => serve(request, session, prepared, target))
-        : serve(request, session, prepared, target);
-    };
-    this.#register(method, path, {
-      ...options,
-      handle(request, query, session): Result {
-        const prepared = prepare(request, query, session!.service);
-        return prepared instanceof Promise
-          ? prepared.then((prepared) => route(request, session!, prepared))
-          : route(request, session!, prepared);
-      },
     });
   }
 
@@ -188,11 +145,6 @@ export class ServerContext {
   #register(method: Method, path: string, route: Partial<Route>): void {
     this.#routes.set(`${method} ${path}`, { ...guardedRoute(method, path), ...route });
     this.hono.on(method, path, (c) => c.var.exchange.run());
-  }
-
-  #relay(request: Request, urls: readonly string[], body: Uint8Array | undefined): Result {
-    const { nodeName, pass, lostWith } = this.access;
-    return forward({ nodeName, pass, lostWith, limits: this.limits }, request, urls, body);
   }
 }
 

@@ -2,8 +2,8 @@
  * One request and its response: the steps before the handler, and how its result or error becomes a `Response`. The
  * middleware and the shortcut in `app.ts` run the same steps.
  */
-import { bodyOf, wholeBodies } from "#runtime";
-import { CarillonError } from "../../core/errors.ts";
+import { bodyOf } from "#runtime";
+import type { CarillonError } from "../../core/errors.ts";
 import { AbandonedBody } from "../access/admission.ts";
 import { insteadOf } from "../access/pipeline.ts";
 import type { Session } from "../access/session.ts";
@@ -12,13 +12,12 @@ import { refuseBody } from "./api/check.ts";
 import { announcedBytes } from "./body.ts";
 import type { Result, Route, ServerContext } from "./context.ts";
 import { authenticate } from "./guard.ts";
-import { largeBytes } from "./large_responses.ts";
-import { forwardToNode, withoutName } from "./named_node.ts";
+import { largeBytes, noRoomFor } from "./large_responses.ts";
+import { forwardToNode } from "./named_node.ts";
 import { none, type Query } from "./params.ts";
 import { problemReply, type Reply } from "./reply.ts";
 import { attachSession } from "./sessions.ts";
 import { errorAsEvent } from "./streams/event_source.ts";
-import { isStream, relayStream } from "./streams/relayed_streams.ts";
 import { withTokenInHeader } from "./url_token.ts";
 
 const utf8 = new TextEncoder();
@@ -28,7 +27,7 @@ export class Exchange {
   reply: Reply | Response | undefined;
   readonly #server: ServerContext;
   readonly #route: Route;
-  /** The object that the server knows. `#request` may be a copy without `?node=` or `?access_token=`. */
+  /** The object that the server knows. `#request` may be a copy without `?access_token=`. */
   readonly #received: Request;
   readonly #method: string;
   readonly #reads: boolean;
@@ -66,13 +65,9 @@ export class Exchange {
     this.#query = check(this.#request);
     const name = this.#query.get("node");
     if (name === undefined) return;
-    if (name !== this.#server.access.nodeName) {
-      this.#otherNode = name;
-      return;
-    }
-    // At the named node it is an ordinary request, which may be forwarded once more.
-    this.#request = withoutName(this.#request);
-    this.#session = this.#session?.direct();
+    if (name !== this.#server.access.nodeName) this.#otherNode = name;
+    // At the named node it is an ordinary request.
+    else this.#session = this.#session?.direct();
   }
 
   admit(): void {
@@ -91,7 +86,9 @@ export class Exchange {
   }
 
   handle(): Result {
-    if (this.#otherNode !== undefined) return forwardToNode(this.#server, this.#request, this.#otherNode);
+    if (this.#otherNode !== undefined) {
+      return forwardToNode(this.#server, this.#request, this.#otherNode);
+    }
     const reading = this.#route.ignoresBody === true ? refuseBody(this.#request) : undefined;
     return reading === undefined ? this.#serve() : reading.then(() => this.#serve());
   }
@@ -104,18 +101,12 @@ export class Exchange {
     this.reply = await this.handle();
   }
 
-  /** The last steps that may fail. Returns a promise only if a relayed body has to be read first. */
-  complete(reply: Reply | Response): Result {
+  /** The last step that may fail. */
+  complete(reply: Reply | Response): Reply | Response {
     // A read may have waited while its token was removed. A write still gets its result.
     if (this.#reads) this.#recheck(reply);
-    if (!(reply instanceof Response)) {
-      this.#isStreaming = typeof reply.body === "function" && this.#method !== "HEAD";
-      return reply;
-    }
-    if (!isStream(this.#request, reply)) return wholeBodies === null ? reply : this.#withLength(reply);
-    const stream = relayStream(this.#server, this.#request, reply);
-    this.#isStreaming = true;
-    return stream;
+    this.#isStreaming = typeof reply.body === "function" && this.#method !== "HEAD";
+    return reply;
   }
 
   /** The reply for whatever a step or the handler has thrown. Never rejects. */
@@ -154,8 +145,13 @@ export class Exchange {
     const { access, responses } = this.#server;
     const hasBody = this.#method !== "HEAD";
     const headers = reply.headers ?? {};
-    headers["carillon-position"] = reply.position ?? access.position();
-    headers["carillon-served-by"] = access.nodeName;
+    const trail = this.#session?.trail;
+    headers["carillon-position"] = reply.position ?? trail?.position ?? access.position();
+    // The reply of a named node has these already.
+    headers["carillon-served-by"] ??= trail?.servedBy === undefined
+      ? access.nodeName
+      : access.nameOf(trail.servedBy);
+    if (trail?.servedBy !== undefined) headers["carillon-via"] = access.nodeName;
     headers["server-timing"] = `total;dur=${Math.round(seconds * 100_000) / 100}`;
     headers["x-content-type-options"] = "nosniff";
     headers["cache-control"] ??= "no-store";
@@ -174,7 +170,10 @@ export class Exchange {
       headers["content-length"] = String(bytes.byteLength);
       if (hasBody && bytes.byteLength >= largeBytes) {
         if (!responses.hasRoom(bytes.byteLength) && !wrote) {
-          return this.respond(problemReply(this.#errorOf(this.#noRoomFor(bytes.byteLength))), seconds);
+          return this.respond(
+            problemReply(this.#errorOf(access.admission.refuse(noRoomFor(bytes.byteLength)))),
+            seconds,
+          );
         }
         body = responses.send(bytes, this.#received);
       } else if (hasBody) body = bodyOf(bytes as Uint8Array<ArrayBuffer>);
@@ -198,28 +197,6 @@ export class Exchange {
     return delay === null ? refusal() : delay.then(refusal);
   }
 
-  /** Another node's response with its whole body, for a server that would drop the length of a stream. */
-  async #withLength(response: Response): Promise<Response> {
-    const { status, headers, body } = response;
-    const length = Number(headers.get("content-length"));
-    if (body === null || this.#method === "HEAD" || !(length > 0)) return response;
-    const { responses } = this.#server;
-    const isLarge = length >= largeBytes;
-    if (isLarge && !responses.hasRoom(length) && this.#reads) {
-      body.cancel().catch(() => {});
-      throw this.#noRoomFor(length);
-    }
-    const read = response.arrayBuffer().catch((cause: unknown) => {
-      throw new CarillonError("unreachable", "Cannot relay another node's response: the connection broke", {
-        outcome: this.#reads ? "none" : "unknown",
-        retryable: true,
-        cause,
-      });
-    });
-    const bytes = new Uint8Array(await (isLarge ? responses.receive(length, read) : read));
-    return new Response(isLarge ? responses.send(bytes, this.#received) : bodyOf(bytes), { status, headers });
-  }
-
   #recheck(reply: Reply | Response): void {
     try {
       this.#session?.recheck();
@@ -229,12 +206,6 @@ export class Exchange {
       else if (typeof reply.body === "function") reply.body(() => {}).cancel().catch(() => {});
       throw error;
     }
-  }
-
-  #noRoomFor(bytes: number): CarillonError {
-    return this.#server.access.admission.refuse(
-      `the response has ${bytes} bytes, and other clients have not read their large responses yet`,
-    );
   }
 
   /** Its outcome takes into account what the request has written. */

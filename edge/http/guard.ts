@@ -6,9 +6,13 @@
 import { clientAddress } from "#runtime";
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeSpec } from "../../core/topology.ts";
-import { hopHeader, restrictedHeader } from "../access/routing.ts";
 import type { Session } from "../access/session.ts";
 import type { HttpOptions, ServerContext } from "./context.ts";
+
+/** Names the node that has forwarded a request: one with `?node=`, or any for whose data 3731bca9 has no replica. */
+export const hopHeader = "carillon-hop";
+/** Marks a forwarded request whose caller may lack rights. It can only make the receiver refuse the request. */
+export const restrictedHeader = "carillon-restricted";
 
 const tokenField = "header `Authorization: Bearer …`";
 

@@ -23,6 +23,11 @@ interface Sending {
 
 export const responseBytesMax: number = 128 << 20;
 
+/** Why a response is refused. */
+export function noRoomFor(bytes: number): string {
+  return `the response has ${bytes} bytes, and other clients have not read their large responses yet`;
+}
+
 export class LargeResponses {
   readonly #clock: Timers;
   readonly #bytesMax: number;

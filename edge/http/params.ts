@@ -22,7 +22,7 @@ import { pathOf } from "../formats/path.ts";
 import { badRequest, quote } from "../formats/problems.ts";
 import { didYouMean } from "../suggest.ts";
 import type { HttpLimits } from "./limits.ts";
-import { admittedOf } from "./sessions.ts";
+import { admittedOf, traced } from "./sessions.ts";
 
 export type Query = ReadonlyMap<string, string>;
 export type Mutable<T> = { -readonly [K in keyof T]: T[K] };
@@ -209,7 +209,7 @@ export function duration(text: string, name: string, minMs: number, maxMs: numbe
 function callOptions(request: Request, query: Query, limits: HttpLimits): Mutable<CallOptions> {
   const fromUrl = query.get("timeout");
   const text = fromUrl ?? request.headers.get("carillon-timeout");
-  const options = strictOptions(request.headers.get("carillon-strict"));
+  const options = traced(request, strictOptions(request.headers.get("carillon-strict")));
   if (text === null) return options;
   const timeoutMs = duration(
     text,
@@ -316,4 +316,14 @@ export function refuseUnsupportedHeaders(headers: Headers, supported: readonly s
 /** A segment of the path, counted from 0, and decoded as far as possible. */
 export function partOf(url: string, index: number): string {
   return tryDecodeURIComponent(pathOf(url).split("/")[index + 1] ?? "");
+}
+
+/** The URL or path without this query parameter. The rest stays exactly as it was sent. */
+export function without(parameter: string, url: string): string {
+  const from = url.indexOf("?");
+  if (from === -1) return url;
+  const kept = url.slice(from + 1).split("&").filter((pair) =>
+    pair !== parameter && !pair.startsWith(`${parameter}=`)
+  );
+  return kept.length === 0 ? url.slice(0, from) : `${url.slice(0, from)}?${kept.join("&")}`;
 }

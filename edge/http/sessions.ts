@@ -1,5 +1,7 @@
 /** Finds the session of a request, so that it does not have to be passed through every parser. */
+import { withTrail } from "../../services/call/peers/trail.ts";
 import type { Admitted } from "../access/admission.ts";
+import type { Intent } from "../access/intents.ts";
 import type { Session } from "../access/session.ts";
 
 /** A property is cheaper than a WeakMap, for every access and for the garbage collector. */
@@ -14,6 +16,19 @@ export function attachSession(request: Request, session: Session): void {
 /** Undefined for a request to a public route. */
 export function sessionOf(request: Request): Session | undefined {
   return (request as WithSession)[key];
+}
+
+/**
+ * Every call is authorized when it is made. This is for a request that has to be refused earlier: before its body is read,
+ * before the first of several calls, or because HEAD makes no call. Throws `forbidden`.
+ */
+export function authorize(request: Request, { needs }: Intent): void {
+  sessionOf(request)!.authorize(needs);
+}
+
+/** Returns the options of a call, after which the response names the node that has served it. */
+export function traced<T extends object>(request: Request, options: T): T {
+  return withTrail(options, sessionOf(request)?.trail);
 }
 
 /** For an admitted request that may wait: aborts when its client leaves, or its token is revoked. */

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { badRequest } from "../formats/problems.ts";
 import { looksLikeJwt } from "../jwt/claims.ts";
-import { without } from "./forward.ts";
+import { without } from "./params.ts";
 
 const parameter = "access_token";
 

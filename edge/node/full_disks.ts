@@ -42,7 +42,6 @@ const reportPattern = /^disk:(room|full|over):([\d,]*)$/;
 const pollIntervalMs: Millis = 250;
 /** Reports are repeated at every poll, and expire after this time. */
 const reportMs: Millis = 2_000;
-const noNodes: readonly NodeId[] = [];
 const notFull: Report = { room: "room", stopped: [] };
 
 export interface FullDisksOptions {
@@ -60,6 +59,8 @@ export interface FullDisksOptions {
 export class FullDisks {
   /** Whether any disk is full. While none is, callers can skip all other checks. */
   isAny = false;
+  /** The groups for which `isLeftBehind` held at the last poll. */
+  leftBehind: ReadonlySet<GroupId> = new Set();
   readonly #options: FullDisksOptions;
   readonly #peers = new Map<NodeId, Report & { readonly until: Millis }>();
   #own: Report = notFull;
@@ -99,24 +100,14 @@ export class FullDisks {
     return true;
   }
 
-  /** False if the node's replica is out of date because its disk is full. */
-  readonly follows = (node: NodeId, group: GroupId): boolean =>
-    node === this.#options.self ? !this.isLeftBehind(group) : !this.#hasStopped(node, group);
-
-  /** Returns the nodes that can serve any read for this one. Empty unless this node is left behind in a group. */
-  peersAhead(): readonly NodeId[] {
-    if (this.#own.stopped.length === 0) return noNodes;
-    const groups = this.#options.topology.groups.map(({ id }) => id);
-    return groups.some((group) => this.isLeftBehind(group))
-      ? this.#followers(groups).map(({ id }) => id)
-      : noNodes;
-  }
-
-  /** Returns the nodes that replicate all of these groups and still follow them. */
+  /** Returns the other nodes that replicate all of these groups and still follow them. */
   #followers(groups: readonly GroupId[]): readonly NodeSpec[] {
-    const { topology } = this.#options;
+    const { self, topology } = this.#options;
     return topology.nodes.filter(({ id }) =>
-      groups.every((group) => groupById(topology, group).learners.includes(id) && this.follows(id, group))
+      id !== self &&
+      groups.every((group) =>
+        groupById(topology, group).learners.includes(id) && !this.#hasStopped(id, group)
+      )
     );
   }
 
@@ -181,6 +172,7 @@ export class FullDisks {
       if (others.length > 0) send(others, { kind: "seek", request: 0, replica: `disk:${room}:${stopped}` });
     }
     this.isAny = full || this.#peers.size > 0;
+    this.leftBehind = new Set(stopped.filter((group) => this.isLeftBehind(group)));
     this.#cancel();
     if (this.isAny) this.#cancel = clock.wakeAt(now + pollIntervalMs, () => this.#poll());
   }

@@ -21,7 +21,6 @@ import { LocalAdmin } from "../admin/local.ts";
 import { inProcessAdmin } from "../client/admin.ts";
 import { Checkpoints } from "../checkpoints/checkpoints.ts";
 import type { ClusterDocument } from "../cluster/document.ts";
-import type { HttpClient } from "../client/send.ts";
 import { clusterMs, type NodeHealth } from "../health/health.ts";
 import type { Happening } from "../health/event.ts";
 import { Events } from "../health/events.ts";
@@ -32,7 +31,6 @@ import { type App, createApp } from "../http/app.ts";
 import type { HttpOptions } from "../http/context.ts";
 import { SavedKeys } from "../jwt/saved_keys.ts";
 import { JwtVerifier } from "../jwt/verifier.ts";
-import { locator, lostWith } from "../access/routing.ts";
 import { checkedTokens, checkRootToken, rootTokens } from "../config/tokens.ts";
 import { AuditTrail } from "../credentials/audit.ts";
 import { adminGrants, rootName, type TokenCredential } from "../credentials/record.ts";
@@ -45,7 +43,6 @@ import { version } from "../version.ts";
 import { keyText } from "../link/keys/key.ts";
 import { drainRequests } from "./drain.ts";
 import { type EtcdServer, openEtcdPort } from "./etcd_port.ts";
-import { passToPeers } from "./forwarding.ts";
 import { staggered } from "./gc.ts";
 import { openHttpPort, sharedByApps } from "./http_port.ts";
 import type { OwnIdentity } from "./identity.ts";
@@ -55,7 +52,6 @@ import { NodeMemory } from "./memory.ts";
 import { metricsOf } from "./metrics.ts";
 import type { Components } from "./open.ts";
 import type { LocalCarillon, NodeOptions, PublicKeys } from "./options.ts";
-import { PeerReads } from "./peer_reads.ts";
 import { Poller } from "./poller.ts";
 import { servicesOf } from "./services.ts";
 import type { ResolvedOptions } from "./resolve.ts";
@@ -76,8 +72,6 @@ export interface Parts extends ResolvedOptions {
   readonly identity: OwnIdentity | null;
   /** Null unless tracing is enabled. */
   readonly traces: Traces | null;
-  /** Passes requests to nodes of older releases, which do not serve them over the link. */
-  readonly httpClient: HttpClient;
   /** Null without TLS. */
   readonly certificate: ServedCertificate | null;
   /** The CAs of `tls.ca`, as PEM. */
@@ -91,7 +85,6 @@ export class LocalNode implements LocalCarillon {
   readonly #node: RunningNode;
   readonly #services: Services;
   readonly #checkpoints: Checkpoints;
-  readonly #peerReads: PeerReads;
   readonly #admission: Admission;
   readonly #shared: HttpOptions;
   readonly #memory: NodeMemory;
@@ -146,7 +139,14 @@ export class LocalNode implements LocalCarillon {
     this.#shared = sharedByApps(runtime.clock, budget);
     const keyBytes = (): number => this.#services.keyBytes();
     this.#memory = new NodeMemory({ ...resolved, node, admission: this.#admission, keyBytes, log });
-    this.#services = servicesOf(runtime, node, log, resolved.serviceLimits, this.#memory.indexes);
+    this.#services = servicesOf(
+      runtime,
+      node,
+      log,
+      resolved.serviceLimits,
+      this.#memory.indexes,
+      this.#admission,
+    );
     this.#credentials = new CredentialStore(runtime.clock, {
       kv: this.#services.cluster,
       isUpgraded: () => this.#services.supports(2),
@@ -185,16 +185,6 @@ export class LocalNode implements LocalCarillon {
       limits: { ...budget.checkpoints, ...options.checkpoints },
       log: (message) => options.onNotice?.(message),
     });
-    let forPeers: App | null = null;
-    this.#peerReads = new PeerReads({
-      peers: () => node.disks.peersAhead(),
-      follow: node.orderer.session.follow,
-      ask: (peer, request, signal) => this.#checkpoints.reads.ask(peer, request, signal),
-      fetch: (request) =>
-        (forPeers ??= this.#newApp(new Access({ ...this.#parts(), tokens: new Tokens() }))).fetch(request),
-    });
-    this.#peerReads.coverKv(this.#services.kv);
-    this.#checkpoints.reads.answerWith((request) => this.#peerReads.answer(request));
     this.#services.onNewReplica((replica) => this.#checkpoints.add(replica));
     if (resolved.identity !== null) resolved.identity.time = () => wallMicros(this.#nowMs());
     this.#health = {
@@ -358,11 +348,11 @@ export class LocalNode implements LocalCarillon {
   }
 
   log(name: string): Log {
-    return this.#peerReads.coverLog(this.#services.log(name));
+    return this.#services.log(name);
   }
 
   logs(options?: ReadOptions): Promise<readonly LogInfo[]> {
-    return this.#peerReads.logs(options) ?? this.#services.logs(options);
+    return this.#services.logs(options);
   }
 
   append(...args: Parameters<Carillon["append"]>): Promise<readonly Appended[]> {
@@ -451,8 +441,6 @@ export class LocalNode implements LocalCarillon {
     await this.#agent.close();
     this.#credentials.close();
     await this.#verifier.close();
-    await this.#boundary?.close();
-    await this.#peerReads.close();
     await this.#services.close();
     await Promise.all([
       this.#server?.close(responsesWithinMs),
@@ -464,7 +452,6 @@ export class LocalNode implements LocalCarillon {
     await this.#resolved.identity?.joins.close();
     await this.#node.close();
     await this.#resolved.traces?.close();
-    await this.#resolved.httpClient.close();
   }
 
   #status(): ClusterStatus {
@@ -517,8 +504,6 @@ export class LocalNode implements LocalCarillon {
       platform: runtime,
       carillon: {
         ...this.#services,
-        log: (name) => this.#peerReads.coverLog(this.#services.log(name)),
-        logs: (options) => this.#peerReads.logs(options) ?? this.#services.logs(options),
         status: () => this.status(),
       },
       nodeName: names.node(self),
@@ -559,26 +544,7 @@ export class LocalNode implements LocalCarillon {
       credentials: this.#credentials,
       verifier: this.#verifier,
       audit: this.#audit,
-      locate: locator(topology, self, {
-        groupOfLog: this.#services.groupOfLog,
-        gathers: this.#services.gathers,
-        knownGroupOfLog: this.#services.knownGroupOfLog,
-        nearestFirst: this.#node.peers.nearestFirst,
-        isDiskFull: () => this.#node.orderer.full,
-        follows: this.#node.disks.follows,
-      }),
-      lostWith: lostWith(
-        this.#node.orderer,
-        (id) => this.#node.view().peers.some(({ node, suspected }) => node === id && suspected),
-      ),
-      passToNode: passToPeers({
-        topology,
-        requests: this.#node.requests,
-        tokens: this.#tokens,
-        isUpgraded: () => this.#services.isUpgraded(),
-        overHttp: this.#resolved.httpClient.pass,
-        log: (message) => this.#options.onNotice?.(message),
-      }),
+      sendToNode: (node, path, outgoing) => this.#node.requests.send(node, path, outgoing),
       draining: () => this.#draining,
     };
   }

@@ -4,7 +4,6 @@ import type { NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import { copyWith } from "../../services/memory/copy.ts";
 import { checkDuration } from "../../services/call/duration.ts";
-import { newHttpClient } from "../client/http_client.ts";
 import { publicKeysOf } from "../cluster/document.ts";
 import { readSaved, type Saved } from "../cluster/config_file.ts";
 import type { Address } from "../config/read.ts";
@@ -109,8 +108,6 @@ export async function openNode(
   });
   try {
     more.onRecovered?.(node, topology);
-    // Client requests are forwarded between nodes unchanged, so they must not pass through a proxy.
-    const httpClient = await newHttpClient(() => false, ca, runtime);
     const local = new LocalNode(
       options,
       {
@@ -120,7 +117,6 @@ export async function openNode(
         runtime,
         identity: own,
         traces,
-        httpClient,
         certificate,
         ca,
       },

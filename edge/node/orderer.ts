@@ -318,8 +318,8 @@ export class HostOrderer implements Orderer {
   }
 
   laggingGroups(): ReadonlySet<GroupId> | undefined {
-    // A full disk has its own errors and routes: see full_disks.ts.
-    return this.full ? undefined : this.#host?.lagging();
+    // With a full disk, a replica that is merely slow may be the best that its group has left.
+    return this.full ? this.disks?.leftBehind : this.#host?.lagging();
   }
 
   isUnreliable(group: GroupId): boolean {

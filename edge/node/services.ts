@@ -2,6 +2,7 @@
 import type { KeySpace } from "../../services/call/key_space.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { createServices, type Services } from "../../services/services.ts";
+import { type Admission, admitPeer } from "../access/admission.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import type { Runtime } from "../runtime.ts";
 import { warnOnce } from "../warnings/check.ts";
@@ -21,6 +22,7 @@ export function servicesOf(
   log: (message: string) => void,
   limits: Partial<ServiceLimits>,
   keySpace: KeySpace,
+  admission: Admission,
 ): Services {
   const services = createServices(node.orderer, {
     after: runtime.clock.after,
@@ -30,7 +32,7 @@ export function servicesOf(
     limits,
     keySpace,
     held: true,
-    peers: node.peers,
+    peers: { ...node.peers, admit: (load, bytes) => admitPeer(admission, load, bytes) },
     warn: warnOnce,
   });
   let cancel = () => {};

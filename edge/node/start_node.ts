@@ -351,7 +351,7 @@ export class RunningNode {
         switch (message.kind) {
           case "seek":
           case "offer":
-            if (this.requests.probes.onMessage(from, message)) return;
+            if (this.requests.onMessage(from, message)) return;
             return this.#checkpoints?.onMessage(from, message);
           case "pull":
           case "piece":
@@ -364,7 +364,7 @@ export class RunningNode {
         }
       },
       onUnreachable: (node) => {
-        this.requests.probes.onUnreachable(node);
+        this.requests.onUnreachable(node);
         this.#host.submit({ kind: "unreachable", node });
       },
       onChannel: (channel) => this.requests.onChannel(channel),

@@ -1,11 +1,11 @@
-/** Clusters in which not every node replicates every group, and nodes cannot gather, as during an upgrade. */
+/** Clusters in which not every node replicates every group. */
 import { expect, test } from "bun:test";
 import type { TopologyInput } from "../../core/topology.ts";
 import { connect } from "../../edge/client.ts";
 import { readBackup } from "../../edge/backup/content.ts";
 import { writeEntries } from "../../edge/backup/write_entries.ts";
-import { locator } from "../../edge/access/routing.ts";
 import { startNodes, type TestCluster } from "../edge/http/nodes.ts";
+import { PeerNetwork } from "../harness/peer_network.ts";
 
 interface Served extends AsyncDisposable {
   readonly cluster: TestCluster;
@@ -24,9 +24,7 @@ async function serve(groups: NonNullable<TopologyInput["groups"]>): Promise<Serv
   );
   const urls = servers.map(({ port }) => `http://127.0.0.1:${port}`);
   const nodes = names.map((name, index) => ({ name, http: urls[index]! }));
-  const cluster = await startNodes({ nodes, groups }, (name, topology) => ({
-    locate: locator(topology, topology.nodes.find((node) => node.name === name)!.id),
-  }));
+  const cluster = await startNodes({ nodes, groups }, undefined, new PeerNetwork());
   return {
     cluster,
     urls,
@@ -44,7 +42,7 @@ const entries = keys.map((key) => ({
   bytes: new TextEncoder().encode(key),
 }));
 
-test("a node that lacks a group forwards the request to one that has all", async () => {
+test("a node that lacks a group gathers it for a backup", async () => {
   await using served = await serve([
     { name: "eu", learners: ["n1", "n2"], keys: [{ to: "m" }] },
     { name: "us", learners: ["n1", "n2", "n3"], keys: [{ from: "m" }] },
@@ -52,23 +50,20 @@ test("a node that lacks a group forwards the request to one that has all", async
   await using carillon = connect(served.urls[2]!);
   expect(await writeEntries(carillon, entries, { keep: false })).toMatchObject({ written: 4, existing: 0 });
   const answer = await fetch(`${served.urls[2]}/v1/backup`);
-  expect(answer.headers.get("carillon-via")).toBe("n3");
   const parts = await Array.fromAsync(readBackup(answer.body!, "it"));
   expect(parts.at(-1)!.content).toMatchObject({ keys: 4 });
 });
 
-test("if no node has all groups, keys can be written, and a backup reports what is missing", async () => {
+test("if no node has all groups, keys can be written, and a backup has all of them", async () => {
   await using served = await serve([
     { name: "eu", acceptors: ["n1"], learners: ["n1"], keys: [{ to: "m" }] },
     { name: "us", acceptors: ["n2"], learners: ["n2"], keys: [{ from: "m" }] },
   ]);
   await using carillon = connect(served.urls[2]!);
-  expect(await writeEntries(carillon, entries, { keep: false })).toEqual({ written: 4, existing: 0 });
-  expect(await writeEntries(carillon, entries, { keep: true })).toEqual({ written: 0, existing: 4 });
+  expect(await writeEntries(carillon, entries, { keep: false })).toMatchObject({ written: 4, existing: 0 });
+  expect(await writeEntries(carillon, entries, { keep: true })).toMatchObject({ written: 0, existing: 4 });
   for (const key of keys) expect((await carillon.kv.get(key))?.text()).toBe(key);
   const answer = await fetch(`${served.urls[0]}/v1/backup`);
-  expect([answer.status, (await answer.json()).detail]).toEqual([
-    503,
-    'Cannot make a whole backup: group "us" has no quorum; to save the rest, use --partial (HTTP: ?partial=true)',
-  ]);
+  const parts = await Array.fromAsync(readBackup(answer.body!, "it"));
+  expect(parts.at(-1)!.content).toMatchObject({ keys: 4 });
 });

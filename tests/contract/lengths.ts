@@ -1,6 +1,7 @@
 /** Every response that is not a stream has a Content-Length, however large it is, even when it is forwarded. */
 import { connect } from "node:net";
 import { runtime, wholeBodies } from "#runtime";
+import { type Outgoing, passByFetch } from "../../edge/client/send.ts";
 import { createApp } from "../../edge/http/app.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { open } from "../../mod.ts";
@@ -23,7 +24,7 @@ async function lengthsAt(port: number, path: string): Promise<readonly [number, 
   return [Number(/^content-length: (\d+)/im.exec(head)?.[1]), connection.text.length - end - 4];
 }
 
-/** The API of a node without data, which forwards everything to `url`. */
+/** The API of a node without data, for which the node `back` is at `url`. */
 function forwarder(
   url: string,
   responses: LargeResponses = new LargeResponses(runtime.clock),
@@ -32,7 +33,9 @@ function forwarder(
     platform: runtime,
     nodeName: "front",
     position: () => "0".repeat(20),
-    locate: () => [url],
+    nodes: [{ id: 2, name: "back", http: url }],
+    sendToNode: (_: number, path: string, outgoing: Outgoing) =>
+      passByFetch()(url + path.replace(/[?&]node=back/, ""), outgoing),
   };
   return createApp(new Access(context as unknown as AccessOptions), { responses });
 }
@@ -48,8 +51,11 @@ export function lengths(runtime: Runtime): void {
     ];
     try {
       for (const port of [Number(new URL(node.url!).port), ...others.map(({ port }) => port)]) {
-        for (const size of sizes) equal(await lengthsAt(port, `/v1/kv/k${size}`), [size, size]);
-        const [said, sent] = await lengthsAt(port, "/v1/kv?prefix=k");
+        const named = port === others[0]!.port ? "&node=back" : "";
+        for (const size of sizes) {
+          equal(await lengthsAt(port, `/v1/kv/k${size}?timeout=5s${named}`), [size, size]);
+        }
+        const [said, sent] = await lengthsAt(port, `/v1/kv?prefix=k${named}`);
         equal([said, sent > 1 << 20], [sent, true]);
       }
     } finally {
@@ -69,7 +75,7 @@ export function lengths(runtime: Runtime): void {
     const socket = connect(front.port, http.host).on("error", () => {});
     try {
       const began = performance.now();
-      socket.write("GET /v1/kv/k HTTP/1.1\r\nhost: localhost\r\n\r\n");
+      socket.write("GET /v1/kv/k?node=back HTTP/1.1\r\nhost: localhost\r\n\r\n");
       await new Promise((resolve) => socket.once("readable", resolve));
       // After two seconds a stalled client makes room too.
       const held = !responses.hasRoom(1) || performance.now() - began > 2_000;

@@ -1,6 +1,5 @@
 /** Every method of `Service`, through a node that lacks the data, in a cluster in which no node has all groups. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { locator } from "../../edge/access/routing.ts";
 import { consumerRules, kvRules, logRules, serviceRules } from "../../edge/access/rules.ts";
 import type { Service } from "../../edge/access/service.ts";
 import type { Session } from "../../edge/access/session.ts";
@@ -26,7 +25,7 @@ function serviceOf(token = "root", node = 1): Service {
 beforeAll(async () => {
   cluster = await startNodes(
     { nodes: names.map((name) => ({ name, region: name })), groups },
-    (name, topology) => ({
+    () => ({
       tokens: new Tokens(["root", "reader"]),
       policy: {
         allows: ({ token }, need) =>
@@ -34,11 +33,10 @@ beforeAll(async () => {
           need.resource === "log" && need.name === "jobs" ||
           need.resource === "keys" && need.right === "read" && need.from >= "eu/",
       },
-      locate: locator(topology, names.indexOf(name) + 1, { gathers: () => true }),
     }),
     peers,
   );
-  await until("all are upgraded", () => cluster.nodes.every(({ services }) => services.gathers()));
+  await until("all are upgraded", () => cluster.nodes.every(({ services }) => services.commandLevel() >= 2));
 });
 afterAll(() => cluster[Symbol.asyncDispose]());
 

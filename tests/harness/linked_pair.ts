@@ -46,9 +46,7 @@ export async function linkedPair(
   }, 100);
   const send: Pair["send"] = async (path, outgoing) => {
     const { signal } = new AbortController();
-    const response = await a.requests.send(2, path, { method: "GET", headers: {}, signal, ...outgoing });
-    if (response === "older") throw new Error("Cannot send: the peer claims to be older");
-    return response;
+    return await a.requests.send(2, path, { method: "GET", headers: {}, signal, ...outgoing });
   };
   await until("the link is up", () => a.link.carries(2) && b.link.carries(1));
   return {
@@ -73,7 +71,7 @@ async function end(runtime: Runtime, driver: LinkDriver, self: number, delayMs: 
     { runtime, topology, identity, listen: { host: "127.0.0.1", port: 0 }, delayMs: () => delayMs },
     {
       onMessage: (from, message) => {
-        if (message.kind === "seek" || message.kind === "offer") requests.probes.onMessage(from, message);
+        if (message.kind === "seek" || message.kind === "offer") requests.onMessage(from, message);
       },
       onUnreachable: () => {},
       onNotice: () => {},

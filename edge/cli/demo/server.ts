@@ -5,7 +5,7 @@
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import { consoleResponse } from "../../http/routes/console.ts";
-import { forward } from "../../http/forward.ts";
+import { sendOnce } from "../../http/named_node.ts";
 import { checkHostAndOrigin, hostNames } from "../../http/guard.ts";
 import { accepted, envelope, streamItem } from "../../http/negotiate.ts";
 import { type Query, queryOf } from "../../http/params.ts";
@@ -13,7 +13,7 @@ import { pathOf } from "../../formats/path.ts";
 import { badRequest } from "../../formats/problems.ts";
 import { problemReply, type Reply } from "../../http/reply.ts";
 import { streamReply } from "../../http/streams/streams.ts";
-import { passToAddress } from "../../access/addresses.ts";
+import { neverSent } from "../../client/failure.ts";
 import type { Pass } from "../../client/send.ts";
 import type { Fetch } from "../../runtime.ts";
 import type { ShownNode } from "../../console/api/demo.ts";
@@ -178,14 +178,22 @@ async function forwardToNode(controls: Controls, pass: Pass, request: Request): 
   const node = nodes.find((candidate) => candidate.name === name) ?? await firstRunning(controls);
   if (node === null) throw missing("no node is running");
   if (["killed", "frozen"].includes(node.state)) throw missing(`node ${node.name} is ${node.state}`);
-  const forwarder = { nodeName: "demo", pass: passToAddress(pass), limits: defaultHttpLimits };
-  try {
-    return await forward(forwarder, request, [node.url]);
-  } catch (error) {
-    const isUnreachable = error instanceof CarillonError && error.code === "unreachable" &&
-      error.outcome === "none";
-    throw isUnreachable ? missing(`node ${node.name} does not respond`) : error;
-  }
+  const lost = (cause: unknown): never => {
+    if (["GET", "HEAD"].includes(request.method) || neverSent(cause)) {
+      throw missing(`node ${node.name} does not respond`);
+    }
+    throw new CarillonError(
+      "unreachable",
+      `Cannot tell whether the write was applied: the connection to node ${node.name} broke; read before you repeat it`,
+      { outcome: "unknown", retryable: true, cause },
+    );
+  };
+  const send: Pass = (path, outgoing) => pass(node.url + path, outgoing).catch(lost);
+  const { status, headers: given, body } = await sendOnce(runtime.clock, defaultHttpLimits, request, send);
+  const headers = new Headers(given);
+  for (const name of ["connection", "keep-alive", "transfer-encoding"]) headers.delete(name);
+  headers.set("carillon-via", ["demo", ...headers.get("carillon-via")?.split(", ") ?? []].join(", "));
+  return new Response(body, { status, headers });
 }
 
 /** Waits for a running node while the demo is starting; null if there will be none. */

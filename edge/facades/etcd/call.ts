@@ -28,7 +28,6 @@ export interface FacadeOptions {
 const stepsMax = 16_384;
 const timeoutStepMs = 250;
 const reportedMax = 100;
-const scope = { kind: "keys", range: etcdKeys } as const;
 
 export class Facade {
   readonly options: FacadeOptions;
@@ -146,14 +145,9 @@ export class Call {
     return this.service.txn(stepsMax);
   }
 
-  /** Routes the whole call once. Each step is still authorized. */
-  pin(kind: "read" | "write"): void {
-    this.session.route({ needs: [], scope, kind });
-  }
-
   /** Checks rights ahead of the steps that need them. Throws `forbidden`. */
   authorize(needs: readonly Need[]): void {
-    this.session.direct().route({ needs, scope: { kind: "node" }, kind: "read" });
+    this.session.direct().authorize(needs);
   }
 }
 

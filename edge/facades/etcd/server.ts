@@ -93,7 +93,7 @@ export class EtcdServer {
       if (!isGrpc && exchange.method !== "POST") return await this.#probe(exchange, path);
       const method = (isGrpc ? grpcMethods : gatewayMethods).get(path);
       if (method === undefined) throw unsupported(JSON.stringify(path));
-      const session = (await this.#authenticate(exchange, method)).atAdapter(this.#facade.options.ownToken());
+      const session = (await this.#authenticate(exchange, method)).atAdapter();
       const peer: Peer = {
         url: `${this.#scheme}://${exchange.authority}`,
         header: (name) => exchange.header(name),

@@ -19,7 +19,6 @@ export async function range(call: Call, request: m.RangeRequest): Promise<m.Rang
     request.sort_order === 0 && request.sort_target === 0 && !request.keys_only && !request.count_only &&
     !isFiltered(request);
   if (!isPlain) return (await transact(call, only({ request_range: request }))).responses[0]!.response_range!;
-  call.pin("read");
   const options = request.serializable ? { ...local, ...call.options() } : call.options();
   const { entry, position } = await call.kv.read(asKey(storedKey(key)), options);
   const kvs = entry === null ? [] : [keyValueOf(entry, key)];
@@ -31,7 +30,6 @@ export async function put(call: Call, request: m.PutRequest): Promise<Response<"
   if (key.length === 0 || lease !== 0n || request.ignore_value || request.ignore_lease) {
     return (await transact(call, only({ request_put: request }))).responses[0]!.response_put!;
   }
-  call.pin("write");
   const stored = storedKey(key), name = asKey(stored);
   return await call.facade.inTurn([stored], async () => {
     for (let entry: Entry | null = await call.kv.get(name, { consistency: "local", ...call.options() });;) {

@@ -1,40 +1,43 @@
 /** /v1/backup: all keys and logs as they are at one position. */
 import { toBackUp } from "../../access/intents.ts";
+import type { Service } from "../../access/service.ts";
 import { backupType } from "../../backup/blocks.ts";
-import type { Prepared, ServerContext } from "../context.ts";
+import type { ServerContext } from "../context.ts";
 import { flagParameter, type Query, readOptions } from "../params.ts";
 import type { Reply } from "../reply.ts";
+import { authorize } from "../sessions.ts";
 import { streamFor, streamReply } from "../streams/streams.ts";
 
 export function addBackupRoutes(server: ServerContext): void {
-  server.addForwarded("GET", "/v1/backup", (request, query) => backup(server, request, query));
+  server.add("GET", "/v1/backup", (request, query, service) => backup(server, request, query, service));
 }
 
-function backup(server: ServerContext, request: Request, query: Query): Prepared {
+async function backup(
+  server: ServerContext,
+  request: Request,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const options = readOptions(request, query, server.limits);
   const partial = flagParameter(query, "partial");
-  return {
-    intent: toBackUp,
-    async serve(service): Promise<Reply> {
-      const type = { "content-type": backupType };
-      if (request.method === "HEAD") return { status: 200, headers: type };
-      const file = await service.backup({ ...options, partial, signal: request.signal });
-      try {
-        const { headers, ...reply } = await streamReply({
-          ...streamFor(server, request),
-          // The backup format allows NDJSON heartbeats between blocks, and a problem document after them.
-          format: "ndjson",
-          position: file.position,
-          open: () => file.chunks(),
-        });
-        return {
-          ...reply,
-          headers: { ...headers, ...type, ...file.isPartial && { "carillon-partial": "true" } },
-        };
-      } catch (error) {
-        file.close();
-        throw error;
-      }
-    },
-  };
+  authorize(request, toBackUp);
+  const type = { "content-type": backupType };
+  if (request.method === "HEAD") return { status: 200, headers: type };
+  const file = await service.backup({ ...options, partial, signal: request.signal });
+  try {
+    const { headers, ...reply } = await streamReply({
+      ...streamFor(server, request),
+      // The backup format allows NDJSON heartbeats between blocks, and a problem document after them.
+      format: "ndjson",
+      position: file.position,
+      open: () => file.chunks(),
+    });
+    return {
+      ...reply,
+      headers: { ...headers, ...type, ...file.isPartial && { "carillon-partial": "true" } },
+    };
+  } catch (error) {
+    file.close();
+    throw error;
+  }
 }

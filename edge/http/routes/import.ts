@@ -4,6 +4,7 @@ import { formatPosition, start } from "../../../core/position.ts";
 import type { Kv, WriteResult } from "../../../services/api.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
 import { onKeys } from "../../access/intents.ts";
+import type { Service } from "../../access/service.ts";
 import { cborItems } from "../../formats/cbor_items.ts";
 import { mediaType } from "../../formats/content_type.ts";
 import {
@@ -19,43 +20,41 @@ import { asCarillonError, badRequest, quote } from "../../formats/problems.ts";
 import { linesOf } from "../../formats/records.ts";
 import { unixMillis } from "../../runtime.ts";
 import { contentType, readBody } from "../body.ts";
-import type { Prepared, ServerContext } from "../context.ts";
+import type { ServerContext } from "../context.ts";
 import { withinDeadline } from "../deadline.ts";
 import type { HttpLimits } from "../limits.ts";
 import { envelope } from "../negotiate.ts";
 import { type Query, writeOptions } from "../params.ts";
+import type { Reply } from "../reply.ts";
+import { authorize } from "../sessions.ts";
 import { writeCondition } from "./conditions.ts";
 
 export function addImportRoutes(server: ServerContext): void {
-  server.addForwarded("POST", "/v1/kv", (request, query) => writeEntries(server, request, query));
+  server.add("POST", "/v1/kv", (request, query, service) => writeEntries(server, request, query, service));
 }
 
 async function writeEntries(
   { limits, access }: ServerContext,
   request: Request,
   query: Query,
-): Promise<Prepared> {
+  { kv }: Service,
+): Promise<Reply> {
   const condition = writeCondition(request.headers);
   const options = writeOptions(request, query, limits);
   const body = await readBody(request, limits.batchBodyBytesMax);
   const entries = entriesIn(body, contentType(request), limits, unixMillis(access.time().time));
-  return {
-    intent: onKeys(entries.map(({ key }) => key), "write"),
-    body,
-    async serve({ kv }) {
-      const left = withinDeadline(request, options, limits);
-      const nowMs = unixMillis(access.time().time);
-      const write = (entry: NewEntry) => {
-        const ending = remainingTtl(entry, nowMs);
-        if (ending === null) return null;
-        const options = { ...left, ...ending };
-        return condition.kind === "absent"
-          ? kv.insert(entry.key, entry, options)
-          : kv.put(entry.key, entry, options);
-      };
-      return envelope("json", 200, await written(entries, write));
-    },
+  authorize(request, onKeys(entries.map(({ key }) => key), "write"));
+  const left = withinDeadline(request, options, limits);
+  const nowMs = unixMillis(access.time().time);
+  const write = (entry: NewEntry) => {
+    const ending = remainingTtl(entry, nowMs);
+    if (ending === null) return null;
+    const options = { ...left, ...ending };
+    return condition.kind === "absent"
+      ? kv.insert(entry.key, entry, options)
+      : kv.put(entry.key, entry, options);
   };
+  return envelope("json", 200, await written(entries, write));
 }
 
 interface Listed extends NewEntry {

@@ -12,12 +12,12 @@ import type {
 } from "../../../services/api.ts";
 import { OverwrittenEntry } from "../../../services/kv/overwritten.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
-import { onKey, onRange, readKind } from "../../access/intents.ts";
-import { toDeleteRange, toScan } from "../../access/rules.ts";
+import { onKey, onRange } from "../../access/intents.ts";
+import type { Service } from "../../access/service.ts";
 import { entryData, keyData } from "../../formats/documents.ts";
 import { badRequest } from "../../formats/problems.ts";
 import { contentType, readBody } from "../body.ts";
-import type { Prepared, ServerContext } from "../context.ts";
+import type { ServerContext } from "../context.ts";
 import { withinDeadline } from "../deadline.ts";
 import { accepted, envelope, type Format, mediaTypeOf, streamItems } from "../negotiate.ts";
 import {
@@ -32,7 +32,7 @@ import {
   writeOptions,
 } from "../params.ts";
 import { problemReply, replayedHeaders, type Reply } from "../reply.ts";
-import { admittedOf, waitSignal } from "../sessions.ts";
+import { admittedOf, authorize, waitSignal } from "../sessions.ts";
 import { streamFor, streamReply } from "../streams/streams.ts";
 import { type Condition, expectedBy, readCondition, writeCondition } from "./conditions.ts";
 import { cborPageItems, pageReply, piecesOf } from "./pages.ts";
@@ -60,24 +60,32 @@ const streamPageEntries = 500;
 export const keyPath = "/v1/kv/:key{.+}";
 
 export function addKvRoutes(server: ServerContext): void {
-  for (const [method, prepare] of [["GET", getEntry], ["PUT", putEntry], ["DELETE", deleteEntry]] as const) {
-    server.addForwarded(
+  for (const [method, serve] of [["GET", getEntry], ["PUT", putEntry], ["DELETE", deleteEntry]] as const) {
+    server.add(
       method,
       keyPath,
-      (request, query) => prepare(server, request, keyOfPath(request.url), query),
+      (request, query, service) => serve(server, request, keyOfPath(request.url), query, service),
     );
   }
-  server.addForwarded("GET", "/v1/kv", (request, query) => getEntryOrScan(server, request, query));
-  server.addForwarded(
+  server.add("GET", "/v1/kv", (request, query, service) => getEntryOrScan(server, request, query, service));
+  server.add(
     "PUT",
     "/v1/kv",
-    (request, query) => putEntry(server, request, keyInQuery(query), query),
+    (request, query, service) => putEntry(server, request, keyInQuery(query), query, service),
   );
-  server.addForwarded("DELETE", "/v1/kv", (request, query) => deleteEntryOrRange(server, request, query));
-  server.addForwarded("GET", "/v1/count", (request, query) => countEntries(server, request, query));
-  server.addForwarded("POST", "/v1/add", (request, query) => addEntry(server, request, query));
-  server.addForwarded("POST", "/v1/increment", (request, query) => incrementEntry(server, request, query));
-  server.addForwarded("POST", "/v1/renew", (request, query) => renewEntry(server, request, query));
+  server.add(
+    "DELETE",
+    "/v1/kv",
+    (request, query, service) => deleteEntryOrRange(server, request, query, service),
+  );
+  server.add("GET", "/v1/count", (request, query, service) => countEntries(server, request, query, service));
+  server.add("POST", "/v1/add", (request, query, service) => addEntry(server, request, query, service));
+  server.add(
+    "POST",
+    "/v1/increment",
+    (request, query, service) => incrementEntry(server, request, query, service),
+  );
+  server.add("POST", "/v1/renew", (request, query, service) => renewEntry(server, request, query, service));
   // So that an empty key gets an error of its own, not that of an unknown path.
   for (const method of ["GET", "PUT", "DELETE"] as const) {
     server.add(method, "/v1/kv/", () => {
@@ -100,15 +108,25 @@ function keyInQuery(query: Query): Key {
 }
 
 /** DELETE /v1/kv is for one entry with `?key64=`, otherwise for a range. */
-function deleteEntryOrRange(server: ServerContext, request: Request, query: Query): Prepared {
+function deleteEntryOrRange(
+  server: ServerContext,
+  request: Request,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const key = bytesParameter(query, "key");
-  if (key === undefined) return deleteRange(server, request, query);
+  if (key === undefined) return deleteRange(server, request, query, service);
   refuseRange(query);
-  return deleteEntry(server, request, key, query);
+  return deleteEntry(server, request, key, query, service);
 }
 
 /** GET /v1/kv is one entry with `?key64=`, otherwise a scan. */
-function getEntryOrScan(server: ServerContext, request: Request, query: Query): Prepared {
+function getEntryOrScan(
+  server: ServerContext,
+  request: Request,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const key = bytesParameter(query, "key");
   if (key === undefined) {
     if (query.has("wait")) {
@@ -116,10 +134,10 @@ function getEntryOrScan(server: ServerContext, request: Request, query: Query): 
         parameter: "wait",
       });
     }
-    return scan(server, request, query);
+    return scan(server, request, query, service);
   }
   refuseRange(query);
-  return getEntry(server, request, key, query);
+  return getEntry(server, request, key, query, service);
 }
 
 function refuseRange(query: Query): void {
@@ -133,12 +151,13 @@ function refuseRange(query: Query): void {
 const nameOfKey = (key: Key): string =>
   typeof key === "string" ? JSON.stringify(key) : `of ${key.byteLength} bytes`;
 
-function getEntry(
+async function getEntry(
   { limits, access: { clock } }: ServerContext,
   request: Request,
   key: Key,
   query: Query,
-): Prepared {
+  { kv }: Service,
+): Promise<Reply> {
   const options = kvReadOptions(request, query, limits);
   const wait = query.get("wait");
   if (wait !== undefined && options.at !== undefined) {
@@ -149,24 +168,19 @@ function getEntry(
   const waitMs = wait === undefined || request.method === "HEAD"
     ? 0
     : duration(wait, "wait", 0, limits.waitMsMax);
-  return {
-    intent: onKey(key, readKind(options)),
-    async serve({ kv }): Promise<Reply> {
-      if (waitMs > 0) admittedOf(request)?.linger();
-      const signal = waitMs > 0 ? waitSignal(request) : null;
-      const until = waitMs > 0 ? clock.mono() + waitMs : 0;
-      for (;;) {
-        const { entry, position } = await kv.read(key, options);
-        const left = waitMs > 0 ? until - clock.mono() : 0;
-        if (
-          left > 0 && !hasChanged(request, entry) && await changed(clock, kv, key, position, left, signal!)
-        ) {
-          continue;
-        }
-        return entryReply(request, key, entry, position);
-      }
-    },
-  };
+  if (waitMs > 0) admittedOf(request)?.linger();
+  const signal = waitMs > 0 ? waitSignal(request) : null;
+  const until = waitMs > 0 ? clock.mono() + waitMs : 0;
+  for (;;) {
+    const { entry, position } = await kv.read(key, options);
+    const left = waitMs > 0 ? until - clock.mono() : 0;
+    if (
+      left > 0 && !hasChanged(request, entry) && await changed(clock, kv, key, position, left, signal!)
+    ) {
+      continue;
+    }
+    return entryReply(request, key, entry, position);
+  }
 }
 
 /** Whether a long poll should return. A client without a tag waits until the entry exists. */
@@ -196,22 +210,24 @@ function entryHeaders(entry: Entry): Record<string, string> {
   return headers;
 }
 
-function putEntry({ limits }: ServerContext, request: Request, key: Key, query: Query): Prepared {
+async function putEntry(
+  { limits }: ServerContext,
+  request: Request,
+  key: Key,
+  query: Query,
+  { kv }: Service,
+): Promise<Reply> {
   const condition = writeCondition(request.headers);
   const options = { ...writeOptions(request, query, limits), ...ttlOf(request.headers) };
   const type = contentType(request);
+  authorize(request, onKey(key, "write"));
+  const value = { bytes: await readBody(request, limits.valueBytesMax), type };
+  const result = await putUnder(kv, condition, key, value, withinDeadline(request, options, limits));
+  if (!result.ok) return conditionFailed(request, "put", key, condition, result);
   return {
-    intent: onKey(key, "write"),
-    async serve({ kv }): Promise<Reply> {
-      const value = { bytes: await readBody(request, limits.valueBytesMax), type };
-      const result = await putUnder(kv, condition, key, value, withinDeadline(request, options, limits));
-      if (!result.ok) return conditionFailed(request, "put", key, condition, result);
-      return {
-        status: result.created ? 201 : 204,
-        headers: { etag: `"${result.version}"`, ...expiryHeader(result), ...replayedHeaders(result) },
-        position: result.version,
-      };
-    },
+    status: result.created ? 201 : 204,
+    headers: { etag: `"${result.version}"`, ...expiryHeader(result), ...replayedHeaders(result) },
+    position: result.version,
   };
 }
 
@@ -246,23 +262,24 @@ async function overAny<T extends { readonly ok: true }>(
   }
 }
 
-function deleteEntry({ limits }: ServerContext, request: Request, key: Key, query: Query): Prepared {
+async function deleteEntry(
+  { limits }: ServerContext,
+  request: Request,
+  key: Key,
+  query: Query,
+  { kv }: Service,
+): Promise<Reply> {
   const condition = writeCondition(request.headers);
   const options = writeOptions(request, query, limits);
-  return {
-    intent: onKey(key, "cleanup"),
-    async serve({ kv }): Promise<Reply> {
-      const result = condition.kind === "version"
-        ? await overAny(condition.versions, (ifVersion) => kv.delete(key, { ...options, ifVersion }))
-        : await kv.delete(key, options);
-      if (!result.ok) return conditionFailed(request, "delete", key, condition, result);
-      // Deleting nothing changes nothing, so `If-Match: *` can be evaluated after the deletion.
-      if (condition.kind === "present" && !result.existed) {
-        return conditionFailed(request, "delete", key, condition, { ...result, ok: false, current: null });
-      }
-      return { status: 204, headers: replayedHeaders(result), position: result.position };
-    },
-  };
+  const result = condition.kind === "version"
+    ? await overAny(condition.versions, (ifVersion) => kv.delete(key, { ...options, ifVersion }))
+    : await kv.delete(key, options);
+  if (!result.ok) return conditionFailed(request, "delete", key, condition, result);
+  // Deleting nothing changes nothing, so `If-Match: *` can be evaluated after the deletion.
+  if (condition.kind === "present" && !result.existed) {
+    return conditionFailed(request, "delete", key, condition, { ...result, ok: false, current: null });
+  }
+  return { status: 204, headers: replayedHeaders(result), position: result.position };
 }
 
 /** 412 with the ETag of the current entry, and with its value if the client asked for it. */
@@ -306,15 +323,17 @@ function boundsIn(query: Query): KeyBounds {
   return bounds;
 }
 
-function countEntries({ limits }: ServerContext, request: Request, query: Query): Prepared {
+async function countEntries(
+  { limits }: ServerContext,
+  request: Request,
+  query: Query,
+  { kv }: Service,
+): Promise<Reply> {
   const options = Object.assign(kvReadOptions(request, query, limits), boundsIn(query));
-  return {
-    intent: toScan(options),
-    serve: async ({ kv }) => envelope("json", 200, { ...await kv.count(options) }),
-  };
+  return envelope("json", 200, { ...await kv.count(options) });
 }
 
-function scan(server: ServerContext, request: Request, query: Query): Prepared {
+async function scan(server: ServerContext, request: Request, query: Query, { kv }: Service): Promise<Reply> {
   const { limits } = server;
   const format = accepted(request.headers.get("accept"), ["json", "cbor", "ndjson", "cbor-seq"]);
   const options: Mutable<ScanOptions> = Object.assign(kvReadOptions(request, query, limits), boundsIn(query));
@@ -326,27 +345,22 @@ function scan(server: ServerContext, request: Request, query: Query): Prepared {
   const streams = format === "ndjson" || format === "cbor-seq";
   // A stream may have any length, so its limit may be any number.
   const limit = numberParameter(query, "limit", 1, streams ? Number.MAX_SAFE_INTEGER : limits.pageItemsMax);
-  return {
-    intent: toScan(options),
-    async serve({ kv }): Promise<Reply> {
-      if (streams) return streamScan(kv, server, request, format, options, limit ?? Infinity);
-      if (limit !== undefined || format === "cbor") {
-        options.limit = format === "cbor" ? Math.min(limit ?? limits.pageItems, cborPageItems) : limit!;
-      }
-      const { entries, cursor: next, position } = await kv.scan(options);
-      return pageReply(
-        server.slices,
-        format,
-        "entries",
-        entries,
-        (entry) => entryData(format, entry, keysOnly),
-        {
-          cursor: next,
-          position,
-        },
-      );
+  if (streams) return streamScan(kv, server, request, format, options, limit ?? Infinity);
+  if (limit !== undefined || format === "cbor") {
+    options.limit = format === "cbor" ? Math.min(limit ?? limits.pageItems, cborPageItems) : limit!;
+  }
+  const { entries, cursor: next, position } = await kv.scan(options);
+  return pageReply(
+    server.slices,
+    format,
+    "entries",
+    entries,
+    (entry) => entryData(format, entry, keysOnly),
+    {
+      cursor: next,
+      position,
     },
-  };
+  );
 }
 
 /** The first page is read before the response begins, so that its errors still get a status. */
@@ -392,30 +406,36 @@ async function streamScan(
   });
 }
 
-function addEntry({ limits }: ServerContext, request: Request, query: Query): Prepared {
+async function addEntry(
+  { limits }: ServerContext,
+  request: Request,
+  query: Query,
+  { kv }: Service,
+): Promise<Reply> {
   const prefix = bytesParameter(query, "prefix");
   if (prefix === undefined) {
     throw badRequest("Cannot add an entry: specify the key's prefix with ?prefix=", { parameter: "prefix" });
   }
   const options = { ...writeOptions(request, query, limits), ...ttlOf(request.headers) };
   const type = contentType(request);
-  return {
-    intent: onRange({ prefix }, "write"),
-    async serve({ kv }) {
-      const value = { bytes: await readBody(request, limits.valueBytesMax), type };
-      const { version, expiresAtMs, ...added } = await kv.add(
-        prefix,
-        value,
-        withinDeadline(request, options, limits),
-      );
-      const data = { ...keyData(added), version, ...(expiresAtMs === undefined ? {} : { expiresAtMs }) };
-      const headers = { etag: `"${version}"`, ...replayedHeaders(added) };
-      return { ...envelope("json", 201, data, headers), position: version };
-    },
-  };
+  authorize(request, onRange({ prefix }, "write"));
+  const value = { bytes: await readBody(request, limits.valueBytesMax), type };
+  const { version, expiresAtMs, ...added } = await kv.add(
+    prefix,
+    value,
+    withinDeadline(request, options, limits),
+  );
+  const data = { ...keyData(added), version, ...(expiresAtMs === undefined ? {} : { expiresAtMs }) };
+  const headers = { etag: `"${version}"`, ...replayedHeaders(added) };
+  return { ...envelope("json", 201, data, headers), position: version };
 }
 
-function incrementEntry({ limits }: ServerContext, request: Request, query: Query): Prepared {
+async function incrementEntry(
+  { limits }: ServerContext,
+  request: Request,
+  query: Query,
+  { kv }: Service,
+): Promise<Reply> {
   const key = bytesParameter(query, "key");
   if (key === undefined) {
     throw badRequest("Cannot increment an entry: specify the key with ?key=", { parameter: "key" });
@@ -426,18 +446,18 @@ function incrementEntry({ limits }: ServerContext, request: Request, query: Quer
   }
   const by = parseOperandText(query.get("by") ?? "1");
   const options = { ...writeOptions(request, query, limits), ...ttlOf(request.headers) };
-  return {
-    intent: onKey(key, "write"),
-    async serve({ kv }) {
-      const result = await kv.increment(key, by, options);
-      const { replayed: _, ...data } = result;
-      const headers = { etag: `"${data.version}"`, ...replayedHeaders(result) };
-      return { ...envelope("json", 200, data, headers), position: data.version };
-    },
-  };
+  const result = await kv.increment(key, by, options);
+  const { replayed: _, ...data } = result;
+  const headers = { etag: `"${data.version}"`, ...replayedHeaders(result) };
+  return { ...envelope("json", 200, data, headers), position: data.version };
 }
 
-function renewEntry({ limits }: ServerContext, request: Request, query: Query): Prepared {
+async function renewEntry(
+  { limits }: ServerContext,
+  request: Request,
+  query: Query,
+  { kv }: Service,
+): Promise<Reply> {
   const key = bytesParameter(query, "key");
   if (key === undefined) {
     throw badRequest("Cannot renew an entry: specify the key with ?key=", { parameter: "key" });
@@ -455,29 +475,30 @@ function renewEntry({ limits }: ServerContext, request: Request, query: Query): 
     });
   }
   const options = writeOptions(request, query, limits);
-  return {
-    intent: onKey(key, "write"),
-    async serve({ kv }) {
-      const version = condition.kind === "version"
-        ? condition.versions[0]
-        : (await kv.get(key, options))?.version;
-      if (version === undefined) {
-        throw new CarillonError("not-found", `Cannot renew key ${nameOfKey(key)}: there is no entry`);
-      }
-      const result = await kv.renew(key, version, ttlMs, options);
-      if (!result.ok) return conditionFailed(request, "renew", key, condition, result);
-      const { renewed, position, expiresAtMs } = result;
-      return envelope("json", 200, {
-        renewed,
-        ...(expiresAtMs === undefined ? {} : { expiresAtMs }),
-        position,
-      });
-    },
-  };
+  authorize(request, onKey(key, "write"));
+  const version = condition.kind === "version"
+    ? condition.versions[0]
+    : (await kv.get(key, options))?.version;
+  if (version === undefined) {
+    throw new CarillonError("not-found", `Cannot renew key ${nameOfKey(key)}: there is no entry`);
+  }
+  const result = await kv.renew(key, version, ttlMs, options);
+  if (!result.ok) return conditionFailed(request, "renew", key, condition, result);
+  const { renewed, position, expiresAtMs } = result;
+  return envelope("json", 200, {
+    renewed,
+    ...(expiresAtMs === undefined ? {} : { expiresAtMs }),
+    position,
+  });
 }
 
 /** DELETE /v1/kv without `key64`. */
-function deleteRange({ limits }: ServerContext, request: Request, query: Query): Prepared {
+async function deleteRange(
+  { limits }: ServerContext,
+  request: Request,
+  query: Query,
+  { kv }: Service,
+): Promise<Reply> {
   if (writeCondition(request.headers).kind !== "always") {
     throw badRequest("Cannot delete a range under a condition: If-Match is for one entry");
   }
@@ -489,11 +510,6 @@ function deleteRange({ limits }: ServerContext, request: Request, query: Query):
     });
   }
   const options = writeOptions(request, query, limits);
-  return {
-    intent: toDeleteRange(range),
-    async serve({ kv }) {
-      const { deleted, position } = await kv.deleteRange(everything ? { everything } : range, options);
-      return envelope("json", 200, { deleted, position });
-    },
-  };
+  const { deleted, position } = await kv.deleteRange(everything ? { everything } : range, options);
+  return envelope("json", 200, { deleted, position });
 }

@@ -13,13 +13,14 @@ import { parseConsumers } from "../../../services/log/names.ts";
 import { pastTail } from "../../../services/log/offsets.ts";
 import { msMax } from "../../../services/queue/times.ts";
 import type { Access } from "../../access/access.ts";
-import { onCatalog, onLogs, readKind } from "../../access/intents.ts";
+import { onLogs } from "../../access/intents.ts";
+import type { Service } from "../../access/service.ts";
 import { mediaType } from "../../formats/content_type.ts";
 import { objectOf } from "../../formats/json_object.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
 import { recordsField, recordsType, type Typed } from "../../formats/records.ts";
 import { contentType, readBody, readObject, readRecords } from "../body.ts";
-import type { Method, Prepared, ServerContext } from "../context.ts";
+import type { Method, ServerContext } from "../context.ts";
 import { withinDeadline } from "../deadline.ts";
 import { accepted, envelope } from "../negotiate.ts";
 import {
@@ -37,6 +38,7 @@ import {
   writeOptions,
 } from "../params.ts";
 import { problemReply, replayedHeaders, type Reply } from "../reply.ts";
+import { authorize } from "../sessions.ts";
 import { readCondition, writeCondition } from "./conditions.ts";
 import { generationHeader, generationIn } from "./generation.ts";
 import { readLog } from "./log_reads.ts";
@@ -44,13 +46,13 @@ import { cborPageItems } from "./pages.ts";
 import { valueHeaders } from "./value_headers.ts";
 
 export function addLogRoutes(server: ServerContext): void {
-  const ofLog = (method: Method, rest: string, prepare: typeof append): void =>
-    server.addForwarded(
+  const ofLog = (method: Method, rest: string, serve: typeof append): void =>
+    server.add(
       method,
       `/v1/logs/:log${rest}`,
-      (request, query) => prepare(server, request, nameOfPath(request.url), query),
+      (request, query, service) => serve(server, request, nameOfPath(request.url), query, service),
     );
-  server.addForwarded("GET", "/v1/logs", (request, query) => listLogs(server, request, query));
+  server.add("GET", "/v1/logs", (request, query, service) => listLogs(server, request, query, service));
   ofLog("PUT", "", createLog);
   ofLog("GET", "", logInfo);
   ofLog("DELETE", "", deleteLog);
@@ -59,107 +61,121 @@ export function addLogRoutes(server: ServerContext): void {
   ofLog(
     "GET",
     "/records/:offset",
-    (server, request, name, query) => oneRecord(server, request, name, query, partOf(request.url, 4)),
+    oneRecord,
   );
   ofLog("POST", "/trim", trim);
   addRetentionRoutes(server);
-  server.addForwarded("POST", "/v1/append", (request, query) => appendToSeveral(server, request, query));
+  server.add(
+    "POST",
+    "/v1/append",
+    (request, query, service) => appendToSeveral(server, request, query, service),
+  );
 }
 
 /** All logs. A page of them if the client asks for one, or if CBOR could not hold all. */
-function listLogs({ limits }: ServerContext, request: Request, query: Query): Prepared {
+async function listLogs(
+  { limits }: ServerContext,
+  request: Request,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const options: Mutable<LogsOptions> = readOptions(request, query, limits);
   const format = accepted(request.headers.get("accept"), ["json", "cbor"]);
   const asked = numberParameter(query, "limit", 1, limits.pageItemsMax);
   const cursor = query.get("cursor");
   if (cursor !== undefined) options.cursor = cursor;
-  return {
-    intent: onCatalog(readKind(options)),
-    async serve(service): Promise<Reply> {
-      const isPage = asked !== undefined || cursor !== undefined;
-      const limit = format === "cbor"
-        ? Math.min(asked ?? cborPageItems, cborPageItems)
-        : asked ?? (isPage ? limits.pageItems : Infinity);
-      if (limit < Infinity) options.limit = limit + 1;
-      const logs = await service.logs(options);
-      const more = logs.length > limit;
-      const page = more ? logs.slice(0, limit) : logs;
-      return envelope(format, 200, {
-        logs: page,
-        ...(more || isPage ? { cursor: more ? page.at(-1)!.name : null } : {}),
-      });
-    },
-  };
+  const isPage = asked !== undefined || cursor !== undefined;
+  const limit = format === "cbor"
+    ? Math.min(asked ?? cborPageItems, cborPageItems)
+    : asked ?? (isPage ? limits.pageItems : Infinity);
+  if (limit < Infinity) options.limit = limit + 1;
+  const logs = await service.logs(options);
+  const more = logs.length > limit;
+  const page = more ? logs.slice(0, limit) : logs;
+  return envelope(format, 200, {
+    logs: page,
+    ...(more || isPage ? { cursor: more ? page.at(-1)!.name : null } : {}),
+  });
 }
 
-function createLog({ limits }: ServerContext, request: Request, name: string, query: Query): Prepared {
+async function createLog(
+  { limits }: ServerContext,
+  request: Request,
+  name: string,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const condition = writeCondition(request.headers);
   const options = writeOptions(request, query, limits);
   const retention = retentionIn(query);
   const consumers = query.get("consumers")?.split(",");
   if (consumers !== undefined) parseConsumers(consumers);
   const first = numberParameter(query, "first", 0, Number.MAX_SAFE_INTEGER);
-  return {
-    intent: onLogs([name], "manage", "write"),
-    async serve(service): Promise<Reply> {
-      const group = (await readObject(request, ["group"])).text("group");
-      const log = service.log(name);
-      const create = (settings: LogSettings) =>
-        log.create({
-          ...withinDeadline(request, options, limits),
-          ...(group === undefined ? {} : { group }),
-          ...settings,
-        });
-      const settings = {
-        ...(retention === undefined ? {} : { retention }),
-        ...(first === undefined ? {} : { first }),
-        ...(consumers === undefined ? {} : { consumers }),
-      };
-      // A log that exists must stay as it is, even if it could still take these settings.
-      const { created, ...found } = await create(condition.kind === "absent" ? {} : settings);
-      if (!created && condition.kind === "absent") {
-        throw new CarillonError("check-failed", `Cannot create log ${JSON.stringify(name)}: it exists`, {
-          facts: { current: found, position: found.position },
-        });
-      }
-      const { created: _, ...info } = condition.kind === "absent" && Object.keys(settings).length > 0
-        ? await create(settings)
-        : { ...found, created };
-      const headers = infoHeaders(info);
-      if (created) headers["location"] = `/v1/logs/${encodeURIComponent(name)}`;
-      return envelope("json", created ? 201 : 200, { ...info, created }, headers);
-    },
+  authorize(request, onLogs([name], "manage", "write"));
+  const group = (await readObject(request, ["group"])).text("group");
+  const log = service.log(name);
+  const create = (settings: LogSettings) =>
+    log.create({
+      ...withinDeadline(request, options, limits),
+      ...(group === undefined ? {} : { group }),
+      ...settings,
+    });
+  const settings = {
+    ...(retention === undefined ? {} : { retention }),
+    ...(first === undefined ? {} : { first }),
+    ...(consumers === undefined ? {} : { consumers }),
   };
+  // A log that exists must stay as it is, even if it could still take these settings.
+  const { created, ...found } = await create(condition.kind === "absent" ? {} : settings);
+  if (!created && condition.kind === "absent") {
+    throw new CarillonError("check-failed", `Cannot create log ${JSON.stringify(name)}: it exists`, {
+      facts: { current: found, position: found.position },
+    });
+  }
+  const { created: _, ...info } = condition.kind === "absent" && Object.keys(settings).length > 0
+    ? await create(settings)
+    : { ...found, created };
+  const headers = infoHeaders(info);
+  if (created) headers["location"] = `/v1/logs/${encodeURIComponent(name)}`;
+  return envelope("json", created ? 201 : 200, { ...info, created }, headers);
 }
 
-function logInfo({ limits }: ServerContext, request: Request, name: string, query: Query): Prepared {
+async function logInfo(
+  { limits }: ServerContext,
+  request: Request,
+  name: string,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const options = readOptions(request, query, limits);
-  return {
-    intent: onLogs([name], "read", readKind(options)),
-    async serve(service): Promise<Reply> {
-      const info = await service.log(name).info(options);
-      const format = accepted(request.headers.get("accept"), ["json", "cbor"]);
-      return envelope(format, 200, { ...info }, infoHeaders(info));
-    },
-  };
+  const info = await service.log(name).info(options);
+  const format = accepted(request.headers.get("accept"), ["json", "cbor"]);
+  return envelope(format, 200, { ...info }, infoHeaders(info));
 }
 
-function deleteLog({ limits }: ServerContext, request: Request, name: string, query: Query): Prepared {
+async function deleteLog(
+  { limits }: ServerContext,
+  request: Request,
+  name: string,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const options = writeOptions(request, query, limits);
-  return {
-    intent: onLogs([name], "manage", "cleanup"),
-    async serve(service): Promise<Reply> {
-      const { replayed, ...deleted } = await service.log(name).delete(options);
-      return envelope("json", 200, deleted, replayedHeaders(replayed ? { replayed } : {}));
-    },
-  };
+  const { replayed, ...deleted } = await service.log(name).delete(options);
+  return envelope("json", 200, deleted, replayedHeaders(replayed ? { replayed } : {}));
 }
 
 function infoHeaders(info: Pick<LogInfo, "first" | "next">): Record<string, string> {
   return { "carillon-first": String(info.first), "carillon-tail": String(info.next) };
 }
 
-function append({ limits }: ServerContext, request: Request, name: string, query: Query): Prepared {
+async function append(
+  { limits }: ServerContext,
+  request: Request,
+  name: string,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const options = writeOptions(request, query, limits);
   const generation = generationIn(request);
   const delay = query.get("delay");
@@ -168,25 +184,21 @@ function append({ limits }: ServerContext, request: Request, name: string, query
   const expect = header === null
     ? undefined
     : wholeNumber(header, "Carillon-Expect-Offset", 0, Number.MAX_SAFE_INTEGER);
-  return {
-    intent: onLogs([name], "append", "write"),
-    async serve(service): Promise<Reply> {
-      const { records, single } = await readRecords(request, limits, true);
-      const appendedAtMs = records.map((record) => record.appendedAtMs);
-      const left = {
-        ...withinDeadline(request, options, limits),
-        ...generation,
-        ...delayed,
-        ...(appendedAtMs.some((ms) => ms !== undefined) ? { appendedAtMs } : {}),
-      };
-      const conditional = expect === undefined ? left : { ...left, expect };
-      const log = service.log(name);
-      const result = single
-        ? await log.append(records[0]!, conditional)
-        : await log.appendAll(records, conditional);
-      return result.ok ? appended(name, result) : unexpected(name, result, expect!);
-    },
+  authorize(request, onLogs([name], "append", "write"));
+  const { records, single } = await readRecords(request, limits, true);
+  const appendedAtMs = records.map((record) => record.appendedAtMs);
+  const left = {
+    ...withinDeadline(request, options, limits),
+    ...generation,
+    ...delayed,
+    ...(appendedAtMs.some((ms) => ms !== undefined) ? { appendedAtMs } : {}),
   };
+  const conditional = expect === undefined ? left : { ...left, expect };
+  const log = service.log(name);
+  const result = single
+    ? await log.append(records[0]!, conditional)
+    : await log.appendAll(records, conditional);
+  return result.ok ? appended(name, result) : unexpected(name, result, expect!);
 }
 
 function appended(name: string, result: Extract<AppendResult, { ok: true }>): Reply {
@@ -212,23 +224,19 @@ function unexpected(name: string, result: Extract<AppendResult, { ok: false }>, 
 }
 
 /** The body is `{ "logs": […], "records": […] }`; with `?logs=a,b` it is the same as for one log. */
-async function appendToSeveral({ limits }: ServerContext, request: Request, query: Query): Promise<Prepared> {
+async function appendToSeveral(
+  { limits }: ServerContext,
+  request: Request,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const options = writeOptions(request, query, limits);
-  const prepared = (
-    logs: readonly string[],
-    records: () => readonly Typed[] | Promise<readonly Typed[]>,
-  ): Prepared => ({
-    intent: onLogs(logs, "append", "write"),
-    serve: async (service) =>
-      severalAppended(
-        await service.append(logs, await records(), withinDeadline(request, options, limits)),
-      ),
-  });
+  const append = async (logs: readonly string[], records: readonly Typed[]): Promise<Reply> =>
+    severalAppended(await service.append(logs, records, withinDeadline(request, options, limits)));
   if (query.has("logs")) {
-    return prepared(
-      namesParameter(query, "logs", "log"),
-      async () => (await readRecords(request, limits)).records,
-    );
+    const names = namesParameter(query, "logs", "log");
+    authorize(request, onLogs(names, "append", "write"));
+    return await append(names, (await readRecords(request, limits)).records);
   }
   const type = mediaType(contentType(request));
   if (type !== "" && type !== "application/json" && type !== recordsType) {
@@ -237,10 +245,9 @@ async function appendToSeveral({ limits }: ServerContext, request: Request, quer
       `Cannot read a body of type ${JSON.stringify(type)}: without ?logs= this route reads application/json`,
     );
   }
-  const bytes = await readBody(request, limits.batchBodyBytesMax);
-  const body = objectOf(bytes, ["logs", "records"]);
+  const body = objectOf(await readBody(request, limits.batchBodyBytesMax), ["logs", "records"]);
   const names = checkedNames(body.texts("logs", namesMax), "log");
-  return { ...prepared(names, () => recordsField(body, limits)), body: bytes };
+  return await append(names, recordsField(body, limits));
 }
 
 function severalAppended(results: readonly Appended[]): Reply {
@@ -250,39 +257,34 @@ function severalAppended(results: readonly Appended[]): Reply {
 }
 
 /** The value of one record as the body, without its offset and position. */
-function oneRecord(
+async function oneRecord(
   server: ServerContext,
   request: Request,
   name: string,
   query: Query,
-  text: string,
-): Prepared {
+  service: Service,
+): Promise<Reply> {
   const { access, limits } = server;
-  const offset = wholeNumber(text, "offset", 0, Number.MAX_SAFE_INTEGER);
+  const offset = wholeNumber(partOf(request.url, 4), "offset", 0, Number.MAX_SAFE_INTEGER);
   const options = { ...readOptions(request, query, limits), ...generationIn(request) };
-  return {
-    intent: onLogs([name], "read", readKind(options)),
-    async serve(service): Promise<Reply> {
-      const page = await service.log(name).read({ ...options, from: offset, limit: 1 });
-      const record = page.records[0];
-      if (record === undefined) {
-        throw pastTail(name, `read log "${name}" at`, offset, page.tail, { position: page.position });
-      }
-      const headers = valueHeaders(record.type);
-      headers["etag"] = `"${record.position}"`;
-      headers["cache-control"] = cachingOf(access);
-      headers["carillon-record-position"] = record.position;
-      headers[generationHeader] = String(page.generation);
-      if (record.appendedAtMs !== undefined) {
-        headers["carillon-appended-at"] = new Date(record.appendedAtMs).toISOString();
-      }
-      if (readCondition(request.headers, record.position) === 304) {
-        delete headers["content-type"];
-        return { status: 304, headers, position: page.position };
-      }
-      return { status: 200, headers, body: record.bytes(), position: page.position };
-    },
-  };
+  const page = await service.log(name).read({ ...options, from: offset, limit: 1 });
+  const record = page.records[0];
+  if (record === undefined) {
+    throw pastTail(name, `read log "${name}" at`, offset, page.tail, { position: page.position });
+  }
+  const headers = valueHeaders(record.type);
+  headers["etag"] = `"${record.position}"`;
+  headers["cache-control"] = cachingOf(access);
+  headers["carillon-record-position"] = record.position;
+  headers[generationHeader] = String(page.generation);
+  if (record.appendedAtMs !== undefined) {
+    headers["carillon-appended-at"] = new Date(record.appendedAtMs).toISOString();
+  }
+  if (readCondition(request.headers, record.position) === 304) {
+    delete headers["content-type"];
+    return { status: 304, headers, position: page.position };
+  }
+  return { status: 200, headers, body: record.bytes(), position: page.position };
 }
 
 /**
@@ -294,64 +296,62 @@ function cachingOf({ requiresToken }: Access): string {
 }
 
 /** `?before=7`, or `{ "before": 7 }` in the body. */
-function trim({ limits }: ServerContext, request: Request, name: string, query: Query): Prepared {
+async function trim(
+  { limits }: ServerContext,
+  request: Request,
+  name: string,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const options = writeOptions(request, query, limits);
   const generation = generationIn(request);
   const inUrl = numberParameter(query, "before", 0, Number.MAX_SAFE_INTEGER);
-  return {
-    intent: onLogs([name], "manage", "cleanup"),
-    async serve(service): Promise<Reply> {
-      const inBody = (await readObject(request, ["before"])).wholeNumber("before");
-      if (inUrl !== undefined && inBody !== undefined) {
-        throw badRequest('Cannot use "before" in the URL and in the body: give it once');
-      }
-      const before = inUrl ?? inBody;
-      if (before === undefined) {
-        throw badRequest("Cannot trim: give ?before=OFFSET, the first offset to keep", {
-          parameter: "before",
-        });
-      }
-      const { replayed, ...info } = await service.log(name).trim(
-        before,
-        { ...withinDeadline(request, options, limits), ...generation },
-      );
-      return envelope("json", 200, info, {
-        ...infoHeaders(info),
-        ...replayedHeaders(replayed ? { replayed } : {}),
-      });
-    },
-  };
+  authorize(request, onLogs([name], "manage", "cleanup"));
+  const inBody = (await readObject(request, ["before"])).wholeNumber("before");
+  if (inUrl !== undefined && inBody !== undefined) {
+    throw badRequest('Cannot use "before" in the URL and in the body: give it once');
+  }
+  const before = inUrl ?? inBody;
+  if (before === undefined) {
+    throw badRequest("Cannot trim: give ?before=OFFSET, the first offset to keep", {
+      parameter: "before",
+    });
+  }
+  const { replayed, ...info } = await service.log(name).trim(
+    before,
+    { ...withinDeadline(request, options, limits), ...generation },
+  );
+  return envelope("json", 200, info, {
+    ...infoHeaders(info),
+    ...replayedHeaders(replayed ? { replayed } : {}),
+  });
 }
 
 function addRetentionRoutes(server: ServerContext): void {
   const path = "/v1/logs/:log/retention";
-  server.addForwarded("PUT", path, (request, query) => {
+  server.add("PUT", path, (request, query, service) => {
     const retention = retentionIn(query);
-    if (retention !== undefined) return retain(server, request, query, retention);
+    if (retention !== undefined) return retain(server, request, query, service, retention);
     throw badRequest(
       `Cannot change the log's retention: specify ${
         limitNames.join(", ")
       } or several of them; DELETE keeps everything`,
     );
   });
-  server.addForwarded("DELETE", path, (request, query) => retain(server, request, query, null));
+  server.add("DELETE", path, (request, query, service) => retain(server, request, query, service, null));
 }
 
-function retain(
+async function retain(
   { limits }: ServerContext,
   request: Request,
   query: Query,
+  service: Service,
   retention: Retention | null,
-): Prepared {
+): Promise<Reply> {
   const name = nameOfPath(request.url);
   const options = writeOptions(request, query, limits);
-  return {
-    intent: onLogs([name], "manage", "cleanup"),
-    async serve(service) {
-      const info = await service.log(name).retain(retention, options);
-      return envelope("json", 200, { ...info }, infoHeaders(info));
-    },
-  };
+  const info = await service.log(name).retain(retention, options);
+  return envelope("json", 200, { ...info }, infoHeaders(info));
 }
 
 /** Undefined if the URL has no limit. */

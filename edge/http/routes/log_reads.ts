@@ -1,10 +1,10 @@
 /** GET /v1/logs/{log}/records: a page, a stream up to the tail, or a stream that follows the tail. */
 import type { Log, LogPage, LogReadOptions, LogRecord } from "../../../services/api.ts";
-import { onLogs, readKind } from "../../access/intents.ts";
+import type { Service } from "../../access/service.ts";
 import { recordData } from "../../formats/documents.ts";
 import { badRequest } from "../../formats/problems.ts";
 import { joined } from "../../text.ts";
-import type { Prepared, ServerContext } from "../context.ts";
+import type { ServerContext } from "../context.ts";
 import { accepted, type Format, lastEventId, streamItem } from "../negotiate.ts";
 import {
   duration,
@@ -32,7 +32,13 @@ const streamPageBytes = 64 << 10;
 
 const utf8 = new TextEncoder();
 
-export function readLog(server: ServerContext, request: Request, name: string, query: Query): Prepared {
+export async function readLog(
+  server: ServerContext,
+  request: Request,
+  name: string,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const { limits } = server;
   const format = accepted(request.headers.get("accept"), ["json", "cbor", "ndjson", "cbor-seq", "sse"]);
   const streams = format === "sse" || format === "ndjson" || format === "cbor-seq";
@@ -69,38 +75,33 @@ export function readLog(server: ServerContext, request: Request, name: string, q
     // The wait is added to the timeout.
     options.timeoutMs = options.waitMs + (options.timeoutMs ?? limits.timeoutMs);
   }
-  return {
-    intent: onLogs([name], "read", readKind(options)),
-    async serve(service): Promise<Reply> {
-      const log = service.log(name);
-      if (wait !== undefined) admittedOf(request)?.linger();
-      if (streams) {
-        const isUpgraded = server.access.isUpgraded();
-        return streamLog(log, server, request, {
-          format,
-          follows,
-          echoesIds,
-          isUpgraded,
-          options,
-          limit: limit ?? Infinity,
-        });
-      }
-      if (limit !== undefined || format === "cbor") {
-        options.limit = format === "cbor" ? Math.min(limit ?? limits.pageItems, cborPageItems) : limit!;
-      }
-      const { records, next, tail, generation, position } = await log.read(options);
-      const dataOf = (record: LogRecord): Record<string, unknown> => recordData(format, record);
-      return await pageReply(server.slices, format, "records", records, dataOf, {
-        next,
-        tail,
-        generation,
-        position,
-      }, {
-        [generationHeader]: String(generation),
-        "carillon-tail": String(tail),
-      });
-    },
-  };
+  const log = service.log(name);
+  if (wait !== undefined) admittedOf(request)?.linger();
+  if (streams) {
+    const isUpgraded = server.access.isUpgraded();
+    return streamLog(log, server, request, {
+      format,
+      follows,
+      echoesIds,
+      isUpgraded,
+      options,
+      limit: limit ?? Infinity,
+    });
+  }
+  if (limit !== undefined || format === "cbor") {
+    options.limit = format === "cbor" ? Math.min(limit ?? limits.pageItems, cborPageItems) : limit!;
+  }
+  const { records, next, tail, generation, position } = await log.read(options);
+  const dataOf = (record: LogRecord): Record<string, unknown> => recordData(format, record);
+  return await pageReply(server.slices, format, "records", records, dataOf, {
+    next,
+    tail,
+    generation,
+    position,
+  }, {
+    [generationHeader]: String(generation),
+    "carillon-tail": String(tail),
+  });
 }
 
 /**
@@ -146,7 +147,7 @@ async function streamLog(
   options.limit = Math.min(limit, streamPageRecords);
   options.bytes ??= streamPageBytes;
   const first = await log.read(options);
-  const { next, tail } = first;
+  const { next, tail, position: after } = first;
   const generation = first.generation!;
   const begin = first.records[0]?.offset ?? next;
   // Without an offset in the URL, the same request would begin somewhere else the next time.
@@ -164,7 +165,7 @@ async function streamLog(
       "carillon-next": String(begin),
       [generationHeader]: String(generation),
     },
-    position: first.position,
+    position: after,
     initialId: () => initialId,
     open: async function* (signal) {
       let from = next;
@@ -174,13 +175,14 @@ async function streamLog(
         page = null;
         if (piece.byteLength > 0) yield piece;
         if (left <= 0 || from >= tail) break;
-        // The first page showed that this node has everything up to the tail, so a local read is enough.
+        // A replica that has reached the first page's position has everything up to the tail, so no quorum is needed.
         const rest = Math.min(tail - from, streamPageRecords);
         page = await log.read({
           from,
           limit: rest,
           bytes: options.bytes!,
-          consistency: "local",
+          consistency: "session",
+          after,
           generation,
           signal,
         });

@@ -1,24 +1,27 @@
 /** /v1/order: every command, in the order in which this node delivers them. */
 import type { CommandEvent } from "../../../services/stream/commands.ts";
 import { toReadCommands } from "../../access/intents.ts";
-import type { Prepared, ServerContext } from "../context.ts";
+import type { Service } from "../../access/service.ts";
+import type { ServerContext } from "../context.ts";
 import { duration, namesParameter, type Query } from "../params.ts";
+import type { Reply } from "../reply.ts";
+import { authorize } from "../sessions.ts";
 import { orderedStream } from "../streams/ordered_streams.ts";
 
 /** The longest period of `every`. */
 const everyMsMax = 60_000;
 
 export function addOrderRoutes(server: ServerContext): void {
-  server.addForwarded("GET", "/v1/order", (request, query) => order(server, request, query));
+  server.add("GET", "/v1/order", (request, query, service) => order(server, request, query, service));
 }
 
-function order(server: ServerContext, request: Request, query: Query): Prepared {
+function order(server: ServerContext, request: Request, query: Query, service: Service): Promise<Reply> {
   const groups = query.has("groups") ? namesParameter(query, "groups", "group") : [];
   const every = query.get("every");
   const period = every === undefined ? {} : { everyMs: duration(every, "every", 1, everyMsMax) };
+  authorize(request, toReadCommands(groups));
   return orderedStream<CommandEvent>(server, request, query, {
-    intent: toReadCommands(groups),
-    open: (service, options) => service.commands(groups, { ...options, ...period }),
+    open: (options) => service.commands(groups, { ...options, ...period }),
     encode: (_, event) => ({ ...event }),
     counts: ({ kind }) => kind !== "caught-up" && kind !== "stalled",
   });

@@ -2,13 +2,14 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Delay, Job, Settlement, TakeOptions } from "../../../services/api.ts";
 import { msMax, whyLost } from "../../../services/queue/times.ts";
-import { onLogs, onQueue, readKind } from "../../access/intents.ts";
+import { onLogs, onQueue } from "../../access/intents.ts";
+import type { Service } from "../../access/service.ts";
 import { recordData } from "../../formats/documents.ts";
 import { isArray, partsOf } from "../../formats/json.ts";
 import { JsonObject, refuseField } from "../../formats/json_object.ts";
 import { badRequest } from "../../formats/problems.ts";
 import { readObject } from "../body.ts";
-import type { Prepared, ServerContext } from "../context.ts";
+import type { ServerContext } from "../context.ts";
 import { accepted, envelope } from "../negotiate.ts";
 import {
   duration,
@@ -22,7 +23,7 @@ import {
   writeOptions,
 } from "../params.ts";
 import { problemReply, type Reply } from "../reply.ts";
-import { admittedOf, waitSignal } from "../sessions.ts";
+import { admittedOf, authorize, waitSignal } from "../sessions.ts";
 import { generationIn } from "./generation.ts";
 import { pageReply } from "./pages.ts";
 
@@ -32,51 +33,68 @@ const offsetsBytesMax = 4 << 20;
 export function addQueueRoutes(server: ServerContext): void {
   const consumers = "/v1/logs/:log/consumers";
   const consumer = `${consumers}/:consumer`;
-  server.addForwarded("GET", consumers, (request, query) => listConsumers(server, request, query));
-  server.addForwarded("GET", consumer, (request, query) => consumerInfo(server, request, query));
-  server.addForwarded("DELETE", consumer, (request, query) => forget(server, request, query));
-  server.addForwarded("POST", `${consumer}/take`, (request, query) => take(server, request, query), {
+  server.add("GET", consumers, (request, query, service) => listConsumers(server, request, query, service));
+  server.add("GET", consumer, (request, query, service) => consumerInfo(server, request, query, service));
+  server.add("DELETE", consumer, (request, query, service) => forget(server, request, query, service));
+  server.add("POST", `${consumer}/take`, (request, query, service) => take(server, request, query, service), {
     returnsData: true,
   });
-  server.addForwarded("POST", `${consumer}/settle`, (request, query) => settle(server, request, query));
-  server.addForwarded("POST", `${consumer}/seek`, (request, query) => seek(server, request, query));
-  server.addForwarded("POST", "/v1/logs/:log/delays", (request, query) => delay(server, request, query));
+  server.add(
+    "POST",
+    `${consumer}/settle`,
+    (request, query, service) => settle(server, request, query, service),
+  );
+  server.add("POST", `${consumer}/seek`, (request, query, service) => seek(server, request, query, service));
+  server.add(
+    "POST",
+    "/v1/logs/:log/delays",
+    (request, query, service) => delay(server, request, query, service),
+  );
 }
 
 function namesIn(request: Request): { readonly log: string; readonly name: string } {
   return { log: nameOfPath(request.url), name: partOf(request.url, 4) };
 }
 
-function listConsumers({ limits }: ServerContext, request: Request, query: Query): Prepared {
+async function listConsumers(
+  { limits }: ServerContext,
+  request: Request,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const { log } = namesIn(request);
   const options = readOptions(request, query, limits);
-  return {
-    intent: onLogs([log], "read", readKind(options)),
-    serve: async (service) => envelope("json", 200, { consumers: await service.log(log).consumers(options) }),
-  };
+  return envelope("json", 200, { consumers: await service.log(log).consumers(options) });
 }
 
-function consumerInfo({ limits }: ServerContext, request: Request, query: Query): Prepared {
+async function consumerInfo(
+  { limits }: ServerContext,
+  request: Request,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const { log, name } = namesIn(request);
   const options = readOptions(request, query, limits);
-  return {
-    intent: onLogs([log], "read", readKind(options)),
-    serve: async (service) =>
-      envelope("json", 200, { ...await service.log(log).consumer(name).info(options) }),
-  };
+  return envelope("json", 200, { ...await service.log(log).consumer(name).info(options) });
 }
 
-function forget({ limits }: ServerContext, request: Request, query: Query): Prepared {
+async function forget(
+  { limits }: ServerContext,
+  request: Request,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const { log, name } = namesIn(request);
   const options = writeOptions(request, query, limits);
-  return {
-    intent: onQueue(log),
-    serve: async (service) =>
-      envelope("json", 200, { ...await service.log(log).consumer(name).forget(options) }),
-  };
+  return envelope("json", 200, { ...await service.log(log).consumer(name).forget(options) });
 }
 
-function take({ limits, slices }: ServerContext, request: Request, query: Query): Prepared {
+async function take(
+  { limits, slices }: ServerContext,
+  request: Request,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const { log, name } = namesIn(request);
   const options: Mutable<TakeOptions> = writeOptions(request, query, limits);
   Object.assign(options, generationIn(request));
@@ -92,19 +110,14 @@ function take({ limits, slices }: ServerContext, request: Request, query: Query)
   if (failures !== undefined) options.failures = failures;
   if (wait !== undefined) options.waitMs = duration(wait, "wait", 0, limits.waitMsMax);
   options.signal = wait === undefined ? request.signal : waitSignal(request);
-  return {
-    intent: onQueue(log, failures),
-    async serve(service): Promise<Reply> {
-      if (wait !== undefined) admittedOf(request)?.linger();
-      const { jobs, ...rest } = await service.log(log).consumer(name).take(options);
-      const dataOf = (job: Job): Record<string, unknown> => ({
-        id: job.id,
-        tries: job.tries,
-        ...recordData(format, job),
-      });
-      return await pageReply(slices, format, "jobs", jobs, dataOf, rest);
-    },
-  };
+  if (wait !== undefined) admittedOf(request)?.linger();
+  const { jobs, ...rest } = await service.log(log).consumer(name).take(options);
+  const dataOf = (job: Job): Record<string, unknown> => ({
+    id: job.id,
+    tries: job.tries,
+    ...recordData(format, job),
+  });
+  return await pageReply(slices, format, "jobs", jobs, dataOf, rest);
 }
 
 const verbs = ["done", "retry", "release", "extend", "fail"] as const;
@@ -112,7 +125,12 @@ const jobsMax = 1_000;
 /** Enough for `jobsMax` ids, or for a long reason. */
 const settlementBytesMax = 256 << 10;
 
-function settle({ limits }: ServerContext, request: Request, query: Query): Prepared {
+async function settle(
+  { limits }: ServerContext,
+  request: Request,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const { log, name } = namesIn(request);
   const settlement: Mutable<Settlement> = writeOptions(request, query, limits);
   for (const verb of verbs) {
@@ -126,23 +144,19 @@ function settle({ limits }: ServerContext, request: Request, query: Query): Prep
   if (leaseMs !== undefined) settlement.leaseMs = leaseMs;
   if (reason !== undefined) settlement.reason = reason;
   if (failures !== undefined) settlement.failures = failures;
-  return {
-    intent: onQueue(log, failures),
-    async serve(service): Promise<Reply> {
-      // The body is read only if the URL names no job.
-      if (countIn(settlement) === 0) Object.assign(settlement, await settlementIn(request));
-      const { lost, position } = await service.log(log).consumer(name).settle(settlement);
-      if (lost.length < countIn(settlement)) return envelope("json", 200, { lost, position });
-      // No job was settled, which a script that checks only the status has to see.
-      return problemReply(
-        new CarillonError(
-          "check-failed",
-          `Cannot settle ${lost.join(", ")}: ${whyLost}`,
-          { facts: { lost, position } },
-        ),
-      );
-    },
-  };
+  authorize(request, onQueue(log, failures));
+  // The body is read only if the URL names no job.
+  if (countIn(settlement) === 0) Object.assign(settlement, await settlementIn(request));
+  const { lost, position } = await service.log(log).consumer(name).settle(settlement);
+  if (lost.length < countIn(settlement)) return envelope("json", 200, { lost, position });
+  // No job was settled, which a script that checks only the status has to see.
+  return problemReply(
+    new CarillonError(
+      "check-failed",
+      `Cannot settle ${lost.join(", ")}: ${whyLost}`,
+      { facts: { lost, position } },
+    ),
+  );
 }
 
 function countIn(settlement: Settlement): number {
@@ -159,7 +173,12 @@ async function settlementIn(request: Request): Promise<Settlement> {
   return settlement;
 }
 
-function seek({ limits }: ServerContext, request: Request, query: Query): Prepared {
+async function seek(
+  { limits }: ServerContext,
+  request: Request,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const { log, name } = namesIn(request);
   const options = writeOptions(request, query, limits);
   const from = fromParameter(query);
@@ -169,28 +188,25 @@ function seek({ limits }: ServerContext, request: Request, query: Query): Prepar
       { parameter: "from" },
     );
   }
-  return {
-    intent: onQueue(log),
-    async serve(service): Promise<Reply> {
-      const body = await readObject(request, ["unfinished", "delays"], offsetsBytesMax);
-      const open = { unfinished: body.wholeNumbers("unfinished"), delays: delaysIn(body) };
-      return envelope("json", 200, {
-        ...await service.log(log).consumer(name).seek(from, { ...open, ...options }),
-      });
-    },
-  };
+  authorize(request, onQueue(log));
+  const body = await readObject(request, ["unfinished", "delays"], offsetsBytesMax);
+  const open = { unfinished: body.wholeNumbers("unfinished"), delays: delaysIn(body) };
+  return envelope("json", 200, {
+    ...await service.log(log).consumer(name).seek(from, { ...open, ...options }),
+  });
 }
 
-function delay({ limits }: ServerContext, request: Request, query: Query): Prepared {
+async function delay(
+  { limits }: ServerContext,
+  request: Request,
+  query: Query,
+  service: Service,
+): Promise<Reply> {
   const log = nameOfPath(request.url);
   const options = writeOptions(request, query, limits);
-  return {
-    intent: onLogs([log], "manage", "write"),
-    async serve(service): Promise<Reply> {
-      const body = await readObject(request, ["delays"], offsetsBytesMax);
-      return envelope("json", 200, await service.log(log).delay(delaysIn(body), options));
-    },
-  };
+  authorize(request, onLogs([log], "manage", "write"));
+  const body = await readObject(request, ["delays"], offsetsBytesMax);
+  return envelope("json", 200, await service.log(log).delay(delaysIn(body), options));
 }
 
 /** Empty if the field is absent. */

@@ -7,14 +7,14 @@ import { outcomeData } from "../../formats/documents.ts";
 import { quote } from "../../formats/problems.ts";
 import { txnOfCbor, txnOfJson, type TxnSteps } from "../../formats/txn_body.ts";
 import { contentType, readBody } from "../body.ts";
-import type { Prepared, ServerContext } from "../context.ts";
+import type { ServerContext } from "../context.ts";
 import { withinDeadline } from "../deadline.ts";
 import { accepted, envelope } from "../negotiate.ts";
 import { type Query, writeOptions } from "../params.ts";
 import { problemReply, replayedHeaders, type Reply } from "../reply.ts";
 
 export function addTxnRoutes(server: ServerContext): void {
-  server.addForwarded(
+  server.add(
     "POST",
     "/v1/txn",
     (request, query, service) => commit(server, request, query, service),
@@ -29,24 +29,18 @@ async function commit(
   request: Request,
   query: Query,
   service: Service,
-): Promise<Prepared> {
+): Promise<Reply> {
   const options = writeOptions(request, query, limits);
   const read = readerFor(contentType(request));
   const body = await readBody(request, limits.batchBodyBytesMax);
   const txn = service.txn();
   read(body)(txn);
-  return {
-    intent: txn.intent(withinDeadline(request, options, limits)),
-    body,
-    async serve(): Promise<Reply> {
-      const result = await txn.commit(withinDeadline(request, options, limits));
-      if (!result.ok) return checkFailed(result);
-      const { position, results } = result;
-      const format = accepted(request.headers.get("accept"), ["json", "cbor"]);
-      const data = { position, results: results.map((outcome) => outcomeData(format, outcome)) };
-      return envelope(format, 200, data, replayedHeaders(result));
-    },
-  };
+  const result = await txn.commit(withinDeadline(request, options, limits));
+  if (!result.ok) return checkFailed(result);
+  const { position, results } = result;
+  const format = accepted(request.headers.get("accept"), ["json", "cbor"]);
+  const data = { position, results: results.map((outcome) => outcomeData(format, outcome)) };
+  return envelope(format, 200, data, replayedHeaders(result));
 }
 
 function readerFor(type: string): (body: Uint8Array) => TxnSteps {

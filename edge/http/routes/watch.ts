@@ -2,8 +2,10 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Change, Kv, Watch, WatchRange } from "../../../services/api.ts";
 import { onRange } from "../../access/intents.ts";
+import type { Service } from "../../access/service.ts";
 import { changeData } from "../../formats/documents.ts";
-import type { Prepared, ServerContext } from "../context.ts";
+import { every, type Timers } from "../../timer.ts";
+import type { ServerContext } from "../context.ts";
 import { accepted, lastEventId, streamItem } from "../negotiate.ts";
 import {
   bytesParameter,
@@ -13,18 +15,19 @@ import {
   numberParameter,
   type Query,
 } from "../params.ts";
+import type { Reply } from "../reply.ts";
+import { authorize, traced } from "../sessions.ts";
 import { streamFor, streamReply } from "../streams/streams.ts";
-import { every, type Timers } from "../../timer.ts";
 
 /** Each report of progress needs a quorum. */
 const progressMsMin = 100;
 
 export function addWatchRoutes(server: ServerContext): void {
-  server.addForwarded("GET", "/v1/watch", (request, query) => watch(server, request, query));
+  server.add("GET", "/v1/watch", (request, query, service) => watch(server, request, query, service));
 }
 
 /** Endless, unless `limit` specifies the number of changes. */
-function watch(server: ServerContext, request: Request, query: Query): Prepared {
+function watch(server: ServerContext, request: Request, query: Query, { kv }: Service): Promise<Reply> {
   const range = rangeOf(query);
   const format = accepted(request.headers.get("accept"), ["ndjson", "sse", "cbor-seq"]);
   const seen = lastEventId(request, format);
@@ -39,33 +42,28 @@ function watch(server: ServerContext, request: Request, query: Query): Prepared 
   // position to resume from until it has caught up.
   let isResumable = after !== undefined;
   let last = after;
-  return {
-    intent: onRange(range, "read"),
-    serve: ({ kv }) =>
-      streamReply({
-        ...streamFor(server, request),
-        format,
-        resume: () => last === undefined ? undefined : { after: last },
-        open: async function* (signal) {
-          let left = limit;
-          const changes = kv.watch(range, after === undefined ? { signal } : { after, signal });
-          for await (
-            const change of progressMs === null
-              ? changes
-              : withProgress(server.access.clock, changes, progressMs)
-          ) {
-            if (change.kind === "caught-up") isResumable = true;
-            // A client that resumed after the first of several changes at one position would miss the others.
-            const isLast = change.kind === "caught-up" || change.more === undefined;
-            const id = isResumable && isLast ? positionOf(change) : null;
-            last = id ?? last;
-            yield streamItem(format, changeData(format, change), change.kind, id);
-            if (change.kind !== "caught-up") left--;
-            if (left <= 0 && isLast) return;
-          }
-        },
-      }),
-  };
+  authorize(request, onRange(range, "read"));
+  return streamReply({
+    ...streamFor(server, request),
+    format,
+    resume: () => last === undefined ? undefined : { after: last },
+    open: async function* (signal) {
+      let left = limit;
+      const changes = kv.watch(range, traced(request, after === undefined ? { signal } : { after, signal }));
+      for await (
+        const change of progressMs === null ? changes : withProgress(server.access.clock, changes, progressMs)
+      ) {
+        if (change.kind === "caught-up") isResumable = true;
+        // A client that resumed after the first of several changes at one position would miss the others.
+        const isLast = change.kind === "caught-up" || change.more === undefined;
+        const id = isResumable && isLast ? positionOf(change) : null;
+        last = id ?? last;
+        yield streamItem(format, changeData(format, change), change.kind, id);
+        if (change.kind !== "caught-up") left--;
+        if (left <= 0 && isLast) return;
+      }
+    },
+  });
 }
 
 async function* withProgress(clock: Timers, changes: Watch, everyMs: number): AsyncGenerator<Change> {

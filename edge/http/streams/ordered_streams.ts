@@ -4,18 +4,17 @@
 import type { DeliveryEvent } from "../../../services/api.ts";
 import type { CommandEvent } from "../../../services/stream/commands.ts";
 import type { MergedOptions } from "../../../services/stream/merged.ts";
-import type { Intent } from "../../access/intents.ts";
-import type { Service } from "../../access/service.ts";
-import type { Prepared, ServerContext } from "../context.ts";
+import type { ServerContext } from "../context.ts";
 import { accepted, type Format, lastEventId, streamItem } from "../negotiate.ts";
 import { checkedPosition, numberParameter, type Query } from "../params.ts";
+import type { Reply } from "../reply.ts";
+import { traced } from "../sessions.ts";
 import { streamFor, streamReply } from "./streams.ts";
 
 type Ordered = DeliveryEvent | CommandEvent;
 
 interface Source<E extends Ordered> {
-  readonly intent: Intent;
-  readonly open: (service: Service, options: MergedOptions) => AsyncIterable<E>;
+  readonly open: (options: MergedOptions) => AsyncIterable<E>;
   readonly encode: (format: Format, event: E) => Record<string, unknown>;
   /** Whether the event counts towards `limit`. */
   readonly counts: (event: E) => boolean;
@@ -26,8 +25,8 @@ export function orderedStream<E extends Ordered>(
   server: ServerContext,
   request: Request,
   query: Query,
-  { intent, open, encode, counts }: Source<E>,
-): Prepared {
+  { open, encode, counts }: Source<E>,
+): Promise<Reply> {
   const format = accepted(request.headers.get("accept"), ["ndjson", "sse", "cbor-seq"]);
   const seen = lastEventId(request, format);
   const after = seen ?? query.get("after");
@@ -44,31 +43,27 @@ export function orderedStream<E extends Ordered>(
     last = begun = position;
     onOpened();
   };
-  return {
-    intent,
-    serve: (service) =>
-      streamReply({
-        ...streamFor(server, request),
-        format,
-        ...after === undefined && { opened },
-        get position() {
-          return begun;
-        },
-        initialId: () => begun ?? null,
-        resume: () => last === undefined ? undefined : { after: last },
-        open: async function* (signal) {
-          let left = limit;
-          for await (
-            const event of open(service, after === undefined ? { signal, onBegin } : { after, signal })
-          ) {
-            const id = idOf(event);
-            last = id ?? last;
-            yield streamItem(format, encode(format, event), event.kind, id);
-            if (counts(event) && --left <= 0) return;
-          }
-        },
-      }),
-  };
+  return streamReply({
+    ...streamFor(server, request),
+    format,
+    ...after === undefined && { opened },
+    get position() {
+      return begun;
+    },
+    initialId: () => begun ?? null,
+    resume: () => last === undefined ? undefined : { after: last },
+    open: async function* (signal) {
+      let left = limit;
+      for await (
+        const event of open(traced(request, after === undefined ? { signal, onBegin } : { after, signal }))
+      ) {
+        const id = idOf(event);
+        last = id ?? last;
+        yield streamItem(format, encode(format, event), event.kind, id);
+        if (counts(event) && --left <= 0) return;
+      }
+    },
+  });
 }
 
 /** `stalled` has no position. A client continues after the event before it. */

@@ -3,10 +3,11 @@
  * stream ends when its source ends, or when the client disconnects or stalls; all its resources are then released.
  */
 import { CarillonError } from "../../../core/errors.ts";
+import type { Trail } from "../../../services/call/peers/trail.ts";
 import type { Admitted } from "../../access/admission.ts";
 import { pathOf } from "../../formats/path.ts";
 import { asCarillonError, problemDocument } from "../../formats/problems.ts";
-import { every, type Timers } from "../../timer.ts";
+import { every, sleep, type Timers } from "../../timer.ts";
 import type { ServerContext } from "../context.ts";
 import { type Format, heartbeatOf, mediaTypeOf, streamItem } from "../negotiate.ts";
 import type { Reply } from "../reply.ts";
@@ -25,7 +26,8 @@ const firstItemMs = 5;
 /** The format of another protocol. It has no item for an error, so the stream just ends. */
 interface Framing {
   readonly type: string;
-  readonly heartbeat: Uint8Array;
+  /** Null for relayed bytes, whose pieces may end anywhere in an item. An error then breaks the connection. */
+  readonly heartbeat: Uint8Array | null;
 }
 
 /** What all streams of a node share. */
@@ -60,6 +62,8 @@ export interface StreamOptions extends StreamPacing {
   readonly headers?: Record<string, string>;
   /** The response waits for this, unless an item or an error comes first. */
   readonly opened?: Promise<void>;
+  /** The response also waits while another node opens the stream, so that its errors get a status too. */
+  readonly trail?: Trail | undefined;
   /** Read once the stream is open. */
   readonly position?: string | undefined;
   /**
@@ -82,6 +86,7 @@ export function streamFor(
   | "stallMs"
   | "signal"
   | "admitted"
+  | "trail"
   | "headOnly"
   | "onCut"
   | "onError"
@@ -97,6 +102,7 @@ export function streamFor(
     stallMs,
     signal: request.signal,
     admitted: session?.admitted,
+    trail: session?.trail,
     headOnly: request.method === "HEAD",
     onCut: () => server.options.onCut?.(pathOf(request.url)),
     onError: (error) => server.options.report?.(error, `${request.method} ${pathOf(request.url)}`),
@@ -120,12 +126,12 @@ export async function streamReply(options: StreamOptions): Promise<Reply> {
   // If it fails before anything waits for it, the runtime would report an unhandled rejection.
   first.catch(() => {});
   let cancelTimer!: () => void;
-  const waited = new Promise<"late">((resolve) =>
-    cancelTimer = clock.after(firstItemMs, () => resolve("late"))
-  );
+  const waited = new Promise<void>((resolve) => cancelTimer = clock.after(firstItemMs, resolve));
   let late = false;
   try {
-    late = await Promise.race([first, options.opened?.then(() => waited) ?? waited]) === "late";
+    const quiet = (options.opened?.then(() => waited) ?? waited)
+      .then(() => options.trail?.opening?.then(() => sleep(clock, firstItemMs)));
+    late = await Promise.race([first, quiet]) === undefined;
   } catch (error) {
     ending.abort();
     throw error;
@@ -144,7 +150,7 @@ export async function streamReply(options: StreamOptions): Promise<Reply> {
   };
 }
 
-function heartbeatIn(format: Format | Framing): Uint8Array {
+function heartbeatIn(format: Format | Framing): Uint8Array | null {
   return typeof format === "string" ? heartbeatOf(format) : format.heartbeat;
 }
 
@@ -232,6 +238,10 @@ function bodyOf(
 
   /** Adds the reason as the last item. The client sees it after everything that is queued. */
   function endWith(reason: CarillonError): void {
+    if (heartbeat === null) {
+      leave();
+      return controller.error(reason);
+    }
     end();
     if (typeof format === "string") {
       controller.enqueue(streamItem(format, problemDocument(reason), "problem", null));
@@ -244,7 +254,7 @@ function bodyOf(
       controller = given;
       if (opening !== null) controller.enqueue(opening);
       stopBeat = every(clock, heartbeatMs, () => {
-        if (quiet && (controller.desiredSize ?? 0) > 0) add(heartbeat);
+        if (heartbeat !== null && quiet && (controller.desiredSize ?? 0) > 0) add(heartbeat);
         quiet = true;
       });
       unwatch = readers.watchOver(reader);

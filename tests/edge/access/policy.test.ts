@@ -116,10 +116,10 @@ test("neither a cursor nor a field that scans ignore leads outside the allowed r
   await expect(service.kv.scan({ key: "shop/a" } as object)).rejects.toMatchObject({ code: "forbidden" });
 });
 
-test("routing a request by one intent does not authorize its other calls", async () => {
+test("authorizing a request by one intent does not authorize its other calls", async () => {
   const session = node.access.authenticate({ token: "shop", tokenField: "token" }) as Session;
   const admitted = session.admit(false, 0);
-  expect(session.route(onKey("shop/a", "read"))).toBe(null);
+  session.authorize(onKey("shop/a", "read").needs);
   await expect(session.service.kv.get("secret")).rejects.toThrow(
     'Cannot serve this request: the caller lacks the right "read" on key "secret"',
   );

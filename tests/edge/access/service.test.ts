@@ -1,14 +1,11 @@
 /** What an adapter other than HTTP gets from a `Service`: routing, admission and revocation. */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { runtime } from "#runtime";
-import { parseTopology } from "../../../core/topology.ts";
 import { Admission } from "../../../edge/access/admission.ts";
-import { onKey, onRange } from "../../../edge/access/intents.ts";
-import { locator } from "../../../edge/access/routing.ts";
 import type { Service } from "../../../edge/access/service.ts";
 import type { Session } from "../../../edge/access/session.ts";
 import { Tokens } from "../../../edge/access/tokens.ts";
-import type { Pass } from "../../../edge/client/send.ts";
+import { PeerNetwork } from "../../harness/peer_network.ts";
 import { startNodes, type TestCluster, type TestNode } from "../http/nodes.ts";
 
 function serviceAt({ access }: TestNode, token: string | null = null): Service {
@@ -29,24 +26,13 @@ describe("routing", () => {
   ];
   let cluster: TestCluster;
   const at = (index: number, token = "root"): Service => serviceAt(cluster.nodes[index - 1]!, token);
-  const sent: string[] = [];
-  const pass: Pass = (url, { method, headers, body, signal }) => {
-    const { host, pathname } = new URL(url);
-    if (pathname !== "/livez") sent.push(`${headers["carillon-hop"]}>${host} ${pathname}`);
-    const request = new Request(url, { method, headers, signal, body: body as BodyInit | undefined ?? null });
-    return cluster.nodes.find(({ name }) => name === host)!.unchecked(request);
-  };
+  const peers = new PeerNetwork();
+  const sent = peers.requests;
   beforeAll(async () => {
-    cluster = await startNodes({ nodes, groups }, (name, topology) => {
-      const index = nodes.findIndex((node) => node.name === name);
-      const groupOfLog = (log: string) => cluster.nodes[index]!.services.groupOfLog(log);
-      return {
-        pass,
-        tokens: new Tokens(["root", "local"]),
-        policy: { allows: ({ token }) => token === "root" || name === "n3" },
-        locate: locator(topology, index + 1, { groupOfLog }),
-      };
-    });
+    cluster = await startNodes({ nodes, groups }, (name) => ({
+      tokens: new Tokens(["root", "local"]),
+      policy: { allows: ({ token }) => token === "root" || name === "n3" },
+    }), peers);
     await at(1).log("near").create({ group: "eu" });
     await at(1).log("far").create({ group: "us" });
   });
@@ -57,7 +43,7 @@ describe("routing", () => {
     sent.length = 0;
     await kv.put("zoe", "here");
     await kv.put("ada", "there");
-    expect(sent).toEqual(["n3>n1 /v1/kv/ada"]);
+    expect(sent).toEqual(["3>1 method"]);
     expect((await kv.get("ada"))!.text()).toBe("there");
     expect((await kv.scan()).entries.map(({ key }) => key)).toEqual(["ada", "zoe"]);
     expect(await first(kv.watch({ key: "ada" }))).toMatchObject({ kind: "put" });
@@ -87,16 +73,18 @@ describe("routing", () => {
     expect((await service.status()).node).toBe("n3");
   });
 
-  test("a transaction is routed by its keys and by the groups of its logs", async () => {
+  test("a transaction of one group is sent to a replica, by its keys and by the groups of its logs", async () => {
     const hopsOf = async (index: number, key: string, log: string): Promise<string[]> => {
       sent.length = 0;
       expect(await at(index).txn().put(key, "x").append(log, "x").commit()).toMatchObject({ ok: true });
-      return [...sent];
+      return sent.filter((request) => request.endsWith(" txn"));
     };
     expect(await hopsOf(2, "a", "near")).toEqual([]);
-    expect(await hopsOf(2, "a", "far")).toEqual(["n2>n1 /v1/txn"]);
-    expect(await hopsOf(2, "z", "near")).toEqual(["n2>n1 /v1/txn"]);
-    expect(await hopsOf(3, "z", "far")).toEqual(["n3>n1 /v1/txn"]);
+    expect(await hopsOf(2, "z", "far")).toEqual(["2>1 txn"]);
+    expect(await hopsOf(3, "a", "near")).toEqual(["3>1 txn"]);
+    expect(await hopsOf(3, "z", "far")).toEqual([]);
+    // Each group orders its own part.
+    expect([await hopsOf(2, "a", "far"), await hopsOf(2, "z", "near")]).toEqual([[], []]);
     await expect(at(2).txn().append("none", "x").commit()).rejects.toMatchObject({ code: "not-found" });
     const init = {
       method: "POST",
@@ -111,30 +99,18 @@ describe("routing", () => {
     ]);
   });
 
-  test("the serving node authorizes the caller again", async () => {
-    await expect(at(3, "local").kv.put("ada", "x")).rejects.toMatchObject({ code: "forbidden" });
-  });
-
-  test("a call that has been forwarded is not forwarded again", async () => {
-    const credentials = { token: "root", tokenField: "token", isForwarded: true };
-    const { kv } = (cluster.nodes[2]!.access.authenticate(credentials) as Session).service;
+  test("only the node that is called authorizes the caller", async () => {
+    expect(await at(3, "local").kv.put("ada", "x")).toMatchObject({ ok: true });
     sent.length = 0;
-    await expect(kv.get("ada")).rejects.toMatchObject({ code: "unreachable", outcome: "none" });
+    await expect(at(2, "local").kv.put("zoe", "x")).rejects.toMatchObject({ code: "forbidden" });
     expect(sent).toEqual([]);
   });
 
-  test("a range goes to a node that has its whole prefix, or else to one that has the range", () => {
-    const { scope } = onRange({ start: "a", end: "b" }, "read");
-    expect(locator(parseTopology({ nodes, groups }), 3)(scope, false)).toEqual(["http://n1"]);
-    const apart = groups.map((group) => ({ ...group, learners: group.learners.slice(1) }));
-    expect(locator(parseTopology({ nodes, groups: apart }), 3)(scope, false)).toEqual(["http://n2"]);
-  });
-
-  test("a node that has fallen behind with a full disk is avoided on request", () => {
-    const sources = { isDiskFull: () => true, follows: (node: number) => node !== 1 };
-    const locate = locator(parseTopology({ nodes, groups }), 1, sources);
-    const { scope } = onKey("a", "read");
-    expect([locate(scope, true), locate(scope, false)]).toEqual([["http://n2"], null]);
+  test("a request that an earlier release has forwarded to a node without the data takes one peer call", async () => {
+    const credentials = { token: "root", tokenField: "token", isForwarded: true };
+    const { kv } = (cluster.nodes[2]!.access.authenticate(credentials) as Session).service;
+    sent.length = 0;
+    expect([await kv.get("absent"), sent]).toEqual([null, ["3>1 method"]]);
   });
 });
 

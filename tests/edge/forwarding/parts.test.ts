@@ -1,16 +1,12 @@
-/** Forwarding over the link, part by part: starting and stopping, malformed frames, and the path to older releases. */
+/** Forwarding over the link, part by part: starting and stopping, and malformed frames. */
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
-import { parseTopology } from "../../../core/topology.ts";
-import { addressOf, nodeAt } from "../../../edge/access/addresses.ts";
-import { Tokens } from "../../../edge/access/tokens.ts";
 import { neverSent } from "../../../edge/client/failure.ts";
 import type { Outgoing } from "../../../edge/client/send.ts";
 import { DecodeError } from "../../../edge/codec/bytes.ts";
 import { frame, headFrame, kinds } from "../../../edge/forwarding/frames.ts";
 import { PeerRequests } from "../../../edge/forwarding/peer_requests.ts";
 import type { Link } from "../../../edge/link/link.ts";
-import { type ForwardingOptions, passToPeers } from "../../../edge/node/forwarding.ts";
 import type { Clock } from "../../../edge/runtime.ts";
 import { joined } from "../../../edge/text.ts";
 import { linkedPair } from "../../harness/linked_pair.ts";
@@ -104,56 +100,4 @@ test("malformed frames are decoding errors, which close the channel", () => {
     expect(() => frames.forEach((bytes) => peer.onBytes(bytes))).toThrow(DecodeError);
     peer.onClose();
   }
-});
-
-const topology = parseTopology({
-  nodes: [{ name: "a" }, { name: "b", http: "http://b:4100" }, { name: "c" }],
-});
-
-test("an address identifies one node, whatever http addresses others have", () => {
-  const nodes = [...topology.nodes, { name: "d", http: "http://b:4100" }, {
-    name: "e",
-    http: addressOf(topology.nodes, topology.nodes[2]!),
-  }];
-  expect(nodes.map((node) => nodeAt(nodes, addressOf(nodes, node))?.name)).toEqual(["a", "b", "c", "d", "e"]);
-});
-
-function passWith(options: Partial<ForwardingOptions>): ReturnType<typeof passToPeers> {
-  return passToPeers({
-    topology,
-    requests: { send: () => Promise.resolve("older") },
-    tokens: new Tokens(),
-    isUpgraded: () => false,
-    overHttp: (url) => Promise.resolve(new Response(url)),
-    log: () => {},
-    ...options,
-  });
-}
-
-test("HTTP is used only for a member that states that it is older, and never after the upgrade", async () => {
-  expect(await (await passWith({})("http://b:4100", "/v1/kv/k", get)).text()).toBe("http://b:4100/v1/kv/k");
-  expect([
-    await failure(passWith({ isUpgraded: () => true })("http://b:4100", "/", get)),
-    await failure(passWith({})(addressOf(topology.nodes, topology.nodes[2]!), "/", get)),
-    await failure(passWith({})("http://elsewhere", "/", get)),
-  ]).toEqual([
-    ["it runs an older release, although the cluster has been upgraded", true],
-    ["it runs an older release and has no http address", true],
-    ["it is not a member of the cluster", true],
-  ]);
-});
-
-test("every caller without a root token is marked as restricted", async () => {
-  const send: PeerRequests["send"] = (_, __, { headers }) =>
-    Promise.resolve(Response.json("carillon-restricted" in headers));
-  const isMarked = async (tokens: readonly string[], headers: Record<string, string>): Promise<boolean> => {
-    const pass = passWith({ tokens: new Tokens(tokens), requests: { send } });
-    return await (await pass("http://b:4100", "/v1/kv/k", { ...get, headers })).json();
-  };
-  expect([
-    await isMarked(["root"], { authorization: "Bearer root" }),
-    await isMarked(["root"], { authorization: "Bearer scoped" }),
-    await isMarked(["root"], {}),
-    await isMarked([], {}),
-  ]).toEqual([false, true, true, false]);
 });

@@ -202,11 +202,11 @@ test("a node that cannot reach a quorum", async () => {
   await askAll(node!, [...data.filter((what) => !writes.includes(what)), ...called("watchEntries")]);
 }, 20_000);
 
-test("streams that would be forwarded to nodes of a group without a quorum", async () => {
-  await using cluster = await start({
-    locate: () => ["http://n2"],
-    lostWith: () => new CarillonError("no-quorum", "Cannot forward this request"),
-  });
+test("streams of a group without a quorum", async () => {
+  const refuse = (): never => {
+    throw new CarillonError("no-quorum", "Cannot open this stream");
+  };
+  await using cluster = await start({ policy: { allows: refuse } });
   await askAll(cluster.node, called("followMessages", "followOrder"));
 });
 
@@ -309,7 +309,7 @@ test("credentials that cannot be verified, read or changed", async () => {
 
 test("nodes that cannot be reached", async () => {
   await using cluster = await start({
-    nodes: [{ name: "hidden", http: "" }, { name: "gone", http: "http://127.0.0.1:9" }],
+    nodes: [{ id: 2, name: "hidden", http: "" }, { id: 3, name: "gone", http: "http://127.0.0.1:9" }],
   });
   await askAll(cluster.node, described, { query: { node: "hidden" } });
   await askAll(cluster.node, described, { query: { node: "gone" } });

@@ -3,9 +3,8 @@ import { expect, spyOn, test } from "bun:test";
 import fc from "fast-check";
 import { runtime } from "#runtime";
 import { Admission } from "../../../edge/access/admission.ts";
-import { locator } from "../../../edge/access/routing.ts";
 import { Tokens } from "../../../edge/access/tokens.ts";
-import type { Pass } from "../../../edge/client/send.ts";
+import { PeerNetwork } from "../../harness/peer_network.ts";
 import { DecodeError } from "../../../edge/codec/bytes.ts";
 import { decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
 import { CborReader } from "../../../edge/codec/cbor_reader.ts";
@@ -157,25 +156,21 @@ test("results stream past a blocked read, which fails if its token is revoked me
   }
 });
 
-test("calls for other nodes are forwarded together, and only once", async () => {
+test("calls for other nodes are served by those nodes", async () => {
   const nodes = ["n1", "n2"].map((name) => ({ name, http: `http://${name}` }));
   const groups = [
     { name: "eu", acceptors: ["n1"], learners: ["n1"], keys: [{ to: "m" }] },
     { name: "us", acceptors: ["n2"], learners: ["n2"], keys: [{ from: "m" }] },
   ];
-  const sent: string[] = [];
-  const pass: Pass = (url, init) => {
-    sent.push(url);
-    return cluster.nodes[1]!.unchecked(new Request(url, init as RequestInit));
-  };
-  await using cluster: TestCluster = await startNodes(
-    { nodes, groups },
-    (name, topology) => ({ pass, locate: locator(topology, name === "n1" ? 1 : 2) }),
-  );
+  const peers = new PeerNetwork();
+  await using cluster: TestCluster = await startNodes({ nodes, groups }, undefined, peers);
   const node = cluster.nodes[0]!;
   const calls = ["a", "y", "z"].map((put) => ({ put, text: put }));
-  expect([await codesOf(post(node, calls)), sent]).toEqual([["ok", "ok", "ok"], ["http://n2/v1/batch"]]);
+  expect([await codesOf(post(node, calls)), peers.requests]).toEqual([["ok", "ok", "ok"], [
+    "1>2 method",
+    "1>2 method",
+  ]]);
   expect((await cluster.nodes[1]!.services.kv.get("z"))!.text()).toBe("z");
   const again = { method: "POST", headers: { "carillon-hop": "n2" }, body: JSON.stringify({ calls }) };
-  expect(await codesOf(node.request("/v1/batch", again))).toEqual(["ok", "unreachable", "unreachable"]);
+  expect(await codesOf(node.request("/v1/batch", again))).toEqual(["ok", "ok", "ok"]);
 });

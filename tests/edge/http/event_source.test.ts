@@ -45,8 +45,10 @@ test("overload is an event for a browser, which reconnects, and 429 for other cl
 test("a node that cannot serve now tells a browser when to retry; an invalid request still gets a status", async () => {
   let code: "closed" | "unauthenticated" | "bad-request" = "closed";
   await using cluster = await startNodes({ nodes: [{ name: "n1" }] }, () => ({
-    locate() {
-      throw new CarillonError(code, "Cannot do this", { retryAfterMs: 250 });
+    policy: {
+      allows() {
+        throw new CarillonError(code, "Cannot do this", { retryAfterMs: 250 });
+      },
     },
   }));
   const ask = (headers: Record<string, string>): Promise<Response> =>

@@ -1,84 +1,20 @@
-/** Any node serves any request, by forwarding it to a node that has the data, over real sockets. */
+/** Any node serves any request, through a peer call to a node that has the data. */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
-import { parseTopology, type Topology } from "../../../core/topology.ts";
-import { locator } from "../../../edge/access/routing.ts";
-import { startNodes, type TestCluster } from "./nodes.ts";
-import { onCatalog, onGroups, onKey, onLogs, onRange } from "../../../edge/access/intents.ts";
-import type { Key } from "../../../services/api.ts";
+import { runtime } from "#runtime";
+import { CarillonError } from "../../../core/errors.ts";
+import { Admission, admitPeer } from "../../../edge/access/admission.ts";
+import { PeerNetwork } from "../../harness/peer_network.ts";
 import { elapse, until } from "../../harness/until.ts";
+import { startNodes, type TestCluster } from "./nodes.ts";
 
 const groups = [
   { name: "eu", learners: ["n1", "n2"], keys: [{ to: "m" }] },
   { name: "us", learners: ["n1", "n2", "n3"], keys: [{ from: "m" }] },
 ];
 
-const intents = {
-  key: (key: Key) => onKey(key, "read"),
-  scan: (prefix: Key) => onRange({ prefix }, "read"),
-  log: (name: Key) => onLogs([String(name)], "read", "read"),
-  logs: () => onCatalog("read"),
-  groups: (names: Key) => onGroups(String(names).split(","), "listen"),
-};
-
-function located(topology: Topology, self: number): (kind: keyof typeof intents, name: Key) => unknown {
-  const locate = locator(topology, self);
-  return (kind, name) => locate(intents[kind](name).scope, false);
-}
-
-describe("the target of a request", () => {
-  const nodes = ["n1", "n2", "n3", "n4"].map((name, index) => ({
-    name,
-    http: `http://${name}`,
-    region: index === 0 ? "far" : "near",
-  }));
-  const all = { name: "all", spans: ["eu", "us"], learners: ["n1", "n2"] };
-  const topology = parseTopology({ nodes, groups: [...groups, all] });
-
-  test("is this node if it replicates the data", () => {
-    const [atN1, atN3] = [located(topology, 1), located(topology, 3)];
-    expect([atN1("key", "a"), atN1("log", "x"), atN1("groups", "eu,us"), atN1("scan", "")]).toEqual([
-      null,
-      null,
-      null,
-      null,
-    ]);
-    expect([atN3("key", "z"), atN3("scan", "x"), atN3("key", Uint8Array.of(0xff))]).toEqual([
-      null,
-      null,
-      null,
-    ]);
-  });
-
-  test("is otherwise the nodes that replicate all of it, nearest first", () => {
-    const at = located(topology, 3);
-    const both = ["http://n2", "http://n1"];
-    expect([at("key", "a"), at("scan", ""), at("scan", "l"), at("log", "x"), at("logs", "")]).toEqual([
-      both,
-      both,
-      both,
-      both,
-      both,
-    ]);
-    // What spans a group reaches it, and this node would miss it.
-    expect([at("groups", "us"), at("groups", "eu,us")]).toEqual([both, both]);
-    expect(located(topology, 4)("key", "z")).toEqual(["http://n2", "http://n3", "http://n1"]);
-  });
-
-  test("is this node if no node can serve it, or the name is unknown", () => {
-    const apart = parseTopology({
-      nodes,
-      groups: [{ name: "a", learners: ["n1"], keys: [{ to: "m" }] }, {
-        name: "b",
-        learners: ["n2"],
-        keys: [{ from: "m" }],
-      }],
-    });
-    expect([located(apart, 3)("scan", ""), located(topology, 3)("groups", "none")]).toEqual([null, null]);
-  });
-});
-
 describe("forwarding", () => {
   let cluster: TestCluster;
+  const peers = new PeerNetwork();
   const servers = new Map<string, ReturnType<typeof Bun.serve>>();
   const url = (name: string): string => `http://127.0.0.1:${servers.get(name)!.port}`;
   beforeAll(async () => {
@@ -88,9 +24,7 @@ describe("forwarding", () => {
       servers.set(name, Bun.serve({ port: 0, hostname: "127.0.0.1", idleTimeout: 0, fetch }));
     }
     const nodes = ["n1", "n2", "n3"].map((name) => ({ name, http: url(name) }));
-    cluster = await startNodes({ nodes, groups }, (name, topology) => ({
-      locate: locator(topology, topology.nodes.find((node) => node.name === name)!.id),
-    }));
+    cluster = await startNodes({ nodes, groups }, undefined, peers);
   });
   afterAll(async () => {
     for (const server of servers.values()) await server.stop(true);
@@ -129,7 +63,8 @@ describe("forwarding", () => {
     const head = await fetch(at, { method: "HEAD" });
     expect([head.status, head.headers.get("content-length")]).toEqual([200, "5"]);
     expect((await fetch(at, { method: "DELETE" })).status).toBe(204);
-    expect((await fetch(at)).status).toBe(404);
+    const absent = await fetch(at);
+    expect([absent.status, absent.headers.get("carillon-via")]).toEqual([404, "n3"]);
     // It serves the groups that it replicates without forwarding.
     expect((await fetch(`${url("n3")}/v1/kv/zoe`, { method: "PUT", body: "x" })).headers.get("carillon-via"))
       .toBe(null);
@@ -144,7 +79,7 @@ describe("forwarding", () => {
     expect((await fetch(`${url("n3")}/v1/logs/none/records`)).status).toBe(404);
   });
 
-  test("streams are relayed as they arrive, and end at the other node when the client leaves", async () => {
+  test("records are streamed as they arrive, and nothing is left at any node when the client leaves", async () => {
     const n3 = url("n3");
     expect((await fetch(`${n3}/v1/logs/l`, { method: "PUT" })).status).toBe(201);
     expect(
@@ -173,128 +108,164 @@ describe("forwarding", () => {
     await readUntil("id: 2");
     await fetch(`${n3}/v1/logs/l/records`, { method: "POST", body: "4" });
     await readUntil("id: 3");
-    const streams = (): number =>
-      cluster.nodes.reduce((sum, { services }) => sum + services.stats().streams, 0);
-    expect(streams()).toBe(1);
+    const held = (): number =>
+      cluster.nodes.reduce((sum, { services }) => sum + services.stats().streams, peers.open);
+    expect(held()).toBeGreaterThan(0);
     client.abort();
-    await until("the stream ends at the serving node", () => streams() === 0);
-    expect(streams()).toBe(0);
+    await until("the stream ends at both nodes", () => held() === 0);
   });
 
-  test("nodes that disagree about the target do not form a loop", async () => {
-    const response = await fetch(`${url("n3")}/v1/kv/ada`, { headers: { "carillon-hop": "n9" } });
-    expect(response.status).toBe(508);
-    expect(await response.json()).toMatchObject({ code: "unreachable", outcome: "none" });
+  test("a response without a position of its own has that of the serving node", async () => {
+    const created = await fetch(`${url("n3")}/v1/logs/far`, { method: "PUT", body: '{"group":"eu"}' });
+    const { position } = await created.json();
+    const { headers } = await fetch(`${url("n3")}/v1/logs/far/consumers`);
+    const server = cluster.nodes.find(({ name }) => name === headers.get("carillon-served-by"))!;
+    expect([server.name, headers.get("carillon-position")! >= position]).toEqual(["n1", true]);
+  });
+
+  test("a request that an earlier release has forwarded is served, wherever the data is", async () => {
+    for (const node of ["n2", "n3"]) {
+      const init = { method: "PUT", body: "x", headers: { "carillon-hop": "n9", "idempotency-key": "old" } };
+      const { status, headers } = await fetch(`${url(node)}/v1/kv/from-old`, init);
+      expect([status, headers.get("idempotent-replayed")]).toEqual([201, node === "n2" ? null : "true"]);
+    }
   });
 });
 
-describe("when the other node does not respond", () => {
-  /** A node that learns nothing and takes these for the ones to ask. */
-  const lost = async (urls: readonly string[]): Promise<TestCluster> =>
-    await startNodes({ nodes: [{ name: "n1" }] }, () => ({ locate: () => urls }));
-  const nobody = "http://127.0.0.1:9";
+describe("when a node that has the data fails", () => {
+  const put = { method: "PUT", body: "x" };
+  const keyed = { ...put, headers: { "idempotency-key": "1" } };
 
-  test("a refused connection is certainly no write, and the next one is tried", async () => {
-    await using other = await startNodes({ nodes: [{ name: "other" }] });
-    const server = Bun.serve({
-      port: 0,
-      hostname: "127.0.0.1",
-      fetch: (request) => other.nodes[0]!.app.fetch(request),
-    });
-    await using cluster = await lost([nobody, `http://127.0.0.1:${server.port}/`]);
-    const written = await cluster.nodes[0]!.request("/v1/kv/k", { method: "PUT", body: "x" });
-    expect([written.status, written.headers.get("carillon-served-by")]).toEqual([201, "other"]);
-    await server.stop(true);
-    const refused = await cluster.nodes[0]!.request("/v1/kv/k", { method: "PUT", body: "y" });
-    expect(refused.status).toBe(502);
+  /** n3 asks n1, and then n2. */
+  async function start(
+    peers: PeerNetwork,
+  ): Promise<TestCluster & { ask(path: string, init?: RequestInit): Promise<Response> }> {
+    const nodes = ["n1", "n2", "n3"].map((name) => ({ name }));
+    const cluster = await startNodes({ nodes, groups }, undefined, peers);
+    return { ...cluster, ask: cluster.nodes[2]!.request };
+  }
+
+  test("a request that was not sent is certainly no write, and the next node is tried", async () => {
+    const peers = new PeerNetwork();
+    await using cluster = await start(peers);
+    peers.fail(1, "down");
+    const written = await cluster.ask("/v1/kv/k", put);
+    expect([written.status, written.headers.get("carillon-served-by")]).toEqual([201, "n2"]);
+    peers.fail(2, "down");
+    const refused = await cluster.ask("/v1/kv/k", put);
+    expect([refused.status, refused.headers.get("carillon-served-by")]).toEqual([502, "n3"]);
     expect(await refused.json()).toMatchObject({ code: "unreachable", outcome: "none", retryable: true });
   });
 
-  test("a write whose connection breaks may have happened; a read goes to the next", async () => {
-    const breaking = Bun.listen({
-      hostname: "127.0.0.1",
-      port: 0,
-      socket: { data: (socket) => void socket.end() },
-    });
-    await using cluster = await lost([`http://127.0.0.1:${breaking.port}`, nobody]);
-    const written = await cluster.nodes[0]!.request("/v1/kv/k", { method: "PUT", body: "x" });
-    expect(written.status).toBe(502);
-    expect(await written.json()).toMatchObject({ code: "unreachable", outcome: "unknown" });
-    expect(await (await cluster.nodes[0]!.request("/v1/kv/k")).json()).toMatchObject({
+  test("a write whose connection breaks may have happened; a read goes to the next node", async () => {
+    const peers = new PeerNetwork();
+    await using cluster = await start(peers);
+    peers.fail(1, "mute");
+    const written = await cluster.ask("/v1/kv/k", put);
+    expect(await written.json()).toMatchObject({ status: 502, code: "unreachable", outcome: "unknown" });
+    expect(await (await cluster.ask("/v1/kv/k")).text()).toBe("x");
+    peers.fail(2, "mute");
+    expect(await (await cluster.ask("/v1/kv/k")).json()).toMatchObject({
       code: "unreachable",
       outcome: "none",
     });
-    breaking.stop(true);
   });
 
   test("a write with a key goes to the next although its connection broke; if no node is left, its outcome is unknown", async () => {
-    await using other = await startNodes({ nodes: [{ name: "other" }] });
-    const node = other.nodes[0]!;
-    const server = Bun.serve({ port: 0, hostname: "127.0.0.1", fetch: (request) => node.app.fetch(request) });
-    // Lets the write be applied, and disconnects instead of responding.
-    const breaking = Bun.listen({
-      hostname: "127.0.0.1",
-      port: 0,
-      socket: {
-        data: async (socket) => {
-          await node.request("/v1/kv/k", { method: "PUT", body: "x", headers: { "idempotency-key": "1" } });
-          socket.end();
-        },
-      },
-    });
-    const broken = `http://127.0.0.1:${breaking.port}`;
-    const init = { method: "PUT", body: "x", headers: { "idempotency-key": "1" } };
-    await using cluster = await lost([broken, `http://127.0.0.1:${server.port}`]);
-    const written = await cluster.nodes[0]!.request("/v1/kv/k", init);
+    const peers = new PeerNetwork();
+    await using cluster = await start(peers);
+    peers.fail(1, "mute");
+    const written = await cluster.ask("/v1/kv/k", keyed);
     expect([written.status, written.headers.get("idempotent-replayed")]).toEqual([201, "true"]);
-    await using alone = await lost([broken, nobody]);
-    const doubtful = await alone.nodes[0]!.request("/v1/kv/k", init);
+    peers.fail(2, "mute");
+    const doubtful = await cluster.ask("/v1/kv/k", keyed);
     expect(await doubtful.json()).toMatchObject({ code: "unreachable", outcome: "unknown", retryable: true });
-    breaking.stop(true);
-    await server.stop(true);
   });
 
-  test("the other node is given the time that is left, and a request without any left is not sent", async () => {
-    const seen: (string | null)[][] = [];
-    const server = Bun.serve({
-      port: 0,
-      hostname: "127.0.0.1",
-      fetch({ url, headers }) {
-        seen.push([new URL(url).pathname + new URL(url).search, headers.get("carillon-timeout")]);
-        return new Response(null, { status: 204 });
+  test("a refusal by the second node does not undo the doubt about the first", async () => {
+    for (const code of ["overloaded", "bad-request"] as const) {
+      const peers = new PeerNetwork();
+      peers.admit = (node) => {
+        if (node === 2) throw new CarillonError(code, "Cannot do this");
+        return () => {};
+      };
+      await using cluster = await start(peers);
+      peers.fail(1, "mute");
+      expect(await (await cluster.ask("/v1/kv/k", keyed)).json()).toMatchObject({ code, outcome: "unknown" });
+    }
+  });
+
+  test("a stopping node is passed over", async () => {
+    await using cluster = await start(new PeerNetwork());
+    cluster.nodes[0]!.services.finish();
+    const written = await cluster.ask("/v1/kv/k", put);
+    expect([written.status, written.headers.get("carillon-served-by")]).toEqual([201, "n2"]);
+  });
+
+  test("the serving node admits each call, a long poll as a stream, and is passed over while it is full", async () => {
+    const peers = new PeerNetwork();
+    const admissions = [1, 2].map(() => new Admission(runtime.clock, { requestsMax: 1 }));
+    peers.admit = (node, load, bytes) => admitPeer(admissions[node - 1]!, load, bytes);
+    await using cluster = await start(peers);
+    await cluster.ask("/v1/logs/l", { method: "PUT", body: '{"group":"eu"}' });
+    const poll = cluster.ask("/v1/logs/l/records?wait=50s");
+    await until("the long poll waits", () => admissions[0]!.stats().streams === 1);
+    const held = [admissions[0]!.enter(0)];
+    const written = await cluster.ask("/v1/logs/l/records", { method: "POST", body: "x" });
+    expect([written.status, written.headers.get("carillon-served-by")]).toEqual([201, "n2"]);
+    expect((await (await poll).json()).records).toHaveLength(1);
+    held.push(admissions[1]!.enter(0));
+    const refused = await cluster.ask("/v1/kv/k", put);
+    expect([refused.status, refused.headers.get("carillon-via"), (await refused.json()).outcome]).toEqual([
+      429,
+      "n3",
+      "none",
+    ]);
+    for (const admitted of held) admitted.leave();
+    for (const admission of admissions) {
+      expect(admission.stats()).toMatchObject({ requests: 0, streams: 0, bytes: 0 });
+    }
+  });
+
+  test("a write whose client leaves while a node has it may have been applied", async () => {
+    const peers = new PeerNetwork();
+    await using cluster = await start(peers);
+    const client = new AbortController();
+    peers.fail(1, "silent");
+    await cluster.nodes[0]!.services.log("jobs").create({ group: "eu" });
+    const taken = cluster.ask("/v1/logs/jobs/consumers/c/take", { method: "POST", signal: client.signal });
+    await until("the request has been sent", () => peers.open > 0);
+    client.abort();
+    expect(await (await taken).json()).toMatchObject({ code: "cancelled", outcome: "unknown" });
+  });
+
+  test("a request without any time left is not sent", async () => {
+    const peers = new PeerNetwork();
+    await using cluster = await start(peers);
+    const body = new ReadableStream({
+      async start(controller) {
+        await elapse(100, "a slow client");
+        controller.close();
       },
     });
-    await using cluster = await lost([`http://127.0.0.1:${server.port}`]);
-    const node = cluster.nodes[0]!;
-    const slowly = (ms: number): ReadableStream<Uint8Array> =>
-      new ReadableStream({
-        async start(controller) {
-          await elapse(ms, "a slow client");
-          controller.close();
-        },
-      });
-    const put = (path: string, ms: number, headers: Record<string, string> = {}): Promise<Response> =>
-      node.request(path, { method: "PUT", body: slowly(ms), headers, duplex: "half" } as RequestInit);
-    expect((await put("/v1/kv/a%2Fb?timeout=50s", 100)).status).toBe(204);
-    expect((await put("/v1/kv/k", 100, { "carillon-timeout": "50s" })).status).toBe(204);
-    const late = await put("/v1/kv/k?timeout=50ms", 100);
+    const late = await cluster.ask(
+      "/v1/kv/k?timeout=50ms",
+      { method: "PUT", body, duplex: "half" } as RequestInit,
+    );
     // 408 if the node looks for late bodies, as it does four times a second, before this one is complete.
     expect([408, 504]).toContain(late.status);
-    expect(await late.json()).toMatchObject({ code: "timeout", outcome: "none" });
-    expect(seen.map(([path]) => path)).toEqual(["/v1/kv/a%2Fb", "/v1/kv/k"]);
-    for (const [, left] of seen) {
-      expect(left).toMatch(/^\d+ms$/);
-      expect(parseInt(left!)).toBeLessThanOrEqual(49_950);
-      expect(parseInt(left!)).toBeGreaterThan(10_000);
-    }
-    await server.stop(true);
+    expect([await late.json(), peers.requests]).toMatchObject([{ code: "timeout", outcome: "none" }, []]);
   });
 
-  test("a silent node is abandoned after the deadline", async () => {
-    const silent = Bun.listen({ hostname: "127.0.0.1", port: 0, socket: { data: () => {} } });
-    await using cluster = await lost([`http://127.0.0.1:${silent.port}`]);
-    const response = await cluster.nodes[0]!.request("/v1/kv/k?timeout=2s", { method: "PUT", body: "x" });
-    expect(await response.json()).toMatchObject({ code: "unreachable", outcome: "unknown" });
-    silent.stop(true);
+  test("a silent node is abandoned after the deadline, and leaves time to read from the next one", async () => {
+    const peers = new PeerNetwork();
+    await using cluster = await start(peers);
+    peers.fail(1, "silent");
+    const [written, read] = await Promise.all([
+      cluster.ask("/v1/kv/k?timeout=1s", put),
+      cluster.ask("/v1/kv/k"),
+    ]);
+    expect(await written.json()).toMatchObject({ code: "timeout", outcome: "unknown" });
+    expect([read.status, read.headers.get("carillon-served-by")]).toEqual([404, "n2"]);
   });
 });

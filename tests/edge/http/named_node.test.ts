@@ -1,9 +1,12 @@
 /** `?node=NAME`: through one node, a client can reach every other one. Over real sockets. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import type { Outgoing } from "../../../edge/client/send.ts";
-import { locator } from "../../../edge/access/routing.ts";
+import { notSent } from "../../../edge/client/failure.ts";
+import { passByFetch } from "../../../edge/client/send.ts";
+import type { SendToNode } from "../../../edge/access/access.ts";
+import type { Session } from "../../../edge/access/session.ts";
 import { Tokens } from "../../../edge/access/tokens.ts";
-import { startNodes, type TestCluster } from "./nodes.ts";
+import { startNodes, type TestCluster, type TestNode } from "./nodes.ts";
+import { PeerNetwork } from "../../harness/peer_network.ts";
 import { elapse } from "../../harness/until.ts";
 
 let cluster: TestCluster;
@@ -34,10 +37,16 @@ beforeAll(async () => {
       { name: "eu", acceptors: ["n1", "n2"], learners: ["n1", "n2"], keys: [{ to: "m" }] },
       { name: "us", acceptors: ["n1", "n2", "n3"], learners: ["n1", "n2", "n3"], keys: [{ from: "m" }] },
     ],
-  }, (name, topology) => ({
+  }, (_, { nodes }) => ({
     tokens: new Tokens(["open sesame"]),
-    locate: locator(topology, topology.nodes.find((node) => node.name === name)!.id),
-  }));
+    // Sockets stand in for the links.
+    sendToNode(node, path, outgoing) {
+      const { http } = nodes.find(({ id }) => id === node)!;
+      return http === ""
+        ? Promise.reject(notSent("there is no link to it"))
+        : passByFetch()(http.replace(/\/$/, "") + path, outgoing);
+    },
+  }), new PeerNetwork());
 });
 afterAll(async () => {
   for (const server of servers.values()) await server.stop(true);
@@ -106,8 +115,7 @@ test("an error names its cause", async () => {
   expect(await refusal("/v1/nodes?node=hidden")).toEqual({
     status: 502,
     code: "unreachable",
-    // These nodes have no links.
-    detail: "Cannot get a response from node hidden: it has no http address of its own; " +
+    detail: "Cannot get a response from node hidden: there is no link to it; " +
       "nothing was done, so retry later, or use another node",
     outcome: "none",
   });
@@ -130,7 +138,7 @@ test("an error names its cause", async () => {
     status: 508,
     code: "unreachable",
     detail: "Cannot serve this request: node n1 sent this to node n2, but it is for node mistaken; " +
-      "correct the http address of mistaken in the configuration of n1",
+      "compare their configurations",
     outcome: "none",
   });
   expect((await fetch(`${url("n1")}/v1/nodes?node=n2`)).status).toBe(401);
@@ -140,13 +148,13 @@ test("an error names its cause", async () => {
 
 test("the timeout is that of the request, for its body too, and a wrong one is refused", async () => {
   const asked: string[] = [];
-  const pass = (target: string, { method, headers }: Outgoing): Promise<Response> => {
-    asked.push(`${new URL(target).search} ${headers["carillon-timeout"]}`);
+  const sendToNode: SendToNode = (_, path, { method, headers }) => {
+    asked.push(`${path.slice(path.indexOf("?"))} ${headers["carillon-timeout"]}`);
     return Promise.resolve(method === "GET" ? Response.json({}) : new Response(null, { status: 204 }));
   };
   await using pair = await startNodes(
     { nodes: [{ name: "n1" }, { name: "n2", http: "http://n2" }] },
-    () => ({ pass, limits: { timeoutMs: 300 } }),
+    () => ({ sendToNode, limits: { timeoutMs: 300 } }),
   );
   const { request } = pair.nodes[0]!;
   const slow = new ReadableStream<Uint8Array>({
@@ -165,4 +173,28 @@ test("the timeout is that of the request, for its body too, and a wrong one is r
   const headers = { "carillon-timeout": "banana" };
   expect(await (await request("/v1/nodes?node=n2", { headers })).json()).toEqual({});
   expect(asked).toEqual([expect.stringMatching(/^\?node=n2 ([12]?\d?\d|300)ms$/)]);
+});
+
+test("every caller without a root token is marked as restricted", async () => {
+  const sendToNode: SendToNode = (_, __, { headers }) =>
+    Promise.resolve(Response.json("carillon-restricted" in headers));
+  await using pair = await startNodes({ nodes: [{ name: "n1" }, { name: "n2" }] }, (name) => ({
+    sendToNode,
+    tokens: new Tokens(name === "n1" ? ["root"] : []),
+  }));
+  const [guarded, open] = pair.nodes;
+  const admin =
+    (guarded!.access.authenticate({ token: "root", tokenField: "token" }) as Session).service.admin;
+  const { token } = await admin.createToken("scoped", {
+    grants: [{ kind: "keys", prefix: "a", rights: ["read"] }],
+  });
+  const isMarked = async (node: TestNode, to: string, token: string): Promise<boolean> =>
+    await (await node.request(`/v1/nodes?node=${to}`, { headers: { authorization: `Bearer ${token}` } }))
+      .json();
+  expect([
+    await isMarked(guarded!, "n2", "root"),
+    await isMarked(guarded!, "n2", token!),
+    await isMarked(open!, "n1", "any"),
+  ])
+    .toEqual([false, true, false]);
 });

@@ -110,7 +110,6 @@ export async function startNodes(
     topology,
     async [Symbol.asyncDispose]() {
       for (const { audit } of nodes) audit.close();
-      for (const { access } of nodes) await access.close();
       for (const { services } of nodes) await services.close();
       for (const member of members.values()) await member.stop();
       const lacking = undescribedResponses.splice(0);

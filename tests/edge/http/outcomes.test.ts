@@ -7,7 +7,6 @@ import { runtime } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import { connect } from "../../../edge/client.ts";
 import { sendBy } from "../../../edge/client/send.ts";
-import { forward } from "../../../edge/http/forward.ts";
 import type { Carillon } from "../../../services/api.ts";
 import { Requests } from "../../../services/replica/requests.ts";
 import type { Services } from "../../../services/services.ts";
@@ -15,7 +14,6 @@ import { unbatched } from "./batches.ts";
 import { type AppContext, startNodes, type TestCluster, type TestNode } from "./nodes.ts";
 import { type Additions, requestFor, writes } from "./requests.ts";
 import { problemReply } from "../../../edge/http/reply.ts";
-import { defaultHttpLimits } from "../../../edge/http/limits.ts";
 import { LargeResponses } from "../../../edge/http/large_responses.ts";
 
 const refusal = (): CarillonError =>
@@ -234,17 +232,4 @@ test("a refusal at the second URL does not undo the doubt about the first", asyn
   };
   await using client = clientOf(serve);
   expect(await outcomeOf(client.log("audit").append("x", { idempotencyKey: "k" }))).toBe("unknown");
-
-  const context = { nodeName: "n3", pass: async (url: string) => await serve({ url }) };
-  const request = new Request("http://n3/v1/logs/audit/records", {
-    method: "POST",
-    headers: { "idempotency-key": "k" },
-    body: "x",
-  });
-  const reply = await forward({ ...context, limits: defaultHttpLimits }, request, [
-    "http://one.test",
-    "http://two.test",
-  ]);
-  const text = reply instanceof Response ? await reply.text() : reply.body as string;
-  expect(JSON.parse(text)).toMatchObject({ code: "not-found", outcome: "unknown" });
 });

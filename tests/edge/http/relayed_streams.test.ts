@@ -12,7 +12,7 @@ async function passing(
 ): Promise<TestCluster> {
   const headers = { "content-type": "application/x-ndjson" };
   return await startNodes({ nodes: [{ name: "n1" }, { name: "n2", http: "http://n2" }] }, () => ({
-    pass: () => Promise.resolve(new Response(stream(), { headers })),
+    sendToNode: () => Promise.resolve(new Response(stream(), { headers })),
     ...context,
   }));
 }
@@ -71,5 +71,5 @@ test("a client that reads nothing is cut off", async () => {
   const answer = await cluster.nodes[0]!.request("/v1/watch?node=n2");
   await until("the stream is cancelled", () => cancelled);
   expect([cut, admission.stats().streams]).toEqual([["/v1/watch"], 0]);
-  await expect(answer.text()).rejects.toThrow("its client does not read");
+  await expect(answer.text()).rejects.toThrow("its client has read nothing");
 });

@@ -1,6 +1,6 @@
 /** The entries of leases and compaction: who reaches them, and what invalid ones do. */
 import { expect, test } from "bun:test";
-import { hopHeader } from "../../../../edge/access/routing.ts";
+import { hopHeader } from "../../../../edge/http/guard.ts";
 import { atomicKeyBytesMax } from "../../../../edge/facades/etcd/leases.ts";
 import { open } from "../../../../mod.ts";
 import { until } from "../../../harness/until.ts";
