@@ -18,7 +18,7 @@
  */
 import type { CarillonWithAdmin } from "./edge/admin/api.ts";
 import { type ClientOptions, connect } from "./edge/client.ts";
-import { checkConnectOptions, withWarnings } from "./edge/warnings/calls.ts";
+import { checkConnectOptions, checked } from "./edge/warnings/calls.ts";
 
 export type {
   Admin,
@@ -154,5 +154,5 @@ export function open(
   options: ClientOptions = {},
 ): Promise<CarillonWithAdmin> {
   checkConnectOptions(options);
-  return new Promise((resolve) => resolve(withWarnings(connect(urls, options))));
+  return new Promise((resolve) => resolve(checked(connect(urls, options))));
 }

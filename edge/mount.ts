@@ -1,13 +1,14 @@
 /** Mounts the HTTP API in another server, under any path. */
 import { CarillonError } from "../core/errors.ts";
 import type { Carillon } from "../services/api.ts";
+import type { Known } from "../services/operations/options.ts";
 import { asCarillonError } from "./formats/problems.ts";
 import { hostOf, isAddress, nameOf } from "./http/guard.ts";
 import { mountable } from "./http/mountable.ts";
 import { problemReply } from "./http/reply.ts";
 import { answerWith } from "./runtime/fetch_adapter.ts";
 import { afterHost, malformed, smugglesPath, withSentPath } from "./runtime/sent_path.ts";
-import { checkOptions, type Known, warnOnce } from "./warnings/check.ts";
+import { checkOptions, warnOnce } from "./warnings/check.ts";
 
 export interface MountOptions {
   /** The prefix before `/v1` in request paths, such as "/carillon". Default: none. */

@@ -6,7 +6,7 @@ import { newHttpClient, usesWrappedFetch } from "./client/http_client.ts";
 import { detectingTlsPorts } from "./client/tls_failure.ts";
 import type { LocalCarillon, NodeOptions } from "./node/options.ts";
 import type { Runtime } from "./runtime.ts";
-import { checkConnectOptions, withWarnings } from "./warnings/calls.ts";
+import { checkConnectOptions, checked } from "./warnings/calls.ts";
 import { runtime } from "#runtime";
 
 export type { ConnectOptions } from "./client.ts";
@@ -31,7 +31,7 @@ export async function open(
   const [target = {}, options = {}] = given;
   if (typeof target === "string" || Array.isArray(target)) {
     checkConnectOptions(options);
-    return withWarnings(await connectFromHere([target].flat(), options));
+    return checked(await connectFromHere([target].flat(), options));
   }
   // Loaded lazily, so that client commands start faster.
   const [{ openNode }, { checkNodeOptions, checkedValues }] = await Promise.all([
@@ -39,7 +39,23 @@ export async function open(
     import("./node/option_warnings.ts"),
   ]);
   checkNodeOptions(given);
-  return withWarnings(await openNode(checkedValues(target as NodeOptions), runtime));
+  const node = await openNode(checkedValues(target as NodeOptions), runtime);
+  return {
+    ...checked(node),
+    get url() {
+      return node.url;
+    },
+    get etcdUrl() {
+      return node.etcdUrl;
+    },
+    get linkAddress() {
+      return node.linkAddress;
+    },
+    ready: (withinMs) => node.ready(withinMs),
+    changeKeys: (keys) => node.changeKeys(keys),
+    changeTokens: (tokens, credentials) => node.changeTokens(tokens, credentials),
+    tell: (event) => node.tell(event),
+  } satisfies LocalCarillon;
 }
 
 /** Matches loopback URLs in the form that `connect` normalizes them to. Each request is checked. */

@@ -6,7 +6,8 @@ import { type Address, asChoice, asMtu, refuse } from "../config/read.ts";
 import { rootTokens } from "../config/tokens.ts";
 import { unusedWildcards } from "../config/unused.ts";
 import type { NodeOptions } from "./options.ts";
-import { checkOptions, defined, type Known, nested, warnOnce } from "../warnings/check.ts";
+import { defined, type Known } from "../../services/operations/options.ts";
+import { checkOptions, nested, warnOnce } from "../warnings/check.ts";
 
 const inMemory = "starts a private in-memory node, whose data is lost when the process ends";
 

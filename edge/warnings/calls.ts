@@ -1,197 +1,196 @@
-/** The options of every call of the library, for the checks of check.ts. The same for an embedded node and a client. */
+/**
+ * What `open` returns: each call checks its options against its operation's record, and continues with copies of its
+ * arguments. The same for an embedded node and a client. The calls that Carillon makes internally are not checked.
+ */
 import type * as api from "../../services/api.ts";
+import { carillonOperations } from "../../services/operations/carillon.ts";
+import { InvokedKv, kvOperations } from "../../services/operations/kv.ts";
+import {
+  consumerOperations,
+  InvokedConsumer,
+  InvokedLog,
+  logOperations,
+} from "../../services/operations/log.ts";
+import {
+  callOn,
+  type Invoker,
+  type Operation,
+  optionsIn,
+  type Signature,
+} from "../../services/operations/operation.ts";
+import { call, type Known, type Names } from "../../services/operations/options.ts";
+import { type StepSignature, stepSignatures as steps } from "../../services/operations/steps.ts";
+import type { CarillonWithAdmin } from "../admin/api.ts";
 import type { ConnectOptions } from "../client.ts";
 import { copyOfOperand, copyOfOptions } from "../copies.ts";
-import { asksForDryRun, checking, checkOptions, defined, type Known, warnOnce } from "./check.ts";
+import { asksForDryRun, checkOptions, refuseIgnored, warnOnce } from "./check.ts";
 
-/** The options that a method takes as its parameter number `At`. */
-type OptionsOf<M extends (...parameters: never[]) => unknown, At extends number> = Known<
-  NonNullable<Parameters<M>[At]>
->;
+/** The methods that return a handle, and take no options. */
+const handles = {
+  log: { label: "log", method: "log", parameters: ["other"], options: {} },
+  consumer: { label: "log.consumer", method: "consumer", parameters: ["other"], options: {} },
+  txn: { label: "txn", method: "txn", parameters: [], options: {} },
+} satisfies Record<string, Signature>;
 
-const call: Known<api.CallOptions> = { signal: true, timeoutMs: true, strict: true };
-const idempotent: Known<api.IdempotentOptions> = { ...call, idempotencyKey: true };
-const read: Known<api.ReadOptions> = { ...call, consistency: true, after: true };
+const status: Signature = { label: "status", method: "status", parameters: [], options: call };
+const commit: Signature = { ...carillonOperations.commit, label: "txn.commit", parameters: [] };
 
-const expiring: Known<api.LastingOptions> = { ...idempotent, ttlMs: true };
-const conditional: Known<api.WriteOptions> = {
-  ...idempotent,
-  ifVersion: defined(
-    "ifVersion: undefined, so the write is unconditional; to require that the key is as you read it, " +
-      "pass { ifEntry: entry }, which also accepts null",
-  ),
-  ifEntry: true,
-};
-const put = { ...conditional, ...expiring };
-const kvRead: Known<api.KvReadOptions> = { ...read, at: true };
-const bounds = { prefix: true, start: true, end: true } as const;
-const scan: Known<api.ScanOptions> = {
-  ...kvRead,
-  ...bounds,
-  limit: true,
-  cursor: true,
-  reverse: true,
-  keysOnly: true,
-};
-const range: Known<api.WatchRange> = { ...bounds, key: true };
-const deleted: Known<api.DeletedRange> = { ...range, everything: true };
-const watch: Known<api.WatchOptions> = { after: true, signal: true };
-const lock: Known<api.LockOptions> = { ttlMs: true, waitMs: true, signal: true, note: true, onError: true };
-
-const checkedKv = checking<api.Kv>("kv.", {
-  get: { takes: [null, kvRead] },
-  getMany: { takes: [null, kvRead] },
-  read: { takes: [null, kvRead] },
-  put: { takes: [null, null, put], effect: "writes" },
-  insert: { takes: [null, null, expiring], effect: "writes" },
-  update: { takes: [null, null, expiring], effect: "writes" },
-  add: { takes: [null, null, expiring], effect: "writes" },
-  increment: { takes: [null, null, expiring], effect: "writes" },
-  renew: { takes: [null, null, null, call], effect: "writes", returns: warnIfNotRenewed },
-  delete: { takes: [null, conditional], effect: "deletes" },
-  deleteRange: { takes: [deleted, call], effect: "deletes" },
-  lock: { takes: [null, lock] },
-  scan: { takes: [scan] },
-  list: { takes: [scan] },
-  count: { takes: [{ ...kvRead, ...bounds }] },
-  watch: { takes: [range, watch] },
-});
-
-/** The two hottest calls are written out, so that the engine can inline them. */
-function withDirectCalls(kv: api.Kv): api.Kv {
-  const checked = checkedKv(kv);
+export function checked(carillon: CarillonWithAdmin): CarillonWithAdmin {
+  const checker = new Checker(carillon, null);
   return {
-    ...checked,
-    get(key, options) {
-      if (options !== undefined) checkOptions("kv.get", options, kvRead);
-      return kv.get(copyOfOperand(key), copyOfOptions(options, kvRead));
+    kv: bound(new InvokedKv(new Checker(carillon.kv, null)), kvOperations),
+    log(...args) {
+      const refusal = deferredRefusal(handles.log, args);
+      const log = new CheckedLog(checkedCall(carillon, handles.log, args), refusal);
+      return bound(bound(log, logOperations), { consumer: handles.consumer });
     },
-    put(key, value, options) {
-      if (asksForDryRun(options)) return checked.put(key, value, options);
-      if (options !== undefined) checkOptions("kv.put", options, put);
-      return kv.put(copyOfOperand(key), copyOfOperand(value), copyOfOptions(options, put));
+    txn(...args) {
+      const refusal = deferredRefusal(handles.txn, args);
+      return checkedTxn(checkedCall(carillon, handles.txn, args), refusal);
     },
+    logs: (...args) => checker.invoke(carillonOperations.logs, args),
+    append: (...args) => checker.invoke(carillonOperations.append, args),
+    multicast: (...args) => checker.invoke(carillonOperations.multicast, args),
+    deliveries: (...args) => checker.invoke(carillonOperations.deliveries, args),
+    status: (...args) => checkedCall(carillon, status, args),
+    admin: carillon.admin,
+    fetch: carillon.fetch,
+    close: () => carillon.close(),
+    [Symbol.asyncDispose]: () => carillon[Symbol.asyncDispose](),
   };
 }
 
-async function warnIfNotRenewed(renewal: Promise<api.RenewResult>): Promise<api.RenewResult> {
-  const result = await renewal;
-  if (result.ok && !result.renewed) {
-    warnOnce("kv.renew did nothing, because the key has no TTL; to give it one, put it again with { ttlMs }");
+/** Programs may pass a method on without its object, as in `keys.map(kv.get)`. */
+function bound<T extends object>(object: T, names: Partial<Record<keyof T, unknown>>): T {
+  for (const name in names) {
+    object[name as keyof T] = (object[name as keyof T] as () => void).bind(object) as never;
   }
+  return object;
+}
+
+class Checker implements Invoker {
+  readonly #target: object;
+  readonly #deferred: Error | null;
+
+  /** `deferred`: the `deferredRefusal` of the calls that returned the target. */
+  constructor(target: object, deferred: Error | null) {
+    this.#target = target;
+    this.#deferred = deferred;
+  }
+
+  invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
+    const { deletes, effect } = operation;
+    if (deletes || effect !== "read" && effect !== "ongoing" && asksForDryRun(optionsIn(operation, args))) {
+      const refusal = refusalOf(operation, args) ?? this.#deferred;
+      if (refusal !== null) return Promise.reject(refusal) as Result;
+    }
+    const result = checkedCall<Result>(this.#target, operation, args);
+    return operation.warning === undefined ? result : withWarning(operation, result) as Result;
+  }
+}
+
+async function withWarning(operation: Operation, pending: unknown): Promise<unknown> {
+  const result = await pending;
+  const warning = operation.warning!(result);
+  if (warning !== null) warnOnce(warning);
   return result;
 }
 
-const ttl: OptionsOf<api.Txn["put"], 2> = { ttlMs: true };
+class CheckedLog extends InvokedLog {
+  readonly #log: api.Log;
+  readonly #deferred: Error | null;
 
-const checkedTxn = checking<api.Txn>("txn.", {
-  check: { takes: [] },
-  checkValue: { takes: [] },
-  checkRange: { takes: [bounds] },
-  deleteRange: { takes: [deleted, {}], effect: "adds-deletion" },
-  add: { takes: [null, null, { ...ttl, suffix: true }], effect: "prepares" },
-  put: { takes: [null, null, ttl], effect: "prepares" },
-  delete: { takes: [null, {}], effect: "adds-deletion" },
-  increment: { takes: [null, null, ttl], effect: "prepares" },
-  sum: { takes: [null, null, ttl], effect: "prepares" },
-  min: { takes: [null, null, {}], effect: "prepares" },
-  max: { takes: [null, null, {}], effect: "prepares" },
-  append: { takes: [null, null, {}], effect: "prepares" },
-  get: { takes: [null, {}] },
-  list: { takes: [null, null, {}] },
-  commit: { takes: [idempotent], effect: "writes" },
-});
+  constructor(log: api.Log, deferred: Error | null) {
+    super(log.name, new Checker(log, deferred));
+    this.#log = log;
+    this.#deferred = deferred;
+  }
 
-const leasing = { leaseMs: true, maxTries: true, failures: true } as const;
-const take: Known<api.TakeOptions> = { ...call, ...leasing, limit: true, waitMs: true, generation: true };
-const consume: Known<api.ConsumeOptions> = { ...leasing, batch: true, onError: true, signal: true };
-const seek: Known<api.SeekOptions> = { ...call, unfinished: true, delays: true };
-const settlement: Known<api.Settlement> = {
-  ...call,
-  done: true,
-  retry: true,
-  afterMs: true,
-  release: true,
-  extend: true,
-  leaseMs: true,
-  fail: true,
-  reason: true,
-  failures: true,
-};
+  consumer(...args: [name: string]): api.Consumer {
+    const refusal = deferredRefusal(handles.consumer, args);
+    const consumer = checkedCall<api.Consumer>(this.#log, handles.consumer, args);
+    const checker = new Checker(consumer, this.#deferred ?? refusal);
+    return bound(new InvokedConsumer(consumer.name, checker), consumerOperations);
+  }
+}
 
-const checkedConsumer = checking<api.Consumer>("consumer.", {
-  take: { takes: [take], effect: "writes" },
-  settle: { takes: [settlement], effect: "writes" },
-  info: { takes: [read] },
-  seek: { takes: [null, seek], effect: "deletes" },
-  forget: { takes: [call], effect: "deletes" },
-});
+function checkedTxn(txn: api.Txn, deferred: Error | null): api.NewTxn {
+  let hasDeletion = false;
+  const add = (step: StepSignature, args: unknown[]): never => {
+    if (step.deletes) refuseAllIgnored(step, args);
+    const refusal = step.writes ? deferredRefusal(step, args) : null;
+    hasDeletion ||= step.deletes === true;
+    checkedCall(txn, step, args);
+    deferred ??= refusal;
+    return checked as never;
+  };
+  const checked: api.Txn = {
+    check: (...args) => add(steps.check, args),
+    checkValue: (...args) => add(steps.checkValue, args),
+    checkRange: (...args) => add(steps.checkRange, args),
+    get: (...args: unknown[]) => add(steps.get, args),
+    list: (...args: unknown[]) => add(steps.list, args),
+    put: (...args: unknown[]) => add(steps.put, args),
+    add: (...args: unknown[]) => add(steps.add, args),
+    increment: (...args: unknown[]) => add(steps.increment, args),
+    sum: (...args: unknown[]) => add(steps.sum, args),
+    min: (...args: unknown[]) => add(steps.min, args),
+    max: (...args: unknown[]) => add(steps.max, args),
+    append: (...args: unknown[]) => add(steps.append, args),
+    delete: (...args: unknown[]) => add(steps.delete, args),
+    deleteRange: (...args: unknown[]) => add(steps.deleteRange, args),
+    commit(...args) {
+      const refusal = hasDeletion || asksForDryRun(args[0]) ? refusalOf(commit, args) ?? deferred : null;
+      return refusal === null ? checkedCall(txn, commit, args) : Promise.reject(refusal);
+    },
+  };
+  return checked;
+}
 
-// A retention rejects unknown names itself.
-const create: OptionsOf<api.Log["create"], 0> = {
-  ...call,
-  group: true,
-  retention: true,
-  consumers: true,
-  first: true,
-};
-const append: Known<api.AppendOptions> = {
-  ...idempotent,
-  appendedAtMs: true,
-  generation: true,
-  delayMs: true,
-  expect: defined(
-    "expect: undefined, so the append is unconditional; pass an offset, or leave the option out",
-  ),
-};
-const logRead: Known<api.LogReadOptions> = {
-  ...read,
-  from: true,
-  limit: true,
-  bytes: true,
-  generation: true,
-  clamp: true,
-  waitMs: true,
-};
-const tail: OptionsOf<api.Log["tail"], 0> = { from: true, generation: true, signal: true };
+/** Warns about the options that the method ignores, and calls it with copies of the arguments. */
+function checkedCall<Result>(target: object, signature: Signature, args: unknown[]): Result {
+  for (let at = 0; at < args.length; at++) {
+    const names = namesAt(signature, at);
+    if (names) checkOptions(signature.label, args[at], names);
+    args[at] = names ? copyOfOptions(args[at], names) : copyOfOperand(args[at]);
+  }
+  return callOn<Result>(target, signature, args);
+}
 
-const checkedLog = checking<api.Log>("log.", {
-  create: { takes: [create], effect: "writes" },
-  retain: { takes: [null, call], effect: "deletes" },
-  delete: { takes: [idempotent], effect: "deletes" },
-  info: { takes: [read] },
-  append: { takes: [null, append], effect: "writes" },
-  appendAll: { takes: [null, append], effect: "writes" },
-  read: { takes: [logRead] },
-  tail: { takes: [tail] },
-  trim: { takes: [null, { ...idempotent, generation: true }], effect: "deletes" },
-  delay: { takes: [null, call], effect: "writes" },
-  consume: { takes: [null, consume] },
-  consumer: { takes: [null, {}], effect: "prepares", returns: checkedConsumer },
-  consumers: { takes: [read] },
-});
+/** The known fields of an argument. Null if it is no such object, and undefined if it follows the options. */
+function namesAt({ parameters, options }: Signature, at: number): Names | null | undefined {
+  if (at >= parameters.length) return at === parameters.length ? options : undefined;
+  const parameter = parameters[at]!;
+  return typeof parameter === "string" ? null : parameter;
+}
 
-const logs: Known<api.LogsOptions> = { ...read, limit: true, cursor: true };
-const appendToSeveral: OptionsOf<api.Carillon["append"], 2> = idempotent;
-const multicast: OptionsOf<api.Carillon["multicast"], 2> = idempotent;
-const deliveries: OptionsOf<api.Carillon["deliveries"], 1> = { after: true, signal: true, onBegin: true };
+/**
+ * For a call that only prepares others. An option that it ignores, such as a condition on `txn.put`, may be meant to limit
+ * a later deletion, which then fails with the returned error. A dry run is refused immediately.
+ */
+function deferredRefusal(signature: Signature, args: readonly unknown[]): Error | null {
+  const options = optionsIn(signature, args);
+  if (asksForDryRun(options)) refuseAllIgnored(signature, args);
+  return options === undefined ? null : refusalOf(signature, args);
+}
 
-type TopLevel = Omit<api.Carillon, "kv" | "fetch" | "close" | typeof Symbol.asyncDispose>;
+function refusalOf(signature: Signature, args: readonly unknown[]): Error | null {
+  try {
+    refuseAllIgnored(signature, args);
+    return null;
+  } catch (error) {
+    return error as Error;
+  }
+}
 
-const checkedTopLevel = checking<TopLevel>("", {
-  log: { takes: [null, {}], effect: "prepares", returns: checkedLog },
-  txn: { takes: [{}], effect: "prepares", returns: checkedTxn },
-  logs: { takes: [logs] },
-  append: { takes: [null, null, appendToSeveral], effect: "writes" },
-  multicast: { takes: [null, null, multicast], effect: "writes" },
-  deliveries: { takes: [null, deliveries] },
-  status: { takes: [call] },
-});
-
-/** Makes every call of this Carillon check its options. Returns the same object. */
-export function withWarnings<T extends api.Carillon>(carillon: T): T {
-  Object.assign(carillon, checkedTopLevel(carillon));
-  return Object.defineProperty(carillon, "kv", { value: withDirectCalls(carillon.kv) });
+function refuseAllIgnored(signature: Signature, args: readonly unknown[]): void {
+  // `keys.map(kv.delete)` also passes an index and the array; `forEach` of a set, the key again and the set.
+  const isCallback = typeof args[1] === "number" && Array.isArray(args[2]) || args[2] instanceof Set;
+  const count = isCallback ? 1 : args.length;
+  for (let at = 0; at < count; at++) {
+    const names = namesAt(signature, at);
+    if (names !== null) refuseIgnored(signature.label, args[at], names ?? {});
+  }
 }
 
 const connect: Known<ConnectOptions> = {

@@ -103,7 +103,7 @@ export function optionsIn<T>({ parameters }: Signature, args: readonly unknown[]
 /** Calls the target's method for this operation. */
 export function callOn<Result>(
   target: object,
-  { method }: Signature & Partial<Operation<never, Result>>,
+  { method }: Signature,
   args: readonly unknown[],
 ): Result {
   return (target as Record<string, (...args: readonly unknown[]) => Result>)[method]!(...args);
@@ -120,7 +120,7 @@ export function runOn<Result>(
   return tracked(optionsIn<object>(operation, args), (options) => {
     const own = [...args];
     own[parameters.length] = options;
-    return callOn(target, operation, own) as Promise<unknown>;
+    return callOn<Promise<unknown>>(target, operation, own);
   }) as Result;
 }
 

@@ -1,0 +1,38 @@
+/** The methods that add a step to a transaction. Its rights and scope follow from the steps when it is committed. */
+import type { Txn } from "../api.ts";
+import { bounds, deletedRange } from "./kv.ts";
+import type { Parameter, Signature } from "./operation.ts";
+import type { Known, Names } from "./options.ts";
+
+export interface StepSignature extends Signature {
+  readonly writes: boolean;
+}
+
+const ttl: Known<NonNullable<Parameters<Txn["put"]>[2]>> = { ttlMs: true };
+
+export const stepSignatures: Readonly<Record<Exclude<keyof Txn, "commit">, StepSignature>> = {
+  check: step("check", "reads", ["key", "other"]),
+  checkValue: step("checkValue", "reads", ["key", "value"]),
+  checkRange: step("checkRange", "reads", [bounds, "version"]),
+  get: step("get", "reads", ["key"]),
+  list: step("list", "reads", ["key", "other"]),
+  put: step("put", "writes", ["key", "value"], ttl),
+  add: step("add", "writes", ["key", "value"], { ...ttl, suffix: true }),
+  increment: step("increment", "writes", ["key", "by"], ttl),
+  sum: step("sum", "writes", ["key", "by"], ttl),
+  min: step("min", "writes", ["key", "by"]),
+  max: step("max", "writes", ["key", "by"]),
+  append: step("append", "writes", ["other", "value"]),
+  delete: step("delete", "deletes", ["key"]),
+  deleteRange: step("deleteRange", "deletes", [deletedRange]),
+};
+
+function step(
+  method: keyof Txn,
+  effect: "reads" | "writes" | "deletes",
+  parameters: readonly Parameter[],
+  options: Names = {},
+): StepSignature {
+  const label = `txn.${method}`;
+  return { label, method, parameters, options, writes: effect !== "reads", deletes: effect === "deletes" };
+}
