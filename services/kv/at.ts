@@ -9,6 +9,12 @@ import type { KvMachine, KvPage, KvRange } from "../machines/kv/machine.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import type { HistoricalEntries } from "../machines/kv/historical_entries.ts";
 
+export interface Snapshot {
+  readonly position: Position;
+  /** It shows several groups, or a write that was parked at its position. Earlier releases omit this. */
+  readonly needsCheck: boolean;
+}
+
 /** Returns null for a read of the current state. Throws `bad-position` or `bad-request`. */
 export function parseAt(options: KvReadOptions | undefined): Position | null {
   if (options?.at === undefined) return null;

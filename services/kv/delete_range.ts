@@ -13,7 +13,7 @@ import { kvService } from "../machines/command.ts";
 import { encodeErase } from "../machines/kv/command.ts";
 import { type KeyRange, parseErased } from "../machines/keys.ts";
 import type { KvResult } from "../machines/kv/outcome.ts";
-import { checkOwner } from "./gathered_reads.ts";
+import { checkOwner } from "./owner.ts";
 import { remapped } from "./remapped.ts";
 
 const what = (): string => "delete a range of keys";

@@ -1,46 +1,39 @@
 /**
- * Scans and counts of ranges whose groups are on other nodes. A first round asks each group for its position. A second reads
- * every partition at the latest of these, so the result is one snapshot, as it is on a node that has all groups.
+ * Scans and counts on any node. A range of one group is read at its nearest replica. For several, a first round asks each
+ * group for its position, and a second reads all at the latest of these, so the result is one snapshot.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
+import { formatPosition, latest, type Position, start } from "../../core/position.ts";
+import { metaId } from "../../core/topology.ts";
 import type { CallOptions, KvReadOptions, ReadOptions, ScanOptions, Version } from "../api.ts";
 import { scanBytesOf } from "../limits.ts";
 import type { Context } from "../call/context.ts";
 import { parseAfter } from "../call/parse.ts";
 import { type Partition, type Partitions, partitionsOf } from "../call/partitions.ts";
-import { peerCall } from "../call/peers/operations.ts";
-import { boundary, latestOf } from "../call/peers/positions.ts";
+import { type PeerCall, peerCall } from "../call/peers/operations.ts";
+import type { Calling } from "../call/peers/peers.ts";
+import { boundary } from "../call/peers/positions.ts";
 import { followingRedirects, keysMoving } from "../call/peers/redirects.ts";
+import { trailOf } from "../call/peers/trail.ts";
 import { ready } from "../call/ready.ts";
 import type { KeyRange } from "../machines/keys.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
-import { arrived } from "./arrived.ts";
-import { parseAt } from "./at.ts";
-import { count } from "./count.ts";
-import { formatCursor } from "./cursor.ts";
-import { limitsOf, linearizable, needsCheckCall, partsOf } from "./linearizable.ts";
-import { type Scan, type ScanPage, scanPage, upToKey } from "./scan.ts";
 import { groupedBy } from "../memory/grouped.ts";
+import { arrived } from "./arrived.ts";
+import { parseAt, type Snapshot } from "./at.ts";
+import { type Count, countGroup } from "./count.ts";
+import { formatCursor } from "./cursor.ts";
+import { holdVersions, limitsOf, linearizable, needsCheckCall, partsOf } from "./linearizable.ts";
+import { checkOwner } from "./owner.ts";
+import { type Scan, scanGroup, type ScanPage, upToKey } from "./scan.ts";
 
-/** Once the first partition has not filled a page, this many are read concurrently. */
+/** Once the first partition has not filled a page, this many are read from other nodes concurrently. */
 const readAhead = 8;
 /** Old versions may be evicted between the rounds, which rarely happens repeatedly. */
 const triesMax = 3;
 
 type State = Pick<KvReadOptions, "consistency" | "after" | "at">;
-
-/** Throws unless this node's topology assigns all of the ranges to the group. */
-export function checkOwner(
-  context: Context,
-  group: GroupId,
-  ranges: readonly KeyRange[],
-  what: string,
-): void {
-  const partitions = partitionsOf(context.orderer.topology);
-  if (!ranges.every((range) => partitions.belongsTo(range, group))) throw keysMoving(what);
-}
 
 const positionCall = peerCall(
   "position",
@@ -62,15 +55,22 @@ const positionCall = peerCall(
 
 const scanCall = peerCall(
   "scan",
-  (context, { scan, state }: { scan: Scan; state: State }, options) =>
-    scanPage(context, partitionsOf(context.orderer.topology), scan, { ...options, ...state }),
+  (context, { group, scan, state }: { group?: GroupId; scan: Scan; state: State }, options) =>
+    scanGroup(context, group ?? ownerOf(context, scan), scan, { ...options, ...state }),
 );
 
 const countCall = peerCall(
   "count",
-  (context, { range, state }: { range: KeyRange; state: State }, options) =>
-    count(context, partitionsOf(context.orderer.topology), range, { ...options, ...state }),
+  (context, { group, range, state }: { group?: GroupId; range: KeyRange; state: State }, options) =>
+    countGroup(context, group ?? ownerOf(context, range), range, { ...options, ...state }),
 );
+
+/** 3731bca9 sends one partition's range without its group. */
+function ownerOf(context: Context, range: KeyRange): GroupId {
+  const [partition] = partsOf(context, [range]);
+  if (partition === undefined) throw keysMoving("read these keys");
+  return partition.group;
+}
 
 /** The earliest position at which all of the partitions satisfy the consistency of `options`. */
 export async function positionOf(
@@ -78,16 +78,16 @@ export async function positionOf(
   parts: readonly Partition[],
   options: ReadOptions | undefined,
   what: () => string,
-): Promise<Version> {
-  const [state, calling] = [stateOf(options), { what, options: limitsOf(options), avoidsLag: true }];
+): Promise<Position> {
   const positions = Array.from(
     groupedBy(parts, ({ group }) => group),
-    ([group, ranges]) => context.peers.call(positionCall, [group], { group, ranges, state }, calling),
+    ([group, ranges]) =>
+      readGroup(context, positionCall, { group, ranges, state: stateOf(options) }, { what, options }),
   );
-  return latestOf(await Promise.all(positions));
+  return (await Promise.all(positions)).map((position) => parseAfter(position)).reduce(latest);
 }
 
-/** Like `scanPage`, on any node, and linearizable across groups. */
+/** One page of a scan, by default linearizable across groups. */
 export async function gatherPage(
   context: Context,
   partitions: Partitions,
@@ -95,7 +95,7 @@ export async function gatherPage(
   options: ScanOptions | undefined,
 ): Promise<ScanPage> {
   if (options?.cursor !== undefined) {
-    const parts = partitions.within(scan.from, scan.to, scan.reverse);
+    const parts = joined(partitions, scan, scan.reverse);
     if (needsSnapshot(parts, options)) {
       // Each page after a cursor is its own snapshot, and most fill up before they reach the next group.
       const { from, to } = parts[0]!;
@@ -123,28 +123,25 @@ function snapshotPage(
   scan: Scan,
   options: ScanOptions | undefined,
 ): Promise<ScanPage> {
-  if (!context.peers.isNeeded) return scanPage(context, partitions, scan, options);
   const what = (): string => "scan";
-  return followingRedirects(context, what, options, async () => {
-    const parts = partitions.within(scan.from, scan.to, scan.reverse);
-    if (await staysHere(context, parts, options)) return await scanPage(context, partitions, scan, options);
-    return await inSnapshot(
-      context,
-      parts,
-      options,
-      what,
-      (options) => readParts(context, scan, parts, options),
-    );
+  return followingRedirects(context, what, options, () => {
+    const parts = joined(partitions, scan, scan.reverse);
+    if (parts.length !== 1) {
+      return inSnapshot(context, parts, options, what, (options) => readParts(context, scan, parts, options));
+    }
+    const { group, from, to } = parts[0]!;
+    const args = { group, scan: { ...scan, from, to }, state: stateOf(options) };
+    return readGroup(context, scanCall, args, { what, options, trail: trailOf(options) });
   });
 }
 
-/** Like `count`, on any node, and linearizable across groups. */
+/** By default linearizable across groups. */
 export function gatherCount(
   context: Context,
   partitions: Partitions,
   range: KeyRange,
   options: KvReadOptions | undefined,
-): ReturnType<typeof count> {
+): Promise<Count> {
   return linearizable(context, {
     what: () => "count keys",
     options,
@@ -158,21 +155,20 @@ function snapshotCount(
   partitions: Partitions,
   range: KeyRange,
   options: KvReadOptions | undefined,
-): ReturnType<typeof count> {
-  const { peers } = context;
-  if (!peers.isNeeded) return count(context, partitions, range, options);
+): Promise<Count> {
   const what = (): string => "count keys";
-  return followingRedirects(context, what, options, async () => {
-    const parts = partitions.within(range.from, range.to, false);
-    if (await staysHere(context, parts, options)) return await count(context, partitions, range, options);
-    return await inSnapshot(context, parts, options, what, async (options) => {
-      const [state, calling] = [stateOf(options), { what, options: limitsOf(options), avoidsLag: true }];
+  return followingRedirects(context, what, options, () => {
+    const parts = joined(partitions, range, false);
+    const trail = parts.length === 1 ? trailOf(options) : undefined;
+    return inSnapshot(context, parts, options, what, async (options) => {
       const counts = await Promise.all(
-        parts.map(({ group, ...range }) => peers.call(countCall, [group], { range, state }, calling)),
+        parts.map(({ group, from, to }) =>
+          readGroup(context, countCall, { group, range: { from, to }, state: stateOf(options) }, { what, options, trail })
+        ),
       );
       return {
         count: counts.reduce((sum, { count }) => sum + count, 0),
-        position: counts.map(({ position }) => position).sort(comparePositions).at(-1)!,
+        position: counts.map(({ position }) => position).reduce(latest, parseAt(options) ?? start),
         needsCheck: counts.some((one, index) => one.needsCheck || parts[index]!.group !== parts[0]!.group),
       };
     });
@@ -198,28 +194,39 @@ export async function linearizablePosition(
       return null;
     }
   }
-  const latest = (): Promise<Version> => positionOf(context, partsOf(context, ranges), options, what);
+  const current = (): Promise<Position> => positionOf(context, partsOf(context, ranges), options, what);
   const { position } = await linearizable(context, {
     what,
     options,
     ranges,
     read: async (state) => ({
-      position: parseAfter(state?.at ?? await followingRedirects(context, what, options, latest)),
+      position: parseAt(state) ?? await followingRedirects(context, what, options, current),
       needsCheck: true,
     }),
   });
   return boundary(context, formatPosition(position));
 }
 
-/** In a cluster with older nodes, the local read reports the group that this node lacks. */
-async function staysHere(
-  { peers }: Context,
-  parts: readonly Partition[],
-  options?: KvReadOptions,
-): Promise<boolean> {
-  const mayLag = options?.consistency === "local";
-  return parts.every(({ group }) => peers.has(group) && (mayLag || !peers.lags(group))) ||
-    !await peers.whenReady(options);
+/** The partitions of a range. Adjacent ones of the same group count as one, which needs no round for a position. */
+function joined(partitions: Partitions, { from, to }: KeyRange, reverse: boolean): Partition[] {
+  const parts: Partition[] = [];
+  for (const part of partitions.within(from, to, false)) {
+    const last = parts.at(-1);
+    parts.push(last?.group === part.group && last.to === part.from ? { ...parts.pop()!, to: part.to } : part);
+  }
+  return reverse ? parts.reverse() : parts;
+}
+
+/** Only a `local` read stays at a replica that lags, and the configuration is always read here. */
+function readGroup<Args extends { readonly group?: GroupId; readonly state: State }, Result>(
+  context: Context,
+  call: PeerCall<Args, Result>,
+  args: NoInfer<Args> & { readonly group: GroupId },
+  { what, options = {}, trail }: Calling,
+): Promise<Result> {
+  if (args.group === metaId) return call.run(context, args, options);
+  const avoidsLag = args.state.consistency !== "local";
+  return context.peers.call(call, [args.group], args, { what, options, trail, avoidsLag });
 }
 
 function needsSnapshot(parts: readonly Partition[], options: KvReadOptions | undefined): boolean {
@@ -227,23 +234,26 @@ function needsSnapshot(parts: readonly Partition[], options: KvReadOptions | und
 }
 
 /** Calls `read` with options that select the same state in all of the partitions. */
-async function inSnapshot<T extends { readonly position: Position }>(
+function inSnapshot<T extends Snapshot>(
   context: Context,
   parts: readonly Partition[],
   options: KvReadOptions | undefined,
   what: () => string,
   read: (options: KvReadOptions | undefined) => Promise<T>,
 ): Promise<T> {
-  if (!needsSnapshot(parts, options)) return await read(options);
-  for (let tries = 1;; tries++) {
+  if (!needsSnapshot(parts, options)) return read(options);
+  const attempt = async (tries: number): Promise<T> => {
     const position = await positionOf(context, parts, options, what);
     try {
-      const result = await read({ ...limitsOf(options), at: boundary(context, position) });
-      return { ...result, position: parseAfter(position) };
+      const at = boundary(context, formatPosition(position));
+      return { ...await read({ ...limitsOf(options), at }), position };
     } catch (error) {
       if (!(error instanceof CarillonError) || error.code !== "compacted" || tries === triesMax) throw error;
+      return await attempt(tries + 1);
     }
-  }
+  };
+  const release = holdVersions(context, new Set(parts.map(({ group }) => group)));
+  return attempt(1).finally(release);
 }
 
 /** Fills one page from the partitions, each of which is read separately with `options`. */
@@ -254,8 +264,8 @@ export async function readParts(
   options: KvReadOptions | undefined,
 ): Promise<ScanPage> {
   const entries: Stored[] = [];
-  let [bytes, position, needsCheck] = [0, start, false];
-  const isFull = (): boolean => entries.length === scan.limit || bytes >= scanBytesOf(context.limits);
+  let [bytes, position, needsCheck] = [scan.bytes ?? scanBytesOf(context.limits), parseAt(options) ?? start, false];
+  const isFull = (): boolean => entries.length === scan.limit || bytes <= 0;
   const partial = (): ScanPage => ({
     entries,
     cursor: formatCursor(scan.reverse, entries.at(-1)!.key),
@@ -266,38 +276,41 @@ export async function readParts(
   const abort = (): void => stop.abort();
   options?.signal?.addEventListener("abort", abort);
   if (options?.signal?.aborted) abort();
-  const calling = {
-    what: () => "scan",
-    options: { ...limitsOf(options), signal: stop.signal },
-    avoidsLag: true,
-  };
+  const calling = { what: () => "scan", options: { ...limitsOf(options), signal: stop.signal } };
   const reads: Promise<ScanPage>[] = [];
+  let pending = 0;
+  const read = (index: number): Promise<ScanPage> => {
+    if (reads[index] !== undefined) return reads[index];
+    const { group, from, to } = parts[index]!;
+    const part = { ...scan, from, to, limit: scan.limit - entries.length, bytes };
+    pending++;
+    reads[index] = readGroup(context, scanCall, { group, scan: part, state: stateOf(options) }, calling);
+    // Its failure matters only if the page gets that far.
+    reads[index].catch(() => {});
+    return reads[index];
+  };
   try {
     for (let index = 0; index < parts.length; index++) {
       if (isFull()) return partial();
-      for (
-        const { group, from, to } of parts.slice(index + reads.length, index === 0 ? 1 : index + readAhead)
-      ) {
-        const part = { ...scan, from, to, limit: scan.limit - entries.length };
-        const read = context.peers.call(scanCall, [group], { scan: part, state: stateOf(options) }, calling);
-        // Its failure matters only if the page gets that far.
-        read.catch(() => {});
-        reads.push(read);
+      const reading = read(index);
+      for (let ahead = index + 1; index > 0 && ahead < Math.min(index + readAhead, parts.length); ahead++) {
+        if (!context.peers.serves(parts[ahead]!.group)) void read(ahead);
       }
-      const page = await reads.shift()!;
-      if (comparePositions(page.position, position) > 0) position = page.position;
+      const page = await reading;
+      pending--;
+      position = latest(position, page.position);
       needsCheck ||= page.needsCheck || parts[index]!.group !== parts[0]!.group;
       for (const entry of page.entries) {
         if (isFull()) return partial();
         entries.push(entry);
-        bytes += entry.key.length + entry.bytes.byteLength;
+        bytes -= entry.key.length + entry.bytes.byteLength;
       }
       if (page.cursor !== null) return partial();
     }
     return { entries, cursor: null, position, needsCheck };
   } finally {
     options?.signal?.removeEventListener("abort", abort);
-    if (reads.length > 0) abort();
+    if (pending > 0) abort();
   }
 }
 

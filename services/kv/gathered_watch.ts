@@ -19,7 +19,8 @@ import type { Stored } from "../machines/kv/outcome.ts";
 import { Feed } from "../stream/feed.ts";
 import { Gathering, type GroupItem } from "../stream/gathering.ts";
 import { KvEntry } from "./entry.ts";
-import { checkOwner, positionOf, readParts } from "./gathered_reads.ts";
+import { checkOwner } from "./owner.ts";
+import { positionOf, readParts } from "./gathered_reads.ts";
 import { watch, watchOwned } from "./watch.ts";
 
 type Changed = Exclude<Change, { kind: "caught-up" }>;
@@ -161,7 +162,7 @@ class GatheredWatcher {
         { signal },
         () => positionOf(context, this.#parts = current(), { signal }, what),
       );
-      this.#began = boundary(context, position);
+      this.#began = boundary(context, formatPosition(position));
       this.#unread = this.#parts;
     }
     if (signal.aborted) return;
@@ -209,7 +210,7 @@ class GatheredWatcher {
       this.#wantsProgress = false;
       const options = { signal: this.#stop.signal };
       this.#gathering!.catchUp(
-        await this.#patiently(() => positionOf(this.#context, this.#parts, options, what)),
+        formatPosition(await this.#patiently(() => positionOf(this.#context, this.#parts, options, what))),
       );
       this.feed.wake();
     }

@@ -23,13 +23,8 @@ import { encodeReadLock } from "../machines/kv/command.ts";
 import { overlaps, rangeClaim } from "../machines/parking/claims.ts";
 import { nameOf } from "../machines/parking/parked.ts";
 import { groupedBy } from "../memory/grouped.ts";
+import type { Snapshot } from "./at.ts";
 import { recentContention, rememberContention } from "./contention.ts";
-
-export interface Snapshot {
-  readonly position: Position;
-  /** It shows several groups, or a write that was parked at its position. Earlier releases omit this. */
-  readonly needsCheck: boolean;
-}
 
 export interface SnapshotRead<T> {
   readonly what: () => string;
@@ -68,7 +63,7 @@ export async function linearizable<T extends Snapshot>(
     );
   }
   /** The groups whose baseline was taken before the attempt began. */
-  const early = new Set([...baselines.keys()].filter((group) => peers.has(group) && !peers.lags(group)));
+  const early = new Set([...baselines.keys()].filter((group) => peers.serves(group)));
   // The range of a scan includes its limit and direction.
   const identity = (): string => JSON.stringify(ranges);
   let contended = recentContention(context, identity);
@@ -135,9 +130,8 @@ async function readLocked<T extends Snapshot>(
   calling: Calling,
   read: SnapshotRead<T>["read"],
 ): Promise<T | null> {
-  const { peers, orderer, replicas } = context;
-  const releases = [...ranges.keys()].flatMap((group) => replicas.kvs.get(group) ?? [])
-    .map(({ machine, replica }) => machine.oldVersions.hold(replica.applied));
+  const { peers, orderer } = context;
+  const release = holdVersions(context, ranges.keys());
   try {
     const at = await lock(context, ranges, calling);
     const name = nameOf({ position: at, origin: orderer.origin });
@@ -152,8 +146,15 @@ async function readLocked<T extends Snapshot>(
     if (error instanceof CarillonError && error.code === "compacted") return null;
     throw error;
   } finally {
-    for (const release of releases) release();
+    release();
   }
+}
+
+/** Keeps this node's replicas of the groups readable at any position from now on. Returns the release function. */
+export function holdVersions({ replicas }: Context, groups: Iterable<GroupId>): () => void {
+  const releases = [...groups].flatMap((group) => replicas.kvs.get(group) ?? [])
+    .map(({ machine, replica }) => machine.oldVersions.hold(replica.applied));
+  return () => releases.forEach((release) => release());
 }
 
 /** Resolves to the position of a read lock, once all groups have granted it. */
@@ -180,13 +181,13 @@ async function lock(context: Context, ranges: Ranges, { what, options }: Calling
   }
 }
 
-interface Part {
+interface GroupRanges {
   readonly group: GroupId;
   readonly ranges: readonly KeyRange[];
 }
 
 /** Needs no quorum: a baseline that is too old only makes the group count as changed. */
-const baselineCall = peerCall("read.baseline", ({ replicas }, { group, ranges }: Part) => {
+const baselineCall = peerCall("read.baseline", ({ replicas }, { group, ranges }: GroupRanges) => {
   const { parking, applied } = replicas.kv(group).replica;
   for (const { claims, isSpeculated, position } of parking.all) {
     const writes = claims.some((claim) =>
@@ -203,7 +204,7 @@ const baselineCall = peerCall("read.baseline", ({ replicas }, { group, ranges }:
  */
 const checkCall = peerCall(
   "read.check",
-  async (context, part: Part & { at: Position; since: Position }, options) => {
+  async (context, part: GroupRanges & { at: Position; since: Position }, options) => {
     const after = comparePositions(part.since, part.at) < 0 ? part.since : part.at;
     const { machine } = context.replicas.kv(part.group);
     const hasChanged = (after: Position): boolean =>
@@ -215,7 +216,7 @@ const checkCall = peerCall(
 );
 
 /** `Snapshot.needsCheck` for a position that the group has reported. Needs no quorum. */
-export const needsCheckCall: PeerCall<Part & { readonly at: Position }, boolean> = peerCall(
+export const needsCheckCall: PeerCall<GroupRanges & { readonly at: Position }, boolean> = peerCall(
   "read.needs-check",
   async (context, { group, ranges, at }, options) => {
     const what = (): string => "read these keys";
@@ -231,7 +232,7 @@ export const needsCheckCall: PeerCall<Part & { readonly at: Position }, boolean>
 /** Whether the group has kept the read lock until all others had granted it. */
 const heldCall = peerCall(
   "read.held",
-  async (context, part: Part & { at: Position; name: string }, options) =>
+  async (context, part: GroupRanges & { at: Position; name: string }, options) =>
     await stillOwns(context, part, options) &&
     context.replicas.kv(part.group).replica.parking.hasHeld(part.name),
 );
@@ -239,7 +240,7 @@ const heldCall = peerCall(
 /** Waits for `at`, and for all acknowledged writes. False if some of the keys have moved away. */
 async function stillOwns(
   context: Context,
-  { group, ranges, at }: Part & { readonly at: Position },
+  { group, ranges, at }: GroupRanges & { readonly at: Position },
   options: CallOptions,
 ): Promise<boolean> {
   const what = (): string => "read these keys";

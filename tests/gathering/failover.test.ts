@@ -232,12 +232,14 @@ test("a scan and a count are one snapshot, although groups change between their 
   };
   await write();
   peers.beforeRequest = (request) => /^5>3 (scan|count)$/.test(request) ? write() : undefined;
-  const page = await bare.kv.scan();
+  // A linearizable read would notice the writes, and begin again.
+  const options = { consistency: "session" } as const;
+  const page = await bare.kv.scan(options);
   expect([page.entries.map(({ key }) => key), page.position]).toEqual([
     ["a1", "z1"],
     page.entries[1]!.version,
   ]);
-  expect((await bare.kv.count()).count).toBe(4);
+  expect((await bare.kv.count(options)).count).toBe(4);
   const earlier = await bare.kv.scan({ at: page.position, reverse: true, limit: 1 });
   const rest = await bare.kv.scan({ at: page.position, reverse: true, cursor: earlier.cursor! });
   expect([...earlier.entries, ...rest.entries].map(({ key }) => key)).toEqual(["z1", "a1"]);

@@ -32,7 +32,8 @@ export async function followingRedirects<T>(
     try {
       return await attempt(redirect);
     } catch (error) {
-      if (!isRedirect(error) || !await context.peers.whenReady(options)) throw error;
+      if (!isRedirect(error)) throw error;
+      if ("group" in error.facts && !await context.peers.whenReady(options)) throw error;
       redirect = error;
     }
     // The first redirects are usual: from this node to the data, perhaps by way of the catalog.
