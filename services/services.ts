@@ -8,7 +8,7 @@ import { formatPosition } from "../core/position.ts";
 import { Activities } from "./call/activities.ts";
 import type { Blocked, CallOptions, Carillon, Kv, Version } from "./api.ts";
 import type { Backup, BackupOptions } from "./backup/backup.ts";
-import { takeBackup } from "./dispatch/backup.ts";
+import { takeBackup } from "./dispatch/gather/backup.ts";
 import type { Level } from "./call/command_levels.ts";
 import { type CommandEvent, type CommandOptions, commands } from "./stream/commands.ts";
 import { barrier, hasLoggedCommits } from "./call/barrier.ts";
@@ -21,7 +21,7 @@ import type { Move } from "./machines/kv/moves.ts";
 import { checkServiceLimits, defaultServiceLimits, type ServiceLimits } from "./limits.ts";
 import { CatalogMove } from "./log/catalog_move.ts";
 import { OneLog } from "./log.ts";
-import { linearizablePosition } from "./kv/gathered_reads.ts";
+import { linearizablePosition } from "./dispatch/gather/reads.ts";
 import type { KeyRange } from "./machines/keys.ts";
 import { Logs } from "./log/logs.ts";
 import { LogMover } from "./log/mover.ts";
@@ -86,7 +86,7 @@ export interface Services
    * HTTP API exposes this, so it is not part of `Carillon`.
    */
   commands(groups: readonly string[], options?: CommandOptions): AsyncIterable<CommandEvent>;
-  /** For adapters that read several ranges together: see `linearizablePosition` in kv/gathered_reads.ts. */
+  /** For adapters that read several ranges together: see `linearizablePosition` in dispatch/gather/reads.ts. */
   linearizablePosition(
     ranges: readonly KeyRange[],
     options?: CallOptions & { readonly candidate?: string },

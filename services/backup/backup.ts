@@ -1,6 +1,6 @@
 /**
  * A point-in-time backup of all keys and logs, taken while writes continue. One replica of each group opens a view of its
- * state at the same position (source.ts), and the views are read afterwards (dispatch/backup.ts).
+ * state at the same position (source.ts), and the views are read afterwards (dispatch/gather/backup.ts).
  */
 import type { CallOptions, Entry, Version } from "../api.ts";
 import type { BackedUpLog } from "./logs.ts";

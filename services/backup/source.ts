@@ -1,5 +1,5 @@
 /**
- * One group's share of a backup, for a reader on this node or another (dispatch/backup.ts). The stream holds the group's view until it ends, and
+ * One group's share of a backup, for a reader on this node or another (dispatch/gather/backup.ts). The stream holds the group's view until it ends, and
  * responds to the reader's requests in order.
  */
 import { CarillonError } from "../../core/errors.ts";

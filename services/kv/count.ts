@@ -30,7 +30,8 @@ export async function countGroup(
   await ready(context, replica, waitingFor(options, asked), what);
   await arrived(context, hosted, range, options, what);
   const claim = rangeClaim(range);
-  const position = asked ?? (isLocal ? replica.parking.executedUpTo(replica.applied, claim) : replica.applied);
+  const position = asked ??
+    (isLocal ? replica.parking.executedUpTo(replica.applied, claim) : replica.applied);
   const release = machine.oldVersions.hold(position);
   try {
     if (!isLocal) await executed(context, replica, claim, position, options, what);

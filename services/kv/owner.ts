@@ -13,7 +13,12 @@ export function owns({ orderer }: Context, group: GroupId, ranges: readonly KeyR
   return group === metaId || ranges.every((range) => partitionsOf(orderer.topology).belongsTo(range, group));
 }
 
-export function checkOwner(context: Context, group: GroupId, ranges: readonly KeyRange[], what: string): void {
+export function checkOwner(
+  context: Context,
+  group: GroupId,
+  ranges: readonly KeyRange[],
+  what: string,
+): void {
   if (!owns(context, group, ranges)) throw keysMoving(what);
 }
 

@@ -4,7 +4,7 @@ import { formatPosition, type Position } from "../../core/position.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import type { Partition, Partitions } from "../call/partitions.ts";
-import { gatherCount } from "../kv/gathered_reads.ts";
+import { gatherCount } from "../dispatch/gather/reads.ts";
 import type { KeyRange } from "../machines/keys.ts";
 
 /** No range has this many entries, so a check with it fails. */

@@ -1,6 +1,6 @@
 /**
  * The latest writes that were executed after their position in the log. A snapshot between the two points shows such a
- * write without the commands that have overtaken it (kv/linearizable.ts). Not replicated.
+ * write without the commands that have overtaken it (dispatch/gather/linearizable.ts). Not replicated.
  */
 import { comparePositions, type Position } from "../../../core/position.ts";
 import { type Claim, overlaps } from "./claims.ts";

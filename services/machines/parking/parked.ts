@@ -72,7 +72,7 @@ export interface Parked extends Taken {
 
 /**
  * A read lock has no effect, so its groups need not agree on its outcome: each may give it up alone, and the reader
- * finds out (kv/linearizable.ts).
+ * finds out (dispatch/gather/linearizable.ts).
  */
 export function isReadLock({ service, voters, claims }: Parked): boolean {
   return service === kvService && voters.length > 0 && !claims.some(({ writes }) => writes);

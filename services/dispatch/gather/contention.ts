@@ -1,6 +1,6 @@
 /** Remembers the reads that have just needed a read lock, so that repeating one skips an attempt that would fail. */
-import type { GroupId, Millis } from "../../core/ids.ts";
-import type { Context } from "../call/context.ts";
+import type { GroupId, Millis } from "../../../core/ids.ts";
+import type { Context } from "../../call/context.ts";
 
 const rememberedMs: Millis = 2_000;
 const readsMax = 64;

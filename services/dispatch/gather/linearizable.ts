@@ -3,27 +3,27 @@
  * nor those of a parked command and the writes that overtake it. So a snapshot may show a write without an earlier one,
  * and is returned only if all of it was current at one moment. If writes prevent that, a read lock creates such a moment.
  */
-import { CarillonError } from "../../core/errors.ts";
-import type { GroupId } from "../../core/ids.ts";
-import { before, comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
-import type { CallOptions, KvReadOptions } from "../api.ts";
-import { executed } from "../call/blocked.ts";
-import type { Context } from "../call/context.ts";
-import { orderParts } from "../call/order.ts";
-import { type Partition, partitionsOf } from "../call/partitions.ts";
-import { type PeerCall, peerCall } from "../call/peers/operations.ts";
-import type { Calling } from "../call/peers/peers.ts";
-import { boundary } from "../call/peers/positions.ts";
-import { followingRedirects } from "../call/peers/redirects.ts";
-import { passed, ready } from "../call/ready.ts";
-import { isLocal } from "../call/route.ts";
-import { kvService } from "../machines/command.ts";
-import type { KeyRange } from "../machines/keys.ts";
-import { encodeReadLock } from "../machines/kv/command.ts";
-import { overlaps, rangeClaim } from "../machines/parking/claims.ts";
-import { nameOf } from "../machines/parking/parked.ts";
-import { groupedBy } from "../memory/grouped.ts";
-import type { Snapshot } from "./at.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { before, comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
+import type { CallOptions, KvReadOptions } from "../../api.ts";
+import { executed } from "../../call/blocked.ts";
+import type { Context } from "../../call/context.ts";
+import { orderParts } from "../../call/order.ts";
+import { type Partition, partitionsOf } from "../../call/partitions.ts";
+import { type PeerCall, peerCall } from "../../call/peers/operations.ts";
+import type { Calling } from "../../call/peers/peers.ts";
+import { boundary } from "../../call/peers/positions.ts";
+import { followingRedirects } from "../../call/peers/redirects.ts";
+import { passed, ready } from "../../call/ready.ts";
+import { isLocal } from "../../call/route.ts";
+import { kvService } from "../../machines/command.ts";
+import type { KeyRange } from "../../machines/keys.ts";
+import { encodeReadLock } from "../../machines/kv/command.ts";
+import { overlaps, rangeClaim } from "../../machines/parking/claims.ts";
+import { nameOf } from "../../machines/parking/parked.ts";
+import { groupedBy } from "../../memory/grouped.ts";
+import type { Snapshot } from "../../kv/at.ts";
 import { recentContention, rememberContention } from "./contention.ts";
 
 export interface SnapshotRead<T> {

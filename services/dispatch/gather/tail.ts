@@ -2,13 +2,13 @@
  * Streams the records of a log that any node may have. It reads page by page with long polls, so it holds nothing at the
  * replica, and continues at another one after a failure or a move.
  */
-import type { Log, LogPage, LogReadOptions, LogRecord, TailOptions } from "../api.ts";
-import { sleep } from "../call/activities.ts";
-import type { Context } from "../call/context.ts";
-import { isTransient } from "../call/peers/peers.ts";
-import { boundary } from "../call/peers/positions.ts";
-import { parseFrom } from "../log/offsets.ts";
-import { Feed } from "../stream/feed.ts";
+import type { Log, LogPage, LogReadOptions, LogRecord, TailOptions } from "../../api.ts";
+import { sleep } from "../../call/activities.ts";
+import type { Context } from "../../call/context.ts";
+import { isTransient } from "../../call/peers/peers.ts";
+import { boundary } from "../../call/peers/positions.ts";
+import { parseFrom } from "../../log/offsets.ts";
+import { Feed } from "../../stream/feed.ts";
 
 const waitMs = 30_000;
 const retryMs = 250;

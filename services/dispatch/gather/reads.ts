@@ -2,31 +2,31 @@
  * Scans and counts on any node. A range of one group is read at its nearest replica. For several, a first round asks each
  * group for its position, and a second reads all at the latest of these, so the result is one snapshot.
  */
-import { CarillonError } from "../../core/errors.ts";
-import type { GroupId } from "../../core/ids.ts";
-import { formatPosition, latest, type Position, start } from "../../core/position.ts";
-import { metaId } from "../../core/topology.ts";
-import type { CallOptions, KvReadOptions, ReadOptions, ScanOptions, Version } from "../api.ts";
-import { scanBytesOf } from "../limits.ts";
-import type { Context } from "../call/context.ts";
-import { parseAfter } from "../call/parse.ts";
-import { type Partition, type Partitions, partitionsOf } from "../call/partitions.ts";
-import { type PeerCall, peerCall } from "../call/peers/operations.ts";
-import type { Calling } from "../call/peers/peers.ts";
-import { boundary } from "../call/peers/positions.ts";
-import { followingRedirects, keysMoving } from "../call/peers/redirects.ts";
-import { trailOf } from "../call/peers/trail.ts";
-import { ready } from "../call/ready.ts";
-import type { KeyRange } from "../machines/keys.ts";
-import type { Stored } from "../machines/kv/outcome.ts";
-import { groupedBy } from "../memory/grouped.ts";
-import { arrived } from "./arrived.ts";
-import { parseAt, type Snapshot } from "./at.ts";
-import { type Count, countGroup } from "./count.ts";
-import { formatCursor } from "./cursor.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { formatPosition, latest, type Position, start } from "../../../core/position.ts";
+import { metaId } from "../../../core/topology.ts";
+import type { CallOptions, KvReadOptions, ReadOptions, ScanOptions, Version } from "../../api.ts";
+import { scanBytesOf } from "../../limits.ts";
+import type { Context } from "../../call/context.ts";
+import { parseAfter } from "../../call/parse.ts";
+import { type Partition, type Partitions, partitionsOf } from "../../call/partitions.ts";
+import { type PeerCall, peerCall } from "../../call/peers/operations.ts";
+import type { Calling } from "../../call/peers/peers.ts";
+import { boundary } from "../../call/peers/positions.ts";
+import { followingRedirects, keysMoving } from "../../call/peers/redirects.ts";
+import { trailOf } from "../../call/peers/trail.ts";
+import { ready } from "../../call/ready.ts";
+import type { KeyRange } from "../../machines/keys.ts";
+import type { Stored } from "../../machines/kv/outcome.ts";
+import { groupedBy } from "../../memory/grouped.ts";
+import { arrived } from "../../kv/arrived.ts";
+import { parseAt, type Snapshot } from "../../kv/at.ts";
+import { type Count, countGroup } from "../../kv/count.ts";
+import { formatCursor } from "../../kv/cursor.ts";
 import { holdVersions, limitsOf, linearizable, needsCheckCall, partsOf } from "./linearizable.ts";
-import { checkOwner } from "./owner.ts";
-import { type Scan, scanGroup, type ScanPage, upToKey } from "./scan.ts";
+import { checkOwner } from "../../kv/owner.ts";
+import { type Scan, scanGroup, type ScanPage, upToKey } from "../../kv/scan.ts";
 
 /** Once the first partition has not filled a page, this many are read from other nodes concurrently. */
 const readAhead = 8;
@@ -163,7 +163,11 @@ function snapshotCount(
     return inSnapshot(context, parts, options, what, async (options) => {
       const counts = await Promise.all(
         parts.map(({ group, from, to }) =>
-          readGroup(context, countCall, { group, range: { from, to }, state: stateOf(options) }, { what, options, trail })
+          readGroup(context, countCall, { group, range: { from, to }, state: stateOf(options) }, {
+            what,
+            options,
+            trail,
+          })
         ),
       );
       return {
@@ -264,7 +268,11 @@ export async function readParts(
   options: KvReadOptions | undefined,
 ): Promise<ScanPage> {
   const entries: Stored[] = [];
-  let [bytes, position, needsCheck] = [scan.bytes ?? scanBytesOf(context.limits), parseAt(options) ?? start, false];
+  let [bytes, position, needsCheck] = [
+    scan.bytes ?? scanBytesOf(context.limits),
+    parseAt(options) ?? start,
+    false,
+  ];
   const isFull = (): boolean => entries.length === scan.limit || bytes <= 0;
   const partial = (): ScanPage => ({
     entries,

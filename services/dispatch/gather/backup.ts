@@ -3,29 +3,29 @@
  * so none may have passed that position when it learns it. For replicas on other nodes it is chosen with a lead, which grows
  * if one has passed it already. The views are then streamed through this node, which stores nothing.
  */
-import { CarillonError } from "../../core/errors.ts";
-import { latest, type Position } from "../../core/position.ts";
-import { groupById, type GroupSpec, groupsReaching, metaId, type Topology } from "../../core/topology.ts";
-import type { Context } from "../call/context.ts";
-import { isTransient, type PeerConnection } from "../call/peers/peers.ts";
-import type { Stored } from "../machines/kv/outcome.ts";
-import { plainName } from "../machines/log/command.ts";
-import type { StoredRecord } from "../machines/log/tail_run.ts";
-import type { Backup, BackupOptions } from "../backup/backup.ts";
-import { confirmCatalog, listedNow } from "../backup/catalog.ts";
-import type { MovingEntries } from "../backup/copies.ts";
-import { awaitingVotes, invalidated, unavailable, what } from "../backup/errors.ts";
-import { lackOf, type Undecided } from "../backup/missing.ts";
-import type { Absence } from "../backup/reach.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import { latest, type Position } from "../../../core/position.ts";
+import { groupById, type GroupSpec, groupsReaching, metaId, type Topology } from "../../../core/topology.ts";
+import type { Context } from "../../call/context.ts";
+import { isTransient, type PeerConnection } from "../../call/peers/peers.ts";
+import type { Stored } from "../../machines/kv/outcome.ts";
+import { plainName } from "../../machines/log/command.ts";
+import type { StoredRecord } from "../../machines/log/tail_run.ts";
+import type { Backup, BackupOptions } from "../../backup/backup.ts";
+import { confirmCatalog, listedNow } from "../../backup/catalog.ts";
+import type { MovingEntries } from "../../backup/copies.ts";
+import { awaitingVotes, invalidated, unavailable, what } from "../../backup/errors.ts";
+import { lackOf, type Undecided } from "../../backup/missing.ts";
+import type { Absence } from "../../backup/reach.ts";
 import {
   appliedIn,
   backupStream,
   type SourceItem,
   type SourceRequest,
   type ViewSummary,
-} from "../backup/source.ts";
-import { Taken } from "../backup/taken.ts";
-import type { GroupView, LogSummary } from "../backup/view.ts";
+} from "../../backup/source.ts";
+import { Taken } from "../../backup/taken.ts";
+import type { GroupView, LogSummary } from "../../backup/view.ts";
 
 /** About the longest round trip between regions. It doubles with each attempt. */
 const firstLeadMs = 250;

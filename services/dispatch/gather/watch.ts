@@ -2,26 +2,26 @@
  * Watches of keys whose groups are on other nodes. The changes of each group come from one of its replicas, and are merged by
  * position (stream/gathering.ts). The existing entries are scanned, so that both can continue at any replica.
  */
-import { CarillonError } from "../../core/errors.ts";
-import type { GroupId } from "../../core/ids.ts";
-import { formatPosition, type Position, start } from "../../core/position.ts";
-import type { Change, Version, WatchOptions, WatchRange } from "../api.ts";
-import { sleep } from "../call/activities.ts";
-import type { Context } from "../call/context.ts";
-import { parseAfter } from "../call/parse.ts";
-import type { Partition, Partitions } from "../call/partitions.ts";
-import { peerStream, type Served } from "../call/peers/operations.ts";
-import { isTransient } from "../call/peers/peers.ts";
-import { boundary, latestOf } from "../call/peers/positions.ts";
-import { followingRedirects } from "../call/peers/redirects.ts";
-import { type KeyRange, parseRange } from "../machines/keys.ts";
-import type { Stored } from "../machines/kv/outcome.ts";
-import { Feed } from "../stream/feed.ts";
-import { Gathering, type GroupItem } from "../stream/gathering.ts";
-import { KvEntry } from "./entry.ts";
-import { checkOwner } from "./owner.ts";
-import { positionOf, readParts } from "./gathered_reads.ts";
-import { watch, watchOwned } from "./watch.ts";
+import { CarillonError } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { formatPosition, type Position, start } from "../../../core/position.ts";
+import type { Change, Version, WatchOptions, WatchRange } from "../../api.ts";
+import { sleep } from "../../call/activities.ts";
+import type { Context } from "../../call/context.ts";
+import { parseAfter } from "../../call/parse.ts";
+import type { Partition, Partitions } from "../../call/partitions.ts";
+import { peerStream, type Served } from "../../call/peers/operations.ts";
+import { isTransient } from "../../call/peers/peers.ts";
+import { boundary, latestOf } from "../../call/peers/positions.ts";
+import { followingRedirects } from "../../call/peers/redirects.ts";
+import { type KeyRange, parseRange } from "../../machines/keys.ts";
+import type { Stored } from "../../machines/kv/outcome.ts";
+import { Feed } from "../../stream/feed.ts";
+import { Gathering, type GroupItem } from "../../stream/gathering.ts";
+import { KvEntry } from "../../kv/entry.ts";
+import { checkOwner } from "../../kv/owner.ts";
+import { positionOf, readParts } from "./reads.ts";
+import { watch, watchOwned } from "../../kv/watch.ts";
 
 type Changed = Exclude<Change, { kind: "caught-up" }>;
 
