@@ -21,6 +21,7 @@ export const cases = {
   changes: "how long writes pause during membership and placement changes",
   "replace-node": "time to replace a lost node that held gigabytes",
   traffic: "packets and bytes per put and idle node with 3 to 100 regions, on a virtual clock",
+  "call-path": "CPU time of local and forwarded puts, gets and watch events",
   "many-regions": "CPU time of a put with 1, 3 and 10 regions of real nodes",
   "cross-region": "local latency during cross-region transactions, on nine real nodes",
   outage: "a ten-minute outage of one region",

@@ -63,3 +63,10 @@ test(
   },
   120_000,
 );
+
+test("the call-path case measures each call at both nodes", async () => {
+  const rows = await run("call-path", "--calls", "1000", "--rounds", "1");
+  const measured = rows.filter(([, path]) => path === "local" || path === "forwarded");
+  expect(measured.length).toBe(8);
+  for (const row of measured) expect(parseFloat(row[2]!)).toBeGreaterThan(0);
+}, 120_000);
