@@ -5,6 +5,7 @@
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Checkpoints } from "../../edge/checkpoints/checkpoints.ts";
 import type { ClusterAgent } from "../../edge/node/cluster_agent.ts";
+import type { LocalNode } from "../../edge/node/node.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
 import type { Services } from "../../services/services.ts";
 import type { NodeClock } from "../sim/clocks.ts";
@@ -25,6 +26,8 @@ export class Incarnation {
   alive = true;
   /** The process is shutting down. */
   leaving = false;
+  /** The node and its components; null until it is open. */
+  local: LocalNode | null = null;
   node: RunningNode | null = null;
   services: Services | null = null;
   checkpoints: Checkpoints | null = null;

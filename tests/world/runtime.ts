@@ -10,6 +10,7 @@ import type { Incarnation } from "./machine.ts";
 import type { Network } from "./network.ts";
 import type { Plan } from "./plan.ts";
 import { Port } from "./port.ts";
+import { openRpcPort } from "./rpc_port.ts";
 import { cheapCryptography } from "./sealing.ts";
 
 /** Timer resolution. Timers never fire early. */
@@ -31,7 +32,7 @@ export function simulatedRuntime(
       residentBytes: () => 0,
       cpuSeconds: () => 0,
     },
-    serveRpc: () => Promise.reject(new Error("Cannot serve gRPC: this machine is simulated")),
+    serveRpc: async (address, serve) => await Promise.resolve(openRpcPort(incarnation, address, serve)),
     openDisk: () => Promise.resolve(incarnation.machine.disk.open(incarnation)),
     serveHttp: async (address, fetch) => await Promise.resolve(new Port(incarnation, address, { fetch })),
     openStream: (url, headers, events) => network.connect(incarnation, url, headers, events),

@@ -187,11 +187,12 @@ function withChanges(plan: Plan, prng: Prng, size: Size): Plan {
     return { ...group, acceptors, learners: acceptors };
   });
   const votesOf = (group: string): number => first.find(({ name }) => name === group)!.acceptors.length;
-  const regions = prng.pick([1, 3]);
+  // The founders of one named region would spend the run listening for an earlier cluster.
+  const regions = prng.pick([["local"], ["r0", "r1", "r2"]]);
   const topologyOf = (some: readonly string[]): Topology =>
     withMeta(parseTopology({
       cluster: "world",
-      nodes: some.map((name, index) => ({ name, region: `r${index % regions}`, link: addressOf(index + 1) })),
+      nodes: some.map((name, index) => ({ name, region: regions[index % regions.length]!, link: addressOf(index + 1) })),
       groups: first,
     }));
   const times = (least: number): number[] =>

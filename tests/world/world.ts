@@ -1,20 +1,13 @@
 /**
- * A whole cluster on one virtual clock: the real host, journal, codec, links, replicas and services of every node, on
- * simulated machines, disks and networks, with clients, faults and checks. A run has two phases. In the first, any
+ * A whole cluster on one virtual clock: real nodes, opened as the product opens them, on simulated machines, disks and
+ * networks, with clients, faults and checks. A run has two phases. In the first, any
  * fault may occur and only safety is checked. Then a quorum is healed, and all work must complete (liveness).
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
-import { decodeCbor, encodeCbor } from "../../edge/codec/cbor.ts";
-import { Checkpoints } from "../../edge/checkpoints/checkpoints.ts";
-import type { Runtime } from "../../edge/runtime.ts";
-import { readSaved } from "../../edge/cluster/config_file.ts";
-import { startExpiryTimer } from "../../edge/node/expiry.ts";
-import { ClusterAgent } from "../../edge/node/cluster_agent.ts";
-import { removed } from "../../edge/node/resolve.ts";
-import { type RunningNode, startNode } from "../../edge/node/start_node.ts";
-import { createServices } from "../../services/services.ts";
+import { openNode } from "../../edge/node/open.ts";
+import type { RunningNode } from "../../edge/node/start_node.ts";
 import { NodeClock } from "../sim/clocks.ts";
 import { mix, Prng } from "../sim/prng.ts";
 import { Violation } from "../sim/oracle/violation.ts";
@@ -216,73 +209,10 @@ export class World {
   start(machine: Machine): void {
     if (this.members?.isAbsent(machine.id) || this.disaster?.isOff(machine.id)) return;
     const incarnation = machine.begin();
-    const { plan } = this;
     this.counts.starts++;
     this.network.restarted(machine.id);
     this.say(() => `n${machine.id} starts (incarnation ${incarnation.number})`);
-    const runtime = simulatedRuntime(incarnation, this.network, plan, this.#buggify);
-    const identity = testIdentity(runtime.cryptography, plan.topology, machine.id);
-    const begin = (topology: Topology): Promise<RunningNode> =>
-      startNode({
-        runtime,
-        topology,
-        self: machine.id,
-        durability: plan.durability,
-        isGoverned: (this.members ?? this.disaster ?? this.wipes) !== null && "version" in topology,
-        hasRegistry: plan.moves !== undefined,
-        data: "disk",
-        limits: plan.limits,
-        segmentBytes: plan.segmentBytes,
-        link: { host: `10.0.0.${machine.id}`, port: 4000 },
-        links: { driver: plan.link },
-        identity: this.disaster?.guard(incarnation, identity, topology) ?? identity,
-        log: (sentence) => this.say(() => `n${machine.id} says: ${sentence}`),
-        onFatal: (error) => this.#fatal(incarnation, error),
-      });
-    const serving = plan.moves === undefined
-      ? begin(plan.topology).then((node) => this.#serve(incarnation, node, runtime, plan.topology))
-      : this.#startMember(incarnation, runtime, begin);
-    serving.catch((error: Error) => this.#fatal(incarnation, error));
-  }
-
-  /** Starts a node that follows the cluster's stored configuration. */
-  async #startMember(
-    incarnation: Incarnation,
-    runtime: Runtime,
-    begin: (topology: Topology) => Promise<RunningNode>,
-  ): Promise<void> {
-    const { id } = incarnation.machine;
-    const invitation = this.members?.invitationOf(id) ?? null;
-    const told = invitation === null ? {} : { keys: ["ck1_simulated"] };
-    const saved = await readSaved(await runtime.openDisk("disk"), runtime.crc32);
-    const document = saved?.document ?? invitation;
-    if (document?.nodes.every((node) => node.id !== id)) throw removed(`n${id}`);
-    const topology = { ...document ?? this.plan.membership?.founding ?? this.plan.topology };
-    const node = await begin(topology);
-    await this.#serve(incarnation, node, runtime, topology);
-    if (!incarnation.up) return;
-    const { durability } = this.plan;
-    incarnation.member = new ClusterAgent({
-      runtime,
-      resolved: {
-        topology,
-        document,
-        self: id,
-        advertised: told,
-        durability,
-        origins: [],
-        serviceLimits: {},
-      },
-      identity: null,
-      node,
-      services: incarnation.services!,
-      checkpoints: incarnation.checkpoints!,
-      keys: {},
-      log: (sentence) => this.say(() => `n${incarnation.machine.id} says: ${sentence}`),
-      onRemoved: (error) => this.#fatal(incarnation, error),
-    });
-    incarnation.services!.onNewReplica((replica) => incarnation.checkpoints!.add(replica));
-    incarnation.member.start();
+    this.#open(incarnation).catch((error: Error) => this.#fatal(incarnation, error));
   }
 
   crash(machine: Machine, how: "power" | "kill"): void {
@@ -299,13 +229,9 @@ export class World {
   stop(machine: Machine): void {
     const incarnation = machine.incarnation!;
     this.say(() => `n${machine.id} is stopped`);
-    const { node, services, checkpoints } = incarnation;
     incarnation.leaving = true;
-    incarnation.member?.close();
     const end = async (): Promise<void> => {
-      await checkpoints!.close();
-      await node!.close();
-      await services!.close();
+      await incarnation.local!.close();
       if (!incarnation.alive) return;
       this.crash(machine, "kill");
       this.faults.startLater(machine, supervisorMs);
@@ -326,60 +252,55 @@ export class World {
 
   // ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 
-  /** Mirrors `edge/node/node.ts`: services restore their newest checkpoints, then apply what has been ordered since. */
-  async #serve(
-    incarnation: Incarnation,
-    node: RunningNode,
-    runtime: Runtime,
-    topology: Topology,
-  ): Promise<void> {
+  async #open(incarnation: Incarnation): Promise<void> {
+    const { plan } = this;
+    const { id } = incarnation.machine;
+    const runtime = simulatedRuntime(incarnation, this.network, plan, this.#buggify);
+    const invitation = this.members?.invitationOf(id) ?? null;
+    const local = await openNode(
+      {
+        self: `n${id}`,
+        data: "disk",
+        durability: plan.durability,
+        links: { driver: plan.link },
+        checkpoints: plan.checkpoints,
+        readyWithinMs: 0,
+        onNotice: (sentence) => this.say(() => `n${id} says: ${sentence}`),
+        onEvent: (event) => this.samples.told(incarnation, event),
+        onCrash: (error) => this.#fatal(incarnation, error),
+      },
+      runtime,
+      {
+        topology: invitation ?? plan.membership?.founding ?? plan.topology,
+        ...invitation && { invited: { document: invitation, self: id } },
+        advertised: invitation === null ? {} : { keys: ["ck1_simulated"] },
+        identity: (topology) => {
+          const identity = testIdentity(runtime.cryptography, plan.topology, id);
+          return this.disaster?.guard(incarnation, identity, topology) ?? identity;
+        },
+        limits: plan.limits,
+        serviceLimits: plan.serviceLimits,
+        segmentBytes: plan.segmentBytes,
+        onRecovered: (node, topology) => this.#recovered(incarnation, node, topology),
+      },
+    );
+    if (!incarnation.alive) return;
+    const { node, services, checkpoints, agent } = local.components;
+    Object.assign(incarnation, { local, node, services, checkpoints, member: plan.moves ? agent : null });
+    this.say(() => `n${id} is up, ${node.recovery.records} records`);
+    this.work.started(incarnation);
+  }
+
+  #recovered(incarnation: Incarnation, node: RunningNode, topology: Topology): void {
     if (!incarnation.alive) return;
     if (this.plan.durability !== "memory") this.#listen(incarnation.machine.id, node);
     this.residency?.started(node, topology);
-    const { serviceLimits, checkpoints: limits } = this.plan;
-    const { clock } = runtime;
-    const after = (ms: Millis, callback: () => void): () => void =>
-      clock.wakeAt(clock.now().mono + ms, callback);
     const { unvoted = 0 } = this.plan;
     if (unvoted > 0) {
       const multicast = node.orderer.multicast.bind(node.orderer);
       node.orderer.multicast = (groups, payload, refused, withinMs, isVoted, parts) =>
         multicast(groups, payload, refused, withinMs, isVoted && !incarnation.prng.chance(unvoted), parts);
     }
-    const services = createServices(node.orderer, {
-      after,
-      encodeCbor,
-      decodeCbor,
-      limits: serviceLimits,
-      checksum: runtime.crc32,
-      held: true,
-      peers: node.peers,
-    });
-    startExpiryTimer(
-      clock,
-      services.expiry,
-      node,
-      (line) => this.say(() => `n${incarnation.machine.id} says: ${line}`),
-    );
-    const checkpoints = new Checkpoints({
-      self: incarnation.machine.id,
-      topology,
-      node: node.checkpointing,
-      replicas: services.replicas,
-      clock,
-      hash: (key, data) => runtime.cryptography.hmacSha256(key, data),
-      crc32: runtime.crc32,
-      limits,
-      tell: (event) => this.samples.told(incarnation, event),
-      log: (sentence) => this.say(() => `n${incarnation.machine.id} says: ${sentence}`),
-    });
-    await checkpoints.restore();
-    if (!incarnation.alive) return;
-    services.start();
-    checkpoints.start();
-    Object.assign(incarnation, { node, services, checkpoints });
-    this.say(() => `n${incarnation.machine.id} is up, ${node.recovery.records} records`);
-    this.work.started(incarnation);
   }
 
   /** Observes the node's outgoing messages before the link encrypts them. */

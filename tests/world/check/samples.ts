@@ -99,7 +99,7 @@ export class Samples {
 
   /** The nodes' own state checks may report a difference only if acknowledged writes have been lost. */
   told({ machine, alive }: Incarnation, event: Happening): void {
-    if (!alive) return;
+    if (!alive || event.kind !== "state-differs" && event.kind !== "state-repaired") return;
     const sentence = `n${machine.id} ${describe(event)}`;
     this.#world.say(() => sentence);
     if (event.kind === "state-repaired") this.repairs++;
