@@ -19,11 +19,12 @@
  * Exit code: 0 if no seed failed, 1 if one did, 2 for a usage error.
  */
 import type { LinkDriver } from "../../edge/link/open.ts";
-import { anySeed, CommandLine, exit, formatCounts } from "../harness/arguments.ts";
+import { anySeed, CommandLine, exit } from "../harness/arguments.ts";
 import { allRules } from "../planted/bugs.ts";
 import { rerunPlanted } from "../planted/copy.ts";
 import { type Aim, aims } from "./aims.ts";
 import { coverageLines } from "./buggify.ts";
+import { coverageReport } from "./coverage.ts";
 import { optionsOf, type PlanSpec } from "./plan_shape.ts";
 import { describeFault } from "./fault.ts";
 import { drawPlan } from "./plan.ts";
@@ -89,11 +90,8 @@ async function one(options: Options, seed: number): Promise<number> {
   if (options.trace) { for (const fault of plan.faults) console.log(describeFault(fault)); }
   const outcome = await runPlan(plan, options.trace ? console.log : null);
   await report(outcome, options);
-  console.log(
-    `seed ${seed}: ${outcome.failure === null ? "no violation" : "VIOLATION"}, digest ${outcome.digest}; ${
-      formatCounts(outcome.counts)
-    }`,
-  );
+  console.log(`seed ${seed}: ${outcome.failure === null ? "no violation" : "VIOLATION"}, digest ${outcome.digest}`);
+  for (const line of coverageReport(outcome.counts)) console.log(line);
   return outcome.failure === null ? 0 : 1;
 }
 
@@ -106,6 +104,7 @@ async function many(options: Options): Promise<number> {
   const began = performance.now();
   let told = began;
   const totals: Record<string, number> = {};
+  const seedsWith: Record<string, number> = {};
   const failed: Outcome[] = [];
   let done = 0;
   const speed = (): string => {
@@ -121,7 +120,10 @@ async function many(options: Options): Promise<number> {
     () => !asked && (options.keepGoing || failed.length === 0),
     async (outcome) => {
       done++;
-      for (const [name, value] of Object.entries(outcome.counts)) totals[name] = (totals[name] ?? 0) + value;
+      for (const [name, value] of Object.entries(outcome.counts)) {
+        totals[name] = (totals[name] ?? 0) + value;
+        seedsWith[name] = (seedsWith[name] ?? 0) + Math.sign(value);
+      }
       if (outcome.failure !== null) {
         failed.push(outcome);
         await report(outcome, options);
@@ -141,8 +143,8 @@ async function many(options: Options): Promise<number> {
   if (done < options.seeds) {
     console.log(`to resume: --from ${options.from + done} --seeds ${options.seeds - done}`);
   }
-  console.log(formatCounts(totals));
-  for (const line of coverageLines()) console.log(line);
+  console.log("\nWhat the seeds have covered, and in parentheses how many of them:");
+  for (const line of [...coverageReport(totals, seedsWith), ...coverageLines()]) console.log(line);
   return failed.length === 0 ? 0 : 1;
 }
 

@@ -1,12 +1,16 @@
-/** A client of the simulated cluster. It calls one node at a time, with network latency, and reports each outcome. */
+/**
+ * A client of the simulated cluster, which reports the outcome of each call. It calls through the real client and HTTP,
+ * or it is embedded in one node at a time.
+ */
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
-import type { Services } from "../../services/services.ts";
+import type { LocalNode } from "../../edge/node/node.ts";
 import type { Prng } from "../sim/prng.ts";
-import type { Loop } from "./loop.ts";
-import type { Incarnation, Machine } from "./machine.ts";
+import type { Api } from "./fronts.ts";
+import type { Incarnation } from "./machine.ts";
+import type { World } from "./world.ts";
 
-/** One-way latency between a client and a node. */
+/** One-way latency of an embedded call. */
 const latencyMs = 0.2;
 
 export interface Times {
@@ -25,31 +29,28 @@ export type Reply<T> =
     readonly error: CarillonError | null;
   });
 
-export interface ClientEnvironment {
-  readonly loop: Loop;
-  readonly machines: ReadonlyMap<NodeId, Machine>;
-  /** Nodes that clients may call. */
-  reachable(): readonly NodeId[];
-  /** Clients should finish. */
-  readonly closing: boolean;
-  /** Time until clients may call again. */
-  readonly restMs: Millis;
-  answered(client: Client, code: string): void;
+/** Where a client opens streams. `incarnation` is null unless it is embedded. */
+export interface Source {
+  readonly api: Api;
+  readonly incarnation: Incarnation | null;
 }
 
 export class Client {
   readonly name: string;
   readonly prng: Prng;
   readonly timeoutMs: Millis;
-  /** Calls that a node has not finished, even if this client has timed out. */
+  /** Embedded calls that a node has not finished, even if this client has timed out. */
   readonly underWay: Set<object> = new Set();
   /** Never switches to another node. */
   readonly pinned: boolean;
-  readonly #world: ClientEnvironment;
+  /** While this is above 0, a remote client calls like an embedded one. */
+  embeddings = 0;
+  readonly #world: World;
+  readonly #isRemote: boolean;
   #node: NodeId;
 
   constructor(
-    world: ClientEnvironment,
+    world: World,
     name: string,
     prng: Prng,
     timeoutMs: Millis,
@@ -61,6 +62,7 @@ export class Client {
     this.timeoutMs = timeoutMs;
     this.pinned = node !== null;
     this.#node = node ?? prng.pick(world.reachable());
+    this.#isRemote = prng.split("front").chance(world.plan.fronts.remote);
   }
 
   get now(): Millis {
@@ -71,13 +73,24 @@ export class Client {
     return this.#world.closing;
   }
 
-  /** The node that it currently calls. */
+  /** The node that it currently calls, unless the real client chooses one. */
   get node(): NodeId {
     return this.#node;
   }
 
+  /** When a node gave the response that this client has just got, or a moment later. */
+  get answeredAt(): Millis {
+    return this.#isEmbedded ? this.now : this.#world.fronts.answeredAt;
+  }
+
   async pause(meanMs: Millis): Promise<void> {
-    const think = (): Promise<void> => this.#world.loop.sleep(this.prng.range(0, 2 * meanMs));
+    const think = (): Promise<void> => {
+      const { loop, plan } = this.#world;
+      if (!this.#isRemote || !plan.fronts.batch) return loop.sleep(this.prng.range(0, 2 * meanMs));
+      // Clients that batch wake at the same moments, or their calls would hardly ever meet.
+      const due = (Math.floor(this.now / meanMs) + this.prng.between(1, 2)) * meanMs;
+      return new Promise((resolve) => loop.queue.at(due, resolve));
+    };
     await think();
     const { restMs } = this.#world;
     if (restMs === 0) return;
@@ -90,22 +103,63 @@ export class Client {
     if (!this.pinned) this.#node = this.prng.pick(this.#world.reachable());
   }
 
-  /** The process at the current node, if it is up, for opening streams. */
+  /** The process at the current node, if it is up. */
   incarnation(): Incarnation | null {
     const incarnation = this.#world.machines.get(this.#node)!.incarnation;
     return incarnation?.up === true ? incarnation : null;
   }
 
+  /** Null if the client is embedded, and its node is down. */
+  source(): Source | null {
+    if (!this.#isEmbedded) return { api: this.#remote(), incarnation: null };
+    const incarnation = this.incarnation();
+    return incarnation && { api: incarnation.local!, incarnation };
+  }
+
   /** Calls the current node. After a failure, the client switches to a random one. */
-  async ask<T>(call: (services: Services) => Promise<T>): Promise<Reply<T>> {
+  ask<T>(call: (api: Api) => Promise<T>): Promise<Reply<T>> {
+    return this.#isEmbedded ? this.askEmbedded(call) : this.askAs(this.#world.fronts.token, call);
+  }
+
+  /** For what only a node's own process can do or see. */
+  askEmbedded<T>(call: (node: LocalNode) => Promise<T>): Promise<Reply<T>> {
+    return this.#ask("embedded", (node) => this.#callEmbedded(call, node));
+  }
+
+  /** Calls through the real client, with this token. */
+  askAs<T>(token: string | undefined, call: (api: Api) => Promise<T>): Promise<Reply<T>> {
+    return this.#ask(this.#world.plan.fronts.batch ? "batching client" : "client", async (node) => {
+      const calledAt = this.now;
+      try {
+        const value = await call(this.#remote(token));
+        return { ok: true, value, node, calledAt, answeredAt: this.now };
+      } catch (error) {
+        if (!(error instanceof CarillonError)) throw error;
+        return { ok: false, code: error.code, outcome: outcomeOf(error), error, node, calledAt, answeredAt: this.now };
+      }
+    });
+  }
+
+  get #isEmbedded(): boolean {
+    return !this.#isRemote || this.embeddings > 0;
+  }
+
+  #remote(token?: string): Api {
+    const { fronts, plan } = this.#world;
+    return fronts.client(plan.fronts.failsOver && !this.pinned ? "all" : this.#node, token);
+  }
+
+  async #ask<T>(front: string, call: (node: NodeId) => Promise<Reply<T>>): Promise<Reply<T>> {
     if (!this.#world.reachable().includes(this.#node)) this.moveOn();
-    const reply = await this.#call(call, this.#node);
-    this.#world.answered(this, reply.ok ? "ok" : reply.code);
-    if (!reply.ok) this.moveOn();
+    const reply = await call(this.#node);
+    this.#world.answered(this, front, reply.ok ? "ok" : reply.code);
+    if (reply.ok) return reply;
+    this.#world.say(() => `${this.name} at n${reply.node} is told ${reply.outcome}: ${reply.error?.message ?? reply.code}`);
+    this.moveOn();
     return reply;
   }
 
-  #call<T>(call: (services: Services) => Promise<T>, node: NodeId): Promise<Reply<T>> {
+  #callEmbedded<T>(call: (node: LocalNode) => Promise<T>, node: NodeId): Promise<Reply<T>> {
     const { loop } = this.#world;
     const { queue } = loop;
     const calledAt = queue.now;
@@ -135,8 +189,7 @@ export class Client {
           off();
         };
         incarnation.now(() => {
-          // A node that is shutting down no longer has services.
-          call(incarnation.services!).then(
+          call(incarnation.local!).then(
             (value) => {
               forget();
               queue.after(latencyMs, () => {
@@ -151,7 +204,7 @@ export class Client {
               if (!(error instanceof CarillonError)) return loop.fail(error);
               queue.after(
                 latencyMs,
-                () => fail(error.code, error.outcome === "none" ? "none" : "unknown", error),
+                () => fail(error.code, outcomeOf(error), error),
               );
             },
           );
@@ -159,4 +212,8 @@ export class Client {
       });
     });
   }
+}
+
+function outcomeOf({ outcome }: CarillonError): "none" | "unknown" {
+  return outcome === "none" ? "none" : "unknown";
 }

@@ -6,6 +6,7 @@ import { parseTopology } from "../../core/topology.ts";
 import { unixMillis } from "../../edge/runtime.ts";
 import type { Services } from "../../services/services.ts";
 import { wallStart } from "../sim/clocks.ts";
+import { embeddedOnly } from "./front_plans.ts";
 import { addressOf } from "./network.ts";
 import { drawPlan } from "./plan.ts";
 import { World } from "./world.ts";
@@ -52,6 +53,7 @@ class Cluster {
       sealing: "cheap",
       clock: { ...plan.clock, offsetMs: 0, drift: 0 },
       permanentFault: "none",
+      fronts: embeddedOnly,
       work: { ...plan.work, kinds: [] },
     });
   }

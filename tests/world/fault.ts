@@ -20,6 +20,14 @@ export type FaultSpec =
     readonly lastsMs: Millis;
     readonly breaks: boolean;
   }
+  /** The same between the target and the clients. */
+  | {
+    readonly kind: "client-cut";
+    readonly shape: "deaf" | "mute" | "isolated";
+    readonly target: Target;
+    readonly lastsMs: Millis;
+    readonly breaks: boolean;
+  }
   | {
     readonly kind: "slow-path";
     readonly from: NodeId;
@@ -106,7 +114,7 @@ export function drawFaults(
   const nodes = topology.nodes.map(({ id }) => id);
   const target = (own: Prng): Target => own.chance(0.4) ? 0 : own.pick(nodes);
   const down = (own: Prng): Millis => own.longTail(own.pick([5, 60, 400]));
-  const draws: Readonly<Record<FaultKind, (own: Prng) => FaultSpec>> = {
+  const draws: Readonly<Record<Exclude<FaultKind, "client-cut">, (own: Prng) => FaultSpec>> = {
     "break": (own) => ({ kind: "break", nodes: own.sample(nodes, 2) as [NodeId, NodeId] }),
     "cut": (own) => ({
       kind: "cut",

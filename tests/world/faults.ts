@@ -6,7 +6,7 @@ import type { Promises } from "./check/promises.ts";
 import type { Samples } from "./check/samples.ts";
 import { DataLoss } from "./data_loss.ts";
 import type { Machine } from "./machine.ts";
-import type { Network } from "./network.ts";
+import { type Network, outside } from "./network.ts";
 import type { Plan } from "./plan.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Loop } from "./loop.ts";
@@ -15,6 +15,7 @@ export interface FaultEnvironment {
   readonly plan: Plan;
   readonly loop: Loop;
   readonly network: Network;
+  readonly fronts: { readonly network: Network };
   readonly machines: ReadonlyMap<NodeId, Machine>;
   readonly samples: Samples;
   readonly promises: Promises;
@@ -73,6 +74,7 @@ export class Faults {
     this.#over = true;
     const { machines, network, plan } = this.#world;
     network.mendAll();
+    this.#world.fronts.network.mendAll();
     network.faults = {
       delayMinMs: 0.1,
       delayTypicalMs: 0.3,
@@ -123,8 +125,10 @@ export class Faults {
     switch (fault.kind) {
       case "break":
         return network.breakBetween(...fault.nodes);
-      case "cut": {
-        const paths = pathsOf(fault.shape, machine.id, nodes);
+      case "cut":
+      case "client-cut": {
+        const { network } = fault.kind === "cut" ? this.#world : this.#world.fronts;
+        const paths = pathsOf(fault.shape, machine.id, fault.kind === "cut" ? nodes : [outside]);
         for (const [from, to] of paths) network.cut(from, to);
         return this.later(fault.lastsMs, () => {
           if (fault.breaks) { for (const [from, to] of paths) network.breakBetween(from, to); }

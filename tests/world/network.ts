@@ -28,8 +28,8 @@ export interface NetworkFaults {
 /** Approximate retransmission delay. */
 const retransmitMs = 60;
 export interface NetworkEvents {
-  /** This many bytes have reached the other side. */
-  onArrival(from: NodeId, to: NodeId, bytes: number): void;
+  /** This many bytes have reached the other side. `sentAt` is known only for connections. */
+  onArrival(from: NodeId, to: NodeId, bytes: number, sentAt?: Millis): void;
 }
 
 /** The machine of the clients. Its paths can be cut and slowed like those between nodes. */
@@ -214,8 +214,8 @@ export class Network {
     return false;
   }
 
-  arrived(from: NodeId, to: NodeId, bytes: number): void {
-    this.#events.onArrival(from, to, bytes);
+  arrived(from: NodeId, to: NodeId, bytes: number, sentAt?: Millis): void {
+    this.#events.onArrival(from, to, bytes, sentAt);
   }
 
   forget(connection: Socket): void {

@@ -2,11 +2,18 @@
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Network } from "./network.ts";
 
+interface Piece {
+  readonly sentAt: Millis;
+  readonly due: Millis;
+  readonly bytes: number;
+  readonly arrive: () => void;
+}
+
 export class Pipe {
   readonly from: NodeId;
   readonly to: NodeId;
   readonly #network: Network;
-  readonly #pieces: { readonly due: Millis; readonly bytes: number; readonly arrive: () => void }[] = [];
+  readonly #pieces: Piece[] = [];
   #lastDue: Millis = 0;
   #awaiting = false;
   #dead = false;
@@ -23,7 +30,7 @@ export class Pipe {
     const due = Math.max(queue.now + this.#network.delay(this.from, this.to), this.#lastDue) +
       bytes / this.#network.faults.bytesPerMs;
     this.#lastDue = due;
-    this.#pieces.push({ due, bytes, arrive });
+    this.#pieces.push({ sentAt: queue.now, due, bytes, arrive });
     this.#wait();
   }
 
@@ -48,7 +55,7 @@ export class Pipe {
       this.#awaiting = false;
       const piece = this.#pieces.shift()!;
       this.#wait();
-      if (piece.bytes > 0) this.#network.arrived(this.from, this.to, piece.bytes);
+      if (piece.bytes > 0) this.#network.arrived(this.from, this.to, piece.bytes, piece.sentAt);
       piece.arrive();
     });
   }

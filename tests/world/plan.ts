@@ -17,6 +17,7 @@ import type { Wipe } from "./wipes.ts";
 import type { Loss } from "./disaster.ts";
 import type { DiskFaults } from "./disk.ts";
 import { drawFaults, type Fault } from "./fault.ts";
+import { embeddedOnly, type FrontPlan, withFronts } from "./front_plans.ts";
 import type { Membership } from "./members.ts";
 import { addressOf, type NetworkFaults } from "./network.ts";
 import { type Burst, stretched } from "./stretch.ts";
@@ -111,6 +112,7 @@ export interface Plan {
   readonly clock: ClockFaults;
   readonly tickMs: Millis;
   readonly work: Work;
+  readonly fronts: FrontPlan;
   /** When clients are active. */
   readonly bursts: readonly Burst[];
   readonly faults: readonly Fault[];
@@ -176,13 +178,14 @@ export function drawPlan(seed: number, options: PlanOptions = {}): Plan {
     clock: drawClock(prng.split("clock")),
     tickMs: prng.chance(0.1) ? 0 : prng.range(0.2, 3),
     work: drawWork(prng.split("work")),
+    fronts: embeddedOnly,
     bursts: [{ from: 0, until: Infinity }],
     faults: drawFaults(prng.split("faults"), topology, durability, safetyMs),
     safetyMs,
     permanentFault: prng.chance(0.5) ? "none" : prng.pick(["dead", "cut"]),
     allowsLostWrites: false,
   };
-  const aimed = options.aim === undefined ? plan : options.aim(plan, prng.split("aim"));
+  const aimed = withFronts(options.aim?.(plan, prng.split("aim")) ?? plan, prng.split("fronts"));
   return options.longSeconds === undefined
     ? aimed
     : stretched(aimed, prng.split("stretch"), options.longSeconds * 1_000);

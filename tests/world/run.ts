@@ -71,6 +71,7 @@ function countsOf(world: World): Record<string, number> {
   return {
     events: world.loop.events,
     ...counts,
+    ...world.coverage.counts,
     ...world.members?.counts,
     ...world.disaster?.counts,
     ...world.wipes?.counts,
@@ -111,7 +112,7 @@ function countsOf(world: World): Record<string, number> {
     abandoned: world.samples.abandoned,
     faults: faults.total,
     restored: faults.dataLoss.restored,
-    ...Object.fromEntries(Object.entries(faults.counts).map(([kind, count]) => [`fault ${kind}`, count])),
+    ...Object.fromEntries(Object.entries(faults.counts).map(([kind, count]) => [`faults: ${kind}`, count])),
     virtualMs: Math.round(world.loop.queue.now),
     healedMs: Math.round(world.healedMs),
   };

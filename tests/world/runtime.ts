@@ -1,6 +1,6 @@
 /** The `Runtime` of one incarnation on a simulated machine. The seed determines every result. */
 import { crc32 } from "node:zlib";
-import type { Millis } from "../../core/ids.ts";
+import type { Micros, Millis } from "../../core/ids.ts";
 import { cryptography } from "../../edge/runtime/cryptography.ts";
 import { type Clock, type Runtime, unixMillis } from "../../edge/runtime.ts";
 import { wallStart } from "../sim/clocks.ts";
@@ -73,14 +73,19 @@ function simulatedClock(incarnation: Incarnation, tickMs: Millis, buggify: Buggi
 }
 
 /** The clock of the machine `outside`, for clients: true time, without faults. */
-export function outsideClock({ queue }: Loop): Clock {
+export function outsideClock({ queue }: Loop): Runtime["clock"] {
+  const wall = (): Micros => wallStart + Math.floor(queue.now * 1_000);
+  const wakeAt: Clock["wakeAt"] = (at, callback) => {
+    if (at === Infinity) return nothing;
+    const event = queue.at(at, callback);
+    return () => queue.cancel(event);
+  };
   return {
-    now: () => ({ mono: queue.now, wall: wallStart + Math.floor(queue.now * 1_000) }),
-    wakeAt(at, callback) {
-      if (at === Infinity) return nothing;
-      const event = queue.at(at, callback);
-      return () => queue.cancel(event);
-    },
+    now: () => ({ mono: queue.now, wall: wall() }),
+    mono: () => queue.now,
+    unixMs: () => Math.floor(unixMillis(wall())),
+    after: (ms, callback) => wakeAt(queue.now + ms, callback),
+    wakeAt,
     soon: (callback) => void queue.after(0, callback),
   };
 }

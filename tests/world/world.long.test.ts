@@ -217,7 +217,7 @@ test("members, votes, groups and keys change together, and every change complete
     }
   }
   expect([...made]).toEqual(
-    expect.arrayContaining(["joined", "votesMoved", "groupsRemoved", "lost", "fault wipe"]),
+    expect.arrayContaining(["joined", "votesMoved", "groupsRemoved", "lost", "faults: wipe"]),
   );
 }, 240_000);
 

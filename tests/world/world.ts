@@ -17,9 +17,11 @@ import { Acknowledged } from "./check/durable.ts";
 import { Promises } from "./check/promises.ts";
 import { Residency } from "./check/residency.ts";
 import { Samples } from "./check/samples.ts";
+import { Coverage } from "./coverage.ts";
 import { Disaster } from "./disaster.ts";
 import { SimDisk } from "./disk.ts";
 import { Faults } from "./faults.ts";
+import { Fronts } from "./fronts.ts";
 import { Loop } from "./loop.ts";
 import { beginLogMoves, checkLogsCleanedUp } from "./log_moves.ts";
 import { beginMoves, checkCleanedUp } from "./moves.ts";
@@ -51,6 +53,8 @@ export class World {
   readonly loop = new Loop();
   readonly machines = new Map<NodeId, Machine>();
   readonly network: Network;
+  readonly fronts: Fronts;
+  readonly coverage = new Coverage(this);
   readonly faults: Faults;
   readonly acknowledged: Acknowledged;
   readonly residency: Residency | null;
@@ -105,6 +109,7 @@ export class World {
         },
       },
     });
+    this.fronts = new Fronts(this, prng.split("fronts"), this.#buggify, (node, bytes) => this.#mix(node, bytes));
     this.faults = new Faults(this, prng.split("faults"));
     this.samples = new Samples(this, prng.split("samples"));
     this.work = new Workload(this, prng.split("work"));
@@ -210,7 +215,7 @@ export class World {
     if (this.members?.isAbsent(machine.id) || this.disaster?.isOff(machine.id)) return;
     const incarnation = machine.begin();
     this.counts.starts++;
-    this.network.restarted(machine.id);
+    for (const { network } of [this, this.fronts]) network.restarted(machine.id);
     this.say(() => `n${machine.id} starts (incarnation ${incarnation.number})`);
     this.#open(incarnation).catch((error: Error) => this.#fatal(incarnation, error));
   }
@@ -223,7 +228,7 @@ export class World {
       machine.powered = false;
       machine.disk.losePower();
     }
-    this.network.processEnded(machine.id, how === "power");
+    for (const { network } of [this, this.fronts]) network.processEnded(machine.id, how === "power");
   }
 
   stop(machine: Machine): void {
@@ -240,7 +245,8 @@ export class World {
     end().catch((error) => this.loop.fail(error));
   }
 
-  answered(client: Client, code: string): void {
+  answered(client: Client, front: string, code: string): void {
+    this.coverage.called(front, client.name, code);
     this.counts.calls++;
     if (code !== "ok") this.counts.failedCalls++;
     this.#mix(code.length, client.node);
@@ -265,6 +271,7 @@ export class World {
         links: { driver: plan.link },
         checkpoints: plan.checkpoints,
         readyWithinMs: 0,
+        ...this.fronts.optionsOf(id),
         onNotice: (sentence) => this.say(() => `n${id} says: ${sentence}`),
         onEvent: (event) => this.samples.told(incarnation, event),
         onCrash: (error) => this.#fatal(incarnation, error),
@@ -281,6 +288,7 @@ export class World {
         limits: plan.limits,
         serviceLimits: plan.serviceLimits,
         segmentBytes: plan.segmentBytes,
+        onAssembled: (node) => this.fronts.assembled(incarnation, node),
         onRecovered: (node, topology) => this.#recovered(incarnation, node, topology),
       },
     );
@@ -295,6 +303,7 @@ export class World {
     if (!incarnation.alive) return;
     if (this.plan.durability !== "memory") this.#listen(incarnation.machine.id, node);
     this.residency?.started(node, topology);
+    this.coverage.started(node);
     const { unvoted = 0 } = this.plan;
     if (unvoted > 0) {
       const multicast = node.orderer.multicast.bind(node.orderer);
@@ -318,7 +327,7 @@ export class World {
   #machine(id: NodeId, prng: Prng): Machine {
     const { plan } = this;
     const disk = new SimDisk(`n${id}`, plan.disk, prng.split("disk"), this.#buggify, {
-      onSafe: (bytes) => this.acknowledged.safe(id, bytes),
+      onSafe: (bytes) => this.acknowledged.safe(id, bytes, this.loop.queue.now),
       onWritten: (bytes) => this.residency?.written(id, bytes),
     });
     return new Machine({
@@ -347,6 +356,7 @@ export class World {
     if (!refused && !explained(error)) {
       return this.loop.fail(error instanceof CarillonError ? new Violation("fatal", error.message) : error);
     }
+    incarnation.leaving = true;
     // In a separate event, because the process is still running code.
     this.loop.queue.after(0, () => {
       if (!incarnation.alive) return;

@@ -2,9 +2,10 @@
  * Checks that a write is durable at a quorum of its group's acceptors before a node acknowledges it. Every value
  * carries a unique mark, which is searched for in the sectors that the simulated disks have synced.
  */
-import type { GroupId, NodeId } from "../../../core/ids.ts";
+import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import { groupById } from "../../../core/topology.ts";
 import { demand } from "../../sim/oracle/violation.ts";
+import type { Client } from "../client.ts";
 import type { Plan } from "../plan.ts";
 import type { Residency } from "./residency.ts";
 
@@ -16,13 +17,14 @@ export class Acknowledged {
   checked = 0;
   readonly #plan: Plan;
   readonly #residency: Residency | null;
-  readonly #safe = new Map<NodeId, Set<number>>();
+  /** By node, when each mark became durable. */
+  readonly #safe = new Map<NodeId, Map<number, Millis>>();
   #last = 0;
 
   constructor(plan: Plan, residency: Residency | null) {
     this.#residency = residency;
     this.#plan = plan;
-    for (const { id } of plan.topology.nodes) this.#safe.set(id, new Set());
+    for (const { id } of plan.topology.nodes) this.#safe.set(id, new Map());
   }
 
   /** Returns a unique string by which a value can be recognised anywhere. */
@@ -30,7 +32,7 @@ export class Acknowledged {
     return `#${String(++this.#last).padStart(digits, "0")}#`;
   }
 
-  safe(node: NodeId, bytes: Uint8Array): void {
+  safe(node: NodeId, bytes: Uint8Array, now: Millis): void {
     const marks = this.#safe.get(node)!;
     for (
       let at = bytes.indexOf(hash);
@@ -40,12 +42,12 @@ export class Acknowledged {
       if (bytes[at + digits + 1] !== hash) continue;
       let mark = 0;
       for (let index = at + 1; index <= at + digits; index++) mark = mark * 10 + bytes[index]! - 48;
-      if (mark > 0 && mark <= this.#last) marks.add(mark);
+      if (mark > 0 && mark <= this.#last && !marks.has(mark)) marks.set(mark, now);
     }
   }
 
-  /** Call this at the moment that a node acknowledges the write. */
-  acknowledge(text: string, group: GroupId, by: NodeId): void {
+  /** Call this at the moment that the client's call resolves. */
+  acknowledge(text: string, group: GroupId, { node: by, answeredAt }: Client): void {
     if (this.#plan.durability !== "sync") return;
     const mark = Number(text.slice(1, digits + 1));
     const { acceptors, q2, name } = groupById(this.#plan.topology, group);
@@ -54,7 +56,7 @@ export class Acknowledged {
       ? acceptors
       : [...this.#safe.keys()];
     const quorums = this.#residency?.quorumsOf(text, group) ?? [{ acceptors: voters, q2 }];
-    const holders = voters.filter((node) => this.#safe.get(node)!.has(mark));
+    const holders = voters.filter((node) => (this.#safe.get(node)!.get(mark) ?? Infinity) <= answeredAt);
     this.checked++;
     demand(
       quorums.some(({ acceptors, q2 }) =>

@@ -28,8 +28,6 @@ export class Residency {
     /** 1 if any key or log move has completed. */
     seedsWithMoves: 0,
     logMovesCompleted: 0,
-    peerRequests: 0,
-    crossGroupCommits: 0,
     /** Values that were found on a disk, once for each node. */
     residentValues: 0,
     /** Values that some node was not allowed to store. */
@@ -52,17 +50,12 @@ export class Residency {
     this.#configured(plan.topology);
   }
 
-  /** Observes the configurations that a node adopts, which replace the content of `topology`, and its requests. */
+  /** Observes the configurations that a node adopts, which replace the content of `topology`. */
   started(node: RunningNode, topology: Topology): void {
     const configure = node.configure.bind(node);
     node.configure = () => {
       this.#configured(topology);
       configure();
-    };
-    const send = node.peers.send.bind(node.peers);
-    node.peers.send = (...request) => {
-      this.counts.peerRequests++;
-      return send(...request);
     };
   }
 
@@ -74,11 +67,6 @@ export class Residency {
   /** Call this before the value, which begins with a mark, is sent. */
   destine(value: string, destination: Destination): void {
     this.#destinations.set(value.slice(0, markLength), destination);
-  }
-
-  /** A transaction on these keys has committed. */
-  committed(keys: readonly string[]): void {
-    if (new Set(keys.map((key) => ownerOf(this.#newest, key))).size > 1) this.counts.crossGroupCommits++;
   }
 
   written(node: NodeId, bytes: Uint8Array): void {
@@ -173,7 +161,7 @@ export class Residency {
   }
 }
 
-function ownerOf({ groups }: Topology, key: string): GroupId {
+export function ownerOf({ groups }: Topology, key: string): GroupId {
   return groups.find(({ keys }) => keys.some((range) => covers(range, key)))!.id;
 }
 

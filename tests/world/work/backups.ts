@@ -6,10 +6,10 @@ import type { Millis } from "../../../core/ids.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import type { MissingKeys } from "../../../services/backup/missing.ts";
 import type { NamedKey } from "../../../services/memory/text.ts";
-import type { Services } from "../../../services/services.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { observeTakes } from "../check/takes.ts";
 import type { Client, Reply } from "../client.ts";
+import type { Api } from "../fronts.ts";
 import { type Kit, newValue, type Users } from "./kit.ts";
 import { type BackupFile, read, save, type Saved, textOf } from "./saved.ts";
 import { accounts } from "./transfers.ts";
@@ -127,7 +127,7 @@ export class Backups implements Users {
     const settings = { group: this.#group, retention: { records: 2 }, consumers: [consumer] };
     return (await this.#ask(
       client,
-      (services, options) => services.log(ledger).create({ ...settings, ...options }),
+      (api, options) => api.log(ledger).create({ ...settings, ...options }),
     )).ok;
   }
 
@@ -144,15 +144,15 @@ export class Backups implements Users {
     if (chance < 0.35) {
       const reply = await this.#ask(
         client,
-        (services, options) =>
-          services.txn().sum(tallies[0]!, 1).sum(tallies[1]!, 1).put(key, value, ending).append(
+        (api, options) =>
+          api.txn().sum(tallies[0]!, 1).sum(tallies[1]!, 1).put(key, value, ending).append(
             ledger,
             `txn ${value}`,
           )
             .commit(options),
       );
       if (!reply.ok || !reply.value.ok) return;
-      world.residency?.committed(tallies);
+      world.coverage.committed(tallies);
       this.#wrote(key, reply.value.position, reply);
       this.#appended(`txn ${value}`, reply.value.position, reply);
     } else if (chance < 0.65) {
@@ -164,7 +164,7 @@ export class Backups implements Users {
     } else if (chance < 0.8) {
       const reply = await this.#ask(
         client,
-        (services, options) => services.log(ledger).append(value, options),
+        (api, options) => api.log(ledger).append(value, options),
       );
       if (reply.ok) this.#appended(value, reply.value.position, reply);
     } else await this.#work(client);
@@ -175,8 +175,8 @@ export class Backups implements Users {
     const stateIn = ({ logs }: Saved) => logs.get(ledger)?.consumers.find(({ name }) => name === consumer);
     const taken = await this.#ask(
       client,
-      (services, options) =>
-        services.log(ledger).consumer(consumer).take({ limit: 1, leaseMs: ttlMs, ...options }),
+      (api, options) =>
+        api.log(ledger).consumer(consumer).take({ limit: 1, leaseMs: ttlMs, ...options }),
     );
     const job = taken.ok ? taken.value.jobs[0] : undefined;
     if (!taken.ok || job === undefined) return;
@@ -192,7 +192,7 @@ export class Backups implements Users {
     if (offset > 3 && client.prng.chance(0.2)) return;
     const done = await this.#ask(
       client,
-      (services, options) => services.log(ledger).consumer(consumer).settle({ done: [id], ...options }),
+      (api, options) => api.log(ledger).consumer(consumer).settle({ done: [id], ...options }),
     );
     if (!done.ok || done.value.lost.length > 0) return;
     const isIn = (saved: Saved): boolean => isTaken(saved) && !stateIn(saved)!.unfinished.includes(offset);
@@ -219,7 +219,7 @@ export class Backups implements Users {
 
   async #save(client: Client, partial: boolean): Promise<boolean> {
     // A partial backup continues after one timeout.
-    const reply = await client.ask((services) =>
+    const reply = await client.askEmbedded(({ components: { services } }) =>
       save(services, { partial, timeoutMs: client.timeoutMs / 4 })
     );
     if (!reply.ok) return false;
@@ -240,8 +240,8 @@ export class Backups implements Users {
     return true;
   }
 
-  #ask<T>(client: Client, call: (services: Services, options: CallOptions) => Promise<T>): Promise<Reply<T>> {
-    return client.ask((services) => call(services, { timeoutMs: client.timeoutMs }));
+  #ask<T>(client: Client, call: (api: Api, options: CallOptions) => Promise<T>): Promise<Reply<T>> {
+    return client.ask((api) => call(api, { timeoutMs: client.timeoutMs }));
   }
 }
 

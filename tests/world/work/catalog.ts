@@ -5,9 +5,9 @@
  */
 import type { Millis } from "../../../core/ids.ts";
 import type { CallOptions, LogInfo } from "../../../services/api.ts";
-import type { Services } from "../../../services/services.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client, Reply } from "../client.ts";
+import type { Api } from "../fronts.ts";
 import type { Kit, Users } from "./kit.ts";
 
 export interface CatalogWork {
@@ -61,7 +61,7 @@ export class CatalogUsers implements Users {
   async finish(client: Client): Promise<void> {
     if (this.#work === undefined) return;
     for (;;) {
-      const reply = await this.#ask(client, (services, options) => services.logs(options));
+      const reply = await this.#ask(client, (api, options) => api.logs(options));
       if (reply.ok) {
         for (const owned of this.#owned) {
           this.#compare(
@@ -104,7 +104,7 @@ export class CatalogUsers implements Users {
     const name = client.prng.pick(contested);
     const least = this.#least.get(name) ?? -1;
     if (client.prng.chance(0.3)) {
-      const deleted = await this.#ask(client, (services, options) => services.log(name).delete(options));
+      const deleted = await this.#ask(client, (api, options) => api.log(name).delete(options));
       // Half a step: that generation is gone, but the next one may not exist yet.
       if (deleted.ok) this.#raise(name, Math.floor(least) + 0.5);
       return;
@@ -112,7 +112,7 @@ export class CatalogUsers implements Users {
     const group = client.prng.pick(this.#work!.groups);
     const reply = await this.#ask(
       client,
-      (services, options) => services.log(name).create({ group, ...options }),
+      (api, options) => api.log(name).create({ group, ...options }),
     );
     if (!reply.ok) return;
     const { generation = 0, created } = reply.value;
@@ -145,7 +145,7 @@ export class CatalogUsers implements Users {
     const settings = { group: owned.group, retention: { records: owned.keeps } };
     const reply = await this.#ask(
       client,
-      (services, options) => services.log(owned.name).create({ ...settings, ...options }),
+      (api, options) => api.log(owned.name).create({ ...settings, ...options }),
     );
     if (!reply.ok) return;
     this.#compare(owned, reply.value);
@@ -160,7 +160,7 @@ export class CatalogUsers implements Users {
     const records = owned.keeps + 1;
     const reply = await this.#ask(
       client,
-      (services, options) => services.log(owned.name).retain({ records }, options),
+      (api, options) => api.log(owned.name).retain({ records }, options),
     );
     if (reply.ok) owned.keeps = records;
     else if (reply.outcome !== "none") owned.keeps = 0;
@@ -173,7 +173,7 @@ export class CatalogUsers implements Users {
     const idempotencyKey = `delete ${owned.name} ${owned.generation}`;
     const reply = await this.#ask(
       client,
-      (services, options) => services.log(owned.name).delete({ idempotencyKey, ...options }),
+      (api, options) => api.log(owned.name).delete({ idempotencyKey, ...options }),
     );
     if (!reply.ok) return;
     demand(reply.value.existed, "catalog", () => `${client.name} cannot find ${owned.name} to delete it`);
@@ -191,7 +191,7 @@ export class CatalogUsers implements Users {
     if (idempotencyKey === null) return;
     const reply = await this.#ask(
       client,
-      (services, options) => services.log(name).delete({ idempotencyKey, ...options }),
+      (api, options) => api.log(name).delete({ idempotencyKey, ...options }),
     );
     if (!reply.ok) return;
     this.counts.deletionsRepeated++;
@@ -200,7 +200,7 @@ export class CatalogUsers implements Users {
 
   async #sample(client: Client, owned: Owned): Promise<void> {
     client.moveOn();
-    const reply = await this.#ask(client, (services, options) => services.log(owned.name).info(options));
+    const reply = await this.#ask(client, (api, options) => api.log(owned.name).info(options));
     if (reply.ok || reply.code === "not-found") this.#compare(owned, reply.ok ? reply.value : undefined);
   }
 
@@ -223,12 +223,12 @@ export class CatalogUsers implements Users {
     while (client.now < until) {
       const name = `probe-${++this.#names}`;
       const group = client.prng.pick(this.#work!.groups.slice(1));
-      const steps: Record<string, (services: Services, options: CallOptions) => Promise<unknown>> = {
-        create: (services, options) => services.log(name).create({ group, ...options }),
-        append: (services, options) => services.log(name).append("x", options),
-        retain: (services, options) => services.log(name).retain({ records: 5 }, options),
-        info: (services, options) => services.log(name).info(options),
-        delete: (services, options) => services.log(name).delete({ idempotencyKey: name, ...options }),
+      const steps: Record<string, (api: Api, options: CallOptions) => Promise<unknown>> = {
+        create: (api, options) => api.log(name).create({ group, ...options }),
+        append: (api, options) => api.log(name).append("x", options),
+        retain: (api, options) => api.log(name).retain({ records: 5 }, options),
+        info: (api, options) => api.log(name).info(options),
+        delete: (api, options) => api.log(name).delete({ idempotencyKey: name, ...options }),
       };
       for (const [kind, step] of Object.entries(steps)) {
         const reply = await this.#ask(client, step);
@@ -241,7 +241,7 @@ export class CatalogUsers implements Users {
     }
   }
 
-  #ask<T>(client: Client, call: (services: Services, options: CallOptions) => Promise<T>): Promise<Reply<T>> {
-    return client.ask((services) => call(services, { timeoutMs: client.timeoutMs }));
+  #ask<T>(client: Client, call: (api: Api, options: CallOptions) => Promise<T>): Promise<Reply<T>> {
+    return client.ask((api) => call(api, { timeoutMs: client.timeoutMs }));
   }
 }

@@ -50,7 +50,7 @@ export class Counts implements Users {
         "exactly-once",
         () => `${client.name} counts to ${count} in ${keys}, and is told ${JSON.stringify(made)}`,
       );
-      this.#kit.world.residency?.committed(keys);
+      this.#kit.world.coverage.committed(keys);
       count++;
     }
   }
@@ -63,8 +63,8 @@ export class Counts implements Users {
     using key = await this.#kit.keys.use(client);
     let mayHaveHappened = false;
     for (let tries = 1;; tries++) {
-      const reply = await client.ask((services) => {
-        const txn = services.txn();
+      const reply = await client.ask((api) => {
+        const txn = api.txn();
         for (const each of keys) txn.sum(each);
         return txn.commit({ idempotencyKey, timeoutMs: client.timeoutMs });
       });

@@ -90,8 +90,8 @@ export class Durations implements Users {
 
   async #lease(client: Client): Promise<void> {
     const options = { timeoutMs: client.timeoutMs };
-    const taken = await client.ask(async (services) => {
-      const jobs = services.log(log);
+    const taken = await client.ask(async (api) => {
+      const jobs = api.log(log);
       if (this.#leased.size === 0) await jobs.create({ ...options, group: "g1" });
       await jobs.append("delayed", { ...options, delayMs: longMs });
       await jobs.append("due", options);

@@ -1,9 +1,11 @@
 /**
  * Idempotency keys. Each group remembers only the newest, and treats a command whose key was evicted as new. So clients
  * retry only while the key is certainly remembered, and take no new keys that could evict it while a retry is in
- * flight: a partitioned node proposes the command when it reconnects, however late.
+ * flight: a partitioned node proposes the command when it reconnects, however late. The real client retries without
+ * asking, so where keys can be evicted, calls with a key are embedded.
  */
 import type { NodeId } from "../../../core/ids.ts";
+import { defaultServiceLimits } from "../../../services/limits.ts";
 import type { Client } from "../client.ts";
 import type { Incarnation, Machine } from "../machine.ts";
 
@@ -27,7 +29,12 @@ export class Keys {
   /** Returns a new key, which the client disposes of when it is done. */
   async use(client: Client): Promise<Key> {
     while (!this.#hasRoom()) await client.pause(20);
-    const key = new Key(++this.#used, this.#open.size, client.underWay, () => this.#busy());
+    const embeddings = this.#remembered < defaultServiceLimits.idempotencyKeys ? 1 : 0;
+    client.embeddings += embeddings;
+    const key = new Key(++this.#used, this.#open.size, client.underWay, () => {
+      client.embeddings -= embeddings;
+      return this.#busy();
+    });
     this.#open.add(key);
     return key;
   }
@@ -68,18 +75,19 @@ export class Key {
   /** The client's calls in flight, and those that were in flight when it was done with this key. */
   readonly #underWay: ReadonlySet<object>;
   #calls: readonly object[] = [];
-  readonly #findBusy: () => readonly Incarnation[];
+  /** Returns the processes that are busy. */
+  readonly #release: () => readonly Incarnation[];
 
   constructor(
     number: number,
     openBefore: number,
     underWay: ReadonlySet<object>,
-    findBusy: () => readonly Incarnation[],
+    release: () => readonly Incarnation[],
   ) {
     this.number = number;
     this.openBefore = openBefore;
     this.#underWay = underWay;
-    this.#findBusy = findBusy;
+    this.#release = release;
   }
 
   /** Whether the command cannot be ordered any more. */
@@ -93,7 +101,7 @@ export class Key {
 
   /** The client will not retry the command. */
   [Symbol.dispose](): void {
-    this.#holders = this.#findBusy();
+    this.#holders = this.#release();
     this.#calls = [...this.#underWay];
   }
 }

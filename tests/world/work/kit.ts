@@ -1,10 +1,10 @@
 /** Helpers shared by all kinds of simulated clients. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
-import type { Services } from "../../../services/services.ts";
 import type { Prng } from "../../sim/prng.ts";
 import type { Destination } from "../check/residency.ts";
-import type { Client } from "../client.ts";
+import type { Client, Source } from "../client.ts";
+import type { Api } from "../fronts.ts";
 import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
 import type { Keys } from "./keys.ts";
@@ -42,18 +42,19 @@ export function groupOfKey(world: World, key: string): GroupId {
 }
 
 /**
- * Opens a stream at a node. Returns null if the node currently lacks the replicas for it, in a plan where that can
+ * Opens a stream at a node. Returns null if the node is stopping, or lacks the replicas for it in a plan where that can
  * happen. The reader then retries, possibly at another node.
  */
 export function openAt<T>(
   world: World,
-  { services }: Incarnation,
-  open: (services: Services) => AsyncIterable<T>,
+  { api, incarnation }: Source,
+  open: (api: Api) => AsyncIterable<T>,
 ): AsyncIterable<T> | null {
   try {
-    return open(services!);
+    return open(api);
   } catch (error) {
-    if (mayHaveLeft(world, error)) return null;
+    const isClosed = error instanceof CarillonError && error.code === "closed" && incarnation?.leaving;
+    if (isClosed || mayHaveLeft(world, error)) return null;
     throw error;
   }
 }
@@ -67,21 +68,21 @@ export function mayHaveLeft({ plan: { learnerChanges = [] }, faults }: World, er
 
 /**
  * Passes the items of a node's stream to `take`, until the stream fails, the process ends or `take` returns
- * false. Resolves to the error if the stream failed.
+ * false. Resolves to the error if the stream failed. The real client has no `incarnation`.
  */
 export function follow<T>(
-  incarnation: Incarnation,
+  incarnation: Incarnation | null,
   stream: AsyncIterable<T>,
   take: (item: T) => Promise<boolean> | boolean,
 ): Promise<CarillonError | null> {
   const iterator = stream[Symbol.asyncIterator]();
   return new Promise((resolve, reject) => {
-    const forget = incarnation.onEnd(() => resolve(null));
+    const forget = incarnation?.onEnd(() => resolve(null));
     const listen = async (): Promise<void> => {
       for (;;) {
         const result = await iterator.next();
         if (result.done === true) return;
-        if (await take(result.value) && incarnation.alive) continue;
+        if (await take(result.value) && incarnation?.alive !== false) continue;
         await iterator.return?.();
         return;
       }

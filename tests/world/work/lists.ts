@@ -115,7 +115,7 @@ export class Lists implements Users {
         ifVersion: before.value?.version ?? null,
         timeoutMs: client.timeoutMs,
       });
-      if (result.ok) world.acknowledged.acknowledge(element, groupOfKey(world, key), client.node);
+      if (result.ok) world.acknowledged.acknowledge(element, groupOfKey(world, key), client);
       return result;
     });
     if (reply.ok && !reply.value.ok || !reply.ok && reply.outcome === "none") return;

@@ -52,8 +52,8 @@ export class LogDeletions implements Users {
 
   async #create(client: Client): Promise<boolean> {
     const group = client.prng.pick(this.#groups);
-    const { ok } = await client.ask((services) =>
-      services.log(log).create({ group, timeoutMs: client.timeoutMs })
+    const { ok } = await client.ask((api) =>
+      api.log(log).create({ group, timeoutMs: client.timeoutMs })
         .catch((error) => error.code === "exists-differently" ? null : Promise.reject(error))
     );
     return ok;
@@ -61,8 +61,8 @@ export class LogDeletions implements Users {
 
   async #append(client: Client): Promise<void> {
     const value = newValue(this.#kit.world, { groups: this.#groups });
-    const reply = await client.ask((services) =>
-      services.log(log).append(value, { timeoutMs: client.timeoutMs })
+    const reply = await client.ask((api) =>
+      api.log(log).append(value, { timeoutMs: client.timeoutMs })
     );
     if (reply.ok) this.#written.add(value);
   }
@@ -70,7 +70,7 @@ export class LogDeletions implements Users {
   /** Also true if there is no such log at the moment. */
   async #read(client: Client): Promise<boolean> {
     const gone = new Set(this.#deleted);
-    const reply = await client.ask((services) => services.log(log).read({ timeoutMs: client.timeoutMs }));
+    const reply = await client.ask((api) => api.log(log).read({ timeoutMs: client.timeoutMs }));
     if (!reply.ok) return reply.code === "not-found";
     reply.value.records.forEach((record, index) => {
       demand(record.offset === index, "log-deletion", () => `offset ${record.offset} is at index ${index}`);
@@ -85,7 +85,7 @@ export class LogDeletions implements Users {
 
   async #delete(client: Client): Promise<boolean> {
     const before = [...this.#written];
-    const reply = await client.ask((services) => services.log(log).delete({ timeoutMs: client.timeoutMs }));
+    const reply = await client.ask((api) => api.log(log).delete({ timeoutMs: client.timeoutMs }));
     if (!reply.ok) return false;
     if (reply.value.existed) this.deletions++;
     for (const value of before) {

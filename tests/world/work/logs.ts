@@ -5,10 +5,10 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis } from "../../../core/ids.ts";
 import { spanningGroup } from "../../../core/topology.ts";
-import type { Services } from "../../../services/services.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { demandAcyclic, type Transaction } from "../check/cycles.ts";
 import type { Client } from "../client.ts";
+import type { Api } from "../fronts.ts";
 import { type Kit, newValue, type Users } from "./kit.ts";
 
 const triesMax = 4;
@@ -131,8 +131,8 @@ export class Logs implements Users {
         [] as string[],
         `${client.name} at n${client.node}`,
       ];
-      const tail = async (services: Services): Promise<void> => {
-        for await (const record of services.log(log).tail({ from, signal: stop.signal })) {
+      const tail = async (api: Api): Promise<void> => {
+        for await (const record of api.log(log).tail({ from, signal: stop.signal })) {
           const due = from + values.length;
           demand(
             record.offset === due,
@@ -142,12 +142,13 @@ export class Logs implements Users {
           values.push(record.text());
         }
       };
-      const incarnation = client.incarnation();
-      incarnation?.now(() =>
-        void tail(incarnation.services!).catch((error: unknown) => {
+      const source = client.source();
+      const begin = (): void =>
+        void tail(source!.api).catch((error: unknown) => {
           if (!(error instanceof CarillonError) || error.code === "past-tail") world.loop.fail(error);
-        })
-      );
+        });
+      if (source?.incarnation === null) begin();
+      else source?.incarnation.now(begin);
       await world.loop.sleep(1_000);
       stop.abort();
       this.#tailed.push({ who, log, from, values });
@@ -165,8 +166,8 @@ export class Logs implements Users {
 
   async #create(client: Client, name: string, group: string): Promise<void> {
     for (;;) {
-      const reply = await client.ask((services) =>
-        services.log(name).create({ group, timeoutMs: client.timeoutMs })
+      const reply = await client.ask((api) =>
+        api.log(name).create({ group, timeoutMs: client.timeoutMs })
       );
       if (reply.ok || client.closing && !client.pinned) return;
       await client.pause(20);
@@ -193,17 +194,17 @@ export class Logs implements Users {
     const append = { who: client.name, logs, values, calledAt: client.now };
     let unknown = false;
     for (let tries = 1;; tries++) {
-      const reply = await client.ask(async (services): Promise<readonly number[] | null> => {
+      const reply = await client.ask(async (api): Promise<readonly number[] | null> => {
         const firsts: number[] = [];
         if (logs.length === 1) {
-          const result = await services.log(logs[0]!).appendAll(values, options);
+          const result = await api.log(logs[0]!).appendAll(values, options);
           if (!result.ok) return null;
           firsts.push(result.first);
         } else {
-          for (const { first } of await services.append(logs, values, options)) firsts.push(first);
+          for (const { first } of await api.append(logs, values, options)) firsts.push(first);
         }
         for (const id of carriers) {
-          for (const value of values) world.acknowledged.acknowledge(value, id, client.node);
+          for (const value of values) world.acknowledged.acknowledge(value, id, client);
         }
         return firsts;
       });
@@ -240,9 +241,9 @@ export class Logs implements Users {
   }
 
   async #read(client: Client, log: string, from: number, clamp: boolean): Promise<Read | null> {
-    const reply = await client.ask(async (services) => {
+    const reply = await client.ask(async (api) => {
       try {
-        return await services.log(log).read({ from, clamp, limit: 200, timeoutMs: client.timeoutMs });
+        return await api.log(log).read({ from, clamp, limit: 200, timeoutMs: client.timeoutMs });
       } catch (error) {
         const harmless = error instanceof CarillonError &&
           (error.code === "past-tail" || error.code === "trimmed" || error.code === "not-found");
@@ -281,8 +282,8 @@ export class Logs implements Users {
     const upTo = client.prng.int(this.#guess(name) + 1);
     const before = this.#trimmedTo;
     this.#trimmedTo = Math.max(before, upTo);
-    const reply = await client.ask((services) =>
-      services.log(name).trim(upTo, { timeoutMs: client.timeoutMs })
+    const reply = await client.ask((api) =>
+      api.log(name).trim(upTo, { timeoutMs: client.timeoutMs })
     );
     if (reply.ok) {
       demand(

@@ -121,9 +121,9 @@ export class Messages implements Users {
     for (let tries = 0; told < (answers ?? 1) && tries < (answers === null ? 1 : triesMax); tries++) {
       if (tries > 0) await client.pause(20);
       if (key !== null && !keys.mayRepeat(key)) break;
-      const reply = await client.ask(async (services) => {
-        const { position } = await services.multicast(groups, value, options);
-        for (const id of carriers) world.acknowledged.acknowledge(value, id, client.node);
+      const reply = await client.ask(async (api) => {
+        const { position } = await api.multicast(groups, value, options);
+        for (const id of carriers) world.acknowledged.acknowledge(value, id, client);
         return position;
       });
       if (reply.ok) {
@@ -168,7 +168,7 @@ export class Messages implements Users {
       void incarnation.after(againMs, () => {
         if (incarnation.up) this.#listen(incarnation, listener);
       });
-    const stream = openAt(world, incarnation, (services) => services.deliveries(listener.groups, after));
+    const stream = openAt(world, { api: incarnation.local!, incarnation }, (api) => api.deliveries(listener.groups, after));
     if (stream === null) return wait();
     follow(incarnation, stream, (event) => this.#hear(listener, event)).then((error) => {
       if (error?.code === "compacted") return this.#listenAnew(incarnation, listener);

@@ -4,10 +4,10 @@
  */
 import { parsePosition } from "../../../core/position.ts";
 import type { CallOptions } from "../../../services/api.ts";
-import type { Services } from "../../../services/services.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Versions } from "../check/versions.ts";
 import type { Client } from "../client.ts";
+import type { Api } from "../fronts.ts";
 import type { Kit, Users } from "./kit.ts";
 import { unixMs } from "../../../services/call/time.ts";
 
@@ -19,7 +19,7 @@ interface Names {
   readonly other: string;
 }
 
-type Act<T> = (services: Services, names: Names, options: CallOptions) => Promise<T>;
+type Act<T> = (api: Api, names: Names, options: CallOptions) => Promise<T>;
 
 interface Write {
   /** Creates what the write modifies. */
@@ -35,35 +35,35 @@ const hourMs = 3_600_000;
 /** Each is looked up at every node in the end. */
 const writesMax = 40;
 
-const has = async ({ kv }: Services, key: string, options: CallOptions) =>
+const has = async ({ kv }: Api, key: string, options: CallOptions) =>
   await kv.get(key, options) !== null;
 const putBoth: Act<unknown> = async ({ kv }, { a, z }, options) => {
   await kv.put(a, "1", options);
   await kv.put(z, "1", options);
 };
-const exists = async (services: Services, name: string, options: CallOptions) =>
-  (await services.logs(options)).some((log) => log.name === name);
-const createLog: Act<unknown> = (services, { log }, options) =>
-  services.log(log).create({ group: "g1", ...options });
-const fillLog: Act<unknown> = async (services, names, options) => {
-  await createLog(services, names, options);
-  await services.log(names.log).append("job", options);
+const exists = async (api: Api, name: string, options: CallOptions) =>
+  (await api.logs(options)).some((log) => log.name === name);
+const createLog: Act<unknown> = (api, { log }, options) =>
+  api.log(log).create({ group: "g1", ...options });
+const fillLog: Act<unknown> = async (api, names, options) => {
+  await createLog(api, names, options);
+  await api.log(names.log).append("job", options);
 };
-const infoOf = (services: Services, log: string, options: CallOptions) => services.log(log).info(options);
+const infoOf = (api: Api, log: string, options: CallOptions) => api.log(log).info(options);
 
 const writes: Readonly<Record<string, Write>> = {
   "put": {
     write: ({ kv }, { a }, options) => kv.put(a, "1", options),
-    effects: async (services, { a }, options) => [await has(services, a, options)],
+    effects: async (api, { a }, options) => [await has(api, a, options)],
   },
   "put with a TTL": {
     write: ({ kv }, { z }, options) => kv.put(z, "1", { ttlMs: 100 * hourMs, ...options }),
-    effects: async (services, { z }, options) => [await has(services, z, options)],
+    effects: async (api, { z }, options) => [await has(api, z, options)],
   },
   "delete": {
     prepare: putBoth,
     write: ({ kv }, { z }, options) => kv.delete(z, options),
-    effects: async (services, { z }, options) => [!await has(services, z, options)],
+    effects: async (api, { z }, options) => [!await has(api, z, options)],
   },
   "add": {
     write: ({ kv }, { a }, options) => kv.add(`${a}/`, "1", options),
@@ -85,70 +85,70 @@ const writes: Readonly<Record<string, Write>> = {
   "delete a range": {
     prepare: putBoth,
     write: ({ kv }, { a }, options) => kv.deleteRange({ prefix: a }, options),
-    effects: async (services, { a }, options) => [!await has(services, a, options)],
+    effects: async (api, { a }, options) => [!await has(api, a, options)],
   },
   "transaction": {
     prepare: createLog,
-    write: (services, { a, z, log }, options) =>
-      services.txn().put(a, "1").sum(z).get(a).append(log, "1").commit(options),
-    effects: async (services, { a, z, log }, options) => [
-      await has(services, a, options),
-      await has(services, z, options),
-      (await infoOf(services, log, options)).next > 0,
+    write: (api, { a, z, log }, options) =>
+      api.txn().put(a, "1").sum(z).get(a).append(log, "1").commit(options),
+    effects: async (api, { a, z, log }, options) => [
+      await has(api, a, options),
+      await has(api, z, options),
+      (await infoOf(api, log, options)).next > 0,
     ],
   },
   "create a log with a retention": {
     isAtomic: false,
-    write: (services, { log }, options) =>
-      services.log(log).create({ retention: { records: 9 }, ...options }),
-    effects: async (services, { log }, options) => {
-      const isThere = await exists(services, log, options);
-      return [isThere, isThere && (await infoOf(services, log, options)).retention !== undefined];
+    write: (api, { log }, options) =>
+      api.log(log).create({ retention: { records: 9 }, ...options }),
+    effects: async (api, { log }, options) => {
+      const isThere = await exists(api, log, options);
+      return [isThere, isThere && (await infoOf(api, log, options)).retention !== undefined];
     },
   },
   "create a log at an offset": {
     isAtomic: false,
-    write: (services, { log }, options) => services.log(log).create({ first: 7, ...options }),
-    effects: async (services, { log }, options) => {
-      const isThere = await exists(services, log, options);
-      return [isThere, isThere && (await infoOf(services, log, options)).first === 7];
+    write: (api, { log }, options) => api.log(log).create({ first: 7, ...options }),
+    effects: async (api, { log }, options) => {
+      const isThere = await exists(api, log, options);
+      return [isThere, isThere && (await infoOf(api, log, options)).first === 7];
     },
   },
   "append to two logs": {
-    prepare: async (services, names, options) => {
-      await createLog(services, names, options);
-      await services.log(names.other).create({ group: "g2", ...options });
+    prepare: async (api, names, options) => {
+      await createLog(api, names, options);
+      await api.log(names.other).create({ group: "g2", ...options });
     },
-    write: (services, { log, other }, options) => services.append([log, other], ["1"], options),
-    effects: async (services, { log, other }, options) => [
-      (await infoOf(services, log, options)).next > 0,
-      (await infoOf(services, other, options)).next > 0,
+    write: (api, { log, other }, options) => api.append([log, other], ["1"], options),
+    effects: async (api, { log, other }, options) => [
+      (await infoOf(api, log, options)).next > 0,
+      (await infoOf(api, other, options)).next > 0,
     ],
   },
   "trim": {
     prepare: fillLog,
-    write: (services, { log }, options) => services.log(log).trim(1, options),
-    effects: async (services, { log }, options) => [(await infoOf(services, log, options)).first === 1],
+    write: (api, { log }, options) => api.log(log).trim(1, options),
+    effects: async (api, { log }, options) => [(await infoOf(api, log, options)).first === 1],
   },
   "set a retention": {
     prepare: createLog,
-    write: (services, { log }, options) => services.log(log).retain({ records: 9 }, options),
+    write: (api, { log }, options) => api.log(log).retain({ records: 9 }, options),
     effects: async (
-      services,
+      api,
       { log },
       options,
-    ) => [(await infoOf(services, log, options)).retention !== undefined],
+    ) => [(await infoOf(api, log, options)).retention !== undefined],
   },
   "delete a log": {
     prepare: fillLog,
-    write: (services, { log }, options) => services.log(log).delete(options),
-    effects: async (services, { log }, options) => [!await exists(services, log, options)],
+    write: (api, { log }, options) => api.log(log).delete(options),
+    effects: async (api, { log }, options) => [!await exists(api, log, options)],
   },
   "take a job": {
     prepare: fillLog,
-    write: (services, { log }, options) =>
-      services.log(log).consumer("c").take({ leaseMs: hourMs, ...options }),
-    effects: async (services, { log }, options) => [(await services.log(log).consumers(options)).length > 0],
+    write: (api, { log }, options) =>
+      api.log(log).consumer("c").take({ leaseMs: hourMs, ...options }),
+    effects: async (api, { log }, options) => [(await api.log(log).consumers(options)).length > 0],
   },
 };
 
@@ -184,8 +184,8 @@ export class Outcomes implements Users {
     await Promise.all(this.#made.map(async ({ kind, names, outcome, told }) => {
       const { effects, isAtomic = true } = writes[kind]!;
       for (;;) {
-        const reply = await client.ask((services) =>
-          effects(services, names, { timeoutMs: client.timeoutMs })
+        const reply = await client.ask((api) =>
+          effects(api, names, { timeoutMs: client.timeoutMs })
         );
         if (!reply.ok) {
           await client.pause(20);
@@ -221,17 +221,17 @@ export class Outcomes implements Users {
     const { prepare, write } = writes[kind]!;
     for (const key of [names.a, names.z]) this.#versions.unknownDeletion(key, client.now);
     const longTimeout = { timeoutMs: client.timeoutMs };
-    if (prepare && !(await client.ask((services) => prepare(services, names, longTimeout))).ok) return;
+    if (prepare && !(await client.ask((api) => prepare(api, names, longTimeout))).ok) return;
     // From a fraction of a round trip to several, so that a call ends between any two of its steps.
     const shortMs = 0.5 * 2 ** prng.range(0, 8);
     const how = prng.pick(["patient", "hasty", "cancelled", "cancelled"]);
-    const reply = await client.ask((services) => {
+    const reply = await client.ask((api) => {
       if (how !== "cancelled") {
-        return write(services, names, how === "hasty" ? { timeoutMs: shortMs } : longTimeout);
+        return write(api, names, how === "hasty" ? { timeoutMs: shortMs } : longTimeout);
       }
       const cancelling = new AbortController();
-      client.incarnation()!.after(shortMs, () => cancelling.abort());
-      return write(services, names, { ...longTimeout, signal: cancelling.signal });
+      (client.source()!.incarnation ?? this.#kit.world.loop.queue).after(shortMs, () => cancelling.abort());
+      return write(api, names, { ...longTimeout, signal: cancelling.signal });
     });
     const outcome = reply.ok ? "applied" : reply.error?.outcome ?? reply.outcome;
     if (outcome === "none") this.refused++;

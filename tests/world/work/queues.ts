@@ -3,9 +3,9 @@
  * is never redelivered, and every other job is.
  */
 import type { Consumer, Job } from "../../../services/api.ts";
-import type { Services } from "../../../services/services.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client } from "../client.ts";
+import type { Api } from "../fronts.ts";
 import { type Kit, newValue, type Users } from "./kit.ts";
 
 const log = "queue";
@@ -45,8 +45,8 @@ export class Queues implements Users {
     await this.#create(client);
     for (;;) {
       await this.#work(client, true);
-      const info = await client.ask((services) =>
-        services.log(log).consumer(consumer).info({ timeoutMs: client.timeoutMs })
+      const info = await client.ask((api) =>
+        api.log(log).consumer(consumer).info({ timeoutMs: client.timeoutMs })
       );
       if (info.ok && info.value.waiting + info.value.leased === 0) return;
       await client.pause(20);
@@ -71,8 +71,8 @@ export class Queues implements Users {
 
   async #create(client: Client): Promise<void> {
     for (;;) {
-      const reply = await client.ask((services) =>
-        services.log(log).create({ group: this.#group, timeoutMs: client.timeoutMs })
+      const reply = await client.ask((api) =>
+        api.log(log).create({ group: this.#group, timeoutMs: client.timeoutMs })
       );
       if (reply.ok || client.closing && !client.pinned) return;
       await client.pause(20);
@@ -84,8 +84,8 @@ export class Queues implements Users {
       { length: client.prng.between(1, 5) },
       () => newValue(this.#kit.world, { logs: [log], groups: [this.#group] }),
     );
-    const reply = await client.ask((services) =>
-      services.log(log).appendAll(values, { timeoutMs: client.timeoutMs })
+    const reply = await client.ask((api) =>
+      api.log(log).appendAll(values, { timeoutMs: client.timeoutMs })
     );
     if (!reply.ok || !reply.value.ok) return;
     for (let offset = reply.value.first; offset < reply.value.next; offset++) this.#appended.add(offset);
@@ -95,11 +95,11 @@ export class Queues implements Users {
   async #seek(client: Client): Promise<void> {
     const options = { timeoutMs: client.timeoutMs };
     const name = `moved-${this.#moved++}`;
-    const own = (services: Services): Consumer => services.log(log).consumer(name);
+    const own = (api: Api): Consumer => api.log(log).consumer(name);
     const last = client.prng.between(0, 5);
-    const sought = await client.ask((services) => own(services).seek(`tail-${last}`, options));
+    const sought = await client.ask((api) => own(api).seek(`tail-${last}`, options));
     if (!sought.ok) return;
-    const taken = await client.ask((services) => own(services).take({ ...options, leaseMs: 50 }));
+    const taken = await client.ask((api) => own(api).take({ ...options, leaseMs: 50 }));
     if (!taken.ok || taken.value.jobs.length === 0) return;
     const { offset } = taken.value.jobs[0]!;
     demand(
@@ -118,7 +118,7 @@ export class Queues implements Users {
       waitMs: prng.pick([0, 30]),
       timeoutMs: client.timeoutMs,
     };
-    const taken = await client.ask((services) => services.log(log).consumer(consumer).take(options));
+    const taken = await client.ask((api) => api.log(log).consumer(consumer).take(options));
     if (!taken.ok) return;
     for (const job of taken.value.jobs) this.#handedOut(job, taken.value.position);
     if (!isLast && prng.chance(0.3)) return;
@@ -127,8 +127,8 @@ export class Queues implements Users {
     const isDone = isLast || prng.chance(0.7);
     if (isDone) { for (const { offset } of taken.value.jobs) this.#called.add(offset); }
     const fate = isDone ? { done: ids } : prng.chance(0.5) ? { retry: ids, afterMs: 20 } : { release: ids };
-    const settled = await client.ask((services) =>
-      services.log(log).consumer(consumer).settle({ ...fate, timeoutMs: client.timeoutMs })
+    const settled = await client.ask((api) =>
+      api.log(log).consumer(consumer).settle({ ...fate, timeoutMs: client.timeoutMs })
     );
     if (!settled.ok || !isDone) return;
     const { lost, position } = settled.value;

@@ -98,8 +98,8 @@ export class Ranges implements Users {
     const deletes = numbers.length === entriesMax;
     // Watchers may miss it from now on.
     this.#versions.unknownDeletion(key, client.now);
-    const reply = await client.ask((services) => {
-      const txn = services.txn().checkRange(range, since);
+    const reply = await client.ask((api) => {
+      const txn = api.txn().checkRange(range, since);
       if (deletes) txn.deleteRange(range);
       txn.put(key, value);
       return txn.commit({ timeoutMs: client.timeoutMs });
@@ -116,6 +116,6 @@ export class Ranges implements Users {
     );
     this.#commits.set(number, { position, deletes });
     this.counts.rangeCommits++;
-    world.residency?.committed(sides);
+    world.coverage.committed(sides);
   }
 }

@@ -213,9 +213,8 @@ export class Registers implements Users {
     let unknown = false;
     for (let tries = 1;; tries++) {
       const reply = await client.ask(async ({ kv }) => {
-        const { node } = client;
         const result = await call(kv, options);
-        if (result.ok) world.acknowledged.acknowledge(value, groupOfKey(world, key), node);
+        if (result.ok) world.acknowledged.acknowledge(value, groupOfKey(world, key), client);
         return result;
       });
       if (reply.ok) {

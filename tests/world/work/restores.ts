@@ -39,7 +39,7 @@ export class Restores implements Users {
   async finish(client: Client): Promise<void> {
     if (this.#file === undefined) return;
     for (;;) {
-      const reply = await client.ask((services) => save(services, { timeoutMs: client.timeoutMs }));
+      const reply = await client.askEmbedded(({ components: { services } }) => save(services, { timeoutMs: client.timeoutMs }));
       if (reply.ok) return this.#compare(await read(this.#file), await read(reply.value));
       await client.pause(20);
     }
@@ -52,7 +52,7 @@ export class Restores implements Users {
     const client = new Client(world, "restorer", prng.split("restorer"), timeoutMs);
     for (let interruptions = client.prng.between(0, 6);; await client.pause(100)) {
       const stopAfter = interruptions-- > 0 ? client.prng.between(1, 6) : Infinity;
-      const reply = await client.ask((services) => this.#run(client, services, stopAfter));
+      const reply = await client.askEmbedded(({ components: { services } }) => this.#run(client, services, stopAfter));
       if (reply.ok) return demand(reply.value.length === 0, "restore", () => reply.value.join("; "));
     }
   }
@@ -91,7 +91,7 @@ export class Restores implements Users {
       client.moveOn();
       const { node, now } = client;
       const { wall } = this.#kit.world.machines.get(node)!.clock.now(now);
-      await client.ask((services) => services.applyRetention(wall, () => node));
+      await client.askEmbedded(({ components: { services } }) => services.applyRetention(wall, () => node));
     }
   }
 

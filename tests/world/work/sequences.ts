@@ -75,7 +75,7 @@ export class Sequences implements Users {
       const write: Write = { key: key!, calledAt: client.now, answeredAt: Infinity };
       const value = String(this.#writes.push(write) - 1);
       const isMultiGroup = index === 0 && client.prng.chance(0.2);
-      const reply = await client.ask(async (services) => {
+      const reply = await client.askEmbedded(async (services) => {
         const process = world.machines.get(client.node)!.incarnation;
         const before = this.#latest.get(process) ?? "";
         const result = isMultiGroup
@@ -100,7 +100,7 @@ export class Sequences implements Users {
       client.moveOn();
       const options = { start: "l", end: "v", limit: 100, reverse: client.prng.chance(0.3) };
       let hasReadLocks = false;
-      const reply = await client.ask((services) => {
+      const reply = await client.askEmbedded(({ components: { services } }) => {
         hasReadLocks = services.commandLevel() >= 3;
         return services.kv.scan({ ...options, timeoutMs: client.timeoutMs });
       });

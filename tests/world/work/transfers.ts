@@ -6,8 +6,8 @@
 import { demand } from "../../sim/oracle/violation.ts";
 import { ListOrder } from "../check/list_order.ts";
 import type { Client } from "../client.ts";
+import type { Api } from "../fronts.ts";
 import type { CallOptions } from "../../../services/api.ts";
-import type { Services } from "../../../services/services.ts";
 import type { Kit, Users } from "./kit.ts";
 
 /** The groups of the plan split keys between these letters. */
@@ -51,10 +51,10 @@ export class Transfers implements Users {
       else {
         const [from, to] = client.prng.shuffle(accounts);
         const amount = client.prng.between(1, 100);
-        const reply = await client.ask((services) =>
-          services.txn().sum(from!, -amount).sum(to!, amount).commit({ timeoutMs: client.timeoutMs })
+        const reply = await client.ask((api) =>
+          api.txn().sum(from!, -amount).sum(to!, amount).commit({ timeoutMs: client.timeoutMs })
         );
-        if (reply.ok && reply.value.ok) this.#kit.world.residency?.committed([from!, to!]);
+        if (reply.ok && reply.value.ok) this.#kit.world.coverage.committed([from!, to!]);
       }
     }
   }
@@ -62,7 +62,7 @@ export class Transfers implements Users {
   async #sum(client: Client): Promise<boolean> {
     const { scansAccounts = false } = this.#kit.world.plan.work;
     const read = scansAccounts && this.#sums++ % 2 === 0 ? readInPages : readTogether;
-    const reply = await client.ask((services) => read(services, { timeoutMs: client.timeoutMs }));
+    const reply = await client.ask((api) => read(api, { timeoutMs: client.timeoutMs }));
     if (!reply.ok || reply.value === null) return false;
     const balances = reply.value;
     const sum = balances.reduce((total, balance) => total + balance, 0);
@@ -88,8 +88,8 @@ export class Transfers implements Users {
   async #append(client: Client): Promise<void> {
     const keys = client.prng.shuffle(lists).slice(0, client.prng.between(1, lists.length));
     const options = { timeoutMs: client.timeoutMs };
-    const before = await client.ask((services) => {
-      const txn = services.txn();
+    const before = await client.ask((api) => {
+      const txn = api.txn();
       for (const key of keys) txn.get(key);
       return txn.commit(options);
     });
@@ -98,8 +98,8 @@ export class Transfers implements Users {
     const element = this.#kit.world.acknowledged.newMark();
     using key = client.prng.chance(0.4) ? await this.#kit.keys.use(client) : null;
     const once = key === null ? options : { ...options, idempotencyKey: `t${element}` };
-    const reply = await client.ask((services) => {
-      const txn = services.txn();
+    const reply = await client.ask((api) => {
+      const txn = api.txn();
       keys.forEach((key, index) => {
         const result = results[index]!;
         const entry = result.kind === "get" ? result.entry : null;
@@ -116,8 +116,8 @@ export class Transfers implements Users {
   }
 
   async #read(client: Client): Promise<boolean> {
-    const reply = await client.ask((services) => {
-      const txn = services.txn();
+    const reply = await client.ask((api) => {
+      const txn = api.txn();
       for (const key of lists) txn.get(key);
       return txn.commit({ timeoutMs: client.timeoutMs });
     });
@@ -149,8 +149,8 @@ export class Transfers implements Users {
 }
 
 /** All accounts in one transaction; null if it had no effect. */
-async function readTogether(services: Services, options: CallOptions): Promise<readonly number[] | null> {
-  const txn = services.txn();
+async function readTogether(api: Api, options: CallOptions): Promise<readonly number[] | null> {
+  const txn = api.txn();
   for (const key of accounts) txn.get(key);
   const read = await txn.commit(options);
   if (!read.ok) return null;
@@ -158,7 +158,7 @@ async function readTogether(services: Services, options: CallOptions): Promise<r
 }
 
 /** The same by a scan of all groups, whose later pages are read at the position of the first. */
-async function readInPages({ kv }: Services, options: CallOptions): Promise<readonly number[]> {
+async function readInPages({ kv }: Api, options: CallOptions): Promise<readonly number[]> {
   const found = new Map<string, number>();
   const range = { start: accounts[0]!, limit: 5, ...options };
   const { entries, cursor, position: at } = await kv.scan(range);

@@ -46,11 +46,11 @@ export class Watches implements Users {
   async finish(client: Client): Promise<void> {
     const history = this.#newHistory(client, {});
     while (history.from === "") {
-      const incarnation = client.incarnation();
-      const stream = incarnation && openAt(this.#kit.world, incarnation, ({ kv }) => kv.watch({}));
+      const source = client.source();
+      const stream = source && openAt(this.#kit.world, source, ({ kv }) => kv.watch({}));
       if (stream !== null) {
         await follow(
-          incarnation!,
+          source!.incarnation,
           stream,
           (change) => this.#take(history, change, client) && history.from === "",
         );
@@ -69,8 +69,8 @@ export class Watches implements Users {
     const anything: readonly WatchRange[] = [{}, { prefix: "a-" }, { prefix: "z-" }, { key: "a-r0-0" }];
     let history = this.#newHistory(client, prng.pick(anything));
     while (!client.closing) {
-      const incarnation = client.incarnation();
-      if (incarnation === null) {
+      const source = client.source();
+      if (source === null) {
         client.moveOn();
         await client.pause(20);
         continue;
@@ -86,8 +86,8 @@ export class Watches implements Users {
       const aborter = new AbortController();
       const alarm = world.loop.queue.after(prng.range(200, 2_000), () => aborter.abort());
       const options = { signal: aborter.signal, ...(resume ? { after: history.upTo } : {}) };
-      const stream = openAt(world, incarnation, (services) => services.kv.watch(history.range, options));
-      const error = stream && await follow(incarnation, stream, async (change) => {
+      const stream = openAt(world, source, (api) => api.kv.watch(history.range, options));
+      const error = stream && await follow(source.incarnation, stream, async (change) => {
         const shouldContinue = this.#take(history, change, client);
         if (slow) await client.pause(10);
         return shouldContinue && ++taken < leaving && !client.closing;

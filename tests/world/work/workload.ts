@@ -3,12 +3,13 @@
  * data.
  */
 import type { NodeId } from "../../../core/ids.ts";
-import type { Services } from "../../../services/services.ts";
 import type { Prng } from "../../sim/prng.ts";
 import { Versions } from "../check/versions.ts";
 import { Client } from "../client.ts";
+import type { Api } from "../fronts.ts";
 import type { Incarnation } from "../machine.ts";
 import type { World } from "../world.ts";
+import { Adapter } from "./adapters.ts";
 import { Backups } from "./backups.ts";
 import { Counts } from "./counts.ts";
 import { Durations } from "./durations.ts";
@@ -26,6 +27,7 @@ import { Registers } from "./registers.ts";
 import { CatalogUsers } from "./catalog.ts";
 import { Restores } from "./restores.ts";
 import { Sequences } from "./sequences.ts";
+import { Tenants } from "./tenants.ts";
 import { Transfers } from "./transfers.ts";
 import { Watches } from "./watches.ts";
 
@@ -51,7 +53,10 @@ export type Kind =
   | "durations"
   | "queues"
   | "logs that are deleted"
-  | "expiring entries";
+  | "expiring entries"
+  | "tenants"
+  | "etcd"
+  | "Deno KV";
 
 export class Workload implements Kit {
   readonly world: World;
@@ -76,6 +81,8 @@ export class Workload implements Kit {
   readonly backups: Backups;
   readonly restores: Restores;
   finished = false;
+  /** The users that `Plan.fronts` asks for, whichever kinds the work has. */
+  readonly #frontUsers: readonly (readonly [Kind, Users])[];
   readonly #loops: Promise<void>[] = [];
   readonly #waitsFor = new Set<string>();
 
@@ -100,6 +107,12 @@ export class Workload implements Kit {
     this.backups = new Backups(this);
     this.restores = new Restores(this);
     this.outcomes = new Outcomes(this, this.versions);
+    const { tenants, etcd, deno } = world.plan.fronts;
+    this.#frontUsers = [
+      ...tenants > 0 ? [["tenants", new Tenants(this, this.versions)]] as const : [],
+      ...etcd > 0 ? [["etcd", new Adapter(this, "etcd")]] as const : [],
+      ...deno > 0 ? [["Deno KV", new Adapter(this, "deno")]] as const : [],
+    ];
   }
 
   /** The name seeds the client's random stream, so renaming a client changes runs. */
@@ -177,7 +190,7 @@ export class Workload implements Kit {
         ] as const
         : [],
     ];
-    return all.filter(([kind]) => this.#runs(kind));
+    return [...all.filter(([kind]) => this.#runs(kind)), ...this.#frontUsers];
   }
 
   async #finish(node: NodeId, kinds: readonly (readonly [string, Users])[]): Promise<void> {
@@ -221,20 +234,20 @@ export class Workload implements Kit {
     const options = { timeoutMs: client.timeoutMs };
     for (const prefix of ["a", "z"]) {
       const key = `${prefix}-last-${client.node}`;
-      const isKept = async ({ kv }: Services): Promise<boolean> => {
+      const isKept = async ({ kv }: Api): Promise<boolean> => {
         await kv.put(key, key, options);
         return (await kv.get(key, options))?.text() === key;
       };
       while (!await this.#succeeds(client, isKept)) await client.pause(20);
     }
     for (const { name } of this.world.plan.topology.groups) {
-      const send = async (services: Services): Promise<boolean> =>
-        (await services.multicast([name], "last", options)).position !== "";
+      const send = async (api: Api): Promise<boolean> =>
+        (await api.multicast([name], "last", options)).position !== "";
       while (!await this.#succeeds(client, send)) await client.pause(20);
     }
   }
 
-  async #succeeds(client: Client, act: (services: Services) => Promise<boolean>): Promise<boolean> {
+  async #succeeds(client: Client, act: (api: Api) => Promise<boolean>): Promise<boolean> {
     const reply = await client.ask(act);
     return reply.ok && reply.value;
   }

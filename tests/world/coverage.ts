@@ -1,0 +1,65 @@
+/** Counts what the clients of a run have exercised, and reports that for a search. A name `TOPIC: WHAT` has a topic. */
+import type { Topology } from "../../core/topology.ts";
+import type { RunningNode } from "../../edge/node/start_node.ts";
+import { ownerOf } from "./check/residency.ts";
+import type { World } from "./world.ts";
+
+type Counts = Readonly<Record<string, number>>;
+
+export class Coverage {
+  readonly counts: Record<string, number> = { peerRequests: 0, crossGroupCommits: 0 };
+  readonly #world: World;
+
+  constructor(world: World) {
+    this.#world = world;
+  }
+
+  add(name: string): void {
+    this.counts[name] = (this.counts[name] ?? 0) + 1;
+  }
+
+  /** `client`: its name, such as `register 2` or `visitor of n1`. */
+  called(front: string, client: string, code: string): void {
+    this.add(`calls by front: ${front}`);
+    this.add(`calls by client: ${client.replace(/( of n| )\d+$/, "")}`);
+    if (code !== "ok") this.add(`failed calls: ${code}`);
+  }
+
+  requested(method: string, url: string): void {
+    this.add(`HTTP requests: ${method} ${/\d(\/v3\/.*|(\/v1)?\/\w+)/.exec(url)![1]}`);
+  }
+
+  started({ peers }: RunningNode): void {
+    const send = peers.send.bind(peers);
+    peers.send = (...request) => {
+      this.add("peerRequests");
+      return send(...request);
+    };
+  }
+
+  /** A transaction on these keys has committed. */
+  committed(keys: readonly string[]): void {
+    const topology = this.#topology();
+    if (new Set(keys.map((key) => ownerOf(topology, key))).size > 1) this.add("crossGroupCommits");
+  }
+
+  #topology(): Topology {
+    for (const node of this.#world.reachable()) {
+      const topology = this.#world.machines.get(node)!.incarnation?.local?.components.topology;
+      if (topology !== undefined) return topology;
+    }
+    return this.#world.plan.topology;
+  }
+}
+
+/** One line for each topic. `seeds`: for each name, the number of seeds in which it has occurred. */
+export function coverageReport(totals: Counts, seeds: Counts = {}): string[] {
+  const topics = Map.groupBy(Object.keys(totals), (name) => /^(.*): /.exec(name)?.[1] ?? "totals");
+  return [...topics].map(([topic, names]) => {
+    const sorted = topic === "totals" ? names : names.sort((a, b) => totals[b]! - totals[a]!);
+    const cells = sorted.map((name) =>
+      `${totals[name]} ${name.replace(`${topic}: `, "")}${name in seeds ? ` (${seeds[name]})` : ""}`
+    );
+    return `${topic}: ${cells.join(", ")}`;
+  });
+}

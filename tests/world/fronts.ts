@@ -1,0 +1,116 @@
+/** What stands between clients and nodes: the nodes' ports and tokens, the clients' network, and the real client. */
+import type { Millis, NodeId } from "../../core/ids.ts";
+import { connect } from "../../edge/client.ts";
+import type { Pass } from "../../edge/client/send.ts";
+import { dataGrants, type TokenCredential } from "../../edge/credentials/record.ts";
+import { hashOf } from "../../edge/credentials/secret.ts";
+// Nodes load the adapters on first use, and a module that is not loaded yet takes real time.
+import "../../edge/facades/deno/connect.ts";
+import "../../edge/facades/etcd/server.ts";
+import type { LocalNode } from "../../edge/node/node.ts";
+import type { NodeOptions } from "../../edge/node/options.ts";
+import type { Carillon } from "../../services/api.ts";
+import type { Prng } from "../sim/prng.ts";
+import type { Buggify } from "./buggify.ts";
+import { harmless } from "./datagrams.ts";
+import type { Incarnation } from "./machine.ts";
+import { hostOf, Network, outside } from "./network.ts";
+import { outsideClock } from "./runtime.ts";
+import type { World } from "./world.ts";
+
+/** The calls that every front has. */
+export type Api = Pick<Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast" | "deliveries">;
+
+export const ports = { http: 4100, etcd: 2379 } as const;
+const tokens = { none: undefined, root: "the-root-token-of-the-world", scoped: "a-token-for-all-data" } as const;
+
+export class Fronts {
+  /** Clients are close to all nodes, so that they call often however slow the cluster is. */
+  readonly network: Network;
+  /** When the latest response that has reached a client left its node. */
+  answeredAt: Millis = 0;
+  readonly #world: World;
+  readonly #prng: Prng;
+  readonly #clients = new Map<string, Api>();
+  readonly #nodes = new Set<LocalNode>();
+  #credentials: readonly TokenCredential[] = [{ name: "data", hash: hashOf(tokens.scoped), grants: dataGrants }];
+
+  constructor(world: World, prng: Prng, buggify: Buggify, onArrival: (node: NodeId, bytes: number) => void) {
+    this.#world = world;
+    this.#prng = prng;
+    this.network = new Network({
+      loop: world.loop,
+      prng: prng.split("network"),
+      faults: { delayMinMs: 0.1, delayTypicalMs: 0.2, loss: 0, bytesPerMs: 100_000, datagrams: harmless },
+      machines: world.machines,
+      buggify,
+      events: {
+        onArrival: (from, to, bytes, sentAt) => {
+          if (to === outside) this.answeredAt = Math.max(this.answeredAt, sentAt!);
+          onArrival(from + to, bytes);
+        },
+      },
+    });
+  }
+
+  /** What the plan's clients send. */
+  get token(): string | undefined {
+    return tokens[this.#world.plan.fronts.token];
+  }
+
+  optionsOf(node: NodeId): Pick<NodeOptions, "http" | "etcd" | "token"> {
+    const { token, etcd } = this.#world.plan.fronts;
+    const host = hostOf(node);
+    return {
+      http: { host, port: ports.http },
+      ...etcd > 0 && { etcd: { host, port: ports.etcd } },
+      ...token !== "none" && { token: tokens.root },
+    };
+  }
+
+  /** Gives a node the configured tokens, now and whenever they change. */
+  assembled(incarnation: Incarnation, node: LocalNode): void {
+    if (this.token === undefined || !incarnation.alive) return;
+    this.#nodes.add(node);
+    incarnation.onEnd(() => this.#nodes.delete(node));
+    node.changeTokens([tokens.root], this.#credentials);
+  }
+
+  /** Adds a token to the configuration of all nodes at the same moment. It replaces one of the same name. */
+  configure(credential: TokenCredential): void {
+    this.#credentials = [...this.#credentials.filter(({ name }) => name !== credential.name), credential];
+    for (const node of this.#nodes) node.changeTokens([tokens.root], this.#credentials);
+  }
+
+  /** The real client of one node, or of all. Its callers share it, so that their calls can meet in a batch. */
+  client(node: NodeId | "all", token: string | undefined = this.token): Api {
+    const name = `${node} ${token}`;
+    if (!this.#clients.has(name)) this.#clients.set(name, this.#connect(node, token));
+    return this.#clients.get(name)!;
+  }
+
+  /** A new HTTP client, whose requests are counted. */
+  pass(): Pass {
+    const pass = this.network.pass();
+    return (url, outgoing) => {
+      this.#world.coverage.requested(outgoing.method, url);
+      return pass(url, outgoing);
+    };
+  }
+
+  #connect(node: NodeId | "all", token: string | undefined): Api {
+    const { loop, machines, plan: { fronts: { batch } } } = this.#world;
+    const nodes = node === "all" ? this.#prng.shuffle([...machines.keys()]) : [node];
+    const prng = this.#prng.split(`client ${this.#clients.size}`);
+    return connect(
+      nodes.map((id) => urlOf(id, "http")),
+      { batch, nearest: prng.chance(0.5), ...token !== undefined && { token } },
+      this.pass(),
+      { platform: { clock: outsideClock(loop), entropy: () => prng.next() } },
+    );
+  }
+}
+
+export function urlOf(node: NodeId, port: keyof typeof ports): string {
+  return `http://${hostOf(node)}:${ports[port]}`;
+}
