@@ -5,10 +5,10 @@
  *   seeds: sim|world|regions [AIM] [from SEED]
  *   seeds: test FILE
  *
- * `from SEED` names a seed that is known to detect it, which the search tries first. A test is named where only one
+ * `from SEED` names a seed that is known to detect it; the default is 1. A test is named where only one
  * seed in thousands would detect the bug.
  */
-import { readdirSync, readFileSync } from "node:fs";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { type Change, parseChanges } from "./patch.ts";
 
 export interface Bug {
@@ -16,8 +16,8 @@ export interface Bug {
   /** The rule that the patch removes. */
   readonly sentence: string;
   readonly seeds: Seeds;
-  /** A seed that is known to detect the bug; null if the patch names none. */
-  readonly knownSeed: number | null;
+  /** A seed that is known to detect the bug. */
+  readonly knownSeed: number;
   readonly changes: readonly Change[];
 }
 
@@ -39,8 +39,17 @@ export function readBug(rule: string): Bug {
   return parseBug(rule, readFileSync(new URL(rule + suffix, folder), "utf8"));
 }
 
+export function writeKnownSeed(rule: string, seed: number): void {
+  const file = new URL(rule + suffix, folder);
+  writeFileSync(file, withKnownSeed(readFileSync(file, "utf8"), seed));
+}
+
+export function withKnownSeed(text: string, seed: number): string {
+  return text.replace(/^(seeds: .*?)( from \d+)?$/m, `$1 from ${seed}`);
+}
+
 export function parseBug(rule: string, text: string): Bug {
-  const [, sentence, simulator, aim = null, seed] =
+  const [, sentence, simulator, aim = null, seed = 1] =
     /^((?:.+\n)+?)seeds: (sim|world|regions|test)(?: (\S+))?(?: from (\d+))?\n/.exec(text) ?? [];
   if (sentence === undefined) {
     throw new Error(
@@ -51,7 +60,7 @@ export function parseBug(rule: string, text: string): Bug {
     rule,
     sentence: sentence.trimEnd().replaceAll("\n", " "),
     seeds: { simulator: simulator as Seeds["simulator"], aim },
-    knownSeed: seed === undefined ? null : Number(seed),
+    knownSeed: Number(seed),
     changes: parseChanges(text),
   };
 }

@@ -2,7 +2,7 @@
 import { describe as suite, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { allRules, parseBug, readBug } from "./bugs.ts";
+import { allRules, parseBug, readBug, withKnownSeed } from "./bugs.ts";
 import { root } from "./copy.ts";
 import { knowsAim } from "./first.ts";
 import { change, parseChanges } from "./patch.ts";
@@ -43,11 +43,13 @@ seeds: world power
   });
 
   test.each([
-    ["world power", "power", null],
+    ["world power", "power", 1],
     ["world power from 212", "power", 212],
     ["regions from 7", null, 7],
   ])("may name a seed to try first: %s", (line, aim, knownSeed) => {
-    expect(parseBug("x", patch.replace("world power", line))).toMatchObject({ seeds: { aim }, knownSeed });
+    const text = patch.replace("world power", line);
+    expect(parseBug("x", text)).toMatchObject({ seeds: { aim }, knownSeed });
+    expect(parseBug("x", withKnownSeed(text, 33))).toEqual({ ...parseBug("x", text), knownSeed: 33 });
   });
 
   test("does not fit where they are missing, or are there twice", () => {

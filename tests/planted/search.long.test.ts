@@ -3,7 +3,7 @@ import { describe as suite, expect, test } from "bun:test";
 import { findPlanted } from "./search.ts";
 
 suite("seeds detect", () => {
-  // A sample of each kind. `bun tests/planted/search.ts` searches for all of them.
+  // A sample of each kind. `npm run planted` tries all of them.
   const quick = [
     "pending-returned",
     "holds",

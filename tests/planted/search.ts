@@ -1,14 +1,17 @@
 /**
- * `bun tests/planted/search.ts [RULE …]` plants each bug in a copy of the tree, searches for a seed that detects it,
- * and prints the results as a table. If no seed detects a bug, its rule is unnecessary or untested.
+ * `npm run planted -- [RULE …]` plants each bug in a copy of the tree, runs the seed or test that its patch names, and
+ * prints the results as a table. Seeds move whenever a schedule changes. If no seed detects a bug, its rule is
+ * unnecessary or untested.
  *
- *   --seeds N     tries the seed that the patch names, if any, then 1 to N (default: 500)
- *   --workers N   rules searched in parallel (default: 1)
+ *   --only KIND   the bugs of sim, world, regions or test
+ *   --seeds N     if the named seed misses the bug, tries seeds 1 to N
+ *   --rewrite     writes the seed that was found into the patch (default for --seeds then: 500)
+ *   --workers N   rules tried in parallel (default: 1)
  *
  * Exit code: 0 if all were found, 1 if one was not, 2 for a usage error.
  */
 import { CommandLine, exit } from "../harness/arguments.ts";
-import { allRules, readBug, type Seeds } from "./bugs.ts";
+import { allRules, readBug, type Seeds, writeKnownSeed } from "./bugs.ts";
 import { inCopy, root, run } from "./copy.ts";
 import type { Found } from "./first.ts";
 
@@ -16,14 +19,13 @@ const seedsMax = 500;
 const baselines = new Map<string, Promise<boolean>>();
 
 /** Returns a seed that detects the bug: the one that the patch names, or else the first of 1 … `most`, or null. */
-export function findPlanted(rule: string, most: number = seedsMax): Promise<Found | null> {
+export function findPlanted(rule: string, most: number): Promise<Found | null> {
   const { seeds, knownSeed } = readBug(rule);
   return inCopy(rule, async (folder) => {
-    if (knownSeed !== null) {
-      const found = await firstIn(folder, seeds, knownSeed, knownSeed);
-      if (found !== null && await passesWithoutBug(seeds, knownSeed)) return found;
-    }
-    for (let from = 1; from <= most;) {
+    const known = await firstIn(folder, seeds, knownSeed, knownSeed);
+    if (known !== null && await passesWithoutBug(seeds, knownSeed)) return known;
+    if (seeds.simulator === "test") return null;
+    for (let from = knownSeed === 1 ? 2 : 1; from <= most;) {
       const found = await firstIn(folder, seeds, from, most);
       if (found === null) return null;
       if (await passesWithoutBug(seeds, found.seed)) return found;
@@ -62,30 +64,39 @@ async function main(commandLine: CommandLine): Promise<number> {
   if (unknown !== undefined) {
     commandLine.complain(`there is no rule ${JSON.stringify(unknown)}; there are ${allRules.join(", ")}`);
   }
-  const rules = commandLine.words.length > 0 ? commandLine.words : allRules;
-  const most = commandLine.whole("seeds") ?? seedsMax;
+  const only = commandLine.oneOf("only", ["sim", "world", "regions", "test"]);
+  const rules = (commandLine.words.length > 0 ? commandLine.words : allRules)
+    .filter((rule) => only === null || readBug(rule).seeds.simulator === only);
+  const rewrites = commandLine.has("rewrite");
+  const most = commandLine.whole("seeds") ?? (rewrites ? seedsMax : 0);
   const waiting = [...rules];
-  let missed = 0;
+  const missed: string[] = [];
   console.log("| rule removed | where | seed | detected by |\n| --- | --- | ---: | --- |");
   const lane = async (): Promise<void> => {
     for (let rule = waiting.shift(); rule !== undefined; rule = waiting.shift()) {
-      const { simulator, aim } = readBug(rule).seeds;
+      const { seeds: { simulator, aim }, knownSeed } = readBug(rule);
       const found = await findPlanted(rule, most);
-      if (found === null) missed++;
+      if (found === null) missed.push(rule);
+      else if (rewrites && found.seed !== knownSeed) writeKnownSeed(rule, found.seed);
       const cells = [
         `\`${rule}\``,
         aim === null || simulator === "test" ? simulator : `${simulator}, ${aim}`,
-        found?.seed ?? "—",
+        found === null ? "—" : found.seed === knownSeed ? knownSeed : `${found.seed} (was ${knownSeed})`,
         found?.check ?? "**nothing**",
       ];
       console.log(`| ${cells.join(" | ")} |`);
     }
   };
   await Promise.all(Array.from({ length: Math.max(1, commandLine.whole("workers") ?? 1) }, lane));
-  console.log(`\n${rules.length - missed} of ${rules.length} found within ${most} seeds each`);
-  return missed === 0 ? 0 : 1;
+  console.log(`\n${rules.length - missed.length} of ${rules.length} found`);
+  if (missed.length === 0) return 0;
+  console.log(`missed: ${missed.join(" ")}`);
+  if (!rewrites) {
+    console.log("To search for other seeds and store them, repeat this with --rewrite and these names.");
+  }
+  return 1;
 }
 
 if (import.meta.main) {
-  exit(await main(new CommandLine("search", { values: ["seeds", "workers"], flags: [] })));
+  exit(await main(new CommandLine("search", { values: ["only", "seeds", "workers"], flags: ["rewrite"] })));
 }

@@ -90,7 +90,9 @@ async function one(options: Options, seed: number): Promise<number> {
   if (options.trace) { for (const fault of plan.faults) console.log(describeFault(fault)); }
   const outcome = await runPlan(plan, options.trace ? console.log : null);
   await report(outcome, options);
-  console.log(`seed ${seed}: ${outcome.failure === null ? "no violation" : "VIOLATION"}, digest ${outcome.digest}`);
+  console.log(
+    `seed ${seed}: ${outcome.failure === null ? "no violation" : "VIOLATION"}, digest ${outcome.digest}`,
+  );
   for (const line of coverageReport(outcome.counts)) console.log(line);
   return outcome.failure === null ? 0 : 1;
 }

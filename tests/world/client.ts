@@ -135,7 +135,15 @@ export class Client {
         return { ok: true, value, node, calledAt, answeredAt: this.now };
       } catch (error) {
         if (!(error instanceof CarillonError)) throw error;
-        return { ok: false, code: error.code, outcome: outcomeOf(error), error, node, calledAt, answeredAt: this.now };
+        return {
+          ok: false,
+          code: error.code,
+          outcome: outcomeOf(error),
+          error,
+          node,
+          calledAt,
+          answeredAt: this.now,
+        };
       }
     });
   }
@@ -154,7 +162,9 @@ export class Client {
     const reply = await call(this.#node);
     this.#world.answered(this, front, reply.ok ? "ok" : reply.code);
     if (reply.ok) return reply;
-    this.#world.say(() => `${this.name} at n${reply.node} is told ${reply.outcome}: ${reply.error?.message ?? reply.code}`);
+    this.#world.say(() =>
+      `${this.name} at n${reply.node} is told ${reply.outcome}: ${reply.error?.message ?? reply.code}`
+    );
     this.moveOn();
     return reply;
   }

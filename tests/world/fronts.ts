@@ -22,7 +22,11 @@ import type { World } from "./world.ts";
 export type Api = Pick<Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast" | "deliveries">;
 
 export const ports = { http: 4100, etcd: 2379 } as const;
-const tokens = { none: undefined, root: "the-root-token-of-the-world", scoped: "a-token-for-all-data" } as const;
+const tokens = {
+  none: undefined,
+  root: "the-root-token-of-the-world",
+  scoped: "a-token-for-all-data",
+} as const;
 
 export class Fronts {
   /** Clients are close to all nodes, so that they call often however slow the cluster is. */
@@ -33,7 +37,11 @@ export class Fronts {
   readonly #prng: Prng;
   readonly #clients = new Map<string, Api>();
   readonly #nodes = new Set<LocalNode>();
-  #credentials: readonly TokenCredential[] = [{ name: "data", hash: hashOf(tokens.scoped), grants: dataGrants }];
+  #credentials: readonly TokenCredential[] = [{
+    name: "data",
+    hash: hashOf(tokens.scoped),
+    grants: dataGrants,
+  }];
 
   constructor(world: World, prng: Prng, buggify: Buggify, onArrival: (node: NodeId, bytes: number) => void) {
     this.#world = world;

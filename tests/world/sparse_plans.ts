@@ -192,7 +192,11 @@ function withChanges(plan: Plan, prng: Prng, size: Size): Plan {
   const topologyOf = (some: readonly string[]): Topology =>
     withMeta(parseTopology({
       cluster: "world",
-      nodes: some.map((name, index) => ({ name, region: regions[index % regions.length]!, link: addressOf(index + 1) })),
+      nodes: some.map((name, index) => ({
+        name,
+        region: regions[index % regions.length]!,
+        link: addressOf(index + 1),
+      })),
       groups: first,
     }));
   const times = (least: number): number[] =>

@@ -109,7 +109,12 @@ export class World {
         },
       },
     });
-    this.fronts = new Fronts(this, prng.split("fronts"), this.#buggify, (node, bytes) => this.#mix(node, bytes));
+    this.fronts = new Fronts(
+      this,
+      prng.split("fronts"),
+      this.#buggify,
+      (node, bytes) => this.#mix(node, bytes),
+    );
     this.faults = new Faults(this, prng.split("faults"));
     this.samples = new Samples(this, prng.split("samples"));
     this.work = new Workload(this, prng.split("work"));

@@ -6,7 +6,11 @@ import { neverSent } from "../../../edge/client/failure.ts";
 import type { Pass } from "../../../edge/client/send.ts";
 import * as deno from "../../../edge/facades/deno/messages.ts";
 import * as pb from "../../../edge/facades/protobuf.ts";
-import { findRegisterViolation, type RegisterOperation, type RegisterRequest } from "../../harness/register.ts";
+import {
+  findRegisterViolation,
+  type RegisterOperation,
+  type RegisterRequest,
+} from "../../harness/register.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client } from "../client.ts";
 import { urlOf } from "../fronts.ts";
@@ -66,7 +70,10 @@ export const protocols: Readonly<Record<"etcd" | "deno", Protocol>> = {
     },
     found(response) {
       const [entry] = pb.decode(deno.SnapshotReadOutput, response).ranges[0]!.values;
-      return { value: entry ? textOf(entry.value) : null, stamp: Buffer.from(entry?.versionstamp ?? []).toString("hex") };
+      return {
+        value: entry ? textOf(entry.value) : null,
+        stamp: Buffer.from(entry?.versionstamp ?? []).toString("hex"),
+      };
     },
     write: (value, before) => ({
       path: "/v1/deno/world/atomic_write",
@@ -128,7 +135,13 @@ export class Adapter implements Users {
     if (typeof response === "string") return null;
     const found = this.#protocol.found(response);
     const answer = { kind: "value", value: found.value } as const;
-    this.#history.push({ client: client.name, request: { kind: "get" }, answer, calledAt, answeredAt: client.now });
+    this.#history.push({
+      client: client.name,
+      request: { kind: "get" },
+      answer,
+      calledAt,
+      answeredAt: client.now,
+    });
     return found;
   }
 

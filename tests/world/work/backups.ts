@@ -175,8 +175,7 @@ export class Backups implements Users {
     const stateIn = ({ logs }: Saved) => logs.get(ledger)?.consumers.find(({ name }) => name === consumer);
     const taken = await this.#ask(
       client,
-      (api, options) =>
-        api.log(ledger).consumer(consumer).take({ limit: 1, leaseMs: ttlMs, ...options }),
+      (api, options) => api.log(ledger).consumer(consumer).take({ limit: 1, leaseMs: ttlMs, ...options }),
     );
     const job = taken.ok ? taken.value.jobs[0] : undefined;
     if (!taken.ok || job === undefined) return;

@@ -61,9 +61,7 @@ export class LogDeletions implements Users {
 
   async #append(client: Client): Promise<void> {
     const value = newValue(this.#kit.world, { groups: this.#groups });
-    const reply = await client.ask((api) =>
-      api.log(log).append(value, { timeoutMs: client.timeoutMs })
-    );
+    const reply = await client.ask((api) => api.log(log).append(value, { timeoutMs: client.timeoutMs }));
     if (reply.ok) this.#written.add(value);
   }
 

@@ -166,9 +166,7 @@ export class Logs implements Users {
 
   async #create(client: Client, name: string, group: string): Promise<void> {
     for (;;) {
-      const reply = await client.ask((api) =>
-        api.log(name).create({ group, timeoutMs: client.timeoutMs })
-      );
+      const reply = await client.ask((api) => api.log(name).create({ group, timeoutMs: client.timeoutMs }));
       if (reply.ok || client.closing && !client.pinned) return;
       await client.pause(20);
     }
@@ -282,9 +280,7 @@ export class Logs implements Users {
     const upTo = client.prng.int(this.#guess(name) + 1);
     const before = this.#trimmedTo;
     this.#trimmedTo = Math.max(before, upTo);
-    const reply = await client.ask((api) =>
-      api.log(name).trim(upTo, { timeoutMs: client.timeoutMs })
-    );
+    const reply = await client.ask((api) => api.log(name).trim(upTo, { timeoutMs: client.timeoutMs }));
     if (reply.ok) {
       demand(
         reply.value.first >= upTo,

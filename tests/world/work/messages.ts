@@ -168,7 +168,11 @@ export class Messages implements Users {
       void incarnation.after(againMs, () => {
         if (incarnation.up) this.#listen(incarnation, listener);
       });
-    const stream = openAt(world, { api: incarnation.local!, incarnation }, (api) => api.deliveries(listener.groups, after));
+    const stream = openAt(
+      world,
+      { api: incarnation.local!, incarnation },
+      (api) => api.deliveries(listener.groups, after),
+    );
     if (stream === null) return wait();
     follow(incarnation, stream, (event) => this.#hear(listener, event)).then((error) => {
       if (error?.code === "compacted") return this.#listenAnew(incarnation, listener);

@@ -35,16 +35,14 @@ const hourMs = 3_600_000;
 /** Each is looked up at every node in the end. */
 const writesMax = 40;
 
-const has = async ({ kv }: Api, key: string, options: CallOptions) =>
-  await kv.get(key, options) !== null;
+const has = async ({ kv }: Api, key: string, options: CallOptions) => await kv.get(key, options) !== null;
 const putBoth: Act<unknown> = async ({ kv }, { a, z }, options) => {
   await kv.put(a, "1", options);
   await kv.put(z, "1", options);
 };
 const exists = async (api: Api, name: string, options: CallOptions) =>
   (await api.logs(options)).some((log) => log.name === name);
-const createLog: Act<unknown> = (api, { log }, options) =>
-  api.log(log).create({ group: "g1", ...options });
+const createLog: Act<unknown> = (api, { log }, options) => api.log(log).create({ group: "g1", ...options });
 const fillLog: Act<unknown> = async (api, names, options) => {
   await createLog(api, names, options);
   await api.log(names.log).append("job", options);
@@ -99,8 +97,7 @@ const writes: Readonly<Record<string, Write>> = {
   },
   "create a log with a retention": {
     isAtomic: false,
-    write: (api, { log }, options) =>
-      api.log(log).create({ retention: { records: 9 }, ...options }),
+    write: (api, { log }, options) => api.log(log).create({ retention: { records: 9 }, ...options }),
     effects: async (api, { log }, options) => {
       const isThere = await exists(api, log, options);
       return [isThere, isThere && (await infoOf(api, log, options)).retention !== undefined];
@@ -146,8 +143,7 @@ const writes: Readonly<Record<string, Write>> = {
   },
   "take a job": {
     prepare: fillLog,
-    write: (api, { log }, options) =>
-      api.log(log).consumer("c").take({ leaseMs: hourMs, ...options }),
+    write: (api, { log }, options) => api.log(log).consumer("c").take({ leaseMs: hourMs, ...options }),
     effects: async (api, { log }, options) => [(await api.log(log).consumers(options)).length > 0],
   },
 };
@@ -184,9 +180,7 @@ export class Outcomes implements Users {
     await Promise.all(this.#made.map(async ({ kind, names, outcome, told }) => {
       const { effects, isAtomic = true } = writes[kind]!;
       for (;;) {
-        const reply = await client.ask((api) =>
-          effects(api, names, { timeoutMs: client.timeoutMs })
-        );
+        const reply = await client.ask((api) => effects(api, names, { timeoutMs: client.timeoutMs }));
         if (!reply.ok) {
           await client.pause(20);
           continue;

@@ -84,9 +84,7 @@ export class Queues implements Users {
       { length: client.prng.between(1, 5) },
       () => newValue(this.#kit.world, { logs: [log], groups: [this.#group] }),
     );
-    const reply = await client.ask((api) =>
-      api.log(log).appendAll(values, { timeoutMs: client.timeoutMs })
-    );
+    const reply = await client.ask((api) => api.log(log).appendAll(values, { timeoutMs: client.timeoutMs }));
     if (!reply.ok || !reply.value.ok) return;
     for (let offset = reply.value.first; offset < reply.value.next; offset++) this.#appended.add(offset);
   }

@@ -39,7 +39,9 @@ export class Restores implements Users {
   async finish(client: Client): Promise<void> {
     if (this.#file === undefined) return;
     for (;;) {
-      const reply = await client.askEmbedded(({ components: { services } }) => save(services, { timeoutMs: client.timeoutMs }));
+      const reply = await client.askEmbedded(({ components: { services } }) =>
+        save(services, { timeoutMs: client.timeoutMs })
+      );
       if (reply.ok) return this.#compare(await read(this.#file), await read(reply.value));
       await client.pause(20);
     }
@@ -52,7 +54,9 @@ export class Restores implements Users {
     const client = new Client(world, "restorer", prng.split("restorer"), timeoutMs);
     for (let interruptions = client.prng.between(0, 6);; await client.pause(100)) {
       const stopAfter = interruptions-- > 0 ? client.prng.between(1, 6) : Infinity;
-      const reply = await client.askEmbedded(({ components: { services } }) => this.#run(client, services, stopAfter));
+      const reply = await client.askEmbedded(({ components: { services } }) =>
+        this.#run(client, services, stopAfter)
+      );
       if (reply.ok) return demand(reply.value.length === 0, "restore", () => reply.value.join("; "));
     }
   }

@@ -25,7 +25,11 @@ const rights: Readonly<Record<string, readonly Right[]>> = {
 const prefixes = Object.keys(rights);
 const grants = prefixes.flatMap((prefix): Grant[] =>
   rights[prefix]!.includes("write")
-    ? [{ kind: "keys", prefix, rights: ["write"] }, { kind: "logs", prefix, rights: ["read", "append", "manage"] }]
+    ? [{ kind: "keys", prefix, rights: ["write"] }, {
+      kind: "logs",
+      prefix,
+      rights: ["read", "append", "manage"],
+    }]
     : rights[prefix]!.includes("read")
     ? [{ kind: "keys", prefix, rights: ["read"] }, { kind: "logs", prefix, rights: ["read"] }]
     : []
@@ -41,7 +45,10 @@ const attempts: Readonly<Record<string, readonly [Right | "never", Attempt]>> = 
   "getMany": ["read", ({ kv }, prefix, options) => kv.getMany([`${own}k`, `${prefix}k`], options)],
   "scan": ["read", ({ kv }, prefix, options) => kv.scan({ prefix, ...options })],
   "count": ["read", ({ kv }, prefix, options) => kv.count({ prefix, ...options })],
-  "a wider scan": ["never", ({ kv }, prefix, options) => kv.scan({ prefix: prefix.slice(0, -1), ...options })],
+  "a wider scan": [
+    "never",
+    ({ kv }, prefix, options) => kv.scan({ prefix: prefix.slice(0, -1), ...options }),
+  ],
   "put": ["write", ({ kv }, prefix, options) => kv.put(`${prefix}k`, "1", options)],
   "increment": ["write", ({ kv }, prefix, options) => kv.increment(`${prefix}k`, 1, options)],
   "add": ["write", ({ kv }, prefix, options) => kv.add(`${prefix}added/`, "1", options)],
@@ -86,7 +93,11 @@ export class Tenants implements Users {
     this.#replaceToken();
     const [tenant, operator] = [this.#kit.client("tenant"), this.#kit.client("operator")];
     const hasStore = this.#kit.world.plan.topology.meta !== undefined;
-    return [this.#use(tenant), this.#operate(operator), ...hasStore ? [this.#store(this.#kit.client("issuer"))] : []];
+    return [
+      this.#use(tenant),
+      this.#operate(operator),
+      ...hasStore ? [this.#store(this.#kit.client("issuer"))] : [],
+    ];
   }
 
   /** Every node must learn of a revocation, and have nothing that was written without a right. */
@@ -138,7 +149,9 @@ export class Tenants implements Users {
     const { world } = this.#kit;
     while (!client.closing) {
       const [number, stop] = [this.#current, new AbortController()];
-      const watch = world.fronts.client(client.node, tokenOf(number)).kv.watch({ key: watched }, { signal: stop.signal });
+      const watch = world.fronts.client(client.node, tokenOf(number)).kv.watch({ key: watched }, {
+        signal: stop.signal,
+      });
       const watching = follow(null, watch, (change) => {
         const isLater = change.kind === "put" && Number(change.entry.text()) > number;
         demand(!isLater, "access", () => "a watch has continued after its token was revoked");
