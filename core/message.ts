@@ -258,8 +258,10 @@ export interface Heartbeat {
   /** A change means that the sender has restarted. */
   readonly incarnation: number;
   readonly sequence: number;
-  /** Absent if the sender runs an earlier release. */
+  /** Absent if the sender is older than 3731bca9. The link does not pass such a heartbeat on. */
   readonly mode?: HeartbeatMode;
+  /** The newest command level of the sender's release, from 3 on. Only the link sets and reads it. */
+  readonly level?: number;
   /** The sender's monotonic clock. */
   readonly sentAt: Millis;
   /**

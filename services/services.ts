@@ -150,7 +150,7 @@ export interface Services
   commandLevel(): Level;
   /** Whether the cluster has this level. Right after startup, it waits briefly to find out. */
   supports(level: Level): boolean | Promise<boolean>;
-  /** Calls `listener` with the command level: immediately, and whenever it rises. */
+  /** Calls `listener` with each command level that all nodes have, including those that are down. */
   onCommandLevel(listener: (level: Level) => void): void;
   /** The commands at this node's replicas that are blocked by other groups. */
   blocked(): readonly Blocked[];
@@ -255,7 +255,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     replicas.start();
     peers.start();
     upgraded.start();
-    upgraded.onLevel(() => catalogMove.start());
+    catalogMove.start();
   };
   // Any stream may have been reading that replica.
   replicas.onWithheld = (error) => {

@@ -83,7 +83,7 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
   const { admin } = carillon;
   const end = call.clock.mono() + nodeMs;
   const timeLeft = (): AdminOptions => ({ timeoutMs: Math.max(1, end - call.clock.mono()) });
-  const { node, durability, commandLevel, blocked = [], memory } = await carillon.status({
+  const { node, durability, nodes, blocked = [], memory } = await carillon.status({
     timeoutMs: nodeMs,
   });
   if (node !== name) return unanswered(name, url, `node ${node} responds at that address`);
@@ -97,7 +97,7 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
     trouble: null,
     notReady: await failedChecks(admin, timeLeft()),
     durability,
-    isOlder: commandLevel === undefined,
+    refusals: nodes.flatMap(({ name, refusal }) => refusal === undefined ? [] : [{ name, refusal }]),
     links,
     clockAheadMs: links.at - (askedAt + answeredAt) / 2,
     // The node read its clock between request and response, and reports whole milliseconds.

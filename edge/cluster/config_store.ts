@@ -35,10 +35,8 @@ export interface ConfigStoreOptions {
   readonly keys: () => PublicKeys;
   /** Includes the configuration group. */
   readonly view: () => NodeView;
-  /** Whether all nodes are known to keep to the policies of regions. Default true. */
-  readonly supportsRegions?: () => boolean | Promise<boolean>;
-  /** Whether all nodes are known to run this release. Default false. */
-  readonly isUpgraded?: () => boolean;
+  /** Whether no node is older than 3731bca9, not even one that is down. Default false. */
+  readonly isUnmixed?: () => boolean;
   /** Applies the document to this node. */
   readonly adopt: (document: ClusterDocument) => Promise<void>;
   readonly after: (ms: number, callback: () => void) => () => void;
@@ -128,12 +126,9 @@ export class ConfigStore {
       }
       const view = this.#options.view();
       const next = make(withAcceptorsRestored(document, view), silentIn(view));
-      // A recovery cannot wait for the lost nodes to report their release.
-      if (next !== document && next.regions?.length && lost.length === 0) await this.#checkRegions();
       if (next === document || dryRun) return next;
       const version = document.version + 1;
-      const isUnmixed = view.isSparse ?? this.#options.isUpgraded?.();
-      const changed = { ...next, version, ...isUnmixed && { unmixedVersion: version } };
+      const changed = { ...next, version, ...this.#options.isUnmixed?.() && { unmixedVersion: version } };
       const result = await kv.put(
         documentKey,
         { json: changed },
@@ -149,17 +144,6 @@ export class ConfigStore {
       {
         retryable: true,
       },
-    );
-  }
-
-  /** An earlier release would give a region's data to every node that it invites. */
-  async #checkRegions(): Promise<void> {
-    if (await this.#options.supportsRegions?.() ?? true) return;
-    throw new CarillonError(
-      "joining",
-      "Cannot change the cluster yet: regions need all nodes to be upgraded, and some cannot be reached or run an " +
-        "earlier release. Nothing was changed; try: carillon doctor",
-      { retryable: true, retryAfterMs: 1_000 },
     );
   }
 

@@ -59,8 +59,8 @@ const outcomes: readonly TraceOutcome[] = ["asked", "kept", "missed", "forgotten
 
 const modes: readonly HeartbeatMode[] = ["dense", "neighbour", "watch", "reply"];
 /**
- * A heartbeat's mode is the remainder of its sequence number modulo 4, from this number on. Earlier versions count from 1,
- * and see only a number that increases.
+ * A heartbeat's sequence number also carries its mode and level, because receivers need only a number that increases. The
+ * mode is the remainder modulo 4. The level is 1 more than the quotient by this number, which is 0 before 3731bca9.
  */
 const modesFrom = 2 ** 48;
 
@@ -166,7 +166,7 @@ export function encodeMessage(writer: Writer, message: Message): void {
       writer.u53(
         message.mode === undefined
           ? message.sequence
-          : modesFrom + 4 * message.sequence + modes.indexOf(message.mode),
+          : modesFrom * ((message.level ?? 2) - 1) + 4 * message.sequence + modes.indexOf(message.mode),
       );
       writer.f64(message.sentAt);
       writer.u32(message.echoIncarnation);
@@ -405,9 +405,11 @@ function readMany<Thing>(reader: Reader, each: number, read: (reader: Reader) =>
   return things;
 }
 
-function withMode(number: number): Pick<Heartbeat, "sequence" | "mode"> {
+function withMode(number: number): Pick<Heartbeat, "sequence" | "mode" | "level"> {
   if (number < modesFrom) return { sequence: number };
-  return { sequence: Math.floor((number - modesFrom) / 4), mode: modes[number % 4]! };
+  const [sequence, mode] = [Math.floor(number % modesFrom / 4), modes[number % 4]!];
+  const level = Math.floor(number / modesFrom) + 1;
+  return level > 2 ? { sequence, mode, level } : { sequence, mode };
 }
 
 function writeNodes(writer: Writer, nodes: readonly number[]): void {

@@ -26,6 +26,8 @@ export interface StatusSources extends ReadinessSources {
   readonly now: Now;
   readonly journalBytes: number;
   readonly commandLevel?: number;
+  /** Why peers of an earlier release are refused. */
+  readonly refusals?: ReadonlyMap<NodeId, string>;
   /** This node's listen address, used if the topology has none. */
   readonly url?: string | null;
   readonly stopping?: boolean;
@@ -86,7 +88,16 @@ export function clusterStatus(sources: StatusSources): ClusterStatus {
     const connected = id === self ||
       (peer !== undefined && Number.isFinite(peer.lastSeenAt) && !peer.suspected);
     const known = http === "" && id === self ? url ?? "" : http;
-    return { id, name, region, http: known, connected, rttMs: peer?.rttMs ?? null };
+    const refusal = sources.refusals?.get(id);
+    return {
+      id,
+      name,
+      region,
+      http: known,
+      connected,
+      rttMs: peer?.rttMs ?? null,
+      ...refusal && { refusal },
+    };
   });
   return {
     cluster: topology.cluster,

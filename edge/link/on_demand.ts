@@ -7,8 +7,10 @@ import type { Envelope } from "../../core/effects.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Message } from "../../core/message.ts";
 import { isPartial } from "../../core/topology.ts";
+import { currentLevel } from "../../services/call/command_levels.ts";
 import type { Channel } from "./channel.ts";
 import type { Link, LinkCounts, LinkEvents, LinkOptions, PeerStats } from "./link.ts";
+import type { ReleaseGate } from "./release_gate.ts";
 
 /** Idleness is counted in checks and not in time, so that a stall of this process closes nothing. */
 const checkMs: Millis = 500;
@@ -24,6 +26,8 @@ const heldMax = 256;
 const pollMs: Millis = 4;
 
 export interface OnDemandEvents extends LinkEvents {
+  /** Decides which messages pass. */
+  readonly gate: Pick<ReleaseGate, "maySend" | "mayReceive">;
   /** The host sends messages or requests to this peer. Called about once a second while that lasts. */
   onUse(peer: NodeId): void;
   /** Whether requests of this node are in progress on the channel. */
@@ -104,12 +108,16 @@ export class OnDemandLink implements Link {
   }
 
   send(envelope: Envelope): void {
-    if (!this.#isOnDemand) return this.#link.send(envelope);
-    const { message } = envelope;
+    const { gate } = this.#events;
+    const message = envelope.message.kind === "heartbeat"
+      ? { ...envelope.message, level: currentLevel }
+      : envelope.message;
     const to = envelope.to.filter((peer) => {
+      if (!this.#isOnDemand) return gate.maySend(peer, message);
       const open = this.#wake(peer);
       if (open === undefined) return false;
       if (hostKinds.has(message.kind)) this.#use(peer, open);
+      if (!gate.maySend(peer, message)) return false;
       if (open.held === null) return true;
       open.held.push(message);
       if (open.held.length >= heldMax) this.#release(peer, open);
@@ -177,7 +185,7 @@ export class OnDemandLink implements Link {
   #onMessage(from: NodeId, message: Message): void {
     const open = this.#isOnDemand ? this.#wake(from) : undefined;
     if (open !== undefined) open.quiet = 0;
-    this.#events.onMessage(from, message);
+    if (this.#events.gate.mayReceive(from, message)) this.#events.onMessage(from, message);
   }
 
   /** Undefined for a node without an address. */

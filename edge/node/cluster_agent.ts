@@ -72,8 +72,7 @@ export class ClusterAgent {
       saved: document,
       keys: () => this.#keys,
       view,
-      supportsRegions: () => services.supports(2),
-      isUpgraded: () => services.isUpgraded(),
+      isUnmixed: () => node.releases.clusterLevel > 0,
       adopt: (next) => this.#adopt(next),
       after,
       log,
@@ -84,7 +83,6 @@ export class ClusterAgent {
       self,
       node,
       configStore: this.#configStore!,
-      commandLevel: () => services.commandLevel(),
       after,
       log,
     });
@@ -138,7 +136,7 @@ export class ClusterAgent {
 
   start(): void {
     const { resolved, checkpoints, services, node } = this.#options;
-    services.onCommandLevel((level) => node.forbidRollback(level));
+    services.onCommandLevel((level) => node.releases.raise(level));
     // This node may have exited before freeing the space of a group that it no longer replicates.
     if (resolved.document !== null) void checkpoints.forgetOthers();
     this.#configStore?.start();

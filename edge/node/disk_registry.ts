@@ -24,7 +24,6 @@ export interface DiskRegistryOptions {
   readonly self: NodeId;
   readonly node: Pick<RunningNode, "recovery" | "standing" | "confirmDisk" | "noteWiped" | "wholeView">;
   readonly configStore: Pick<ConfigStore, "catchUp">;
-  readonly commandLevel: () => number;
   readonly after: (ms: number, callback: () => void) => () => void;
   readonly log: (sentence: string) => void;
 }
@@ -74,7 +73,7 @@ export class DiskRegistry {
 
   /** Returns false if it has to be repeated. */
   async #register(journal: string): Promise<boolean> {
-    const { kv, self, node, configStore, commandLevel } = this.#options;
+    const { kv, self, node, configStore } = this.#options;
     const { signal } = this.#closing;
     const key = `journals/${self}`;
     // The entry never changes, so a wiped node can learn of its loss without a quorum.
@@ -83,9 +82,7 @@ export class DiskRegistry {
     const knowsRoles = node.standing === "trusted" ||
       this.#meta.toReplay === 0 && await configStore.catchUp(self, "local");
     if (first === null) {
-      // Below level 1, some nodes may not have the configuration group.
-      const isDue = node.standing !== "trusted" || commandLevel() >= 1;
-      if (!isDue || this.#meta.coordinator === 0) return false;
+      if (this.#meta.coordinator === 0) return false;
       if (node.standing === "trusted") await this.#registerFounders();
       await kv.put(key, journal, { ifVersion: null, signal });
       return false;

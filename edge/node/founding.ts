@@ -55,9 +55,11 @@ async function listen(options: PeerOptions): Promise<"history" | "unlisted" | "n
     if (hasHistory) end();
   };
   const ignore = (): void => {};
+  // A history counts whichever release has it.
+  const gate = { maySend: () => false, mayReceive: () => true };
   const link = await connectPeers(
     { ...options, identity: { self, cluster, roster, keys, onUnlisted } },
-    { onMessage, onUnreachable: ignore, onNotice: ignore, onUse: ignore, isBusy: () => false },
+    { gate, onMessage, onUnreachable: ignore, onNotice: ignore, onUse: ignore, isBusy: () => false },
   );
   const cancel = clock.wakeAt(clock.now().mono + listenMs, () => end());
   await ended;

@@ -464,6 +464,7 @@ export class LocalNode implements LocalCarillon {
       journalBytes: this.#node.journalStats().bytes,
       upMs: this.#clock.mono() - this.#startedAt,
       commandLevel: this.#services.commandLevel(),
+      refusals: this.#node.releases.refusals(),
       url: this.url,
       stopping: this.#draining,
       isDrained: this.#agent.isDrained,

@@ -340,20 +340,6 @@ export class HostOrderer implements Orderer {
     return everyGroup(this.view()).find(({ group }) => group === id)?.coordinator ?? 0;
   }
 
-  unseen(): readonly string[] {
-    const nodes = this.view().groups.find(({ group }) => group === metaId)?.unseen ?? [];
-    return this.topology.nodes.filter(({ id }) => nodes.includes(id)).map(({ name }) => name);
-  }
-
-  currentNodes(): readonly NodeId[] | null {
-    const { isSparse, peers } = this.view();
-    return isSparse
-      ? peers.filter(({ suspected, lastSeenAt }) => !suspected && lastSeenAt !== -Infinity).map(({ node }) =>
-        node
-      )
-      : null;
-  }
-
   heardNodes(): readonly NodeId[] {
     return this.view().peers.filter(({ lastSeenAt }) => lastSeenAt !== -Infinity).map(({ node }) => node);
   }

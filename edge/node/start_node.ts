@@ -7,7 +7,7 @@ import type { CoreNode } from "../../core/node.ts";
 import { groupById, hasGroup, metaId, type Topology } from "../../core/topology.ts";
 import { everyGroup, type NodeView, type PeerView } from "../../core/view.ts";
 import type { PeerTransport } from "../../services/call/peers/transport.ts";
-import { type ClusterDocument, hasLeft } from "../cluster/document.ts";
+import { hasLeft } from "../cluster/document.ts";
 import type { CheckpointEvents, Checkpointing } from "../checkpoints/checkpointing.ts";
 import { peerTransport } from "../forwarding/peer_calls.ts";
 import { type ForwardingLimits, PeerRequests } from "../forwarding/peer_requests.ts";
@@ -20,6 +20,7 @@ import type { JournalStats } from "../journal/stats.ts";
 import { nameOf } from "../health/status.ts";
 import type { Link } from "../link/link.ts";
 import type { OnDemandEvents, OnDemandLink } from "../link/on_demand.ts";
+import { ReleaseGate } from "../link/release_gate.ts";
 import type { Clock } from "../runtime.ts";
 import { FullDisks } from "./full_disks.ts";
 import { Host, type Outlets } from "./host.ts";
@@ -80,6 +81,7 @@ export class RunningNode {
   readonly recovery: Recovery;
   readonly checkpointing: Checkpointing;
   readonly disks: FullDisks;
+  readonly releases: ReleaseGate;
   readonly requests: PeerRequests;
   /** For `ServiceOptions.peers`. */
   readonly peers: PeerTransport;
@@ -131,6 +133,17 @@ export class RunningNode {
       view: () => this.#host.view(),
       submit: (input) => this.#host.submit(input),
       send: (to, message) => this.#link?.send({ to, message }),
+    });
+    this.releases = new ReleaseGate({
+      self,
+      topology,
+      markedLevel: journal.level,
+      mark: (level) => {
+        if (!this.#host.stopped) journal.markLevel(level).catch((error) => this.#host.crash(error));
+      },
+      contact: (nodes) => this.#host.submit({ kind: "watch", nodes }),
+      now: () => runtime.clock.now().mono,
+      log: options.log,
     });
     this.checkpointing = this.#checkpointing();
     this.requests = new PeerRequests({
@@ -196,13 +209,6 @@ export class RunningNode {
     );
   }
 
-  /** Call when all nodes have this command level. Prevents releases below it from starting on this directory. */
-  forbidRollback(level: number): void {
-    if (level < 2) return;
-    this.#host.submit({ kind: "release", release: "current" });
-    if (!this.#host.stopped) this.#parts.journal.markLevel(level).catch((error) => this.#host.crash(error));
-  }
-
   /** Forces the group to continue with this node alone, without a quorum. See the core's input of the same name. */
   force(group: GroupId): void {
     this.#host.submit({ kind: "force", group });
@@ -247,8 +253,7 @@ export class RunningNode {
     const host = this.#host;
     events.passTo(this.#journalEvents());
     this.#link = await connectPeers(this.#options, this.#linkEvents());
-    const release = knownRelease(this.#options.topology, journal);
-    if (release !== null) host.submit({ kind: "release", release });
+    host.submit({ kind: "release", release: "current" });
     // The first tick also starts the core's timers.
     host.submit({ kind: "wake" });
     const parts = { clock: this.#options.runtime.clock, core, host };
@@ -319,6 +324,8 @@ export class RunningNode {
     return {
       send: (envelope) => this.#link?.send(envelope),
       deliver: (delivery) => {
+        // A group with one acceptor decides this node's commands without any peer.
+        if (delivery.entry.batches[0]?.origin === orderer.origin) this.releases.onCommands();
         orderer.onDelivery(delivery);
         this.disks.delivered();
         this.#idleCollector.delivered(delivery.to - delivery.from);
@@ -342,6 +349,7 @@ export class RunningNode {
 
   #linkEvents(): OnDemandEvents {
     return {
+      gate: this.releases,
       onMessage: (from, message) => {
         if (message.kind === "seek" && (this.disks.onSeek(from, message) || this.onReport(from, message))) {
           return;
@@ -439,15 +447,6 @@ export class RunningNode {
       },
     };
   }
-}
-
-/**
- * What the directory shows about the other nodes. A cluster that an earlier release has changed uses commands that need
- * every proposer to follow the log, even while the nodes of that release are down.
- */
-function knownRelease(topology: Topology | ClusterDocument, journal: Journal): "older" | "current" | null {
-  if (journal.level >= 2) return "current";
-  return "version" in topology && topology.version > (topology.unmixedVersion ?? 0) ? "older" : null;
 }
 
 /** Whether the message brings commands for the journal. Those of the configuration group are few and small. */

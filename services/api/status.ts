@@ -77,6 +77,8 @@ export interface ClusterStatus {
     readonly http: string;
     readonly connected: boolean;
     readonly rttMs: number | null;
+    /** Present if its release cannot run beside that of the responding node: why, and what to do. */
+    readonly refusal?: string;
   }[];
   readonly groups: readonly GroupStatus[];
   /** The group that orders configuration changes. It has no user keys or logs. Older nodes omit it. */

@@ -21,24 +21,21 @@ import {
 } from "../machines/command.ts";
 import { readDate } from "../machines/log/time.ts";
 
-/** 0: d04397d. 1: c2bd5cb. 2: 3731bca9. */
-export type Level = 0 | 1 | 2 | 3;
+/** 2: 3731bca9, the oldest release that may run beside this one. */
+export type Level = 2 | 3;
+export const oldestLevel: Level = 2;
 export const currentLevel: Level = 3;
 
-/** `bytes` includes room for the header, but no idempotency key. `groups` is how many groups order it. */
-export function levelOf(service: number, bytes: Uint8Array, groups: number): Level {
-  const level = levelInOneGroup(service, new Reader().reset(bytes, headerBytes));
-  return level === 0 && groups > 1 ? 1 : level;
-}
-
-function levelInOneGroup(service: number, reader: Reader): Level {
+/** `bytes` includes room for the header, but no idempotency key. */
+export function levelOf(service: number, bytes: Uint8Array): Level {
+  const reader = new Reader().reset(bytes, headerBytes);
   switch (service) {
     case kvService:
       return kvLevel(reader);
     case logService:
       return logLevel(reader);
     case multicastService:
-      return 0;
+      return 2;
     case catalogService:
       return catalogLevel(reader);
     case txnService:
@@ -57,8 +54,8 @@ function levelInOneGroup(service: number, reader: Reader): Level {
 }
 
 /** A command that is longer or shorter than the release expects does not belong to that release. */
-function ifDone(reader: Reader, level: Level): Level {
-  return reader.done ? level : currentLevel;
+function ifDone(reader: Reader): Level {
+  return reader.done ? 2 : currentLevel;
 }
 
 // The numbers below are literal on purpose: they are frozen with the releases, even if the constants change.
@@ -70,29 +67,28 @@ function kvLevel(reader: Reader): Level {
   switch (op) {
     // These end with a value or with idempotency records, so they cannot gain fields.
     case 1:
-      return 0;
     case 5:
     case 8:
     case 9:
     case 13:
-      return 1;
+      return 2;
     case 2:
     case 10:
       if (condition === 3) reader.skip(positionBytes);
       reader.skip(reader.u16());
       if (op === 10) reader.skip(7);
-      return ifDone(reader, op === 2 ? 0 : 1);
+      return ifDone(reader);
     case 11:
       for (let left = reader.u16(); left > 0 && reader.ok; left--) skipRange(reader);
-      return ifDone(reader, 1);
+      return ifDone(reader);
     case 12:
       if (!reader.done) reader.skip(7);
-      return ifDone(reader, 1);
+      return ifDone(reader);
     // The other steps of a key move.
     default:
       skipRange(reader);
       reader.skip(op < 14 ? 8 : 12);
-      return ifDone(reader, op < 14 ? 1 : 2);
+      return ifDone(reader);
   }
 }
 
@@ -109,14 +105,14 @@ function logLevel(reader: Reader): Level {
       if (expects > 1) return currentLevel;
       reader.skip(7 * expects);
       for (let records = reader.u16(); records > 0 && reader.ok; records--) skipContent(reader, op === 5);
-      return ifDone(reader, op === 1 ? 0 : 2);
+      return ifDone(reader);
     }
     case 2:
     case 3:
       reader.skip(7);
-      return ifDone(reader, op === 2 ? 0 : 1);
+      return ifDone(reader);
     case 4:
-      return ifDone(reader, 1);
+      return ifDone(reader);
     default:
       return currentLevel;
   }
@@ -127,31 +123,25 @@ const catalogFields: Readonly<Record<number, number>> = { 1: 3, 2: 22, 3: 7, 4: 
 
 function catalogLevel(reader: Reader): Level {
   const op = reader.u8();
-  if (op === 5) return ifDone(reader, 2);
+  if (op === 5) return ifDone(reader);
   // A copy ends with its entries.
   if (op === 6) return reader.u8() <= 1 ? 2 : currentLevel;
   if (op === 7) {
     reader.skip(2);
     skipMovingLogs(reader);
-    return ifDone(reader, 2);
+    return ifDone(reader);
   }
   const fields = catalogFields[op];
   if (fields === undefined) return currentLevel;
   reader.skip(fields);
-  // Every other command about such a log follows its creation.
-  const hasSlash = reader.binary(reader.u8()).includes("/");
-  return ifDone(reader, hasSlash ? 2 : op === 1 ? 0 : 1);
+  reader.skip(reader.u8());
+  return ifDone(reader);
 }
 
 function txnLevel(reader: Reader): Level {
   const count = reader.u16();
-  let level: Level = 1;
-  for (let left = count; left > 0 && reader.ok; left--) {
-    const kind = reader.u8();
-    if (kind > 7) level = 2;
-    skipTxnOperation(reader, kind);
-  }
-  return count === 0 ? currentLevel : ifDone(reader, level);
+  for (let left = count; left > 0 && reader.ok; left--) skipTxnOperation(reader, reader.u8());
+  return count === 0 ? currentLevel : ifDone(reader);
 }
 
 function skipTxnOperation(reader: Reader, kind: number): void {
@@ -230,14 +220,14 @@ function queueLevel(reader: Reader): Level {
       break;
     case 10:
       reader.skip(9);
-      return logLevel(reader) <= 2 ? 2 : currentLevel;
+      return logLevel(reader);
     case 11:
       reader.skip(14 * reader.u16());
       break;
     default:
       return currentLevel;
   }
-  return ifDone(reader, op <= 4 ? 1 : 2);
+  return ifDone(reader);
 }
 
 function resolveLevel(reader: Reader): Level {
@@ -249,7 +239,7 @@ function resolveLevel(reader: Reader): Level {
     reader.skip(3 + positionBytes);
     reader.skip(positionBytes * reader.u32());
   }
-  return ifDone(reader, 2);
+  return ifDone(reader);
 }
 
 function retentionLevel(reader: Reader): Level {
@@ -257,7 +247,7 @@ function retentionLevel(reader: Reader): Level {
   flag(reader);
   reader.skip(21);
   reader.skip(reader.u8());
-  return ifDone(reader, 2);
+  return ifDone(reader);
 }
 
 function logMoveLevel(reader: Reader): Level {
@@ -273,7 +263,7 @@ function logMoveLevel(reader: Reader): Level {
     reader.skip(reader.u8());
     reader.skip(reader.u32());
   }
-  return ifDone(reader, 2);
+  return ifDone(reader);
 }
 
 function skipMovingLogs(reader: Reader): void {

@@ -1,7 +1,6 @@
 /** Proposes a command, and returns its result once a local replica has applied it, or all its groups have voted. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { groupById } from "../../core/topology.ts";
 import type { IdempotentOptions } from "../api.ts";
 import { currentLevel, levelOf } from "./command_levels.ts";
 import type { Context } from "./context.ts";
@@ -71,36 +70,14 @@ function propose<T extends Ordered>(context: Context, command: Command, parts: n
 }
 
 function gate<T extends Ordered>(context: Context, command: Command, parts: number): Promise<T> {
-  const { options } = command;
-  if (context.upgraded.reached(currentLevel)) return dispatch(context, command, parts);
+  const { upgraded } = context;
+  if (upgraded.reached(currentLevel)) return dispatch(context, command, parts);
   // Every command passes here, so none can reach a replica of an earlier release that would skip it.
-  const groups = command.groups?.length ?? 1;
-  let level = levelOf(command.service, command.bytes, groups);
-  // Below level 2, only a node with all its groups can decide a command, and a new sparse cluster may not keep one.
-  const { orderer } = context;
-  if (groups > 1 && level < 2 && orderer.startedEmpty && orderer.currentNodes?.()) level = 2;
-  return context.upgraded.check(command.what, options, level)?.then(() =>
-    afterLevel<T>(context, command, parts)
+  const { what, options, service, bytes } = command;
+  return upgraded.check(what, options, levelOf(service, bytes))?.then(() =>
+    dispatch<T>(context, command, parts)
   ) ??
-    afterLevel(context, command, parts);
-}
-
-/**
- * Below level 2, every group gets the whole command. A node that has just started must not take its cluster for such a
- * one, or it would store values on nodes outside their group.
- */
-function afterLevel<T extends Ordered>(context: Context, command: Command, parts: number): Promise<T> {
-  const { groups = [], partOf, options } = command;
-  const nodes = groups.map((id) => {
-    const { acceptors, learners } = groupById(context.orderer.topology, id);
-    return [...new Set([...acceptors, ...learners])].sort().join();
-  });
-  // Below level 2 the groups do not vote either, so a new cluster's replicas could decide it differently after a recovery.
-  const mayBeNew = groups.length > 1 && context.orderer.startedEmpty && !context.upgraded.reached(2);
-  if (!mayBeNew && (partOf === undefined || new Set(nodes).size < 2)) {
-    return dispatch(context, command, parts);
-  }
-  return Promise.resolve(context.upgraded.supports(2, options)).then(() => dispatch(context, command, parts));
+    dispatch(context, command, parts);
 }
 
 function dispatch<T extends Ordered>(context: Context, command: Command, parts: number): Promise<T> {
@@ -195,17 +172,8 @@ function send<T>(context: Context, command: Command, parts: number): Promise<T> 
     const payload = stamp(bytes, service, request);
     if (isRelayed) return void (forget = relay(context, command, request));
     if (groups.length < 2) return orderer.propose(group, payload, refused, withinMs);
-    // Replicas of earlier releases do not vote. They wait for all groups, and so do all later commands.
-    const isVoted = context.upgraded.reached(2);
-    if (isVoted) forget = context.tally.expect(request, groups.length);
-    orderer.multicast(
-      groups,
-      payload,
-      refused,
-      withinMs,
-      isVoted,
-      isVoted ? partsOf(command, request) : undefined,
-    );
+    forget = context.tally.expect(request, groups.length);
+    orderer.multicast(groups, payload, refused, withinMs, true, partsOf(command, request));
   });
   if (groups.length > 1 || isRelayed) replies.then(() => forget?.(), () => forget?.());
   const effects = effectsOf(options);

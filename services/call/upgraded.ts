@@ -2,9 +2,9 @@
  * The command level of the cluster: the newest commands that every node can apply. A replica that skips a
  * command diverges permanently, so `order.ts` proposes nothing above this level.
  *
- * Nodes poll each other until all have the current level. The configuration group then records it, so it
- * remains known while nodes are down. Where nodes have no contact with each other, their reports show level 2, and only
- * the coordinator of that group polls.
+ * It starts at level 2, because the link admits no node below that (edge/link/release_gate.ts). Nodes poll each other until
+ * all have the current level. The configuration group then records it, so it remains known while nodes are down. Where
+ * not all nodes are linked, only the coordinator of that group polls.
  *
  * A new cluster does not wait for listed nodes that have never started, since they have nothing to upgrade.
  *
@@ -12,21 +12,24 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
-import { metaId, type NodeSpec } from "../../core/topology.ts";
+import { isPartial, metaId, type NodeSpec } from "../../core/topology.ts";
 import type { CallOptions, Kv } from "../api.ts";
-import { currentLevel, type Level } from "./command_levels.ts";
+import { currentLevel, type Level, oldestLevel } from "./command_levels.ts";
 import { outageMs } from "./outages.ts";
 import type { Orderer } from "../replica/orderer.ts";
 
 const request = 16;
 const response = 17;
 
-/** One key for each level, because c2bd5cb may overwrite the one that it knows at any time. */
-const keys: readonly (readonly [Level, string])[] = [[1, "commands"], [2, "commands/2"], [3, "commands/3"]];
+/** The keys that record each level. 3731bca9 reads the first two, in this order. */
+const keys: readonly (readonly [Level, Readonly<Record<string, string>>])[] = [
+  [2, { "commands": "1", "commands/2": "2" }],
+  [3, { "commands/3": "3" }],
+];
 
 const pollMsMin = 50;
 const pollMsMax = 500;
-/** How long a call waits for nodes that are up to report their level. Those of c2bd5cb never do. */
+/** How long a call waits for nodes that are up to report their level. */
 const responseMs = 1_500;
 /** How long a new cluster waits for its remaining nodes after its first election, in case they run an earlier release. */
 const foundingMs = 500;
@@ -40,8 +43,8 @@ export class Upgraded {
   readonly #after: After;
   /** The level that this node may propose. Never decreases. */
   #level: Level;
-  /** The level known to be recorded. Lower than `#level` only on a node that started standalone. */
-  #recorded: Level = 0;
+  /** The level known to be recorded, or 0. A level is recorded only when the nodes that are down have it too. */
+  #recorded: Level | 0 = 0;
   /**
    * The responses since the last poll. Older ones are ignored, because a node may have been downgraded since.
    */
@@ -68,9 +71,7 @@ export class Upgraded {
     this.#orderer = orderer;
     this.#cluster = cluster;
     this.#after = after;
-    this.#level = cluster === null || this.#peers.length === 0 ? currentLevel : 0;
-    // Only nodes from c2bd5cb on can have changed the cluster, or be members of one that was changed.
-    if (this.#level === 0 && "nextNode" in orderer.topology) this.#level = 1;
+    this.#level = cluster === null || this.#peers.length === 0 ? currentLevel : oldestLevel;
     orderer.listen((from, bytes) => this.#onNote(from, bytes));
   }
 
@@ -90,10 +91,11 @@ export class Upgraded {
     return this.#level;
   }
 
-  /** Calls `listener` immediately, and whenever the level rises. */
+  /** Calls `listener` with each level that all nodes have, including those that are down or refused. */
   onLevel(listener: (level: Level) => void): void {
     this.#listeners.push(listener);
-    listener(this.#level);
+    const level = this.#level === currentLevel ? currentLevel : this.#recorded;
+    if (level !== 0) listener(level);
   }
 
   /** Whether all nodes are known to have this level. May be a false negative right after startup. */
@@ -113,7 +115,7 @@ export class Upgraded {
    * Throws `joining`, with the names of the nodes, while some may not have this level. Every command is checked when it is
    * proposed. Call this only to fail before the first of several commands.
    */
-  check(what: () => string, options?: CallOptions, level: Level = 1): Promise<void> | undefined {
+  check(what: () => string, options?: CallOptions, level: Level = oldestLevel): Promise<void> | undefined {
     return this.reached(level) ? undefined : this.#require(what, options, level);
   }
 
@@ -123,7 +125,7 @@ export class Upgraded {
     const silent = below.filter(({ id }) => (this.#reportedBefore.get(id) ?? 0) < level);
     const nodes = (silent.length > 0 ? silent : below).map(({ name }) => name);
     // A node that does not poll cannot tell which of the others it is.
-    const which = level > 2 && this.#reportedBefore.size === 0 && nodes.length > 1 ? "one of " : "";
+    const which = this.#reportedBefore.size === 0 && nodes.length > 1 ? "one of " : "";
     throw new CarillonError(
       "joining",
       `Cannot ${what()} yet: ${which}${nodes.join(", ")} cannot be reached, or must be upgraded first`,
@@ -142,10 +144,9 @@ export class Upgraded {
     try {
       for (;;) {
         try {
-          await this.#raise(options, level);
+          await this.#raise(options, true);
           if (this.reached(level)) return true;
-          // Levels are recorded in order, and each has its own evidence. Only the next one allows progress.
-          if (this.#below(this.#level + 1 as Level).length === 0) continue;
+          if (this.#below(level).length === 0) continue;
           if (isLate || this.#hasWaited || this.#closed) break;
         } catch (error) {
           if (isLate || this.#closed || !this.#isElecting(error)) throw error;
@@ -170,20 +171,21 @@ export class Upgraded {
     return (this.#orderer.outage(metaId)?.forMs ?? 0) < outageMs;
   }
 
-  /** Adopts the recorded levels and records those up to `upTo` that all nodes have. */
-  async #raise(options: CallOptions, upTo: Level): Promise<void> {
+  /** Adopts the recorded levels and, if `records`, records those that all nodes have. */
+  async #raise(options: CallOptions, records: boolean): Promise<void> {
     const cluster = this.#cluster!;
-    for (const [level, key] of keys) {
+    for (const [level, entries] of keys) {
       if (this.#recorded >= level) continue;
-      if (await cluster.get(key, { ...options, consistency: "local" }) === null) {
-        if (level > upTo || !this.reached(level) && this.#below(level).length > 0) return;
-        await cluster.put(key, String(level), options);
+      for (const [key, value] of Object.entries(entries)) {
+        if (await cluster.get(key, { ...options, consistency: "local" }) !== null) continue;
+        // A node that started standalone has had the current level from the start, and so have those that joined it.
+        if (!records || this.#level < currentLevel && this.#below(level).length > 0) return;
+        await cluster.put(key, value, options);
       }
-      if (level > this.#recorded) this.#recorded = level;
-      if (level > this.#level) {
-        this.#level = level;
-        for (const listener of this.#listeners) listener(level);
-      }
+      if (level <= this.#recorded) continue;
+      this.#recorded = level;
+      if (level > this.#level) this.#level = level;
+      for (const listener of this.#listeners) listener(level);
       this.#wake();
     }
   }
@@ -200,23 +202,14 @@ export class Upgraded {
     return isNew ? this.#peers.filter(({ id }) => heard.includes(id)) : this.#peers;
   }
 
-  /** The nodes that are not known to have this level. Heartbeats also show level 1, and reports level 2. */
+  /** The nodes that are not known to have this level. */
   #below(level: Level): readonly NodeSpec[] {
-    const current = level > 2 ? null : this.#orderer.currentNodes?.() ?? null;
-    if (current !== null) return this.#awaited.filter(({ id }) => !current.includes(id));
-    const unseen = this.#orderer.unseen?.() ?? [];
-    const showsInHeartbeats = level <= 1;
-    return this.#awaited.filter(({ id, name }) =>
-      (this.#reported.get(id) ?? 0) < level && (!showsInHeartbeats || unseen.includes(name))
-    );
+    return this.#awaited.filter(({ id }) => (this.#reported.get(id) ?? 0) < level);
   }
 
-  /** Skips nodes that may run d04397d, which cannot decode a note. */
   #ask(): void {
-    const unseen = this.#orderer.unseen?.() ?? [];
     [this.#reportedBefore, this.#reported] = [this.#reported, new Map()];
-    const asked = this.#peers.filter(({ name }) => !unseen.includes(name));
-    this.#orderer.tell(asked.map(({ id }) => id), Uint8Array.of(request, currentLevel));
+    this.#orderer.tell(this.#peers.map(({ id }) => id), Uint8Array.of(request, currentLevel));
   }
 
   #onNote(from: NodeId, [kind, level, isEmpty]: Uint8Array): void {
@@ -246,22 +239,20 @@ export class Upgraded {
   async #poll(): Promise<void> {
     const timer = this.#cancelPoll;
     const orderer = this.#orderer;
-    const isReported = (orderer.currentNodes?.() ?? null) !== null;
     const coordinator = orderer.coordinatorOf(metaId);
     // One node is enough, and all of them would have to connect to each other.
-    const records = !isReported || coordinator === orderer.self;
+    const records = !isPartial(orderer.topology) || coordinator === orderer.self;
     if (orderer.startedEmpty && coordinator !== 0) {
       this.#cancelFounding ??= this.#after(foundingMs, () => this.#isFounder = this.#recorded === 0);
     }
     try {
-      await this.#raise({}, records ? currentLevel : 0);
+      await this.#raise({}, records);
     } catch (error) {
       // No quorum, a full disk, a closing node: the next poll tries again, and a call that needs the level reports it.
       if (!(error instanceof CarillonError)) this.#orderer.report(error);
     }
     // A response has started another poll in the meantime.
     if (timer !== this.#cancelPoll) return;
-    if (isReported) this.#wake();
     if (records && this.#recorded < currentLevel && !this.#closed) this.#ask();
     // The other nodes' polls send nothing.
     this.#pollIn(!records ? Math.min(this.#pollMs, 2 * pollMsMin) : this.#pollMs);

@@ -162,17 +162,7 @@ export interface Orderer {
   nodesToStart(): string | null;
   /** 0 if this node knows none. */
   coordinatorOf(group: GroupId): NodeId;
-  /**
-   * The names of the nodes that have been silent in the cluster's own group since this node started: they are down,
-   * or run an earlier version.
-   */
-  unseen?(): readonly string[];
-  /**
-   * The nodes that are up, if all of them are known to run this release without being asked (see core/contacts.ts);
-   * otherwise null.
-   */
-  currentNodes?(): readonly NodeId[] | null;
-  /** The other nodes that have been up since this one started, whichever release they run. */
+  /** The other nodes that have been up since this one started. */
   heardNodes(): readonly NodeId[];
   /** This node had never been a working member when it started, as far as its directory shows. */
   readonly startedEmpty: boolean;

@@ -73,8 +73,6 @@ export class Transaction extends Steps {
   async run(steps: readonly Step[], options?: IdempotentOptions): Promise<TxnResult> {
     const context = this.#context;
     if (steps.some((step) => "micros" in step && step.micros !== 0)) checkTimed(context, "set a TTL");
-    const expires = steps.some((step) => step.kind === "number" && step.micros !== 0);
-    await context.upgraded.check(this.#what, options, expires ? 2 : 1);
     // Also if this node has all groups now: it may lose one before the transaction is ordered.
     const mayRelay = await canRelay(context, options);
     // A read-only transaction changes nothing, so during an upgrade this node's own limit is enough.

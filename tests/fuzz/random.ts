@@ -185,8 +185,13 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
       return {
         kind,
         incarnation: random.number(32),
-        sequence: random.number(48),
-        ...(yes() ? { mode: random.pick(["dense", "neighbour", "watch", "reply"] as const) } : {}),
+        sequence: random.number(46),
+        ...(yes()
+          ? {
+            mode: random.pick(["dense", "neighbour", "watch", "reply"] as const),
+            ...yes() && { level: random.pick([3, 4, 32]) },
+          }
+          : {}),
         sentAt: u53() / 1_000,
         echoIncarnation: random.number(32),
         echoSentAt: u53() / 1_000,

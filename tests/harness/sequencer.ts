@@ -128,12 +128,13 @@ export class Sequencer {
     const count = batches.reduce((sum, batch) => sum + batch.count, 0);
     const instance = (this.#instances.get(group) ?? 0) + 1;
     this.#instances.set(group, instance);
+    const last = this.ordered.findLast((other) => other.group === group)?.entry;
     const entry: Entry = {
       instance,
       ballot: 65_537,
       stamp: this.#stamp,
       count,
-      slotBase: 0,
+      slotBase: last === undefined ? 0 : last.slotBase + last.slots,
       slots: count,
       kind: "batch",
       batches,

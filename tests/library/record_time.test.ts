@@ -81,7 +81,7 @@ test("a date needs the new op: the append of earlier versions still refuses its 
   const bytes = encodeAppend([{ name: "l", home: 1 }], [{ type: "", bytes: new Uint8Array(1) }], null, [
     longAgo,
   ]);
-  expect(levelOf(logService, bytes, 1)).toBe(2);
+  expect(levelOf(logService, bytes)).toBe(2);
   bytes[headerBytes] = opAppend;
   const reader = new Reader().reset(bytes, headerBytes);
   expect(new LogMachine(1).apply({ major: 1, group: 1, minor: 0 }, reader, true)).toEqual({

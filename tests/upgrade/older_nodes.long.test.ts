@@ -1,99 +1,116 @@
-/** While a node runs an earlier release, no command is ordered that it would skip. */
-import { expect, test } from "bun:test";
+/** Nodes older than 3731bca9 are refused, so none is sent a command that it would skip. They are upgraded with all nodes stopped. */
+import { expect } from "bun:test";
 import { open } from "../../mod.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
-import { newMachine, succeed } from "../harness/operator.ts";
-import { RealCluster, type RealNode, sourceCommand } from "../harness/real_cluster.ts";
-import { testedBinary } from "../harness/tested_binary.ts";
+import { carillon, ownCopy } from "../harness/operator.ts";
+import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
 import { until } from "../harness/until.ts";
+import { current, reachesLevel, restart, statusAt, stop } from "./kit.ts";
 
-const current = testedBinary ?? sourceCommand;
+type Three = [RealNode, RealNode, RealNode];
 
-const levelAt = async (node: RealNode) => (await (await fetch(`${node.url}/v1/cluster`)).json()).commandLevel;
-const reachesLevel3 = (node: RealNode) =>
-  until(`${node.name} has level 3`, async () => await levelAt(node) === 3);
-
-async function restart(node: RealNode, command = current) {
-  node.signal("SIGTERM");
-  await node.exited();
-  node.start(command);
-  await node.ready();
+function refusalOf(peer: RealNode, at: RealNode): Promise<string> {
+  return until(
+    `${at.name} refuses ${peer.name}`,
+    async () => (await statusAt(at))?.nodes.find(({ name }) => name === peer.name)?.refusal,
+  );
 }
 
-needsRelease("d04397d")(
-  "two new nodes and one of d04397d bootstrap a cluster, whose replicas agree after the upgrade",
-  async () => {
-    await using older = await OlderRelease.of("d04397d");
-    await using cluster = await RealCluster.start({ commands: [current, current, older!.command] });
-    const [n1, , n3] = cluster.nodes as [RealNode, RealNode, RealNode];
-    await using client = await open(n1.url);
-    await client.log("audit").create();
-    const refused = async (path: string, init: RequestInit) => {
-      const response = await fetch(n1.url + path, init);
-      expect([response.status, await response.json()]).toMatchObject([503, {
-        code: "joining",
-        outcome: "none",
-        detail: expect.stringContaining("n3 cannot be reached, or must be upgraded first"),
-      }]);
-    };
-    await Promise.all([
-      refused("/v1/logs/audit?first=1000", { method: "PUT" }),
-      refused("/v1/logs/audit/retention?max-records=1", { method: "PUT" }),
-      refused("/v1/logs/kept?max-records=1", { method: "PUT" }),
-    ]);
-    // The refusal reported that nothing was applied.
-    expect((await client.logs()).map(({ name }) => name)).toEqual(["audit"]);
+async function write(node: RealNode, key: string): Promise<void> {
+  const put = () => fetch(`${node.url}/v1/kv/${key}`, { method: "PUT", body: node.name });
+  await until(`${node.name} accepts a write`, () => put().then(({ ok }) => ok, () => false));
+}
 
-    await restart(n3);
-    for (const [offset, { url }] of cluster.nodes.entries()) {
-      await using at = await open(url);
-      expect(await at.log("audit").append("x")).toMatchObject({ first: offset });
-    }
-    const response = await fetch(`${n1.url}/v1/logs/audit/retention?max-records=9`, { method: "PUT" });
-    expect(response.status).toBe(200);
-  },
-  120_000,
-);
-
-for (const [release, level] of [["c2bd5cb", 1], ["3731bca9", 2]] as const) {
-  needsRelease(release)(
-    `the level rises when the last node of ${release} is upgraded, and then that release is kept out`,
+for (const release of ["d04397d", "c2bd5cb"]) {
+  needsRelease(release, "3731bca9")(
+    `a node that is upgraded alone among ${release} names the steps, and can follow them`,
     async () => {
       await using older = await OlderRelease.of(release);
-      await using cluster = await RealCluster.start({ commands: [current, current, older!.command] });
-      const [n1, n2, n3] = cluster.nodes as [RealNode, RealNode, RealNode];
-      await using client = await open(n1.url);
-      // What that release knows works meanwhile.
-      await client.kv.put("a", "b", { ttlMs: 60_000 });
-      await client.txn().sum("hits", 1).commit();
-      await client.log("jobs").create({ retention: { records: 5 } });
-      await until("the common level is recorded", async () => await levelAt(n1) === level);
-      // So does a rollback.
-      await restart(n2, older!.command);
-      await restart(n3);
-      expect(Math.max(await levelAt(n1), await levelAt(n3))).toBeLessThanOrEqual(level);
-      await restart(n2);
-      for (const node of cluster.nodes) await reachesLevel3(node);
+      await using between = await OlderRelease.of("3731bca9");
+      await using cluster = await RealCluster.start({ command: older.command });
+      const [n1, n2, n3] = cluster.nodes as Three;
+      await write(n1, "before");
+      await stop(n1);
+      n1.start(current);
+      const refusal = await refusalOf(n2, n1);
+      await refusalOf(n3, n1);
+      expect(refusal).toMatch(
+        /^node n2 .* to 0.1.0 \(3731bca9\) first.*stop all nodes and upgrade them together$/,
+      );
+      expect(n1.output).toContain(refusal);
+      expect((await carillon(n1, "status")).stdout).toContain(refusal);
+      const { findings } = JSON.parse((await carillon(n1, "doctor --json")).stdout);
+      expect(findings).toContainEqual({
+        level: "wrong",
+        what: "release",
+        text: expect.stringContaining("node n3 is refused"),
+        remedy: expect.stringContaining("3731bca9"),
+      });
 
-      // From now on that release neither joins nor starts on a node's directory.
-      const n4 = await newMachine(cluster, "n4", { command: older!.command });
-      const printed = await succeed(n1, `nodes invite n4 --link 127.0.0.1:${n4.linkPort}`);
-      n4.args = ["--node.data", n4.directory, "--join", printed.match(/ci1_[\w-]+/)![0]];
-      n4.start();
-      expect([await n4.exited() === 0, n4.output]).toEqual([false, expect.stringContaining("Cannot join")]);
-      await expect(restart(n3, older!.command)).rejects.toThrow("its format is 5");
+      // The older nodes are a quorum of their own.
+      await write(n2, "meanwhile");
+      expect(await ownCopy(n1, "meanwhile")).toBeNull();
+      await restart([n1], between.command);
+      await until("n1 has caught up", async () => await ownCopy(n1, "meanwhile") === "n2");
+    },
+    120_000,
+  );
+
+  needsRelease(release)(
+    `a node of ${release} that misses an upgrade with all nodes stopped gets nothing until it is upgraded too`,
+    async () => {
+      await using older = await OlderRelease.of(release);
+      await using cluster = await RealCluster.start({ command: older.command });
+      const [n1, n2, n3] = cluster.nodes as Three;
+      await write(n3, "before");
+      await Promise.all(cluster.nodes.map((node) => node.kill()));
+      for (const node of [n1, n2]) node.start(current);
+      await write(n1, "after");
+      await using client = await open(n1.url);
+      // Commands of level 2, which that release would skip.
+      await client.kv.increment("count", 1, { ttlMs: 600_000 });
+      await client.log("a/jobs").create({ consumers: ["worker"] });
+
+      n3.start(older.command);
+      expect(await refusalOf(n3, n1)).toEndWith(
+        "The cluster has been upgraded without it, so upgrade it too",
+      );
+      await refusalOf(n3, n2);
+      await write(n2, "meanwhile");
+      expect([await ownCopy(n3, "after"), await ownCopy(n3, "meanwhile")]).toEqual([null, null]);
+      expect((await statusAt(n1))!.notReady).toEqual([]);
+
+      await restart([n3]);
+      await until("n3 has caught up", async () => await ownCopy(n3, "meanwhile") === "n2");
+      expect([await ownCopy(n3, "before"), await ownCopy(n3, "count")]).toEqual(["n3", "1"]);
+      for (const node of cluster.nodes) await reachesLevel(node, 3);
+      await expect(restart([n1], older.command)).rejects.toThrow("its format is 5");
     },
     120_000,
   );
 }
 
-test("a cluster records its level without being asked, and keeps it while a node is down", async () => {
-  await using cluster = await RealCluster.start();
-  const [n1, , n3] = cluster.nodes as [RealNode, RealNode, RealNode];
-  await reachesLevel3(n1);
-  await n3.kill();
-  await restart(n1);
-  await using client = await open(n1.url);
-  expect(await client.kv.put("a", "b", { ttlMs: 60_000 })).toMatchObject({ ok: true });
-  await reachesLevel3(n1);
-}, 120_000);
+needsRelease("c2bd5cb", "3731bca9")(
+  "a node of 3731bca9 is refused while it could pass commands on to an older one",
+  async () => {
+    await using older = await OlderRelease.of("c2bd5cb");
+    await using between = await OlderRelease.of("3731bca9");
+    await using cluster = await RealCluster.start({ command: older.command });
+    const [n1, n2, n3] = cluster.nodes as Three;
+    await write(n3, "before");
+    await stop(n1, n2, n3);
+    n1.start(current);
+    n2.start(between.command);
+    expect(await refusalOf(n2, n1)).toContain("Start n3 with 0.1.0 (3731bca9) or later, or upgrade n2");
+
+    n3.start(between.command);
+    await cluster.ready();
+    await using client = await open(n1.url);
+    await client.kv.increment("count", 1, { ttlMs: 600_000 });
+    for (const node of [n2, n3]) {
+      await until(`${node.name} has applied it`, async () => await ownCopy(node, "count") === "1");
+      await reachesLevel(node, 2);
+    }
+  },
+  120_000,
+);

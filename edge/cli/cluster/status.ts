@@ -63,10 +63,9 @@ async function show(
     ].join(" · "),
   );
   for (const reason of seen.notReady) await output.line(`  ${output.paint("red", "✗")} ${reason}`);
-  for (const { name } of away) {
-    await output.line(
-      `  ${output.paint("red", "✗")} ${seen.node} has no connection to node ${name}: is it running?`,
-    );
+  for (const { name, refusal } of away) {
+    const why = refusal ?? `${seen.node} has no connection to node ${name}: is it running?`;
+    await output.line(`  ${output.paint("red", "✗")} ${why}`);
   }
   for (const { name, coordinator } of seen.groups) {
     const isReported = seen.notReady.some((reason) => reason.startsWith(`group ${name} `));

@@ -44,8 +44,8 @@ export interface Report {
   /** The node has refused no further connection while it was examined. */
   readonly refusalsHaveStopped?: boolean;
   readonly isDrained?: boolean;
-  /** The node runs a release that forwards requests over the HTTP port. */
-  readonly isOlder?: boolean;
+  /** The peers that it refuses because of their release. */
+  readonly refusals?: readonly { readonly name: string; readonly refusal: string }[];
 }
 
 export interface Finding {
@@ -66,13 +66,13 @@ const smallMtuBytes = 1_252;
 export function findingsOf(reports: readonly Report[]): Finding[] {
   const answering = reports.filter(({ trouble }) => trouble === null);
   return [
+    ...ofReleases(answering),
     ...ofNodes(reports, answering),
     ...ofBlocked(answering),
     ...ofStates(answering),
     ...ofClocks(answering),
     ...ofDisks(answering),
     ...ofLinks(answering),
-    ...ofForwarding(reports),
     ...ofJoins(answering),
     ...ofHandshakes(answering),
   ];
@@ -114,16 +114,14 @@ function ofNodes(reports: readonly Report[], answering: readonly Report[]): Find
   ];
 }
 
-function ofForwarding(reports: readonly Report[]): Finding[] {
-  const older = reports.filter(({ isOlder }) => isOlder).map(({ name }) => name).join(", ");
-  if (older === "" || reports.length === 1) return [];
-  return [
-    warning(
-      "forwarding",
-      `requests forwarded to or by ${older} (older release) bypass the encrypted link: over http://, their tokens and values travel in clear`,
-      `upgrade ${older}; then change the tokens if the network between the nodes is not trusted`,
-    ),
-  ];
+function ofReleases(reports: readonly Report[]): Finding[] {
+  const byNode = new Map(
+    reports.flatMap(({ refusals = [] }) => refusals.map((one) => [one.name, one.refusal])),
+  );
+  return [...byNode.values()].map((refusal) => {
+    const [why, ...steps] = refusal.split(". ");
+    return wrong("release", why!, steps.join(". "));
+  });
 }
 
 function ofBlocked(reports: readonly Report[]): Finding[] {

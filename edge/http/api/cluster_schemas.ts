@@ -41,6 +41,9 @@ const member = {
   http: text("The advertised URL of its HTTP API; empty if it has none."),
   connected: boolean,
   rttMs: orNull(number()),
+  "refusal?": text(
+    "Present if its release cannot run beside that of the responding node: why, and what to do.",
+  ),
 };
 /** A value is null if the driver does not measure it. Optional fields come from the driver. */
 const link = {

@@ -13,7 +13,6 @@ import {
   replaceNode,
   setGroup,
 } from "../../../edge/cluster/changes.ts";
-import { ConfigStore, type ConfigStoreOptions } from "../../../edge/cluster/config_store.ts";
 import { type ClusterDocument, movesOf, readDocument } from "../../../edge/cluster/document.ts";
 import { advanceMove, cancelMoves, endMove, switchKeys } from "../../../edge/cluster/keys.ts";
 import { markFenced, pendingLosses, settleLoss } from "../../../edge/cluster/give_up.ts";
@@ -188,29 +187,6 @@ describe("a new region", () => {
     expect(() => adds("fra", { replicas: ["sin"] })(two)).toThrow('region "sin" has no nodes');
     expect(() => adds("syd")(two)).toThrow("try: carillon nodes invite syd-1 syd-2 syd-3 --region syd");
     expect(() => addRegion("iad", {}, new Map([[1, 1]]))(two)).toThrow("cannot be reached");
-  });
-
-  test("is refused until all nodes are upgraded", async () => {
-    const stored = founded(three);
-    const written: unknown[] = [];
-    let isUpgraded = false;
-    const store = new ConfigStore({
-      saved: stored,
-      kv: {
-        get: () => Promise.resolve({ json: () => stored }),
-        put: (_: string, value: unknown) => Promise.resolve({ ok: written.push(value) > 0 }),
-      },
-      view: () => ({ groups: [], outside: [], peers: [] }),
-      supportsRegions: () => isUpgraded,
-    } as unknown as ConfigStoreOptions);
-    expect(await store.change(adds("fra")).catch((error) => error)).toMatchObject({
-      code: "joining",
-      outcome: "none",
-    });
-    expect(written).toEqual([]);
-    isUpgraded = true;
-    await store.change(adds("fra"));
-    expect(written).toHaveLength(1);
   });
 });
 

@@ -5,7 +5,7 @@
 import { afterAll, expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError, type ErrorCode } from "../../../core/errors.ts";
-import { HostOrderer } from "../../../edge/node/orderer.ts";
+import { Upgraded } from "../../../services/call/upgraded.ts";
 import type { ClusterControl } from "../../../edge/cluster/control.ts";
 import { Events } from "../../../edge/health/events.ts";
 import { Admission } from "../../../edge/access/admission.ts";
@@ -210,6 +210,19 @@ test("streams of a group without a quorum", async () => {
   await askAll(cluster.node, called("followMessages", "followOrder"));
 });
 
+/** Once `isOlder` is set, some node lacks every command. */
+function besideOlderNode(): Disposable & { isOlder: boolean } {
+  const refusal = new CarillonError("joining", "Cannot write yet: n2 must be upgraded first");
+  const spies = [
+    spyOn(Upgraded.prototype, "reached").mockImplementation((level) => level === 2 || !state.isOlder),
+    spyOn(Upgraded.prototype, "check").mockImplementation(() =>
+      state.isOlder ? Promise.reject(refusal) : undefined
+    ),
+  ];
+  const state = { isOlder: false, [Symbol.dispose]: () => spies.forEach((spy) => spy.mockRestore()) };
+  return state;
+}
+
 test("changes of the cluster that cannot be made now", async () => {
   for (const code of ["joining", "no-quorum", "disk-full", "timeout"] as const) {
     const wait = (): Promise<never> =>
@@ -231,10 +244,11 @@ test("changes of the cluster that cannot be made now", async () => {
     await askAll(cluster.node, changes.filter((what) => writes.includes(what)));
   }
   // The second node may run an earlier version, which does not know all commands.
-  using _ = spyOn(HostOrderer.prototype, "unseen").mockReturnValue(["n1", "n2"]);
+  using peer = besideOlderNode();
   await using cluster = await start({}, { nodes: [{ name: "n1" }, { name: "n2" }] });
-  await askAll(cluster.node, writes.filter(({ path }) => path.startsWith("/v1/logs")));
   await cluster.node.services.log("copy").create();
+  peer.isOlder = true;
+  await askAll(cluster.node, writes.filter(({ path }) => path.startsWith("/v1/logs")));
   const dated = await cluster.node.request("/v1/logs/copy/records", {
     method: "POST",
     headers: { "content-type": "application/vnd.carillon.records+json" },
@@ -248,10 +262,11 @@ test("changes of the cluster that cannot be made now", async () => {
 
 test("writes that some nodes do not know yet", async () => {
   const groups = [{ name: "main", keys: [{}] }, { name: "other" }];
-  using _ = spyOn(HostOrderer.prototype, "unseen").mockReturnValue(["n1", "n2"]);
+  using peer = besideOlderNode();
   await using cluster = await start({}, { nodes: [{ name: "n1" }, { name: "n2" }], groups });
   const { node } = cluster;
   await node.services.log("far").create({ group: "other" });
+  peer.isOlder = true;
   await askAll(node, called("addEntry", "incrementEntry", "commitTransaction"));
   await askAll(node, called("createLog"), { query: { first: "1000" } });
   await askAll(node, called("appendToLogs"), { query: { logs: "audit,far" }, body: "x" });

@@ -18,20 +18,20 @@ const command = (body: readonly number[]) => Uint8Array.from([...zeros(service.h
 
 /** Written out by hand, since the encoders move on with the releases. True: the command ends with a variable-length field. */
 const released = [
-  ["put", 0, service.kvService, [1, 0, ...key, 0, 120], true],
-  ["delete", 0, service.kvService, [2, 3, ...zeros(10), ...key]],
-  ["put with a TTL", 1, service.kvService, [8, 0, ...key, 0, 120, ...zeros(7)], true],
-  ["renew", 1, service.kvService, [10, 3, ...zeros(10), ...key, ...zeros(7)]],
-  ["append", 0, service.logService, [1, ...log, 1, ...zeros(7), ...u16(2), ...content, ...content]],
-  ["trim", 0, service.logService, [2, ...log, ...zeros(7)]],
-  ["begin at an offset", 1, service.logService, [3, ...log, ...zeros(7)]],
-  ["delete a log", 1, service.logService, [4, ...log]],
-  ["message", 0, service.multicastService, [1, ...u16(1), 0, 120], true],
-  ["create a log", 0, service.catalogService, [1, 0, ...u16(1), ...name]],
-  ["set a retention", 1, service.catalogService, [2, 0, ...zeros(21), ...name]],
-  ["remove from the catalog", 1, service.catalogService, [3, ...zeros(7), ...name]],
-  ["look up in the catalog", 1, service.catalogService, [4, ...name]],
-  ["transaction", 1, service.txnService, [
+  ["put", service.kvService, [1, 0, ...key, 0, 120], true],
+  ["delete", service.kvService, [2, 3, ...zeros(10), ...key]],
+  ["put with a TTL", service.kvService, [8, 0, ...key, 0, 120, ...zeros(7)], true],
+  ["renew", service.kvService, [10, 3, ...zeros(10), ...key, ...zeros(7)]],
+  ["append", service.logService, [1, ...log, 1, ...zeros(7), ...u16(2), ...content, ...content]],
+  ["trim", service.logService, [2, ...log, ...zeros(7)]],
+  ["begin at an offset", service.logService, [3, ...log, ...zeros(7)]],
+  ["delete a log", service.logService, [4, ...log]],
+  ["message", service.multicastService, [1, ...u16(1), 0, 120], true],
+  ["create a log", service.catalogService, [1, 0, ...u16(1), ...name]],
+  ["set a retention", service.catalogService, [2, 0, ...zeros(21), ...name]],
+  ["remove from the catalog", service.catalogService, [3, ...zeros(7), ...name]],
+  ["look up in the catalog", service.catalogService, [4, ...name]],
+  ["transaction", service.txnService, [
     ...u16(7),
     ...step(1, 1, ...zeros(10)),
     ...step(2, ...zeros(7), ...content),
@@ -41,25 +41,25 @@ const released = [
     ...step(6),
     ...step(7, 1, ...key, ...u16(5)),
   ]],
-  ["take", 1, service.queueService, [1, ...name, ...name, ...zeros(11)]],
-  ["settle", 1, service.queueService, [
+  ["take", service.queueService, [1, ...name, ...name, ...zeros(11)]],
+  ["settle", service.queueService, [
     ...[2, ...name, ...name, ...name, ...u16(5)],
     ...[verdict(0), verdict(1, ...zeros(7)), verdict(2, ...zeros(7)), verdict(3), verdict(4, ...content)]
       .flat(),
   ]],
-  ["delete a consumer", 1, service.queueService, [3, ...name, ...name]],
-  ["seek", 1, service.queueService, [4, ...name, ...name, 0, ...zeros(7), ...u16(1), ...zeros(7)]],
-  ["delete ranges", 1, service.kvService, [11, 0, ...u16(1), ...range]],
-  ["expire", 1, service.kvService, [12, 0, ...zeros(7)]],
-  ["own moved keys", 1, service.kvService, [7, 0, ...range, ...zeros(8)]],
-  ["open a key move", 2, service.kvService, [14, 0, ...range, ...zeros(12)]],
-  ["cancel a key move", 2, service.kvService, [18, 0, ...range, ...zeros(12)]],
-  ["dated append", 2, service.logService, [5, ...log, 0, ...u16(2), ...dated, ...content]],
-  ["create a log with a slash", 2, service.catalogService, [1, 0, ...u16(1), 3, 97, 47, 98]],
-  ["seal the catalog", 2, service.catalogService, [5]],
-  ["copy the catalog", 2, service.catalogService, [6, 1, 0], true],
-  ["rehome logs", 2, service.catalogService, [7, ...u16(1), ...moving]],
-  ["transaction with ranges", 2, service.txnService, [
+  ["delete a consumer", service.queueService, [3, ...name, ...name]],
+  ["seek", service.queueService, [4, ...name, ...name, 0, ...zeros(7), ...u16(1), ...zeros(7)]],
+  ["delete ranges", service.kvService, [11, 0, ...u16(1), ...range]],
+  ["expire", service.kvService, [12, 0, ...zeros(7)]],
+  ["own moved keys", service.kvService, [7, 0, ...range, ...zeros(8)]],
+  ["open a key move", service.kvService, [14, 0, ...range, ...zeros(12)]],
+  ["cancel a key move", service.kvService, [18, 0, ...range, ...zeros(12)]],
+  ["dated append", service.logService, [5, ...log, 0, ...u16(2), ...dated, ...content]],
+  ["create a log with a slash", service.catalogService, [1, 0, ...u16(1), 3, 97, 47, 98]],
+  ["seal the catalog", service.catalogService, [5]],
+  ["copy the catalog", service.catalogService, [6, 1, 0], true],
+  ["rehome logs", service.catalogService, [7, ...u16(1), ...moving]],
+  ["transaction with ranges", service.txnService, [
     ...u16(7),
     ...step(8, 0, ...zeros(8), 0, ...zeros(7)),
     ...step(9, ...zeros(4)),
@@ -69,8 +69,8 @@ const released = [
     ...step(13, 0),
     ...step(3),
   ]],
-  ["take", 2, service.queueService, [5, ...name, ...name, ...zeros(11)]],
-  ["settle", 2, service.queueService, [
+  ["take", service.queueService, [5, ...name, ...name, ...zeros(11)]],
+  ["settle", service.queueService, [
     6,
     ...name,
     ...name,
@@ -78,10 +78,10 @@ const released = [
     ...u16(1),
     ...verdict(5, ...content, ...content),
   ]],
-  ["seek", 2, service.queueService, [7, ...name, ...name, 0, ...zeros(7), ...u16(1), ...zeros(14)]],
-  ["create a consumer", 2, service.queueService, [8, ...name, ...name]],
-  ["trim finished jobs", 2, service.queueService, [9, ...name, ...zeros(7)]],
-  ["delayed append", 2, service.queueService, [
+  ["seek", service.queueService, [7, ...name, ...name, 0, ...zeros(7), ...u16(1), ...zeros(14)]],
+  ["create a consumer", service.queueService, [8, ...name, ...name]],
+  ["trim finished jobs", service.queueService, [9, ...name, ...zeros(7)]],
+  ["delayed append", service.queueService, [
     10,
     ...name,
     ...zeros(9),
@@ -91,8 +91,8 @@ const released = [
     ...u16(1),
     ...content,
   ]],
-  ["delay", 2, service.queueService, [11, ...name, ...u16(1), ...zeros(14)]],
-  ["resolve", 2, service.parkingService, [
+  ["delay", service.queueService, [11, ...name, ...u16(1), ...zeros(14)]],
+  ["resolve", service.parkingService, [
     ...u16(1),
     ...zeros(17),
     2,
@@ -101,16 +101,15 @@ const released = [
     1,
     ...zeros(13),
   ]],
-  ["set a retention", 2, service.retentionService, [1, 0, ...zeros(21), ...name]],
-  ["select logs to move", 2, service.logMoveService, [1, ...zeros(24), ...moving]],
-  ["copy logs", 2, service.logMoveService, [3, ...zeros(24), ...moving, 2, ...name, ...zeros(4)]],
+  ["set a retention", service.retentionService, [1, 0, ...zeros(21), ...name]],
+  ["select logs to move", service.logMoveService, [1, ...zeros(24), ...moving]],
+  ["copy logs", service.logMoveService, [3, ...zeros(24), ...moving, 2, ...name, ...zeros(4)]],
 ] as const;
 
-for (const [what, level, number, body, isOpen] of released) {
-  test(`${what} has level ${level}`, () => {
-    expect(levelOf(number, command(body), 1)).toBe(level);
-    expect(levelOf(number, command(body), 2)).toBe(level || 1);
-    if (!isOpen) expect(levelOf(number, command([...body, 0]), 1)).toBe(currentLevel);
+for (const [what, number, body, isOpen] of released) {
+  test(`${what} has level 2`, () => {
+    expect(levelOf(number, command(body))).toBe(2);
+    if (!isOpen) expect(levelOf(number, command([...body, 0]))).toBe(currentLevel);
   });
 }
 
@@ -130,7 +129,7 @@ test("an op, a step, a decision, a condition or a service that no release knows 
     [service.logMoveService, [3, ...zeros(24), ...moving, 5, ...name, ...zeros(4)]],
     [9, []],
   ];
-  expect(unknown.map(([number, body]) => levelOf(number, command(body), 1))).toEqual(
+  expect(unknown.map(([number, body]) => levelOf(number, command(body)))).toEqual(
     unknown.map(() => currentLevel),
   );
 });

@@ -17,7 +17,7 @@ function start(outage = null as { missing: number[]; forMs: number } | null, mor
   let onNote = (_from: number, _bytes: Uint8Array) => {};
   const orderer = {
     self: 1,
-    topology: { nodes: [{ id: 1, name: "n1" }, { id: 2, name: "n2" }] },
+    topology: { nodes: [{ id: 1, name: "n1" }, { id: 2, name: "n2" }], groups: [] },
     outage: () => outage,
     coordinatorOf: () => 0,
     heardNodes: () => [2],
@@ -34,7 +34,7 @@ function start(outage = null as { missing: number[]; forMs: number } | null, mor
   });
   upgraded.start();
   const call = { state: "pending" };
-  upgraded.check(() => "create a log")!.then(
+  upgraded.check(() => "create a log", {}, 3)!.then(
     () => call.state = "done",
     ({ code, outcome }) => call.state = `${code}, outcome ${outcome}`,
   );
@@ -71,16 +71,14 @@ test("it is refused immediately if the group has lost its quorum", async () => {
   expect(call.state).toBe("no-quorum, outcome none");
 });
 
-test("a call does not spin if a node has reported the newest level, and is then down", async () => {
-  let polls = 0;
-  const { upgraded, advance } = start(null, {
-    listen: (onNote: (from: number, bytes: Uint8Array) => void) => onNote(2, Uint8Array.of(17, 3)),
-    // The node returns eventually, so that a failure does not hang the test.
-    currentNodes: () => ++polls < 1_000 ? [1] : [1, 2],
-  });
-  const supports = upgraded.supports(3);
-  await advance(1_600);
-  expect(await supports).toBe(false);
+test("level 2 may be used from the start, but is recorded only once every node has reported it", async () => {
+  const { upgraded, group, advance } = start(null, { tell: () => {} });
+  group.isElected = true;
+  const agreed: number[] = [];
+  upgraded.onLevel((level) => agreed.push(level));
+  expect(upgraded.reached(2)).toBe(true);
+  await advance(2_000);
+  expect([agreed, [...group.keys]]).toEqual([[], []]);
 });
 
 test("it ends when the node closes", async () => {
@@ -95,14 +93,15 @@ test("it ends when the node closes", async () => {
 async function levelWith(response: number[], { isSparse = false, startedEmpty = true, nodes = 3 } = {}) {
   let onNote = (_from: number, _bytes: Uint8Array) => {};
   const { upgraded, group, advance } = start(null, {
-    topology: { nodes: [1, 2, 3].slice(0, nodes).map((id) => ({ id, name: `n${id}` })) },
+    topology: {
+      nodes: [1, 2, 3].slice(0, nodes).map((id) => ({ id, name: `n${id}` })),
+      groups: isSparse ? [{ id: 1, spans: [], acceptors: [1], learners: [1], proposers: [1] }] : [],
+    },
     startedEmpty,
     listen: (listener: typeof onNote) => onNote = listener,
     tell: () => queueMicrotask(() => onNote(2, Uint8Array.of(17, ...response))),
     coordinatorOf: () => 1,
     heardNodes: () => [2],
-    unseen: () => ["n3"],
-    currentNodes: () => isSparse ? [2] : null,
   });
   group.isElected = true;
   await advance(3_000);
@@ -118,8 +117,8 @@ test.each([false, true])(
   "only a new cluster ignores a node that has not started (sparse: %p)",
   async (isSparse) => {
     expect(await levelWith([3, 1], { isSparse })).toBe(3);
-    expect(await levelWith([3, 0], { isSparse })).toBe(0);
-    expect(await levelWith([3, 1], { isSparse, startedEmpty: false })).toBe(0);
-    expect(await levelWith([2], { isSparse })).toBe(0);
+    expect(await levelWith([3, 0], { isSparse })).toBe(2);
+    expect(await levelWith([3, 1], { isSparse, startedEmpty: false })).toBe(2);
+    expect(await levelWith([2], { isSparse })).toBe(2);
   },
 );

@@ -195,8 +195,6 @@ test("the first transaction of a new cluster is not sent whole to all its groups
   using multicast = spyOn(HostOrderer.prototype, "multicast");
   await cluster.run(async () => {
     const node = cluster.at(ap);
-    while (node.commandLevel() === 0) await cluster.sleep(1);
-    expect(node.commandLevel()).toBe(1);
     await node.txn().put("eu/a", "").put("us/a", "").commit();
   });
   expect(multicast.mock.calls.map(([, , , , isVoted, parts]) => [isVoted, parts?.size])).toEqual([[true, 2]]);

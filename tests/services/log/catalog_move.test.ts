@@ -24,12 +24,6 @@ function cluster(input: Partial<TopologyInput> = {}) {
   const sequencer = new Sequencer(topology);
   const timers = new Timers();
   const orderers = topology.nodes.map(({ id }) => sequencer.node(id));
-  for (const orderer of orderers) {
-    Object.assign(orderer, {
-      currentNodes: () => [1, 2],
-      coordinatorOf: () => 1,
-    });
-  }
   const [a, b] = orderers.map((orderer) =>
     createServices(orderer, { after: timers.after, encodeCbor, decodeCbor })
   ) as [Services, Services];

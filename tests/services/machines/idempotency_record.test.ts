@@ -41,5 +41,5 @@ test("a numbered part of a range deletion needs level 3", () => {
   const bytes = encodeTxn([operation]);
   expect([...bytes.subarray(headerBytes)]).toEqual([1, 0, 14, 0, 0, 1, 0, 1, 0, 97, 0, 1, 0, 2, 0]);
   expect(readTxn(new Reader().reset(bytes, headerBytes))).toEqual([operation]);
-  expect(levelOf(txnService, bytes, 1)).toBe(3);
+  expect(levelOf(txnService, bytes)).toBe(3);
 });

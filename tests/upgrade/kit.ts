@@ -1,0 +1,28 @@
+/** What the tests with processes of earlier releases share. */
+import type { ClusterStatus } from "../../mod.ts";
+import { type RealNode, sourceCommand } from "../harness/real_cluster.ts";
+import { testedBinary } from "../harness/tested_binary.ts";
+import { until } from "../harness/until.ts";
+
+export const current = testedBinary ?? sourceCommand;
+
+/** Null while the node does not respond. */
+export function statusAt({ url }: RealNode): Promise<ClusterStatus | null> {
+  return fetch(`${url}/v1/cluster`).then((response) => response.ok ? response.json() : null, () => null);
+}
+
+export async function reachesLevel(node: RealNode, level: number): Promise<void> {
+  await until(`${node.name} has level ${level}`, async () => (await statusAt(node))?.commandLevel === level);
+}
+
+export async function stop(...nodes: readonly RealNode[]): Promise<void> {
+  for (const node of nodes) node.signal("SIGTERM");
+  await Promise.all(nodes.map((node) => node.exited()));
+}
+
+/** Stops all these nodes, then starts them with `command`, and waits until they are ready. */
+export async function restart(nodes: readonly RealNode[], command = current): Promise<void> {
+  await stop(...nodes);
+  for (const node of nodes) node.start(command);
+  await Promise.all(nodes.map((node) => node.ready()));
+}
