@@ -27,6 +27,7 @@ import { Logs } from "./log/logs.ts";
 import { LogMover } from "./log/mover.ts";
 import { applyRetention } from "./log/retain.ts";
 import { deliveries } from "./multicast/deliveries.ts";
+import type { CarillonCalls } from "./operations/carillon.ts";
 import { Outages } from "./call/outages.ts";
 import { blockedAt, refusalOfPart } from "./call/blocked.ts";
 import { PeerCodec } from "./call/peers/codec.ts";
@@ -80,7 +81,7 @@ export interface ServiceStats {
 }
 
 export interface Services
-  extends Pick<Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast" | "deliveries" | "close"> {
+  extends Pick<Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast" | "deliveries" | "close">, Pick<CarillonCalls, "commit"> {
   /**
    * Streams every command of the named groups, or of all that this node replicates if none is named. Only the
    * HTTP API exposes this, so it is not part of `Carillon`.

@@ -36,8 +36,8 @@ import type { Platform, Timers } from "../timer.ts";
 export interface AccessOptions extends NodeFigures {
   readonly platform: Platform;
   readonly carillon:
-    & Pick<Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
-    & Pick<Services, "commands" | "linearizablePosition" | "backup" | "isUpgraded">
+    & Pick<Carillon, "kv" | "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
+    & Pick<Services, "commit" | "commands" | "linearizablePosition" | "backup" | "isUpgraded">
     & Partial<Pick<Services, "commandLevel">>;
   /** The furthest position that any replica of this node has applied. */
   readonly position: () => Version;

@@ -154,7 +154,7 @@ export class Pipeline {
     this.#charge();
     this.#authorize(intent.needs);
     // The node that has forwarded a request has sampled it.
-    if (intent.kind === "write" && !this.#isForwarded) this.#stages.writes.note(intent.scope);
+    if (intent.kind === "write" && !this.#isForwarded) this.#stages.writes.note(intent.needs);
     if (this.admitted !== undefined || intent.kind === "monitor") return undefined;
     const admitted = this.#enter(isWrite(intent.kind), 0);
     try {

@@ -1,9 +1,8 @@
-/** The one interface that protocol adapters call. Every method is authorized, admitted and routed before it runs. */
-import type { CallOptions, Carillon, Kv, Log, Txn, Version } from "../../services/api.ts";
+/** The one interface that protocol adapters call. Every method is authorized and admitted before it runs. */
+import type { Carillon, Kv, Log, Txn, Version } from "../../services/api.ts";
 import type { BackupOptions } from "../../services/backup/backup.ts";
 import type { Services } from "../../services/services.ts";
 import type { AdminService } from "../admin/api.ts";
-import type { Intent } from "./intents.ts";
 import type { Telemetry } from "./telemetry.ts";
 
 /** Streams start when they are created: iterate them to the end, or call `return()`. */
@@ -12,7 +11,7 @@ export interface Service extends ServiceCalls {
   /** A log, and its consumers. */
   log(name: string): Log;
   /** `stepsMax` raises the limit of checks and of operations, up to 32 767, unless the transaction is forwarded. */
-  txn(stepsMax?: number): ServiceTxn;
+  txn(stepsMax?: number): Txn;
   readonly admin: AdminService;
 }
 
@@ -26,11 +25,6 @@ export interface ServiceCalls
   telemetry(): Promise<Telemetry>;
 }
 
-export interface ServiceTxn extends Txn {
-  /** The intent of `commit` with the steps added so far, for `Session.route`. */
-  intent(options?: CallOptions): Intent;
-}
-
 export interface BackupFile {
   readonly position: Version;
   /** True if groups without a quorum were omitted. */
@@ -41,5 +35,5 @@ export interface BackupFile {
   close(): void;
 }
 
-/** What runs a call once it has passed the boundary: this node's services, or a client of other nodes. */
-export type Backend = Omit<Service, "txn"> & { txn(): Txn };
+/** What runs a call once it has passed the boundary. */
+export type Backend = Omit<Service, "txn"> & Pick<Services, "commit">;

@@ -3,8 +3,7 @@ import type { CarillonError } from "../../core/errors.ts";
 import type { Trail } from "../../services/call/peers/trail.ts";
 import type { Admitted } from "./admission.ts";
 import { atAdapter, type Caller } from "./caller.ts";
-import { guardedService } from "./guarded.ts";
-import type { Intent } from "./intents.ts";
+import { GuardedService } from "./guarded.ts";
 import type { Need } from "./needs.ts";
 import { Pipeline, type Stages } from "./pipeline.ts";
 import type { Service } from "./service.ts";
@@ -31,7 +30,7 @@ export class Session {
     this.#caller = caller;
     this.#isForwarded = isForwarded;
     this.#changes = stages.authenticator.changes;
-    this.service = guardedService(this.#pipeline);
+    this.service = new GuardedService(this.#pipeline);
   }
 
   get clock(): Timers {
@@ -61,12 +60,15 @@ export class Session {
     return this.#interruption;
   }
 
-  /** Throws if the caller has been revoked, or has lost a right that the request needs, since it was authenticated. `intent`: that of one of several concurrent calls. */
-  recheck(intent?: () => Intent): void {
+  /**
+   * Throws if the caller has been revoked, or has lost a right that the request needs, since it was authenticated.
+   * `needs`: those of one of several concurrent calls.
+   */
+  recheck(needs?: () => readonly Need[]): void {
     if (this.#interruption !== null) throw this.#interruption;
     const { authenticator } = this.#stages;
     if (this.#changes === authenticator.changes) return;
-    const refusal = authenticator.refusal(this.#caller, intent?.().needs ?? this.#pipeline.needs);
+    const refusal = authenticator.refusal(this.#caller, needs?.() ?? this.#pipeline.needs);
     if (refusal !== null) throw refusal;
   }
 

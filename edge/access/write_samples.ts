@@ -5,7 +5,7 @@
 import { Prng } from "../../core/prng.ts";
 import type { Millis } from "../../core/ids.ts";
 import type { WriteSample } from "../admin/writes.ts";
-import type { Scope } from "./intents.ts";
+import type { Need } from "./needs.ts";
 
 const writeSamplesMax = 1_024;
 const writeSampleMs = 10 * 60_000;
@@ -30,13 +30,13 @@ export class WriteSamples {
   }
 
   /** Counts a write. Most calls only decrement a number. */
-  note(scope: Scope): void {
-    if (scope.kind === "node" || --this.#untilNext > 0) return;
+  note(needs: readonly Need[]): void {
+    if (--this.#untilNext > 0) return;
     if (!this.isWanted()) {
       this.#untilNext = gapMax;
       return;
     }
-    const ranges = scope.kind === "keys" ? [scope.range] : scope.kind === "transaction" ? scope.ranges : [];
+    const ranges = needs.filter((need) => need.resource === "keys");
     const range = ranges[this.#random.below(ranges.length)];
     this.#expire();
     if (range !== undefined) {

@@ -1,7 +1,7 @@
 /** Finds the session of a request, so that it does not have to be passed through every parser. */
 import { withTrail } from "../../services/call/peers/trail.ts";
 import type { Admitted } from "../access/admission.ts";
-import type { Intent } from "../access/intents.ts";
+import type { Need } from "../access/needs.ts";
 import type { Session } from "../access/session.ts";
 
 /** A property is cheaper than a WeakMap, for every access and for the garbage collector. */
@@ -22,7 +22,7 @@ export function sessionOf(request: Request): Session | undefined {
  * Every call is authorized when it is made. This is for a request that has to be refused earlier: before its body is read,
  * before the first of several calls, or because HEAD makes no call. Throws `forbidden`.
  */
-export function authorize(request: Request, { needs }: Intent): void {
+export function authorize(request: Request, needs: readonly Need[]): void {
   sessionOf(request)!.authorize(needs);
 }
 

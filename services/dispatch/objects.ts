@@ -20,7 +20,7 @@ import { parseConsumer, parseLogName } from "../log/names.ts";
 import { parseFrom } from "../log/offsets.ts";
 import { tailFeed } from "../log/tail.ts";
 import { parseBounds } from "../machines/keys.ts";
-import { carillonOperations, InvokedTxn } from "../operations/carillon.ts";
+import { type CarillonCalls, carillonOperations, InvokedTxn } from "../operations/carillon.ts";
 import { InvokedKv } from "../operations/kv.ts";
 import { InvokedConsumer, InvokedLog } from "../operations/log.ts";
 import { type Invoker, Runner } from "../operations/operation.ts";
@@ -31,11 +31,12 @@ import { localKv } from "./subject.ts";
 
 export function dispatched(
   context: Context,
-): Pick<api.Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast"> {
+): Pick<api.Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast"> & Pick<CarillonCalls, "commit"> {
   const dispatcher = new Dispatcher(context, "logs");
   return {
     kv: new DispatchedKv(context, partitionsOf(context.orderer.topology), new Dispatcher(context, "kv")),
     txn: () => new InvokedTxn(dispatcher, context),
+    commit: (...args) => dispatcher.invoke(carillonOperations.commit, args),
     log: (name) => new DispatchedLog(context, parseLogName(name)),
     logs: (...args) => dispatcher.invoke(carillonOperations.logs, args),
     append: (...args) => dispatcher.invoke(carillonOperations.append, args),

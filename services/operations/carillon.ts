@@ -51,7 +51,7 @@ export class InvokedTxn extends Steps {
     this.#invoker = invoker;
   }
 
-  run(steps: readonly Step[], options?: IdempotentOptions): Promise<TxnResult> {
+  protected run(steps: readonly Step[], options?: IdempotentOptions): Promise<TxnResult> {
     return this.#invoker.invoke(carillonOperations.commit, [steps, options]);
   }
 }

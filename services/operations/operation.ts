@@ -103,7 +103,7 @@ export function optionsIn<T>({ parameters }: Signature, args: readonly unknown[]
 /** Calls the target's method for this operation. */
 export function callOn<Result>(
   target: object,
-  { method }: Signature,
+  { method }: Pick<Signature, "method">,
   args: readonly unknown[],
 ): Result {
   return (target as Record<string, (...args: readonly unknown[]) => Result>)[method]!(...args);

@@ -156,20 +156,6 @@ export abstract class Steps implements Txn<never> {
     return await tracked(options, (options) => this.run(steps, options)) as TxnResult<never>;
   }
 
-  /** The steps that have been added so far. */
-  protected get steps(): readonly Step[] {
-    return this.#steps;
-  }
-
-  /** Commits steps that another transaction has collected and validated. `target` must be a subclass of this one. */
-  protected static runIn(
-    target: Txn,
-    steps: readonly Step[],
-    options?: IdempotentOptions,
-  ): Promise<TxnResult> {
-    return (target as Steps).run(steps, options);
-  }
-
   protected abstract run(steps: readonly Step[], options?: IdempotentOptions): Promise<TxnResult>;
 
   /** Returns the steps; can be called once. Throws `bad-request` if they cannot be committed together. */

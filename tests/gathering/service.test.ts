@@ -1,10 +1,12 @@
 /** Every method of `Service`, through a node that lacks the data, in a cluster in which no node has all groups. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { consumerRules, kvRules, logRules, serviceRules } from "../../edge/access/rules.ts";
 import type { Service } from "../../edge/access/service.ts";
 import type { Session } from "../../edge/access/session.ts";
 import { Tokens } from "../../edge/access/tokens.ts";
 import { readBackup } from "../../edge/backup/content.ts";
+import { carillonOperations } from "../../services/operations/carillon.ts";
+import { kvOperations } from "../../services/operations/kv.ts";
+import { consumerOperations, logOperations } from "../../services/operations/log.ts";
 import { startNodes, type TestCluster } from "../edge/http/nodes.ts";
 import { PeerNetwork } from "../harness/peer_network.ts";
 import { until } from "../harness/until.ts";
@@ -161,10 +163,9 @@ test("every method works, and stores nothing on the node that is called", async 
   expect((await service.status()).groups.map(({ coordinator }) => coordinator)).toEqual(names);
   expect((await service.telemetry()).nodeName).toBe("eu");
 
-  const tables = { "": serviceRules, "kv.": kvRules, "log.": logRules, "consumer.": consumerRules };
-  const methods = Object.entries(tables).flatMap(([path, rules]) =>
-    Object.keys(rules).map((name) => path + name)
-  );
+  const labels = [carillonOperations, kvOperations, logOperations, consumerOperations]
+    .flatMap((operations) => Object.values(operations).map(({ label }) => label === "commit" ? "txn" : label));
+  const methods = [...labels, "commands", "linearizablePosition", "backup", "status", "telemetry"];
   expect(methods.filter((name) => !called.has(name))).toEqual([]);
   expect(ownState()).toEqual(before);
   await until(

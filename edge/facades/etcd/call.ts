@@ -2,11 +2,11 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { groupById, type Topology } from "../../../core/topology.ts";
-import type { CallOptions, Entry, Kv, Version } from "../../../services/api.ts";
+import type { CallOptions, Entry, Kv, Txn, Version } from "../../../services/api.ts";
 import { Partitions } from "../../../services/call/partitions.ts";
 import type { Access } from "../../access/access.ts";
 import type { Need } from "../../access/needs.ts";
-import type { Service, ServiceTxn } from "../../access/service.ts";
+import type { Service } from "../../access/service.ts";
 import type { Session } from "../../access/session.ts";
 import { sha256 } from "../../credentials/secret.ts";
 import { countIn, revisionOf } from "./layout.ts";
@@ -141,7 +141,7 @@ export class Call {
     throw new CarillonError("timeout", "Cannot finish this call in time", { retryable: true });
   }
 
-  txn(): ServiceTxn {
+  txn(): Txn {
     return this.service.txn(stepsMax);
   }
 

@@ -1,9 +1,8 @@
 /** The calls on leases. When a lease expires is decided in `expiry.ts`. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Entry, Version } from "../../../services/api.ts";
+import type { Entry, Txn, Version } from "../../../services/api.ts";
 import { withOutcome } from "../../../services/call/effects.ts";
 import { binaryBytes, binaryString } from "../../../services/memory/bytes.ts";
-import type { ServiceTxn } from "../../access/service.ts";
 import type { Decoded, Encodable } from "../protobuf.ts";
 import { Call, type Duplex, latch } from "./call.ts";
 import { etcdError, hasCode } from "./errors.ts";
@@ -219,7 +218,7 @@ async function revokeInSteps(
 }
 
 /** Expiry deletes the keys of an ended lease with the node's rights, so the caller must be allowed to delete them all. */
-async function authorizeEnd(call: Call, snapshot: Snapshot, id: bigint, txn: ServiceTxn): Promise<void> {
+async function authorizeEnd(call: Call, snapshot: Snapshot, id: bigint, txn: Txn): Promise<void> {
   if (mayWrite(call, [withPrefix(keysPrefix)])) return;
   const keys = (await notedKeys(snapshot, id)).map((key) => keysPrefix + key);
   if (!mayWrite(call, keys.map((from) => ({ from, to: `${from}\0` })))) throw foreignKeys();

@@ -4,8 +4,7 @@
  * round of consensus. Only an outcome without writes needs a linearizable read.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Entry, TxnOutcome, Version } from "../../../services/api.ts";
-import type { ServiceTxn } from "../../access/service.ts";
+import type { Entry, Txn, TxnOutcome, Version } from "../../../services/api.ts";
 import { positionFor } from "../position.ts";
 import type { Call } from "./call.ts";
 import { etcdError, hasCode, RpcError } from "./errors.ts";
@@ -136,7 +135,7 @@ class Attempt {
   readonly #writes: Write[] = [];
   /** They can fail, so they precede the commit. As in etcd, the errors of puts come first. */
   readonly #historicalReads: (() => Promise<unknown>)[] = [];
-  #pending: ServiceTxn | null = null;
+  #pending: Txn | null = null;
   #rangeDeletions = 0;
 
   constructor(call: Call, snapshot: Snapshot) {
@@ -148,7 +147,7 @@ class Attempt {
     return this.#writes.length > 0;
   }
 
-  get #txn(): ServiceTxn {
+  get #txn(): Txn {
     return this.#pending ??= this.#call.txn();
   }
 
@@ -165,7 +164,7 @@ class Attempt {
     };
   }
 
-  commit(): ReturnType<ServiceTxn["commit"]> {
+  commit(): ReturnType<Txn["commit"]> {
     for (const [key, entry] of this.#entries) this.#txn.check(asKey(key), entry);
     return this.#txn.commit(this.#call.options());
   }

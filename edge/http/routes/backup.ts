@@ -20,7 +20,7 @@ async function backup(
 ): Promise<Reply> {
   const options = readOptions(request, query, server.limits);
   const partial = flagParameter(query, "partial");
-  authorize(request, toBackUp);
+  authorize(request, toBackUp.needs);
   const type = { "content-type": backupType };
   if (request.method === "HEAD") return { status: 200, headers: type };
   const file = await service.backup({ ...options, partial, signal: request.signal });

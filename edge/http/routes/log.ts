@@ -111,7 +111,7 @@ async function createLog(
   const consumers = query.get("consumers")?.split(",");
   if (consumers !== undefined) parseConsumers(consumers);
   const first = numberParameter(query, "first", 0, Number.MAX_SAFE_INTEGER);
-  authorize(request, onLogs([name], "manage", "write"));
+  authorize(request, onLogs([name], "manage"));
   const group = (await readObject(request, ["group"])).text("group");
   const log = service.log(name);
   const create = (settings: LogSettings) =>
@@ -184,7 +184,7 @@ async function append(
   const expect = header === null
     ? undefined
     : wholeNumber(header, "Carillon-Expect-Offset", 0, Number.MAX_SAFE_INTEGER);
-  authorize(request, onLogs([name], "append", "write"));
+  authorize(request, onLogs([name], "append"));
   const { records, single } = await readRecords(request, limits, true);
   const appendedAtMs = records.map((record) => record.appendedAtMs);
   const left = {
@@ -235,7 +235,7 @@ async function appendToSeveral(
     severalAppended(await service.append(logs, records, withinDeadline(request, options, limits)));
   if (query.has("logs")) {
     const names = namesParameter(query, "logs", "log");
-    authorize(request, onLogs(names, "append", "write"));
+    authorize(request, onLogs(names, "append"));
     return await append(names, (await readRecords(request, limits)).records);
   }
   const type = mediaType(contentType(request));
@@ -306,7 +306,7 @@ async function trim(
   const options = writeOptions(request, query, limits);
   const generation = generationIn(request);
   const inUrl = numberParameter(query, "before", 0, Number.MAX_SAFE_INTEGER);
-  authorize(request, onLogs([name], "manage", "cleanup"));
+  authorize(request, onLogs([name], "manage"));
   const inBody = (await readObject(request, ["before"])).wholeNumber("before");
   if (inUrl !== undefined && inBody !== undefined) {
     throw badRequest('Cannot use "before" in the URL and in the body: give it once');

@@ -19,7 +19,7 @@ function order(server: ServerContext, request: Request, query: Query, service: S
   const groups = query.has("groups") ? namesParameter(query, "groups", "group") : [];
   const every = query.get("every");
   const period = every === undefined ? {} : { everyMs: duration(every, "every", 1, everyMsMax) };
-  authorize(request, toReadCommands(groups));
+  authorize(request, toReadCommands.needs);
   return orderedStream<CommandEvent>(server, request, query, {
     open: (options) => service.commands(groups, { ...options, ...period }),
     encode: (_, event) => ({ ...event }),

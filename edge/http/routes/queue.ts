@@ -204,7 +204,7 @@ async function delay(
 ): Promise<Reply> {
   const log = nameOfPath(request.url);
   const options = writeOptions(request, query, limits);
-  authorize(request, onLogs([log], "manage", "write"));
+  authorize(request, onLogs([log], "manage"));
   const body = await readObject(request, ["delays"], offsetsBytesMax);
   return envelope("json", 200, await service.log(log).delay(delaysIn(body), options));
 }

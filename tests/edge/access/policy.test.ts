@@ -119,7 +119,7 @@ test("neither a cursor nor a field that scans ignore leads outside the allowed r
 test("authorizing a request by one intent does not authorize its other calls", async () => {
   const session = node.access.authenticate({ token: "shop", tokenField: "token" }) as Session;
   const admitted = session.admit(false, 0);
-  session.authorize(onKey("shop/a", "read").needs);
+  session.authorize(onKey("shop/a", "read"));
   await expect(session.service.kv.get("secret")).rejects.toThrow(
     'Cannot serve this request: the caller lacks the right "read" on key "secret"',
   );

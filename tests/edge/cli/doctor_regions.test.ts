@@ -35,7 +35,7 @@ function reportOf(
 ): WriteReport {
   const samples = new WriteSamples(() => 0, () => true);
   for (const [prefix, count] of Object.entries(writes)) {
-    for (let index = 0; index < count; index++) samples.note(onKey(`${prefix}${index}`, "write").scope);
+    for (let index = 0; index < count; index++) samples.note(onKey(`${prefix}${index}`, "write"));
   }
   return { node, prefixes: byPrefix(samples.recent(), controlOf(document).groupsOfKeys()) };
 }
@@ -120,7 +120,7 @@ test("a group whose writers are at another of its acceptors should be coordinate
 test("the sample is bounded, keeps proportions, and forgets", () => {
   let now = 0;
   const samples = new WriteSamples(() => now, () => true);
-  const scopes = ["a/", "a/", "a/", `b/${"x".repeat(500)}`].map((key) => onKey(key, "write").scope);
+  const scopes = ["a/", "a/", "a/", `b/${"x".repeat(500)}`].map((key) => onKey(key, "write"));
   for (let index = 0; index < 200_000; index++) samples.note(scopes[index % 4]!);
   expect(samples.recent().length).toBeLessThanOrEqual(1_024);
   expect(Math.max(...samples.recent().map(({ key }) => key.length))).toBe(128);
