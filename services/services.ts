@@ -46,7 +46,6 @@ import { Replicas, type ReplicaStats } from "./replica/replicas.ts";
 import { Sources, type StreamContext } from "./stream/shared.ts";
 import { OutcomeQueries } from "./replica/outcome_queries.ts";
 import { Upgraded } from "./call/upgraded.ts";
-import { find, knownLog, withoutConsistency } from "./log/find.ts";
 import { postponeQueues } from "./queue/postponement.ts";
 
 export type { ReplicaStats };
@@ -81,7 +80,9 @@ export interface ServiceStats {
 }
 
 export interface Services
-  extends Pick<Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast" | "deliveries" | "close">, Pick<CarillonCalls, "commit"> {
+  extends
+    Pick<Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast" | "deliveries" | "close">,
+    Pick<CarillonCalls, "commit"> {
   /**
    * Streams every command of the named groups, or of all that this node replicates if none is named. Only the
    * HTTP API exposes this, so it is not part of `Carillon`.
@@ -118,12 +119,6 @@ export interface Services
   backup(options?: BackupOptions): Promise<Backup>;
   /** Whether all nodes are known to run this release. */
   isUpgraded(): boolean;
-  /** The group that orders a log, for routing. Needs a replica of the catalog. Throws `not-found`. */
-  groupOfLog(name: string, options?: CallOptions): Promise<GroupId>;
-  /** The same as far as this node knows without waiting; undefined if it knows no such log. */
-  knownGroupOfLog(name: string): GroupId | undefined;
-  /** Whether calls for groups that this node lacks are served through other nodes' services. */
-  gathers(): boolean;
   /** Every replica of this node, for checkpointing. */
   readonly replicas: readonly Replica[];
   /** Subscribes the replicas to the commands that follow their state. Until then, reads wait. */
@@ -294,9 +289,6 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     deliveries: (groups, options) => deliveries(context, groups, options),
     linearizablePosition: (ranges, options) => linearizablePosition(context, ranges, options),
     commands: (groups, options) => commands(context, groups, options),
-    groupOfLog: async (name, options) => (await find(context, name, withoutConsistency(options))).home,
-    knownGroupOfLog: (name) => knownLog(context, name)?.home,
-    gathers: () => peers.isReady,
     isUpgraded: () => upgraded.reached(2),
     backup: (options) => takeBackup(context, options),
     applyRetention: (now, coordinatorOf) =>

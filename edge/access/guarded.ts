@@ -5,7 +5,13 @@ import { parseConsumer, parseLogName } from "../../services/log/names.ts";
 import { carillonOperations, InvokedTxn } from "../../services/operations/carillon.ts";
 import { InvokedKv } from "../../services/operations/kv.ts";
 import { InvokedConsumer, InvokedLog } from "../../services/operations/log.ts";
-import { type ArgsOf, callOn, type Invoker, type Operation, type ResultOf } from "../../services/operations/operation.ts";
+import {
+  type ArgsOf,
+  callOn,
+  type Invoker,
+  type Operation,
+  type ResultOf,
+} from "../../services/operations/operation.ts";
 import type { AdminService } from "../admin/api.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import {
@@ -40,7 +46,8 @@ class Guard implements Invoker {
     const pipeline = this.#pipeline;
     if (pipeline.cleared !== null) return callOn(this.#select(pipeline.cleared), operation, args);
     const intent = (): Intent => intentOf(operation, this.#log, args);
-    const run = (backend: Backend, args: readonly unknown[]): never => callOn(this.#select(backend), operation, args);
+    const run = (backend: Backend, args: readonly unknown[]): never =>
+      callOn(this.#select(backend), operation, args);
     return (operation.isStream
       ? pipeline.stream(intent(), args, run)
       : pipeline.call(intent, args, run, operation.parameters.length)) as Result;
@@ -96,7 +103,11 @@ export class GuardedService implements Service {
   }
 
   linearizablePosition(...args: ArgsOf<Service, "linearizablePosition">): Promise<string | null> {
-    return this.#pipeline.call(() => toReadRanges(args[0]), [], (backend) => backend.linearizablePosition(...args));
+    return this.#pipeline.call(
+      () => toReadRanges(args[0]),
+      [],
+      (backend) => backend.linearizablePosition(...args),
+    );
   }
 
   backup(...args: ArgsOf<Service, "backup">): ResultOf<Service, "backup"> {

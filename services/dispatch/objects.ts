@@ -31,7 +31,9 @@ import { localKv } from "./subject.ts";
 
 export function dispatched(
   context: Context,
-): Pick<api.Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast"> & Pick<CarillonCalls, "commit"> {
+):
+  & Pick<api.Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast">
+  & Pick<CarillonCalls, "commit"> {
   const dispatcher = new Dispatcher(context, "logs");
   return {
     kv: new DispatchedKv(context, partitionsOf(context.orderer.topology), new Dispatcher(context, "kv")),

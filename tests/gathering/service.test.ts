@@ -164,7 +164,9 @@ test("every method works, and stores nothing on the node that is called", async 
   expect((await service.telemetry()).nodeName).toBe("eu");
 
   const labels = [carillonOperations, kvOperations, logOperations, consumerOperations]
-    .flatMap((operations) => Object.values(operations).map(({ label }) => label === "commit" ? "txn" : label));
+    .flatMap((operations) =>
+      Object.values(operations).map(({ label }) => label === "commit" ? "txn" : label)
+    );
   const methods = [...labels, "commands", "linearizablePosition", "backup", "status", "telemetry"];
   expect(methods.filter((name) => !called.has(name))).toEqual([]);
   expect(ownState()).toEqual(before);

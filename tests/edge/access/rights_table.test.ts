@@ -45,13 +45,28 @@ const rows: [name: string, call: (service: Service) => unknown, ...needs: string
   ["log.tail", (s) => log(s).tail(), "read log l"],
   ["log.consumers", (s) => log(s).consumers(), "read log l"],
   ["log.consume", (s) => log(s).consume("c"), "consume log l"],
-  ["log.consume with failures", (s) => log(s).consume("c", { failures: "f" }), "consume log l", "append log f"],
+  [
+    "log.consume with failures",
+    (s) => log(s).consume("c", { failures: "f" }),
+    "consume log l",
+    "append log f",
+  ],
   ["log.delete", (s) => log(s).delete(), "manage log l"],
 
   ["consumer.take", (s) => consumer(s).take(), "consume log l"],
-  ["consumer.take with failures", (s) => consumer(s).take({ failures: "f" }), "consume log l", "append log f"],
+  [
+    "consumer.take with failures",
+    (s) => consumer(s).take({ failures: "f" }),
+    "consume log l",
+    "append log f",
+  ],
   ["consumer.settle", (s) => consumer(s).settle({}), "consume log l"],
-  ["consumer.settle with failures", (s) => consumer(s).settle({ failures: "f" }), "consume log l", "append log f"],
+  [
+    "consumer.settle with failures",
+    (s) => consumer(s).settle({ failures: "f" }),
+    "consume log l",
+    "append log f",
+  ],
   ["consumer.seek", (s) => consumer(s).seek(0, { failures: "f" } as object), "consume log l"],
   ["consumer.forget", (s) => consumer(s).forget(), "consume log l"],
   ["consumer.info", (s) => consumer(s).info(), "read log l"],
@@ -62,11 +77,21 @@ const rows: [name: string, call: (service: Service) => unknown, ...needs: string
   ["deliveries", (s) => s.deliveries(["main"]), "listen group main"],
   ["commit check", (s) => s.txn().check("j", null).put("k", "v").commit(), "read j", "write k"],
   ["commit checkValue", (s) => s.txn().checkValue("j", "v").delete("k").commit(), "read j", "write k"],
-  ["commit checkRange", (s) => s.txn().checkRange({ prefix: "p/" }, version).get("k").commit(), "read p/..p0", "read k"],
+  [
+    "commit checkRange",
+    (s) => s.txn().checkRange({ prefix: "p/" }, version).get("k").commit(),
+    "read p/..p0",
+    "read k",
+  ],
   ["commit list", (s) => s.txn().list("p/").add("q/", "v").commit(), "read p/..p0", "write q/0..q/g"],
   ["commit increment", (s) => s.txn().increment("j").sum("k", 1).commit(), "write j", "write k"],
   ["commit min", (s) => s.txn().min("j", 1).max("k", 1).commit(), "write j", "write k"],
-  ["commit append", (s) => s.txn().deleteRange({ prefix: "p/" }).append("l", "v").commit(), "write p/..p0", "append log l"],
+  [
+    "commit append",
+    (s) => s.txn().deleteRange({ prefix: "p/" }).append("l", "v").commit(),
+    "write p/..p0",
+    "append log l",
+  ],
 
   ["commands", (s) => s.commands(["main"]), "admin cluster"],
   ["backup", async (s) => (await s.backup()).close(), "admin cluster"],
@@ -82,7 +107,8 @@ beforeAll(async () => {
     tokens: new Tokens(["token"]),
     policy: { allows: (_, need) => allows(describe(need)) },
   }));
-  service = (cluster.nodes[0]!.access.authenticate({ token: "token", tokenField: "token" }) as Session).service;
+  service =
+    (cluster.nodes[0]!.access.authenticate({ token: "token", tokenField: "token" }) as Session).service;
 });
 afterAll(() => cluster[Symbol.asyncDispose]());
 
@@ -124,7 +150,9 @@ test("administration needs the right admin, except for observing and asking who 
 });
 
 function describe(need: Need): string {
-  if (need.resource !== "keys") return `${need.right} ${need.resource}${"name" in need ? ` ${need.name}` : ""}`;
+  if (need.resource !== "keys") {
+    return `${need.right} ${need.resource}${"name" in need ? ` ${need.name}` : ""}`;
+  }
   return `${need.right} ${need.to === `${need.from}\0` ? need.from : `${need.from}..${need.to ?? ""}`}`;
 }
 
