@@ -4,7 +4,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 import type { Backup } from "../../services/backup/backup.ts";
-import { addressOf, VirtualCluster } from "../harness/virtual_cluster.ts";
+import { Cluster } from "../harness/cluster.ts";
 
 test("a log that leaves a missing group after the position is listed as missing", () =>
   inCluster(async (cluster) => {
@@ -51,10 +51,10 @@ test("keys and logs that left a missing group before the backup are saved", () =
   }));
 
 /** n1, n2 and n3 have the only replicas of the groups a, b and c. Group d is on n2 too. */
-async function inCluster(act: (cluster: VirtualCluster) => Promise<void>): Promise<void> {
+async function inCluster(act: (cluster: Cluster) => Promise<void>): Promise<void> {
   const names = ["n1", "n2", "n3"];
   const topology = withMeta(parseTopology({
-    nodes: names.map((name, index) => ({ name, link: addressOf(index + 1) })),
+    nodes: names.map((name) => ({ name })),
     groups: [{ to: "b" }, { from: "b", to: "c" }, { from: "c" }, null].map((range, index) => ({
       name: "abcd"[index]!,
       acceptors: [names[index] ?? "n2"],
@@ -62,50 +62,47 @@ async function inCluster(act: (cluster: VirtualCluster) => Promise<void>): Promi
       keys: range === null ? [] : [range],
     })),
   }));
-  const cluster = await VirtualCluster.start(topology, () => 1, {}, "udp", true);
-  await cluster.run(async () => {
-    await cluster.sleep(4_000);
-    await act(cluster);
-  });
+  await using cluster = await Cluster.start(topology, { delayMs: () => 1 });
+  await cluster.sleep(4_000);
+  await act(cluster);
 }
 
 /** A backup at n1, which n2 refuses. `meanwhile` runs after the position, while the summary of group c is delayed. */
-async function backupWithoutN2(cluster: VirtualCluster, meanwhile: () => Promise<void>): Promise<Backup> {
-  const { peers } = cluster.node(1);
-  const send = peers.send.bind(peers);
+async function backupWithoutN2(cluster: Cluster, meanwhile: () => Promise<void>): Promise<Backup> {
   const has = (bytes: Uint8Array, text: string): boolean => Buffer.from(bytes).includes(`"${text}"`);
-  peers.send = async function* (to, request, ...rest) {
-    if (to === 2 && has(request, "backup")) {
-      throw new CarillonError("no-quorum", "Cannot make a backup: no quorum");
-    }
-    for await (const reply of send(to, request, ...rest)) {
-      if (has(reply, "taken")) await cluster.sleep(200).then(meanwhile);
-      yield reply;
-    }
-  };
+  cluster.interceptPeerCalls(1, (send) =>
+    async function* (to, request, ...rest) {
+      if (to === 2 && has(request, "backup")) {
+        throw new CarillonError("no-quorum", "Cannot make a backup: no quorum");
+      }
+      for await (const reply of send(to, request, ...rest)) {
+        if (has(reply, "taken")) await cluster.sleep(200).then(meanwhile);
+        yield reply;
+      }
+    });
   const backup = await cluster.at(1).backup({ partial: true });
   backup.close();
   expect(backup.missing?.groups).toEqual(["b", "d"]);
   return backup;
 }
 
-async function writeLog(cluster: VirtualCluster, group: string): Promise<void> {
+async function writeLog(cluster: Cluster, group: string): Promise<void> {
   const log = cluster.at(2).log("orders");
   await log.create({ group });
   await log.append("first");
   await cluster.sleep(100);
 }
 
-async function moveLog(cluster: VirtualCluster, target: string): Promise<void> {
+async function moveLog(cluster: Cluster, target: string): Promise<void> {
   await cluster.control(1).moveLogs({ name: "orders" }, undefined, target, false);
   await settled(cluster);
 }
 
-async function moveKeys(cluster: VirtualCluster): Promise<void> {
+async function moveKeys(cluster: Cluster): Promise<void> {
   await cluster.control(1).movePrefix("b/", "a", false);
   await settled(cluster);
 }
 
-async function settled(cluster: VirtualCluster): Promise<void> {
+async function settled(cluster: Cluster): Promise<void> {
   do await cluster.sleep(10); while (cluster.control(1).config().pending.length > 0);
 }

@@ -50,8 +50,8 @@ test("all ten regions have symmetric distances", () => {
 });
 
 test("the simulator counts a record once at each follower, and twice at the coordinator", async () => {
-  const simulation = await simulate(localLayout(1, false));
-  const { metered, local } = await simulation({ burstsPerSecond: 20, burst: 16, crossPercent: 0 }, {
+  await using simulation = await simulate(localLayout(1, false));
+  const { metered, local } = await simulation.run({ burstsPerSecond: 20, burst: 16, crossPercent: 0 }, {
     leadMs: 100,
     measureMs: 500,
   });

@@ -4,7 +4,7 @@ import { type Part, readBackup } from "../../edge/backup/content.ts";
 import { Restore } from "../../edge/backup/restore.ts";
 import { writeEntries } from "../../edge/backup/write_entries.ts";
 import type { Carillon, CarillonWithAdmin } from "../../mod.ts";
-import { RegionalCluster } from "../harness/regional_cluster.ts";
+import { startRegional } from "../harness/regional_cluster.ts";
 import { elapse } from "../harness/until.ts";
 import { Transfers } from "./transfers.ts";
 
@@ -35,7 +35,7 @@ async function contentsOf(carillon: Carillon): Promise<unknown> {
 }
 
 test("a backup under load is one cut across all groups", async () => {
-  await using cluster = await RegionalCluster.start({
+  await using cluster = await startRegional({
     options: () => ({ delays: new Map([["ap-us", 40], ["eu-us", 20]]) }),
   });
   const writer = cluster.node("eu1");
@@ -68,7 +68,7 @@ test("a backup under load is one cut across all groups", async () => {
 }, 90_000);
 
 test("a restored cluster has the same keys, logs and queues", async () => {
-  await using source = await RegionalCluster.start();
+  await using source = await startRegional();
   const node = source.node("eu1");
   for (const group of groups) {
     await Promise.all(
@@ -92,7 +92,7 @@ test("a restored cluster has the same keys, logs and queues", async () => {
   await node.log("a-ap").append("again");
   const parts = await backupOf(await source.client("ap1"));
 
-  await using target = await RegionalCluster.start();
+  await using target = await startRegional();
   const client = await target.client("us1");
   const restore = new Restore(client, {
     keep: false,
@@ -109,7 +109,7 @@ test("a restored cluster has the same keys, logs and queues", async () => {
 test(
   "a backup uses another replica if one is lost, and is partial only on request if a region is",
   async () => {
-    await using cluster = await RegionalCluster.start({ regions: { ap: 1, eu: 3, us: 1 }, hasRelay: true });
+    await using cluster = await startRegional({ regions: { ap: 1, eu: 3, us: 1 } });
     const node = cluster.node("us1");
     for (const group of groups) {
       await node.kv.put(`${group}/k`, "v");
@@ -117,7 +117,7 @@ test(
     }
     await cluster.stop("eu1");
     expect((await backupOf(node)).at(-1)!.content).toMatchObject({ keys: 3, logs: 3 });
-    cluster.relay.isolate("ap1");
+    cluster.isolate(["ap1"]);
     await expect(backupOf(node)).rejects.toMatchObject({
       code: "no-quorum",
       facts: { groups: ["ap"], partial: true },
@@ -135,11 +135,11 @@ test(
 test(
   "a backup is read only as fast as its client reads, and fails if the replica that it is read from does",
   async () => {
-    await using cluster = await RegionalCluster.start({ regions: { eu: 1, us: 1 }, hasRelay: true });
+    await using cluster = await startRegional({ regions: { eu: 1, us: 1 } });
     const value = new Uint8Array(1 << 20);
     for (let index = 0; index < 24; index++) await cluster.node("us1").kv.put(`us/${index}`, value);
     let sentBytes = 0;
-    cluster.relay.set("us1", "eu1", { record: (bytes) => sentBytes += bytes.byteLength });
+    cluster.onArrival((_from, _to, bytes) => sentBytes += bytes);
     const parts = readBackup(cluster.node("eu1").admin.backup(), "it");
     for (const kind of ["head", "keys"]) expect((await parts.next()).value).toMatchObject({ kind });
     await elapse(1_000, "a client that does not read");

@@ -3,7 +3,7 @@ import { runtime } from "#runtime";
 import { expect, test } from "bun:test";
 import { carillon, type Flavour } from "../contract/carillon.ts";
 import { takeTests } from "../contract/check.ts";
-import { RegionalCluster } from "../harness/regional_cluster.ts";
+import { startRegional } from "../harness/regional_cluster.ts";
 
 const groups = [
   { name: "left", acceptors: ["left1"], learners: ["left1"], keys: [{ to: "m" }] },
@@ -18,7 +18,7 @@ const notApplicable = /status names the node|an invalid transaction is refused/;
 
 test("an embedded node without data keeps the contract", async () => {
   const run: Flavour["run"] = async (story) => {
-    await using cluster = await RegionalCluster.start({
+    await using cluster = await startRegional({
       regions: { bare: 1, left: 1, right: 1 },
       groups: () => groups,
     });

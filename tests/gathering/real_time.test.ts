@@ -13,7 +13,7 @@ import { headerBytes, kvService, stamp } from "../../services/machines/command.t
 import { encodeReadLock } from "../../services/machines/kv/command.ts";
 import { freesSpace } from "../../services/summary.ts";
 import type { Services } from "../../services/services.ts";
-import { addressOf, VirtualCluster } from "../harness/virtual_cluster.ts";
+import { Cluster } from "../harness/cluster.ts";
 
 const roundTripMs = 40;
 const ab = { end: "c" };
@@ -21,12 +21,12 @@ const ab = { end: "c" };
 /** n1, n2 and n3 order the keys that begin with a, b and c. `farMs`: the delay of messages to n3. */
 async function inRegions(
   replicas: "home" | "all",
-  act: (cluster: VirtualCluster) => Promise<void>,
-  { farMs = roundTripMs / 2, isGoverned = false, isSplit = false, hasEtcd = false } = {},
+  act: (cluster: Cluster) => Promise<void>,
+  { farMs = roundTripMs / 2, isSplit = false, hasEtcd = false } = {},
 ): Promise<void> {
   const names = ["n1", "n2", "n3"];
   const topology = withMeta(parseTopology({
-    nodes: names.map((name, index) => ({ name, link: addressOf(index + 1) })),
+    nodes: names.map((name) => ({ name })),
     groups: [
       isSplit ? [{ to: "a-u" }, { from: "a-u", to: "b" }] : [{ to: "b" }, ...hasEtcd ? [{ from: "e" }] : []],
       [{ from: "b", to: "c" }],
@@ -39,22 +39,20 @@ async function inRegions(
     })),
   }));
   const delayMs = (_from: number, to: number): number => to === 3 ? farMs : roundTripMs / 2;
-  const cluster = await VirtualCluster.start(topology, delayMs, {}, "udp", isGoverned);
-  await cluster.run(async () => {
-    await cluster.sleep(4_000);
-    await cluster.at(3).txn().put("a", "0").put("b", "0").commit();
-    for (const node of cluster.ids) await cluster.at(node).kv.scan();
-    await act(cluster);
-  });
+  await using cluster = await Cluster.start(topology, { delayMs });
+  await cluster.sleep(4_000);
+  await cluster.at(3).txn().put("a", "0").put("b", "0").commit();
+  for (const node of cluster.ids) await cluster.at(node).kv.scan();
+  await act(cluster);
 }
 
-function setAhead(cluster: VirtualCluster, node: number, ms: number): void {
-  const { relaying } = cluster.node(node).orderer;
+function setAhead(cluster: Cluster, node: number, ms: number): void {
+  const { relaying } = cluster.running(node).orderer;
   relaying.observe(relaying.clock().stamp + ms * 1_000);
 }
 
 /** Repeats `write` until the returned function is called, which resolves to its longest duration. */
-function repeat(cluster: VirtualCluster, write: (count: number) => Promise<unknown>): () => Promise<number> {
+function repeat(cluster: Cluster, write: (count: number) => Promise<unknown>): () => Promise<number> {
   let [isOver, longestMs] = [false, 0];
   const done = (async () => {
     for (let count = 1; !isOver; count++) {
@@ -69,7 +67,7 @@ function repeat(cluster: VirtualCluster, write: (count: number) => Promise<unkno
   };
 }
 
-function writeBoth(cluster: VirtualCluster): () => Promise<number> {
+function writeBoth(cluster: Cluster): () => Promise<number> {
   return repeat(cluster, async (count) => {
     await cluster.at(2).kv.put("b", `${count}`);
     await cluster.at(1).kv.put("a", `${count}`);
@@ -120,8 +118,11 @@ for (const replicas of ["home", "all"] as const) {
 
   test(`a scan delays writers only if it shows several groups that are being written (${replicas})`, () =>
     inRegions(replicas, async (cluster) => {
+      // Half a round trip is rounded down, whatever the resolution of the timers adds to it.
       const roundTrips = async (options = {}): Promise<number> =>
-        Math.round(await cluster.time(() => cluster.at(1).kv.scan({ ...ab, ...options })) / roundTripMs);
+        Math.round(
+          await cluster.time(() => cluster.at(1).kv.scan({ ...ab, ...options })) / roundTripMs - 0.01,
+        );
       const quiet = await roundTrips();
       const one = repeat(cluster, () => cluster.at(1).kv.put("a", "1"));
       const oneWritten = await roundTrips();
@@ -168,7 +169,7 @@ for (const replicas of ["home", "all"] as const) {
 }
 
 /** Resolves when n1 has received the next multi-group command. */
-async function whenLocked(cluster: VirtualCluster): Promise<void> {
+async function whenLocked(cluster: Cluster): Promise<void> {
   for await (const { kind } of cluster.at(1).commands(["a"])) if (kind === "txn") return;
 }
 
@@ -200,7 +201,7 @@ test("a read lock behind a blocked transaction does not block the rest of its ra
   }));
 
 /** Lets n1's clock jump past the timestamp that it has just proposed. */
-async function orderEarly(cluster: VirtualCluster): Promise<void> {
+async function orderEarly(cluster: Cluster): Promise<void> {
   const ordered = whenLocked(cluster);
   await cluster.sleep(1);
   setAhead(cluster, 1, 500);
@@ -229,7 +230,7 @@ const ofTwo: Record<string, (services: Services) => Promise<number>> = {
 };
 
 /** Reads while a write overtakes a parked transaction. `a`: the prefix of their keys, in group a. */
-async function overtake(cluster: VirtualCluster, a: string, read: (node: number) => Promise<number>) {
+async function overtake(cluster: Cluster, a: string, read: (node: number) => Promise<number>) {
   const { kv } = cluster.at(1);
   await cluster.at(1).txn().put(`${a}next`, "").put(`${a}y`, "").put(`${a}z`, "").put("c", "").commit();
   for (const node of [1, 2]) {
@@ -283,7 +284,7 @@ test("two partitions of one group are read at one position", () =>
   }, { isSplit: true }));
 
 /** Overlapping transactions of groups a and c, so that one is always parked. */
-async function transact(cluster: VirtualCluster): Promise<() => Promise<unknown>> {
+async function transact(cluster: Cluster): Promise<() => Promise<unknown>> {
   const stop = repeat(cluster, (n) => {
     cluster.at(1).txn().put(`a-${n % 16}`, "").put(`c${n % 16}`, "").commit().catch(() => {});
     return Promise.resolve();
@@ -313,7 +314,7 @@ for (const replicas of ["home", "all"] as const) {
       const stop = writeBoth(cluster);
       for (const node of cluster.ids) await cluster.at(node).kv.scan({ end: "c" });
       await stop();
-      for (const node of cluster.ids) cluster.node(node).disks.setFull(true);
+      for (const node of cluster.ids) cluster.running(node).disks.setFull(true);
       expect(await cluster.at(1).kv.put("a", "").catch((error) => error)).toMatchObject({
         code: "disk-full",
       });
@@ -328,7 +329,7 @@ test("the read lock of one group expires if a transaction ahead of it is blocked
   inRegions("home", async (cluster) => {
     const stop = await transact(cluster);
     const writer = repeat(cluster, () => cluster.at(1).kv.put("a-write", ""));
-    const { relaying } = cluster.node(1).orderer;
+    const { relaying } = cluster.running(1).orderer;
     const propose = relaying.propose.bind(relaying);
     relaying.propose = (part, refused) => {
       if (part.groups.length === 1) cluster.isolate([3]);
@@ -343,13 +344,13 @@ test("the read lock of one group expires if a transaction ahead of it is blocked
 
 test("a node that lags in one group reads both under contention", () =>
   inRegions("all", async (cluster) => {
-    const link = cluster.node(1).link!;
+    const link = cluster.running(1).link!;
     const send = link.send.bind(link);
     link.send = ({ to, message }) =>
       "group" in message && message.group === 1 ? undefined : send({ to, message });
     const stop = writeBoth(cluster);
     await cluster.sleep(3_000);
-    expect([...cluster.node(3).orderer.laggingGroups()!]).toEqual([1]);
+    expect([...cluster.running(3).orderer.laggingGroups()!]).toEqual([1]);
     for (const read of Object.values(reads)) {
       for (const node of cluster.ids) {
         setAhead(cluster, 2, 200);
@@ -361,14 +362,13 @@ test("a node that lags in one group reads both under contention", () =>
 
 test("a scan of one group is validated if a move splits its range meanwhile", () =>
   inRegions("home", async (cluster) => {
-    const { peers } = cluster.node(3);
-    const send = peers.send.bind(peers);
     const held = Promise.withResolvers<void>();
-    peers.send = async function* (...request) {
-      peers.send = send;
-      await held.promise;
-      yield* send(...request);
-    };
+    const restore = cluster.interceptPeerCalls(3, (send) =>
+      async function* (...request) {
+        restore();
+        await held.promise;
+        yield* send(...request);
+      });
     const scan = cluster.at(3).kv.scan({ start: "a", end: "b", timeoutMs: 30_000 });
     await cluster.sleep(1);
     await cluster.control(1).movePrefix("a/", "b", false);
@@ -384,17 +384,17 @@ test("a scan of one group is validated if a move splits its range meanwhile", ()
     setAhead(cluster, 2, 200);
     expect(lead((await scan).entries)).toBeOneOf([0, 1]);
     await stop();
-  }, { isGoverned: true }));
+  }));
 
 test("writes through one node get increasing positions, whichever node is ahead", () =>
   inRegions("home", async (cluster) => {
     const put = async (node: number, key: string): Promise<string> =>
       (await cluster.at(node).kv.put(key, "") as { version: string }).version;
-    cluster.node(2).requests.serveWith(async () => new Response(await put(2, "b")));
+    cluster.running(2).requests.serveWith(async () => new Response(await put(2, "b")));
     const outgoing = { method: "GET", headers: {}, signal: new AbortController().signal };
     const remote = [
       () => put(1, "b"),
-      async () => await (await cluster.node(1).requests.send(2, "/", outgoing) as Response).text(),
+      async () => await (await cluster.running(1).requests.send(2, "/", outgoing) as Response).text(),
       async () => (await cluster.at(1).txn().put("b", "").put("c", "").commit()).position,
     ];
     for (const write of remote) {
@@ -423,7 +423,7 @@ test("the peer calls that validate a read keep their formats", () =>
         `{"kind":"call","name":"read.${name}","args":{${part}${more}},"groups":[0,1]}`,
       );
       const request = Buffer.concat([Uint8Array.of(1, json.length, 0, 0, 0), json]);
-      const replies = cluster.node(2).peers.send(1, request, new AbortController().signal, false);
+      const replies = cluster.running(2).peers.send(1, request, new AbortController().signal, false);
       return Buffer.concat(await Array.fromAsync(replies)).subarray(5).toString();
     };
     const [, at] = /^{"value":({"major":\d+,"group":\d+,"minor":\d+})}$/.exec(await ask("baseline", ""))!;

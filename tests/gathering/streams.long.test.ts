@@ -1,7 +1,7 @@
 /** Whole nodes over links: streams and scans through nodes that lack groups agree with a node that has them all. */
 import { expect, test } from "bun:test";
 import type { Carillon, Change, DeliveryEvent } from "../../mod.ts";
-import { RegionalCluster } from "../harness/regional_cluster.ts";
+import { startRegional } from "../harness/regional_cluster.ts";
 import { until } from "../harness/until.ts";
 import { Transfers } from "./transfers.ts";
 
@@ -60,10 +60,9 @@ async function* commandsAt(url: string, query: string): AsyncGenerator<Record<st
 test(
   "watches, deliveries, commands and scans agree across nodes while the replica that they read is cut off",
   async () => {
-    await using cluster = await RegionalCluster.start({
+    await using cluster = await startRegional({
       regions: { ap: 1, eu: 3, us: 1 },
       hasWitness: true,
-      hasRelay: true,
     });
     const all = cluster.node("all");
     const transfers = await Transfers.open(all, groups);
@@ -94,7 +93,7 @@ test(
     };
     await load(10);
     // The first replica in the order of the topology is the one that is read.
-    cluster.relay.isolate("eu1");
+    cluster.isolate(["eu1"]);
     await load(10);
     const { position } = await all.multicast(groups, "last");
     await all.kv.put("ap/last", "");
@@ -125,7 +124,7 @@ test(
 test(
   "a watch ends when its keys move, without a gap before that, and other calls follow the keys",
   async () => {
-    await using cluster = await RegionalCluster.start({ hasWitness: true });
+    await using cluster = await startRegional({ hasWitness: true });
     const [all, { kv }] = [cluster.node("all"), cluster.node("ap1")];
     const watch = new Reader(kv.watch({ start: "eu/" }), showChange);
     await until("it has caught up", () => watch.isCaughtUp);
@@ -156,7 +155,7 @@ test(
 );
 
 test("with the merge rr, a watch, a scan and a backup have the keys of all groups", async () => {
-  await using cluster = await RegionalCluster.start({ topology: { merge: "rr" } });
+  await using cluster = await startRegional({ topology: { merge: "rr" } });
   const node = cluster.node("eu1");
   const watch = new Reader(node.kv.watch({}), showChange);
   await until("it has caught up", () => watch.isCaughtUp);

@@ -3,7 +3,7 @@ import type { NodeId } from "../../core/ids.ts";
 import { parseTopology, type Topology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 import type { LinkDriver } from "../../edge/link/open.ts";
-import { addressOf, VirtualCluster } from "./virtual_cluster.ts";
+import { Cluster } from "./cluster.ts";
 
 /** One way. */
 export const farMs = 40;
@@ -29,7 +29,6 @@ export function regionalTopology(regions: number): Topology {
     nodes: all.flatMap(nodesOf).map((id) => ({
       name: `n${id}`,
       region: `r${regionOf(id)}`,
-      link: addressOf(id),
     })),
     groups: all.map((region) => ({
       name: `r${region}`,
@@ -44,26 +43,29 @@ export function regionalTopology(regions: number): Topology {
 }
 
 /** Resolves once the cluster has its command level, and is quiet. */
-export async function startRegions(regions: number, driver: LinkDriver = "udp"): Promise<VirtualCluster> {
+export async function startRegions(regions: number, driver: LinkDriver = "udp"): Promise<Cluster> {
   const delayMs = (from: NodeId, to: NodeId): number => regionOf(from) === regionOf(to) ? nearMs : farMs;
-  const cluster = await VirtualCluster.start(regionalTopology(regions), delayMs, {}, driver);
-  await cluster.run(() => cluster.sleep(4_000 + quietMs));
+  const cluster = await Cluster.start(regionalTopology(regions), {
+    delayMs,
+    options: () => ({ links: { driver } }),
+  });
+  await cluster.sleep(4_000 + quietMs);
   return cluster;
 }
 
-/** What each node receives while `act` runs, and for at least `forMs`. Call it within `run`. */
+/** What each node receives while `act` runs, and for at least `forMs`. */
 export async function trafficDuring(
-  cluster: VirtualCluster,
+  cluster: Cluster,
   forMs: number,
   act: () => Promise<unknown> = () => Promise.resolve(),
 ): Promise<ReadonlyMap<NodeId, Traffic>> {
   const received = new Map(cluster.ids.map((node) => [node, { packets: 0, bytes: 0 }]));
-  cluster.onArrival = (_from, to, bytes) => {
+  cluster.onArrival((_from, to, bytes) => {
     received.get(to)!.packets++;
     received.get(to)!.bytes += bytes;
-  };
+  });
   await Promise.all([act(), cluster.sleep(forMs)]);
-  cluster.onArrival = () => {};
+  cluster.onArrival(() => {});
   return received;
 }
 
@@ -83,7 +85,7 @@ const windowMs = 3_000;
 const puts = 300;
 
 export async function measureCosts(regions: number): Promise<Costs> {
-  const cluster = await startRegions(regions);
+  await using cluster = await startRegions(regions);
   const paced = (count: number, act: (index: number) => Promise<unknown>): Promise<unknown> =>
     Promise.all(
       Array.from(
@@ -91,44 +93,42 @@ export async function measureCosts(regions: number): Promise<Costs> {
         (_, at) => cluster.sleep(at * (windowMs - 500) / count).then(() => act(at)),
       ),
     );
-  return await cluster.run(async () => {
-    const idle = await trafficDuring(cluster, windowMs);
-    // The first region has the coordinator of the configuration group, and the most edges in the tree.
-    const { kv } = cluster.at(1);
-    const loaded = await trafficDuring(
-      cluster,
-      windowMs,
-      () => paced(puts, (at) => kv.put(`${prefixOf(0)}${at}`, "value")),
-    );
-    await cluster.sleep(1_000);
-    const crossed = await trafficDuring(
-      cluster,
-      windowMs,
-      () =>
-        paced(
-          25,
-          (at) =>
-            cluster.at(1).txn().put(`${prefixOf(0)}${at}`, "a").put(`${prefixOf(regions - 1)}${at}`, "b")
-              .commit(),
-        ),
-    );
-    const seconds = windowMs / 1_000;
-    const added = (during: typeof idle, node: NodeId, what: keyof Traffic): number =>
-      during.get(node)![what] - idle.get(node)![what];
-    const both = (of: (what: keyof Traffic) => number): Traffic => ({
-      packets: of("packets"),
-      bytes: of("bytes"),
-    });
-    const sum = (of: (node: NodeId) => number): number =>
-      cluster.ids.reduce((total, node) => total + of(node), 0);
-    // A window has a heartbeat more or less from each neighbour. A transaction would add at least a packet each.
-    const involved = cluster.ids.filter((node) => added(crossed, node, "packets") >= 12).map(regionOf);
-    return {
-      idle: both((what) => sum((node) => idle.get(node)![what]) / cluster.ids.length / seconds),
-      busiest: both((what) => Math.max(...cluster.ids.map((node) => idle.get(node)![what])) / seconds),
-      put: both((what) => sum((node) => added(loaded, node, what)) / puts),
-      elsewhere: Math.max(...cluster.ids.slice(3).map((node) => added(loaded, node, "packets"))) / seconds,
-      involved: [...new Set(involved)],
-    };
+  const idle = await trafficDuring(cluster, windowMs);
+  // The first region has the coordinator of the configuration group, and the most edges in the tree.
+  const { kv } = cluster.at(1);
+  const loaded = await trafficDuring(
+    cluster,
+    windowMs,
+    () => paced(puts, (at) => kv.put(`${prefixOf(0)}${at}`, "value")),
+  );
+  await cluster.sleep(1_000);
+  const crossed = await trafficDuring(
+    cluster,
+    windowMs,
+    () =>
+      paced(
+        25,
+        (at) =>
+          cluster.at(1).txn().put(`${prefixOf(0)}${at}`, "a").put(`${prefixOf(regions - 1)}${at}`, "b")
+            .commit(),
+      ),
+  );
+  const seconds = windowMs / 1_000;
+  const added = (during: typeof idle, node: NodeId, what: keyof Traffic): number =>
+    during.get(node)![what] - idle.get(node)![what];
+  const both = (of: (what: keyof Traffic) => number): Traffic => ({
+    packets: of("packets"),
+    bytes: of("bytes"),
   });
+  const sum = (of: (node: NodeId) => number): number =>
+    cluster.ids.reduce((total, node) => total + of(node), 0);
+  // A window has a heartbeat more or less from each neighbour. A transaction would add at least a packet each.
+  const involved = cluster.ids.filter((node) => added(crossed, node, "packets") >= 12).map(regionOf);
+  return {
+    idle: both((what) => sum((node) => idle.get(node)![what]) / cluster.ids.length / seconds),
+    busiest: both((what) => Math.max(...cluster.ids.map((node) => idle.get(node)![what])) / seconds),
+    put: both((what) => sum((node) => added(loaded, node, what)) / puts),
+    elsewhere: Math.max(...cluster.ids.slice(3).map((node) => added(loaded, node, "packets"))) / seconds,
+    involved: [...new Set(involved)],
+  };
 }

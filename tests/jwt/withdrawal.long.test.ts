@@ -5,13 +5,15 @@ import * as pb from "../../edge/facades/protobuf.ts";
 import { grants, root, sender, statusOf } from "../edge/credentials/callers.ts";
 import { failure } from "../harness/failure.ts";
 import { claims, jwksOf, newSigner, serveKeys } from "../harness/provider.ts";
-import { RegionalCluster } from "../harness/regional_cluster.ts";
+import { startRegional } from "../harness/regional_cluster.ts";
 import { until } from "../harness/until.ts";
 
 const [signer, successor] = await Promise.all([newSigner("one"), newSigner("two")]);
 // The group ap has all data of this test.
-const cluster = await RegionalCluster.start({
+const cluster = await startRegional({
   regions: { ap: 1, us: 1 },
+  // The etcd client and the provider of keys use real sockets.
+  simulation: false,
   options: () => ({ token: root, etcd: { host: "127.0.0.1", port: 0 } }),
 });
 afterAll(() => cluster[Symbol.asyncDispose]());

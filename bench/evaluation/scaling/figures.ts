@@ -52,10 +52,10 @@ export async function calibrate(settings: Settings): Promise<Calibration> {
     await using real = await startReal(settings, layout);
     for (const load of loads) cpus.push((await real.run(load, timingOf(settings))).metered);
   }
-  const simulation = await simulate(layout);
+  await using simulation = await simulate(layout);
   const observations: Observation[] = [];
   for (const [index, load] of loads.entries()) {
-    const { metered } = await simulation(load, simulatedTiming);
+    const { metered } = await simulation.run(load, simulatedTiming);
     observations.push(...metered.map((work, node) => ({ work, cpu: cpus[index]![node]! })));
   }
   return { costs: fit(observations), observations };
@@ -97,12 +97,12 @@ export async function modelled(
   layout: Layout,
   crossPercents: readonly number[],
 ): Promise<Modelled[]> {
-  const simulation = await simulate(layout);
+  await using simulation = await simulate(layout);
   const all: Modelled[] = [];
   for (const crossPercent of crossPercents) {
     const run = async (burstsPerSecond: number) => {
       const load = { ...standardLoad, burstsPerSecond, crossPercent };
-      const driven = await simulation(load, simulatedTiming);
+      const driven = await simulation.run(load, simulatedTiming);
       const cpu = driven.metered.map((work) => cpuOf(costs, work));
       return { ...driven, cpu, perSecond: layout.writers.length * rateOf(load) };
     };

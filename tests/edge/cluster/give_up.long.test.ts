@@ -4,24 +4,22 @@ import type { NodeId } from "../../../core/ids.ts";
 import type { ClusterControl } from "../../../edge/cluster/control.ts";
 import { HostOrderer } from "../../../edge/node/orderer.ts";
 import { parkingService } from "../../../services/machines/command.ts";
-import { VirtualCluster } from "../../harness/virtual_cluster.ts";
+import { Cluster } from "../../harness/cluster.ts";
 import { nodesOf, prefixOf, regionalTopology, regionOf } from "../../harness/virtual_regions.ts";
 
 const namesOf = (region: number): string[] => nodesOf(region).map((node) => `n${node}`);
 const first = (region: number): NodeId => nodesOf(region)[0]!;
 
-async function run(regions: number, act: (cluster: VirtualCluster) => Promise<void>): Promise<void> {
+async function run(regions: number, act: (cluster: Cluster) => Promise<void>): Promise<void> {
   const delayMs = (a: NodeId, b: NodeId): number => regionOf(a) === regionOf(b) ? 0.25 : 40;
-  const cluster = await VirtualCluster.start(regionalTopology(regions), delayMs, {}, "udp", true);
-  await cluster.run(async () => {
-    await cluster.sleep(5_000);
-    await act(cluster);
-  });
+  await using cluster = await Cluster.start(regionalTopology(regions), { delayMs });
+  await cluster.sleep(5_000);
+  await act(cluster);
 }
 
 /** Writes the key `name` in each region. Resolves to whether that was acknowledged. */
 function write(
-  cluster: VirtualCluster,
+  cluster: Cluster,
   node: NodeId,
   regions: readonly number[],
   name: string,
@@ -31,7 +29,7 @@ function write(
 }
 
 /** Whether each replica of the regions has the key. */
-function copies(cluster: VirtualCluster, regions: readonly number[], name: string): Promise<boolean[]> {
+function copies(cluster: Cluster, regions: readonly number[], name: string): Promise<boolean[]> {
   return Promise.all(
     regions.flatMap((region) =>
       nodesOf(region).map(async (node) => await cluster.at(node).kv.get(prefixOf(region) + name) !== null)
@@ -40,7 +38,7 @@ function copies(cluster: VirtualCluster, regions: readonly number[], name: strin
 }
 
 /** The steps of `carillon recover --lose … --give-up …`. */
-async function giveUp(cluster: VirtualCluster, region: number, at: NodeId): Promise<void> {
+async function giveUp(cluster: Cluster, region: number, at: NodeId): Promise<void> {
   await cluster.sleep(5_000);
   const control = cluster.control(at);
   await control.surveyLosses();
@@ -51,7 +49,7 @@ async function giveUp(cluster: VirtualCluster, region: number, at: NodeId): Prom
   await control.giveUp(namesOf(region), [`r${region}`]);
 }
 
-async function finished(cluster: VirtualCluster, control: ClusterControl): Promise<void> {
+async function finished(cluster: Cluster, control: ClusterControl): Promise<void> {
   for (let polls = 0; polls < 40 && control.config().pending.length > 0; polls++) await cluster.sleep(500);
   await cluster.sleep(4_000);
   expect(control.config()).toMatchObject({ pending: [], moves: [], logMoves: [] });

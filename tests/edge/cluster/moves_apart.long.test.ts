@@ -5,7 +5,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { CarillonWithAdmin } from "../../../mod.ts";
 import { logsPerBatch } from "../../../services/log/mover.ts";
-import { RegionalCluster } from "../../harness/regional_cluster.ts";
+import type { Cluster } from "../../harness/cluster.ts";
+import { startRegional } from "../../harness/regional_cluster.ts";
 import { elapse, until } from "../../harness/until.ts";
 
 const marker = "stays-out-of-third-regions";
@@ -13,9 +14,9 @@ const patient = { timeoutMs: 30_000 };
 let root = "";
 afterEach(() => rmSync(root, { recursive: true, force: true }));
 
-function start(): Promise<RegionalCluster> {
+function start(): Promise<Cluster> {
   root = mkdtempSync(join(tmpdir(), "carillon-moves-"));
-  return RegionalCluster.start({
+  return startRegional({
     regions: { ap: 1, eu: 1, us: 1 },
     options: (name) => ({ data: join(root, name) }),
   });

@@ -6,7 +6,7 @@ import { withMeta } from "../../../edge/cluster/document.ts";
 import { uncopiedGroups } from "../../../edge/cluster/recovery.ts";
 import { clusterStatus } from "../../../edge/health/status.ts";
 import { failure } from "../../harness/failure.ts";
-import { addressOf, VirtualCluster } from "../../harness/virtual_cluster.ts";
+import { Cluster, wipe } from "../../harness/cluster.ts";
 
 const names = ["n1", "n2", "n3"];
 
@@ -14,11 +14,11 @@ const names = ["n1", "n2", "n3"];
 async function afterLoss(
   loss: string,
   change: Change,
-  act: (cluster: VirtualCluster) => Promise<void>,
-  { learners = ["n3"], isDense = false, first = async (_: VirtualCluster) => {} } = {},
+  act: (cluster: Cluster) => Promise<void>,
+  { learners = ["n3"], isDense = false, first = async (_: Cluster) => {} } = {},
 ): Promise<void> {
   const topology = withMeta(parseTopology({
-    nodes: names.map((name, at) => ({ name, region: name, link: addressOf(at + 1) })),
+    nodes: names.map((name) => ({ name, region: name })),
     groups: [{ to: "2" }, { from: "2", to: "3" }, { from: "3" }].map((keys, at) => ({
       name: `g${at + 1}`,
       acceptors: [names[at]!],
@@ -26,23 +26,21 @@ async function afterLoss(
       keys: [keys],
     })),
   }));
-  const cluster = await VirtualCluster.start(topology, () => 1, {}, "udp", true, undefined, "sync");
-  await cluster.run(async () => {
-    await cluster.sleep(3_000);
-    await cluster.at(3).kv.put("3", "old");
-    await first(cluster);
-    await cluster.sleep(500);
-    if (loss === "wiped") await cluster.restart([3], ({ disk }) => disk.wipe());
-    else cluster.isolate([3]);
-    await cluster.sleep(3_000);
-    await cluster.control(1).change(change, false);
-    await cluster.sleep(4_000);
-    await act(cluster);
-  });
+  await using cluster = await Cluster.start(topology, { delayMs: () => 1, durability: "sync" });
+  await cluster.sleep(3_000);
+  await cluster.at(3).kv.put("3", "old");
+  await first(cluster);
+  await cluster.sleep(500);
+  if (loss === "wiped") await cluster.restart([3], wipe);
+  else cluster.isolate([3]);
+  await cluster.sleep(3_000);
+  await cluster.control(1).change(change, false);
+  await cluster.sleep(4_000);
+  await act(cluster);
 }
 
 /** What `carillon recover` finds at a node. */
-function findings(cluster: VirtualCluster, node: number) {
+function findings(cluster: Cluster, node: number) {
   const control = cluster.control(node);
   const emptied = control.emptied();
   const uncopied = uncopiedGroups(control.config(), [...control.silent(), ...emptied.nodes], emptied);
@@ -70,7 +68,7 @@ for (const loss of ["down", "wiped"]) {
         for (const node of loss === "wiped" ? [1, 2, 3] : [1, 2]) {
           expect(findings(cluster, node)).toEqual({ survivors: [], uncopied: ["g3 on n3"], emptied });
         }
-        const { orderer: { topology }, wholeView } = cluster.node(1);
+        const { orderer: { topology }, wholeView } = cluster.running(1);
         const sources = { self: 1, topology, view: wholeView(), now: { mono: 0, wall: 0 }, wasReady: true };
         expect(clusterStatus(sources as never).notReady).toEqual([]);
 

@@ -9,7 +9,7 @@ import type { CarillonWithAdmin } from "../../../mod.ts";
 import { failure } from "../../harness/failure.ts";
 import { runProgram } from "../../harness/program.ts";
 import { claims, newSigner, serveKeys } from "../../harness/provider.ts";
-import { RegionalCluster } from "../../harness/regional_cluster.ts";
+import { startRegional } from "../../harness/regional_cluster.ts";
 import { until } from "../../harness/until.ts";
 import { grants, root, sender, statusOf, tokenFor } from "./callers.ts";
 
@@ -21,7 +21,7 @@ test.each(["journal", "checkpoint"])(
     const signer = await newSigner("one");
     await using provider = await serveKeys(signer);
     // The group de is not the first, and owns the keys of both facades. de3 has no vote on the configuration.
-    await using cluster = await RegionalCluster.start({
+    await using cluster = await startRegional({
       regions: { ap: 2, de: 3, us: 1 },
       options: (name) => ({
         token: root,

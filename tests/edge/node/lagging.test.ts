@@ -4,11 +4,11 @@ import type { GroupId } from "../../../core/ids.ts";
 import { metaId, parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { startLogMoves } from "../../../edge/cluster/log_moves.ts";
-import { addressOf, VirtualCluster } from "../../harness/virtual_cluster.ts";
+import { Cluster } from "../../harness/cluster.ts";
 
 /** n1 sends no entries of the group until the returned function is called. */
-function withhold(cluster: VirtualCluster, group: GroupId): () => void {
-  const link = cluster.node(1).link!;
+function withhold(cluster: Cluster, group: GroupId): () => void {
+  const link = cluster.running(1).link!;
   const send = link.send.bind(link);
   link.send = ({ to, message }) =>
     "group" in message && message.group === group ? undefined : send({ to, message });
@@ -21,7 +21,6 @@ test("calls avoid lagging replicas, however near they are, until these have caug
     nodes: [1, 2, 3, 4].map((id) => ({
       name: `n${id}`,
       region: id === 1 ? "fra" : "sin",
-      link: addressOf(id),
     })),
     groups: [{
       name: "fra",
@@ -30,78 +29,74 @@ test("calls avoid lagging replicas, however near they are, until these have caug
       keys: [{ from: "", to: null }],
     }],
   }));
-  const cluster = await VirtualCluster.start(topology, (from, to) => from === 1 || to === 1 ? 40 : 1);
-  const behind = () => cluster.node(2).view().groups[0]!.behind!;
-  await cluster.run(async () => {
-    await cluster.sleep(4_000);
-    await cluster.at(1).log("l").create();
-    await cluster.at(2).kv.put("k", "old");
-    const release = withhold(cluster, 1);
-    await cluster.at(1).kv.put("k", "new");
-    await cluster.at(1).log("l").append("record");
-    await cluster.sleep(3_000);
-    expect([behind().entries, Math.round(behind().ms / 1_000)]).toEqual([2, 3]);
-
-    expect((await cluster.at(2).kv.get("k", { consistency: "local" }))!.text()).toBe("old");
-    for (const node of [cluster.at(2), cluster.at(4)]) {
-      expect((await node.kv.get("k"))!.text()).toBe("new");
-      expect((await node.kv.scan({ prefix: "k" })).entries.map((entry) => entry.text())).toEqual(["new"]);
-      expect(await node.kv.count({ prefix: "k" })).toMatchObject({ count: 1 });
-      expect((await node.log("l").read()).records).toHaveLength(1);
-      expect(await node.logs()).toMatchObject([{ name: "l" }]);
-      expect(await node.txn().get("k").put("a", "1").commit()).toMatchObject({ ok: true });
-      expect(await node.kv.put("b", "1")).toMatchObject({ ok: true });
-    }
-
-    release();
-    await cluster.sleep(10_000);
-    expect([behind(), cluster.node(2).orderer.laggingGroups()!.size]).toEqual([{ entries: 0, ms: 0 }, 0]);
+  await using cluster = await Cluster.start(topology, {
+    delayMs: (from, to) => from === 1 || to === 1 ? 40 : 1,
   });
+  const behind = () => cluster.running(2).view().groups[0]!.behind!;
+  await cluster.sleep(4_000);
+  await cluster.at(1).log("l").create();
+  await cluster.at(2).kv.put("k", "old");
+  const release = withhold(cluster, 1);
+  await cluster.at(1).kv.put("k", "new");
+  await cluster.at(1).log("l").append("record");
+  await cluster.sleep(3_000);
+  expect([behind().entries, Math.round(behind().ms / 1_000)]).toEqual([2, 3]);
+
+  expect((await cluster.at(2).kv.get("k", { consistency: "local" }))!.text()).toBe("old");
+  for (const node of [cluster.at(2), cluster.at(4)]) {
+    expect((await node.kv.get("k"))!.text()).toBe("new");
+    expect((await node.kv.scan({ prefix: "k" })).entries.map((entry) => entry.text())).toEqual(["new"]);
+    expect(await node.kv.count({ prefix: "k" })).toMatchObject({ count: 1 });
+    expect((await node.log("l").read()).records).toHaveLength(1);
+    expect(await node.logs()).toMatchObject([{ name: "l" }]);
+    expect(await node.txn().get("k").put("a", "1").commit()).toMatchObject({ ok: true });
+    expect(await node.kv.put("b", "1")).toMatchObject({ ok: true });
+  }
+
+  release();
+  await cluster.sleep(10_000);
+  expect([behind(), cluster.running(2).orderer.laggingGroups()!.size]).toEqual([{ entries: 0, ms: 0 }, 0]);
 });
 
 /** Only n2 replicates both groups, so it drives moves. */
-function startPair(): Promise<VirtualCluster> {
+function startPair(): Promise<Cluster> {
   const topology = withMeta(parseTopology({
-    nodes: [1, 2].map((id) => ({ name: `n${id}`, link: addressOf(id) })),
+    nodes: [1, 2].map((id) => ({ name: `n${id}` })),
     groups: [
       { name: "source", acceptors: ["n1"], learners: ["n1", "n2"], keys: [{ from: "", to: "z" }] },
       { name: "target", acceptors: ["n1"], learners: ["n2"], keys: [{ from: "z", to: null }] },
     ],
   }));
-  return VirtualCluster.start(topology, () => 1, {}, "udp", true);
+  return Cluster.start(topology, { delayMs: () => 1 });
 }
 
 test("a move that a lagging replica drives loses no record", async () => {
-  const cluster = await startPair();
-  await cluster.run(async () => {
-    await cluster.sleep(4_000);
-    const log = cluster.at(1).log("l");
-    await log.create({ group: "source" });
-    await log.append("first");
-    await cluster.sleep(500);
-    const release = withhold(cluster, 1);
-    await log.append("second");
-    await cluster.sleep(3_000);
-    await cluster.control(1).change(startLogMoves({ prefix: "l" }, [1], "target"), false);
-    await cluster.sleep(3_000);
-    release();
-    await cluster.sleep(10_000);
-    expect(await log.info()).toMatchObject({ group: "target" });
-    expect((await log.read()).records.map((record) => record.text())).toEqual(["first", "second"]);
-  });
+  await using cluster = await startPair();
+  await cluster.sleep(4_000);
+  const log = cluster.at(1).log("l");
+  await log.create({ group: "source" });
+  await log.append("first");
+  await cluster.sleep(500);
+  const release = withhold(cluster, 1);
+  await log.append("second");
+  await cluster.sleep(3_000);
+  await cluster.control(1).change(startLogMoves({ prefix: "l" }, [1], "target"), false);
+  await cluster.sleep(3_000);
+  release();
+  await cluster.sleep(10_000);
+  expect(await log.info()).toMatchObject({ group: "target" });
+  expect((await log.read()).records.map((record) => record.text())).toEqual(["first", "second"]);
 });
 
 test("a node that lags in the configuration group does not take users' keys for its entries", async () => {
-  const cluster = await startPair();
-  await cluster.run(async () => {
-    await cluster.sleep(4_000);
-    await cluster.at(1).kv.put("audit/user", "");
-    const release = withhold(cluster, metaId);
-    await cluster.at(1).cluster!.put("audit/cluster", "");
-    await cluster.sleep(3_000);
-    const page = cluster.at(2).cluster!.scan({ prefix: "audit/" });
-    await cluster.sleep(100);
-    release();
-    expect((await page).entries.map(({ key }) => key)).toEqual(["audit/cluster"]);
-  });
+  await using cluster = await startPair();
+  await cluster.sleep(4_000);
+  await cluster.at(1).kv.put("audit/user", "");
+  const release = withhold(cluster, metaId);
+  await cluster.at(1).cluster!.put("audit/cluster", "");
+  await cluster.sleep(3_000);
+  const page = cluster.at(2).cluster!.scan({ prefix: "audit/" });
+  await cluster.sleep(100);
+  release();
+  expect((await page).entries.map(({ key }) => key)).toEqual(["audit/cluster"]);
 });

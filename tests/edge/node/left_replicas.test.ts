@@ -4,19 +4,19 @@ import { parseTopology, replaceTopology } from "../../../core/topology.ts";
 import { setGroup } from "../../../edge/cluster/changes.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { LeftReplicas } from "../../../edge/node/left_replicas.ts";
-import { addressOf, VirtualCluster } from "../../harness/virtual_cluster.ts";
+import { Cluster } from "../../harness/cluster.ts";
 
 interface Disturbance {
   /** Starts about two seconds before the learners change. */
-  readonly before?: (cluster: VirtualCluster) => Promise<unknown>;
+  readonly before?: (cluster: Cluster) => Promise<unknown>;
   /** Starts when n3 has learned that it is no longer a learner. */
-  readonly after?: (cluster: VirtualCluster) => Promise<unknown>;
+  readonly after?: (cluster: Cluster) => Promise<unknown>;
 }
 
 /** Removes the replica of the distant node n3 while calls are in flight there, and returns their errors. */
 async function errorsOf({ before, after }: Disturbance): Promise<string[]> {
   const topology = withMeta(parseTopology({
-    nodes: [1, 2, 3].map((id) => ({ name: `n${id}`, link: addressOf(id) })),
+    nodes: [1, 2, 3].map((id) => ({ name: `n${id}` })),
     groups: [{
       name: "main",
       acceptors: ["n1"],
@@ -25,32 +25,30 @@ async function errorsOf({ before, after }: Disturbance): Promise<string[]> {
     }],
   }));
   const delayMs = (from: number, to: number): number => from === 3 || to === 3 ? 100 : 1;
-  const cluster = await VirtualCluster.start(topology, delayMs, {}, "udp", true);
-  return await cluster.run(async () => {
-    const services = cluster.at(3);
-    const isLearner = (): boolean => cluster.node(3).orderer.topology.groups[0]!.learners.includes(3);
-    await cluster.sleep(5_000);
-    const disturbed = before?.(cluster);
-    await cluster.sleep(2_000);
-    const changed = cluster.control(1).change(setGroup("main", { learners: ["n1", "n2"] }), false);
-    const calls: Promise<unknown>[] = [];
-    const errors: string[] = [];
-    while (isLearner()) {
-      for (const call of [services.kv.put("key", "value"), services.kv.get("key")]) {
-        calls.push(call.catch((error: Error) => errors.push(error.message)));
-      }
-      await cluster.sleep(10);
+  await using cluster = await Cluster.start(topology, { delayMs });
+  const services = cluster.at(3);
+  const isLearner = (): boolean => cluster.running(3).orderer.topology.groups[0]!.learners.includes(3);
+  await cluster.sleep(5_000);
+  const disturbed = before?.(cluster);
+  await cluster.sleep(2_000);
+  const changed = cluster.control(1).change(setGroup("main", { learners: ["n1", "n2"] }), false);
+  const calls: Promise<unknown>[] = [];
+  const errors: string[] = [];
+  while (isLearner()) {
+    for (const call of [services.kv.put("key", "value"), services.kv.get("key")]) {
+      calls.push(call.catch((error: Error) => errors.push(error.message)));
     }
-    expect(services.stats().waiting).toBeGreaterThan(10);
-    await Promise.all([changed, disturbed, after?.(cluster), ...calls]);
-    await cluster.sleep(3_000);
-    expect(services.replicas.map(({ name }) => name)).not.toContain("main");
-    return errors;
-  });
+    await cluster.sleep(10);
+  }
+  expect(services.stats().waiting).toBeGreaterThan(10);
+  await Promise.all([changed, disturbed, after?.(cluster), ...calls]);
+  await cluster.sleep(3_000);
+  expect(services.replicas.map(({ name }) => name)).not.toContain("main");
+  return errors;
 }
 
 test("earlier configuration changes do not close the replica", async () => {
-  const before = async (cluster: VirtualCluster): Promise<void> => {
+  const before = async (cluster: Cluster): Promise<void> => {
     for (let index = 0; index < 12; index++) {
       await cluster.control(1).addGroup(`g${index}`, { acceptors: ["n1"], learners: ["n1"] }, false);
       await cluster.sleep(50);
@@ -60,7 +58,7 @@ test("earlier configuration changes do not close the replica", async () => {
 });
 
 test("the replica stays open for calls that a network outage delays", async () => {
-  const after = async (cluster: VirtualCluster): Promise<void> => {
+  const after = async (cluster: Cluster): Promise<void> => {
     const mend = cluster.isolate([3]);
     await cluster.sleep(3_000);
     mend();

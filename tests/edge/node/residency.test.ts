@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { RegionalCluster, type RegionalOptions } from "../../harness/regional_cluster.ts";
+import { type RegionalOptions, startRegional } from "../../harness/regional_cluster.ts";
 import { until } from "../../harness/until.ts";
 import { inDirectory } from "../checkpoints/kit.ts";
 
@@ -30,7 +30,7 @@ test(
         checkpoints: { everyMs: 100, restMs: 0, lookMs: 50 },
       });
       // The witness has all groups, so it proposes the parts itself.
-      await using cluster = await RegionalCluster.start({ hasWitness: true, options });
+      await using cluster = await startRegional({ hasWitness: true, options });
       for (const region of regions) await cluster.node("all").log(region).create({ group: region });
       const write = async (name: string, round: string): Promise<void> => {
         const node = await cluster.client(name);
@@ -83,7 +83,7 @@ test(
 test(
   "appends, messages, queues and large reads work through a node that has none of their groups",
   async () => {
-    await using cluster = await RegionalCluster.start({ hasWitness: true });
+    await using cluster = await startRegional({ hasWitness: true });
     const [ap, eu, us, all] = [
       cluster.node("ap1"),
       cluster.node("eu1"),

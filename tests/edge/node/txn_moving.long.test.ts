@@ -1,9 +1,9 @@
 /** Relayed transactions while their keys move between groups that share no node. */
 import { expect, test } from "bun:test";
-import { RegionalCluster } from "../../harness/regional_cluster.ts";
+import { startRegional } from "../../harness/regional_cluster.ts";
 
 test("each is applied once, and a retry after the move gets the first result", async () => {
-  await using cluster = await RegionalCluster.start();
+  await using cluster = await startRegional();
   const { admin } = await cluster.client("eu1");
   const node = cluster.node("ap1");
   const send = (turn: number) =>

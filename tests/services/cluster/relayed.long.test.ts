@@ -5,7 +5,7 @@ import { withMeta } from "../../../edge/cluster/document.ts";
 import { HostOrderer } from "../../../edge/node/orderer.ts";
 import type { Txn } from "../../../services/api.ts";
 import type { ServiceLimits } from "../../../services/limits.ts";
-import { addressOf, VirtualCluster } from "../../harness/virtual_cluster.ts";
+import { Cluster } from "../../harness/cluster.ts";
 
 /** The second region has three nodes, and the others one. */
 const regions = { ap: [1], eu: [2, 3, 4], sa: [5], us: [6] };
@@ -14,7 +14,7 @@ const names = Object.keys(regions);
 const roundTripMs = 100;
 
 const topology = withMeta(parseTopology({
-  nodes: Object.values(regions).flat().map((id) => ({ name: `n${id}`, link: addressOf(id) })),
+  nodes: Object.values(regions).flat().map((id) => ({ name: `n${id}` })),
   groups: Object.entries(regions).map(([name, ids], index) => {
     const nodes = ids.map((id) => `n${id}`);
     const keys = [{ from: index === 0 ? "" : name, to: names[index + 1] ?? null }];
@@ -23,20 +23,17 @@ const topology = withMeta(parseTopology({
 }));
 
 async function run(
-  act: (cluster: VirtualCluster) => Promise<void>,
+  act: (cluster: Cluster) => Promise<void>,
   limits: Partial<ServiceLimits> = {},
 ): Promise<void> {
   const isNear = (a: number, b: number): boolean =>
     Object.values(regions).some((ids) => ids.includes(a) && ids.includes(b));
-  const cluster = await VirtualCluster.start(
-    topology,
-    (a, b) => isNear(a, b) ? 0.2 : roundTripMs / 2,
-    limits,
-  );
-  await cluster.run(async () => {
-    await cluster.sleep(3_000);
-    await act(cluster);
+  await using cluster = await Cluster.start(topology, {
+    delayMs: (a, b) => isNear(a, b) ? 0.2 : roundTripMs / 2,
+    serviceLimits: limits,
   });
+  await cluster.sleep(3_000);
+  await act(cluster);
 }
 
 function failure(call: Promise<unknown>): Promise<unknown> {
@@ -191,11 +188,8 @@ test("the first transaction of a new cluster is not sent whole to all its groups
     const nodes = [...new Set([...group.learners, ap])];
     return { ...group, learners: nodes, proposers: nodes, members: nodes };
   });
-  const cluster = await VirtualCluster.start({ ...topology, groups }, () => roundTripMs / 2);
+  await using cluster = await Cluster.start({ ...topology, groups }, { delayMs: () => roundTripMs / 2 });
   using multicast = spyOn(HostOrderer.prototype, "multicast");
-  await cluster.run(async () => {
-    const node = cluster.at(ap);
-    await node.txn().put("eu/a", "").put("us/a", "").commit();
-  });
+  await cluster.at(ap).txn().put("eu/a", "").put("us/a", "").commit();
   expect(multicast.mock.calls.map(([, , , , isVoted, parts]) => [isVoted, parts?.size])).toEqual([[true, 2]]);
 });

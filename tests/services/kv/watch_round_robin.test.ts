@@ -2,36 +2,34 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { twoGroups } from "../../harness/services_cluster.ts";
-import { addressOf, VirtualCluster } from "../../harness/virtual_cluster.ts";
+import { Cluster } from "../../harness/cluster.ts";
 
 const ids = [1, 2, 3];
 const topology = parseTopology({
-  nodes: ids.map((id) => ({ name: `n${id}`, link: addressOf(id) })),
+  nodes: ids.map((id) => ({ name: `n${id}` })),
   merge: "rr",
   ...twoGroups,
 });
 
 test("a watch returns exactly the writes after its position, although later writes may precede it", async () => {
-  const cluster = await VirtualCluster.start(topology, () => 0.1);
+  await using cluster = await Cluster.start(topology, { delayMs: () => 0.1 });
   const put = async (node: number, key: string): Promise<string> =>
     (await cluster.at(node).kv.put(key, "") as { version: string }).version;
-  await cluster.run(async () => {
-    await cluster.sleep(1_000);
-    // A burst takes the first group ahead of the second, until that one skips.
-    const burst = await Promise.all(Array.from({ length: 200 }, () => put(1, "a")));
-    const after = burst.sort().at(-1)!;
-    const written: string[] = [];
-    for (let n = 0; n < 40; n++) written.push(await put(ids[n % 3]!, `${"za"[n % 2]}/${n}`));
-    const expected = written.filter((version) => version > after).sort();
-    expect(expected.length, "some writes precede the position").toBeWithin(20, written.length);
+  await cluster.sleep(1_000);
+  // A burst takes the first group ahead of the second, until that one skips.
+  const burst = await Promise.all(Array.from({ length: 200 }, () => put(1, "a")));
+  const after = burst.sort().at(-1)!;
+  const written: string[] = [];
+  for (let n = 0; n < 40; n++) written.push(await put(ids[n % 3]!, `${"za"[n % 2]}/${n}`));
+  const expected = written.filter((version) => version > after).sort();
+  expect(expected.length, "some writes precede the position").toBeWithin(20, written.length);
 
-    for (const id of ids) {
-      const received: string[] = [];
-      for await (const change of cluster.at(id).kv.watch({}, { after })) {
-        if (change.kind === "caught-up") break;
-        if (change.kind === "put") received.push(change.entry.version);
-      }
-      expect(received).toEqual(expected);
+  for (const id of ids) {
+    const received: string[] = [];
+    for await (const change of cluster.at(id).kv.watch({}, { after })) {
+      if (change.kind === "caught-up") break;
+      if (change.kind === "put") received.push(change.entry.version);
     }
-  });
+    expect(received).toEqual(expected);
+  }
 });
