@@ -133,7 +133,8 @@ for (const replicas of ["home", "all"] as const) {
       const both = writeBoth(cluster);
       const bothWritten = await roundTrips();
       const repeated = await roundTrips();
-      expect(await both()).toBeLessThanOrEqual(roundTripMs);
+      // To the microsecond: a write that meets the lock as it is taken waits for the whole round trip.
+      expect(await both()).toBeLessThan(roundTripMs + 0.001);
       await cluster.sleep(2_000);
       const again = repeat(cluster, () => cluster.at(1).kv.put("a", "1"));
       await roundTrips();
