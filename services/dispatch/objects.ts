@@ -15,17 +15,14 @@ import { gatherWatch } from "./gather/watch.ts";
 import { getMany } from "../kv/get_many.ts";
 import { takeLock } from "../kv/lock.ts";
 import { parseScan } from "../kv/scan.ts";
-import { Logs } from "../log/logs.ts";
 import { parseConsumer, parseLogName } from "../log/names.ts";
-import { parseFrom } from "../log/offsets.ts";
-import { tailFeed } from "../log/tail.ts";
 import { parseBounds } from "../machines/keys.ts";
 import { type CarillonCalls, carillonOperations, InvokedTxn } from "../operations/carillon.ts";
 import { InvokedKv } from "../operations/kv.ts";
 import { InvokedConsumer, InvokedLog } from "../operations/log.ts";
 import { type Invoker, Runner } from "../operations/operation.ts";
 import { consume } from "../queue/consume.ts";
-import { routedTail } from "./gather/tail.ts";
+import { tail } from "./gather/tail.ts";
 import { Dispatcher } from "./dispatcher.ts";
 import { localKv } from "./subject.ts";
 
@@ -125,10 +122,7 @@ class DispatchedLog extends InvokedLog {
   }
 
   override tail(options?: api.TailOptions): AsyncIterable<api.LogRecord> {
-    const context = this.#context;
-    if (context.peers.isNeeded) return routedTail(context, this, options ?? {});
-    const from = parseFrom(options?.from ?? "tail-0");
-    return tailFeed(new Logs(context), this.name, from, options ?? {}, (rest) => this.tail(rest));
+    return tail(this.#context, this, options);
   }
 
   override consume(consumer: string, options: api.ConsumeOptions = {}): AsyncIterableIterator<api.LeasedJob> {

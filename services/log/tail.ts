@@ -1,136 +1,57 @@
 /**
- * Streams the records of a log from an offset. Nothing is buffered for a slow reader: it reads from the
- * machine at its own pace, and gets `trimmed` if the log is trimmed past its offset. It follows a log that moves.
+ * Reads a log at this node's replica as it grows. Nothing is buffered for a slow reader: it reads from the machine at its
+ * own pace, and gets `trimmed` if the log is trimmed past its offset.
  */
-import type { LogRecord, TailOptions } from "../api.ts";
-import { sleep } from "../call/activities.ts";
-import { isTransient } from "../call/peers/peers.ts";
-import { isRedirect } from "../call/peers/redirects.ts";
-import { Feed } from "../stream/feed.ts";
-import { deleted, findToRead, type Found } from "./find.ts";
-import type { Logs } from "./logs.ts";
-import { resolveOffset, trimmed } from "./offsets.ts";
-import { dated, OneRecord } from "./record.ts";
+import { formatPosition } from "../../core/position.ts";
+import type { LogRecord, Version } from "../api.ts";
+import type { Context } from "../call/context.ts";
+import { generationOf, plainName } from "../machines/log/command.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
-import { generationOf, type OffsetSpec } from "../machines/log/command.ts";
+import { deleted, type Found, hasArrived, knownLog } from "./find.ts";
+import { trimmed } from "./offsets.ts";
+import { dated, OneRecord } from "./record.ts";
 
 /** The size of a page, which is held until the reader has taken it. */
-const recordsPerRead = 64;
-const bytesPerRead = 64 << 10;
-const retryMs = 250;
+export const tailPage = { limit: 64, bytes: 64 << 10 } as const;
 
-/** `remote` continues the stream if the log moves to a group that this node lacks. */
-export function tailFeed(
-  logs: Logs,
-  name: string,
-  from: OffsetSpec,
-  { signal, generation }: TailOptions,
-  remote: (options: TailOptions) => AsyncIterable<LogRecord>,
-): Feed<LogRecord> {
-  const { context } = logs;
-  let log: Found | null = null;
-  let unwatch = () => {};
-  const stop = new AbortController();
-  const what = (): string => `tail log "${name}"`;
-  let rest: AsyncIterator<LogRecord> | null = null;
-  let received: LogRecord | null = null;
-  let next = 0;
-  let page: StoredRecord[] = [];
-  let taken = 0;
-  /** Records are being read from the disk. */
-  let waiting = false;
-  const turn = (records: StoredRecord[]): void => {
-    page = records;
-    taken = 0;
-    next += records.length;
-  };
+export class LocalTail {
+  readonly stop: () => void;
+  readonly #context: Context;
+  readonly #log: Found;
 
-  const feed = new Feed<LogRecord>(
-    {
-      take() {
-        if (rest !== null) return takeRemote(rest);
-        if (log === null) return null;
-        if (taken === page.length) {
-          if (log.machine.isDeleted(log.name)) throw deleted(name);
-          if (log.machine.isElsewhere(log.name)) {
-            if (!waiting) follow(generationOf(log.name)).catch((error: unknown) => feed.fail(error));
-            return null;
-          }
-          const { first } = log.machine.extent(log.name);
-          if (next < first) throw trimmed(name, next, first);
-          const read = waiting ? null : log.machine.read(log.name, next, recordsPerRead, bytesPerRead);
-          if (read instanceof Promise) {
-            waiting = true;
-            read.then((records) => {
-              waiting = false;
-              turn(records);
-              feed.wake();
-            }).catch((error: unknown) => feed.fail(error));
-          }
-          if (read === null || read instanceof Promise) return null;
-          turn(read);
-          if (page.length === 0) return null;
-        }
-        return new OneRecord(dated(page[taken++]!, context.times()), context.cbor);
-      },
-      stop() {
-        stop.abort();
-        unwatch();
-      },
-    },
-    context.feeds,
-    signal,
-  );
+  /** Null unless this node has a usable replica of the log. `changed` is called inside `apply`. */
+  static open(context: Context, name: string, generation: number, changed: () => void): LocalTail | null {
+    const log = knownLog(context, name);
+    const hosted = log && context.replicas.logs.get(log.home);
+    if (log === undefined || hosted === undefined || generationOf(log.name) !== generation) return null;
+    const { replica, machine } = hosted;
+    const isUsable = replica.groups.every((group) => context.peers.serves(group)) && replica.withheld === null &&
+      !context.orderer.isUnreliable(log.home) && hasArrived(context, log) && !machine.isElsewhere(log.name);
+    return isUsable ? new LocalTail(context, { ...log, ...hosted }, changed) : null;
+  }
 
-  const attach = (found: Found): void => {
-    if (stop.signal.aborted) return;
-    log = found;
-    // This is called inside `apply`, so the read is deferred until that returns.
-    unwatch = found.machine.watch(found.name, () => {
-      if (feed.hasPendingRead) Promise.resolve().then(() => feed.wake());
-    });
-    feed.wake();
-  };
-  const begin = async (): Promise<void> => {
-    const found = await findToRead(
-      context,
-      name,
-      signal === undefined ? { generation } : { signal, generation },
-      what,
-    );
-    next = resolveOffset(name, found.machine.extent(found.name), from, false);
-    attach(found);
-  };
-  /** Like any tail, it waits through outages. */
-  const follow = async (generation: number): Promise<void> => {
-    log = null;
-    unwatch();
-    const { signal } = stop;
-    while (!signal.aborted) {
-      try {
-        return attach(await findToRead(context, name, { consistency: "local", generation, signal }, what));
-      } catch (error) {
-        if (isRedirect(error)) {
-          if (!context.peers.isNeeded) throw error;
-          rest = remote({ from: next, generation, signal })[Symbol.asyncIterator]();
-          return feed.wake();
-        }
-        if (!isTransient(error) || context.requests.closed) throw error;
-        await sleep(context.after, retryMs, signal);
-      }
-    }
-  };
-  const takeRemote = (records: AsyncIterator<LogRecord>): LogRecord | null => {
-    const record = received;
-    received = null;
-    if (record !== null || waiting) return record;
-    waiting = true;
-    records.next().then(({ value }) => {
-      [waiting, received] = [false, value];
-      feed.wake();
-    }, (error: unknown) => feed.fail(error));
-    return null;
-  };
-  begin().catch((error: unknown) => feed.fail(error));
-  return feed;
+  private constructor(context: Context, log: Found, changed: () => void) {
+    this.#context = context;
+    this.#log = log;
+    this.stop = log.machine.watch(log.name, changed);
+  }
+
+  /** Covers all records that have been read. */
+  get position(): Version {
+    return formatPosition(this.#log.replica.applied);
+  }
+
+  /** The next page, which may be empty. Null if the log has moved, or the replica has begun to lag. */
+  read(from: number): LogRecord[] | Promise<LogRecord[]> | null {
+    const { name, home, machine } = this.#log;
+    if (machine.isDeleted(name)) throw deleted(plainName(name));
+    if (machine.isElsewhere(name) || this.#context.peers.lags(home)) return null;
+    const { first } = machine.extent(name);
+    if (from < first) throw trimmed(plainName(name), from, first);
+    const stored = machine.read(name, from, tailPage.limit, tailPage.bytes);
+    return stored instanceof Promise ? stored.then(this.#toRecords) : this.#toRecords(stored);
+  }
+
+  readonly #toRecords = (stored: readonly StoredRecord[]): LogRecord[] =>
+    stored.map((record) => new OneRecord(dated(record, this.#context.times()), this.#context.cbor));
 }

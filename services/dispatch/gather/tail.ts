@@ -1,59 +1,78 @@
 /**
- * Streams the records of a log that any node may have. It reads page by page with long polls, so it holds nothing at the
- * replica, and continues at another one after a failure or a move.
+ * Streams the records of a log, wherever it is or moves. A replica on this node is read directly. Any other is read with
+ * long polls, so the stream holds nothing there, and continues at another replica after a failure.
  */
-import type { Log, LogPage, LogReadOptions, LogRecord, TailOptions } from "../../api.ts";
-import { sleep } from "../../call/activities.ts";
+import type { Log, LogPage, LogRecord, TailOptions, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { isTransient } from "../../call/peers/peers.ts";
-import { boundary } from "../../call/peers/positions.ts";
+import { boundary, latestOf } from "../../call/peers/positions.ts";
 import { parseFrom } from "../../log/offsets.ts";
+import { LocalTail, tailPage } from "../../log/tail.ts";
 import { Feed } from "../../stream/feed.ts";
+import { persistently } from "./persistently.ts";
 
-const waitMs = 30_000;
-const retryMs = 250;
-const pageBytes = 256 << 10;
+const longPoll = { consistency: "session", waitMs: 30_000, bytes: 256 << 10 } as const;
 
-export function routedTail(
+export function tail(
   context: Context,
-  log: Pick<Log, "read">,
-  { from = "tail-0", generation, signal }: TailOptions,
+  log: Pick<Log, "name" | "read">,
+  { from = "tail-0", generation: wanted, signal: given }: TailOptions = {},
 ): Feed<LogRecord> {
   parseFrom(from);
   const stop = new AbortController();
-  let page: LogPage | null = null;
+  const { signal } = stop;
+  let local: LocalTail | null = null;
+  /** Where the next page begins. `position` makes a replica wait that lags behind the one that served the last. */
+  let [next, generation, position]: [number, number, Version] = [0, 0, ""];
+  let page: readonly LogRecord[] = [];
   let taken = 0;
   let isReading = false;
 
-  const read = async (options: LogReadOptions): Promise<void> => {
+  const turn = (records: readonly LogRecord[]): void => {
+    page = records;
+    taken = 0;
+    next += records.length;
+  };
+  const waitFor = (reading: Promise<readonly LogRecord[]>): void => {
     isReading = true;
-    while (!stop.signal.aborted) {
-      try {
-        page = await log.read({ ...options, bytes: pageBytes, signal: stop.signal });
-        [taken, isReading] = [0, false];
-        return feed.wake();
-      } catch (error) {
-        // Like a local tail, it needs a quorum to begin, and then waits through outages.
-        if (page === null || !isTransient(error) || context.requests.closed) return feed.fail(error);
-        await sleep(context.after, retryMs, stop.signal);
-      }
-    }
+    reading.then((records) => {
+      isReading = false;
+      turn(records);
+      feed.wake();
+    }, (error: unknown) => feed.fail(error));
+  };
+  const accept = (read: LogPage): readonly LogRecord[] => {
+    [next, generation, position] = [read.next - read.records.length, read.generation!, read.position];
+    return read.records;
+  };
+  // The read is deferred until `apply` returns.
+  const changed = (): void => {
+    if (feed.hasPendingRead) Promise.resolve().then(() => feed.wake());
+  };
+  const readNext = (): void => {
+    local ??= LocalTail.open(context, log.name, generation, changed);
+    const records = local?.read(next) ?? null;
+    if (records !== null) return records instanceof Promise ? waitFor(records) : turn(records);
+    const after = boundary(context, latestOf([position, local?.position ?? ""]));
+    local?.stop();
+    local = null;
+    const poll = (): Promise<LogPage> => log.read({ ...longPoll, from: next, generation, after, signal });
+    waitFor(persistently(context, signal, poll).then(accept));
   };
   const feed: Feed<LogRecord> = new Feed(
     {
       take() {
-        if (page === null || isReading) return null;
-        if (taken < page.records.length) return page.records[taken++]!;
-        // Another replica may lag behind the one that served the last page.
-        const after = boundary(context, page.position);
-        void read({ from: page.next, generation: page.generation, consistency: "session", after, waitMs });
-        return null;
+        if (taken === page.length && !isReading) readNext();
+        return taken < page.length ? page[taken++]! : null;
       },
-      stop: () => stop.abort(),
+      stop() {
+        stop.abort();
+        local?.stop();
+      },
     },
     context.feeds,
-    signal,
+    given,
   );
-  void read({ from, generation });
+  // A tail needs a quorum to begin, and then waits through outages.
+  waitFor(log.read({ ...tailPage, from, generation: wanted, signal }).then(accept));
   return feed;
 }
