@@ -31,7 +31,6 @@ export class Outages {
   readonly #after: (ms: number, callback: () => void) => () => void;
   /** Held writes by group, oldest first. */
   readonly #writes = new Map<GroupId, HeldWrite[]>();
-  readonly #streams = new Map<Read, (error: CarillonError) => void>();
   readonly #stalls = new WeakMap<Read, { readonly applied: Position; checks: number }>();
   #cancel: (() => void) | null = null;
 
@@ -53,16 +52,6 @@ export class Outages {
   /** Call when a request with a `replica` starts to wait. */
   watch(): void {
     if (this.#cancel === null) this.#cancel = this.#after(checkMs, this.#check);
-  }
-
-  /**
-   * Monitors a stream that needs a quorum, until the returned function is called. Throws like `beforeQuorum`.
-   */
-  watchStream(replica: Replica, what: () => string, fail: (error: CarillonError) => void): () => void {
-    this.beforeQuorum(replica, what);
-    const read = { what, replica, asksQuorum: true };
-    this.#streams.set(read, fail);
-    return () => void this.#streams.delete(read);
   }
 
   /**
@@ -100,11 +89,7 @@ export class Outages {
       const error = this.#failureOf(call);
       if (error !== null) this.#requests.fail(request, error);
     }
-    for (const [read, fail] of this.#streams) {
-      const error = this.#failureOf(read);
-      if (error !== null) fail(error);
-    }
-    if (reads.length + this.#streams.size + this.#writes.size > 0) this.watch();
+    if (reads.length + this.#writes.size > 0) this.watch();
   };
 
   /** Restarts the held writes, each of which is then proposed or rejected. */

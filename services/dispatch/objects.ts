@@ -11,7 +11,7 @@ import { passedByAll } from "../call/strict.ts";
 import { deleteRange } from "../kv/delete_range.ts";
 import { KvEntry } from "../kv/entry.ts";
 import { gatherCount, gatherPage } from "./gather/reads.ts";
-import { gatherWatch } from "./gather/watch.ts";
+import { watch } from "./gather/watch.ts";
 import { getMany } from "../kv/get_many.ts";
 import { takeLock } from "../kv/lock.ts";
 import { parseScan } from "../kv/scan.ts";
@@ -102,7 +102,7 @@ class DispatchedKv extends InvokedKv {
   }
 
   override watch(range: api.WatchRange, options?: api.WatchOptions): api.Watch {
-    return gatherWatch(this.#context, this.#partitions, range, options);
+    return watch(this.#context, this.#partitions, range, options);
   }
 }
 

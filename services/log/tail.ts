@@ -25,7 +25,8 @@ export class LocalTail {
     const hosted = log && context.replicas.logs.get(log.home);
     if (log === undefined || hosted === undefined || generationOf(log.name) !== generation) return null;
     const { replica, machine } = hosted;
-    const isUsable = replica.groups.every((group) => context.peers.serves(group)) && replica.withheld === null &&
+    const isUsable = replica.groups.every((group) => context.peers.serves(group)) &&
+      replica.withheld === null &&
       !context.orderer.isUnreliable(log.home) && hasArrived(context, log) && !machine.isElsewhere(log.name);
     return isUsable ? new LocalTail(context, { ...log, ...hosted }, changed) : null;
   }

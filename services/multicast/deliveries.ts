@@ -7,12 +7,8 @@ import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { isVoted, multiGroupBatch } from "../../core/multi_group.ts";
 import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
-import { groupById, groupName, groupsReaching } from "../../core/topology.ts";
+import { groupById, groupName } from "../../core/topology.ts";
 import type { Delivered, DeliveryEvent } from "../api.ts";
-import { peerStream } from "../call/peers/operations.ts";
-import { needsGathering, openGathered, servedGroup } from "../stream/gathered.ts";
-import type { After } from "../stream/gathering.ts";
-import type { Feed } from "../stream/feed.ts";
 import { Reader } from "../memory/bytes.ts";
 import type { Content } from "../memory/content.ts";
 import { type MergedFeed, type MergedOptions, openMerged, startPointOf } from "../stream/merged.ts";
@@ -24,41 +20,11 @@ import { type Filter, refill, shareOf } from "../stream/source.ts";
 import { type Cbor, Reading } from "../call/values.ts";
 import { parseMessage } from "../machines/multicast/command.ts";
 import type { StreamContext } from "../stream/shared.ts";
-import { parseGroups } from "../call/parse.ts";
 
 type Message = Extract<DeliveryEvent, { readonly kind: "message" }>;
 
-export function deliveries(
-  context: StreamContext,
-  names: readonly string[],
-  options: MergedOptions | undefined,
-): Feed<DeliveryEvent> {
-  const wanted = parseGroups(context, names).map(({ id }) => id);
-  const reaching = [...new Set(wanted.flatMap((id) => groupsReaching(context.orderer.topology, id)))];
-  if (!needsGathering(context, reaching)) return openLocal(context, reaching, reaching, options);
-  const what = (): string => "stream deliveries";
-  return openGathered<Message>(context, {
-    groups: reaching,
-    open: (group, after, signal) =>
-      context.peers.open(messagesStream, [group], { group, addressed: reaching, after }, { what, signal }),
-    // A message to several groups is in each of them.
-    combine: (messages) => messages.slice(0, 1),
-  }, options);
-}
-
-const messagesStream = peerStream(
-  "messages",
-  (context, { group, addressed, after }: { group: GroupId; addressed: GroupId[]; after: After }, signal) =>
-    servedGroup(
-      after,
-      signal,
-      (options) => openLocal(context as StreamContext, [group], addressed, options),
-      (message) => (message as Arrived).byteLength,
-    ),
-);
-
 /** The messages in the logs of `groups` that are sent to one of `addressed`. */
-function openLocal(
+export function openMessages(
   context: StreamContext,
   groups: readonly GroupId[],
   addressed: readonly GroupId[],

@@ -4,21 +4,14 @@
  * monitoring, and carries no values; watches, tails and deliveries do.
  */
 import type { Delivery } from "../../core/effects.ts";
-import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
 import type { Version } from "../api.ts";
-import type { Feed } from "./feed.ts";
-import { needsGathering, openGathered, servedGroup } from "./gathered.ts";
-import type { After } from "./gathering.ts";
 import { type MergedFeed, type MergedOptions, openMerged, startPointOf } from "./merged.ts";
 import { eachDelivered } from "../machines/command.ts";
-import { learns } from "../replica/replicas.ts";
 import { joinSummaries, summarize, type Summary } from "../summary.ts";
 import type { Filter, Notice, StartPoint } from "./source.ts";
 import type { StreamContext } from "./shared.ts";
-import { parseAfter, parseGroups } from "../call/parse.ts";
-import { peerStream } from "../call/peers/operations.ts";
 
 export type CommandEvent = CommandInfo | Notice;
 
@@ -39,87 +32,7 @@ export interface CommandOptions extends MergedOptions {
   readonly everyMs?: number;
 }
 
-/** `names`: the groups that order the commands; empty for all that this node replicates, or all if it has none. */
-export function commands(
-  context: StreamContext,
-  names: readonly string[],
-  options: CommandOptions = {},
-): Feed<CommandEvent> {
-  const { orderer, orderer: { topology } } = context;
-  const own = topology.groups.filter(({ id }) => learns(orderer, id));
-  const named = names.length > 0
-    ? parseGroups(context, names)
-    : own.length === 0 && context.peers.isReady
-    ? topology.groups
-    : own;
-  if (named.length === 0) {
-    throw new CarillonError(
-      "not-found",
-      "Cannot stream commands: this node replicates no group; ask another node",
-    );
-  }
-  const groups = named.map(({ id }) => id);
-  const { everyMs } = options;
-  if (everyMs !== undefined && topology.order.merge !== "ts") {
-    throw new CarillonError(
-      "bad-request",
-      'Cannot sample commands by time: with the merge "rr", positions have no timestamps',
-    );
-  }
-  return needsGathering(context, groups)
-    ? gathered(context, groups, options)
-    : openLocal(context, groups, options);
-}
-
-/** Each group samples its own commands, so skipped ones may be counted in a later event than on a node with all groups. */
-function gathered(
-  context: StreamContext,
-  groups: readonly GroupId[],
-  options: CommandOptions,
-): Feed<CommandEvent> {
-  const { everyMs } = options;
-  const what = (): string => "stream commands";
-  const from = startPointOf(options.after);
-  const periods = everyMs === undefined
-    ? null
-    : new Periods(everyMs * 1_000, from === "now" ? start : from ?? start);
-  return openGathered<CommandInfo>(context, {
-    groups,
-    open: (group, after, signal) =>
-      context.peers.open(commandsStream, [group], { group, after, everyMs }, { what, signal }),
-    combine(commands) {
-      // Each group of a multi-group command has its part.
-      const distinct = Array.from(
-        new Set(commands.map(({ kind }) => kind)),
-        (kind) => commands.filter((one) => one.kind === kind).reduce(joinSummaries),
-      );
-      if (periods === null) return distinct;
-      for (const { skipped = 0 } of commands) periods.skip(skipped);
-      return distinct.flatMap((command) =>
-        periods.begins(parseAfter(command.position)) ? [{ ...command, skipped: periods.countSkipped() }] : []
-      );
-    },
-    ...periods && { resumeFrom: (position) => formatPosition(periods.resumeFrom(parseAfter(position))) },
-  }, options);
-}
-
-const commandsStream = peerStream(
-  "commands",
-  (
-    context,
-    { group, after, everyMs }: { group: GroupId; after: After; everyMs: number | undefined },
-    signal,
-  ) =>
-    servedGroup(
-      after,
-      signal,
-      (options) =>
-        openLocal(context as StreamContext, [group], { ...options, ...everyMs !== undefined && { everyMs } }),
-      () => 0,
-    ),
-);
-
-function openLocal(
+export function openCommands(
   context: StreamContext,
   groups: readonly GroupId[],
   options: CommandOptions,
@@ -207,7 +120,7 @@ class Commands implements Filter<CommandInfo> {
 }
 
 /** Chooses the first command of each period, and counts the others. */
-class Periods {
+export class Periods {
   readonly #micros: number;
   /** The period whose first command has been emitted, or preceded the stream. */
   #emitted: number;

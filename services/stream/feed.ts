@@ -36,6 +36,10 @@ export class Feed<T> implements AsyncIterableIterator<T, undefined>, Endable {
     if (signal?.aborted) this.#abort();
   }
 
+  get hasEnded(): boolean {
+    return this.#ended;
+  }
+
   /** Whether a `next` waits for an item. */
   get hasPendingRead(): boolean {
     return this.#pending.length > 0;

@@ -1,33 +1,216 @@
 /**
- * Watches of keys whose groups are on other nodes. The changes of each group come from one of its replicas, and are merged by
- * position (stream/gathering.ts). The existing entries are scanned, so that both can continue at any replica.
+ * Watches on any node. Each group's changes come from its replica on this node, or else from the nearest one. A watch that
+ * does not resume from a position first gets the existing entries, which are scanned, so that both can continue at any
+ * replica.
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
-import { formatPosition, type Position, start } from "../../../core/position.ts";
-import type { Change, Version, WatchOptions, WatchRange } from "../../api.ts";
-import { sleep } from "../../call/activities.ts";
+import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
+import { metaId } from "../../../core/topology.ts";
+import type { Change, Version, Watch, WatchOptions, WatchRange } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter } from "../../call/parse.ts";
 import type { Partition, Partitions } from "../../call/partitions.ts";
 import { peerStream, type Served } from "../../call/peers/operations.ts";
-import { isTransient } from "../../call/peers/peers.ts";
-import { boundary, latestOf } from "../../call/peers/positions.ts";
+import { boundary } from "../../call/peers/positions.ts";
 import { followingRedirects } from "../../call/peers/redirects.ts";
-import { type KeyRange, parseRange } from "../../machines/keys.ts";
-import type { Stored } from "../../machines/kv/outcome.ts";
-import { Feed } from "../../stream/feed.ts";
-import { Gathering, type GroupItem } from "../../stream/gathering.ts";
+import { type Trail, trailOf } from "../../call/peers/trail.ts";
 import { KvEntry } from "../../kv/entry.ts";
 import { checkOwner } from "../../kv/owner.ts";
+import { Changes, type KeyChange, watchGroup } from "../../kv/watch.ts";
+import { type KeyRange, parseRange } from "../../machines/keys.ts";
+import type { Stored } from "../../machines/kv/outcome.ts";
+import { groupedBy } from "../../memory/grouped.ts";
+import { Feed } from "../../stream/feed.ts";
+import { persistently } from "./persistently.ts";
 import { positionOf, readParts } from "./reads.ts";
-import { watch, watchOwned } from "../../kv/watch.ts";
+import { type GroupItem, isReadHere, RemoteSource } from "./remote_source.ts";
 
-type Changed = Exclude<Change, { kind: "caught-up" }>;
+/** A page of existing entries is held until the reader has taken it. One from another node costs a round trip. */
+const localPage = { limit: 256, bytes: 64 << 10 };
+const remotePage = { limit: 1_000, bytes: 1 << 20 };
 
-const pageEntries = 1_000;
-const retryMs = 250;
 const what = (): string => "watch these keys";
+
+/** Throws `bad-key`, `bad-position`, `bad-request`, `too-large`, `no-partition`, `joining` or `closed`. */
+export function watch(
+  context: Context,
+  partitions: Partitions,
+  range: WatchRange,
+  options: WatchOptions | undefined,
+): Watch {
+  if (context.requests.closed) throw new CarillonError("closed", "Cannot watch: this node is closed");
+  const keys = parseRange(range, context.limits);
+  const after = options?.after === undefined ? null : parseAfter(options.after);
+  if (range.key !== undefined) partitions.groupOf(keys.from);
+  const parts = partitions.within(keys.from, keys.to, false);
+  if (parts.length === 0) {
+    throw new CarillonError("no-partition", "Cannot watch these keys: no group owns any of them");
+  }
+  for (const { group } of parts) if (isReadHere(context, group)) context.replicas.kv(group);
+  const watcher = new Watcher(context, keys, parts, options);
+  if (after === null) watcher.beginNow(partitions);
+  else watcher.follow(after, false);
+  return Object.assign(watcher.feed, { requestProgress: () => watcher.requestProgress() });
+}
+
+class Watcher {
+  readonly feed: Feed<Change>;
+  readonly #context: Context;
+  readonly #keys: KeyRange;
+  readonly #trail: Trail;
+  readonly #stop = new AbortController();
+  #parts: readonly Partition[];
+  #changes: Changes | null = null;
+  /** The existing entries are those with a version up to this position. */
+  #began: Position = start;
+  /** The partitions whose existing entries remain to be read, and the entries not yet emitted, in reverse order. */
+  #unread: readonly Partition[] = [];
+  #page: Stored[] = [];
+  #isReading = false;
+  /** Whether progress has been requested since the last round began, and whether a round is running. */
+  #wantsProgress = false;
+  #isConfirming = false;
+
+  constructor(
+    context: Context,
+    keys: KeyRange,
+    parts: readonly Partition[],
+    options: WatchOptions | undefined,
+  ) {
+    this.#context = context;
+    this.#keys = keys;
+    this.#parts = parts;
+    this.#trail = trailOf(options);
+    const stop = (): void => {
+      this.#stop.abort();
+      this.#changes?.stop();
+    };
+    this.feed = new Feed({ take: () => this.#take(), stop }, context.feeds, options?.signal);
+  }
+
+  beginNow(partitions: Partitions): void {
+    const begun = this.#begin(partitions).catch(this.#fail);
+    if (!this.#isOfOneGroup || this.#isLocal) return;
+    // The stream is opened once the position is known, and then replaces this.
+    const trail = this.#trail;
+    const opening: Promise<unknown> = begun.then(() => trail.opening === opening ? null : trail.opening);
+    trail.opening = opening;
+  }
+
+  follow(position: Position, isCurrent: boolean): void {
+    const [context, keys, reader] = [this.#context, this.#keys, this.feed];
+    const owned = groupedBy(this.#parts, ({ group }) => group);
+    const after = isCurrent ? this.#beganForReplicas : formatPosition(position);
+    const trail = owned.size === 1 ? this.#trail : undefined;
+    this.#changes = new Changes(context, {
+      keys,
+      owned,
+      after: position,
+      isCurrent,
+      remote: (group, merger) =>
+        isReadHere(context, group) ? null : new RemoteSource(context, group, {
+          merger,
+          reader,
+          after,
+          open: (group, after, signal) => {
+            const args = { group, keys, owned: owned.get(group)!, after: after! };
+            return context.peers.open(changesStream, [group], args, { what, signal, trail, avoidsLag: true });
+          },
+          repeatsCaughtUp: true,
+        }),
+    });
+    this.#changes.open(reader);
+  }
+
+  requestProgress(): void {
+    this.#wantsProgress = true;
+    if (this.#changes !== null) this.#confirm().catch(this.#fail);
+  }
+
+  readonly #fail = (error: unknown): void => this.feed.fail(error);
+
+  get #isLocal(): boolean {
+    return this.#parts.every(({ group }) => isReadHere(this.#context, group));
+  }
+
+  get #isOfOneGroup(): boolean {
+    return this.#parts.every(({ group }) => group === this.#parts[0]!.group);
+  }
+
+  /** One group's position needs no history check in another. */
+  get #beganForReplicas(): Version {
+    const began = formatPosition(this.#began);
+    return this.#isOfOneGroup ? began : boundary(this.#context, began);
+  }
+
+  async #begin(partitions: Partitions): Promise<void> {
+    const context = this.#context;
+    const { signal } = this.#stop;
+    const confirm = (): Promise<Position> => {
+      this.#parts = partitions.within(this.#keys.from, this.#keys.to, false);
+      return positionOf(context, this.#parts, { signal }, what);
+    };
+    const confirmed = await persistently(
+      context,
+      signal,
+      () => followingRedirects(context, what, { signal }, confirm),
+      // The existing entries are a linearizable read, which fails without a quorum. A node's own watches wait for it.
+      ({ code }) => code === "timeout" || this.#parts[0]!.group === metaId,
+    );
+    // A busy group's history may no longer reach back to the position that it has confirmed.
+    this.#began = this.#parts.filter(({ group }) => isReadHere(context, group))
+      .map(({ group }) => context.replicas.kv(group).replica.applied).reduce(latest, confirmed);
+    this.#unread = this.#parts;
+    this.follow(this.#began, true);
+    this.feed.wake();
+    this.#confirm().catch(this.#fail);
+  }
+
+  #take(): Change | null {
+    if (this.#page.length > 0) return { kind: "put", entry: new KvEntry(this.#page.pop()!, this.#context) };
+    if (this.#unread.length === 0) return this.#changes?.take() ?? null;
+    if (!this.#isReading) this.#readPage().catch(this.#fail);
+    return null;
+  }
+
+  async #readPage(): Promise<void> {
+    this.#isReading = true;
+    const { signal } = this.#stop;
+    const scan = {
+      ...this.#keys,
+      ...this.#isLocal ? localPage : remotePage,
+      reverse: false,
+      keysOnly: false,
+    };
+    const options = { consistency: "session", after: this.#beganForReplicas, signal } as const;
+    const { entries, cursor, position } = await persistently(
+      this.#context,
+      signal,
+      () => readParts(this.#context, scan, this.#unread, options),
+    );
+    this.#page = entries.filter(({ version }) => comparePositions(version, this.#began) <= 0).reverse();
+    const next = cursor === null ? null : `${entries.at(-1)!.key}\0`;
+    this.#unread = next === null ? [] : this.#unread
+      .filter(({ to }) => to === null || to > next)
+      .map((part) => part.from < next ? { ...part, from: next } : part);
+    this.#isReading = false;
+    // Entries that were written later are emitted as changes, so the watch is caught up only after those.
+    this.#changes!.catchUp(position);
+  }
+
+  async #confirm(): Promise<void> {
+    if (this.#isConfirming) return;
+    this.#isConfirming = true;
+    const { signal } = this.#stop;
+    while (this.#wantsProgress) {
+      this.#wantsProgress = false;
+      const confirm = (): Promise<Position> => positionOf(this.#context, this.#parts, { signal }, what);
+      this.#changes!.catchUp(await persistently(this.#context, signal, confirm));
+    }
+    this.#isConfirming = false;
+  }
+}
 
 interface GroupWatch {
   readonly group: GroupId;
@@ -39,15 +222,15 @@ interface GroupWatch {
 
 const changesStream = peerStream(
   "changes",
-  (context, { group, keys, owned, after }: GroupWatch, signal): Served<GroupItem<Changed>, Version> => {
+  (context, { group, keys, owned, after }: GroupWatch, signal): Served<GroupItem<KeyChange>, Version> => {
     checkOwner(context, group, owned, what());
-    const feed = watchOwned(context, group, keys, owned, { after: parseAfter(after), signal });
-    return { items: byPosition(feed), receive: (position) => feed.advance(parseAfter(position)) };
+    const feed = watchGroup(context, group, keys, { after: parseAfter(after), signal, owned });
+    return { items: byPosition(feed), receive: (position) => feed.catchUp(parseAfter(position)) };
   },
 );
 
-async function* byPosition(changes: AsyncIterable<Change>): AsyncGenerator<GroupItem<Changed>> {
-  let [events, bytes]: [Changed[], number] = [[], 0];
+async function* byPosition(changes: AsyncIterable<Change>): AsyncGenerator<GroupItem<KeyChange>> {
+  let [events, bytes]: [KeyChange[], number] = [[], 0];
   for await (const change of changes) {
     if (change.kind === "caught-up") {
       yield change;
@@ -63,182 +246,5 @@ async function* byPosition(changes: AsyncIterable<Change>): AsyncGenerator<Group
       bytes,
     };
     [events, bytes] = [[], 0];
-  }
-}
-
-/** Like `watch`, on any node. */
-export function gatherWatch(
-  context: Context,
-  partitions: Partitions,
-  range: WatchRange,
-  options: WatchOptions | undefined,
-): ReturnType<typeof watch> {
-  const { peers, requests, limits } = context;
-  if (!peers.isNeeded || requests.closed) return watch(context, partitions, range, options);
-  const keys = parseRange(range, limits);
-  const parts = (): Partition[] => partitions.within(keys.from, keys.to, false);
-  if (parts().every(({ group }) => peers.has(group))) return watch(context, partitions, range, options);
-  if (options?.after !== undefined) parseAfter(options.after);
-  const watcher = new GatheredWatcher(context, keys, options?.signal);
-  watcher.open(partitions, options?.after);
-  return Object.assign(watcher.feed, { requestProgress: () => watcher.requestProgress() });
-}
-
-/** Like `watchGroup`, on any node. */
-export function followGroup(
-  context: Context,
-  group: GroupId,
-  keys: KeyRange,
-  { after, signal }: { readonly after: Position; readonly signal: AbortSignal },
-): Feed<Change> {
-  const watcher = new GatheredWatcher(context, keys, signal);
-  watcher.follow([group], formatPosition(after));
-  return watcher.feed;
-}
-
-class GatheredWatcher {
-  readonly feed: Feed<Change>;
-  readonly #context: Context;
-  readonly #keys: KeyRange;
-  readonly #stop = new AbortController();
-  #parts: readonly Partition[] = [];
-  #gathering: Gathering<Changed> | null = null;
-  /** The existing entries are those with a version up to this position. */
-  #began: Version = "";
-  /** The partitions whose existing entries remain to be read, and the entries not yet emitted, in reverse order. */
-  #unread: readonly Partition[] = [];
-  #page: Stored[] = [];
-  #isReading = false;
-  /** Whether progress has been requested since the last round began, and whether a round is running. */
-  #wantsProgress = false;
-  #isConfirming = false;
-
-  constructor(context: Context, keys: KeyRange, signal: AbortSignal | undefined) {
-    this.#context = context;
-    this.#keys = keys;
-    this.feed = new Feed({ take: () => this.#take(), stop: () => this.#stop.abort() }, context.feeds, signal);
-  }
-
-  open(partitions: Partitions, after: Version | undefined): void {
-    this.#open(partitions, after).catch((error: unknown) => this.feed.fail(error));
-  }
-
-  follow(groups: readonly GroupId[], after: Version): void {
-    const [context, keys] = [this.#context, this.#keys];
-    if (this.#stop.signal.aborted) return;
-    const gathering = this.#gathering = new Gathering<Changed>(context, this.feed, {
-      groups,
-      open: (group, after, signal) => {
-        const owned = this.#parts.filter((part) => part.group === group);
-        return context.peers.open(changesStream, [group], { group, keys, owned, after: after! }, {
-          what,
-          signal,
-        });
-      },
-      combine: (changes) =>
-        changes.map(({ more: _, ...change }, index) =>
-          index + 1 < changes.length ? { ...change, more: true } : change
-        ),
-      isWatch: true,
-    });
-    this.#stop.signal.addEventListener("abort", () => gathering.stop());
-    gathering.start(after);
-  }
-
-  requestProgress(): void {
-    this.#wantsProgress = true;
-    if (this.#gathering !== null) this.#confirm().catch((error: unknown) => this.feed.fail(error));
-  }
-
-  async #open(partitions: Partitions, after: Version | undefined): Promise<void> {
-    const context = this.#context;
-    const { signal } = this.#stop;
-    const current = (): Partition[] => partitions.within(this.#keys.from, this.#keys.to, false);
-    this.#parts = current();
-    if (after === undefined) {
-      const position = await followingRedirects(
-        context,
-        what,
-        { signal },
-        () => positionOf(context, this.#parts = current(), { signal }, what),
-      );
-      this.#began = boundary(context, formatPosition(position));
-      this.#unread = this.#parts;
-    }
-    if (signal.aborted) return;
-    const remapped = (): void => {
-      if (!this.#parts.every((part) => partitions.belongsTo(part, part.group))) this.feed.fail(this.#moved());
-    };
-    context.remaps.add(remapped);
-    signal.addEventListener("abort", () => context.remaps.delete(remapped));
-    this.follow([...new Set(this.#parts.map(({ group }) => group))], after ?? this.#began);
-    remapped();
-    this.feed.wake();
-    await this.#confirm();
-  }
-
-  #take(): Change | null {
-    const stored = this.#page.pop();
-    if (stored !== undefined) return { kind: "put", entry: new KvEntry(stored, this.#context) };
-    if (this.#unread.length === 0) return this.#gathering?.take() as Change | null ?? null;
-    if (!this.#isReading) this.#readPage().catch((error: unknown) => this.feed.fail(error));
-    return null;
-  }
-
-  async #readPage(): Promise<void> {
-    this.#isReading = true;
-    const scan = { ...this.#keys, limit: pageEntries, reverse: false, keysOnly: false };
-    const options = { consistency: "session", after: this.#began, signal: this.#stop.signal } as const;
-    const { entries, cursor, position } = await this.#patiently(() =>
-      readParts(this.#context, scan, this.#unread, options)
-    );
-    // Entries that were written later are emitted as changes, so the watch is caught up only after those.
-    this.#page = entries.filter(({ version }) => formatPosition(version) <= this.#began).reverse();
-    this.#gathering!.catchUp(formatPosition(position));
-    const next = cursor === null ? null : `${entries.at(-1)!.key}\0`;
-    this.#unread = next === null ? [] : this.#unread
-      .filter(({ to }) => to === null || to > next)
-      .map((part) => part.from < next ? { ...part, from: next } : part);
-    this.#isReading = false;
-    this.feed.wake();
-  }
-
-  async #confirm(): Promise<void> {
-    if (this.#isConfirming) return;
-    this.#isConfirming = true;
-    while (this.#wantsProgress) {
-      this.#wantsProgress = false;
-      const options = { signal: this.#stop.signal };
-      this.#gathering!.catchUp(
-        formatPosition(await this.#patiently(() => positionOf(this.#context, this.#parts, options, what))),
-      );
-      this.feed.wake();
-    }
-    this.#isConfirming = false;
-  }
-
-  /** A watch that has begun waits through outages. */
-  async #patiently<T>(read: () => Promise<T>): Promise<T> {
-    const { after, requests } = this.#context;
-    for (;;) {
-      try {
-        return await read();
-      } catch (error) {
-        if (!isTransient(error) || requests.closed || this.#stop.signal.aborted) throw error;
-        await sleep(after, retryMs, this.#stop.signal);
-      }
-    }
-  }
-
-  /** The error with which a local watch ends when its keys move. */
-  #moved(): CarillonError {
-    const oldest = latestOf([this.#gathering?.furthest ?? "", formatPosition(start)]);
-    return new CarillonError(
-      "compacted",
-      `Cannot continue this watch: changes up to ${oldest} have been compacted`,
-      {
-        facts: { oldest },
-      },
-    );
   }
 }

@@ -1,0 +1,268 @@
+/**
+ * Streams of deliveries and commands on any node. The core merges the groups if this node has them all (decision 0113).
+ * Otherwise each comes from its nearest replica.
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { comparePositions, formatPosition, latest, start } from "../../../core/position.ts";
+import { groupName, groupsReaching } from "../../../core/topology.ts";
+import type { DeliveryEvent, Version } from "../../api.ts";
+import type { Context } from "../../call/context.ts";
+import { parseAfter, parseGroups } from "../../call/parse.ts";
+import { type PeerStream, peerStream, type Served } from "../../call/peers/operations.ts";
+import { trailOf } from "../../call/peers/trail.ts";
+import { type Arrived, openMessages } from "../../multicast/deliveries.ts";
+import { type CommandEvent, type CommandOptions, openCommands, Periods } from "../../stream/commands.ts";
+import { Feed } from "../../stream/feed.ts";
+import { type MergedFeed, type MergedOptions, startPointOf } from "../../stream/merged.ts";
+import { Merger } from "../../stream/merger.ts";
+import type { StreamContext } from "../../stream/shared.ts";
+import type { Notice, Positioned } from "../../stream/source.ts";
+import { joinSummaries } from "../../summary.ts";
+import { type After, type GroupItem, isReadHere, RemoteSource } from "./remote_source.ts";
+
+/** The messages that are sent to some groups, or to groups that span them. */
+export function deliveries(
+  context: StreamContext,
+  names: readonly string[],
+  options: MergedOptions = {},
+): Feed<DeliveryEvent> {
+  const wanted = parseGroups(context, names).map(({ id }) => id);
+  const groups = [...new Set(wanted.flatMap((id) => groupsReaching(context.orderer.topology, id)))];
+  if (groups.every((id) => isReadHere(context, id))) return openMessages(context, groups, groups, options);
+  return new Gathered(context, options, {
+    what: () => "stream deliveries",
+    groups,
+    stream: messagesStream,
+    args: { addressed: groups },
+    // A message to several groups is in each of them.
+    combine: (messages) => messages.slice(0, 1),
+  }).feed;
+}
+
+/** `names`: the groups that order the commands; empty for all that this node replicates, or all if it has none. */
+export function commands(
+  context: StreamContext,
+  names: readonly string[],
+  options: CommandOptions = {},
+): Feed<CommandEvent> {
+  const { peers, orderer: { topology } } = context;
+  const own = topology.groups.filter(({ id }) => peers.has(id));
+  const named = names.length > 0 ? parseGroups(context, names) : own.length > 0 ? own : topology.groups;
+  const groups = named.map(({ id }) => id);
+  const { everyMs } = options;
+  if (everyMs !== undefined && topology.order.merge !== "ts") {
+    throw new CarillonError(
+      "bad-request",
+      'Cannot sample commands by time: with the merge "rr", positions have no timestamps',
+    );
+  }
+  if (groups.every((id) => isReadHere(context, id))) return openCommands(context, groups, options);
+  const from = startPointOf(options.after);
+  // Each group samples its own commands, so skipped ones may be counted in a later event than on a node with all groups.
+  const periods = everyMs === undefined
+    ? null
+    : new Periods(everyMs * 1_000, from === "now" ? start : from ?? start);
+  return new Gathered(context, options, {
+    what: () => "stream commands",
+    groups,
+    stream: commandsStream,
+    args: { everyMs },
+    combine(commands) {
+      // Each group of a multi-group command has its part.
+      const distinct = Array.from(
+        new Set(commands.map(({ kind }) => kind)),
+        (kind) => commands.filter((one) => one.kind === kind).reduce(joinSummaries),
+      );
+      if (periods === null) return distinct;
+      for (const { skipped = 0 } of commands) periods.skip(skipped);
+      return distinct.flatMap((command) =>
+        periods.begins(parseAfter(command.position)) ? [{ ...command, skipped: periods.countSkipped() }] : []
+      );
+    },
+    ...periods && { resumeFrom: (position) => formatPosition(periods.resumeFrom(parseAfter(position))) },
+  }).feed;
+}
+
+type Event = Positioned & { readonly kind: string };
+
+interface GroupStream {
+  readonly group: GroupId;
+  readonly after: After;
+}
+
+interface Gathering<E, Args> {
+  readonly what: () => string;
+  readonly groups: readonly GroupId[];
+  readonly stream: PeerStream<GroupStream & Args, GroupItem<E>, Version>;
+  readonly args: NoInfer<Args>;
+  /** Turns the events that the groups have at one position into those to emit. */
+  readonly combine: (events: readonly E[]) => readonly E[];
+  /** See `Filter.resumeFrom`. */
+  readonly resumeFrom?: (position: Version) => Version;
+}
+
+/** Like `openMerged`. Without `after`, `onBegin` is called once every group has responded. */
+class Gathered<E extends Event, Args> {
+  readonly feed: Feed<E | Notice>;
+  readonly #context: Context;
+  readonly #gathering: Gathering<E, Args>;
+  readonly #merger: Merger<E>;
+  readonly #sources: RemoteSource<E>[] = [];
+  /** Null once the stream has begun. */
+  #onBegin: ((position: Version) => void) | null = null;
+  /** In reverse order. */
+  #ready: (E | Notice)[] = [];
+  #cancelStall: (() => void) | null = null;
+
+  constructor(context: Context, options: MergedOptions, gathering: Gathering<E, Args>) {
+    if (context.requests.closed) {
+      throw new CarillonError("closed", "Cannot stream deliveries: this node is closed");
+    }
+    const { after, signal, onBegin = () => {} } = options;
+    const { what, groups, stream, args } = gathering;
+    const from = startPointOf(after);
+    const first = from === "now" ? start : from ?? start;
+    const merger = this.#merger = new Merger(first);
+    this.#context = context;
+    this.#gathering = gathering;
+    const stop = (): void => {
+      merger.stop();
+      this.#cancelStall?.();
+    };
+    const feed = this.feed = new Feed({ take: () => this.#take(), stop }, context.feeds, signal);
+    if (feed.hasEnded) return;
+    const trail = groups.length === 1 ? trailOf(options) : undefined;
+    const wake = feed.guard(() => {
+      if (this.#onBegin !== null) this.#begin();
+      feed.wake();
+    });
+    for (const group of groups) {
+      this.#sources.push(
+        new RemoteSource(context, group, {
+          merger,
+          reader: { wake, fail: (error) => feed.fail(error) },
+          after,
+          open: (group, after, signal) =>
+            context.peers.open(stream, [group], { ...args, group, after }, {
+              what,
+              signal,
+              trail,
+              avoidsLag: true,
+            }),
+          repeatsCaughtUp: false,
+        }),
+      );
+    }
+    merger.sources.push(...this.#sources);
+    if (from === "now") this.#onBegin = onBegin;
+    else feed.guard(onBegin)(formatPosition(first));
+  }
+
+  /**
+   * Groups begin at different positions. The stream begins after the latest, or it would have gaps. All groups must have
+   * passed that first, so that it has everything that is sent from then on.
+   */
+  #begin(): void {
+    const sources = this.#sources;
+    if (sources.some(({ begun }) => begun === null)) return;
+    const position = sources.map(({ begun }) => begun!).reduce(latest);
+    for (const source of sources) {
+      while (source.head !== null && comparePositions(source.head, position) <= 0) source.take();
+    }
+    const behind = sources.filter(({ passed }) => comparePositions(passed, position) < 0);
+    for (const source of behind) source.ask(position);
+    if (behind.length > 0) return;
+    const onBegin = this.#onBegin!;
+    this.#onBegin = null;
+    this.#merger.catchUp(position);
+    onBegin(formatPosition(position));
+  }
+
+  #take(): E | Notice | null {
+    const merger = this.#merger;
+    const { combine, resumeFrom = (position) => position } = this.#gathering;
+    while (this.#ready.length === 0) {
+      const event = this.#onBegin === null ? merger.take() : null;
+      if (event === null) {
+        this.#watchForStall();
+        return null;
+      }
+      if (event.kind === "caught-up") return { kind: "caught-up", position: resumeFrom(event.position) };
+      const events = [event as E];
+      while (merger.continues) events.push(merger.take() as E);
+      this.#ready = combine(events).toReversed();
+    }
+    return this.#ready.pop()!;
+  }
+
+  /** The group that the merger waits for; undefined if there is merely nothing to emit. */
+  get #awaited(): RemoteSource<E> | undefined {
+    const next = this.#merger.next ?? start;
+    return this.#sources.find(({ passed }) => comparePositions(passed, next) < 0) ??
+      this.#sources.find(({ isConnected, head }) => !isConnected && head === null);
+  }
+
+  #watchForStall(waitedMs = 0): void {
+    const source = this.#cancelStall === null ? this.#awaited : undefined;
+    if (source === undefined) return;
+    const { after, limits: { stalledMs }, orderer } = this.#context;
+    const { passed } = source;
+    this.#cancelStall = after(stalledMs, () => {
+      this.#cancelStall = null;
+      if (!this.feed.hasPendingRead) return;
+      if (this.#awaited !== source || source.passed !== passed) return this.#watchForStall();
+      const forMs = waitedMs + stalledMs;
+      this.#watchForStall(forMs);
+      this.#ready.push({ kind: "stalled", group: groupName(orderer.topology, source.group), forMs });
+      this.feed.wake();
+    });
+  }
+}
+
+const messagesStream = peerStream(
+  "messages",
+  (context, { group, after, addressed }: GroupStream & { addressed: readonly GroupId[] }, signal) =>
+    served(
+      { after, signal },
+      (options) => openMessages(context as StreamContext, [group], addressed, options),
+      (message) => (message as Arrived).byteLength,
+    ),
+);
+
+const commandsStream = peerStream(
+  "commands",
+  (context, { group, after, everyMs }: GroupStream & { everyMs: number | undefined }, signal) =>
+    served(
+      { after, signal },
+      (options) =>
+        openCommands(context as StreamContext, [group], {
+          ...options,
+          ...everyMs !== undefined && { everyMs },
+        }),
+      () => 0,
+    ),
+);
+
+/** Serves the local stream of one group. */
+function served<E extends Event>(
+  { after, signal }: { readonly after: After; readonly signal: AbortSignal },
+  open: (options: MergedOptions) => MergedFeed<E>,
+  sizeOf: (event: E) => number,
+): Served<GroupItem<E>, Version> {
+  let begun: Version | null = null;
+  const feed = open(
+    after === undefined ? { signal, onBegin: (position) => begun = position } : { signal, after },
+  );
+  async function* items(): AsyncGenerator<GroupItem<E>> {
+    if (begun !== null) yield { kind: "begun", position: begun };
+    for await (const event of feed) {
+      // The reader detects stalls itself.
+      if (event.kind === "stalled") continue;
+      const { position } = event as Positioned;
+      if (event.kind === "caught-up") yield { kind: "caught-up", position };
+      else yield { kind: "events", position, events: [event as E], bytes: sizeOf(event as E) };
+    }
+  }
+  return { items: items(), receive: (position) => feed.advance(parseAfter(position)) };
+}

@@ -1,0 +1,184 @@
+/**
+ * One group's events, from its nearest replica. A stream that breaks is resumed at another replica, after the last position
+ * that it has passed.
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
+import { hasGroup, metaId } from "../../../core/topology.ts";
+import type { Version } from "../../api.ts";
+import { sleep } from "../../call/activities.ts";
+import type { Context } from "../../call/context.ts";
+import { parseAfter } from "../../call/parse.ts";
+import { isTransient, type PeerConnection } from "../../call/peers/peers.ts";
+import { boundary } from "../../call/peers/positions.ts";
+import type { CaughtUp, GroupSource, Merger } from "../../stream/merger.ts";
+
+/** What one group's stream consists of. Its reader sends positions, and gets `caught-up` once the group has passed them. */
+export type GroupItem<E> =
+  /** All events of one position, and their approximate size. */
+  | {
+    readonly kind: "events";
+    readonly position: Version;
+    readonly events: readonly E[];
+    readonly bytes: number;
+  }
+  /** The first item of a stream that begins now. */
+  | { readonly kind: "begun"; readonly position: Version }
+  | CaughtUp;
+
+/** Where a stream begins: after a position, with the oldest event, or now. */
+export type After = Version | "start" | undefined;
+
+type Connection<E> = PeerConnection<GroupItem<E>, Version>;
+
+export interface RemoteOptions<E> {
+  readonly merger: Merger<E>;
+  readonly reader: { wake(): void; fail(error: unknown): void };
+  readonly after: After;
+  readonly open: (group: GroupId, after: After, signal: AbortSignal) => Promise<Connection<E>>;
+  /** A watch reports a position unasked when older ones are about to become too old to resume from. */
+  readonly repeatsCaughtUp: boolean;
+}
+
+/** While the merger waits for one group, this much is read ahead from each of the others. */
+const bufferedBatchesMax = 4_096;
+const bufferedBytesMax = 1 << 20;
+const retryMsMax = 500;
+
+/** Whether a new stream reads the group from this node's replica. It always does for the configuration. */
+export function isReadHere({ peers }: Context, group: GroupId): boolean {
+  return !peers.isNeeded || group === metaId || peers.serves(group);
+}
+
+export class RemoteSource<E> implements GroupSource<E> {
+  readonly group: GroupId;
+  head: Position | null = null;
+  passed: Position = start;
+  furthest: Position = start;
+  hasCaughtUp = false;
+  /** Where a stream that begins now has begun; null until that is known. */
+  begun: Position | null = null;
+  readonly #context: Context;
+  readonly #options: RemoteOptions<E>;
+  readonly #stop = new AbortController();
+  readonly #queue: { readonly position: Position; readonly events: readonly E[]; readonly bytes: number }[] =
+    [];
+  #bytes = 0;
+  /** The number of events that have been taken from the first batch. */
+  #taken = 0;
+  /** Where the next connection begins. */
+  #after: After;
+  /** Null until the current connection has caught up. */
+  #connection: Connection<E> | null = null;
+  /** The position that the connection has been asked to pass, and has not yet. */
+  #asked: Version | null = null;
+  /** Resumes reading from the connection. */
+  #resume = (): void => {};
+
+  constructor(context: Context, group: GroupId, options: RemoteOptions<E>) {
+    this.group = group;
+    this.#context = context;
+    this.#options = options;
+    this.#after = options.after;
+    if (options.after !== undefined && options.after !== "start") this.passed = parseAfter(options.after);
+    this.#follow().catch((error: unknown) => options.reader.fail(error));
+  }
+
+  get isConnected(): boolean {
+    return this.#connection !== null;
+  }
+
+  take(): E {
+    const { events, bytes } = this.#queue[0]!;
+    const event = events[this.#taken++]!;
+    if (this.#taken < events.length) return event;
+    this.#queue.shift();
+    this.#taken = 0;
+    this.#bytes -= bytes;
+    this.head = this.#queue[0]?.position ?? null;
+    if (this.head === null) this.#resume();
+    return event;
+  }
+
+  ask(position: Position): void {
+    if (this.#connection === null || this.#asked !== null) return;
+    this.#asked = boundary(this.#context, formatPosition(position));
+    this.#connection.send(this.#asked);
+  }
+
+  readAhead(): void {
+    if (this.#hasRoom) this.#resume();
+  }
+
+  stop(): void {
+    this.#stop.abort();
+    this.#resume();
+  }
+
+  get #hasRoom(): boolean {
+    return this.head === null ||
+      this.#options.merger.isBlocked && this.#queue.length < bufferedBatchesMax &&
+        this.#bytes < bufferedBytesMax;
+  }
+
+  async #follow(): Promise<void> {
+    const { after, requests, orderer } = this.#context;
+    const { open, reader } = this.#options;
+    const { signal } = this.#stop;
+    for (let retryMs = 0; !signal.aborted; retryMs = Math.min(2 * retryMs + 10, retryMsMax)) {
+      const attempt = new AbortController();
+      const abort = (): void => attempt.abort();
+      signal.addEventListener("abort", abort);
+      try {
+        const connection = await open(this.group, this.#after, attempt.signal);
+        for await (const item of connection) {
+          if (signal.aborted) return;
+          this.#accept(connection, item);
+          if (this.isConnected) retryMs = 0;
+          reader.wake();
+          while (!this.#hasRoom && !signal.aborted) {
+            await new Promise<void>((resolve) => this.#resume = resolve);
+          }
+        }
+      } catch (error) {
+        if (signal.aborted) return;
+        // Only a replica can tell where "now" is. After that, the stream waits for the group.
+        if (!isTransient(error) || this.#after === undefined || requests.closed) throw error;
+      } finally {
+        signal.removeEventListener("abort", abort);
+        abort();
+      }
+      if (!hasGroup(orderer.topology, this.group)) {
+        throw new CarillonError(
+          "not-found",
+          "Cannot continue this stream: one of its groups has been removed",
+        );
+      }
+      [this.#connection, this.#asked] = [null, null];
+      reader.wake();
+      await sleep(after, retryMs, signal);
+    }
+  }
+
+  #accept(connection: Connection<E>, item: GroupItem<E>): void {
+    const { merger, after, repeatsCaughtUp } = this.#options;
+    const position = parseAfter(item.position);
+    const isNew = comparePositions(position, this.passed) > 0;
+    if (item.kind === "events") {
+      this.#queue.push({ position, events: item.events, bytes: item.bytes });
+      this.#bytes += item.bytes;
+      this.head ??= position;
+      this.furthest = position;
+    } else if (item.kind === "caught-up") {
+      // A position that the group merely repeats may be a boundary, which would evade the client's history check.
+      const isReport = this.hasCaughtUp
+        ? repeatsCaughtUp && isNew && item.position !== this.#asked
+        : item.position !== after;
+      if (isReport) merger.catchUp(this.furthest = latest(this.furthest, position));
+      [this.#connection, this.hasCaughtUp] = [connection, true];
+      if (this.#asked !== null && item.position >= this.#asked) this.#asked = null;
+    } else this.begun = position;
+    if (isNew || this.#after === undefined) [this.passed, this.#after] = [position, item.position];
+  }
+}
