@@ -106,7 +106,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Unread stream data": () => [constant("edge/http", "queuedBytesMax")],
   "Undecided commands": () => [core.pendingCommands, core.pendingBytes],
   "Concurrent backups": () => [constant("edge/", "backupsMax")],
-  "Backups read from one replica": () => [constant("services/backup", "partsMax")],
+  "Backups read from one replica": () => [constant("services/backup", "sourcesMax")],
   "Clients following events": () => [constant("edge/", "followersMax")],
   "Value cache": () => [field("edge/", "defaultCheckpointLimits", "cacheBytes")],
   "Data not yet written": () => [field("edge/", "defaultCheckpointLimits", "unwrittenBytes")],
