@@ -65,8 +65,8 @@ export class Caller {
     return this.#calls.size > 0;
   }
 
-  /** Sends a request to the peer's services. Throws `notSent`, and the stream fails with it, as `send` rejects. */
-  call(request: Uint8Array, window: number, signal: AbortSignal): ReadableStream<Uint8Array> {
+  /** Sends a request to the peer's services. Throws `notSent`, and reading fails with it, as `send` rejects. */
+  call(request: Uint8Array, window: number, signal: AbortSignal): IncomingBody {
     if (this.#refusal !== null) throw notSent(this.#refusal);
     if (signal.aborted) throw abortedBeforeSending(signal);
     const id = this.#nextId();
@@ -75,7 +75,7 @@ export class Caller {
     const call: Call = { id, queued, signal, onAbort, resolve: () => {}, reject: () => {}, body: null };
     this.#calls.set(id, call);
     signal.addEventListener("abort", onAbort);
-    return (call.body = this.#bodyOf(call, window)).stream;
+    return call.body = this.#bodyOf(call, window);
   }
 
   /** Throws DecodeError. */
@@ -108,7 +108,7 @@ export class Caller {
 
   #onHead(call: Call, head: ResponseHead): void {
     const body = this.#bodyOf(call, initialWindow(head[1]));
-    call.resolve(responseOf(body.stream, head));
+    call.resolve(responseOf(body.toStream(), head));
     call.body = body;
   }
 

@@ -17,18 +17,16 @@ export interface BodyEvents {
 }
 
 export class IncomingBody {
-  readonly stream: ReadableStream<Uint8Array>;
   readonly #growth: Growth;
   readonly #events: BodyEvents;
   readonly #initialWindow: number;
-  #controller!: ReadableStreamDefaultController<Uint8Array>;
   #chunks: Uint8Array[] = [];
   #window: number;
   /** Bytes that the sender may still send. */
   #credit: number;
   /** Bytes that the reader has taken since the last credit. */
   #taken = 0;
-  #isReaderWaiting = false;
+  #reader: { resolve(chunk: Uint8Array | null): void; reject(error: Error): void } | null = null;
   /** How the body ends after the buffered chunks; null while more may arrive. */
   #ending: Error | "complete" | null = null;
 
@@ -36,17 +34,27 @@ export class IncomingBody {
     this.#initialWindow = this.#window = this.#credit = window;
     this.#growth = growth;
     this.#events = events;
-    this.stream = new ReadableStream<Uint8Array>({
-      start: (controller) => void (this.#controller = controller),
-      pull: () => {
-        this.#isReaderWaiting = true;
-        this.#deliver();
-      },
-      cancel: () => {
-        this.#isReaderWaiting = false;
-        this.#chunks = [];
-        events.onCancel();
-      },
+  }
+
+  /** The next chunk; null at the end. One call at a time. */
+  read(): Promise<Uint8Array | null> {
+    return new Promise((resolve, reject) => {
+      this.#reader = { resolve, reject };
+      this.#deliver();
+    });
+  }
+
+  cancel(): void {
+    this.#reader = null;
+    this.#chunks = [];
+    this.#events.onCancel();
+  }
+
+  /** Instead of `read`. */
+  toStream(): ReadableStream<Uint8Array> {
+    return new ReadableStream<Uint8Array>({
+      pull: (controller) => this.read().then((chunk) => chunk === null ? controller.close() : controller.enqueue(chunk)),
+      cancel: () => this.cancel(),
     }, { highWaterMark: 0 });
   }
 
@@ -55,7 +63,7 @@ export class IncomingBody {
     this.#credit -= bytes.byteLength;
     if (this.#credit < 0) throw new DecodeError("a response exceeds its window");
     // A view would keep the whole record in memory, with the frames of other requests.
-    this.#chunks.push(this.#isReaderWaiting ? bytes : bytes.slice());
+    this.#chunks.push(this.#reader === null ? bytes.slice() : bytes);
     this.#deliver();
   }
 
@@ -67,15 +75,16 @@ export class IncomingBody {
   }
 
   #deliver(): void {
-    if (!this.#isReaderWaiting) return;
+    const reader = this.#reader;
+    if (reader === null) return;
     const chunk = this.#chunks.shift();
     if (chunk === undefined && this.#ending === null) return;
-    this.#isReaderWaiting = false;
+    this.#reader = null;
     if (chunk !== undefined) {
       if (this.#ending === null) this.#acknowledge(chunk.byteLength);
-      this.#controller.enqueue(chunk);
-    } else if (this.#ending === "complete") this.#controller.close();
-    else this.#controller.error(this.#ending);
+      reader.resolve(chunk);
+    } else if (this.#ending === "complete") reader.resolve(null);
+    else reader.reject(this.#ending!);
   }
 
   /** The window doubles while the reader keeps up, so that a backup is not limited by the round-trip time. */

@@ -14,6 +14,7 @@ import type { Link } from "../link/link.ts";
 import type { Clock, Fetch } from "../runtime.ts";
 import { abortedBeforeSending, Caller } from "./caller.ts";
 import { isForResponder, kinds, readFrame, readStamp } from "./frames.ts";
+import type { IncomingBody } from "./incoming_body.ts";
 import { Outbox } from "./outbox.ts";
 import { type CallHandler, Responder } from "./responder.ts";
 
@@ -80,7 +81,7 @@ export class PeerRequests {
     request: Uint8Array,
     window: number,
     signal: AbortSignal,
-  ): Promise<ReadableStream<Uint8Array>> {
+  ): Promise<IncomingBody> {
     const channel = this.#options.link()?.channelTo(peer) ?? await unlessAborted(signal, this.#connect(peer));
     return this.#callerOf(channel).call(request, window, signal);
   }

@@ -165,6 +165,7 @@ export class RunningNode {
           ...this.#link?.stats().map(({ peer, rttMs }) => [peer, rttMs] as const) ?? [],
         ],
       }),
+      options.forwarding?.heldBytes,
     );
   }
 

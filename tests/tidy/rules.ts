@@ -193,8 +193,6 @@ const ambientAllowed: Readonly<Record<string, string>> = {
   "edge/client/http2.ts": "pools the connections of those clients",
   "edge/tls/": "issues and checks certificates for real TLS libraries, which use the system's clock",
   "edge/backup/blocks.ts": "takes only a checksum function from the runtime",
-  "edge/http/forward.ts": "relays over the platform's HTTP clients",
-  "edge/http/streams/relayed_streams.ts": "relays over the platform's HTTP clients",
 };
 
 /** A node and a client run on virtual time, and a seed determines all that they do. */

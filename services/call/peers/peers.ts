@@ -163,15 +163,15 @@ export class Peers {
     const effects = effect === "read" ? undefined : effectsOf(options);
     effects?.add();
     try {
-      const result = await this.#atNearest(groups, calling, async (node, alternatives, signal) => {
+      const result = await this.#atNearest(groups, calling, (node, alternatives, stop) => {
         const exchange = {
-          signal,
+          stop,
           alternatives,
           endsIfSilent: effect !== "write",
           isLongLived: false,
           trail,
         };
-        return await single(this.#exchange(node, request, exchange)) as Result;
+        return single(this.#exchange(node, request, exchange)) as Promise<Result>;
       });
       if ((result as { readonly ok?: unknown } | null | undefined)?.ok === false) effects?.remove();
       return result;
@@ -197,7 +197,7 @@ export class Peers {
     const opened = this.#atNearest<PeerConnection<Item, Message>>(
       groups,
       { what, options },
-      async (node, alternatives, opening) => {
+      async (node, alternatives, stop) => {
         const stream = `${this.#context.orderer.origin}/${++this.#lastStream}`;
         const request = {
           kind: "open",
@@ -207,19 +207,16 @@ export class Peers {
           groups: isPinned ? [] : groups,
           ...trail && { load: "waiting" as const },
         } as const;
-        const stop = new AbortController();
         const abort = (): void => stop.abort();
         const exchange = {
-          signal: stop.signal,
+          stop,
           alternatives,
           endsIfSilent: true,
           isLongLived: !isPinned,
           trail,
         };
         const replies = this.#exchange(node, this.#codec.encode(request satisfies PeerRequest), exchange);
-        opening.addEventListener("abort", abort);
         await replies.next();
-        opening.removeEventListener("abort", abort);
         exchange.endsIfSilent = !isPinned;
         signal.addEventListener("abort", abort);
         if (signal.aborted) abort();
@@ -255,11 +252,11 @@ export class Peers {
     }
   }
 
-  /** Tries the replicas in turn, within the caller's timeout. The attempt's signal aborts when the call has ended. */
+  /** Tries the replicas in turn, within the caller's timeout. A call that fails stops its current attempt. */
   async #atNearest<T>(
     groups: readonly GroupId[],
     calling: Calling,
-    attempt: (node: NodeId, alternatives: readonly NodeId[], signal: AbortSignal) => Promise<T>,
+    attempt: Attempt<T>,
   ): Promise<T> {
     const { orderer, requests, limits } = this.#context;
     const { what, options: { signal, timeoutMs = limits.timeoutMs } = {}, effect = "read", waitMs = 0 } =
@@ -272,17 +269,18 @@ export class Peers {
     const withinMs = isValid
       ? Math.min(Math.ceil(timeoutMs * 17 / 16 + waitMs * 9 / 8) + graceMs, limits.timeoutMsMax)
       : timeoutMs;
-    const stop = new AbortController();
+    const turn: Turn = { stop: null, isOver: false };
     try {
       const options = { timeoutMs: withinMs, ...signal && { signal } };
       return await requests.ask<T>({ what, options, write: effect !== "read" }, (request) => {
-        this.#inTurn(groups, calling, stop.signal, attempt).then(
+        this.#inTurn(groups, calling, turn, attempt).then(
           (result) => requests.settle(request, result),
           (error: CarillonError) => requests.fail(request, error),
         );
       });
     } catch (error) {
-      stop.abort();
+      turn.isOver = true;
+      turn.stop?.abort();
       throw error;
     }
   }
@@ -290,8 +288,8 @@ export class Peers {
   async #inTurn<T>(
     groups: readonly GroupId[],
     { what, effect = "read" }: Calling,
-    signal: AbortSignal,
-    attempt: (node: NodeId, alternatives: readonly NodeId[], signal: AbortSignal) => Promise<T>,
+    turn: Turn,
+    attempt: Attempt<T>,
   ): Promise<T> {
     const { orderer } = this.#context;
     const nodes = this.#liveness.healthyFirst(this.#transport!.nearestFirst(this.#replicasOf(groups)));
@@ -304,11 +302,11 @@ export class Peers {
     let refusal: CarillonError | undefined;
     let cause: unknown;
     for (const [index, node] of nodes.entries()) {
-      if (signal.aborted) break;
+      if (turn.isOver) break;
       // If all are silent, one is tried in case it has just returned.
       if (this.#liveness.isSilent(node) && (index > 0 || outage() !== undefined)) continue;
       try {
-        return await attempt(node, nodes.slice(index + 1), signal);
+        return await attempt(node, nodes.slice(index + 1), turn.stop = new AbortController());
       } catch (error) {
         if (!(error instanceof CarillonError)) throw error;
         cause = error;
@@ -341,30 +339,24 @@ export class Peers {
   }
 
   async #tell(node: NodeId, request: PeerRequest, endsIfSilent = true): Promise<void> {
-    const exchange = { alternatives: [], endsIfSilent, isLongLived: false };
+    const exchange = { stop: new AbortController(), alternatives: [], endsIfSilent, isLongLived: false };
     await single(this.#exchange(node, this.#codec.encode(request), exchange));
   }
 
   /** Yields the values of the replies, of which there is at least one. Throws `Broken`, or the serving node's error. */
   async *#exchange(node: NodeId, request: Uint8Array, exchange: Exchange): AsyncGenerator<unknown> {
-    const { signal, alternatives, isLongLived, trail } = exchange;
-    const stop = new AbortController();
+    const { stop, alternatives, isLongLived, trail } = exchange;
     const unmonitor = this.#liveness.monitor(node, {
       alternatives,
-      onSilent: () => exchange.endsIfSilent && abort(),
+      onSilent: () => exchange.endsIfSilent && stop.abort(),
     });
-    // Not left to `finally`, which never runs if the reader has stopped reading.
     const release = (): void => {
       unmonitor();
       this.#exchanges.delete(stop);
-      signal?.removeEventListener("abort", abort);
-    };
-    const abort = (): void => {
-      release();
-      stop.abort();
     };
     this.#exchanges.add(stop);
-    signal?.addEventListener("abort", abort);
+    // Not left to `finally`, which never runs if the reader has stopped reading.
+    stop.signal.addEventListener("abort", release);
     let reply: PeerReply | undefined;
     if (trail !== undefined) trail.servedBy = undefined;
     try {
@@ -391,8 +383,17 @@ export class Peers {
   }
 }
 
+/** `stop` ends the attempt's request. */
+type Attempt<T> = (node: NodeId, alternatives: readonly NodeId[], stop: AbortController) => Promise<T>;
+
+/** The current attempt of a call. */
+interface Turn {
+  stop: AbortController | null;
+  isOver: boolean;
+}
+
 interface Exchange {
-  readonly signal?: AbortSignal;
+  readonly stop: AbortController;
   readonly alternatives: readonly NodeId[];
   readonly endsIfSilent: boolean;
   readonly isLongLived: boolean;
