@@ -14,6 +14,7 @@ import { parseKey } from "../machines/keys.ts";
 import { positionDigits } from "../machines/txn/ranges.ts";
 import { logOperations } from "../operations/log.ts";
 import { optionsIn } from "../operations/operation.ts";
+import { storesNothing } from "../summary.ts";
 import { partsOf } from "../txn/ranges.ts";
 import { rangeOf, type Step } from "../txn/steps.ts";
 import type { Call } from "./subject.ts";
@@ -39,11 +40,20 @@ export function locate(
   return groups instanceof Promise ? groups.then(unlessServed) : unlessServed(groups);
 }
 
-function isServed({ peers }: Context, { operation, args }: Call, groups: Groups): boolean {
+function isServed({ peers, orderer }: Context, call: Call, groups: Groups): boolean {
+  if (groups.every((group) => peers.serves(group))) return true;
+  if (!groups.every((group) => peers.has(group))) return false;
+  const { operation, args } = call;
   // A local read does not wait for the replica, so it does not matter whether that lags.
-  const isLocalRead = operation.effect === "read" &&
-    optionsIn<ReadOptions>(operation, args)?.consistency === "local";
-  return groups.every((group) => isLocalRead ? peers.has(group) : peers.serves(group));
+  if (operation.effect === "read") return optionsIn<ReadOptions>(operation, args)?.consistency === "local";
+  // A node with a full disk refuses these itself, whether or not it still follows the group.
+  return groups.some((group) => orderer.isLeftBehind(group)) && needsSpace(call);
+}
+
+/** Retention deletes only what consumers have finished, so their writes count as freeing space. */
+function needsSpace({ operation, args }: Call): boolean {
+  if (operation.scope !== "steps") return !operation.deletes && operation.right !== "consume";
+  return !(args[0] as Step[]).every(({ kind }) => storesNothing.has(kind));
 }
 
 /** `named`: where another node has found the data. It may know of a move that this one does not. */

@@ -2,6 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
+import { metaId } from "../../core/topology.ts";
 import type { CallOptions, DeletedRange, RangeDeleted } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { refuseIdempotencyKey, whyNotDeleteRange } from "../call/idempotency.ts";
@@ -9,6 +10,7 @@ import { order } from "../call/order.ts";
 import { type Partitions, partitionsOf } from "../call/partitions.ts";
 import { peerCall } from "../call/peers/operations.ts";
 import { followingRedirects, keysMoving } from "../call/peers/redirects.ts";
+import { trailOf } from "../call/peers/trail.ts";
 import { kvService } from "../machines/command.ts";
 import { encodeErase } from "../machines/kv/command.ts";
 import { type KeyRange, parseErased } from "../machines/keys.ts";
@@ -70,13 +72,15 @@ async function deleteOnce(
   for (const group of groups) {
     const ranges = parts.filter((part) => part.group === group);
     for (let more = true; more;) {
-      const step = peers.has(group)
+      // Only the first step may be refused by the serving node's admission control.
+      const trail = groups.size === 1 && done.deleted === 0 ? trailOf(options) : undefined;
+      const step = group === metaId || peers.serves(group)
         ? await erase(context, partitions, group, ranges, options)
         : await peers.call(
           eraseCall,
           [group],
           { group, ranges, strict: options?.strict === true },
-          { what, options, effect: "write" },
+          { what, options, effect: "write", avoidsLag: true, trail },
         );
       if (step === null) return false;
       done.deleted += step.count;
