@@ -3,6 +3,7 @@
  * n1 replicates the data. Clients call the nodes directly.
  */
 import { Buffer } from "node:buffer";
+import type { GroupInput } from "../../edge/config/tables.ts";
 import type { NodeOptions } from "../../edge/node/options.ts";
 import { type LocalCarillon, open } from "../../mod.ts";
 import { newKeyRing } from "./node_keys.ts";
@@ -25,6 +26,8 @@ type Wire = "link tcp" | "link udp" | "http tcp" | "http udp";
 
 export interface RecordedOptions {
   readonly options?: (name: Name) => Partial<NodeOptions>;
+  /** Instead of the one group at n1. */
+  readonly groups?: readonly GroupInput[];
   /** The `open` of another release, by node. */
   readonly releases?: Partial<Record<Name, Open>>;
 }
@@ -82,7 +85,8 @@ export class RecordedCluster implements AsyncDisposable {
       link: `127.0.0.1:${name === self ? this.#ports[at] : this.links.port(self, name)}`,
       http: name === self ? this.url(self) : `http://127.0.0.1:${this.http.port(self, name)}`,
     }));
-    const groups = [{ name: "main", acceptors: ["n1"], learners: ["n1"], keys: [{ from: "" }] }];
+    const groups = this.#options.groups ??
+      [{ name: "main", acceptors: ["n1"], learners: ["n1"], keys: [{ from: "" }] }];
     const node = await release({
       topology: { nodes, groups },
       self,
