@@ -348,7 +348,14 @@ const endingMoves: ReadonlySet<number> = new Set([
 /** A log can leave a group whose disks are full. */
 const copyingLogs: ReadonlySet<number> = new Set([logMove.opOpen, logMove.opCopy, logMove.opRemember]);
 /** Kinds of transaction steps. */
-export const storesNothing: ReadonlySet<string> = new Set(["check", "unchanged", "delete", "erase", "get", "list"]);
+export const storesNothing: ReadonlySet<string> = new Set([
+  "check",
+  "unchanged",
+  "delete",
+  "erase",
+  "get",
+  "list",
+]);
 
 /** Whether the command may use the reserve of a full disk. `command` includes its header. */
 export function freesSpace(command: Uint8Array): boolean {

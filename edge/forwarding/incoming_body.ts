@@ -53,7 +53,8 @@ export class IncomingBody {
   /** Instead of `read`. */
   toStream(): ReadableStream<Uint8Array> {
     return new ReadableStream<Uint8Array>({
-      pull: (controller) => this.read().then((chunk) => chunk === null ? controller.close() : controller.enqueue(chunk)),
+      pull: (controller) =>
+        this.read().then((chunk) => chunk === null ? controller.close() : controller.enqueue(chunk)),
       cancel: () => this.cancel(),
     }, { highWaterMark: 0 });
   }

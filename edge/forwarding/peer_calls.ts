@@ -72,7 +72,10 @@ class Room {
 
   give(bytes: number): void {
     this.#bytes -= bytes;
-    for (let next; (next = this.#waiting[0]) && (this.#bytes === 0 || this.#bytes + next.bytes <= this.#bytesMax);) {
+    for (
+      let next;
+      (next = this.#waiting[0]) && (this.#bytes === 0 || this.#bytes + next.bytes <= this.#bytesMax);
+    ) {
       this.#bytes += next.bytes;
       this.#waiting.shift()!.resolve();
     }

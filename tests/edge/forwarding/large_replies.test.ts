@@ -50,7 +50,9 @@ test("a large reply gets no credit until there is room for it, and small ones pa
   const call = (node: number): Promise<IncomingBody> => Promise.resolve([first, second, small][node]!.body);
   const transport = peerTransport({ call, serveCallsWith: () => {} }, (nodes) => nodes, largeBytes);
   const [broken, waiting, passing] = [0, 1, 2].map(async (node) => {
-    const replies = await Array.fromAsync(transport.send(node, new Uint8Array(), new AbortController().signal, false));
+    const replies = await Array.fromAsync(
+      transport.send(node, new Uint8Array(), new AbortController().signal, false),
+    );
     return replies.map(({ byteLength }) => byteLength);
   });
   expect(await passing).toEqual([chunkBytes - 4]);

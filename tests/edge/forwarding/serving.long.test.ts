@@ -6,22 +6,25 @@ import { until } from "../../harness/until.ts";
 
 const path = `/v1/kv/${secrets.key}`;
 
-test("the serving node checks the token itself, and one that has stopped gets no write", async () => {
+test("the node that a client calls checks its token, so does a named node, and a stopped one gets no write", async () => {
   await using cluster = await RecordedCluster.start({
-    options: (name) => name === "n3" ? { token: [secrets.token, "known-only-at-n3"] } : {},
+    options: (name) => ({ token: [secrets.token, `known-only-at-${name}`] }),
   });
   const put = (path: string, headers: Record<string, string>): Promise<Response> =>
     cluster.ask("n3", path, { method: "PUT", body: "x", headers });
   const foreign = { authorization: "Bearer known-only-at-n3" };
-  for (const target of [path, `${path}?node=n1`]) {
-    const refused = await put(target, foreign);
-    expect([refused.status, refused.headers.get("carillon-served-by")]).toEqual([401, "n1"]);
-  }
+  const resultOf = async (target: string, headers: Record<string, string>): Promise<unknown[]> => {
+    const response = await put(target, headers);
+    return [response.status, response.headers.get("carillon-served-by")];
+  };
+  expect(await resultOf(`${path}-other`, foreign)).toEqual([201, "n1"]);
+  expect(await resultOf(path, { authorization: "Bearer known-only-at-n1" })).toEqual([401, "n3"]);
+  expect(await resultOf(`${path}?node=n1`, foreign)).toEqual([401, "n1"]);
   const hop = { method: "PUT", body: "x", headers: { authorization: "", "carillon-hop": "n3" } };
   expect((await cluster.ask("n1", path, hop)).status).toBe(401);
   expect((await cluster.ask("n3", path)).status).toBe(404);
 
-  const watch = await cluster.ask("n3", `/v1/watch?key=${secrets.key}`);
+  const watch = await cluster.ask("n3", `/v1/watch?key=${secrets.key}&node=n1`);
   await cluster.nodes.get("n1")!.close();
   // The last event of a stream arrives before the link closes.
   expect(await watch.text()).toMatch(/"code":"(closed|draining)"/);
