@@ -38,7 +38,7 @@ export function intentOf(operation: Operation, log: string, args: readonly unkno
   };
 }
 
-function needsOf(operation: Operation, log: string, args: readonly unknown[]): readonly Need[] {
+export function needsOf(operation: Operation, log: string, args: readonly unknown[]): readonly Need[] {
   const { scope, right } = operation;
   const onKeys = right as "read" | "write";
   switch (scope) {

@@ -1,12 +1,13 @@
 /** Parses a batch from JSON or CBOR: `{ "calls": [ … ] }`. Each call is parsed separately, so an invalid one fails alone. */
 import { CarillonError } from "../../core/errors.ts";
-import type { AppendOptions, Key, KvReadOptions, LastingOptions, WriteOptions } from "../../services/api.ts";
+import type { CallOptions, Key } from "../../services/api.ts";
 import { checkDuration, parseDuration } from "../../services/call/duration.ts";
 import { parseOperandText } from "../../services/machines/txn/numbers.ts";
 import { fromBase64 } from "../../services/memory/text.ts";
 import { DecodeError } from "../codec/bytes.ts";
 import { CborReader } from "../codec/cbor_reader.ts";
 import { didYouMean } from "../suggest.ts";
+import { type Field, type Verb, verbs } from "./batch_verbs.ts";
 import { checkedType } from "./content_type.ts";
 import { isArray, isObject, type Part, partsOf, textAt } from "./json.ts";
 import { objectOf, refuseField } from "./json_object.ts";
@@ -15,46 +16,18 @@ import type { Typed } from "./records.ts";
 
 export const batchCallsMax = 1_000;
 
-const valueFields = ["json", "text", "base64", "bytes", "type"];
-const common = ["timeout", "strict"];
-const writing = [...common, "idempotencyKey"];
-const storing = [...valueFields, "ttl", ...writing];
-
-/** The fields of each call, besides the one that names it. */
-const verbs = {
-  get: ["consistency", "after", "at", ...common],
-  put: ["ifVersion", ...storing],
-  insert: storing,
-  update: storing,
-  add: storing,
-  delete: ["ifVersion", ...writing],
-  increment: ["by", "ttl", ...writing],
-  renew: ["version", "ttl", ...common],
-  append: [...valueFields, "expect", "generation", "delay", ...writing],
-  multicast: [...valueFields, ...writing],
-} as const;
-
-export type Verb = keyof typeof verbs;
-
-/** By the field that names a call. A key may also be given as base64url. */
+/** By the field that names a call. */
 const verbOfField: ReadonlyMap<string, Verb> = new Map(
-  (Object.keys(verbs) as Verb[]).flatMap((verb): [string, Verb][] =>
-    verb === "append" || verb === "multicast" ? [[verb, verb]] : [[verb, verb], [`${verb}64`, verb]]
-  ),
+  verbs.flatMap((verb) => (verb.hasKey ? [verb.name, `${verb.name}64`] : [verb.name]).map((name) => [name, verb])),
 );
-
-type AllOptions = KvReadOptions & WriteOptions & LastingOptions & AppendOptions;
 
 export interface BatchCall {
   readonly verb: Verb;
-  /** The key, the prefix, or the name of the log. */
-  key: Key;
-  groups: readonly string[];
-  /** Null for a call that takes none. */
-  value: Typed | null;
-  by: number;
-  version: string;
-  readonly options: { -readonly [Name in keyof AllOptions]: AllOptions[Name] };
+  /** The log whose method is called; "" for other operations. */
+  readonly log: string;
+  /** The arguments of the method. The last one is `options`. */
+  readonly args: readonly unknown[];
+  readonly options: { -readonly [Name in keyof CallOptions]: CallOptions[Name] };
 }
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -151,76 +124,74 @@ export function parseCall(fields: unknown, timeoutMsMax: number): BatchCall {
   if (!isMap(fields)) throw invalid("it is not an object");
   const named = namingField(fields);
   const verb = verbOfField.get(named)!;
-  const known: readonly string[] = verbs[verb];
-  const call: BatchCall = { verb, key: "", groups: [], value: null, by: 1, version: "", options: {} };
+  const { parameters, scope } = verb.operation;
+  const options: Record<string, unknown> = {};
+  const args = new Array<unknown>(parameters.length + 1);
+  args[parameters.length] = options;
+  let log = "";
   for (const name in fields) {
-    if (name === named) setTarget(call, name, fields[name]);
-    else if (known.includes(name)) setField(call, name, fields[name], timeoutMsMax);
-    else {
-      const guess = didYouMean(name.slice(0, 64), known);
-      throw invalid(`with "${verb}" it may have ${known.join(", ")}, but not ${quote(name)}${guess}`, name);
+    if (name === named) {
+      if (scope === "log") log = textOf(name, fields[name]);
+      else args[0] = verb.hasKey ? keyOf(verb, name, fields[name]) : groupsOf(name, fields[name]);
+      continue;
     }
+    const field = verb.fields.get(name) ?? refuseUnknown(verb, name);
+    if (field.fills === "value") continue;
+    const value = parseField(field, fields[name], timeoutMsMax);
+    if (field.at === -1) options[field.fills] = value;
+    else args[field.at] = value;
   }
-  if (known.includes("type")) call.value = valueOf(fields);
-  if (verb === "renew" && (call.version === "" || call.options.ttlMs === undefined)) {
-    throw invalid('"renew" needs "version" and "ttl"');
+  if (verb.valueAt !== -1) args[verb.valueAt] = valueOf(fields);
+  for (const { at } of verb.required) {
+    if (args[at] !== undefined && args[at] !== "") continue;
+    throw invalid(`"${verb.name}" needs ${verb.required.map(({ name }) => `"${name}"`).join(" and ")}`);
   }
-  return call;
+  return { verb, log, args, options };
 }
 
 function namingField(fields: Fields): string {
   for (const name in fields) if (verbOfField.has(name)) return name;
-  const all = Object.keys(verbs);
+  const all = verbs.map(({ name }) => name);
   const guess = didYouMean(Object.keys(fields)[0]?.slice(0, 64) ?? "", all);
   throw invalid(`it needs one of the fields ${all.join(", ")}${guess}`);
 }
 
-function setTarget(call: BatchCall, name: string, value: unknown): void {
-  if (name === "multicast") {
-    const isList = Array.isArray(value) && value.every((group) => typeof group === "string");
-    call.groups = isList ? value : refuse(name, "a list of group names");
-  } else if (name !== call.verb) call.key = fromBase64(textOf(name, value)) ?? refuse(name, "base64url");
-  else call.key = value instanceof Uint8Array && name !== "append" ? value : textOf(name, value);
+function keyOf(verb: Verb, name: string, value: unknown): Key {
+  if (name !== verb.name) return fromBase64(textOf(name, value)) ?? refuse(name, "base64url");
+  return value instanceof Uint8Array ? value : textOf(name, value);
 }
 
-function setField(call: BatchCall, name: string, value: unknown, timeoutMsMax: number): void {
-  const { options } = call;
+function groupsOf(name: string, value: unknown): readonly string[] {
+  const isList = Array.isArray(value) && value.every((group) => typeof group === "string");
+  return isList ? value : refuse(name, "a list of group names");
+}
+
+function refuseUnknown(verb: Verb, name: string): never {
+  const known = [...verb.fields.keys()];
+  const guess = didYouMean(name.slice(0, 64), known);
+  throw invalid(`with "${verb.name}" it may have ${known.join(", ")}, but not ${quote(name)}${guess}`, name);
+}
+
+function parseField({ name }: Field, value: unknown, timeoutMsMax: number): unknown {
   switch (name) {
-    case "consistency":
-      options.consistency = textOf(name, value) as NonNullable<AllOptions["consistency"]>;
-      break;
-    case "after":
-    case "at":
-    case "idempotencyKey":
-      options[name] = textOf(name, value);
-      break;
     case "ifVersion":
-      options.ifVersion = value === null ? null : textOf(name, value);
-      break;
-    case "version":
-      call.version = textOf(name, value);
-      break;
+      return value === null ? null : textOf(name, value);
     case "strict":
-      options.strict = typeof value === "boolean" ? value : refuse(name, "true or false");
-      break;
+      return typeof value === "boolean" ? value : refuse(name, "true or false");
     case "timeout":
-      options.timeoutMs = checkDuration(durationOf(name, value), name, { minMs: 1, maxMs: timeoutMsMax });
-      break;
+      return checkDuration(durationOf(name, value), name, { minMs: 1, maxMs: timeoutMsMax });
     case "ttl":
-      options.ttlMs = durationOf(name, value);
-      break;
+      return durationOf(name, value);
     case "delay":
-      options.delayMs = Math.round(durationOf(name, value));
-      break;
+      return Math.round(durationOf(name, value));
     case "expect":
     case "generation":
-      options[name] = Number.isSafeInteger(value) && value as number >= 0
-        ? value as number
-        : refuse(name, "a whole number from 0");
-      break;
+      return Number.isSafeInteger(value) && value as number >= 0 ? value : refuse(name, "a whole number from 0");
     case "by":
-      if (value instanceof RawJson) call.by = parseOperandText(decoder.decode(value.bytes));
-      else call.by = typeof value === "number" ? value : refuse(name, "a number");
+      if (value instanceof RawJson) return parseOperandText(decoder.decode(value.bytes));
+      return typeof value === "number" ? value : refuse(name, "a number");
+    default:
+      return textOf(name, value);
   }
 }
 

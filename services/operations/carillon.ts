@@ -28,6 +28,7 @@ export const carillonOperations: Operations<CarillonCalls> = operationsOf<Carill
     scope: "groups",
     right: "send",
     effect: "write",
+    verb: "multicast",
     parameters: ["groups", "value"],
     options: idempotent,
   },

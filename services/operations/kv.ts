@@ -36,24 +36,25 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
   get: { ...reads, scope: "key", parameters: ["key"], options: kvRead },
   // It consists of gets, which are authorized and dispatched separately.
   getMany: { ...reads, scope: () => ({}), parameters: ["other"], options: kvRead },
-  read: { ...reads, scope: "key", parameters: ["key"], options: kvRead },
-  put: { ...puts, parameters: ["key", "value"], options: { ...conditional, ...expiring } },
-  insert: { ...puts, parameters: ["key", "value"], options: expiring },
-  update: { ...puts, parameters: ["key", "value"], options: expiring },
-  add: { ...writes, scope: "prefix", parameters: ["key", "value"], options: expiring },
-  increment: { ...writes, scope: "key", parameters: ["key", "by"], options: expiring },
+  read: { ...reads, verb: "get", scope: "key", parameters: ["key"], options: kvRead },
+  put: { ...puts, verb: "put", parameters: ["key", "value"], options: { ...conditional, ...expiring } },
+  insert: { ...puts, verb: "insert", parameters: ["key", "value"], options: expiring },
+  update: { ...puts, verb: "update", parameters: ["key", "value"], options: expiring },
+  add: { ...writes, verb: "add", scope: "prefix", parameters: ["key", "value"], options: expiring },
+  delete: { ...writes, verb: "delete", deletes: true, scope: "key", parameters: ["key"], options: conditional },
+  increment: { ...writes, verb: "increment", scope: "key", parameters: ["key", "by"], options: expiring },
   renew: {
     right: "write",
     effect: "repeatable",
+    verb: "renew",
     scope: "key",
-    parameters: ["key", "version", "ttl"],
+    parameters: ["key", "version", "ttlMs"],
     options: call,
     warning: (result) =>
       result.ok && !result.renewed
         ? "kv.renew did nothing, because the key has no TTL; to give it one, put it again with { ttlMs }"
         : null,
   },
-  delete: { ...writes, deletes: true, scope: "key", parameters: ["key"], options: conditional },
   deleteRange: { ...writes, deletes: true, scope: erased, parameters: [deletedRange], options: call },
   lock: {
     right: "write",

@@ -33,7 +33,7 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
   retain: { ...manages, deletes: true, parameters: ["other"], options: call },
   delete: { ...manages, deletes: true, parameters: [], options: idempotent },
   info: { ...reads, parameters: [], options: read },
-  append: { ...appends, parameters: ["value"], options: append },
+  append: { ...appends, verb: "append", parameters: ["value"], options: append },
   appendAll: { ...appends, parameters: ["values"], options: append },
   read: {
     ...reads,

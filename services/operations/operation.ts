@@ -7,7 +7,7 @@ import { tracked } from "../call/effects.ts";
 import type { Known, Names } from "./options.ts";
 
 /** An argument before the options. One that is an object with known fields is given by their names. */
-export type Parameter = "key" | "value" | "values" | "groups" | "by" | "version" | "ttl" | "other" | Names;
+export type Parameter = "key" | "value" | "values" | "groups" | "by" | "version" | "ttlMs" | "other" | Names;
 
 /** How a method is called. */
 export interface Signature {
@@ -39,6 +39,8 @@ export interface Operation<Args extends unknown[] = unknown[], Result = unknown>
   readonly isStream?: boolean;
   /** A write that is one command, after which nothing can throw. Its errors need no correction. */
   readonly isOneCommand?: boolean;
+  /** Its name in a batch, if a batch may hold it. */
+  readonly verb?: string;
   /** What the library prints about a result that is easily overlooked. */
   warning?(result: Awaited<Result>): string | null;
 }
@@ -87,6 +89,7 @@ export function operationsOf<T>(
     deletes: false,
     isStream: false,
     isOneCommand: false,
+    verb: undefined,
     warning: undefined,
   };
   return Object.fromEntries(

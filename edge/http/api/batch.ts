@@ -1,4 +1,5 @@
 /** The route of batches. */
+import { type Verb, verbs } from "../../formats/batch_verbs.ts";
 import { guarded } from "./failures.ts";
 import type { Operation, Schema } from "./operation.ts";
 import * as parameter from "./parameters.ts";
@@ -13,11 +14,16 @@ const duration = (description: string): Schema => ({
   description: `${description} Seconds, or a duration such as \`10m\`.`,
 });
 
+const names = (listed: readonly Verb[]): string =>
+  listed.map(({ name }) => `\`${name}\``).join(", ").replace(/, (?!.*,)/, " and ");
+const having = (field: string): string => names(verbs.filter(({ fields }) => fields.has(field)));
+const unkeyed = verbs.filter(({ operation, fields }) => operation.effect !== "read" && !fields.has("idempotencyKey"));
+
 const call = object({
   ...Object.fromEntries(
-    ["get", "put", "insert", "update", "delete", "add", "increment", "renew"].flatMap((verb) => [
-      [`${verb}?`, text(verb === "add" ? "A prefix." : "A key.")],
-      [`${verb}64?`, { type: "string", contentEncoding: "base64url" }],
+    verbs.filter(({ hasKey }) => hasKey).flatMap(({ name, operation }) => [
+      [`${name}?`, text(operation.scope === "prefix" ? "A prefix." : "A key.")],
+      [`${name}64?`, { type: "string", contentEncoding: "base64url" }],
     ]),
   ),
   "append?": text("The name of a log."),
@@ -29,17 +35,17 @@ const call = object({
   "ttl?": duration("The TTL of an entry."),
   "ifVersion?": {
     type: ["string", "null"],
-    description: "With `put` and `delete`: the expected version; null if there must be no entry.",
+    description: `With ${having("ifVersion")}: the expected version; null if there must be no entry.`,
   },
-  "by?": { type: "number", description: "With `increment`: 1 by default." },
-  "version?": text("With `renew`: the version of the entry."),
+  "by?": { type: "number", description: `With ${having("by")}: 1 by default.` },
+  "version?": text(`With ${having("version")}: the version of the entry.`),
   "consistency?": { type: "string", enum: ["linearizable", "session", "local"] },
   "after?": text("With `get` and the consistency `session`: the position to wait for."),
   "at?": text("With `get`: the position of a snapshot."),
   "expect?": count("With `append`: the expected offset."),
   "generation?": count("With `append`: the expected generation of the log."),
   "delay?": duration("With `append`: how long consumers wait for the record."),
-  "idempotencyKey?": text("With any write but `renew`."),
+  "idempotencyKey?": text(`With any write but ${names(unkeyed)}.`),
   "timeout?": duration("Default: that of the request."),
   "strict?": { type: "boolean", description: "Default: the header `Carillon-Strict`." },
 });
@@ -50,10 +56,10 @@ export const batchOperations: Readonly<Record<string, Operation>> = {
     summary: "Run independent calls in one request",
     details:
       "The calls run concurrently. They are neither atomic nor ordered, and each is authorized, admitted and " +
-      "routed separately. Each has one of the fields `get`, `put`, `insert`, `update`, `delete`, `add`, " +
-      "`increment`, `renew`, `append` and `multicast`. A batch has at most 1 000 calls, and its results hold at " +
-      "most 1 MiB of values; beyond that, a call gets `too-large` and can be sent again. If the response breaks " +
-      "off, writes without a result may have been applied. The same in CBOR has `bytes` in place of `json`.",
+      `routed separately. Each has one of the fields ${names(verbs)}. ` +
+      "A batch has at most 1 000 calls, and its results hold at most 1 MiB of values; beyond that, a call gets " +
+      "`too-large` and can be sent again. If the response breaks off, writes without a result may have been applied. " +
+      "The same in CBOR has `bytes` in place of `json`.",
     query: parameter.writing,
     headers,
     refuses: {

@@ -1,10 +1,11 @@
 /** POST /v1/batch runs independent calls concurrently, and streams each result as soon as it is ready. */
 import { CarillonError } from "../../../core/errors.ts";
-import type { DeleteResult, Entry, Kv, RenewResult, WriteResult } from "../../../services/api.ts";
+import type { DeleteResult, Entry, Kv, WriteResult } from "../../../services/api.ts";
 import { OverwrittenEntry } from "../../../services/kv/overwritten.ts";
-import { onKey } from "../../access/intents.ts";
+import { callOn } from "../../../services/operations/operation.ts";
+import { needsOf } from "../../access/intents.ts";
 import type { Session } from "../../access/session.ts";
-import { type BatchCall, callsOfCbor, callsOfJson, parseCall, type Verb } from "../../formats/batch_body.ts";
+import { type BatchCall, callsOfCbor, callsOfJson, parseCall } from "../../formats/batch_body.ts";
 import { mediaType } from "../../formats/content_type.ts";
 import { entryData, keyData } from "../../formats/documents.ts";
 import { asCarillonError, problemDocument, problems, quote } from "../../formats/problems.ts";
@@ -20,16 +21,19 @@ import { BatchResults } from "../streams/batch_results.ts";
 /** A response stays small enough for the operating system's buffers, whether its client reads or not. */
 const batchValueBytesMax = 1 << 20;
 
-/** The metrics count a call as the request that it replaces, with this status unless the result implies another. */
-const counted: Readonly<Record<Verb, readonly [method: Method, route: string, status: number]>> = {
+type Counted = readonly [method: Method, route: string, status: number];
+
+/**
+ * The metrics count a call as the request that it replaces, with this status unless the result implies another. A verb
+ * that is not listed replaces `POST /v1/VERB`, with 200.
+ */
+const replaced: Readonly<Record<string, Counted>> = {
   get: ["GET", "/v1/kv/{key}", 200],
   put: ["PUT", "/v1/kv/{key}", 204],
   insert: ["PUT", "/v1/kv/{key}", 204],
   update: ["PUT", "/v1/kv/{key}", 204],
   delete: ["DELETE", "/v1/kv/{key}", 204],
   add: ["POST", "/v1/add", 201],
-  increment: ["POST", "/v1/increment", 200],
-  renew: ["POST", "/v1/renew", 200],
   append: ["POST", "/v1/logs/{log}/records", 201],
   multicast: ["POST", "/v1/multicast", 201],
 };
@@ -66,7 +70,7 @@ class Batch {
   readonly #request: Request;
   readonly #format: Format;
   readonly #defaults: { readonly timeoutMs: number; readonly strict: boolean };
-  /** It authorizes, admits and routes each call separately. */
+  /** It authorizes and admits each call separately. */
   readonly #session: Session;
   readonly #kv: Kv;
   readonly #since: number;
@@ -111,7 +115,7 @@ class Batch {
       data = this.#dataOf(call, index, await this.#start(call));
       status = data["ok"] === false ? 412 : data["entry"] === null ? 404 : data["created"] ? 201 : 0;
     } catch (thrown) {
-      const error = asCarillonError(thrown, call !== undefined && call.verb !== "get");
+      const error = asCarillonError(thrown, call !== undefined && call.verb.operation.effect !== "read");
       if (error.code === "internal" || error.code === "corrupt") {
         this.#server.options.report?.(thrown, "POST /v1/batch");
       }
@@ -123,7 +127,7 @@ class Batch {
     // Not directly, because an invalid call ends inside `start`.
     if (this.#started < calls.length) queueMicrotask(() => this.start(calls, results));
     if (call === undefined) return;
-    const [method, route, usual] = counted[call.verb];
+    const [method, route, usual] = replaced[call.verb.name] ?? ["POST", `/v1/${call.verb.name}`, 200];
     this.#server.observe(
       method,
       route,
@@ -132,48 +136,29 @@ class Batch {
     );
   }
 
-  #start({ verb, key, groups, value, by, version, options }: BatchCall): Promise<unknown> {
+  #start({ verb: { operation, hasKey }, log, args, options }: BatchCall): Promise<unknown> {
     const { service } = this.#session;
     const timeoutMs = options.timeoutMs ?? this.#defaults.timeoutMs;
     // Calls with the same timeout share a timer, so a negligible wait is not subtracted.
     options.timeoutMs = this.#waitedMs * 16 < timeoutMs ? timeoutMs : leftMs(this.#request, timeoutMs);
     if (this.#defaults.strict) options.strict ??= true;
-    switch (verb) {
-      case "get":
-        return this.#kv.read(key, options);
-      case "put":
-      case "insert":
-      case "update":
-      case "add":
-        return this.#kv[verb](key, value!, options);
-      case "delete":
-        return this.#kv.delete(key, options);
-      case "increment":
-        return this.#kv.increment(key, by, options);
-      case "renew": {
-        const { ttlMs, ...others } = options;
-        return this.#kv.renew(key, version, ttlMs!, others);
-      }
-      case "append":
-        return service.log(key as string).append(value!, options);
-      case "multicast":
-        return service.multicast(groups, value!, options);
-    }
+    const target = hasKey ? this.#kv : operation.scope === "log" ? service.log(log) : service;
+    return callOn(target, operation, args);
   }
 
   /** The fields are those of the library's result. */
-  #dataOf({ verb, key }: BatchCall, index: number, result: unknown): Data {
-    if (verb === "get") {
+  #dataOf({ verb: { operation }, log, args }: BatchCall, index: number, result: unknown): Data {
+    if (operation.effect === "read") {
       // The read may have waited while its token was revoked.
-      this.#session.recheck(() => onKey(key, "read"));
+      this.#session.recheck(() => needsOf(operation, log, args));
       const { entry, position } = result as { readonly entry: Entry | null; readonly position: string };
       return { index, entry: this.#entryData(entry), position };
     }
-    if (verb === "add") {
+    if (operation.scope === "prefix") {
       const { keyBytes: _, ...added } = result as Entry;
       return { index, ...added, ...keyData(result as Entry) };
     }
-    const written = result as WriteResult | DeleteResult | RenewResult;
+    const written = result as WriteResult | DeleteResult;
     return written.ok === false && "current" in written
       ? { index, ...written, current: this.#entryData(written.current) }
       : { index, ...written };
