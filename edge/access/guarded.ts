@@ -45,7 +45,7 @@ class Guard implements Invoker {
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
     const pipeline = this.#pipeline;
     if (pipeline.cleared !== null) return callOn(this.#select(pipeline.cleared), operation, args);
-    const intent = (): Intent => intentOf(operation, this.#log, args);
+    const intent = (): Intent => intentOf(operation, args, this.#log);
     const run = (backend: Backend, args: readonly unknown[]): never =>
       callOn(this.#select(backend), operation, args);
     return (operation.isStream

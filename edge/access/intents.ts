@@ -1,5 +1,5 @@
 /** An intent describes a call before it runs. Authorization and admission see nothing else of it. */
-import type { Key, WatchRange } from "../../services/api.ts";
+import type { Key } from "../../services/api.ts";
 import { type KeyRange, parseBound, parseRange } from "../../services/machines/keys.ts";
 import { type Operation, optionsIn } from "../../services/operations/operation.ts";
 import { rangeOf, type Step } from "../../services/txn/steps.ts";
@@ -27,63 +27,51 @@ export function isWrite(kind: CallKind): boolean {
 }
 
 /** The intent of a data operation. `log`: the log whose method is called, if any. */
-export function intentOf(operation: Operation, log: string, args: readonly unknown[]): Intent {
+export function intentOf(operation: Operation, args: readonly unknown[], log: string): Intent {
   const { effect, deletes, options } = operation;
   const storesNothing = operation.scope === "steps" ? !(args[0] as Step[]).some(stores) : deletes;
   return {
-    needs: needsOf(operation, log, args),
+    needs: needsOf(operation, args, log),
     kind: effect === "read" ? "read" : storesNothing ? "cleanup" : "write",
     waits: "waitMs" in options &&
       (effect === "ongoing" || Boolean(optionsIn<{ waitMs?: number }>(operation, args)?.waitMs)),
   };
 }
 
-export function needsOf(operation: Operation, log: string, args: readonly unknown[]): readonly Need[] {
+/** `args` may lack the values, which a route has not read yet. */
+export function needsOf(operation: Operation, args: readonly unknown[], log = ""): readonly Need[] {
   const { scope, right } = operation;
-  const onKeys = right as "read" | "write";
+  const [first] = args;
   switch (scope) {
-    case "key":
-      return onKey(args[0] as Key, onKeys);
+    case "key": {
+      const from = parseBound(first as Key, Infinity);
+      return [{ resource: "keys", right: right as "read" | "write", from, to: `${from}\0` }];
+    }
     case "prefix":
-      return onRange({ prefix: args[0] as Key }, onKeys);
-    case "log":
-      if (right !== "consume") return onLogs([log], right as LogRight);
-      if (!("failures" in operation.options)) return onQueue(log);
-      return onQueue(log, optionsIn<{ failures?: string }>(operation, args)?.failures);
+      return [keysNeed(parseRange({ prefix: first as Key }, anyLength), right === "write")];
+    case "log": {
+      // A dead-letter log that the caller names. The default one is covered by `consume`.
+      const failures = "failures" in operation.options
+        ? optionsIn<{ readonly failures?: string }>(operation, args)?.failures
+        : undefined;
+      const own = logNeed(log, right as LogRight);
+      return failures === undefined ? [own] : [own, logNeed(failures, "append")];
+    }
     case "logs":
-      return onLogs(args[0] as string[], right as LogRight);
+      return (first as string[]).map((name) => logNeed(name, right as LogRight));
     case "catalog":
       return [{ resource: "catalog", right: "read" }];
     case "groups":
-      return onGroups(args[0] as string[], right as "send" | "listen");
+      return (first as string[]).map((name) => ({
+        resource: "group",
+        right: right as "send" | "listen",
+        name,
+      }));
     case "steps":
-      return (args[0] as Step[]).map(stepNeed);
+      return (first as Step[]).map(stepNeed);
     default:
-      return onRange(scope(...args), onKeys);
+      return [keysNeed(parseRange(scope(...args), anyLength), right === "write")];
   }
-}
-
-export function onKey(key: Key, right: "read" | "write"): Need[] {
-  const from = parseBound(key, Infinity);
-  return [{ resource: "keys", right, from, to: `${from}\0` }];
-}
-
-/** The keys that match all given bounds; every key if there is none. */
-export function onRange(bounds: WatchRange, right: "read" | "write"): Need[] {
-  return [keysNeed(parseRange(bounds, anyLength), right === "write")];
-}
-
-export function onLogs(names: readonly string[], right: LogRight): Need[] {
-  return names.map((name) => ({ resource: "log", right, name }));
-}
-
-/** `failures`: a dead-letter log that the caller names. The default one is covered by `consume`. */
-export function onQueue(log: string, failures?: string): Need[] {
-  return [...onLogs([log], "consume"), ...onLogs(failures === undefined ? [] : [failures], "append")];
-}
-
-export function onGroups(names: readonly string[], right: "send" | "listen"): Need[] {
-  return names.map((name) => ({ resource: "group", right, name }));
 }
 
 export const toObserve: Intent = { needs: [{ resource: "cluster", right: "observe" }], kind: "monitor" };
@@ -123,12 +111,16 @@ function stepNeed(step: Step): Need {
     case "erase":
       return keysNeed(rangeOf(step), true);
     case "append":
-      return { resource: "log", right: "append", name: key };
+      return logNeed(key, "append");
   }
 }
 
 function keysNeed({ from, to }: KeyRange, writes: boolean): Need {
   return { resource: "keys", right: writes ? "write" : "read", from, to };
+}
+
+function logNeed(name: string, right: LogRight): Need {
+  return { resource: "log", right, name };
 }
 
 function stores({ kind }: Step): boolean {

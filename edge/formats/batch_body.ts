@@ -18,7 +18,9 @@ export const batchCallsMax = 1_000;
 
 /** By the field that names a call. */
 const verbOfField: ReadonlyMap<string, Verb> = new Map(
-  verbs.flatMap((verb) => (verb.hasKey ? [verb.name, `${verb.name}64`] : [verb.name]).map((name) => [name, verb])),
+  verbs.flatMap((verb) =>
+    (verb.hasKey ? [verb.name, `${verb.name}64`] : [verb.name]).map((name) => [name, verb])
+  ),
 );
 
 export interface BatchCall {
@@ -186,7 +188,9 @@ function parseField({ name }: Field, value: unknown, timeoutMsMax: number): unkn
       return Math.round(durationOf(name, value));
     case "expect":
     case "generation":
-      return Number.isSafeInteger(value) && value as number >= 0 ? value : refuse(name, "a whole number from 0");
+      return Number.isSafeInteger(value) && value as number >= 0
+        ? value
+        : refuse(name, "a whole number from 0");
     case "by":
       if (value instanceof RawJson) return parseOperandText(decoder.decode(value.bytes));
       return typeof value === "number" ? value : refuse(name, "a number");

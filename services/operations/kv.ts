@@ -41,7 +41,14 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
   insert: { ...puts, verb: "insert", parameters: ["key", "value"], options: expiring },
   update: { ...puts, verb: "update", parameters: ["key", "value"], options: expiring },
   add: { ...writes, verb: "add", scope: "prefix", parameters: ["key", "value"], options: expiring },
-  delete: { ...writes, verb: "delete", deletes: true, scope: "key", parameters: ["key"], options: conditional },
+  delete: {
+    ...writes,
+    verb: "delete",
+    deletes: true,
+    scope: "key",
+    parameters: ["key"],
+    options: conditional,
+  },
   increment: { ...writes, verb: "increment", scope: "key", parameters: ["key", "by"], options: expiring },
   renew: {
     right: "write",

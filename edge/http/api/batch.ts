@@ -17,7 +17,9 @@ const duration = (description: string): Schema => ({
 const names = (listed: readonly Verb[]): string =>
   listed.map(({ name }) => `\`${name}\``).join(", ").replace(/, (?!.*,)/, " and ");
 const having = (field: string): string => names(verbs.filter(({ fields }) => fields.has(field)));
-const unkeyed = verbs.filter(({ operation, fields }) => operation.effect !== "read" && !fields.has("idempotencyKey"));
+const unkeyed = verbs.filter(({ operation, fields }) =>
+  operation.effect !== "read" && !fields.has("idempotencyKey")
+);
 
 const call = object({
   ...Object.fromEntries(

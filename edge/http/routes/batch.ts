@@ -150,7 +150,7 @@ class Batch {
   #dataOf({ verb: { operation }, log, args }: BatchCall, index: number, result: unknown): Data {
     if (operation.effect === "read") {
       // The read may have waited while its token was revoked.
-      this.#session.recheck(() => needsOf(operation, log, args));
+      this.#session.recheck(() => needsOf(operation, args, log));
       const { entry, position } = result as { readonly entry: Entry | null; readonly position: string };
       return { index, entry: this.#entryData(entry), position };
     }

@@ -3,7 +3,8 @@ import { CarillonError } from "../../../core/errors.ts";
 import { formatPosition, start } from "../../../core/position.ts";
 import type { Kv, WriteResult } from "../../../services/api.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
-import { onKey } from "../../access/intents.ts";
+import { kvOperations } from "../../../services/operations/kv.ts";
+import { needsOf } from "../../access/intents.ts";
 import type { Service } from "../../access/service.ts";
 import { cborItems } from "../../formats/cbor_items.ts";
 import { mediaType } from "../../formats/content_type.ts";
@@ -43,7 +44,7 @@ async function writeEntries(
   const options = writeOptions(request, query, limits);
   const body = await readBody(request, limits.batchBodyBytesMax);
   const entries = entriesIn(body, contentType(request), limits, unixMillis(access.time().time));
-  authorize(request, entries.flatMap(({ key }) => onKey(key, "write")));
+  authorize(request, entries.flatMap(({ key }) => needsOf(kvOperations.put, [key])));
   const left = withinDeadline(request, options, limits);
   const nowMs = unixMillis(access.time().time);
   const write = (entry: NewEntry) => {

@@ -12,7 +12,8 @@ import type {
 } from "../../../services/api.ts";
 import { OverwrittenEntry } from "../../../services/kv/overwritten.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
-import { onKey, onRange } from "../../access/intents.ts";
+import { kvOperations } from "../../../services/operations/kv.ts";
+import { needsOf } from "../../access/intents.ts";
 import type { Service } from "../../access/service.ts";
 import { entryData, keyData } from "../../formats/documents.ts";
 import { badRequest } from "../../formats/problems.ts";
@@ -220,7 +221,7 @@ async function putEntry(
   const condition = writeCondition(request.headers);
   const options = { ...writeOptions(request, query, limits), ...ttlOf(request.headers) };
   const type = contentType(request);
-  authorize(request, onKey(key, "write"));
+  authorize(request, needsOf(kvOperations.put, [key]));
   const value = { bytes: await readBody(request, limits.valueBytesMax), type };
   const result = await putUnder(kv, condition, key, value, withinDeadline(request, options, limits));
   if (!result.ok) return conditionFailed(request, "put", key, condition, result);
@@ -418,7 +419,7 @@ async function addEntry(
   }
   const options = { ...writeOptions(request, query, limits), ...ttlOf(request.headers) };
   const type = contentType(request);
-  authorize(request, onRange({ prefix }, "write"));
+  authorize(request, needsOf(kvOperations.add, [prefix]));
   const value = { bytes: await readBody(request, limits.valueBytesMax), type };
   const { version, expiresAtMs, ...added } = await kv.add(
     prefix,
@@ -475,7 +476,7 @@ async function renewEntry(
     });
   }
   const options = writeOptions(request, query, limits);
-  authorize(request, onKey(key, "write"));
+  authorize(request, needsOf(kvOperations.renew, [key]));
   const version = condition.kind === "version"
     ? condition.versions[0]
     : (await kv.get(key, options))?.version;

@@ -13,7 +13,9 @@ import { parseConsumers } from "../../../services/log/names.ts";
 import { pastTail } from "../../../services/log/offsets.ts";
 import { msMax } from "../../../services/queue/times.ts";
 import type { Access } from "../../access/access.ts";
-import { onLogs } from "../../access/intents.ts";
+import { carillonOperations } from "../../../services/operations/carillon.ts";
+import { logOperations } from "../../../services/operations/log.ts";
+import { needsOf } from "../../access/intents.ts";
 import type { Service } from "../../access/service.ts";
 import { mediaType } from "../../formats/content_type.ts";
 import { objectOf } from "../../formats/json_object.ts";
@@ -111,7 +113,7 @@ async function createLog(
   const consumers = query.get("consumers")?.split(",");
   if (consumers !== undefined) parseConsumers(consumers);
   const first = numberParameter(query, "first", 0, Number.MAX_SAFE_INTEGER);
-  authorize(request, onLogs([name], "manage"));
+  authorize(request, needsOf(logOperations.create, [], name));
   const group = (await readObject(request, ["group"])).text("group");
   const log = service.log(name);
   const create = (settings: LogSettings) =>
@@ -184,7 +186,7 @@ async function append(
   const expect = header === null
     ? undefined
     : wholeNumber(header, "Carillon-Expect-Offset", 0, Number.MAX_SAFE_INTEGER);
-  authorize(request, onLogs([name], "append"));
+  authorize(request, needsOf(logOperations.append, [], name));
   const { records, single } = await readRecords(request, limits, true);
   const appendedAtMs = records.map((record) => record.appendedAtMs);
   const left = {
@@ -235,7 +237,7 @@ async function appendToSeveral(
     severalAppended(await service.append(logs, records, withinDeadline(request, options, limits)));
   if (query.has("logs")) {
     const names = namesParameter(query, "logs", "log");
-    authorize(request, onLogs(names, "append"));
+    authorize(request, needsOf(carillonOperations.append, [names]));
     return await append(names, (await readRecords(request, limits)).records);
   }
   const type = mediaType(contentType(request));
@@ -306,7 +308,7 @@ async function trim(
   const options = writeOptions(request, query, limits);
   const generation = generationIn(request);
   const inUrl = numberParameter(query, "before", 0, Number.MAX_SAFE_INTEGER);
-  authorize(request, onLogs([name], "manage"));
+  authorize(request, needsOf(logOperations.trim, [], name));
   const inBody = (await readObject(request, ["before"])).wholeNumber("before");
   if (inUrl !== undefined && inBody !== undefined) {
     throw badRequest('Cannot use "before" in the URL and in the body: give it once');

@@ -1,6 +1,7 @@
 /** /v1/multicast sends messages to groups, and /v1/deliveries delivers them in order. */
 import type { DeliveryEvent } from "../../../services/api.ts";
-import { onGroups } from "../../access/intents.ts";
+import { carillonOperations } from "../../../services/operations/carillon.ts";
+import { needsOf } from "../../access/intents.ts";
 import type { Service } from "../../access/service.ts";
 import { eventData } from "../../formats/documents.ts";
 import { contentType, readBody } from "../body.ts";
@@ -34,7 +35,7 @@ async function multicast(
   const groups = namesParameter(query, "groups", "group");
   const options = writeOptions(request, query, limits);
   const type = contentType(request);
-  authorize(request, onGroups(groups, "send"));
+  authorize(request, needsOf(carillonOperations.multicast, [groups]));
   const value = { bytes: await readBody(request, limits.valueBytesMax), type };
   const sent = await service.multicast(groups, value, withinDeadline(request, options, limits));
   return envelope("json", 201, { position: sent.position }, replayedHeaders(sent));
@@ -42,7 +43,7 @@ async function multicast(
 
 function deliveries(server: ServerContext, request: Request, query: Query, service: Service): Promise<Reply> {
   const groups = namesParameter(query, "groups", "group");
-  authorize(request, onGroups(groups, "listen"));
+  authorize(request, needsOf(carillonOperations.deliveries, [groups]));
   return orderedStream<DeliveryEvent>(server, request, query, {
     open: (options) => service.deliveries(groups, options),
     encode: eventData,

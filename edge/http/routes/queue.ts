@@ -2,7 +2,8 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Delay, Job, Settlement, TakeOptions } from "../../../services/api.ts";
 import { msMax, whyLost } from "../../../services/queue/times.ts";
-import { onLogs, onQueue } from "../../access/intents.ts";
+import { consumerOperations, logOperations } from "../../../services/operations/log.ts";
+import { needsOf } from "../../access/intents.ts";
 import type { Service } from "../../access/service.ts";
 import { recordData } from "../../formats/documents.ts";
 import { isArray, partsOf } from "../../formats/json.ts";
@@ -144,7 +145,7 @@ async function settle(
   if (leaseMs !== undefined) settlement.leaseMs = leaseMs;
   if (reason !== undefined) settlement.reason = reason;
   if (failures !== undefined) settlement.failures = failures;
-  authorize(request, onQueue(log, failures));
+  authorize(request, needsOf(consumerOperations.settle, [settlement], log));
   // The body is read only if the URL names no job.
   if (countIn(settlement) === 0) Object.assign(settlement, await settlementIn(request));
   const { lost, position } = await service.log(log).consumer(name).settle(settlement);
@@ -188,7 +189,7 @@ async function seek(
       { parameter: "from" },
     );
   }
-  authorize(request, onQueue(log));
+  authorize(request, needsOf(consumerOperations.seek, [], log));
   const body = await readObject(request, ["unfinished", "delays"], offsetsBytesMax);
   const open = { unfinished: body.wholeNumbers("unfinished"), delays: delaysIn(body) };
   return envelope("json", 200, {
@@ -204,7 +205,7 @@ async function delay(
 ): Promise<Reply> {
   const log = nameOfPath(request.url);
   const options = writeOptions(request, query, limits);
-  authorize(request, onLogs([log], "manage"));
+  authorize(request, needsOf(logOperations.delay, [], log));
   const body = await readObject(request, ["delays"], offsetsBytesMax);
   return envelope("json", 200, await service.log(log).delay(delaysIn(body), options));
 }

@@ -1,7 +1,8 @@
 /** /v1/watch: the changes of keys as a stream. Waiting for one change of one key uses the same watch. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Change, Kv, Watch, WatchRange } from "../../../services/api.ts";
-import { onRange } from "../../access/intents.ts";
+import { kvOperations } from "../../../services/operations/kv.ts";
+import { needsOf } from "../../access/intents.ts";
 import type { Service } from "../../access/service.ts";
 import { changeData } from "../../formats/documents.ts";
 import { every, type Timers } from "../../timer.ts";
@@ -42,7 +43,7 @@ function watch(server: ServerContext, request: Request, query: Query, { kv }: Se
   // position to resume from until it has caught up.
   let isResumable = after !== undefined;
   let last = after;
-  authorize(request, onRange(range, "read"));
+  authorize(request, needsOf(kvOperations.watch, [range]));
   return streamReply({
     ...streamFor(server, request),
     format,

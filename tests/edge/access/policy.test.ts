@@ -1,6 +1,7 @@
 /** A policy sees decoded keys, ranges, logs, groups and transaction steps, however a request spells them. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import { onKey } from "../../../edge/access/intents.ts";
+import { needsOf } from "../../../edge/access/intents.ts";
+import { kvOperations } from "../../../services/operations/kv.ts";
 import type { Need, Policy } from "../../../edge/access/policy.ts";
 import type { Service } from "../../../edge/access/service.ts";
 import type { Session } from "../../../edge/access/session.ts";
@@ -119,7 +120,7 @@ test("neither a cursor nor a field that scans ignore leads outside the allowed r
 test("authorizing a request by one intent does not authorize its other calls", async () => {
   const session = node.access.authenticate({ token: "shop", tokenField: "token" }) as Session;
   const admitted = session.admit(false, 0);
-  session.authorize(onKey("shop/a", "read"));
+  session.authorize(needsOf(kvOperations.get, ["shop/a"]));
   await expect(session.service.kv.get("secret")).rejects.toThrow(
     'Cannot serve this request: the caller lacks the right "read" on key "secret"',
   );

@@ -1,6 +1,7 @@
 /** What `doctor` and `regions ls` make of layouts, and of where writes enter. */
 import { expect, test } from "bun:test";
-import { onKey } from "../../../edge/access/intents.ts";
+import { needsOf } from "../../../edge/access/intents.ts";
+import { kvOperations } from "../../../services/operations/kv.ts";
 import { WriteSamples } from "../../../edge/access/write_samples.ts";
 import type { ClusterConfig, WriteReport } from "../../../edge/admin/api.ts";
 import { byPrefix } from "../../../edge/admin/writes.ts";
@@ -35,7 +36,9 @@ function reportOf(
 ): WriteReport {
   const samples = new WriteSamples(() => 0, () => true);
   for (const [prefix, count] of Object.entries(writes)) {
-    for (let index = 0; index < count; index++) samples.note(onKey(`${prefix}${index}`, "write"));
+    for (let index = 0; index < count; index++) {
+      samples.note(needsOf(kvOperations.put, [`${prefix}${index}`]));
+    }
   }
   return { node, prefixes: byPrefix(samples.recent(), controlOf(document).groupsOfKeys()) };
 }
@@ -120,7 +123,7 @@ test("a group whose writers are at another of its acceptors should be coordinate
 test("the sample is bounded, keeps proportions, and forgets", () => {
   let now = 0;
   const samples = new WriteSamples(() => now, () => true);
-  const scopes = ["a/", "a/", "a/", `b/${"x".repeat(500)}`].map((key) => onKey(key, "write"));
+  const scopes = ["a/", "a/", "a/", `b/${"x".repeat(500)}`].map((key) => needsOf(kvOperations.put, [key]));
   for (let index = 0; index < 200_000; index++) samples.note(scopes[index % 4]!);
   expect(samples.recent().length).toBeLessThanOrEqual(1_024);
   expect(Math.max(...samples.recent().map(({ key }) => key.length))).toBe(128);
