@@ -27,7 +27,7 @@ import { trackWrites } from "../services/call/effects.ts";
 import { carillonWrites, consumerWrites, kvWrites, logWrites } from "../services/call/writes.ts";
 import type { Admin, CarillonWithAdmin } from "./admin/api.ts";
 import { validated } from "./admin/validate.ts";
-import { RemoteAdmin } from "./client/admin.ts";
+import { remoteAdmin } from "./client/admin.ts";
 import { replayedIn, replayedOf, writeOf } from "./client/idempotency.ts";
 import { follow } from "./client/follow.ts";
 import {
@@ -146,7 +146,7 @@ class RemoteCarillon implements CarillonWithAdmin {
       backOff,
     });
     this.kv = new RemoteKv(this.#transport);
-    const admin = validated(new RemoteAdmin(this.#transport));
+    const admin = validated(remoteAdmin(this.#transport));
     const owned = <T>(stream: AsyncIterable<T>): AsyncIterable<T> =>
       this.#transport.owned(stream as AsyncGenerator<T>);
     this.admin = {

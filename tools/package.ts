@@ -14,6 +14,7 @@ import {
   temporaryDirectory,
   writeText,
 } from "../edge/runtime/system.ts";
+import { withoutSchemas } from "./declarations.ts";
 
 /** What users import. Each has types. */
 const library = ["mod", "client", "server"] as const;
@@ -91,8 +92,13 @@ async function types(root: string): Promise<Texts> {
     const compiler = joinPath(root, "node_modules/typescript/bin/tsc");
     const code = await runProgram(executable, [compiler, "-p", "tsconfig.types.json", "--outDir", all], root);
     if (code !== 0) throw new Error(`Cannot write the types: the compiler exited with ${code}`);
+    const paths = [...new Bun.Glob("**/*.d.ts").scanSync(all)];
+    const written = await withoutSchemas(
+      root,
+      new Map(paths.map((path) => [path, readTextNow(joinPath(all, path))])),
+    );
     const texts = new Map<string, string>();
-    for (const name of library) takeTypes(all, `${name}.d.ts`, texts);
+    for (const name of library) takeTypes(written, `${name}.d.ts`, texts);
     return [...texts].map(([path, text]) => [joinPath("types", path), text] as const);
   } finally {
     await removeTree(all);
@@ -100,15 +106,16 @@ async function types(root: string): Promise<Texts> {
 }
 
 /** Adds the file at `path`, and all that it refers to, to `texts`. */
-function takeTypes(root: string, path: string, texts: Map<string, string>): void {
+function takeTypes(all: ReadonlyMap<string, string>, path: string, texts: Map<string, string>): void {
   if (texts.has(path)) return;
-  const text = readTextNow(joinPath(root, path))
+  const text = all.get(path)!
     // The source names its files with .ts, which not every compiler takes in types.
     .replace(/(from |import\()"(\.[^"]*)\.ts"/g, '$1"$2.js"');
+  if (text.includes('"valibot"')) throw new Error(`Cannot publish the types: ${path} needs valibot`);
   // `await using` needs a type that a program's own settings may lack.
   texts.set(path, `${text.includes("AsyncDisposable") ? disposable : ""}${text}`);
   for (const [, target] of text.matchAll(/(?:from |import\()"(\.[^"]*)\.js"/g)) {
-    takeTypes(root, joinPath(directoryOf(path), `${target}.d.ts`), texts);
+    takeTypes(all, joinPath(directoryOf(path), `${target}.d.ts`), texts);
   }
 }
 

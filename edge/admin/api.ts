@@ -2,10 +2,9 @@
  * The administration interface: membership, regions, groups, key ranges, recovery and diagnostics. It is the same for an embedded
  * node and over HTTP, and knows no protocol.
  */
-import type { Shape } from "../../core/topology.ts";
-import type { Carillon, Version } from "../../services/api.ts";
-import type { ClusterConfig, Emptied, QuorumLoss } from "../cluster/config_view.ts";
-import type { NewRegion, RegionRemoval, RegionUpdate } from "../cluster/regions/changes.ts";
+import type { Carillon } from "../../services/api.ts";
+import type { ClusterConfig } from "../cluster/config_view.ts";
+import type { NewRegion, RegionRemoval, RegionUpdate } from "../cluster/regions/arguments.ts";
 import type { AuditRecord } from "../credentials/audit_record.ts";
 import type {
   Credential,
@@ -14,17 +13,36 @@ import type {
   IssuerCredential,
   TokenCredential,
 } from "../credentials/record.ts";
-import type { NodeEvent } from "../health/event.ts";
+import type {
+  AdminOptions,
+  AuditOptions,
+  BackupOptions,
+  ChangeOptions,
+  EventsOptions,
+  GroupRoles,
+  GroupUpdate,
+  ImportOptions,
+  InviteOptions,
+  IssuerOptions,
+  ListOptions,
+  MovedLogs,
+  MoveRange,
+  RecoveryOptions,
+  RevokeOptions,
+} from "./arguments.ts";
+import type {
+  DescribedEvent,
+  EventPage,
+  InviteResult,
+  LinkReport,
+  Readiness,
+  RecoveryStatus,
+  WriteReport,
+} from "./results.ts";
 
-export type {
-  ClusterConfig,
-  GroupConfig,
-  LogMoveStatus,
-  MoveStatus,
-  NodeConfig,
-  QuorumLoss,
-  RegionConfig,
-} from "../cluster/config_view.ts";
+export type * from "../cluster/config_view.ts";
+export type * from "./arguments.ts";
+export type * from "./results.ts";
 export type { NewRegion, RegionRemoval, RegionUpdate };
 export type { AuditRecord } from "../credentials/audit_record.ts";
 export type { Issuer } from "../credentials/issuer.ts";
@@ -37,177 +55,6 @@ export type {
   IssuerCredential,
   TokenCredential,
 } from "../credentials/record.ts";
-
-export interface AdminOptions {
-  readonly signal?: AbortSignal | undefined;
-  /** Default 30 000 for a change, otherwise 10 000. */
-  readonly timeoutMs?: number | undefined;
-}
-
-export interface ChangeOptions extends AdminOptions {
-  /** Validates the change and returns the configuration that would result, without applying it. */
-  readonly dryRun?: boolean | undefined;
-}
-
-export interface InviteOptions extends ChangeOptions {
-  /** Default `local`. */
-  readonly region?: string | undefined;
-  /** Where other nodes connect, as `HOST:PORT`. Default `NAME:4101`. */
-  readonly link?: string | undefined;
-  /** The URL of the node's HTTP API. Default `http://NAME:4100`. */
-  readonly http?: string | undefined;
-}
-
-export interface InviteResult extends ClusterConfig {
-  /** The secret with which the new node joins, valid for an hour. Null for a dry run. */
-  readonly invitation: string | null;
-}
-
-export interface GroupRoles {
-  /** Node names, the preferred coordinator first. */
-  readonly acceptors: readonly string[];
-  /** The nodes that replicate the group, including the acceptors. Default: all nodes. */
-  readonly learners?: readonly string[] | undefined;
-}
-
-/** Omitted fields keep their values. */
-export interface GroupUpdate {
-  readonly acceptors?: readonly string[] | undefined;
-  readonly learners?: readonly string[] | undefined;
-  /** Quorum sizes for electing a coordinator and for acknowledging a write. Their sum must exceed the acceptor count. */
-  readonly q1?: number | undefined;
-  readonly q2?: number | undefined;
-  readonly shape?: Shape | undefined;
-}
-
-/** `from` is inclusive and `to` exclusive. An omitted bound is open. */
-export interface MoveRange {
-  readonly from?: string | undefined;
-  readonly to?: string | null | undefined;
-  /** Instead of the bounds: the keys that begin with it. The logs that begin with it move too. */
-  readonly prefix?: string | undefined;
-}
-
-/** The logs that match all given fields; without any, all logs. `name` and `prefix` exclude each other. */
-export interface MovedLogs {
-  /** One log, with its default dead-letter log. */
-  readonly name?: string | undefined;
-  readonly prefix?: string | undefined;
-  /** The group or region that has the logs now. */
-  readonly source?: string | undefined;
-}
-
-/** An estimate of the writes of the last ten minutes to some keys of one group. */
-export interface PrefixWrites {
-  /** The keys up to their last `/` or `:`, at most the fourth. Empty for keys without one. */
-  readonly prefix: string;
-  readonly group: string;
-  readonly writes: number;
-  /** The number of sampled writes on which the estimate rests. */
-  readonly samples: number;
-}
-
-export interface WriteReport {
-  readonly node: string;
-  /** The most written first. */
-  readonly prefixes: readonly PrefixWrites[];
-}
-
-export interface RecoveryStatus {
-  /** Empty while every group of the node has a quorum. */
-  readonly losses: readonly QuorumLoss[];
-  /** The members that the node cannot reach. A recovery must name all of them. */
-  readonly silent: readonly string[];
-  /** Absent unless nodes that are up have lost data that a group needs. A recovery names them, but keeps them. */
-  readonly emptied?: Emptied;
-}
-
-/** The link to one peer. Optional fields are absent without a link driver, and null if the driver cannot measure them. */
-export interface LinkStatus {
-  readonly peer: string;
-  readonly region: string;
-  readonly connected: boolean;
-  readonly suspected: boolean;
-  readonly rttMs: number | null;
-  /** Null if nothing was ever received from the peer. */
-  readonly heardMsAgo: number | null;
-  /** The peer's node key if it was learned through a join token; null if it is configured. */
-  readonly learnedKey: string | null;
-  readonly address?: string;
-  readonly connectedMs?: number | null;
-  readonly driver?: "udp" | "h2";
-  /** Why this driver is in use. */
-  readonly reason?: string;
-  readonly lossRatio?: number | null;
-  readonly mtuBytes?: number | null;
-  readonly congestionWindowBytes?: number | null;
-  /** Packets. */
-  readonly retransmitted?: number | null;
-  readonly lost?: number | null;
-  /** Messages. */
-  readonly sent?: number;
-  readonly received?: number;
-  readonly dropped?: number;
-  readonly sentBytes?: number;
-  readonly receivedBytes?: number;
-  readonly queuedBytes?: number;
-  readonly reconnects?: number;
-  /** The state of the UDP path, also while HTTP/2 is in use. Null if UDP is not tried. */
-  readonly udp?: {
-    readonly state: "trying" | "open" | "failing";
-    readonly failure: string | null;
-    readonly failingMs: number | null;
-    /** The largest datagram that arrived, and the smallest that did not. */
-    readonly passedBytes: number | null;
-    readonly stuckBytes: number | null;
-  } | null;
-}
-
-export interface LinkReport {
-  readonly node: string;
-  /** The node's wall clock (RFC 3339), for estimating clock offsets. */
-  readonly at: string;
-  readonly links: readonly LinkStatus[];
-  /** Since the node started. Null for a node without peers. */
-  readonly counts: {
-    readonly handshakes: number;
-    readonly handshakesRefused: number;
-    readonly datagramsIgnored: number;
-  } | null;
-  readonly position: Version;
-}
-
-/** `text` describes the event, so a reader need not know every kind. */
-export type DescribedEvent = NodeEvent & { readonly text: string };
-
-export interface EventsOptions extends AdminOptions {
-  /** An event id. If the node does not retain that event, all retained events are returned. */
-  readonly after?: string | undefined;
-  readonly limit?: number | undefined;
-}
-
-export interface EventPage {
-  /** Oldest first. */
-  readonly events: readonly DescribedEvent[];
-  /** Pass it as `after` to continue. */
-  readonly next: string;
-}
-
-export interface Readiness {
-  readonly ready: boolean;
-  /** `reason` is empty for a check that passed. */
-  readonly checks: readonly { readonly name: string; readonly ok: boolean; readonly reason: string }[];
-}
-
-export interface BackupOptions extends AdminOptions {
-  /** Omits the groups that have no quorum instead of failing. */
-  readonly partial?: boolean | undefined;
-}
-
-export interface RecoveryOptions extends AdminOptions {
-  /** The regions or groups that only the lost nodes had. They continue empty: all their keys and logs are lost. */
-  readonly giveUp?: readonly string[] | undefined;
-}
 
 /**
  * The methods that change the cluster. Except for `forceRecovery`, each resolves once the change is committed; the cluster
@@ -261,29 +108,6 @@ export interface AdminChanges {
   finishRecovery(lost: readonly string[], options?: RecoveryOptions): Promise<ClusterConfig>;
 }
 
-/** A record, so that the compiler reports a missing method. */
-export const adminChanges: Readonly<Record<keyof AdminChanges, true>> = {
-  inviteNode: true,
-  removeNode: true,
-  replaceNode: true,
-  drainNode: true,
-  undrainNode: true,
-  addRegion: true,
-  setRegion: true,
-  removeRegion: true,
-  addGroup: true,
-  setGroup: true,
-  removeGroup: true,
-  moveKeys: true,
-  cancelMoves: true,
-  moveLogs: true,
-  cancelLogMoves: true,
-  splitKeys: true,
-  mergeKeys: true,
-  forceRecovery: true,
-  finishRecovery: true,
-};
-
 export interface TokenTerms extends CredentialTerms {
   /** Instead of `expiresAtMs`: the time until the token expires. */
   readonly validMs?: number | undefined;
@@ -303,19 +127,9 @@ export interface IssuerTerms extends TokenTerms {
   readonly maxLifetimeMs?: number | undefined;
 }
 
-export interface IssuerOptions extends ChangeOptions {
-  /** Replaces a credential of this name. Revoked subjects stay revoked. */
-  readonly replace?: boolean | undefined;
-}
-
 export interface CreatedToken extends Identity {
   /** The secret. The cluster stores only its hash, so it cannot be shown again. Null for a dry run. */
   readonly token: string | null;
-}
-
-export interface ImportOptions extends ChangeOptions {
-  /** What to do if a name belongs to a different credential. Default: throw `exists-differently`, and change nothing. */
-  readonly existing?: "keep" | "replace" | undefined;
 }
 
 export interface ImportResult {
@@ -323,28 +137,11 @@ export interface ImportResult {
   readonly changed: readonly string[];
 }
 
-export interface RevokeOptions extends ChangeOptions {
-  /** Keeps an issuer, and revokes the JWTs that it has issued to this subject so far, and those of the next 30 seconds. */
-  readonly subject?: string | undefined;
-}
-
-export interface ListOptions extends AdminOptions {
-  /** Reads the node's own replica, which needs no quorum and may be stale. */
-  readonly local?: boolean | undefined;
-}
-
 export interface CredentialList {
   /** Stored in the cluster, by name. Pass them to `importCredentials` to restore them. */
   readonly credentials: readonly Credential[];
   /** Listed in this node's configuration. */
   readonly configured: readonly TokenCredential[];
-}
-
-export interface AuditOptions extends ListOptions {
-  /** Default 100, at most 1 000. */
-  readonly limit?: number | undefined;
-  /** The id of the last record of the previous page. */
-  readonly before?: string | undefined;
 }
 
 export interface AuditPage {

@@ -3,54 +3,37 @@ import type { AuditedRequest, AuditTrail } from "../credentials/audit.ts";
 import { grantsText } from "../credentials/grants.ts";
 import { parseCredentials, parseName } from "../credentials/parse.ts";
 import type { Identity } from "../credentials/record.ts";
-import type { AdminChanges, AdminService, ChangeOptions, CredentialChanges } from "./api.ts";
+import type { AdminChanges, AdminService, CredentialChanges } from "./api.ts";
+import { adminCalls, fieldsOf, valueIn } from "./calls.ts";
 import { tokenTerms } from "./credentials.ts";
 
 type Changes = AdminChanges & CredentialChanges;
 
-/** The target, the details, and the call's options. */
-type Description = readonly [string, object, ChangeOptions | undefined];
+/** The target and the details. */
+type Description = readonly [string, object];
 
-/** Each names the fields to record, so that no secret can get in. The compiler reports a missing method. */
+/** The first field is the target. Only the fields of the call's record are taken, so that no secret can get in. */
+function described(method: keyof Changes, given: readonly unknown[]): Description {
+  const [target, ...details] = fieldsOf(method).filter(({ name }) => name !== "dryRun")
+    .map((field) => [field.name, valueIn(given, field)] as const);
+  return [String(target![1]), Object.fromEntries(details)];
+}
+
+/** The changes that `described` does not fit. */
 const descriptionsAt = (nowMs: () => number): {
-  readonly [Name in keyof Changes]: (...args: Parameters<Changes[Name]>) => Description;
+  readonly [Name in keyof Changes]?: (...args: Parameters<Changes[Name]>) => Description;
 } => ({
   inviteNode: (name, options) => {
     // A URL may contain a password.
     const http = options?.http?.replace(/\/\/.*@/s, "//");
-    return [name, { region: options?.region, link: options?.link, http }, options];
+    return [name, { region: options?.region, link: options?.link, http }];
   },
-  removeNode: (name, options) => [name, {}, options],
-  replaceNode: (name, by, options) => [name, { by }, options],
-  drainNode: (name, options) => [name, {}, options],
-  undrainNode: (name, options) => [name, {}, options],
-  addRegion: (
-    name,
-    { survive, replicas, prefix, group },
-    options,
-  ) => [name, { survive, replicas, prefix, group }, options],
-  setRegion: (name, { survive, replicas }, options) => [name, { survive, replicas }, options],
-  removeRegion: (name, { to, keepGroup }, options) => [name, { to, keepGroup }, options],
-  addGroup: (name, { acceptors, learners }, options) => [name, { acceptors, learners }, options],
-  setGroup: (name, { acceptors, learners, q1, q2, shape }, options) => [
-    name,
-    { acceptors, learners, q1, q2, shape },
-    options,
-  ],
-  removeGroup: (name, options) => [name, {}, options],
-  moveKeys: (group, { from, to, prefix }, options) => [group, { from, to, prefix }, options],
-  cancelMoves: (group, { from, to, prefix }, options) => [group, { from, to, prefix }, options],
-  moveLogs: (group, { name, prefix, source }, options) => [group, { name, prefix, source }, options],
-  cancelLogMoves: (group, { name, prefix, source }, options) => [group, { name, prefix, source }, options],
-  splitKeys: (key, group, options) => [group, { key }, options],
-  mergeKeys: (key, options) => [key, {}, options],
-  forceRecovery: (lost, options) => [lost.join(), { giveUp: options?.giveUp }, undefined],
-  finishRecovery: (lost, options) => [lost.join(), { giveUp: options?.giveUp }, undefined],
+  splitKeys: (key, group) => [group, { key }],
   // These validate first, because malformed input could have a token in any field.
-  createToken: (name, terms, options) => {
+  createToken: (name, terms) => {
     const { grants, expiresAtMs, rate, streams } = tokenTerms(name, terms, nowMs());
     const expires = expiresAtMs === undefined ? undefined : new Date(expiresAtMs).toISOString();
-    return [name, { expires, rate, streams, grants: grantsText(grants) }, options];
+    return [name, { expires, rate, streams, grants: grantsText(grants) }];
   },
   importCredentials: (credentials, options) => {
     const parsed = parseCredentials(credentials);
@@ -59,9 +42,9 @@ const descriptionsAt = (nowMs: () => number): {
     // A query may contain a secret.
     const issuer = { iss, aud, jwks: jwks?.replace(/\?.*/s, "") };
     const details = { existing: options?.existing, count: parsed.length, ...issuer, grants };
-    return [parsed.map(({ name }) => name).join(), details, options];
+    return [parsed.map(({ name }) => name).join(), details];
   },
-  revokeCredential: (name, options) => [parseName(name), { subject: options?.subject }, options],
+  revokeCredential: (name, options) => [parseName(name), { subject: options?.subject }],
 });
 
 export function auditedRequest(
@@ -87,11 +70,13 @@ export function audited(admin: AdminService, trail: AuditTrail, caller: Identity
   );
   const methods = names.map((name): [string, Method] => {
     const method = (Reflect.get(admin, name) as Method).bind(admin);
-    const describe = Reflect.get(descriptions, name) as ((...args: unknown[]) => Description) | undefined;
-    if (describe === undefined) return [name, method];
+    const change = name as keyof Changes;
+    if (!/^(POST|PUT|DELETE) /.test(adminCalls[change]?.route ?? "")) return [name, method];
+    const describe = descriptions[change] as ((...args: unknown[]) => Description) | undefined;
     return [name, async (...args) => {
-      const [target, details, options] = describe(...args);
-      if (options?.dryRun) return await method(...args);
+      const [target, details] = describe?.(...args) ?? described(change, args);
+      const isDryRun = fieldsOf(change).some((field) => field.name === "dryRun" && valueIn(args, field));
+      if (isDryRun) return await method(...args);
       return await trail.record(auditedRequest(caller, name, target, details), () => method(...args));
     }];
   });

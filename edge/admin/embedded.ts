@@ -4,10 +4,11 @@ import { checkDuration } from "../../services/call/duration.ts";
 import { carrying, Effects } from "../../services/call/effects.ts";
 import type { Timers } from "../timer.ts";
 import { type Admin, type AdminOptions, type AdminService, changeTimeoutMs } from "./api.ts";
+import { adminCalls, type AdminMethod, optionsAt } from "./calls.ts";
 import { createIssuer } from "./issuers.ts";
 import { validated } from "./validate.ts";
 
-/** `monitoring` supplies the results that only the node's HTTP API produces. */
+/** `service` has its methods as own properties. `monitoring` supplies the results that only the node's HTTP API produces. */
 export function embeddedAdmin(
   service: AdminService,
   monitoring: Omit<Admin, keyof AdminService>,
@@ -18,49 +19,28 @@ export function embeddedAdmin(
   const checkOpen = (): void => {
     if (isClosed()) throw new CarillonError("closed", "Cannot administer the cluster: this node is closed");
   };
-  const call = async <O extends AdminOptions, T>(
-    options: O | undefined,
-    run: (options: O) => Promise<T>,
-  ): Promise<T> => {
-    checkOpen();
-    return await bounded(clock, options ?? {} as O, run);
+  const own: Partial<Admin> = {
+    createIssuer: (name, terms, options) => createIssuer(service, name, terms, options!, nowMs()),
+    readiness: monitoring.readiness,
+    metrics: monitoring.metrics,
   };
+  const methods = { ...service, ...own } as unknown as Record<
+    AdminMethod,
+    (...given: unknown[]) => Promise<unknown>
+  >;
+  const calls = (Object.keys(adminCalls) as AdminMethod[]).map((
+    method,
+  ) => [method, async (...given: unknown[]) => {
+    checkOpen();
+    const at = optionsAt(method);
+    return await bounded(
+      clock,
+      given[at] ?? {},
+      (options) => methods[method](...given.slice(0, at), options),
+    );
+  }]);
   return validated({
-    config: (options) => call(options, (o) => service.config(o)),
-    inviteNode: (name, options) => call(options, (o) => service.inviteNode(name, o)),
-    removeNode: (name, options) => call(options, (o) => service.removeNode(name, o)),
-    replaceNode: (name, by, options) => call(options, (o) => service.replaceNode(name, by, o)),
-    drainNode: (name, options) => call(options, (o) => service.drainNode(name, o)),
-    undrainNode: (name, options) => call(options, (o) => service.undrainNode(name, o)),
-    addRegion: (name, region, options) => call(options, (o) => service.addRegion(name, region, o)),
-    setRegion: (name, update, options) => call(options, (o) => service.setRegion(name, update, o)),
-    removeRegion: (name, removal, options) => call(options, (o) => service.removeRegion(name, removal, o)),
-    addGroup: (name, roles, options) => call(options, (o) => service.addGroup(name, roles, o)),
-    setGroup: (name, update, options) => call(options, (o) => service.setGroup(name, update, o)),
-    removeGroup: (name, options) => call(options, (o) => service.removeGroup(name, o)),
-    moveKeys: (group, range, options) => call(options, (o) => service.moveKeys(group, range, o)),
-    cancelMoves: (group, range, options) => call(options, (o) => service.cancelMoves(group, range, o)),
-    moveLogs: (group, logs, options) => call(options, (o) => service.moveLogs(group, logs, o)),
-    cancelLogMoves: (group, logs, options) => call(options, (o) => service.cancelLogMoves(group, logs, o)),
-    splitKeys: (key, group, options) => call(options, (o) => service.splitKeys(key, group, o)),
-    mergeKeys: (key, options) => call(options, (o) => service.mergeKeys(key, o)),
-    recoveryStatus: (options) => call(options, (o) => service.recoveryStatus(o)),
-    forceRecovery: (lost, options) => call(options, (o) => service.forceRecovery(lost, o)),
-    finishRecovery: (lost, options) => call(options, (o) => service.finishRecovery(lost, o)),
-    whoami: (options) => call(options, (o) => service.whoami(o)),
-    credentials: (options) => call(options, (o) => service.credentials(o)),
-    audit: (options) => call(options, (o) => service.audit(o)),
-    createToken: (name, terms, options) => call(options, (o) => service.createToken(name, terms, o)),
-    createIssuer: (name, terms, options) =>
-      call(options, (o) => createIssuer(service, name, terms, o, nowMs())),
-    importCredentials: (credentials, options) =>
-      call(options, (o) => service.importCredentials(credentials, o)),
-    revokeCredential: (name, options) => call(options, (o) => service.revokeCredential(name, o)),
-    links: (options) => call(options, (o) => service.links(o)),
-    writes: (options) => call(options, (o) => service.writes(o)),
-    events: (options) => call(options, (o) => service.events(o)),
-    readiness: (options) => call(options, (o) => monitoring.readiness(o)),
-    metrics: (options) => call(options, (o) => monitoring.metrics(o)),
+    ...Object.fromEntries(calls) as Admin,
     async *followEvents(options) {
       checkOpen();
       yield* service.followEvents(options);

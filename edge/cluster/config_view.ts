@@ -1,122 +1,148 @@
 /** The cluster's configuration as `GET /v1/config` reports it: nodes and groups by name, and changes in progress. */
-import type { KeyRange, Shape } from "../../core/topology.ts";
-import type { Replicas, Survive } from "./regions/policy.ts";
+import {
+  about,
+  count,
+  either,
+  flag,
+  list,
+  maybe,
+  number,
+  object,
+  one,
+  orNull,
+  position,
+  type Static,
+  text,
+  texts,
+} from "../schema.ts";
 
-export interface ClusterConfig {
-  /** Incremented by every change. 0 while the configuration files apply. */
-  readonly version: number;
-  readonly cluster: string;
-  readonly merge: "ts" | "rr";
-  /** M, λ and Δ of Multi-Ring Paxos; only for `rr`. */
-  readonly turn?: number;
-  readonly skipRate?: number;
-  readonly skipIntervalMs?: number;
-  readonly nodes: readonly NodeConfig[];
-  readonly groups: readonly GroupConfig[];
-  /** The group that orders configuration changes. Absent in responses of earlier releases, as is `moves`. */
-  readonly configurationGroup?: GroupConfig;
-  /** Key moves that have steps left, oldest first. */
-  readonly moves?: readonly MoveStatus[];
-  /** Log moves that have steps left, oldest first. */
-  readonly logMoves?: readonly LogMoveStatus[];
-  /** Every region that has a node or a policy. Absent in responses of earlier releases. */
-  readonly regions?: readonly RegionConfig[];
-  /** One sentence for each change that is committed but not complete. */
-  readonly pending: readonly string[];
-}
+export const keyRange = object({ from: text, to: orNull(text) });
+const keys = list(keyRange, "Key ranges: `from` is inclusive, `to` is exclusive (null: unbounded).");
 
-export interface NodeConfig {
-  readonly name: string;
-  readonly id: number;
-  readonly region: string;
-  readonly link: string;
-  readonly http: string;
-  /** The node's public keys, or the listing of its join token. */
-  readonly keys: readonly string[];
-  readonly state: "member" | "invited" | "drained" | "leaving";
-}
+export type NodeConfig = Static<typeof NodeConfig>;
+export const NodeConfig = object({
+  name: text,
+  id: count,
+  region: text,
+  link: text,
+  http: text,
+  keys: about(texts, "The node's public keys, or the public part of its join token."),
+  state: one("member", "invited", "drained", "leaving"),
+});
 
-export interface GroupConfig {
-  readonly name: string;
-  readonly id: number;
-  readonly acceptors: readonly string[];
-  readonly learners: readonly string[];
-  readonly proposers: readonly string[];
-  /** All nodes with a role, in ring order. */
-  readonly ring: readonly string[];
-  readonly q1: number;
-  readonly q2: number;
-  readonly shape: Shape;
-  readonly leadMs: number;
-  readonly spans: readonly string[];
-  /** `from` is inclusive, `to` exclusive; null means no upper bound. */
-  readonly keys: readonly KeyRange[];
-}
+export type GroupConfig = Static<typeof GroupConfig>;
+export const GroupConfig = object({
+  name: text,
+  id: count,
+  acceptors: texts,
+  learners: texts,
+  proposers: texts,
+  ring: about(texts, "All nodes with a role in the group, in ring order."),
+  q1: about(count, "Election quorum (Paxos phase 1)."),
+  q2: about(count, "Write quorum (Paxos phase 2)."),
+  shape: one("star", "ring"),
+  leadMs: number,
+  spans: texts,
+  keys,
+});
 
-/** For several groups, `write` and `survives` describe the worst. They are null for a region without a group. */
-export interface RegionConfig {
-  readonly name: string;
-  readonly nodes: readonly string[];
-  /** Null unless the region has been added. */
-  readonly policy: {
-    readonly group: string;
-    readonly survive: Survive;
-    readonly replicas: Replicas;
-    readonly state: "active" | "leaving";
-  } | null;
-  /** The group of its policy. Without one, the groups whose preferred coordinator is in the region. */
-  readonly groups: readonly string[];
-  /** The key ranges of these groups. */
-  readonly keys: readonly KeyRange[];
-  /**
-   * The farthest region that a write waits for, and the round trip to it: 0 within the region, otherwise measured or
-   * estimated, and null if unknown.
-   */
-  readonly write: { readonly region: string; readonly roundTripMs: number | null } | null;
-  /** How many acceptors may fail, and whether any one region may. */
-  readonly survives: { readonly nodes: number; readonly region: boolean } | null;
-  /** The regions of the acceptors and learners. */
-  readonly storedIn: readonly string[];
-}
+export type RegionConfig = Static<typeof RegionConfig>;
+export const RegionConfig = object(
+  {
+    name: text,
+    nodes: texts,
+    policy: orNull(
+      object({
+        group: text,
+        survive: one("node", "region"),
+        replicas: about(either(one("home", "all"), texts), "`home`, `all`, or a list of regions."),
+        state: one("active", "leaving"),
+      }),
+      "Null unless the region has been added.",
+    ),
+    groups: about(
+      texts,
+      "The group of its policy. Without one, the groups whose preferred coordinator is in the region.",
+    ),
+    keys,
+    write: orNull(
+      object({
+        region: text,
+        roundTripMs: orNull(
+          number,
+          "0 within the region, otherwise measured or estimated, and null if unknown.",
+        ),
+      }),
+      "The farthest region that a write waits for, and the round trip to it.",
+    ),
+    survives: orNull(
+      object({ nodes: count, region: flag }),
+      "How many acceptors may fail, and whether any one region may.",
+    ),
+    storedIn: about(texts, "The regions of the acceptors and learners."),
+  },
+  "For several groups, `write` and `survives` describe the worst. They are null for a region without a group.",
+);
 
-export interface MoveStatus extends KeyRange {
-  readonly number: number;
-  readonly source: string;
-  readonly target: string;
-  /** After `moved` and `cancelled`, only the cleanup is left. */
-  readonly state: "moving" | "moved" | "cancelled";
-  readonly cancellable: boolean;
-  /** Groups that the next step needs and that have no quorum. */
-  readonly blockedBy: readonly string[];
-  /** One sentence. It is also in `pending`, unless it describes a blocked cleanup. */
-  readonly description: string;
-}
+const progress = {
+  source: text,
+  target: text,
+  state: about(
+    one("moving", "moved", "cancelled"),
+    "After `moved` and `cancelled`, only the cleanup is left.",
+  ),
+  cancellable: flag,
+  blockedBy: about(texts, "Groups without a quorum that its next step needs."),
+  description: about(text, "One sentence. It is also in `pending`, unless it describes a blocked cleanup."),
+};
 
-/** It has either `name` or `prefix`. Its `number` is counted apart from key moves. */
-export interface LogMoveStatus extends Omit<MoveStatus, keyof KeyRange> {
-  readonly name?: string;
-  readonly prefix?: string;
-}
+export type MoveStatus = Static<typeof MoveStatus>;
+export const MoveStatus = object({ number: count, ...keyRange.entries, ...progress });
 
-/** A group that has no quorum. */
-export interface QuorumLoss {
-  /** Empty for the configuration group. */
-  readonly group: string;
-  /** The unreachable acceptors. */
-  readonly missing: readonly string[];
-  /** The surviving node with the longest log, and its URL. */
-  readonly by: string;
-  readonly http: string;
-  /** The log is complete up to this position. Later writes may be lost. */
-  readonly position: string;
-}
+export type LogMoveStatus = Static<typeof LogMoveStatus>;
+export const LogMoveStatus = object(
+  { number: count, name: maybe(text), prefix: maybe(text), ...progress },
+  "It has either `name` or `prefix`. Its `number` is counted apart from key moves.",
+);
 
-/** What is lost although its machines are up, because they have restarted without their data. */
-export interface Emptied {
-  /** The nodes that cannot regain their state in a group that has no quorum. */
-  readonly nodes: readonly string[];
-  /** The groups of which no reachable node has a copy. */
-  readonly groups: readonly string[];
-  /** For groups whose learners are changing: the nodes that have held a copy, which the roles do not tell. */
-  readonly changing?: readonly { readonly group: string; readonly holders: readonly string[] }[];
-}
+export type ClusterConfig = Static<typeof ClusterConfig>;
+export const ClusterConfig = object({
+  version: about(count, "The number of runtime changes; 0 while the configuration files define the cluster."),
+  cluster: text,
+  merge: one("ts", "rr"),
+  turn: maybe(count, "M of Multi-Ring Paxos. Present with the merge `rr`, as are the next two, λ and Δ."),
+  skipRate: maybe(number),
+  skipIntervalMs: maybe(number),
+  nodes: list(NodeConfig),
+  groups: list(GroupConfig),
+  configurationGroup: maybe(
+    GroupConfig,
+    "The group that orders changes of the cluster. Absent in responses of earlier releases, as is `moves`.",
+  ),
+  moves: maybe(list(MoveStatus), "Unfinished key moves, oldest first."),
+  logMoves: maybe(list(LogMoveStatus), "Unfinished log moves, oldest first."),
+  regions: maybe(
+    list(RegionConfig),
+    "Every region that has a node or a policy. Absent in responses of earlier releases.",
+  ),
+  pending: about(texts, "One sentence for each change that is committed but not complete."),
+});
+
+export type QuorumLoss = Static<typeof QuorumLoss>;
+export const QuorumLoss = object({
+  group: about(text, "Empty for the configuration group."),
+  missing: about(texts, "The unreachable acceptors."),
+  by: about(text, "The survivor with the most complete log."),
+  http: about(text, "That node's URL."),
+  position: about(position, "The log is complete up to this position. Later writes may be lost."),
+}, "A group that has no quorum.");
+
+export type Emptied = Static<typeof Emptied>;
+export const Emptied = object({
+  nodes: about(texts, "The nodes that cannot regain their state in a group that has no quorum."),
+  groups: about(texts, "The groups of which no reachable node has a copy."),
+  changing: maybe(
+    list(object({ group: text, holders: texts })),
+    "For groups whose learners are changing: the nodes that have held a copy, which the roles do not tell.",
+  ),
+}, "What is lost although its machines are up, because they have restarted without their data.");

@@ -12,12 +12,11 @@ import { type AppEnv, type HttpOptions, type Route, ServerContext } from "./cont
 import { Exchange } from "./exchange.ts";
 import { cors, withCorsHeaders } from "./origins.ts";
 import { problemReply, type Reply } from "./reply.ts";
+import { addAdminRoutes } from "./routes/admin.ts";
 import { addBackupRoutes } from "./routes/backup.ts";
 import { addBatchRoutes } from "./routes/batch.ts";
-import { addChangesRoutes } from "./routes/changes.ts";
 import { addClusterRoutes } from "./routes/cluster.ts";
 import { addConsoleRoutes } from "./routes/console.ts";
-import { addCredentialRoutes } from "./routes/credentials.ts";
 import { addDenoRoutes, withDenoStatus } from "./routes/deno.ts";
 import { addDocsRoutes } from "./routes/docs.ts";
 import { addEventRoutes } from "./routes/event.ts";
@@ -58,8 +57,7 @@ export function createApp(access: Access, options: HttpOptions = {}): App {
   addOrderRoutes(server);
   addBackupRoutes(server);
   addClusterRoutes(server);
-  addChangesRoutes(server);
-  addCredentialRoutes(server);
+  addAdminRoutes(server);
   addEventRoutes(server);
   addHealthRoutes(server);
   addDocsRoutes(server);

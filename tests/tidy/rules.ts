@@ -58,6 +58,8 @@ const homes: readonly (readonly [name: string, homes: readonly string[]])[] = [
   ["@std/cli", ["edge/cli/"]],
   ["smol-toml", ["edge/config"]],
   ["jose", ["edge/jwt/", "edge/credentials/key_files.ts"]],
+  ["valibot", ["edge/schema.ts"]],
+  ["@valibot/to-json-schema", ["edge/schema.ts"]],
   ["preact", ["edge/console/"]],
   ["uplot", ["edge/console/"]],
   ["d3-geo", ["edge/console/"]],

@@ -18,31 +18,9 @@ import {
   type RegionPolicy,
   regionsToSurvive,
   type Replicas,
-  type Survive,
 } from "./policy.ts";
 import { placed, situationOf, withRoles } from "./roles.ts";
-
-/** Omitted fields keep their values. */
-export interface RegionUpdate {
-  readonly survive?: Survive | undefined;
-  readonly replicas?: Replicas | undefined;
-}
-
-/** The defaults are `node` and `home`. */
-export interface NewRegion extends RegionUpdate {
-  /** The keys with this prefix move to the region. Default: its name and a slash. */
-  readonly prefix?: string | undefined;
-  /** An existing group that the region takes over, with its keys and logs, instead of getting a new one. */
-  readonly group?: string | undefined;
-}
-
-/** A region that has keys or logs needs one of these. */
-export interface RegionRemoval {
-  /** The region or group to which its keys and logs move. */
-  readonly to?: string | undefined;
-  /** Removes only the policy. The group keeps its keys and roles, which `setGroup` can then change. */
-  readonly keepGroup?: boolean | undefined;
-}
+import type { NewRegion, RegionRemoval, RegionUpdate } from "./arguments.ts";
 
 /** `incarnations`: the current incarnation of each reachable node. */
 export function addRegion(name: string, given: NewRegion, incarnations: ReadonlyMap<NodeId, number>): Change {

@@ -1,9 +1,8 @@
 /** The routes that change the cluster's configuration. */
+import { withQueries } from "./admin_query.ts";
 import { guarded } from "./failures.ts";
-import type { Failure, Operation, Parameters } from "./operation.ts";
-import * as parameter from "./parameters.ts";
+import type { Failure, Operation } from "./operation.ts";
 
-const dryRun: Parameters = { "dry-run": parameter.flag("Return the result without applying the change.") };
 /** Errors that any mutating request can return. */
 const mutating: readonly Failure[] = [...guarded, "unsupported-type", "draining"];
 const errors: readonly Failure[] = [...mutating, "closed", "timeout", "disk-full"];
@@ -11,31 +10,7 @@ const changed = {
   200: { description: "The target configuration, and the steps still pending.", body: { json: "Config" } },
 } as const;
 
-const giveUp: Parameters = {
-  "give-up": parameter.names(
-    "The regions or groups that only the lost nodes had. All their data is lost.",
-    "gone",
-  ),
-};
-
-const policy: Parameters = {
-  survive: parameter.text("The failure after which the region's group still accepts writes.", "node", {
-    enum: ["node", "region"],
-  }),
-  replicas: parameter.text(
-    "Where its data is stored besides the acceptors: `home`, `all`, or regions separated by commas.",
-    "home",
-  ),
-};
-
-const movedLogs = {
-  name: parameter.text("One log, with its default dead-letter log.", "audit"),
-  prefix: parameter.text("Instead of `name`: the logs that begin with it.", "eu/"),
-  source: parameter.text("Only the logs in this group.", "main"),
-  ...dryRun,
-};
-
-export const clusterOperations: Readonly<Record<string, Operation>> = {
+export const clusterOperations: Readonly<Record<string, Operation>> = withQueries({
   "GET /v1/config": {
     id: "getConfig",
     summary: "Get the cluster configuration",
@@ -48,16 +23,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     summary: "Invite a node to the cluster",
     details:
       "The response contains an invitation for `carillon start --join`. It is a secret, valid for one hour.",
-    query: {
-      name: { ...parameter.text("The node's name.", "iad-4"), required: true },
-      region: parameter.text("The node's region; `local` by default.", "iad"),
-      link: parameter.text("The node's address for peers; NAME:4101 by default.", "iad-4.internal:4101"),
-      http: parameter.text(
-        "The URL of its HTTP API; http://NAME:4100 by default.",
-        "http://iad-4.internal:4100",
-      ),
-      ...dryRun,
-    },
     answers: { 201: { description: "The node is invited.", body: { json: "Invitation" } } },
     errors,
     curl: 'curl -X POST "localhost:4100/v1/nodes?name=iad-4&dry-run"',
@@ -67,7 +32,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     summary: "Remove a node permanently",
     details:
       "Its groups are first reconfigured without it. Removing a node that is already removed succeeds.",
-    query: dryRun,
     answers: changed,
     errors,
     curl: 'curl -X DELETE "localhost:4100/v1/nodes/iad-4?dry-run"',
@@ -76,7 +40,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     id: "drainNode",
     summary: "Drain a node",
     details: "A drained node coordinates no groups, and its `/readyz` fails, so load balancers avoid it.",
-    query: dryRun,
     answers: changed,
     errors,
     curl: 'curl -X PUT "localhost:4100/v1/nodes/n1/drain?dry-run"',
@@ -84,7 +47,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
   "DELETE /v1/nodes/{node}/drain": {
     id: "undrainNode",
     summary: "Return a drained node to service",
-    query: dryRun,
     answers: changed,
     errors,
     curl: 'curl -X DELETE "localhost:4100/v1/nodes/n1/drain?dry-run"',
@@ -93,7 +55,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     id: "replaceNode",
     summary: "Replace a lost node with another in all its groups",
     details: "Idempotent. Refused if the node was already removed or has a different successor.",
-    query: { by: { ...parameter.text("The replacement node.", "n1"), required: true }, ...dryRun },
     answers: changed,
     errors,
     curl: 'curl -X PUT "localhost:4100/v1/nodes/gone/successor?by=n1&dry-run"',
@@ -114,13 +75,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     summary: "Force recovery without permanently lost nodes",
     details:
       "This node becomes the only acceptor of the groups in which it is the most up-to-date survivor. Writes that only the lost nodes had are lost. `carillon recover` performs all steps.",
-    query: {
-      lost: {
-        ...parameter.names("All nodes that cannot be reached, separated by commas.", "gone-1,gone-2"),
-        required: true,
-      },
-      ...giveUp,
-    },
     answers: { 200: { description: "The recovered groups.", body: { json: "Recovered" } } },
     errors: mutating,
     curl: 'curl -X POST "localhost:4100/v1/recovery?lost=gone-1,gone-2"',
@@ -128,10 +82,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
   "DELETE /v1/recovery": {
     id: "endRecovery",
     summary: "Remove the lost nodes after their groups have recovered",
-    query: {
-      lost: { ...parameter.names("The nodes, separated by commas.", "gone-1,gone-2"), required: true },
-      ...giveUp,
-    },
     answers: changed,
     errors,
     curl: 'curl -X DELETE "localhost:4100/v1/recovery?lost=gone-1,gone-2"',
@@ -141,13 +91,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     summary: "Give a region a group and a key prefix",
     details:
       "Its nodes must have joined. The cluster chooses the group's acceptors and learners from then on. The defaults are `node` and `home`.",
-    query: {
-      name: { ...parameter.text("The region's name.", "local"), required: true },
-      ...policy,
-      prefix: parameter.text("The keys that move to the region; NAME/ by default.", "eu/"),
-      group: parameter.text("An existing group that the region takes over.", "main"),
-      ...dryRun,
-    },
     answers: { 201: changed[200] },
     errors,
     curl: 'curl -X POST "localhost:4100/v1/regions?name=local&survive=node&replicas=home"',
@@ -155,7 +98,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
   "PUT /v1/regions/{region}": {
     id: "setRegion",
     summary: "Change what a region's group survives, or where its replicas are",
-    query: { ...policy, ...dryRun },
     answers: changed,
     errors,
     curl: 'curl -X PUT "localhost:4100/v1/regions/local?replicas=all&dry-run"',
@@ -164,11 +106,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     id: "removeRegion",
     summary: "Remove a region's policy and group",
     details: "Its nodes stay in the cluster. Removing a region that is already removed succeeds.",
-    query: {
-      to: parameter.text("The region or group to which its keys move.", "eu"),
-      "keep-group": parameter.flag("Remove only the policy. The group keeps its keys and roles."),
-      ...dryRun,
-    },
     answers: changed,
     errors,
     curl: 'curl -X DELETE "localhost:4100/v1/regions/local?keep-group"',
@@ -185,18 +122,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     id: "addGroup",
     summary: "Add a group",
     details: "The new group has no keys. Use `PUT /v1/groups/{group}/keys` to move some to it.",
-    query: {
-      name: { ...parameter.text("The group's name.", "asia"), required: true },
-      acceptors: {
-        ...parameter.names("The acceptors, separated by commas, the preferred coordinator first.", "n1"),
-        required: true,
-      },
-      learners: parameter.names(
-        "The nodes that get replicas, separated by commas; by default, all.",
-        "n1",
-      ),
-      ...dryRun,
-    },
     answers: { 201: changed[200] },
     errors,
     curl: 'curl -X POST "localhost:4100/v1/groups?name=asia&acceptors=n1&dry-run"',
@@ -207,12 +132,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     details:
       "The keys must all belong to one group, which serves them until the copy is complete. Watches of them " +
       "end with `compacted` and must be restarted. With `prefix`, the logs that begin with it follow.",
-    query: {
-      from: parameter.text("The start of the range (inclusive); unbounded by default.", "asia/"),
-      to: parameter.text("The end of the range (exclusive); unbounded by default.", "asia0"),
-      prefix: parameter.text("Instead of `from` and `to`: the keys that begin with it.", "asia/"),
-      ...dryRun,
-    },
     answers: changed,
     errors,
     curl: 'curl -X PUT "localhost:4100/v1/groups/eu/keys?from=asia/&to=asia0&dry-run"',
@@ -223,12 +142,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     details:
       "Each move to the group that has keys in the range is cancelled as a whole, and its keys stay where they were. The " +
       "group need not be reachable. It is refused once the group may have accepted writes of the keys.",
-    query: {
-      from: parameter.text("The start of the range (inclusive); unbounded by default.", "asia/"),
-      to: parameter.text("The end of the range (exclusive); unbounded by default.", "asia0"),
-      prefix: parameter.text("Instead of `from` and `to`: the keys that begin with it.", "asia/"),
-      ...dryRun,
-    },
     answers: changed,
     errors,
     curl: 'curl -X DELETE "localhost:4100/v1/groups/eu/keys?from=asia/&to=asia0&dry-run"',
@@ -239,7 +152,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     details:
       "The logs keep their records, offsets, retention and consumers, and stay in use. Without parameters, all " +
       "logs move. `logMoves` shows the progress.",
-    query: movedLogs,
     answers: changed,
     errors,
     curl: 'curl -X PUT "localhost:4100/v1/groups/eu/logs?prefix=eu/&dry-run"',
@@ -250,7 +162,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     details:
       "Each move to the group that includes some of these logs is cancelled. Logs that have finished copying stay in the " +
       "group, which need not be reachable.",
-    query: movedLogs,
     answers: changed,
     errors,
     curl: 'curl -X DELETE "localhost:4100/v1/groups/eu/logs?prefix=eu/&dry-run"',
@@ -259,11 +170,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     id: "splitKeys",
     summary: "Split a range of keys between two groups",
     details: "The keys from `key` to the end of their range move to the group.",
-    query: {
-      key: { ...parameter.text("The first key of the second part.", "user/n"), required: true },
-      group: { ...parameter.text("The group that receives the second part.", "main"), required: true },
-      ...dryRun,
-    },
     answers: changed,
     errors,
     curl: 'curl -X PUT "localhost:4100/v1/splits?key=user/n&group=eu&dry-run"',
@@ -273,10 +179,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     summary: "Merge two ranges of keys",
     details:
       "The range that begins at `key` moves to the group of the range before it. If none begins there, nothing changes.",
-    query: {
-      key: { ...parameter.text("The first key of the second range.", "user/n"), required: true },
-      ...dryRun,
-    },
     answers: changed,
     errors,
     curl: 'curl -X DELETE "localhost:4100/v1/splits?key=user/n&dry-run"',
@@ -285,7 +187,6 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     id: "removeGroup",
     summary: "Remove a group that has no keys and no logs",
     details: "Removing a group that is already removed succeeds. The group's id is never reused.",
-    query: dryRun,
     answers: changed,
     errors,
     curl: 'curl -X DELETE "localhost:4100/v1/groups/asia?dry-run"',
@@ -293,22 +194,8 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
   "PUT /v1/groups/{group}": {
     id: "setGroup",
     summary: "Change a group's acceptors, learners or quorums",
-    query: {
-      acceptors: parameter.names(
-        "The acceptors, separated by commas, the preferred coordinator first.",
-        "n1",
-      ),
-      learners: parameter.names(
-        "The nodes that have replicas, separated by commas. New ones serve the group once they have caught up.",
-        "n1",
-      ),
-      q1: parameter.number("Election quorum (Paxos phase 1); a majority by default.", 1, 1),
-      q2: parameter.number("Write quorum (Paxos phase 2); a majority by default.", 1, 1),
-      shape: parameter.text("The replication topology.", "star", { enum: ["star", "ring"] }),
-      ...dryRun,
-    },
     answers: changed,
     errors,
     curl: 'curl -X PUT "localhost:4100/v1/groups/eu?acceptors=n1&dry-run"',
   },
-};
+});

@@ -1,12 +1,10 @@
 /** The routes for credentials and the audit trail. */
-import { auditIdPattern, auditPageMax } from "../../credentials/audit_record.ts";
+import { withQueries } from "./admin_query.ts";
 import { guarded } from "./failures.ts";
-import type { Failure, Operation, Parameters } from "./operation.ts";
+import type { Failure, Operation } from "./operation.ts";
 import * as parameter from "./parameters.ts";
 import { ref } from "./schema_fields.ts";
 
-const dryRun: Parameters = { "dry-run": parameter.flag("Return the result without applying the change.") };
-const local: Parameters = { local: parameter.flag("Read this node's replica, without a quorum.") };
 const timeout = parameter.duration("How long the body may take to arrive; 10 s by default.", "5s", "10m");
 const reading: readonly Failure[] = [...guarded, "closed", "timeout", "disk-full"];
 const revoking: readonly Failure[] = [...reading, "unsupported-type", "too-large"];
@@ -14,7 +12,7 @@ const adding: readonly Failure[] = [...revoking, "draining", "exists-differently
 
 const grants = [{ kind: "keys", prefix: "shop/", rights: ["write"] }];
 
-export const credentialOperations: Readonly<Record<string, Operation>> = {
+export const credentialOperations: Readonly<Record<string, Operation>> = withQueries({
   "GET /v1/whoami": {
     id: "whoami",
     summary: "Get the caller's own name, grants and expiry",
@@ -25,7 +23,6 @@ export const credentialOperations: Readonly<Record<string, Operation>> = {
   "GET /v1/credentials": {
     id: "listCredentials",
     summary: "List or export the credentials",
-    query: local,
     answers: {
       200: { description: "Credentials, with the hashes of their tokens.", body: { json: "Credentials" } },
     },
@@ -37,7 +34,7 @@ export const credentialOperations: Readonly<Record<string, Operation>> = {
     summary: "Create a token",
     details:
       "Only this response contains the token. Unless it is a dry run, the node must have a root token.",
-    query: { ...dryRun, timeout },
+    query: { timeout },
     refuses: { "idempotency-key": "the token is not stored, so a retry could not return it" },
     body: { "application/json": { schema: ref("NewToken"), example: { name: "shop", grants } } },
     answers: { 201: { description: "The token and its terms.", body: { json: "CreatedToken" } } },
@@ -48,13 +45,7 @@ export const credentialOperations: Readonly<Record<string, Operation>> = {
     id: "importCredentials",
     summary: "Import tokens by their hashes, or add issuers",
     details: "All are stored, or none. Credentials that the body does not name are kept.",
-    query: {
-      existing: parameter.text("What to do if a name belongs to a different credential.", "keep", {
-        enum: ["keep", "replace"],
-      }),
-      ...dryRun,
-      timeout,
-    },
+    query: { timeout },
     body: { "application/json": { schema: ref("Credentials"), example: { credentials: [] } } },
     answers: { 200: { description: "What was added or replaced.", body: { json: "ImportedCredentials" } } },
     errors: adding,
@@ -63,7 +54,6 @@ export const credentialOperations: Readonly<Record<string, Operation>> = {
   "DELETE /v1/credentials/{credential}": {
     id: "revokeCredential",
     summary: "Revoke a credential and end its streams",
-    query: { subject: parameter.text("Revoke only this subject's current JWTs.", "ada"), ...dryRun },
     answers: { 200: { description: "Whether the credential existed.", body: { json: "Revoked" } } },
     errors: revoking,
     curl: 'curl -X DELETE "localhost:4100/v1/credentials/shop?dry-run"',
@@ -71,15 +61,8 @@ export const credentialOperations: Readonly<Record<string, Operation>> = {
   "GET /v1/audit": {
     id: "listAuditRecords",
     summary: "Read the audit trail",
-    query: {
-      limit: parameter.number("At most this many records; 100 by default.", 10, 1, auditPageMax),
-      before: parameter.text("Only records older than the one with this `id`.", "ffffffffffff-00000000", {
-        pattern: auditIdPattern.source,
-      }),
-      ...local,
-    },
     answers: { 200: { description: "Records, newest first.", body: { json: "AuditPage" } } },
     errors: reading,
     curl: "curl localhost:4100/v1/audit",
   },
-};
+});

@@ -1,4 +1,5 @@
 /** The status routes, for operators, orchestrators and monitoring. */
+import { queryOf } from "./admin_query.ts";
 import { guarded } from "./failures.ts";
 import type { Failure, Operation } from "./operation.ts";
 import * as parameter from "./parameters.ts";
@@ -43,10 +44,7 @@ export const nodeOperations: Readonly<Record<string, Operation>> = {
     id: "listEvents",
     summary: "List or follow this node's events",
     query: {
-      after: parameter.text("Only events after the one with this `id`.", "", {
-        pattern: "^[0-9a-z]{1,12}-[0-9]{1,15}$",
-      }),
-      limit: parameter.number("At most this many events.", 1, 1),
+      ...queryOf("GET /v1/events"),
       follow: parameter.flag("Keep the stream open and send new events."),
     },
     headers: { "last-event-id": parameter.lastEventId("") },

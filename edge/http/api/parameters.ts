@@ -1,8 +1,7 @@
 /** Parts of paths, query parameters and request headers that several routes have. */
+import { positionPattern } from "../../schema.ts";
 import { defaultHttpLimits as limits } from "../limits.ts";
 import type { Parameter, Parameters, Schema } from "./operation.ts";
-
-export const positionPattern = "^[0-9a-f]{20}$";
 
 export function text(description: string, example: string, schema: Schema = {}): Parameter {
   return { description, schema: { type: "string", ...schema }, example };

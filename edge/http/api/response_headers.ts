@@ -1,7 +1,7 @@
 /** The response headers. All of them are exposed to allowed CORS origins. */
+import { positionPattern } from "../../schema.ts";
 import type { ErrorCode } from "../../../core/errors.ts";
 import type { Schema } from "./operation.ts";
-import { positionPattern } from "./parameters.ts";
 
 interface Header {
   readonly description: string;

@@ -1,6 +1,6 @@
 /** The building blocks of the JSON Schemas. */
+import { positionPattern } from "../../schema.ts";
 import type { Schema } from "./operation.ts";
-import { positionPattern } from "./parameters.ts";
 
 /** An object with these fields. A name that ends in "?" marks an optional field. */
 export function object(fields: Readonly<Record<string, Schema>>, description?: string): Schema {

@@ -1,5 +1,6 @@
 /** JSON Schemas of the response bodies. Clients should ignore unknown fields. */
 import { problems } from "../../formats/problems.ts";
+import { jsonSchemas } from "../../schema.ts";
 import { clusterSchemas } from "./cluster_schemas.ts";
 import { credentialSchemas } from "./credential_schemas.ts";
 import { dataSchemas } from "./data_schemas.ts";
@@ -8,7 +9,7 @@ import { count, number, object, one, text } from "./schema_fields.ts";
 
 export const schemas = {
   ...dataSchemas,
-  ...clusterSchemas,
+  ...jsonSchemas(clusterSchemas),
   ...credentialSchemas,
   Version: object({ name: text(), version: text(), api: text(), node: text(), runtime: text() }),
   Explanation: object({ code: text(), status: count(), title: text(), meaning: text() }),

@@ -1,4 +1,5 @@
 /** The route of transactions. */
+import { positionPattern } from "../../schema.ts";
 import { receiving, repeating } from "./failures.ts";
 import type { Operation, Schema } from "./operation.ts";
 import * as parameter from "./parameters.ts";
@@ -41,7 +42,7 @@ export const txnOperations: Readonly<Record<string, Operation>> = {
               "key?": key,
               "key64?": key64,
               "range?": object(bounds),
-              "since?": { type: "string", pattern: parameter.positionPattern },
+              "since?": { type: "string", pattern: positionPattern },
               "version?": { type: ["string", "null"] },
               ...value,
             }),

@@ -1,7 +1,7 @@
 /** `carillon.admin` behaves the same for an embedded node and over HTTP. */
 import { describe, expect, test } from "bun:test";
 import { type Admin, CarillonError, type LocalCarillon, open } from "../../../mod.ts";
-import { adminChanges } from "../../../edge/admin/api.ts";
+import type { AdminChanges } from "../../../edge/admin/api.ts";
 import { readBackup } from "../../../edge/backup/content.ts";
 import { until } from "../../harness/until.ts";
 
@@ -277,7 +277,7 @@ describe("a client whose node misbehaves", () => {
   const serve = (respond: (request: Request) => Response | Promise<Response>) =>
     Bun.serve({ hostname: "127.0.0.1", port: 0, fetch: respond });
 
-  const changes: Readonly<Record<keyof typeof adminChanges, readonly unknown[]>> = {
+  const changes: Readonly<Record<keyof AdminChanges, readonly unknown[]>> = {
     inviteNode: ["n"],
     removeNode: ["n"],
     replaceNode: ["n", "m"],
@@ -309,7 +309,7 @@ describe("a client whose node misbehaves", () => {
     for (const [method, given] of Object.entries(changes)) {
       expect([method, (await failure(admin[method]!(...given))).outcome]).toEqual([method, "unknown"]);
     }
-    expect(requests).toBe(Object.keys(adminChanges).length);
+    expect(requests).toBe(Object.keys(changes).length);
     expect((await failure(client.admin.removeNode("n", { dryRun: true }))).outcome).toBe("none");
     expect((await failure(client.admin.config())).outcome).toBe("none");
   });

@@ -21,13 +21,8 @@ import { learnersOf, markReady } from "../../../edge/cluster/learners.ts";
 import { prefixRange } from "../../../edge/cluster/prefixes.ts";
 import { giveUpLost, removeLost } from "../../../edge/cluster/recovery.ts";
 import { namesOf } from "../../../edge/cluster/refusals.ts";
-import {
-  addRegion,
-  endRegion,
-  type NewRegion,
-  removeRegion,
-  setRegion,
-} from "../../../edge/cluster/regions/changes.ts";
+import type { NewRegion } from "../../../edge/cluster/regions/arguments.ts";
+import { addRegion, endRegion, removeRegion, setRegion } from "../../../edge/cluster/regions/changes.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { RegionKeeper } from "../../../edge/cluster/regions/keeper.ts";
 import { placed } from "../../../edge/cluster/regions/roles.ts";

@@ -1,0 +1,175 @@
+/** The objects that administration calls take. */
+import { auditIdPattern, auditPageMax } from "../credentials/audit_record.ts";
+import {
+  about,
+  commaList,
+  flag,
+  integer,
+  matching,
+  nonEmpty,
+  object,
+  one,
+  opaque,
+  optional,
+  rule,
+  type Static,
+  text,
+  textOrNull,
+  unchecked,
+} from "../schema.ts";
+
+export const nodeNames = rule("a list of one or more node names", commaList);
+const positive = integer(1, Number.MAX_SAFE_INTEGER, "a positive integer");
+
+export type AdminOptions = Static<typeof AdminOptions>;
+export const AdminOptions = object({
+  signal: optional(
+    opaque<AbortSignal>(
+      "AbortSignal",
+      "an AbortSignal",
+      (value) => typeof (value as AbortSignal | null)?.addEventListener === "function",
+    ),
+  ),
+  // The transport checks it, as for every other call.
+  timeoutMs: optional(unchecked<number>("number"), "Default 30 000 for a change, otherwise 10 000."),
+});
+const call = AdminOptions.entries;
+
+const dryRun = optional(flag, "Validates the change and returns its result, without applying it.");
+const local = optional(flag, "Reads the node's own replica, which needs no quorum and may be stale.");
+
+export type ChangeOptions = Static<typeof ChangeOptions>;
+export const ChangeOptions = object({ ...call, dryRun });
+
+export type InviteOptions = Static<typeof InviteOptions>;
+export const InviteOptions = object({
+  ...call,
+  region: optional(text, "The node's region. Default `local`.", "iad"),
+  link: optional(
+    text,
+    "Where other nodes connect, as `HOST:PORT`. Default `NAME:4101`.",
+    "iad-4.internal:4101",
+  ),
+  http: optional(
+    text,
+    "The URL of the node's HTTP API. Default `http://NAME:4100`.",
+    "http://iad-4.internal:4100",
+  ),
+  dryRun,
+});
+
+export type GroupRoles = Static<typeof GroupRoles>;
+export const GroupRoles = object({
+  acceptors: about(nodeNames, "The acceptors, the preferred coordinator first.", "n1"),
+  learners: optional(
+    nodeNames,
+    "The nodes that replicate the group, including the acceptors. Default: all nodes.",
+    "n1",
+  ),
+});
+
+export type GroupUpdate = Static<typeof GroupUpdate>;
+export const GroupUpdate = object({
+  acceptors: optional(GroupRoles.entries.acceptors),
+  learners: optional(
+    nodeNames,
+    "The nodes that have replicas. New ones serve the group once they have caught up.",
+    "n1",
+  ),
+  q1: optional(positive, "Election quorum (Paxos phase 1); a majority by default.", "1"),
+  q2: optional(
+    positive,
+    "Write quorum (Paxos phase 2); a majority by default. With `q1`, it must exceed the acceptor count.",
+    "1",
+  ),
+  shape: optional(one("star", "ring"), "The replication topology.", "star"),
+}, "Omitted fields keep their values.");
+
+export type MoveRange = Static<typeof MoveRange>;
+export const MoveRange = object({
+  from: optional(text, "The start of the range (inclusive); unbounded by default.", "asia/"),
+  to: optional(textOrNull, "The end of the range (exclusive); unbounded by default.", "asia0"),
+  prefix: optional(
+    nonEmpty,
+    "Instead of the bounds: the keys that begin with it. The logs that begin with it move too.",
+    "asia/",
+  ),
+});
+
+export type MovedLogs = Static<typeof MovedLogs>;
+export const MovedLogs = object({
+  name: optional(nonEmpty, "One log, with its default dead-letter log.", "audit"),
+  prefix: optional(nonEmpty, "Instead of `name`: the logs that begin with it.", "eu/"),
+  source: optional(nonEmpty, "The group or region that has the logs now.", "main"),
+}, "The logs that match all given fields; without any, all logs.");
+
+export type RecoveryOptions = Static<typeof RecoveryOptions>;
+export const RecoveryOptions = object({
+  ...call,
+  giveUp: optional(
+    rule("a list of one or more regions or groups", commaList),
+    "The regions or groups that only the lost nodes had. They continue empty: all their keys and logs are lost.",
+    "gone",
+  ),
+});
+
+export type EventsOptions = Static<typeof EventsOptions>;
+export const EventsOptions = object({
+  ...call,
+  after: optional(
+    matching("the id of an event", /^[0-9a-z]{1,12}-[0-9]{1,15}$/),
+    "Only events after the one with this `id`. If the node does not retain that event, all retained events.",
+    "",
+  ),
+  limit: optional(positive, "At most this many events.", "1"),
+});
+
+export type BackupOptions = Static<typeof BackupOptions>;
+export const BackupOptions = object({
+  ...call,
+  partial: optional(flag, "Omits the groups that have no quorum instead of failing."),
+});
+
+export type IssuerOptions = Static<typeof IssuerOptions>;
+export const IssuerOptions = object({
+  ...call,
+  dryRun,
+  replace: optional(flag, "Replaces a credential of this name. Revoked subjects stay revoked."),
+});
+
+export type ImportOptions = Static<typeof ImportOptions>;
+export const ImportOptions = object({
+  ...call,
+  existing: optional(
+    one("keep", "replace"),
+    "What to do if a name belongs to a different credential. Default: fail with `exists-differently`, and change nothing.",
+    "keep",
+  ),
+  dryRun,
+});
+
+export type RevokeOptions = Static<typeof RevokeOptions>;
+export const RevokeOptions = object({
+  ...call,
+  subject: optional(
+    nonEmpty,
+    "Keeps an issuer, and revokes the JWTs that it has issued to this subject so far, and those of the next 30 seconds.",
+    "ada",
+  ),
+  dryRun,
+});
+
+export type ListOptions = Static<typeof ListOptions>;
+export const ListOptions = object({ ...call, local });
+
+export type AuditOptions = Static<typeof AuditOptions>;
+export const AuditOptions = object({
+  ...call,
+  limit: optional(integer(1, auditPageMax, `from 1 to ${auditPageMax}`), "Default 100, at most 1 000.", "10"),
+  before: optional(
+    matching("the id of an audit record", auditIdPattern),
+    "The `id` of the last record of the previous page.",
+    "ffffffffffff-00000000",
+  ),
+  local,
+});

@@ -1,0 +1,133 @@
+/** What administration calls return, besides the configuration. */
+import { ClusterConfig, Emptied, QuorumLoss } from "../cluster/config_view.ts";
+import type { NodeEvent } from "../health/event.ts";
+import {
+  about,
+  count,
+  dateTime,
+  extensible,
+  flag,
+  list,
+  maybe,
+  number,
+  object,
+  one,
+  orNull,
+  position,
+  type Schema,
+  type Static,
+  text,
+  texts,
+} from "../schema.ts";
+
+export type InviteResult = Static<typeof InviteResult>;
+export const InviteResult = object({
+  ...ClusterConfig.entries,
+  invitation: orNull(text, "The secret for `carillon start --join`, valid for an hour. Null for a dry run."),
+});
+
+export type PrefixWrites = Static<typeof PrefixWrites>;
+export const PrefixWrites = object({
+  prefix: about(
+    text,
+    "The keys up to their last `/` or `:`, at most the fourth. Empty for keys without one.",
+  ),
+  group: text,
+  writes: count,
+  samples: about(count, "The number of sampled writes on which the estimate rests."),
+}, "An estimate of the writes of the last ten minutes to some keys of one group.");
+
+export type WriteReport = Static<typeof WriteReport>;
+export const WriteReport = object({ node: text, prefixes: list(PrefixWrites, "The most written first.") });
+
+export type RecoveryStatus = Static<typeof RecoveryStatus>;
+export const RecoveryStatus = object({
+  losses: list(QuorumLoss, "Empty while every group of the node has a quorum."),
+  silent: about(texts, "The members that the node cannot reach. A recovery must name all of them."),
+  emptied: maybe(
+    Emptied,
+    "Absent unless nodes that are up have lost data that a group needs. A recovery names them, but keeps them.",
+  ),
+});
+
+export type LinkStatus = Static<typeof LinkStatus>;
+export const LinkStatus = object(
+  {
+    peer: about(text, "The other node."),
+    region: text,
+    connected: flag,
+    suspected: about(flag, "Whether heartbeats are overdue."),
+    rttMs: orNull(number, "The round-trip time."),
+    heardMsAgo: orNull(
+      number,
+      "Time since the last heartbeat. Null if nothing was ever received from the peer.",
+    ),
+    learnedKey: orNull(
+      text,
+      "The peer's node key if it was learned through a join token; null if it is configured.",
+    ),
+    address: maybe(text),
+    connectedMs: maybe(orNull(number)),
+    driver: maybe(one("udp", "h2")),
+    reason: maybe(text, "Why this driver was chosen."),
+    lossRatio: maybe(orNull(number)),
+    mtuBytes: maybe(orNull(count)),
+    congestionWindowBytes: maybe(orNull(count)),
+    retransmitted: maybe(orNull(count), "Packets."),
+    lost: maybe(orNull(count), "Packets."),
+    sent: maybe(count, "Messages."),
+    received: maybe(count, "Messages."),
+    dropped: maybe(count, "Messages that were not sent."),
+    sentBytes: maybe(count),
+    receivedBytes: maybe(count),
+    queuedBytes: maybe(count),
+    reconnects: maybe(count),
+    udp: maybe(
+      orNull(object({
+        state: one("trying", "open", "failing"),
+        failure: orNull(text),
+        failingMs: orNull(number),
+        passedBytes: orNull(count, "The largest datagram that arrived."),
+        stuckBytes: orNull(count, "The smallest datagram that did not."),
+      })),
+      "The state of the UDP path, also while HTTP/2 is in use. Null if UDP is not tried.",
+    ),
+  },
+  "The link to one peer. Optional fields are absent without a link driver, and null if the driver cannot measure them.",
+);
+
+export type LinkReport = Static<typeof LinkReport>;
+export const LinkReport = object({
+  node: about(text, "The responding node."),
+  at: about(dateTime, "The node's wall clock (RFC 3339), for estimating clock offsets."),
+  links: list(LinkStatus),
+  counts: orNull(
+    object({ handshakes: count, handshakesRefused: count, datagramsIgnored: count }),
+    "Since the node started. Null for a node without peers.",
+  ),
+  position,
+});
+
+/** `text` describes the event, so a reader need not know every kind. */
+export type DescribedEvent = NodeEvent & { readonly text: string };
+export const DescribedEvent = extensible(object({
+  id: about(text, "Send it as `after` to continue after this event."),
+  at: dateTime,
+  node: text,
+  kind: text,
+  text: about(text, "A human-readable description."),
+}, "The other fields depend on the kind.")) as Schema as Schema<DescribedEvent>;
+
+export type EventPage = Static<typeof EventPage>;
+export const EventPage = object({
+  events: list(DescribedEvent, "Oldest first."),
+  next: about(text, "Pass it as `after` to continue."),
+});
+
+export type Readiness = Static<typeof Readiness>;
+export const Readiness = object({
+  ready: flag,
+  checks: list(
+    object({ name: text, ok: flag, reason: about(text, "Why the check failed; empty if it passed.") }),
+  ),
+});
