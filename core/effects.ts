@@ -6,9 +6,9 @@
 import type { Entry } from "./entry.ts";
 import type { ErrorCode } from "./errors.ts";
 import type { Repetition, SnapshotMetadata, SparseIndexEntry } from "./snapshot_metadata.ts";
-import type { Ballot, GroupId, Instance, Lsn, Millis, NodeId, Stamp } from "./ids.ts";
+import type { Ballot, GroupId, Instance, Lsn, Micros, Millis, NodeId, Stamp } from "./ids.ts";
 import type { Message } from "./message.ts";
-import type { RelayedPart } from "./multi_group.ts";
+import type { Attempt } from "./multi_group.ts";
 import type { Position } from "./position.ts";
 import type { Topology } from "./topology.ts";
 
@@ -28,25 +28,10 @@ export type Input =
     readonly dueAt?: Millis;
   }
   /**
-   * Multicasts a command to several groups, at the same position in each (merge `ts`). This node
-   * must be a proposer of all of them.
+   * Proposes one attempt of multi-group commands (merge `ts`). It is refused in all groups or in none. Unless it is
+   * relayed, each group that misses its timestamp is reported in `misses`.
    */
-  | {
-    readonly kind: "multicast";
-    readonly ticket: number;
-    readonly groups: readonly GroupId[];
-    readonly payload: Uint8Array;
-    /**
-     * Each group delivers it without waiting for the others, and replicas decide its outcome: see
-     * multi_group.ts.
-     */
-    readonly isVoted?: boolean;
-    /** For a voted command, what each group gets instead of the whole payload. */
-    readonly parts?: ReadonlyMap<GroupId, Uint8Array> | undefined;
-    readonly dueAt?: Millis;
-  }
-  /** Proposes one group's part of another node's multi-group commands. */
-  | { readonly kind: "part"; readonly ticket: number; readonly part: RelayedPart }
+  | { readonly kind: "attempt"; readonly ticket: number; readonly attempt: Attempt }
   /** Another node has reported this value of its clock, outside a heartbeat. */
   | { readonly kind: "observe"; readonly stamp: Stamp }
   /** Another node has delivered this timestamp. Commands that are proposed here from now on are ordered after it. */
@@ -332,6 +317,15 @@ export interface Refusal {
   readonly reason: string;
 }
 
+/** A group has ordered a batch of this node after its proposed timestamp, so its commands have no effect. */
+export interface Miss {
+  readonly group: GroupId;
+  /** The proposed timestamp of the first command. */
+  readonly at: Stamp;
+  readonly count: number;
+  readonly late: Micros;
+}
+
 export interface Confirmation {
   readonly request: number;
   /** Every command at or before this position has been delivered to the subscription. */
@@ -358,6 +352,7 @@ export interface Effects {
    * be.
    */
   readonly refusals: readonly Refusal[];
+  readonly misses: readonly Miss[];
   /** Must be handled after the deliveries of this drain. */
   readonly confirmations: readonly Confirmation[];
   /** For the journal, which may carry them out late or never. */

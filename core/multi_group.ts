@@ -12,7 +12,7 @@
  * A *voted* batch leaves the second rule to the replicas (services/machines/parking). Each group
  * that has kept the timestamp delivers it without waiting for the others. Nothing in the core
  * carries it from one group to another, so each group's batch may hold only its own part of each
- * command.
+ * command. Batches that are not voted are no longer proposed, but old journals have them.
  *
  * A *relayed* batch is a voted one that a node proposes on behalf of another, which is not a member
  * of all the groups (services/commit).
@@ -29,13 +29,11 @@ export interface MultiGroupHeader {
   readonly relayedFor?: Origin;
 }
 
-/** One group's batch of commands that another node has addressed to `groups`, which are in ascending order. */
-export interface RelayedPart {
-  readonly group: GroupId;
+/** One attempt to order some commands in `groups`, which are in ascending order. */
+export interface Attempt extends Omit<MultiGroupHeader, "parts"> {
   readonly groups: readonly GroupId[];
-  readonly at: Stamp;
-  readonly origin: Origin;
-  readonly payloads: readonly Uint8Array[];
+  /** The commands for each group in which this node proposes: all of `groups`, or one if the attempt is relayed. */
+  readonly payloads: ReadonlyMap<GroupId, readonly Uint8Array[]>;
 }
 
 /** The batch in one group, with the proposer's sequence number in that group. */
@@ -51,6 +49,11 @@ export interface MultiGroupPart {
 export const missed = 1;
 
 const partBytes = 10;
+
+/** The most that the header adds to a batch for this many groups. */
+export function headerBytesMax(groups: number): number {
+  return 4 + 8 + partBytes * (groups + 1);
+}
 
 /**
  * The body of a multi-group batch starts with an extra, uncounted command: `at f64 · (group u16 ·
@@ -70,12 +73,6 @@ export function packMultiGroup(header: MultiGroupHeader, payloads: readonly Uint
     view.setFloat64(10 + partBytes * index, sequence, true);
   });
   return packCommands([head, ...payloads]);
-}
-
-/** The sequence numbers in the other groups are not known, so all parts have this batch's. */
-export function packRelayed({ groups, at, origin, payloads }: RelayedPart, sequence: number): Uint8Array {
-  const parts = groups.map((group) => ({ group, sequence }));
-  return packMultiGroup({ at, parts, isVoted: true, relayedFor: origin }, payloads);
 }
 
 /**
@@ -139,7 +136,7 @@ export function isVoted({ bytes }: Batch): boolean {
 }
 
 /** For a multi-group batch. */
-export function isRelayed({ bytes }: Batch): boolean {
+function isRelayed({ bytes }: Batch): boolean {
   return bytes[12] === 0 && bytes[13] === 0;
 }
 

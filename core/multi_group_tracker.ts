@@ -17,7 +17,6 @@ import {
   type GroupId,
   type Instance,
   type Lsn,
-  type Micros,
   type Millis,
   type NodeId,
   type Origin,
@@ -46,25 +45,6 @@ interface Open {
   nextAt: Millis;
 }
 
-/**
- * Notifications for the proposer of multi-group commands. Batches are identified by their first
- * part.
- */
-export interface OutcomeListener {
-  settled(first: MultiGroupPart, kept: boolean): void;
-  /** All groups that this node learns have decided the commands. */
-  ended(first: MultiGroupPart): void;
-  /** A group has missed a proposed timestamp by this much. */
-  late(group: GroupId, by: Micros): void;
-  /**
-   * A group has decided a voted batch of this node, `late` after its timestamp. The only
-   * notification for such batches.
-   */
-  logged(first: MultiGroupPart, group: GroupId, late: Micros): void;
-  /** The group has resumed from a checkpoint, so this node will not see its log up to there. */
-  onSnapshot(group: GroupId): void;
-}
-
 /** Commands whose outcome is known are remembered this long for groups that have not logged them. */
 const copiesMs = 60_000;
 
@@ -79,7 +59,6 @@ export class MultiGroupTracker {
   readonly #outcomes: Outcomes;
   /** Groups that have trimmed commands with unknowable outcomes since the last flush. */
   readonly #cut = new Set<Group>();
-  listener: OutcomeListener | null = null;
 
   constructor(context: Context, groups: ReadonlyMap<GroupId, Group>, isDurable: boolean) {
     this.#context = context;
@@ -94,21 +73,20 @@ export class MultiGroupTracker {
     const batch = multiGroupBatch(entry)!;
     const header = readMultiGroup(batch.bytes)!;
     if (header.relayedFor !== undefined) return;
-    if (header.isVoted) {
-      if (batch.origin === this.#origin) this.listener?.logged(header.parts[0]!, id, entry.stamp - header.at);
-      return;
+    const late = entry.stamp - header.at;
+    if (late !== 0 && batch.origin === this.#origin) {
+      this.#context.out.miss({ group: id, at: header.at, count: batch.count, late });
     }
+    if (header.isVoted) return;
     const name = nameOf(batch, header);
     const open = this.#open.get(name) ?? this.#begin(name, header, batch);
     open.locations.set(id, entry.instance);
     if (this.#outcomes.has(id, entry.instance)) this.#settle(open, repeats.at(entry.instance) === null);
-    else if (entry.stamp !== header.at) {
-      if (batch.origin === this.#origin) this.listener?.late(id, entry.stamp - header.at);
-      this.#settle(open, false);
-    } else if (open.kept.add(id).size === header.parts.length) this.#settle(open, true);
+    else if (late !== 0) this.#settle(open, false);
+    else if (open.kept.add(id).size === header.parts.length) this.#settle(open, true);
     // The outcome may be "kept" because of an entry that a forced recovery has lost. This late copy
     // is a different entry.
-    if (open.outcome === false || entry.stamp !== header.at) repeats.cancel(entry.instance);
+    if (open.outcome === false || late !== 0) repeats.cancel(entry.instance);
     this.#close(name, open);
   }
 
@@ -141,7 +119,6 @@ export class MultiGroupTracker {
       if (isCovered) this.#open.delete(name);
       else this.#close(name, open);
     }
-    this.listener?.onSnapshot(id);
   }
 
   /**
@@ -154,11 +131,6 @@ export class MultiGroupTracker {
       if (open.locations.size === 0) this.#open.delete(name);
       else this.#close(name, open);
     }
-  }
-
-  /** Whether this node will learn the outcome of its own batch, as far as that has been ordered. */
-  knows(first: MultiGroupPart): boolean {
-    return this.#open.has(`${this.#origin} ${first.group} ${first.sequence}`);
   }
 
   /**
@@ -193,16 +165,6 @@ export class MultiGroupTracker {
   firstNeeded(group: Group): Instance {
     if (this.#cut.has(group)) return group.log.trimmed + 1;
     return Math.min(this.#firstOpen(group), this.#outcomes.firstNeeded(group.id, group.log.first));
-  }
-
-  /** The group that has blocked this one since `before` or earlier; 0 if none. */
-  holdsUp(group: GroupId, before: Millis): GroupId {
-    for (const open of this.#open.values()) {
-      if (open.since < before && open.outcome === null && open.locations.has(group)) {
-        return missing(open)[0]?.group ?? 0;
-      }
-    }
-    return 0;
   }
 
   /** Handles an outcome query or its response. */
@@ -252,7 +214,6 @@ export class MultiGroupTracker {
       if (open.locations.size === 0) this.#open.delete(name);
       else this.#close(name, open);
     }
-    this.listener?.onSnapshot(id);
   }
 
   get wakeAt(): Millis {
@@ -268,7 +229,7 @@ export class MultiGroupTracker {
       if (now < open.nextAt) continue;
       open.nextAt = now + resendMs;
       if (open.outcome !== null && now > open.since + copiesMs) {
-        this.#end(name, open);
+        this.#open.delete(name);
         continue;
       }
       for (const { group, sequence } of missing(open)) {
@@ -360,19 +321,13 @@ export class MultiGroupTracker {
         this.#groups.get(id)!.repeats.cancel(instance);
       }
     }
-    if (open.batch.origin === this.#origin) this.listener?.settled(open.header.parts[0]!, outcome);
   }
 
   #close(name: string, open: Open): void {
     if (open.outcome === null) return;
     if (open.header.parts.some((part) => this.#awaits(open, part))) return;
     this.#outcomes.add(open.locations);
-    this.#end(name, open);
-  }
-
-  #end(name: string, { batch, header }: Open): void {
     this.#open.delete(name);
-    if (batch.origin === this.#origin) this.listener?.ended(header.parts[0]!);
   }
 }
 

@@ -3,7 +3,7 @@
  * inputs and drains its effects.
  */
 import { assert, unreachable } from "./assert.ts";
-import { MultiGroupProposer, type Timing } from "./multi_group_proposer.ts";
+import { earliestIn, proposeParts, type Timing } from "./group/parts.ts";
 import { HybridClock } from "./clock.ts";
 import { Ceiling } from "./ceiling.ts";
 import { Confirmations } from "./confirm.ts";
@@ -79,7 +79,6 @@ export class CoreNode {
   readonly #outside: Outside;
   readonly #relay: Relay;
   readonly #multiGroup: MultiGroupTracker;
-  readonly #multiGroupProposer: MultiGroupProposer;
   readonly #heartbeats: Heartbeats;
   readonly #ceiling: Ceiling;
   readonly #durable: boolean;
@@ -126,7 +125,6 @@ export class CoreNode {
     this.#ceiling = new Ceiling(this.#context);
     this.#merges = new Merges(this.#context, this.#groups);
     this.#multiGroup = new MultiGroupTracker(this.#context, this.#groups, this.#durable);
-    this.#multiGroupProposer = new MultiGroupProposer(this.#context, this.#multiGroup);
     const groups = this.#groups;
     const contacts = this.#contacts = new Contacts(this.#context, groups);
     const directory = this.#directory = new Directory(this.#context, groups, contacts);
@@ -263,10 +261,8 @@ export class CoreNode {
         return this.#receive(input.from, input.message);
       case "propose":
         return this.#propose(input);
-      case "multicast":
-        return this.#multicast(input);
-      case "part":
-        return this.#proposePart(input);
+      case "attempt":
+        return this.#attempt(input);
       case "observe":
         this.#context.delivered = Math.max(this.#context.delivered, input.stamp);
         return this.#context.clock.see(input.stamp);
@@ -349,7 +345,6 @@ export class CoreNode {
     if (this.#context.now >= this.#timersAt) this.#wake();
     if (this.#started && this.#durable) this.#ceiling.raise();
     if (this.#durable && this.#context.topology.changes) this.#context.incarnations.note(this.#context.out);
-    this.#multiGroupProposer.flush();
     this.#outside.flush();
     for (const group of this.#groups.values()) group.flush();
     this.#multiGroup.flush();
@@ -439,7 +434,7 @@ export class CoreNode {
     const coordinator = group.coordinator.ballot !== 0 ? this.#context.self : group.lease.holder;
     if (coordinator === 0) return null;
     this.#context.timekeeper.tick(now);
-    return { coordinator, earliest: this.#multiGroupProposer.earliest(group) };
+    return { coordinator, earliest: earliestIn(group, coordinator) };
   }
 
   view(): NodeView {
@@ -530,20 +525,13 @@ export class CoreNode {
     return group.shape.isFollower || !group.shape.holders.includes(self);
   }
 
-  #proposePart({ ticket, part }: Input & { kind: "part" }): void {
-    const group = this.#groups.get(part.group);
-    if (group && !this.#isOutside(group.id)) return this.#multiGroupProposer.proposePart(ticket, group, part);
-    this.#context.out.refuse({ ticket, code: "joining", reason: `this node has left group ${part.group}` });
-  }
-
-  #multicast(input: Input & { kind: "multicast" }): void {
-    const { ticket, groups, payload, isVoted, parts, dueAt = Infinity } = input;
-    const { out, now } = this.#context;
-    const addressed = [...new Set(groups)].sort((a, b) => a - b).flatMap((id) => this.#groups.get(id) ?? []);
-    if (now > dueAt) out.refuse({ ticket, ...tooLate });
-    else if (addressed.length === groups.length) {
-      this.#multiGroupProposer.multicast(ticket, addressed, payload, isVoted, parts);
-    } else out.refuse({ ticket, code: "internal", reason: "this node is not a member of all its groups" });
+  #attempt({ ticket, attempt }: Input & { kind: "attempt" }): void {
+    const ids = [...attempt.payloads.keys()];
+    const left = ids.find((id) => !this.#groups.has(id) || this.#isOutside(id));
+    const refusal = left === undefined
+      ? proposeParts(ids.map((id) => this.#groups.get(id)!), attempt)
+      : { code: "joining", reason: `this node has left group ${left}` } as const;
+    if (refusal !== null) this.#context.out.refuse({ ticket, ...refusal });
   }
 
   #persisted(upTo: Lsn): void {
@@ -577,7 +565,7 @@ export class CoreNode {
   }
 
   #wakeAt(): Millis {
-    let at = Math.min(this.#confirmations.wakeAt, this.#multiGroup.wakeAt, this.#multiGroupProposer.wakeAt);
+    let at = Math.min(this.#confirmations.wakeAt, this.#multiGroup.wakeAt);
     for (const group of this.#groups.values()) at = Math.min(at, group.wakeAt());
     this.#timersAt = at;
     return Math.min(at, this.#outside.wakeAt, this.#heartbeats.wakeAt);

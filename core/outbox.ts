@@ -7,6 +7,7 @@ import type {
   Envelope,
   JournalRecord,
   Lost,
+  Miss,
   ReadRequest,
   Refusal,
   Trim,
@@ -15,6 +16,7 @@ import type { GroupId, Lsn, Millis, NodeId } from "./ids.ts";
 import type { Message } from "./message.ts";
 
 const noneBlocked: readonly BlockedSubscription[] = [];
+const noMisses: readonly Miss[] = [];
 
 export class Outbox {
   #send: Envelope[] = [];
@@ -23,6 +25,8 @@ export class Outbox {
   #reads: ReadRequest[] = [];
   #deliveries: Delivery[] = [];
   #refusals: Refusal[] = [];
+  /** Usually empty. */
+  #misses: readonly Miss[] = noMisses;
   #confirmations: Confirmation[] = [];
   #trims: Trim[] = [];
   #lost: Lost[] = [];
@@ -66,6 +70,10 @@ export class Outbox {
     this.#refusals.push(refusal);
   }
 
+  miss(miss: Miss): void {
+    this.#misses = [...this.#misses, miss];
+  }
+
   confirm(confirmation: Confirmation): void {
     this.#confirmations.push(confirmation);
   }
@@ -98,6 +106,7 @@ export class Outbox {
       reads: this.#reads,
       deliveries: this.#deliveries,
       refusals: this.#refusals,
+      misses: this.#misses,
       confirmations: this.#confirmations,
       trims: this.#trims,
       lost: this.#lost,
@@ -112,6 +121,7 @@ export class Outbox {
     this.#reads = [];
     this.#deliveries = [];
     this.#refusals = [];
+    this.#misses = noMisses;
     this.#confirmations = [];
     this.#trims = [];
     this.#lost = [];

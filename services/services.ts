@@ -31,9 +31,7 @@ import { commands, deliveries } from "./dispatch/gather/ordered.ts";
 import { Outages } from "./call/outages.ts";
 import { blockedAt, refusalOfPart } from "./call/blocked.ts";
 import { PeerCodec } from "./call/peers/codec.ts";
-import { openRelay, type Relay } from "./commit/relay.ts";
-import { Resolver } from "./commit/resolver.ts";
-import { Tally } from "./commit/tally.ts";
+import { AtomicCommit } from "./commit/commit.ts";
 import { partitionsOf } from "./call/partitions.ts";
 import { Peers } from "./call/peers/peers.ts";
 import type { PeerTransport } from "./call/peers/transport.ts";
@@ -179,30 +177,15 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const replicas = new Replicas(orderer, requests, limits, options.checksum);
   const outcomeQueries = new OutcomeQueries(orderer, replicas.decider, options.after);
   replicas.onBlocked = (group, blocked) => outcomeQueries.ask(group, blocked);
-  const tally = new Tally(requests);
-  const resolver = new Resolver({
-    orderer,
-    after: options.after,
-    replicas: () => replicas.ofUsers,
-    replicaOf: (group, service) => replicas.replicaOf(group, service),
-    commitsKept: limits.commitsKept,
-    hasRelayed: (group, command) => relay.delegate.hasProposed(group, command),
-  });
-  const relay: Relay = openRelay({
+  const commit = new AtomicCommit({
     orderer,
     after: options.after,
     codec: new PeerCodec([]),
     requests,
     replicas,
-    tally,
-    resolver,
+    commitsKept: limits.commitsKept,
     refusal: (replica, part) => refusalOfPart(orderer, replica, part),
   });
-  replicas.parkingEvents = {
-    onVote: (command, cast) =>
-      command.isRelayed ? relay.delegate.onVote(command, cast) : tally.onVote(command.request, cast),
-    changed: (command) => resolver.changed(command),
-  };
   const feeds = new Set<Endable>();
   const context: StreamContext = {
     orderer,
@@ -215,9 +198,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     requests,
     replicas,
     outages: new Outages(orderer, requests, options.after),
-    tally,
-    relay: relay.proposer,
-    isParking: () => resolver.isBusy,
+    commit,
     limits,
     keySpace: options.keySpace ?? unlimitedKeys,
     readGate: new ReadGate(limits.readBytes, options.after),
@@ -308,8 +289,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
       requests.close();
       context.outages.close();
       outcomeQueries.close();
-      resolver.close();
-      relay.close();
+      commit.close();
       upgraded.close();
       catalogMove.close();
       for (const feed of [...feeds]) {

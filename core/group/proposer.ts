@@ -7,7 +7,6 @@ import type { Refusal } from "../effects.ts";
 import type { Context } from "../context.ts";
 import { noCoordinator } from "../founding.ts";
 import { type Ballot, type GroupId, type Millis, type NodeId, type Origin, origin } from "../ids.ts";
-import { isRelayed } from "../multi_group.ts";
 import type { GroupSpec } from "../topology.ts";
 
 /** What a proposer needs of a group, which this node need not host (see core/outside.ts). */
@@ -68,7 +67,7 @@ export class Proposer {
 
   propose(ticket: number, payload: Uint8Array): void {
     const { context, context: { limits } } = this.#group;
-    const refusal = this.refusal(payload);
+    const refusal = this.refusal(payload.byteLength);
     if (refusal !== null) return context.out.refuse({ ticket, ...refusal });
     this.#open.push(payload);
     this.#openBytes += payload.byteLength + 4;
@@ -76,19 +75,19 @@ export class Proposer {
     if (this.#openBytes >= limits.batchBytes || this.#open.length >= limits.batchCommands) this.#close();
   }
 
-  /** Why this command cannot be proposed now; null if it can. */
-  refusal(payload: Uint8Array): Omit<Refusal, "ticket"> | null {
+  /** Why `count` commands of `bytes` in all cannot be proposed now; null if they can. */
+  refusal(largest: number, count: number = 1, bytes: number = largest): Omit<Refusal, "ticket"> | null {
     const { context, context: { limits }, spec, lease } = this.#group;
-    if (payload.byteLength > limits.payloadBytesMax) {
-      const reason = `a command of ${payload.byteLength} bytes exceeds ${limits.payloadBytesMax}`;
+    if (largest > limits.payloadBytesMax) {
+      const reason = `a command of ${largest} bytes exceeds ${limits.payloadBytesMax}`;
       return { code: "too-large", reason };
     }
     if (!spec.proposers.includes(context.self)) {
       return { code: "internal", reason: `this node is not a proposer of group ${spec.name}` };
     }
     if (
-      this.pendingCommands >= limits.pendingCommands ||
-      this.pendingBytes + payload.byteLength > limits.pendingBytes
+      this.pendingCommands + count > limits.pendingCommands ||
+      this.pendingBytes + bytes > limits.pendingBytes
     ) {
       const reason = `${this.pendingCommands} commands of group ${spec.name} are waiting to be ordered`;
       return { code: "overloaded", reason };
@@ -115,25 +114,6 @@ export class Proposer {
     this.#open = [];
     this.#openBytes = 0;
     this.#add({ origin: this.#origin, sequence: this.reserve(), count, bytes });
-  }
-
-  /**
-   * Multi-group commands count as pending from submission until their outcome is known, across
-   * retries.
-   */
-  hold(payload: Uint8Array): void {
-    this.#pendingCommands++;
-    this.#pendingBytes += payload.byteLength + 4;
-  }
-
-  release(payload: Uint8Array): void {
-    this.#pendingCommands--;
-    this.#pendingBytes -= payload.byteLength + 4;
-  }
-
-  /** Whether the group has decided this batch, as far as this node knows. */
-  isOrdered(sequence: number): boolean {
-    return this.#group.repeats.has(this.#origin, sequence);
   }
 
   /** A sequence number that no other batch gets. */
@@ -246,9 +226,7 @@ export class Proposer {
     }
   }
 
-  #count(batch: Batch, sign: 1 | -1): void {
-    const { isMultiGroup, bytes, count } = batch;
-    if (isMultiGroup && !isRelayed(batch)) return;
+  #count({ bytes, count }: Batch, sign: 1 | -1): void {
     this.#pendingBytes += sign * (bytes.byteLength + batchOverheadBytes);
     this.#pendingCommands += sign * count;
   }

@@ -10,11 +10,12 @@ import type {
   Envelope,
   Input,
   Lost,
+  Miss,
   ReadRequest,
   Refusal,
 } from "../../core/effects.ts";
 import type { GroupId, Lsn, Micros, Millis, Stamp } from "../../core/ids.ts";
-import type { Timing } from "../../core/multi_group_proposer.ts";
+import type { Timing } from "../../core/group/parts.ts";
 import type { CoreNode } from "../../core/node.ts";
 import type { Outage } from "../../core/outage.ts";
 import type { Leap, Times } from "../../core/timekeeper.ts";
@@ -27,6 +28,7 @@ export interface Outlets {
   send(envelope: Envelope): void;
   deliver(delivery: Delivery): void;
   refuse(refusal: Refusal): void;
+  miss(miss: Miss): void;
   confirm(confirmation: Confirmation): void;
   /** The subscription has ended, because the log that it needs next has been trimmed. */
   lose(lost: Lost): void;
@@ -64,6 +66,7 @@ export class Host {
   readonly #clock: Clock;
   readonly #outlets: Outlets;
   #inbox: Input[] = [];
+  readonly #beforeTick: (() => void)[] = [];
   #scheduled = false;
   #stopped = false;
   /** Records handed to the journal, and those known to be durable. */
@@ -99,6 +102,13 @@ export class Host {
   submit(input: Input): void {
     if (this.#stopped) return;
     this.#inbox.push(input);
+    this.#schedule();
+  }
+
+  /** Calls back at the start of the next tick, which steps what the callback submits. */
+  beforeTick(callback: () => void): void {
+    if (this.#stopped) return;
+    this.#beforeTick.push(callback);
     this.#schedule();
   }
 
@@ -182,8 +192,9 @@ export class Host {
   }
 
   #tick(): void {
-    this.#scheduled = false;
     if (this.#stopped) return;
+    while (this.#beforeTick.length > 0) this.#beforeTick.shift()!();
+    this.#scheduled = false;
     const inputs = this.#inbox.length > tickInputsMax ? this.#inbox.splice(0, this.#due()) : this.#inbox;
     if (inputs === this.#inbox) this.#inbox = [];
     else this.#schedule();
@@ -196,6 +207,7 @@ export class Host {
     if (this.times.leaps !== this.#leaps) this.#reportLeaps();
     for (const delivery of effects.deliveries) this.#outlets.deliver(delivery);
     for (const refusal of effects.refusals) this.#outlets.refuse(refusal);
+    for (const miss of effects.misses) this.#outlets.miss(miss);
     for (const confirmation of effects.confirmations) this.#outlets.confirm(confirmation);
     for (const { group, upTo } of effects.trims) this.#journal.trim(group, upTo);
     for (const lost of effects.lost) this.#outlets.lose(lost);
@@ -228,7 +240,7 @@ export class Host {
     const now = this.#clock.now();
     let ticket = 0;
     for (const input of inputs) {
-      if (input.kind === "propose" || input.kind === "part") ticket = input.ticket;
+      if (input.kind === "propose" || input.kind === "attempt") ticket = input.ticket;
       this.#core.step(input, now);
     }
     return ticket;

@@ -13,6 +13,7 @@ import type {
   Delivery,
   Envelope,
   Lost,
+  Miss,
   Refusal,
 } from "../../core/effects.ts";
 import { CarillonError, type ErrorCode, type ErrorDetails } from "../../core/errors.ts";
@@ -22,8 +23,8 @@ import type { Position } from "../../core/position.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import type {
   GroupOutage,
+  MultiGroupOrderer,
   Orderer,
-  Relaying,
   SessionOrder,
   SubscribeOptions,
   Subscription,
@@ -131,39 +132,21 @@ export class HostOrderer implements Orderer {
     this.#host!.submit({ kind: "propose", group, payload, ticket, dueAt: this.#now() + withinMs });
   }
 
-  multicast(
-    groups: readonly GroupId[],
-    payload: Uint8Array,
-    refused: (error: CarillonError) => void,
-    withinMs = Infinity,
-    isVoted = false,
-    parts?: ReadonlyMap<GroupId, Uint8Array>,
-  ): void {
-    const ticket = this.#admit(groups, payload, refused);
-    if (ticket === null) return;
-    this.#host!.submit({
-      kind: "multicast",
-      groups,
-      payload,
-      isVoted,
-      parts,
-      ticket,
-      dueAt: this.#now() + withinMs,
-    });
-  }
-
-  readonly relaying: Relaying = {
-    propose: (part, refused) => {
-      const { group, payloads } = part;
+  readonly multiGroup: MultiGroupOrderer = {
+    propose: (attempt, refused) => {
+      const groups = [...attempt.payloads.keys()];
+      const payloads = [...attempt.payloads.values()].flat();
       // On a full disk, the batch is refused if any of its commands is.
-      const lacksRoom = (payload: Uint8Array): boolean => this.disks!.refusal([group], payload) !== null;
+      const lacksRoom = (payload: Uint8Array): boolean => this.disks!.refusal(groups, payload) !== null;
       const ticket = this.#admit(
-        group,
+        groups,
         (this.disks?.isAny && payloads.find(lacksRoom)) || payloads[0]!,
         refused,
       );
-      if (ticket !== null) this.#host!.submit({ kind: "part", ticket, part });
+      if (ticket !== null) this.#host!.submit({ kind: "attempt", ticket, attempt });
     },
+    onMiss: (listener) => void (this.onMiss = listener),
+    beforeTick: (callback) => this.#host?.beforeTick(callback),
     timing: (group) => this.#host?.timing(group) ?? null,
     clock: () => this.#host?.clock() ?? { mono: this.#now(), stamp: 0 },
     observe: (stamp) => this.#host?.submit({ kind: "observe", stamp }),
@@ -367,6 +350,8 @@ export class HostOrderer implements Orderer {
   }
 
   // ── What the host calls ──────────────────────────────────────────────────────────────────────────────────
+
+  onMiss: (miss: Miss) => void = () => {};
 
   onDelivery(delivery: Delivery): void {
     this.#subscriptions.get(delivery.subscription)?.onDelivery(delivery);

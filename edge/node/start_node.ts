@@ -332,6 +332,7 @@ export class RunningNode {
         this.#idleCollector.delivered(delivery.to - delivery.from);
       },
       refuse: (refusal) => orderer.onRefusal(refusal),
+      miss: (miss) => orderer.onMiss(miss),
       confirm: (confirmation) => orderer.onConfirmation(confirmation),
       lose: (lost) => orderer.onLost(lost),
       blocked: (blocked) => orderer.onBlocked(blocked),

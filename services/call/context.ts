@@ -7,8 +7,7 @@ import type { KeySpace } from "./key_space.ts";
 import type { ReadGate } from "./read_gate.ts";
 import type { Outages } from "./outages.ts";
 import type { Peers } from "./peers/peers.ts";
-import type { RelayProposer } from "../commit/proposer.ts";
-import type { Tally } from "../commit/tally.ts";
+import type { AtomicCommit } from "../commit/commit.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Requests } from "../replica/requests.ts";
 import type { Replicas } from "../replica/replicas.ts";
@@ -22,12 +21,8 @@ export interface Context {
   readonly outages: Outages;
   /** Runs operations at the replicas of groups that this node lacks. */
   readonly peers: Peers;
-  /** Resolves requests whose commands several groups vote on. */
-  readonly tally: Tally;
-  /** Orders commands in groups of which this node has no replica. */
-  readonly relay: RelayProposer;
-  /** False while no replica here has a parked command. */
-  readonly isParking: () => boolean;
+  /** Orders and decides multi-group commands. */
+  readonly commit: AtomicCommit;
   readonly limits: ServiceLimits;
   readonly keySpace: KeySpace;
   readonly readGate: ReadGate;

@@ -26,15 +26,15 @@ export interface Command {
   readonly bytes: Uint8Array;
   /** What one of `groups` gets instead of `bytes`, so that its log holds no data of the others. */
   readonly partOf?: ((group: GroupId) => Uint8Array) | undefined;
-  /** Other nodes propose it and report the results: see services/relay. */
-  readonly isRelayed?: boolean;
+  /** Its one group treats it as a multi-group command. This node then needs no replica of it. */
+  readonly isVoted?: boolean;
   /** The bytes that identify the request under its idempotency key. Default: `bytes`. */
   readonly identity?: Uint8Array;
   readonly what: () => string;
   readonly options: IdempotentOptions | undefined;
 }
 
-/** How long a relayed request first waits for its earlier attempt, and how long at most. */
+/** How long a request first waits for an earlier attempt in groups of other nodes, and how long at most. */
 const keyInUseMs = 10;
 const keyInUseMsMax = 640;
 
@@ -123,7 +123,7 @@ async function sendOnce<T>(context: Context, command: Command, parts: number): P
         if (!(error instanceof KeyInUse)) throw error;
       }
       // This node cannot see when other groups release the key. The attempt that has just failed holds it in some.
-      if (command.isRelayed) await pause(context, command, waitMs);
+      if (isRemote(context, command)) await pause(context, command, waitMs);
     }
   } finally {
     context.running.delete(name);
@@ -158,46 +158,37 @@ function keyFreed(
 }
 
 function send<T>(context: Context, command: Command, parts: number): Promise<T> {
-  const { what, options, service, group, groups = [], awaited, bytes, isRelayed } = command;
-  const { orderer, limits, outages, requests } = context;
-  let forget = null as (() => void) | null;
+  const { what, options, service, group, groups, awaited, bytes, partOf } = command;
+  const { orderer, limits, outages, requests, commit } = context;
+  let end = null as (() => void) | null;
   const replies = requests.ask<T>({ what, options, write: true, parts }, function start(request): void {
-    if (!isRelayed && outages.holds(group, request, what, start)) return;
-    if (!isRelayed && awaited?.some((id) => outages.holds(id, request, what, start))) return;
-    const refused = (error: CarillonError): void => requests.fail(request, error);
-    const withinMs = options?.timeoutMs ?? limits.timeoutMs;
-    if (service < keyedBit && context.isParking()) {
-      refuseBlocked(context, groups.length > 1 ? groups : [group], service, bytes, what);
+    if (!isRemote(context, command)) {
+      if (outages.holds(group, request, what, start)) return;
+      if (awaited?.some((id) => outages.holds(id, request, what, start))) return;
     }
-    const payload = stamp(bytes, service, request);
-    if (isRelayed) return void (forget = relay(context, command, request));
-    if (groups.length < 2) return orderer.propose(group, payload, refused, withinMs);
-    forget = context.tally.expect(request, groups.length);
-    orderer.multicast(groups, payload, refused, withinMs, true, partsOf(command, request));
+    if (service < keyedBit && commit.isParking) {
+      refuseBlocked(context, groups ?? [group], service, bytes, what);
+    }
+    if (isMultiGroup(command)) {
+      end = commit.propose({ request, what, service, groups: groups!, bytes, partOf });
+    } else {
+      const refused = (error: CarillonError): void => requests.fail(request, error);
+      orderer.propose(group, stamp(bytes, service, request), refused, options?.timeoutMs ?? limits.timeoutMs);
+    }
   });
-  if (groups.length > 1 || isRelayed) replies.then(() => forget?.(), () => forget?.());
+  if (isMultiGroup(command)) replies.then(() => end?.(), () => end?.());
   const effects = effectsOf(options);
   if (effects !== undefined) record(effects, replies as Promise<Ordered>);
   return replies;
 }
 
-function partsOf(
-  { service, groups, partOf }: Command,
-  request: number,
-): Map<GroupId, Uint8Array> | undefined {
-  return partOf && new Map(groups!.map((group) => [group, stamp(partOf(group), service, request)]));
+function isMultiGroup({ groups, isVoted }: Command): boolean {
+  return isVoted === true || groups !== undefined && groups.length > 1;
 }
 
-/** Returns a function that is to be called when the request has ended. */
-function relay(context: Context, command: Command, request: number): () => void {
-  const { what, service, groups, bytes } = command;
-  const parts = partsOf(command, request) ?? new Map(groups!.map((group) => [group, bytes]));
-  const forget = context.tally.expect(request, parts.size);
-  const cancel = context.relay.multicast({ request, what, service: service % keyedBit, parts });
-  return () => {
-    forget();
-    cancel();
-  };
+/** Whether other nodes will propose some of its parts. They then report outages, too. */
+function isRemote({ peers }: Context, command: Command): boolean {
+  return isMultiGroup(command) && !command.groups!.every((id) => peers.serves(id));
 }
 
 /** Whether the command has changed nothing in any of its groups. */

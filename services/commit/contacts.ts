@@ -1,5 +1,5 @@
 /**
- * What an entry node knows of the groups that it has recently relayed commands to: their delegate, and which timestamp
+ * What an entry node knows of the groups that it has recently sent commands to: their delegate, and which timestamp
  * a part needs. It probes these groups, and sends a command only while all of its groups respond. Otherwise the
  * reachable groups would park it, and block its keys for the whole outage.
  */
@@ -14,7 +14,7 @@ import {
   type Stamp,
 } from "../../core/ids.ts";
 import { groupById, groupName, hasGroup } from "../../core/topology.ts";
-import type { Orderer, Relaying } from "../replica/orderer.ts";
+import type { Orderer } from "../replica/orderer.ts";
 import { anyIncarnation, type Courier } from "./courier.ts";
 import type { GroupState, Response } from "./notes.ts";
 
@@ -30,7 +30,6 @@ const marginMax: Micros = 50_000;
 
 export interface ContactsOptions {
   readonly orderer: Orderer;
-  readonly relaying: Relaying;
   readonly courier: Courier;
   readonly after: (ms: number, callback: () => void) => () => void;
   readonly localState: (group: GroupId) => GroupState;
@@ -169,8 +168,11 @@ export class Contacts {
 
   #useLocal(group: GroupId, contact: Contact): boolean {
     const { timing } = this.#options.localState(group);
-    if (timing === null) return false;
     const delegate = this.#options.orderer.origin;
+    if (timing === null) {
+      if (contact.delegate === delegate) contact.delegate = null;
+      return false;
+    }
     Object.assign(contact, { ...timing, delegate, sentMs: this.#now(), rttMs: 0, missing: [], silentMs: 0 });
     return true;
   }
@@ -208,14 +210,19 @@ export class Contacts {
   };
 
   #now(): Millis {
-    return this.#options.relaying.clock().mono;
+    return this.#options.orderer.multiGroup.clock().mono;
   }
 }
 
 /**
  * The earliest timestamp that the group would keep for a part that is sent at `nowMs`. The last response includes the
- * way to the group and the offset of its clock, so neither has to be known.
+ * way to the group and the offset of its clock, so neither has to be known. `isDirect`: no delegate has to receive it.
  */
-export function earliestAt({ earliest, sentMs, rttMs, margin }: Contact, nowMs: Millis): Stamp {
+export function earliestAt(
+  { earliest, sentMs, rttMs, margin }: Contact,
+  nowMs: Millis,
+  isDirect: boolean,
+): Stamp {
+  if (isDirect) return Math.ceil(earliest + margin);
   return Math.ceil(earliest + (nowMs - sentMs + rttMs / 50) * 1_000 + marginMin + margin);
 }

@@ -3,7 +3,7 @@
  * exchange no heartbeats, so every note carries its sender's clock.
  */
 import { type NodeId, type Origin, origin, originNode } from "../../core/ids.ts";
-import type { Orderer, Relaying } from "../replica/orderer.ts";
+import type { Orderer } from "../replica/orderer.ts";
 import { type Codec, decodeNote, encodeNote, type Message } from "./notes.ts";
 
 /** A larger message gets a note of its own, so that small ones do not wait for it on the link. */
@@ -16,7 +16,6 @@ export function anyIncarnation(node: NodeId): Origin {
 
 export class Courier {
   readonly #orderer: Orderer;
-  readonly #relaying: Relaying;
   readonly #codec: Codec;
   readonly #receive: (from: Origin, message: Message) => void;
   #queued = new Map<Origin, Message[]>();
@@ -24,12 +23,10 @@ export class Courier {
 
   constructor(
     orderer: Orderer,
-    relaying: Relaying,
     codec: Codec,
     receive: (from: Origin, message: Message) => void,
   ) {
     this.#orderer = orderer;
-    this.#relaying = relaying;
     this.#codec = codec;
     this.#receive = receive;
     orderer.listen((_from, bytes) => this.#onNote(bytes));
@@ -37,16 +34,18 @@ export class Courier {
 
   /** Best-effort. `to` may be this node. */
   send(to: Origin, message: Message): void {
-    if (this.#queued.size === 0) void Promise.resolve().then(() => this.#flush());
+    if (this.#queued.size === 0) void Promise.resolve().then(() => this.flush());
     if (!this.#queued.get(to)?.push(message)) this.#queued.set(to, [message]);
   }
 
   close(): void {
-    this.#flush();
+    this.flush();
     this.#isClosed = true;
   }
 
-  #flush(): void {
+  /** Sends what is queued now, rather than when the current task ends. */
+  flush(): void {
+    if (this.#queued.size === 0) return;
     const queued = this.#queued;
     this.#queued = new Map();
     const { self, origin: from } = this.#orderer;
@@ -55,7 +54,7 @@ export class Courier {
         for (const message of messages) this.#deliver(from, () => message);
         continue;
       }
-      const head = { from, to, clock: this.#relaying.clock().stamp };
+      const head = { from, to, clock: this.#orderer.multiGroup.clock().stamp };
       const tell = (encoded: readonly Uint8Array[]): void =>
         this.#orderer.tell([originNode(to)], encodeNote(head, encoded));
       let [shared, bytes] = [[] as Uint8Array[], 0];
@@ -74,7 +73,7 @@ export class Courier {
   #onNote(bytes: Uint8Array): void {
     const note = this.#isClosed ? null : decodeNote(bytes);
     if (note === null) return;
-    if (note.clock > this.#relaying.clock().stamp) this.#relaying.observe(note.clock);
+    if (note.clock > this.#orderer.multiGroup.clock().stamp) this.#orderer.multiGroup.observe(note.clock);
     const { self, origin } = this.#orderer;
     if (note.to !== origin && note.to !== anyIncarnation(self)) return;
     for (const message of note.messages) {

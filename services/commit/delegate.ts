@@ -9,7 +9,7 @@ import { groupById, hasGroup } from "../../core/topology.ts";
 import { multicastService } from "../machines/command.ts";
 import { type CommandId, type GroupVote, nameOf } from "../machines/parking/parked.ts";
 import type { Voted } from "../machines/parking/parking.ts";
-import type { Orderer, Relaying } from "../replica/orderer.ts";
+import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
 import type { Requests } from "../replica/requests.ts";
@@ -20,7 +20,6 @@ import { type Result, Results } from "./results.ts";
 
 export interface DelegateOptions {
   readonly orderer: Orderer;
-  readonly relaying: Relaying;
   readonly courier: Courier;
   readonly after: (ms: number, callback: () => void) => () => void;
   readonly requests: Pick<Requests, "closed">;
@@ -52,14 +51,14 @@ export class Delegate {
   }
 
   stateOf(group: GroupId): GroupState {
-    const { orderer, orderer: { topology, self }, relaying, requests } = this.#options;
+    const { orderer, orderer: { topology, self }, requests } = this.#options;
     if (!hasGroup(topology, group) || this.#healthy(group, multicastService) === undefined) {
       return { timing: null, missing: [] };
     }
     const { learners, proposers } = groupById(topology, group);
     const isAble = learners.includes(self) && proposers.includes(self) && !requests.closed &&
       !orderer.isLeftBehind(group) && orderer.laggingGroups()?.has(group) !== true;
-    const timing = isAble ? relaying.timing(group) : null;
+    const timing = isAble ? orderer.multiGroup.timing(group) : null;
     return { timing, missing: timing === null ? orderer.outage(group)?.missing ?? [] : [] };
   }
 
@@ -80,7 +79,7 @@ export class Delegate {
   }
 
   #onPart(from: Origin, part: Request & { readonly kind: "part" }, { timing }: GroupState): void {
-    const { relaying, refusal } = this.#options;
+    const { orderer, refusal } = this.#options;
     const { group, groups, service, at } = part;
     const replica = this.#healthy(group, service);
     if (replica === undefined) return;
@@ -100,7 +99,8 @@ export class Delegate {
     });
     if (payloads.every((payload) => payload === placeholder)) return;
     this.#awaitPosition(results);
-    relaying.propose({ group, groups, at, origin: from, payloads }, (error) => {
+    const attempt = { groups, at, isVoted: true, relayedFor: from, payloads: new Map([[group, payloads]]) };
+    orderer.multiGroup.propose(attempt, (error) => {
       // These are about this node, so another delegate may succeed.
       const isOwn = error.code === "closed" || error.code === "joining";
       for (const result of results) this.#sendMissed(result, isOwn ? undefined : error);
@@ -113,7 +113,7 @@ export class Delegate {
     const result = this.#resultOf(replica, from, query, query.stamp);
     if (result.vote !== null) this.#sendVote(result);
     // A wait in a group without a coordinator would only keep heartbeats frequent.
-    else if (this.#options.relaying.timing(query.group) !== null) this.#awaitPosition([result]);
+    else if (this.#options.orderer.multiGroup.timing(query.group) !== null) this.#awaitPosition([result]);
   }
 
   #resultOf(

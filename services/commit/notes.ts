@@ -8,7 +8,7 @@
  */
 import { CarillonError, type ErrorCode, type ErrorDetails } from "../../core/errors.ts";
 import type { GroupId, Micros, Millis, NodeId, Origin, Stamp } from "../../core/ids.ts";
-import type { Timing } from "../../core/multi_group_proposer.ts";
+import type { Timing } from "../../core/group/parts.ts";
 import type { Position } from "../../core/position.ts";
 import type { GroupVote } from "../machines/parking/parked.ts";
 import { KeyInUse } from "../machines/parking/parking.ts";

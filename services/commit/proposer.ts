@@ -1,10 +1,16 @@
 /**
- * The entry node's side of a relayed command: chooses its timestamp, sends the parts, and collects the votes. A part is
- * never resent. If a response is overdue, the group's replicas are queried in turn, and only their `missed` starts
- * another attempt. So at most one attempt can commit.
+ * The entry node's side of a multi-group command: chooses its timestamp, hands out the parts, and makes another attempt
+ * if a group has missed it. A miss is always certain, so at most one attempt can commit.
+ *
+ * An attempt is *direct* if this node can propose in all groups: its own replicas then report commit votes and misses.
+ * Otherwise it is relayed. A part is never resent to a delegate. If its response is overdue, the group's replicas are
+ * queried in turn.
  */
+import { assert } from "../../core/assert.ts";
+import type { Miss } from "../../core/effects.ts";
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Micros, Millis, Origin, Stamp } from "../../core/ids.ts";
+import { defaultLimits } from "../../core/limits.ts";
 import { groupName, isOpen } from "../../core/topology.ts";
 import type { Requests } from "../replica/requests.ts";
 import type { Tally } from "./tally.ts";
@@ -17,7 +23,7 @@ export interface ProposerOptions extends ContactsOptions {
   readonly tally: Pick<Tally, "onVote">;
 }
 
-export interface RelayedCommand {
+export interface Proposal {
   readonly request: number;
   readonly what: () => string;
   /** Without the bit for an idempotency key. */
@@ -26,7 +32,7 @@ export interface RelayedCommand {
   readonly parts: ReadonlyMap<GroupId, Uint8Array>;
 }
 
-interface Command extends RelayedCommand {
+interface Command extends Proposal {
   readonly route: Route;
   readonly sinceMs: Millis;
   /** Added to the timestamp after misses, which a large command suffers on a slow link. */
@@ -38,7 +44,7 @@ interface Command extends RelayedCommand {
 interface Attempt {
   readonly stamp: Stamp;
   readonly batch: Batch;
-  /** The groups that have not voted, and when to query them. */
+  /** The groups that have not voted, and when to query them. Empty for a direct attempt. */
   readonly open: Map<GroupId, { dueMs: Millis; queries: number }>;
 }
 
@@ -57,10 +63,14 @@ interface Route {
   readonly inFlight: Set<Batch>;
   /** The limit on batches in flight. Misses halve it, because retries would sustain an overload. */
   allowed: number;
+  /** The commands whose request has not ended, and their size. They have the limits of one group's commands. */
+  commands: number;
+  bytes: number;
 }
 
+const { pendingCommands, pendingBytes } = defaultLimits;
 const tickMs: Millis = 50;
-const inFlightMax = 64;
+const inFlightMax = 32;
 const batchCommands = 256;
 const batchBytes = 256 << 10;
 /** An older batch waits for other commands or for a lost group, and no longer counts as in flight. */
@@ -73,13 +83,13 @@ const bytesPerMs = 500;
 const extraMin: Micros = 1_000;
 const extraMax: Micros = 900_000;
 
-export class RelayProposer {
+export class Proposer {
   readonly #options: ProposerOptions;
   readonly #contacts: Contacts;
   readonly #routes = new Map<string, Route>();
   /** Commands in flight, by the timestamp of their attempt. */
   readonly #sent = new Map<Stamp, Command>();
-  /** The last proposed timestamp. */
+  /** The last proposed timestamp. It identifies an attempt in all groups, so none is used twice. */
   #newest: Stamp = 0;
   #isFlushDue = false;
   #cancelTick: (() => void) | null = null;
@@ -88,6 +98,7 @@ export class RelayProposer {
   constructor(options: ProposerOptions) {
     this.#options = options;
     this.#contacts = new Contacts(options);
+    options.orderer.multiGroup.onMiss((miss) => this.#onDirectMiss(miss));
   }
 
   close(): void {
@@ -96,18 +107,41 @@ export class RelayProposer {
     this.#contacts.close();
   }
 
-  /** Passes the votes to the tally, or fails the request. Returns a function that is to be called when it has ended. */
-  multicast(relayed: RelayedCommand): () => void {
-    const { service, parts } = relayed;
+  /** Call the result when the command's request has ended. */
+  propose(proposed: Proposal): () => void {
+    const { request, what, service, parts } = proposed;
     const groups = [...parts.keys()];
     const name = `${service} ${groups}`;
     const route = this.#routes.get(name) ??
-      { groups, service, queued: new Set(), inFlight: new Set(), allowed: inFlightMax };
+      {
+        groups,
+        service,
+        queued: new Set(),
+        inFlight: new Set(),
+        allowed: inFlightMax,
+        commands: 0,
+        bytes: 0,
+      };
     this.#routes.set(name, route);
-    const command: Command = { ...relayed, route, sinceMs: this.#now(), extra: 0, attempt: null };
-    route.queued.add(command);
     this.#flushSoon();
-    return () => this.#end(command);
+    const bytes = Math.max(...[...parts.values()].map(({ byteLength }) => byteLength));
+    if (route.commands >= pendingCommands || route.bytes + bytes > pendingBytes) {
+      const message = `Cannot ${what()}: ${route.commands} commands for its groups are waiting to be ordered`;
+      this.#options.requests.fail(
+        request,
+        new CarillonError("overloaded", message, { retryable: true, retryAfterMs: 100 }),
+      );
+      return () => {};
+    }
+    const command: Command = { ...proposed, route, sinceMs: this.#now(), extra: 0, attempt: null };
+    route.queued.add(command);
+    route.commands++;
+    route.bytes += bytes;
+    return () => {
+      route.commands--;
+      route.bytes -= bytes;
+      this.#end(command);
+    };
   }
 
   receive(from: Origin, response: Response): void {
@@ -119,7 +153,12 @@ export class RelayProposer {
     const command = this.#sent.get(stamp);
     const open = command?.attempt?.open.get(group);
     if (command === undefined || open === undefined) return;
-    if (response.kind === "missed") return this.#onMissed(command, response);
+    if (response.kind === "missed") {
+      const { late, failure } = response;
+      return failure === undefined
+        ? this.#retry(command, group, late)
+        : this.#fail(command, errorOf(failure));
+    }
     if (response.kind === "sending") {
       open.dueMs = this.#now() + queryMsMax + response.bytes / bytesPerMs;
       return;
@@ -138,16 +177,23 @@ export class RelayProposer {
     });
   }
 
-  #onMissed(command: Command, { group, late, failure }: Response & { readonly kind: "missed" }): void {
-    const { request, route, extra } = command;
+  #onDirectMiss({ group, at, count, late }: Miss): void {
+    for (let stamp = at; stamp < at + count; stamp++) {
+      const command = this.#sent.get(stamp);
+      if (command !== undefined) this.#retry(command, group, late);
+    }
+  }
+
+  /** The group has missed the command's attempt. */
+  #retry(command: Command, group: GroupId, late: Micros): void {
+    const { route, extra } = command;
     const { batch } = command.attempt!;
-    if (failure === undefined && !batch.isMissed) {
+    if (!batch.isMissed) {
       batch.isMissed = true;
       route.allowed = Math.ceil(route.allowed / 2);
       this.#contacts.onBatch(group, true);
     }
     this.#end(command);
-    if (failure !== undefined) return this.#options.requests.fail(request, errorOf(failure));
     // Lateness beyond the round trip is a jump of the group's clock, which its last response already shows.
     const roundTrip = (this.#now() - batch.sentMs) * 1_000;
     command.extra = Math.ceil(
@@ -157,6 +203,12 @@ export class RelayProposer {
     this.#flushSoon();
   }
 
+  /** No attempt of the command can commit. */
+  #fail(command: Command, error: CarillonError): void {
+    this.#end(command);
+    this.#options.requests.fail(command.request, error);
+  }
+
   /** Ends the command's attempt, or its wait for one. */
   #end(command: Command): void {
     const { route, attempt } = command;
@@ -164,7 +216,7 @@ export class RelayProposer {
     if (attempt === null) return;
     const { stamp, batch, open } = attempt;
     command.attempt = null;
-    this.#sent.delete(stamp);
+    assert(this.#sent.delete(stamp) && batch.left > 0, "Cannot end an attempt twice");
     if (--batch.left > 0) return;
     route.inFlight.delete(batch);
     if (route.queued.size > 0) this.#flushSoon();
@@ -176,7 +228,7 @@ export class RelayProposer {
   #flushSoon(): void {
     if (this.#isFlushDue || this.#routes.size === 0) return;
     this.#isFlushDue = true;
-    void Promise.resolve().then(() => this.#flush());
+    this.#options.orderer.multiGroup.beforeTick(() => this.#flush());
   }
 
   #flush(): void {
@@ -194,6 +246,7 @@ export class RelayProposer {
         }
       }
     }
+    this.#options.courier.flush();
     if (this.#routes.size > 0) this.#cancelTick ??= this.#options.after(tickMs, this.#tick);
   }
 
@@ -203,11 +256,11 @@ export class RelayProposer {
 
   /** No attempt of a queued command can commit, so its outcome is `none`. */
   #refuseQueued({ groups, queued }: Route): void {
-    const { orderer: { topology }, requests } = this.#options;
+    const { topology } = this.#options.orderer;
     const closed = groups.find((group) => !this.#isOpen(group));
     const now = this.#now();
     for (const command of queued) {
-      const { request, what, sinceMs } = command;
+      const { what, sinceMs } = command;
       let error = closed === undefined ? null : new CarillonError(
         "joining",
         `Cannot ${what()}: group ${groupName(topology, closed)} is being removed`,
@@ -220,39 +273,48 @@ export class RelayProposer {
         for (const group of groups) error ??= this.#contacts.outage(group, what);
       }
       if (error === null) return;
-      this.#end(command);
-      requests.fail(request, error);
+      this.#fail(command, error);
     }
   }
 
   #send(route: Route, contacts: readonly Contact[]): void {
+    const { orderer, courier } = this.#options;
     const { groups, service } = route;
     const commands = take(route);
-    const { mono: sentMs, stamp: clock } = this.#options.relaying.clock();
+    // The header of a direct batch needs two groups.
+    const isDirect = groups.length > 1 && contacts.every(({ delegate }) => delegate === orderer.origin);
+    const { mono: sentMs, stamp: clock } = orderer.multiGroup.clock();
     const extra = Math.max(...commands.map(({ extra }) => extra));
-    const needed = Math.max(...contacts.map((contact) => earliestAt(contact, sentMs))) + extra;
-    const seen = this.#options.orderer.session.latest();
-    const at = Math.max(needed, clock + 1, seen + 1, this.#newest + 1);
+    const needed = Math.max(...contacts.map((contact) => earliestAt(contact, sentMs, isDirect))) + extra;
+    const at = Math.max(needed, clock + 1, orderer.session.latest() + 1, this.#newest + 1);
     this.#newest = at + commands.length - 1;
     const batch = { sentMs, left: commands.length, isMissed: false };
     route.inFlight.add(batch);
     const dueMs = sentMs + Math.max(...contacts.map(({ rttMs }) => rttMs)) + extra / 1_000 + orderingMs;
     commands.forEach((command, index) => {
-      const open = new Map(groups.map((group) => [group, { dueMs, queries: 0 }]));
+      assert(command.attempt === null, "Cannot begin an attempt: the command's last one may still commit");
+      // Other replicas keep no results of a direct attempt, and would report it as missed.
+      const open = new Map(isDirect ? [] : groups.map((group) => [group, { dueMs, queries: 0 }]));
       command.attempt = { stamp: at + index, batch, open };
       this.#sent.set(at + index, command);
     });
+    const payloads = new Map(groups.map((group) => [group, commands.map(({ parts }) => parts.get(group)!)]));
+    if (isDirect) {
+      return orderer.multiGroup.propose({ groups, at, isVoted: true, payloads }, (error) => {
+        for (const command of commands) if (command.attempt?.batch === batch) this.#fail(command, error);
+      });
+    }
     groups.forEach((group, index) => {
-      const payloads = commands.map(({ parts }) => parts.get(group)!);
-      this.#options.courier.send(contacts[index]!.delegate!, {
+      const part = {
         kind: "part",
         group,
         sentMs,
         service,
         groups,
         at,
-        payloads,
-      });
+        payloads: payloads.get(group)!,
+      } as const;
+      courier.send(contacts[index]!.delegate!, part);
     });
   }
 
@@ -277,23 +339,23 @@ export class RelayProposer {
       for (const batch of route.inFlight) if (now - batch.sentMs > flightMs) route.inFlight.delete(batch);
       if (route.queued.size === 0 && !waiting.has(route)) this.#routes.delete(name);
     }
-    this.#flush();
+    this.#flushSoon();
   };
 
   #now(): Millis {
-    return this.#options.relaying.clock().mono;
+    return this.#options.orderer.multiGroup.clock().mono;
   }
 }
 
-/** Removes and returns as many queued commands as fit into a batch. */
+/** Removes and returns as many queued commands as fit into a batch. A large one goes alone, since it may be refused. */
 function take({ queued }: Route): readonly Command[] {
   const taken: Command[] = [];
   let bytes = 0;
   for (const command of queued) {
-    if (taken.length === batchCommands || bytes >= batchBytes) break;
+    for (const { byteLength } of command.parts.values()) bytes += byteLength;
+    if (taken.length === batchCommands || taken.length > 0 && bytes > batchBytes) break;
     queued.delete(command);
     taken.push(command);
-    for (const { byteLength } of command.parts.values()) bytes += byteLength;
   }
   return taken;
 }

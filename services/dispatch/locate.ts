@@ -147,10 +147,7 @@ async function ofSteps(context: Context, call: Call, steps: readonly Step[]): Pr
   const logs = steps.flatMap(({ kind, key }) => kind === "append" ? [key] : []);
   const parts = steps.flatMap((step) => step.kind === "append" ? [] : partsOf(partitions, rangeOf(step)));
   const groups = new Set([...parts.map(({ group }) => group), ...await homesOf(context, call, logs)]);
-  if (groups.size > 1) return anywhere;
-  // See `checkColocated`.
-  if (logs.length > 0 && topology.order.merge !== "ts") groups.add(context.replicas.firstGroup!);
-  return [...groups];
+  return groups.size > 1 ? anywhere : [...groups];
 }
 
 /** Throws `not-found`. */

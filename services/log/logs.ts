@@ -332,11 +332,9 @@ export class Logs {
     const { context } = this;
     const homes = [...new Set(logs.map(({ home }) => home))];
     const created = logs.map(asCreated);
-    // Only groups that vote can refuse a moved log in all of them.
-    if (homes.length > 1 && !context.upgraded.reached(2)) await context.upgraded.supports(2, options);
     const what = () => `append to logs ${logs.map(({ name }) => plainName(name)).join(", ")}`;
-    const route = await routeTo(context, homes, what, options, [...new Set(created.map(({ home }) => home))]);
-    if (!route.isRelayed) { for (const home of homes) context.replicas.log(home); }
+    const route = routeTo(context, homes, options, [...new Set(created.map(({ home }) => home))]);
+    if (route.groups.length === 1) { for (const home of homes) context.replicas.log(home); }
     const partOf = (group: GroupId): Uint8Array => encodeAppendPart(logs, records, group);
     const command = { ...route, service: logService, bytes: encodeAppend(logs, records, null), partOf, what };
     const needsIdentity = options?.idempotencyKey !== undefined &&

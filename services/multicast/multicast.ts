@@ -41,17 +41,16 @@ export async function sendMessage(
 ): Promise<Multicasted> {
   const { names, groups, content } = message;
   const what = () => `multicast to ${names.join(", ")}`;
-  const route = await routeTo(context, groups, what, options);
-  if (!route.isRelayed) { for (const id of route.groups) context.replicas.messages(id); }
+  const route = routeTo(context, groups, options);
+  const local = route.groups.length === 1 ? context.replicas.messages(route.group) : null;
   const command = { ...route, service: multicastService, bytes: encodeMessage({ groups, ...content }), what };
   const replies = await orderParts<MulticastResult>(context, command, route.groups);
   // All groups return the same reply.
   const reply = replies.get(route.group)!;
-  if (route.groups.length === 1) {
+  if (local !== null) {
     // Until earlier messages are in the logs of all their groups, a later message to those groups could
     // precede them.
-    const { replica } = context.replicas.messages(route.group);
-    await executed(context, replica, messagesClaim, reply.position, options, what)?.catch(
+    await executed(context, local.replica, messagesClaim, reply.position, options, what)?.catch(
       (error: CarillonError) => {
         throw withOutcome(error, "unknown");
       },

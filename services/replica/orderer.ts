@@ -2,11 +2,11 @@
  * What services need from the node that orders their commands. The edge implements it on the host; tests may
  * implement it on a bare core.
  */
-import type { BlockedSubscription, Cursor, Delivery } from "../../core/effects.ts";
+import type { BlockedSubscription, Cursor, Delivery, Miss } from "../../core/effects.ts";
 import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Instance, Micros, Millis, NodeId, Origin, Stamp } from "../../core/ids.ts";
-import type { RelayedPart } from "../../core/multi_group.ts";
-import type { Timing } from "../../core/multi_group_proposer.ts";
+import type { Attempt } from "../../core/multi_group.ts";
+import type { Timing } from "../../core/group/parts.ts";
 import type { Outage } from "../../core/outage.ts";
 import type { Position } from "../../core/position.ts";
 import type { Topology } from "../../core/topology.ts";
@@ -71,10 +71,14 @@ export interface GroupOutage extends Omit<Outage, "since"> {
   readonly forMs: number;
 }
 
-/** What services/relay needs to order commands in groups of which the caller's node has no replica. */
-export interface Relaying {
-  /** Proposes one attempt. `refused` is called, at most once, if it was not and will not be ordered. */
-  propose(part: RelayedPart, refused: (error: CarillonError) => void): void;
+/** What services/commit needs to order multi-group commands (merge `ts`). */
+export interface MultiGroupOrderer {
+  /** `refused` is called, at most once, if the attempt was not and will not be ordered in any of its groups. */
+  propose(attempt: Attempt, refused: (error: CarillonError) => void): void;
+  /** Sets the one listener for the misses of this node's attempts that are not relayed. */
+  onMiss(listener: (miss: Miss) => void): void;
+  /** Calls back just before the next proposals are ordered, so that they form one batch and have a fresh timestamp. */
+  beforeTick(callback: () => void): void;
   /** Null if this node knows no coordinator of the group. */
   timing(group: GroupId): Timing | null;
   /** The monotonic time, and the node's hybrid logical clock. */
@@ -116,20 +120,7 @@ export interface Orderer {
     refused: (error: CarillonError) => void,
     withinMs?: number,
   ): void;
-  /**
-   * Like `propose`, for several groups at one position (merge `ts`). Each group delivers the command. With `isVoted`
-   * it does so without waiting for the others, and possibly in several attempts; see machines/parking. Each group
-   * then gets its entry of `parts`, if there is one, instead of the whole payload.
-   */
-  multicast(
-    groups: readonly GroupId[],
-    payload: Uint8Array,
-    refused: (error: CarillonError) => void,
-    withinMs?: number,
-    isVoted?: boolean,
-    parts?: ReadonlyMap<GroupId, Uint8Array>,
-  ): void;
-  readonly relaying: Relaying;
+  readonly multiGroup: MultiGroupOrderer;
   readonly session: SessionOrder;
   readonly timekeeping: Timekeeping;
   subscribe(options: SubscribeOptions): Subscription;
@@ -172,7 +163,7 @@ export interface Orderer {
   tell(nodes: readonly NodeId[], bytes: Uint8Array): void;
   /**
    * Adds a listener for notes from other nodes. Every listener gets every note, and the first byte identifies its
-   * kind. 1 and 2: outcome_notes.ts; 16 and 17: call/upgraded.ts; 18, 19 and 21 to 24: votes.ts; 20: relay/notes.ts.
+   * kind. 1 and 2: outcome_notes.ts; 16 and 17: call/upgraded.ts; 18, 19 and 21 to 24: votes.ts; 20: commit/notes.ts.
    */
   listen(onNote: (from: NodeId, bytes: Uint8Array) => void): void;
   /**

@@ -71,3 +71,11 @@ export function forgotten(): CarillonError {
 function quoted(key: string): string {
   return JSON.stringify(binaryText(key));
 }
+
+export function needsTimestamps(groups: readonly string[]): CarillonError {
+  return new CarillonError(
+    "no-spanning-group",
+    `Cannot commit a transaction over the groups ${groups.join(", ")}: that requires cluster.merge = "ts"`,
+    { facts: { groups } },
+  );
+}

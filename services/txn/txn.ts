@@ -15,7 +15,6 @@ import { binaryBytes, binaryString } from "../memory/bytes.ts";
 import { binaryText } from "../memory/text.ts";
 import { awaitMove, firstMoved, load, loadAnywhere } from "./lookups.ts";
 import { learns } from "../replica/replicas.ts";
-import { canRelay, isLocal } from "../call/route.ts";
 import { countSince, partsOf } from "./ranges.ts";
 import { distinctFailures, distinctResults } from "./replay.ts";
 import type { Content } from "../memory/content.ts";
@@ -25,11 +24,10 @@ import type { Partitions } from "../call/partitions.ts";
 import { within } from "../call/ready.ts";
 import { txnService } from "../machines/command.ts";
 import { encodeTxn, type Known, type Operation } from "../machines/txn/command.ts";
-import { committed, forgotten, inexact, noNumber, readsTooMuch, rounded } from "./errors.ts";
+import { committed, forgotten, inexact, needsTimestamps, noNumber, readsTooMuch, rounded } from "./errors.ts";
 import type { Done, TxnResult as Applied } from "../machines/txn/machine.ts";
-import { combine, isSafe, parseExact } from "../machines/txn/numbers.ts";
-import { isCheck, rangeOf, reads, type Step, Steps, what, writes } from "./steps.ts";
-import { checkColocated } from "./colocation.ts";
+import { isSafe, parseExact } from "../machines/txn/numbers.ts";
+import { isCheck, rangeOf, type Step, Steps, what, writes } from "./steps.ts";
 import type { Reply } from "../machines/machine.ts";
 import type { Failed } from "../machines/txn/decision.ts";
 import { checkTimed, unixMs } from "../call/time.ts";
@@ -43,14 +41,8 @@ const numberBytesMax = 1_024;
 /** The state of one commit attempt while it resolves the groups. */
 interface Attempt {
   readonly options: IdempotentOptions | undefined;
-  /** The groups of all steps, where known. */
-  readonly groups: readonly GroupId[];
-  /** Whether the replicas check numbers and reads themselves. False while some node runs an earlier release. */
-  readonly isChecked: boolean;
   /** Whether the parts of range deletions are numbered for a replay. */
   readonly numbersParts: boolean;
-  /** Whether groups without a local replica can take part. */
-  readonly mayRelay: boolean;
   /** Only a retry asks other nodes for numbers and deleted logs. The first attempt rarely needs them. */
   readonly isRetry: boolean;
   /** Why a stored number cannot be used. Thrown unless the idempotency key shows that the transaction was applied. */
@@ -73,26 +65,12 @@ export class Transaction extends Steps {
   async run(steps: readonly Step[], options?: IdempotentOptions): Promise<TxnResult> {
     const context = this.#context;
     if (steps.some((step) => "micros" in step && step.micros !== 0)) checkTimed(context, "set a TTL");
-    // Also if this node has all groups now: it may lose one before the transaction is ordered.
-    const mayRelay = await canRelay(context, options);
-    // A read-only transaction changes nothing, so during an upgrade this node's own limit is enough.
-    const needsChecks = steps.some(({ kind }) => kind === "number") ||
-      reads(steps) && (writes(steps) || context.upgraded.reached(2));
-    const isChecked = needsChecks && await context.upgraded.supports(2, options);
     const numbersParts = options?.idempotencyKey !== undefined &&
       steps.some(({ kind }) => kind === "erase") &&
       await context.upgraded.supports(3, options);
     for (let isRetry = false;; isRetry = true) {
-      const attempt: Attempt = {
-        options,
-        groups: this.#groupsOf(steps),
-        isChecked,
-        numbersParts,
-        mayRelay,
-        isRetry,
-        refusal: null,
-      };
-      const operations = await this.#place(steps, attempt);
+      const attempt: Attempt = { options, numbersParts, isRetry, refusal: null };
+      const operations = (await Promise.all(steps.map((step) => this.#place(step, attempt)))).flat();
       if (context.keySpace.isShort) await this.#refuseNewKeys(operations, options);
       const result = await this.#order(steps, operations, attempt);
       if (result !== null) return result;
@@ -113,23 +91,11 @@ export class Transaction extends Steps {
     );
   }
 
-  /** Finds the group of each step, and reads what the replicas cannot compare. */
-  async #place(steps: readonly Step[], attempt: Attempt): Promise<Operation[]> {
-    if (!attempt.mayRelay) {
-      checkColocated(
-        this.#context,
-        attempt.groups,
-        steps.some(({ kind }) => kind === "append"),
-      );
-    }
-    const placed = await Promise.all(steps.map((step) => this.#placeOne(step, attempt)));
-    return placed.flat();
-  }
-
-  async #placeOne(step: Step, attempt: Attempt): Promise<Operation | Operation[]> {
+  /** Finds the groups of a step, and reads what the replicas cannot compare. */
+  async #place(step: Step, attempt: Attempt): Promise<Operation | Operation[]> {
     const { key, number } = step;
-    const { options, isChecked } = attempt;
-    const limited = isChecked ? { bytesMax: this.#context.limits.pageBytesMax } : {};
+    const { options } = attempt;
+    const bytesMax = this.#context.limits.pageBytesMax;
     switch (step.kind) {
       case "append": {
         const { name, home } = await this.#log(key, attempt);
@@ -144,7 +110,7 @@ export class Transaction extends Steps {
           key: from,
           to,
           limit,
-          ...limited,
+          bytesMax,
         }));
       }
       case "erase":
@@ -174,7 +140,7 @@ export class Transaction extends Steps {
       case "add":
         return { ...step, kind: "put", group: groupOfAdded(this.#partitions, key) };
       case "get":
-        return { kind: "get", number, group: this.#partitions.groupOf(key), key, ...limited };
+        return { kind: "get", number, group: this.#partitions.groupOf(key), key, bytesMax };
       case "value": {
         const group = this.#partitions.groupOf(key);
         const wanted = { group, key, bytesMax: step.content.bytes.byteLength };
@@ -188,25 +154,17 @@ export class Transaction extends Steps {
         const { micros, ...operation } = step;
         const group = this.#partitions.groupOf(key);
         const known = await this.#known(step, group, attempt);
-        return { ...operation, group, known, ...(isChecked ? { exact: { micros } } : {}) };
+        return { ...operation, group, known, exact: { micros } };
       }
       default:
         return { ...step, group: this.#partitions.groupOf(key) };
     }
   }
 
-  /** The groups that are known before the logs have been looked up. */
-  #groupsOf(steps: readonly Step[]): GroupId[] {
-    return steps.flatMap((step) =>
-      step.kind === "append" ? [] : partsOf(this.#partitions, rangeOf(step)).map(({ group }) => group)
-    );
-  }
-
-  async #log(name: string, { groups, options, mayRelay, isRetry }: Attempt): Promise<Homed> {
+  async #log(name: string, { options, isRetry }: Attempt): Promise<Homed> {
     const { orderer } = this.#context;
     const rest = withoutConsistency(options);
     const log = await find(this.#context, name, rest);
-    if (!mayRelay) checkColocated(this.#context, [...groups, log.home], true);
     if (groupsReaching(orderer.topology, log.home).length > 1) {
       const group = groupById(orderer.topology, log.home).name;
       throw new CarillonError(
@@ -228,7 +186,7 @@ export class Transaction extends Steps {
     group: GroupId,
     attempt: Attempt,
   ): Promise<Known | null> {
-    const { options, isChecked } = attempt;
+    const { options } = attempt;
     const wanted = { group, key: step.key, bytesMax: numberBytesMax };
     const isRemote = !learns(this.#context.orderer, group);
     if (isRemote && !attempt.isRetry) return null;
@@ -237,14 +195,10 @@ export class Transaction extends Steps {
       if (entry === null) return null;
       const text = entry === "large" ? null : numberText(entry.bytes);
       const value = text === null ? null : parseExact(text);
-      if (
-        entry !== "large" && value !== null && (isChecked || combine(step.how, value, step.value) !== null)
-      ) {
-        return { version: entry.version, value };
-      }
+      if (entry !== "large" && value !== null) return { version: entry.version, value };
       if (isCurrent) {
         const refusal = text === null ? noNumber(this.#what(), step.key) : inexact(this.#what(), step.key);
-        if (!isChecked || options?.idempotencyKey === undefined) throw refusal;
+        if (options?.idempotencyKey === undefined) throw refusal;
         attempt.refusal ??= refusal;
         return null;
       }
@@ -254,20 +208,20 @@ export class Transaction extends Steps {
   async #order(
     steps: readonly Step[],
     operations: readonly Operation[],
-    { options, mayRelay }: Attempt,
+    { options }: Attempt,
   ): Promise<TxnResult | null> {
     const context = this.#context;
     const groups = [...new Set(operations.map(({ group }) => group))].sort((a, b) => a - b);
-    if (!mayRelay) checkColocated(context, groups, operations.some(({ kind }) => kind === "append"));
-    const isRelayed = mayRelay && !groups.every((group) => isLocal(context, group));
-    if (!isRelayed) { for (const group of groups) context.replicas.kv(group); }
+    if (groups.length === 1) context.replicas.kv(groups[0]!);
+    else if (context.orderer.topology.order.merge !== "ts") {
+      throw needsTimestamps(groups.map((id) => groupById(context.orderer.topology, id).name));
+    }
     const command = {
       service: txnService,
       group: groups[0]!,
       groups,
       bytes: encodeTxn(operations),
       partOf: (group: GroupId) => encodeTxn(operations.filter((one) => one.group === group)),
-      isRelayed,
       identity: encodeTxn(steps.map(asked)),
       what: this.#what,
       options,

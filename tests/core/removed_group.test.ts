@@ -46,11 +46,3 @@ test("no proposed timestamp is kept with a group that is being removed: no node 
   env.crash(2);
   expect(deliveredAfterRemoval(env)).toEqual(['n1 delivers g1 "later"']);
 });
-
-test("a node that knows of the removal refuses such commands", () => {
-  const env = started();
-  configure(env, closing);
-  env.propose(1, [1, 2], "too late");
-  expect(env.take()).toContain("n1 refuses proposal 1: joining");
-  expect(env.view(1, 1)!.pendingCommands).toBe(0);
-});

@@ -47,8 +47,8 @@ async function inRegions(
 }
 
 function setAhead(cluster: Cluster, node: number, ms: number): void {
-  const { relaying } = cluster.running(node).orderer;
-  relaying.observe(relaying.clock().stamp + ms * 1_000);
+  const { multiGroup } = cluster.running(node).orderer;
+  multiGroup.observe(multiGroup.clock().stamp + ms * 1_000);
 }
 
 /** Repeats `write` until the returned function is called, which resolves to its longest duration. */
@@ -330,9 +330,9 @@ test("the read lock of one group expires if a transaction ahead of it is blocked
   inRegions("home", async (cluster) => {
     const stop = await transact(cluster);
     const writer = repeat(cluster, () => cluster.at(1).kv.put("a-write", ""));
-    const { relaying } = cluster.running(1).orderer;
-    const propose = relaying.propose.bind(relaying);
-    relaying.propose = (part, refused) => {
+    const { multiGroup } = cluster.running(1).orderer;
+    const propose = multiGroup.propose.bind(multiGroup);
+    multiGroup.propose = (part, refused) => {
       if (part.groups.length === 1) cluster.isolate([3]);
       propose(part, refused);
     };

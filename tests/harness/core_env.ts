@@ -7,7 +7,8 @@ import type { Cursor, Effects, Envelope, Input, JournalRecord } from "../../core
 import type { GroupId, Instance, Lsn, Millis, NodeId } from "../../core/ids.ts";
 import { defaultLimits, type Limits } from "../../core/limits.ts";
 import { describe, describeBallot, describeEntry, type Message } from "../../core/message.ts";
-import { CoreNode, type Durability } from "../../core/node.ts";
+import type { Durability } from "../../core/node.ts";
+import { UnvotedCore } from "./unvoted_core.ts";
 import type { Topology } from "../../core/topology.ts";
 import type { GroupView } from "../../core/view.ts";
 import { JournalState } from "../sim/journal_state.ts";
@@ -21,7 +22,7 @@ interface InFlight {
 }
 
 class Node {
-  core: CoreNode | null = null;
+  core: UnvotedCore | null = null;
   incarnation = 0;
   /** Durable records of all incarnations. */
   journal: JournalRecord[] = [];
@@ -74,7 +75,7 @@ export class CoreEnv {
     const node = this.#node(id);
     assert(node.core === null, `Cannot start n${id}: it is running`);
     node.incarnation++;
-    node.core = new CoreNode({
+    node.core = new UnvotedCore({
       id,
       topology: this.topology,
       limits: this.#limits,
@@ -172,12 +173,10 @@ export class CoreEnv {
     const groups = [to].flat();
     const [group] = groups;
     const command = { ticket: ++this.#tickets, payload: new TextEncoder().encode(text) };
-    this.#step(
-      id,
-      groups.length === 1
-        ? { kind: "propose", group: group!, ...command }
-        : { kind: "multicast", groups, ...command },
-    );
+    if (groups.length === 1) return this.#step(id, { kind: "propose", group: group!, ...command });
+    this.#node(id).core?.multicast(groups, command);
+    // An input without effect, which tells the core the time.
+    this.#step(id, { kind: "observe", stamp: 0 });
   }
 
   confirm(id: NodeId, groups: readonly GroupId[]): void {

@@ -7,8 +7,8 @@ import { noTimes } from "../../core/timekeeper.ts";
 import type { Topology } from "../../core/topology.ts";
 import type {
   GroupOutage,
+  MultiGroupOrderer,
   Orderer,
-  Relaying,
   SessionOrder,
   SubscribeOptions,
   Subscription,
@@ -24,8 +24,10 @@ export class IdleOrderer implements Orderer {
   readonly startedEmpty = false;
   readonly session: SessionOrder = { latest: () => 0, follow() {} };
   readonly timekeeping: Timekeeping = { times: () => noTimes, now: () => 0, onLeap() {} };
-  readonly relaying: Relaying = {
-    propose: (_part, refused) => refuse(refused),
+  readonly multiGroup: MultiGroupOrderer = {
+    propose: (_attempt, refused) => refuse(refused),
+    onMiss() {},
+    beforeTick: (callback) => void Promise.resolve().then(callback),
     timing: () => null,
     clock: () => ({ mono: 0, stamp: 0 }),
     observe() {},
@@ -38,10 +40,6 @@ export class IdleOrderer implements Orderer {
   }
 
   propose(_group: GroupId, _payload: Uint8Array, refused: Refused): void {
-    refuse(refused);
-  }
-
-  multicast(_groups: readonly GroupId[], _payload: Uint8Array, refused: Refused): void {
     refuse(refused);
   }
 

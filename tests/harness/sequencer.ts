@@ -5,16 +5,23 @@
  * that are valid only during the call, slow nodes, refused and lost proposals. The same seed gives the same
  * run.
  */
+import { assert } from "../../core/assert.ts";
 import type { Delivery } from "../../core/effects.ts";
-import { packMultiGroup } from "../../core/multi_group.ts";
+import { type Attempt, packMultiGroup } from "../../core/multi_group.ts";
 import { type Batch, type Entry, packCommands } from "../../core/entry.ts";
 import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import { type GroupId, type Instance, type NodeId, type Origin, origin } from "../../core/ids.ts";
 import { commandPosition, comparePositions, type Position, start } from "../../core/position.ts";
 import { Prng } from "../../core/prng.ts";
 import type { Topology } from "../../core/topology.ts";
-import type { ResumePoints, SubscribeOptions, Subscription } from "../../services/replica/orderer.ts";
+import type {
+  MultiGroupOrderer,
+  ResumePoints,
+  SubscribeOptions,
+  Subscription,
+} from "../../services/replica/orderer.ts";
 import { IdleOrderer } from "./idle_orderer.ts";
+import { asUnvoted } from "./unvoted.ts";
 import { elapse } from "./until.ts";
 
 interface Ordered {
@@ -67,19 +74,32 @@ export class Sequencer {
     this.turn();
   }
 
-  /** Orders a multi-group command. */
-  multicast(groups: readonly GroupId[], from: Origin, payload: Uint8Array): void {
-    this.#order();
+  /** Calls back when everything that has been proposed is ordered, so that `now` is a timestamp that all groups keep. */
+  whenIdle(callback: () => void): void {
+    void Promise.resolve().then(() => {
+      this.#order();
+      callback();
+    });
+  }
+
+  /** Orders multi-group commands at their proposed timestamp. */
+  multicast(from: Origin, proposed: Attempt): void {
+    const { groups, at, payloads, ...header } = this.votes ? proposed : asUnvoted(proposed);
+    assert(at >= this.#stamp, "Cannot keep a timestamp that has passed");
     const parts = groups.toSorted((a, b) => a - b).map((group) => {
       const sequence = (this.#sequences.get(`${group}/${from}`) ?? 0) + 1;
       this.#sequences.set(`${group}/${from}`, sequence);
       return { group, sequence };
     });
-    const at = this.#stamp;
-    const bytes = packMultiGroup({ at, parts, isVoted: this.votes }, [payload]);
-    for (const { group, sequence } of parts) {
+    for (const { group, sequence } of parts.filter(({ group }) => payloads.has(group))) {
+      const commands = payloads.get(group)!;
+      const bytes = packMultiGroup({ ...header, at, parts }, commands);
       this.#stamp = at;
-      this.#append(group, [{ origin: from, sequence, count: 1, bytes, isMultiGroup: true }], null);
+      this.#append(
+        group,
+        [{ origin: from, sequence, count: commands.length, bytes, isMultiGroup: true }],
+        null,
+      );
     }
     this.turn();
   }
@@ -245,15 +265,18 @@ export class TestOrderer extends IdleOrderer {
     }
   }
 
-  override multicast(
-    groups: readonly GroupId[],
-    payload: Uint8Array,
-    refused: (error: CarillonError) => void,
-  ): void {
-    const code = this.#sequencer.refusing;
-    if (code !== null) refused(new CarillonError(code, "Cannot order this: the test says so"));
-    else if (!this.#sequencer.losing) this.#sequencer.multicast(groups, this.origin, payload.slice());
-  }
+  override readonly multiGroup: MultiGroupOrderer = {
+    propose: (attempt, refused) => {
+      const code = this.#sequencer.refusing;
+      if (code !== null) refused(new CarillonError(code, "Cannot order this: the test says so"));
+      else if (!this.#sequencer.losing) this.#sequencer.multicast(this.origin, attempt);
+    },
+    onMiss() {},
+    beforeTick: (callback) => this.#sequencer.whenIdle(callback),
+    timing: () => ({ coordinator: this.self, earliest: this.#sequencer.now }),
+    clock: () => ({ mono: 0, stamp: 0 }),
+    observe() {},
+  };
 
   override subscribe(
     { groups, after, demand, onDelivery, onLost = () => {}, from = [] }: SubscribeOptions,

@@ -6,10 +6,11 @@
 import { type Entry, packCommands } from "../../core/entry.ts";
 import { CarillonError } from "../../core/errors.ts";
 import { type GroupId, type NodeId, type Origin, origin } from "../../core/ids.ts";
-import { isMissed, packMultiGroup, packRelayed } from "../../core/multi_group.ts";
+import type { Miss } from "../../core/effects.ts";
+import { isMissed, packMultiGroup } from "../../core/multi_group.ts";
 import { commandPosition, comparePositions, type Position, start } from "../../core/position.ts";
 import type { Topology } from "../../core/topology.ts";
-import type { Relaying, SubscribeOptions, Subscription } from "../../services/replica/orderer.ts";
+import type { MultiGroupOrderer, SubscribeOptions, Subscription } from "../../services/replica/orderer.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Loop } from "../world/loop.ts";
 import { IdleOrderer } from "../harness/idle_orderer.ts";
@@ -152,10 +153,8 @@ export class ModelOrderer extends IdleOrderer {
   readonly #learned = new Map<GroupId, number>();
   readonly #readings = new Set<Reading>();
   readonly #listeners: ((from: NodeId, bytes: Uint8Array) => void)[] = [];
-  #newest = 0;
   #observed = 0;
-  /** How much later than expected its commands reach a group. */
-  #delayMicros = 0;
+  #onMiss: (miss: Miss) => void = () => {};
 
   constructor(regions: Regions, self: NodeId, incarnation: number) {
     super(self, regions.topology, origin(self, incarnation));
@@ -170,65 +169,37 @@ export class ModelOrderer extends IdleOrderer {
     this.#regions.travel(this.self, group, () => log.whenUp(() => log.append(this.origin, bytes)));
   }
 
-  override multicast(
-    groups: readonly GroupId[],
-    payload: Uint8Array,
-    refused: (error: CarillonError) => void,
-    withinMs?: number,
-    isVoted?: boolean,
-    payloads?: ReadonlyMap<GroupId, Uint8Array>,
-  ): void {
-    if (this.#refuses(groups, refused)) return;
-    const regions = this.#regions;
-    const own = (regions.logs.get(this.self) ?? regions.logs.get(1)!).clock;
-    const ahead = own + this.#delayMicros +
-      1_100 * Math.max(...groups.map((id) => regions.distanceMs(this.self, id)));
-    // Rounding makes different proposers propose the same timestamp.
-    const grain = regions.prng.pick([1, 1, 50_000]);
-    const at = this.#newest = Math.max(this.#newest + 1, Math.ceil(ahead / grain) * grain);
-    const parts = groups.toSorted((a, b) => a - b).map((group) => ({ group, sequence: 1 }));
-    const delayMicros = this.#delayMicros;
-    let isMissed = false;
-    for (const group of groups) {
-      const log = regions.logs.get(group)!;
-      const bytes = packMultiGroup({ at, parts, isVoted: true }, [payloads?.get(group) ?? payload]);
-      const logged = (lateMicros: number): void => {
-        if (lateMicros === 0 || isMissed || !this.isAlive) return;
-        isMissed = true;
-        regions.misses++;
-        this.#delayMicros = Math.min(Math.max(this.#delayMicros, delayMicros + 1.2 * lateMicros), 500_000);
-        this.multicast(groups, payload, refused, withinMs, isVoted, payloads);
-      };
-      regions.travel(this.self, group, () => {
-        // The proposer may die between two of its messages.
-        if (!this.isAlive && regions.prng.chance(0.5)) return;
-        log.at(at, () => {
-          const stamp = log.append(this.origin, bytes, at);
-          regions.travel(group, this.self, () => logged(stamp - at));
-        });
-      });
-    }
-    this.#delayMicros *= 0.99;
-  }
-
-  override readonly relaying: Relaying = {
-    propose: (part, refused) => {
-      const { group, at, payloads } = part;
-      if (this.#refuses([group], refused)) return;
+  override readonly multiGroup: MultiGroupOrderer = {
+    propose: ({ groups, payloads, ...header }, refused) => {
+      if (this.#refuses([...payloads.keys()], refused)) return;
       const regions = this.#regions;
-      const [log, bytes] = [regions.logs.get(group)!, packRelayed(part, 1)];
-      if (part.origin !== this.origin) regions.relayed++;
-      regions.travel(this.self, group, () => {
-        if (!this.isAlive && regions.prng.chance(0.5)) return;
-        log.at(at, () => {
-          if (log.append(this.origin, bytes, at, payloads.length) !== at) regions.misses++;
+      const { at, relayedFor } = header;
+      if ((relayedFor ?? this.origin) !== this.origin) regions.relayed++;
+      const parts = groups.map((group) => ({ group, sequence: 1 }));
+      for (const [group, commands] of payloads) {
+        const [log, bytes] = [regions.logs.get(group)!, packMultiGroup({ ...header, parts }, commands)];
+        const count = commands.length;
+        regions.travel(this.self, group, () => {
+          // The proposer may die between two of its messages.
+          if (!this.isAlive && regions.prng.chance(0.5)) return;
+          log.at(at, () => {
+            const late = log.append(this.origin, bytes, at, count) - at;
+            if (late === 0) return;
+            regions.misses++;
+            if (relayedFor !== undefined) return;
+            regions.travel(group, this.self, () => this.isAlive && this.#onMiss({ group, at, count, late }));
+          });
         });
-      });
+      }
     },
+    onMiss: (listener) => void (this.#onMiss = listener),
+    beforeTick: (callback) => void this.#regions.loop.queue.after(0, callback),
     timing: (group) => {
       const { isHeadless, clock } = this.#regions.logs.get(group)!;
       const earliest = clock + Math.ceil(1_100 * this.#regions.distanceMs(this.self, group));
-      return isHeadless ? null : { coordinator: group, earliest };
+      // Rounding makes different proposers propose the same timestamp.
+      const grain = this.#regions.prng.pick([1, 1, 1, 1, 50_000]);
+      return isHeadless ? null : { coordinator: group, earliest: Math.ceil(earliest / grain) * grain };
     },
     clock: () => {
       const { logs, loop } = this.#regions;

@@ -13,7 +13,7 @@ import type {
   Refusal,
 } from "../../core/effects.ts";
 import type { Lsn, Millis, NodeId } from "../../core/ids.ts";
-import { CoreNode } from "../../core/node.ts";
+import { UnvotedCore } from "../harness/unvoted_core.ts";
 import type { Topology } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import { NodeClock } from "./clocks.ts";
@@ -53,7 +53,7 @@ export class Host {
   readonly id: NodeId;
   readonly disk: Disk;
   readonly clock: NodeClock;
-  core: CoreNode | null = null;
+  core: UnvotedCore | null = null;
   /** Incarnation number; 0 before the first start. */
   incarnation = 0;
   /** The view after the last step. */
@@ -100,7 +100,7 @@ export class Host {
     const { plan, queue, oracles } = this.#world;
     this.incarnation++;
     this.clock.restart(queue.now, this.#prng.range(0, 5_000));
-    this.core = new CoreNode({
+    this.core = new UnvotedCore({
       id: this.id,
       topology: this.topology,
       limits: plan.limits,

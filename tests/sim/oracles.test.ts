@@ -119,6 +119,7 @@ class Scenario {
       reads: [],
       deliveries: [],
       refusals: [],
+      misses: [],
       confirmations: [],
       trims: [],
       lost: [],

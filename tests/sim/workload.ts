@@ -216,11 +216,8 @@ export class Workload {
       this.proposals++;
       this.#oracles.proposals.proposed(host.id, host.incarnation, id, group, id, addressed !== null);
       this.#oracles.sessions.proposed(host.id, id);
-      host.submit(
-        addressed === null
-          ? { kind: "propose", ticket: id, group, payload }
-          : { kind: "multicast", ticket: id, groups: addressed, payload },
-      );
+      if (addressed !== null) host.core!.multicast(addressed, { ticket: id, payload });
+      host.submit(addressed === null ? { kind: "propose", ticket: id, group, payload } : { kind: "wake" });
     }
   }
 

@@ -1,6 +1,6 @@
 /** The formats of voted and relayed commands keep their bytes and their meaning. tests/data/parts_2.json has the bytes. */
 import { expect, test } from "bun:test";
-import { packRelayed, readMultiGroup } from "../../core/multi_group.ts";
+import { packMultiGroup, readMultiGroup } from "../../core/multi_group.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";
 import { headerBytes } from "../../services/machines/command.ts";
 import { encodeAppendPart } from "../../services/machines/log/command.ts";
@@ -66,7 +66,12 @@ test("a relayed batch", () => {
   const at = id(1).position.major;
   const bytes = stored(
     "batch",
-    packRelayed({ group: 1, groups: [1, 2], at, origin, payloads: [command] }, 5),
+    packMultiGroup({
+      at,
+      parts: [1, 2].map((group) => ({ group, sequence: 5 })),
+      isVoted: true,
+      relayedFor: origin,
+    }, [command]),
   );
   const parts = [{ group: 1, sequence: 5 }, { group: 2, sequence: 5 }];
   expect(readMultiGroup(bytes)).toEqual({ at, parts, isVoted: true, relayedFor: origin });

@@ -354,11 +354,11 @@ story("timestamps that an earlier release has adopted delete nothing early", "aa
   await cluster.start();
   const ended = await cluster.begin(1, 15_000);
   for (const { incarnation } of cluster.world.machines.values()) {
-    const { timekeeping, relaying } = incarnation!.node!.orderer;
+    const { timekeeping, multiGroup } = incarnation!.node!.orderer;
     // That release postpones nothing, and its expiry waits for the wall clock.
     incarnation!.services!.expiry.end = () => Promise.resolve();
     timekeeping.onLeap(() => {});
-    relaying.observe(timekeeping.now() + dayMs * 1_000);
+    multiGroup.observe(timekeeping.now() + dayMs * 1_000);
   }
   await cluster.sleep(500);
   await cluster.restart(0, 1, 2, 3);

@@ -10,6 +10,7 @@ import { openNode } from "../../edge/node/open.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
 import { NodeClock } from "../sim/clocks.ts";
 import { mix, Prng } from "../sim/prng.ts";
+import { asUnvoted } from "../harness/unvoted.ts";
 import { Violation } from "../sim/oracle/violation.ts";
 import { Buggify } from "./buggify.ts";
 import type { Client } from "./client.ts";
@@ -311,9 +312,9 @@ export class World {
     this.coverage.started(node);
     const { unvoted = 0 } = this.plan;
     if (unvoted > 0) {
-      const multicast = node.orderer.multicast.bind(node.orderer);
-      node.orderer.multicast = (groups, payload, refused, withinMs, isVoted, parts) =>
-        multicast(groups, payload, refused, withinMs, isVoted && !incarnation.prng.chance(unvoted), parts);
+      const { multiGroup, multiGroup: { propose } } = node.orderer;
+      multiGroup.propose = (attempt, refused) =>
+        propose(incarnation.prng.chance(unvoted) ? asUnvoted(attempt) : attempt, refused);
     }
   }
 

@@ -22,5 +22,5 @@ export function rememberContention(context: Context, read: () => string, groups:
 }
 
 function now({ orderer }: Context): Millis {
-  return orderer.relaying.clock().mono;
+  return orderer.multiGroup.clock().mono;
 }

@@ -16,7 +16,6 @@ import type { Calling } from "../../call/peers/peers.ts";
 import { boundary } from "../../call/peers/positions.ts";
 import { followingRedirects } from "../../call/peers/redirects.ts";
 import { passed, ready } from "../../call/ready.ts";
-import { isLocal } from "../../call/route.ts";
 import { kvService } from "../../machines/command.ts";
 import type { KeyRange } from "../../machines/keys.ts";
 import { encodeReadLock } from "../../machines/kv/command.ts";
@@ -167,9 +166,8 @@ async function lock(context: Context, ranges: Ranges, { what, options }: Calling
       groups,
       bytes: encodeReadLock([...ranges.values()].flat()),
       partOf: (group) => encodeReadLock(ranges.get(group)!),
-      // A single group votes only on a relayed command, and without a vote the lock would not expire.
-      isRelayed: groups.length === 1 ||
-        !groups.every((group) => isLocal(context, group) && !context.peers.lags(group)),
+      // Without a vote, the lock of a single group would not expire.
+      isVoted: true,
       what,
       options,
     }, groups);

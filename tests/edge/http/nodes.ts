@@ -269,6 +269,7 @@ class Member {
           to.forEach((peer) => peers.get(peer)?.submit({ kind: "receive", from: orderer.self, message })),
         deliver: (delivery) => orderer.onDelivery(delivery),
         refuse: (refusal) => orderer.onRefusal(refusal),
+        miss: (miss) => orderer.onMiss(miss),
         lose: (lost) => orderer.onLost(lost),
         blocked: (blocked) => orderer.onBlocked(blocked),
         behind: () => {},

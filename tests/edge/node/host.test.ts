@@ -61,6 +61,7 @@ async function start(topology = one, onDelivery: (delivery: Delivery) => void = 
       onDelivery(delivery);
     },
     refuse: (refusal: Refusal) => void refused.push(refusal),
+    miss: () => {},
     confirm: (confirmation: Confirmation) => void confirmed.push(confirmation),
     proposed: (ticket: number) => void proposed.push(ticket),
     lose: (gone: Lost) => void lost.push(gone),

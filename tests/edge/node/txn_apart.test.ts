@@ -1,7 +1,7 @@
 /** Transactions over several groups where one node has a replica of only some of them. */
-import { expect, spyOn, test } from "bun:test";
+import { expect, test } from "bun:test";
 import type { Topology } from "../../../core/topology.ts";
-import { HostOrderer } from "../../../edge/node/orderer.ts";
+import { withoutVotes } from "../../harness/unvoted.ts";
 import { until } from "../../harness/until.ts";
 import { again, digests, forget, inDirectory, Node, topologyOf } from "../checkpoints/kit.ts";
 
@@ -16,16 +16,6 @@ const apart = (): Promise<Topology> =>
 
 const near = (node: Node): string =>
   JSON.stringify(Object.entries(digests(node)).filter(([name]) => name.startsWith("near/")));
-
-/** As while some node runs an earlier release. */
-function withoutVotes(): Disposable {
-  const { multicast } = HostOrderer.prototype;
-  return spyOn(HostOrderer.prototype, "multicast").mockImplementation(
-    function (this: HostOrderer, groups, payload, refused, withinMs) {
-      multicast.call(this, groups, payload, refused, withinMs, false);
-    },
-  );
-}
 
 async function withNodes(
   use: (nodes: [Node, Node, Node], restart: () => Promise<Node>) => Promise<void>,

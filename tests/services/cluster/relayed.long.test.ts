@@ -2,6 +2,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
+import { Host } from "../../../edge/node/host.ts";
 import { HostOrderer } from "../../../edge/node/orderer.ts";
 import type { Txn } from "../../../services/api.ts";
 import type { ServiceLimits } from "../../../services/limits.ts";
@@ -189,7 +190,11 @@ test("the first transaction of a new cluster is not sent whole to all its groups
     return { ...group, learners: nodes, proposers: nodes, members: nodes };
   });
   await using cluster = await Cluster.start({ ...topology, groups }, { delayMs: () => roundTripMs / 2 });
-  using multicast = spyOn(HostOrderer.prototype, "multicast");
+  using submit = spyOn(Host.prototype, "submit");
   await cluster.at(ap).txn().put("eu/a", "").put("us/a", "").commit();
-  expect(multicast.mock.calls.map(([, , , , isVoted, parts]) => [isVoted, parts?.size])).toEqual([[true, 2]]);
+  const { attempt } = submit.mock.calls.map(([input]) => input).find((input) => input.kind === "attempt")!;
+  const keys = [...attempt.payloads.values()].map(([part]) =>
+    new TextDecoder().decode(part).match(/eu\/a|us\/a/g)
+  );
+  expect([attempt.isVoted, keys]).toEqual([true, [["eu/a"], ["us/a"]]] as never);
 });

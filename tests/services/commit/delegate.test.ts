@@ -31,8 +31,9 @@ function setUp() {
     expire: () => {},
   };
   const delegate = new Delegate({
-    orderer: new IdleOrderer(1, parseTopology({ nodes: [{ name: "n1" }] }), 0),
-    relaying: { timing: () => ({ coordinator: 1, earliest: 0 }), propose: () => state.proposed++ },
+    orderer: Object.assign(new IdleOrderer(1, parseTopology({ nodes: [{ name: "n1" }] }), 0), {
+      multiGroup: { timing: () => ({ coordinator: 1, earliest: 0 }), propose: () => state.proposed++ },
+    }),
     courier: { send: (_: number, { kind }: Message) => kind !== "state" && state.sent.push(kind) },
     after: (_: number, callback: () => void) => (state.expire = callback, () => {}),
     requests: { closed: false },

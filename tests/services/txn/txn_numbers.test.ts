@@ -2,7 +2,7 @@
 import { afterEach, expect, spyOn, test } from "bun:test";
 import fc from "fast-check";
 import { combine } from "../../../services/machines/txn/numbers.ts";
-import { Upgraded } from "../../../services/call/upgraded.ts";
+import * as command from "../../../services/machines/txn/command.ts";
 import { closedAfterEach } from "../../harness/services_cluster.ts";
 
 const cluster = closedAfterEach(afterEach);
@@ -59,22 +59,31 @@ test("a repeated increment gets its first result, whatever the entry holds by th
     .rejects.toMatchObject({ code: "bad-request", outcome: "none" });
 });
 
-test("during an upgrade, sums use the old command, which rounds as it always did; the caller is told", async () => {
-  const { services: [a, b] } = cluster();
-  const supports = spyOn(Upgraded.prototype, "supports").mockReturnValue(false);
+test("a sum of an earlier release rounds as it always did, and its retry gets the first result", async () => {
+  const { services: [a] } = cluster();
+  const { encodeTxn } = command;
+  const old = spyOn(command, "encodeTxn").mockImplementation((operations) =>
+    encodeTxn(operations.map((one) => {
+      const { exact: _, ...rest } = one as typeof one & { exact?: unknown };
+      return rest as typeof one;
+    }))
+  );
   try {
     const first = await a!.kv.increment("n", largest - 3, { idempotencyKey: "once" });
-    await expect(a!.kv.increment("n", 4)).rejects.toMatchObject({ code: "bad-request", outcome: "none" });
-    const both = await Promise.allSettled([a!.kv.increment("n", 2), b!.kv.increment("n", 3)]);
-    expect(both.flatMap((one) => one.status === "rejected" ? [one.reason.outcome] : [])).toEqual(["applied"]);
+    await expect(a!.kv.increment("n", 5, { idempotencyKey: "more" })).rejects.toMatchObject({
+      outcome: "applied",
+    });
     expect((await a!.kv.get("n"))!.text()).toBe("9007199254740992");
-    supports.mockRestore();
+    old.mockRestore();
     expect(await a!.kv.increment("n", largest - 3, { idempotencyKey: "once" })).toEqual({
       ...first,
       replayed: true,
     });
+    await expect(a!.kv.increment("n", 5, { idempotencyKey: "more" })).rejects.toMatchObject({
+      outcome: "applied",
+    });
   } finally {
-    supports.mockRestore();
+    old.mockRestore();
   }
 });
 

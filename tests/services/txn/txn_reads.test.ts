@@ -3,7 +3,7 @@ import { afterEach, expect, spyOn, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
 import type { Txn } from "../../../services/api.ts";
 import { Entries } from "../../../services/machines/kv/entries.ts";
-import { Upgraded } from "../../../services/call/upgraded.ts";
+import * as command from "../../../services/machines/txn/command.ts";
 import { closedAfterEach } from "../../harness/services_cluster.ts";
 
 const cluster = closedAfterEach(afterEach);
@@ -104,9 +104,20 @@ test("a value that cannot be loaded after the commit gives an error with the tru
   expect((await a.kv.get("c"))?.text()).toBe("1");
 });
 
-test("during an upgrade, too many reads are left out, and the error reports that the writes were applied", async () => {
+test("a command of an earlier release leaves out too many reads, and its writes are applied", async () => {
   const { a, loads, agree } = await filled();
-  spies.push(spyOn(Upgraded.prototype, "supports").mockReturnValue(false));
+  const { encodeTxn } = command;
+  spies.push(
+    spyOn(command, "encodeTxn").mockImplementation((operations) =>
+      encodeTxn(operations.map((one) => {
+        const { exact: _, bytesMax: __, ...rest } = one as typeof one & {
+          exact?: unknown;
+          bytesMax?: number;
+        };
+        return rest as typeof one;
+      }))
+    ),
+  );
   await expect(a.txn().sum("y").list("a", 2).list("z", 2).commit())
     .rejects.toMatchObject({ code: "too-large", outcome: "applied" });
   await agree();

@@ -1,0 +1,107 @@
+/**
+ * Atomic commit: assembles the roles that a node has in multi-group commands (docs/protocol.md).
+ *
+ * - The caller's node, the *entry node*, chooses the timestamp and hands out the parts (proposer.ts, contacts.ts). It
+ *   responds once it has the commit votes of all groups (tally.ts).
+ * - If it cannot propose in all groups itself, each part goes to a replica of its group, the *delegate* (delegate.ts).
+ *   Every replica then keeps the results for a while (results.ts), so the entry node can ask another if the delegate fails.
+ * - Every replica finds the decision from the commit votes, and one proposes it to its group's log (resolver.ts).
+ *
+ * The replicated state is in services/machines/parking.
+ */
+import type { CarillonError } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
+import { keyedBit, stamp } from "../machines/command.ts";
+import type { Orderer } from "../replica/orderer.ts";
+import type { Replica } from "../replica/replica.ts";
+import type { Replicas } from "../replica/replicas.ts";
+import type { Requests } from "../replica/requests.ts";
+import { Courier } from "./courier.ts";
+import { Delegate } from "./delegate.ts";
+import type { Codec } from "./notes.ts";
+import { Proposer } from "./proposer.ts";
+import { Resolver } from "./resolver.ts";
+import { Tally } from "./tally.ts";
+
+export interface CommitOptions {
+  readonly orderer: Orderer;
+  readonly after: (ms: number, callback: () => void) => () => void;
+  readonly codec: Codec;
+  readonly requests: Requests;
+  readonly replicas: Replicas;
+  /** See `ResolverOptions`. */
+  readonly commitsKept: number;
+  /** Why a part must not be ordered in the replica's group; null if it may. */
+  readonly refusal: (replica: Replica, part: Uint8Array) => CarillonError | null;
+}
+
+export interface MultiGroupCommand {
+  readonly request: number;
+  readonly what: () => string;
+  readonly service: number;
+  /** In ascending order. */
+  readonly groups: readonly GroupId[];
+  /** Includes room for the header. */
+  readonly bytes: Uint8Array;
+  /** What a group gets instead of `bytes`, so that its log holds no data of the others. */
+  readonly partOf?: ((group: GroupId) => Uint8Array) | undefined;
+}
+
+export class AtomicCommit {
+  readonly #tally: Tally;
+  readonly #resolver: Resolver;
+  readonly #courier: Courier;
+  readonly #delegate: Delegate;
+  readonly #proposer: Proposer;
+
+  constructor(options: CommitOptions) {
+    const { orderer, codec, requests, replicas } = options;
+    const tally = this.#tally = new Tally(requests);
+    const resolver = this.#resolver = new Resolver({
+      ...options,
+      replicas: () => replicas.ofUsers,
+      replicaOf: (group, service) => replicas.replicaOf(group, service),
+      hasRelayed: (group, command) => this.#delegate.hasProposed(group, command),
+    });
+    const courier = this.#courier = new Courier(orderer, codec, (from, message) => {
+      switch (message.kind) {
+        case "probe":
+        case "part":
+        case "query":
+          return this.#delegate.receive(from, message);
+        default:
+          return this.#proposer.receive(from, message);
+      }
+    });
+    const delegate = this.#delegate = new Delegate({ ...options, courier, resolver });
+    this.#proposer = new Proposer({ ...options, courier, tally, localState: (id) => delegate.stateOf(id) });
+    replicas.parkingEvents = {
+      onVote: (command, vote) =>
+        command.isRelayed ? delegate.onVote(command, vote) : tally.onVote(command.request, vote),
+      changed: (command) => resolver.changed(command),
+    };
+  }
+
+  /** False while no replica here has a parked command. */
+  get isParking(): boolean {
+    return this.#resolver.isBusy;
+  }
+
+  /** Settles the command's request with one reply for each group, or fails it. Call the result when it has ended. */
+  propose({ request, what, service, groups, bytes, partOf }: MultiGroupCommand): () => void {
+    const parts = new Map(groups.map((group) => [group, stamp(partOf?.(group) ?? bytes, service, request)]));
+    const forget = this.#tally.expect(request, groups.length);
+    const cancel = this.#proposer.propose({ request, what, service: service % keyedBit, parts });
+    return () => {
+      forget();
+      cancel();
+    };
+  }
+
+  close(): void {
+    this.#resolver.close();
+    this.#courier.close();
+    this.#proposer.close();
+    this.#delegate.close();
+  }
+}
