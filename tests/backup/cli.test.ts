@@ -3,14 +3,18 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { lstat, mkdtemp, readdir, rm, symlink, truncate, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { TopologyInput } from "../../core/topology.ts";
-import { startNodes, type TestCluster } from "../edge/http/nodes.ts";
+import { parseTopology, type TopologyInput } from "../../core/topology.ts";
+import { withMeta } from "../../edge/cluster/document.ts";
+import { Cluster } from "../harness/cluster.ts";
 import { type Ended, fromSource, runProgram } from "../harness/program.ts";
 import { until } from "../harness/until.ts";
+import { inRealTime, onVirtualTimeUnlessBinary } from "../harness/virtual_time.ts";
 import { BlockWriter } from "../../edge/backup/blocks.ts";
 
+onVirtualTimeUnlessBinary();
+
 interface Served extends AsyncDisposable {
-  readonly cluster: TestCluster;
+  readonly cluster: Cluster;
   readonly url: string;
   readonly carillon: (args: readonly string[], input?: string | Uint8Array) => Promise<Ended>;
 }
@@ -22,34 +26,21 @@ beforeAll(async () => {
 afterAll(() => rm(directory, { recursive: true, force: true }));
 
 async function serve(topology: TopologyInput): Promise<Served> {
-  const cluster = await startNodes(topology);
-  const node = cluster.nodes.at(-1)!;
-  const server = Bun.serve({
-    port: 0,
-    hostname: "127.0.0.1",
-    idleTimeout: 0,
-    fetch: (request) => node.app.fetch(request),
-  });
-  const url = `http://127.0.0.1:${server.port}`;
+  const cluster = await Cluster.start(withMeta(parseTopology(topology)), { simulation: false });
+  await cluster.ready();
+  const last = cluster.ids.at(-1)!;
   return {
     cluster,
-    url,
+    url: cluster.url(last),
     carillon: (args, input) =>
-      runProgram(args, {
-        cwd: directory,
-        env: { CARILLON_URL: url },
-        ...(input === undefined ? {} : { input }),
-      }),
-    async [Symbol.asyncDispose]() {
-      await server.stop(true);
-      await cluster[Symbol.asyncDispose]();
-    },
+      cluster.carillon(last, args, { cwd: directory, ...(input === undefined ? {} : { input }) }),
+    [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose](),
   };
 }
 
 /** All that a backup keeps, without what a restore changes. */
 async function contentOf({ cluster }: Served): Promise<unknown> {
-  const { kv, log, logs } = cluster.nodes[0]!.services;
+  const { kv, log, logs } = cluster.at(1);
   const entries = await Array.fromAsync(kv.list(), (entry) => [
     [...entry.keyBytes].join(),
     entry.type,
@@ -80,7 +71,7 @@ const threeGroups: TopologyInput = {
 };
 
 async function fill({ cluster }: Served): Promise<void> {
-  const { kv, log, append } = cluster.nodes[0]!.services;
+  const { kv, log, append } = cluster.at(1);
   await Promise.all(
     Array.from({ length: 3_000 }, (_, n) => kv.put(`${n % 2 === 0 ? "a" : "z"}/${n}`, { json: { n } })),
   );
@@ -133,7 +124,7 @@ test("a backup is restored into a cluster of another shape, also after an interr
       stderr: "restored 3002 keys, and 1267 records in 3 logs\n",
     });
     expect(await contentOf(target)).toEqual(before);
-    const { jobs } = await target.cluster.nodes[0]!.services.log("a").consumer("worker").take({ limit: 51 });
+    const { jobs } = await target.cluster.at(1).log("a").consumer("worker").take({ limit: 51 });
     expect(jobs.map(({ offset }) => offset)).toEqual([
       ...Array.from({ length: 50 }, (_, n) => 1_234 + 2 * n),
       1_334,
@@ -157,8 +148,8 @@ test("a backup is restored into a cluster of another shape, also after an interr
 
   // A log with other records stays, and everything else is restored.
   await using other = await serve({ nodes: [{ name: "n1" }] });
-  await other.cluster.nodes[0]!.services.log("a").create();
-  await other.cluster.nodes[0]!.services.log("a").appendAll(["x", "y"]);
+  await other.cluster.at(1).log("a").create();
+  await other.cluster.at(1).log("a").appendAll(["x", "y"]);
   const partly = await other.carillon(["backup", "restore", "all.carillon", "--existing", "keep"]);
   expect([partly.code, partly.stderr.split("\n")[0]]).toEqual([
     4,
@@ -167,7 +158,7 @@ test("a backup is restored into a cluster of another shape, also after an interr
   ]);
 
   // Existing entries are kept or replaced, depending on the flag.
-  const { kv } = target.cluster.nodes[0]!.services;
+  const { kv } = target.cluster.at(1);
   await kv.put("a/0", "newer");
   await target.carillon(["backup", "restore", "all.carillon", "--existing", "keep"]);
   expect((await kv.get("a/0"))!.text()).toBe("newer");
@@ -175,35 +166,38 @@ test("a backup is restored into a cluster of another shape, also after an interr
   expect(await contentOf(target)).toEqual(before);
 }, 60_000);
 
-test("an interrupted restore suggests repeating it with the same flags", async () => {
-  await using served = await serve({ nodes: [{ name: "n1" }] });
-  for (const existing of ["keep", "replace"]) {
-    const child = Bun.spawn([...fromSource, "backup", "restore", "-", "--existing", existing], {
-      env: { ...process.env, CARILLON_URL: served.url },
-      stdin: "pipe",
-      stderr: "pipe",
-    });
-    // The backup stops after the header of its log. Once that log exists, the restore is under way.
-    const writer = new BlockWriter();
-    const head = { position: "0".repeat(20), at: "now", groups: ["main"], keys: 0, logs: 1, bytes: 1 };
-    child.stdin.write(writer.block("head", [head]));
-    child.stdin.write(writer.block("log", [{ name: existing, group: "main", first: 0, next: 1 }]));
-    await child.stdin.flush();
-    const { logs } = served.cluster.nodes[0]!.services;
-    await until("the log is created", async () => (await logs()).some(({ name }) => name === existing));
-    child.kill("SIGINT");
-    expect(await new Response(child.stderr).text()).toContain(
-      `it was interrupted; 0 keys and 0 records were written before\n  try: carillon backup restore - --existing ${existing} `,
-    );
-  }
-});
+test(
+  "an interrupted restore suggests repeating it with the same flags",
+  inRealTime(async () => {
+    await using served = await serve({ nodes: [{ name: "n1" }] });
+    for (const existing of ["keep", "replace"]) {
+      const child = Bun.spawn([...fromSource, "backup", "restore", "-", "--existing", existing], {
+        env: { ...process.env, CARILLON_URL: served.url },
+        stdin: "pipe",
+        stderr: "pipe",
+      });
+      // The backup stops after the header of its log. Once that log exists, the restore is under way.
+      const writer = new BlockWriter();
+      const head = { position: "0".repeat(20), at: "now", groups: ["main"], keys: 0, logs: 1, bytes: 1 };
+      child.stdin.write(writer.block("head", [head]));
+      child.stdin.write(writer.block("log", [{ name: existing, group: "main", first: 0, next: 1 }]));
+      await child.stdin.flush();
+      const { logs } = served.cluster.at(1);
+      await until("the log is created", async () => (await logs()).some(({ name }) => name === existing));
+      child.kill("SIGINT");
+      expect(await new Response(child.stderr).text()).toContain(
+        `it was interrupted; 0 keys and 0 records were written before\n  try: carillon backup restore - --existing ${existing} `,
+      );
+    }
+  }),
+);
 
 test("a damaged file changes nothing, and a failed backup leaves the old one", async () => {
   await using served = await serve({ nodes: [{ name: "n1" }] });
-  const { kv } = served.cluster.nodes[0]!.services;
+  const { kv } = served.cluster.at(1);
   await kv.put("a", "1");
   expect((await served.carillon(["backup", "save", "one.carillon"])).code).toBe(0);
-  await served.cluster.nodes[0]!.services.kv.delete("a");
+  await served.cluster.at(1).kv.delete("a");
   const { size } = Bun.file(join(directory, "one.carillon"));
   const failed = await runProgram(["backup", "save", "one.carillon", "--url", "http://127.0.0.1:9"], {
     cwd: directory,
@@ -238,7 +232,7 @@ test("what ls and read print with --ndjson is imported, as people save it", asyn
     "imported 0 records; 1267 already existed\n",
   );
   await target.carillon(["log", "import", "a", "--append"], records);
-  expect((await target.cluster.nodes[0]!.services.log("a").info()).next).toBe(2_501 + 1_267);
+  expect((await target.cluster.at(1).log("a").info()).next).toBe(2_501 + 1_267);
 });
 
 test("a bad line is named, and what was written before it", async () => {
@@ -262,7 +256,7 @@ test("a bad line is named, and what was written before it", async () => {
   expect(await bad("k	0000	v")).toBe(
     `it is not a JSON object as written by "carillon kv ls --ndjson"${rest}`,
   );
-  expect((await served.cluster.nodes[0]!.services.kv.scan({ limit: 5_000 })).entries.length).toBe(1_500);
+  expect((await served.cluster.at(1).kv.scan({ limit: 5_000 })).entries.length).toBe(1_500);
   const record = (offset: number): string => `{"offset":${offset},"type":"","text":"${offset}"}`;
   const hole = await carillon(["log", "import", "l"], [7, 8, 10].map(record).join("\n"));
   expect([hole.code, hole.stderr]).toEqual([
@@ -280,11 +274,11 @@ test("a bad line is named, and what was written before it", async () => {
 
 test("what is saved while others write is a consistent snapshot after the restore", async () => {
   await using source = await serve(threeGroups);
-  const { nodes } = source.cluster;
-  await nodes[0]!.services.log("a").create({ group: "eu" });
-  await nodes[0]!.services.log("z").create({ group: "us" });
+  const { cluster } = source;
+  await cluster.at(1).log("a").create({ group: "eu" });
+  await cluster.at(1).log("z").create({ group: "us" });
   const write = async (writer: number, n: number): Promise<void> => {
-    const { kv, append, log } = nodes[(writer + n) % 3]!.services;
+    const { kv, append, log } = cluster.at(1 + (writer + n) % 3);
     await kv.put(`a${writer}`, String(n));
     await kv.put(`z${writer}`, String(n));
     await append(["a", "z"], [`${writer}`]);
@@ -307,7 +301,7 @@ test("what is saved while others write is a consistent snapshot after the restor
     expect((await source.carillon(["backup", "save", "busy.carillon"])).code).toBe(0);
     await using target = await serve(shape);
     expect((await target.carillon(["backup", "restore", "busy.carillon"])).code).toBe(0);
-    const { kv, log } = target.cluster.nodes[0]!.services;
+    const { kv, log } = target.cluster.at(1);
     const textsOf = async (name: string): Promise<string[]> =>
       (await log(name).read({ limit: 10_000 })).records.map((record) => record.text());
     const [inA, inZ] = [await textsOf("a"), await textsOf("z")];
@@ -327,22 +321,25 @@ test("what is saved while others write is a consistent snapshot after the restor
   }
 });
 
-test("a symbolic link is preserved, a pipe stays a pipe, and a directory is refused", async () => {
-  await using served = await serve({ nodes: [{ name: "n1" }] });
-  await served.cluster.nodes[0]!.services.kv.put("a", "1");
-  const place = await mkdtemp(join(directory, "places-"));
-  await writeFile(join(place, "old"), "old");
-  await symlink("old", join(place, "link"));
-  expect((await served.carillon(["backup", "save", join(place, "link")])).code).toBe(0);
-  expect((await lstat(join(place, "link"))).isSymbolicLink()).toBe(true);
-  expect((await served.carillon(["backup", "inspect", join(place, "old")])).code).toBe(0);
-  const pipe = join(place, "pipe");
-  await Bun.spawn(["mkfifo", pipe]).exited;
-  const reader = Bun.spawn(["cat", pipe], { stdout: "pipe" });
-  expect((await served.carillon(["backup", "save", pipe])).code).toBe(0);
-  expect(await new Response(reader.stdout).text()).toStartWith("carillon backup 1\n");
-  expect((await lstat(pipe)).isFIFO()).toBe(true);
-  const refused = await served.carillon(["backup", "save", place]);
-  expect([refused.code, refused.stderr]).toEqual([2, expect.stringContaining("it is a directory")]);
-  expect((await readdir(place)).filter((name) => name.endsWith(".part"))).toEqual([]);
-});
+test(
+  "a symbolic link is preserved, a pipe stays a pipe, and a directory is refused",
+  inRealTime(async () => {
+    await using served = await serve({ nodes: [{ name: "n1" }] });
+    await served.cluster.at(1).kv.put("a", "1");
+    const place = await mkdtemp(join(directory, "places-"));
+    await writeFile(join(place, "old"), "old");
+    await symlink("old", join(place, "link"));
+    expect((await served.carillon(["backup", "save", join(place, "link")])).code).toBe(0);
+    expect((await lstat(join(place, "link"))).isSymbolicLink()).toBe(true);
+    expect((await served.carillon(["backup", "inspect", join(place, "old")])).code).toBe(0);
+    const pipe = join(place, "pipe");
+    await Bun.spawn(["mkfifo", pipe]).exited;
+    const reader = Bun.spawn(["cat", pipe], { stdout: "pipe" });
+    expect((await served.carillon(["backup", "save", pipe])).code).toBe(0);
+    expect(await new Response(reader.stdout).text()).toStartWith("carillon backup 1\n");
+    expect((await lstat(pipe)).isFIFO()).toBe(true);
+    const refused = await served.carillon(["backup", "save", place]);
+    expect([refused.code, refused.stderr]).toEqual([2, expect.stringContaining("it is a directory")]);
+    expect((await readdir(place)).filter((name) => name.endsWith(".part"))).toEqual([]);
+  }),
+);

@@ -59,7 +59,7 @@ withOlderRelease("a release without partial backups refuses one", async () => {
     ],
   });
   await source.services.kv.put("a", "1");
-  await source.nodes[2]!.halt();
+  await source.cluster.stop(3);
   const response = await fetch(`${source.url}/v1/backup?partial=true`);
   expect(response.headers.get("carillon-partial")).toBe("true");
   const input = await response.bytes();

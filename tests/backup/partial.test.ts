@@ -5,7 +5,10 @@ import { join } from "node:path";
 import type { TopologyInput } from "../../core/topology.ts";
 import { readBackup } from "../../edge/backup/content.ts";
 import { catalogMoved } from "../harness/catalog.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
 import { serve, type Served } from "./served.ts";
+
+onVirtualTime();
 
 const nodes = ["n1", "n2", "n3"].map((name) => ({ name, region: name }));
 /** The group that goes down is the first one. */
@@ -45,7 +48,7 @@ test("a backup names the group that is down, and a partial one reports what is m
     null,
     "carillon backup 1",
   ]);
-  await served.nodes[2]!.halt();
+  served.cluster.kill(3);
   await served.services.log("empty").create({ group: "eu", retention: { records: 3 } });
 
   // The time-out is longer than the test's.
@@ -82,7 +85,7 @@ test("a backup names the group that is down, and a partial one reports what is m
 
 test("without the configuration group, a partial backup reports that logs may be missing", async () => {
   await using served = await filled();
-  for (const node of served.nodes.slice(1)) await node.halt();
+  served.cluster.kill(2, 3);
   const backup = await served.services.backup({ partial: true });
   backup.close();
   expect([backup.missing, backup.logs.map(({ name }) => name)]).toEqual([{
@@ -101,7 +104,7 @@ test("a spanning group that is down takes the logs away, and leaves the keys", a
       { name: "world", acceptors: ["n3"], spans: ["asia", "eu"] },
     ],
   });
-  await served.nodes[2]!.halt();
+  served.cluster.kill(3);
   await expect(served.services.backup()).rejects.toMatchObject({
     code: "no-quorum",
     facts: { groups: ["world"] },

@@ -1,16 +1,21 @@
-/** A cluster in this process behind a port, and the program pointed at it in a directory of its own. */
+/**
+ * A cluster behind a proxy to its first node, and the program pointed at that in a directory of its own. It runs in real
+ * time unless the test is in a simulation.
+ */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { TopologyInput } from "../../core/topology.ts";
+import { parseTopology, type TopologyInput } from "../../core/topology.ts";
+import { withMeta } from "../../edge/cluster/document.ts";
 import type { Services } from "../../services/services.ts";
-import { startNodes, type TestNode } from "../edge/http/nodes.ts";
+import { Cluster } from "../harness/cluster.ts";
 import { type Ended, fromSource, runProgram } from "../harness/program.ts";
 import { testedBinary } from "../harness/tested_binary.ts";
+import { startServer } from "../harness/server.ts";
 
 export interface Served extends AsyncDisposable {
   readonly services: Services;
-  readonly nodes: readonly TestNode[];
+  readonly cluster: Cluster;
   readonly url: string;
   readonly directory: string;
   /** Sees every request first. `pass` has the node respond. */
@@ -21,22 +26,18 @@ export interface Served extends AsyncDisposable {
 }
 
 export async function serve(topology: TopologyInput = { nodes: [{ name: "n1" }] }): Promise<Served> {
-  const cluster = await startNodes(topology);
-  const { app, services } = cluster.nodes[0]!;
+  const cluster = await Cluster.start(withMeta(parseTopology(topology)), { simulation: false });
+  await cluster.ready();
   const directory = await mkdtemp(join(tmpdir(), "carillon-served-"));
-  const server = Bun.serve({
-    port: 0,
-    hostname: "127.0.0.1",
-    idleTimeout: 0,
-    fetch: (request): Promise<Response> =>
-      served.intercept(request, async (other = request) => await app.fetch(other)),
-  });
-  const url = `http://127.0.0.1:${server.port}`;
+  const server = await startServer(
+    (request) => served.intercept(request, async (other = request) => await cluster.node(1).fetch(other)),
+  );
+  const { url } = server;
   const options = { cwd: directory, env: { CARILLON_URL: url } };
   const program = (testedBinary ?? fromSource).map((word) => `'${word}'`).join(" ");
   const served: Served = {
-    services,
-    nodes: cluster.nodes,
+    services: cluster.at(1),
+    cluster,
     url,
     directory,
     intercept: (_, pass) => pass(),
@@ -47,7 +48,7 @@ export async function serve(topology: TopologyInput = { nodes: [{ name: "n1" }] 
         command: ["bash", "-e", "-o", "pipefail", "-c"],
       }),
     async [Symbol.asyncDispose]() {
-      await server.stop(true);
+      await server[Symbol.asyncDispose]();
       await cluster[Symbol.asyncDispose]();
       await rm(directory, { recursive: true, force: true });
     },

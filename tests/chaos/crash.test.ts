@@ -1,8 +1,11 @@
-/** Real processes are killed under load. crash.long.test.ts uses the binary, and also bounds the gaps in service. */
+/** Nodes are killed under load. crash.long.test.ts kills real processes of the binary, and also bounds the gaps in service. */
 import { test } from "bun:test";
 import { RealCluster } from "../harness/real_cluster.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
 import { checkNotes } from "./check.ts";
 import { killAll, killAndRestart, startLoad } from "./scenarios.ts";
+
+onVirtualTime();
 
 test("kill -9 of the coordinator, and then of all nodes, loses no acknowledged write", async () => {
   await using cluster = await RealCluster.start();

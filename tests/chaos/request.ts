@@ -22,8 +22,8 @@ export async function request(url: string, init: RequestInit = {}): Promise<Repl
       : "unknown";
     return { kind: outcome === "none" ? "none" : "unknown", reason: `${status} ${body}` };
   } catch (error) {
-    const code = (error as { code?: string }).code ?? "";
+    const { code = "" } = ((error as Error).cause ?? error) as { code?: string };
     const reason = `${code} ${(error as Error).message}`;
-    return { kind: code === "ConnectionRefused" ? "none" : "unknown", reason };
+    return { kind: ["ConnectionRefused", "ECONNREFUSED"].includes(code) ? "none" : "unknown", reason };
   }
 }

@@ -3,6 +3,10 @@ import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
 import { follow, type Source } from "../../edge/console/api/follow.ts";
 import { readLines } from "../../edge/console/api/lines.ts";
 import { elapse, until } from "../harness/until.ts";
+import { type Server, startServer } from "../harness/server.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+
+onVirtualTime();
 
 /** What a browser has in addition. */
 const browser = { sessionStorage: { getItem: () => null }, location: { host: "here" } };
@@ -17,31 +21,29 @@ const answers = new Map<string, Answer>();
 const utf8 = new TextEncoder();
 let open = 0;
 
-const server = Bun.serve({
-  hostname: "127.0.0.1",
-  port: 0,
-  idleTimeout: 0,
-  fetch({ url }) {
-    const { text, everyMs } = answers.get(new URL(url).pathname)!;
-    let timer: ReturnType<typeof setInterval> | undefined;
-    const body = new ReadableStream<Uint8Array>({
-      start(controller): void {
-        open++;
-        const send = (): void => controller.enqueue(utf8.encode(text));
-        send();
-        if (everyMs !== undefined) timer = setInterval(send, everyMs);
-      },
-      cancel(): void {
-        open--;
-        clearInterval(timer);
-      },
-    });
-    return new Response(body);
-  },
-});
-const urlOf = (path: string): string => `http://127.0.0.1:${server.port}${path}`;
+function respond({ url }: Request): Response {
+  const { text, everyMs } = answers.get(new URL(url).pathname)!;
+  let timer: ReturnType<typeof setInterval> | undefined;
+  const body = new ReadableStream<Uint8Array>({
+    start(controller): void {
+      open++;
+      const send = (): void => controller.enqueue(utf8.encode(text));
+      send();
+      if (everyMs !== undefined) timer = setInterval(send, everyMs);
+    },
+    cancel(): void {
+      open--;
+      clearInterval(timer);
+    },
+  });
+  return new Response(body);
+}
 
-beforeAll(() => {
+let server: Server;
+const urlOf = (path: string): string => server.url + path;
+
+beforeAll(async () => {
+  server = await startServer(respond);
   for (const [name, value] of Object.entries(browser)) {
     Object.defineProperty(globalThis, name, { value, configurable: true });
   }
@@ -49,7 +51,7 @@ beforeAll(() => {
 
 afterAll(async () => {
   for (const name of Object.keys(browser)) Reflect.deleteProperty(globalThis, name);
-  await server.stop(true);
+  await server[Symbol.asyncDispose]();
 });
 
 test("an idle timeout ends a stream with a problem, and closes its connection", async () => {

@@ -10,6 +10,9 @@ import { consumerOperations, logOperations } from "../../services/operations/log
 import { startNodes, type TestCluster } from "../edge/http/nodes.ts";
 import { PeerNetwork } from "../harness/peer_network.ts";
 import { until } from "../harness/until.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const names = ["ap", "eu", "us"];
 const groups = [{ to: "eu/" }, { from: "eu/", to: "us/" }, { from: "us/" }].map((keys, index) => {

@@ -10,6 +10,9 @@ import { serve } from "../backup/served.ts";
 import { failure } from "../harness/failure.ts";
 import { settled } from "../harness/sequencer.ts";
 import { servicesCluster } from "../harness/services_cluster.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const longAgo = Date.UTC(2001, 1, 3);
 

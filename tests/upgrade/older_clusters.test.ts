@@ -12,6 +12,9 @@ import { inflateRawSync } from "node:zlib";
 import { open } from "../../mod.ts";
 import written from "../data/9646a31.json";
 import { runProgram } from "../harness/program.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+
+onVirtualTime();
 
 test("groups that were added and keys that have moved are where they were", async () => {
   const data = await mkdtemp(join(tmpdir(), "carillon-cluster-"));

@@ -14,6 +14,9 @@ import { open } from "../../mod.ts";
 import { freePorts } from "../harness/ports.ts";
 import written from "../data/d04397d.json";
 import { Running, runProgram } from "../harness/program.ts";
+import { onVirtualTimeUnlessBinary } from "../harness/virtual_time.ts";
+
+onVirtualTimeUnlessBinary();
 
 let root: string;
 

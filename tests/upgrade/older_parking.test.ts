@@ -4,7 +4,7 @@
  * were made before that checkpoint ("early") and after it ("late"); then both were killed. Each file is stored without its
  * trailing zeros, deflated.
  */
-import { expect, spyOn, test } from "bun:test";
+import { expect, test } from "bun:test";
 import { mkdirSync, truncateSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -16,6 +16,10 @@ import { newKeyRing } from "../harness/node_keys.ts";
 import { freePorts } from "../harness/real_cluster.ts";
 import { runProgram } from "../harness/program.ts";
 import { until } from "../harness/until.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+
+// Idempotency keys, TTLs and delays expire, so the directories are opened a minute after they were written.
+onVirtualTime({ unixMs: Date.parse(written.writtenAt) + 60_000 });
 
 test("parked commands, votes, delayed records and the moved catalog are as they were", async () => {
   const parent = await mkdtemp(join(tmpdir(), "carillon-parking-"));
@@ -29,10 +33,6 @@ test("parked commands, votes, delayed records and the moved catalog are as they 
     }
     expect(await runProgram(["journal", "adopt", join(parent, node), "--moved"])).toMatchObject({ code: 0 });
   }
-  // Idempotency keys, TTLs and delays expire, so the directories are opened a minute after they were written.
-  const realNow = Date.now;
-  const backMs = realNow() - Date.parse(written.writtenAt) - 60_000;
-  using _clock = spyOn(Date, "now").mockImplementation(() => realNow() - backMs);
   const names = ["n1", "n2"];
   const ports = await freePorts(2);
   const { keys, privateKeyOf } = newKeyRing(names);

@@ -3,7 +3,7 @@
  * and a backup of it. The same writes were made before a checkpoint ("early") and after it ("late"); then the node was
  * killed. Each file is stored without its trailing zeros, deflated.
  */
-import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
+import { afterEach, beforeEach, expect, test } from "bun:test";
 import { truncateSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -12,6 +12,10 @@ import { inflateRawSync } from "node:zlib";
 import { type Carillon, open } from "../../mod.ts";
 import written from "../data/c2bd5cb.json";
 import { runProgram } from "../harness/program.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+
+// Idempotency keys are kept for a day, so the directory is opened a minute after it was written.
+onVirtualTime({ unixMs: Date.parse(written.writtenAt) + 60_000 });
 
 let data: string;
 beforeEach(async () => void (data = await mkdtemp(join(tmpdir(), "carillon-release-"))));
@@ -49,10 +53,6 @@ async function expectEverything(node: Carillon): Promise<void> {
 test("a data directory of c2bd5cb opens whole, and is in format 5 afterwards", async () => {
   for (const [name, file] of Object.entries(written.directories.alone)) unpack(name, file);
   expect(await runProgram(["journal", "adopt", data, "--moved"])).toMatchObject({ code: 0, stderr: "" });
-  // Idempotency keys are kept for a day, so the directory is opened a minute after it was written.
-  const realNow = Date.now;
-  const backMs = realNow() - Date.parse(written.writtenAt) - 60_000;
-  using _ = spyOn(Date, "now").mockImplementation(() => realNow() - backMs);
   {
     await using node = await open({ data, http: false });
     await expectEverything(node);

@@ -12,6 +12,9 @@ import { inflateRawSync } from "node:zlib";
 import { open } from "../../mod.ts";
 import written from "../data/f44001a.json";
 import { runProgram } from "../harness/program.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+
+onVirtualTime();
 
 test("values, records and settings of an older store are there, from data files, checkpoint and journal", async () => {
   const data = await mkdtemp(join(tmpdir(), "carillon-store-"));

@@ -3,7 +3,7 @@
  * the commit of this name wrote: a standalone node with two groups, a checkpoint, and writes after it. Each file is stored
  * without its trailing zeros, deflated.
  */
-import { expect, spyOn, test } from "bun:test";
+import { expect, test } from "bun:test";
 import { truncateSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -12,6 +12,10 @@ import { inflateRawSync } from "node:zlib";
 import { open } from "../../mod.ts";
 import written from "../data/374efaf.json";
 import { runProgram } from "../harness/program.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+
+// Idempotency keys are kept for a day, so the directory is opened on the day on which it was written.
+onVirtualTime({ unixMs: Date.parse("2026-12-20T12:00Z") });
 
 const topology = {
   nodes: [{ name: "n1" }],
@@ -20,10 +24,6 @@ const topology = {
 
 test("transactions, TTLs, deleted logs and consumers are as they were", async () => {
   const data = await mkdtemp(join(tmpdir(), "carillon-transactions-"));
-  // Idempotency keys are kept for a day, so the directory is opened on the day on which it was written.
-  const realNow = Date.now;
-  const backMs = realNow() - Date.parse("2026-12-20T12:00Z");
-  using _ = spyOn(Date, "now").mockImplementation(() => realNow() - backMs);
   try {
     for (const [name, { bytes, deflated }] of Object.entries(written.directories.alone)) {
       writeFileSync(join(data, name), inflateRawSync(Buffer.from(deflated, "base64")), { mode: 0o600 });

@@ -141,6 +141,7 @@ export class Connection implements Socket {
       // A link uses only these fields. A real Request has a real stream, whose timing differs between runtimes.
       const response = port.isOpen ? port.fetch?.(request as unknown as Request) : null;
       if (response instanceof Response) this.#answer(response);
+      else void response?.then((late) => server.now(() => this.#answer(late)));
     });
   }
 

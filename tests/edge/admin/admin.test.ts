@@ -4,6 +4,10 @@ import { type Admin, CarillonError, type LocalCarillon, open } from "../../../mo
 import type { AdminChanges } from "../../../edge/admin/api.ts";
 import { readBackup } from "../../../edge/backup/content.ts";
 import { until } from "../../harness/until.ts";
+import { startServer } from "../../harness/server.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 interface Subject extends AsyncDisposable {
   readonly node: LocalCarillon;
@@ -274,9 +278,6 @@ test("an embedded node needs no token for its own calls, but a client does", asy
 });
 
 describe("a client whose node misbehaves", () => {
-  const serve = (respond: (request: Request) => Response | Promise<Response>) =>
-    Bun.serve({ hostname: "127.0.0.1", port: 0, fetch: respond });
-
   const changes: Readonly<Record<keyof AdminChanges, readonly unknown[]>> = {
     inviteNode: ["n"],
     removeNode: ["n"],
@@ -301,10 +302,10 @@ describe("a client whose node misbehaves", () => {
 
   test("a change whose response is unusable has an unknown outcome, and is sent once", async () => {
     let requests = 0;
-    await using server = serve(
+    await using server = await startServer(
       () => (requests++, new Response("{}", { headers: { "carillon-position": "0" } })),
     );
-    await using client = await open(server.url.origin);
+    await using client = await open(server.url);
     const admin = client.admin as unknown as Record<string, (...given: unknown[]) => Promise<unknown>>;
     for (const [method, given] of Object.entries(changes)) {
       expect([method, (await failure(admin[method]!(...given))).outcome]).toEqual([method, "unknown"]);
@@ -316,11 +317,11 @@ describe("a client whose node misbehaves", () => {
 
   test("a change without a response has an unknown outcome, but a dry run has none", async () => {
     let stop = new AbortController();
-    await using server = serve(({ signal }) => {
+    await using server = await startServer(({ signal }) => {
       stop.abort();
       return new Promise((resolve) => signal.addEventListener("abort", () => resolve(new Response())));
     });
-    await using client = await open(server.url.origin);
+    await using client = await open(server.url);
     for (const [dryRun, outcome] of [[false, "unknown"], [true, "none"]] as const) {
       stop = new AbortController();
       const error = await failure(client.admin.removeNode("n", { dryRun, signal: stop.signal }));
@@ -334,8 +335,8 @@ describe("a client whose node misbehaves", () => {
     const whole = new Uint8Array(Buffer.concat(await Array.fromAsync(node.admin.backup())));
     let body: Uint8Array<ArrayBuffer> = whole;
     const headers = { "content-type": "application/vnd.carillon.backup" };
-    await using server = serve(() => new Response(body, { headers }));
-    await using client = await open(server.url.origin);
+    await using server = await startServer(() => new Response(body, { headers }));
+    await using client = await open(server.url);
     expect(Buffer.concat(await Array.fromAsync(client.admin.backup())).equals(whole)).toBe(true);
     for (let length = 1; length < whole.byteLength; length++) {
       body = whole.subarray(0, length);

@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { runtime } from "#runtime";
 import type { Disk, Runtime } from "../../../edge/runtime.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
 import {
   again,
   checkpointFiles,
@@ -18,16 +19,21 @@ import {
   write,
 } from "./kit.ts";
 
+onVirtualTime();
+
 test("a standalone node trims its log after checkpoints, and restarts from them", async () => {
   await inDirectory(async (directory) => {
     const topology = await topologyOf(1);
     const first = await Node.start(topology, 1, directory, "sync");
     await write(first, 0, 800);
     await forget([first], 800);
-    // On a busy machine, the rebase that follows a checkpoint lags behind the writes.
+    // The rebase that follows a checkpoint lags behind the writes.
     const stats = () => first.running.checkpointing.journalStats();
     const quarter = stats().bytesWritten / 4;
-    for (let at = 20_000; stats().bytesSinceRebase > quarter; at += 20) await write(first, at, 20);
+    for (let at = 20_000; stats().bytesSinceRebase > quarter; at += 20) {
+      await write(first, at, 20);
+      await polled(first);
+    }
     const sent = await first.services.multicast(["main"], "once", { idempotencyKey: "message" });
     const before = digests(first);
     const { next } = await first.services.log("audit").info();

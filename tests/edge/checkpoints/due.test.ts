@@ -4,7 +4,10 @@ import { runtime } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import type { Disk } from "../../../edge/runtime.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { inDirectory, Node, topologyOf } from "./kit.ts";
+
+onVirtualTime();
 
 const mebibyte = 1 << 20;
 const value = new Uint8Array(mebibyte / 8);

@@ -5,7 +5,10 @@ import { join } from "node:path";
 import { parseTopology } from "../../../core/topology.ts";
 import type { CheckpointLimits } from "../../../edge/checkpoints/limits.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { again, checkpointFiles, inDirectory, Node, topologyOf } from "./kit.ts";
+
+onVirtualTime();
 
 test("a group does not start from the checkpoint of a removed group of the same name", async () => {
   await inDirectory(async (directory) => {

@@ -6,7 +6,11 @@ import type { LinkSeen } from "../../../edge/client/links.ts";
 import { Mtu } from "../../../edge/link/udp/mtu.ts";
 import { RealCluster } from "../../harness/real_cluster.ts";
 import { runProgram } from "../../harness/program.ts";
+import { Simulation } from "../../harness/simulation/simulation.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const good: LinkSeen = {
   peer: "sin-1",
@@ -241,16 +245,15 @@ test(
 test(
   "a firewall that blocks UDP is detected, reported and explained, and so is its removal",
   async () => {
-    await using cluster = await RealCluster.start({ durability: "memory", relay: true });
-    const [n1] = cluster.nodes;
-    const way = `127.0.0.1:${cluster.relay.port("n1", "n3")}`;
+    await using cluster = await RealCluster.start({ durability: "memory" });
+    const [n1, , n3] = cluster.nodes;
     const carillon = (...args: string[]) => runProgram(args, { env: { CARILLON_URL: n1!.url } });
     const driverOf = async (peer: string): Promise<string> =>
       (JSON.parse((await carillon("links", "--json")).stdout).links as LinkSeen[]).find((link) =>
         link.peer === peer
       )!.driver;
     await until("the link uses UDP", async () => await driverOf("n3") === "udp");
-    cluster.relay.block("n3", true);
+    const unblock = Simulation.current!.blockUdp(n3!.machine!);
     await until("the link falls back to HTTP/2", async () => await driverOf("n3") === "h2");
     expect(await driverOf("n2")).toBe("udp");
 
@@ -260,7 +263,7 @@ test(
       "✗",
       "udp n1→n3",
       expect.stringMatching(/^UDP does not work, .+; the link uses HTTP\/2 instead$/),
-      `allow UDP from n1 to port ${way.split(":")[1]} of n3`,
+      `allow UDP from n1 to port ${n3!.linkPort} of n3`,
     ]);
     expect(code).toBe(1);
     const switched = async (): Promise<string[]> => {
@@ -274,7 +277,7 @@ test(
       async () => (await switched()).at(-1) === "reaches node n3 over HTTP/2",
     );
 
-    cluster.relay.block("n3", false);
+    unblock();
     await until(
       "the switch is reported",
       async () => (await switched()).at(-1) === "reaches node n3 over UDP",

@@ -8,6 +8,9 @@ import type { Journal } from "../../../edge/journal/journal.ts";
 import { read } from "../../../edge/journal/superblock.ts";
 import { accept, append, base, open, rebase } from "../journal/kit.ts";
 import { runProgram } from "../../harness/program.ts";
+import { onVirtualTimeUnlessBinary } from "../../harness/virtual_time.ts";
+
+onVirtualTimeUnlessBinary();
 
 let root: string;
 let data: string;

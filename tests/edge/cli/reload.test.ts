@@ -8,10 +8,13 @@ import { changesNeedingRestart, checkStillProtected } from "../../../edge/config
 import { type Config, loadConfig } from "../../../edge/config.ts";
 import { hashOf } from "../../../edge/credentials/secret.ts";
 import { newNodeKey, open } from "../../../mod.ts";
-import { Running } from "../../harness/program.ts";
+import { Running, runProgram } from "../../harness/program.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { sender, statusOf } from "../credentials/callers.ts";
+
+onVirtualTime();
 
 let cluster: RealCluster;
 let node: RealNode;
@@ -43,7 +46,7 @@ async function eventsAfter(
 async function eventsOfReload(file: string, text: string, how: "poll" | "SIGHUP"): Promise<string[]> {
   const { next } = await eventsAfter(null);
   writeFileSync(file, text);
-  if (how === "SIGHUP") process.kill(node.pid, "SIGHUP");
+  if (how === "SIGHUP") node.signal("SIGHUP");
   return await until("the reload is reported", async () => {
     const { events } = await eventsAfter(next);
     const told = events.filter(({ kind }) => /^(own-)?keys-|^config-/.test(kind));
@@ -110,9 +113,7 @@ test("no private key appears in output, events or responses", async () => {
   const secret = /carillon-private-key-1 (\S+)/.exec(originalKeys)![1]!;
   const paths = ["/metrics", "/v1/links", "/v1/events", "/v1/cluster", "/readyz?verbose"];
   const answers = await Promise.all(paths.map(async (path) => await (await fetch(node.url + path)).text()));
-  const shown = Bun.spawnSync([
-    process.execPath,
-    "edge/main.ts",
+  const shown = await runProgram([
     "config",
     "show",
     "--origin",
@@ -120,8 +121,8 @@ test("no private key appears in output, events or responses", async () => {
     "--config",
     node.config,
   ]);
-  expect(shown.exitCode).toBe(0);
-  for (const text of [node.output, ...answers, shown.stdout.toString()]) {
+  expect(shown.code).toBe(0);
+  for (const text of [node.output, ...answers, shown.stdout]) {
     expect(text.length).toBeGreaterThan(0);
     expect(text.includes(secret)).toBe(false);
     expect(text.includes("carillon-private-key")).toBe(false);

@@ -5,7 +5,10 @@ import { type Outgoing, type Pass, sendBy } from "../../../edge/client/send.ts";
 import { encodeResponse } from "../../../edge/codec/cbor_response.ts";
 import { type Carillon, type CarillonError, type Entry, open } from "../../../mod.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { startNodes, type TestCluster, type TestNode } from "../http/nodes.ts";
+
+onVirtualTime();
 
 let cluster: TestCluster;
 let node: TestNode;

@@ -1,9 +1,8 @@
-/** How a client handles a failing network and misbehaving servers, above all the outcome of a write. */
+/** How a client handles a failing network and misbehaving servers, above all the outcome of a write. Over real sockets. */
 import { expect, test } from "bun:test";
 import { createServer, type Server, type Socket } from "node:net";
 import { type Carillon, CarillonError, open } from "../../../mod.ts";
 import type { LogsOptions } from "../../../services/api.ts";
-import { elapse } from "../../harness/until.ts";
 
 interface Raw extends AsyncDisposable {
   readonly url: string;
@@ -127,34 +126,6 @@ test("the outcome that a node reports is preserved", async () => {
   ]);
 });
 
-test("a request without a response times out: a read has no effect, a write may have", async () => {
-  await using silent = await raw(() => {});
-  await using client = await open(silent.url);
-  // The message names the duration that the timer was set to.
-  const timeout = { code: "timeout", message: expect.stringContaining("no response in 50 ms") };
-  await expect(client.kv.get("k", { timeoutMs: 50 })).rejects.toMatchObject({ ...timeout, outcome: "none" });
-  await expect(client.kv.put("k", "v", { timeoutMs: 50 })).rejects.toMatchObject({
-    ...timeout,
-    outcome: "unknown",
-  });
-});
-
-test("a node's own timeout error is reported, even if it arrives slightly late", async () => {
-  const problem = JSON.stringify({
-    status: 504,
-    code: "timeout",
-    detail: "Cannot put: no quorum",
-    outcome: "none",
-  });
-  const late = reply("504 Gateway Timeout", { "content-type": "application/problem+json" }, problem);
-  // A node's time-outs may come a sixteenth of their time late.
-  await using node = await raw((socket) =>
-    void elapse(5_000 * 17 / 16, "a late timeout of the node").then(() => socket.write(late))
-  );
-  await using client = await open(node.url);
-  expect(await failure(client.kv.put("k", "v", { timeoutMs: 5_000 }))).toEqual(["timeout", "none"]);
-}, 20_000);
-
 test("cancelling a sent write rejects immediately, with an unknown outcome", async () => {
   const abort = new AbortController();
   await using silent = await raw(() => abort.abort());
@@ -215,73 +186,6 @@ test("a stream resumes after the last event when its connection breaks, at the s
     if (seen.length === 3) break;
   }
   expect([seen, asked]).toEqual([[7, 8, 9], ["from=7", "from=8"]]);
-});
-
-test("a node that has frozen in the middle of a stream is left for the next one", async () => {
-  const head = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ncarillon-position: 0\r\n\r\n";
-  const event = (offset: number): string =>
-    `event: record\nid: ${offset}\ndata: {"offset":${offset},"position":"${position}","type":"","text":"r${offset}"}\n\n`;
-  await using frozen = await raw((socket) => socket.write(head + event(0)));
-  await using other = await raw((socket) => socket.write(head + event(1)));
-  await using client = await open([frozen.url, other.url], { quietMs: 1_000 });
-  const seen: number[] = [];
-  for await (const record of client.log("audit").tail({ from: 0 })) {
-    seen.push(record.offset);
-    if (seen.length === 2) break;
-  }
-  expect([seen, frozen.requests, other.requests]).toEqual([[0, 1], 1, 1]);
-});
-
-test("an unresponsive node is not tried first again", async () => {
-  await using silent = await raw(() => {});
-  await using other = await raw((socket) => socket.write(created));
-  await using client = await open([silent.url, other.url]);
-  expect(await failure(client.kv.put("k", "v", { timeoutMs: 1_000 }))).toEqual(["timeout", "unknown"]);
-  expect((await client.kv.put("k", "v")).ok).toBeTrue();
-});
-
-test(
-  "a node that hangs costs a part of the time, once: the next is asked, and asked first from then on",
-  async () => {
-    // Like a stopped process: the kernel accepts the connection and the data, but there is no response.
-    let taken = 0;
-    const hangs = createServer(() => void taken++).listen(0, "127.0.0.1");
-    await new Promise((resolve) => hangs.once("listening", resolve));
-    const url = `http://127.0.0.1:${(hangs.address() as { port: number }).port}`;
-    await using node = await open({ durability: "memory", http: { host: "127.0.0.1", port: 0 } });
-    const calls: readonly ((client: Carillon) => Promise<unknown>)[] = [
-      (client) => client.kv.get("k", { timeoutMs: 2_000 }),
-      (client) => client.kv.put("k", "v", { timeoutMs: 2_000 }),
-      (client) => client.kv.put("k", "v", { timeoutMs: 2_000, idempotencyKey: "once" }),
-    ];
-    for (const call of calls) {
-      taken = 0;
-      await using client = await open([url, node.url!]);
-      await call(client);
-      // The request and a ping, or only the probe before a write that cannot fail over.
-      const requests = call === calls[1] ? 1 : 2;
-      expect(taken).toBe(requests);
-      for (const again of calls) await again(client);
-      expect(taken).toBe(requests);
-    }
-    hangs.close();
-  },
-  30_000,
-);
-
-test("a live node's error is reported, not that the next node is unreachable", async () => {
-  const problem = JSON.stringify({
-    status: 504,
-    code: "behind",
-    detail: "Cannot get: behind",
-    outcome: "none",
-    retryable: true,
-  });
-  await using behind = await raw((socket) =>
-    socket.write(reply("504 Gateway Timeout", { "content-type": "application/problem+json" }, problem))
-  );
-  await using client = await open([behind.url, "http://127.0.0.1:9"]);
-  for (let call = 0; call < 2; call++) expect(await failure(client.kv.get("k"))).toEqual(["behind", "none"]);
 });
 
 test("a value that begins with a byte-order mark is all there", async () => {

@@ -6,6 +6,10 @@ import { follow } from "../../../edge/client/follow.ts";
 import type { Transport } from "../../../edge/client/transport.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { type Carillon, CarillonError, open } from "../../../mod.ts";
+import { type Server, startServer } from "../../harness/server.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const position = (n: number): string => n.toString(16).padStart(16, "0") + "0100";
 const message = (n: number): string =>
@@ -14,44 +18,39 @@ const message = (n: number): string =>
   }","groups":["main"],"text":"m${n}"}\n\n`;
 
 /** Gives each request the next response, and then ends its stream. */
-function serve(
+async function serve(
   answers: readonly (string | number)[],
-): { readonly asked: string[]; readonly url: string; stop(): void } {
+): Promise<Server & { readonly asked: string[] }> {
   const asked: string[] = [];
-  const server = Bun.serve({
-    hostname: "127.0.0.1",
-    port: 0,
-    fetch(request) {
-      asked.push(new URL(request.url).search);
-      const answer = answers[asked.length - 1] ?? 500;
-      if (typeof answer === "string") {
-        return new Response(answer, { headers: { "content-type": "text/event-stream" } });
-      }
-      const problem = {
-        code: "compacted",
-        status: answer,
-        detail: "Cannot go on: begin anew",
-        outcome: "none",
-        retryable: false,
-      };
-      return new Response(JSON.stringify(problem), {
-        status: answer,
-        headers: { "content-type": "application/problem+json" },
-      });
-    },
+  const server = await startServer((request) => {
+    asked.push(new URL(request.url).search);
+    const answer = answers[asked.length - 1] ?? 500;
+    if (typeof answer === "string") {
+      return new Response(answer, { headers: { "content-type": "text/event-stream" } });
+    }
+    const problem = {
+      code: "compacted",
+      status: answer,
+      detail: "Cannot go on: begin anew",
+      outcome: "none",
+      retryable: false,
+    };
+    return new Response(JSON.stringify(problem), {
+      status: answer,
+      headers: { "content-type": "application/problem+json" },
+    });
   });
-  return { asked, url: `http://127.0.0.1:${server.port}`, stop: () => void server.stop(true) };
+  return { ...server, asked };
 }
 
 test("a stream from now delivers what arrives while the client reconnects", async () => {
-  const node = serve([`id: ${position(7)}\n\n`, message(8), message(9)]);
+  await using node = await serve([`id: ${position(7)}\n\n`, message(8), message(9)]);
   await using client = await open(node.url);
   const [heard, begun]: [string[], string[]] = [[], []];
   for await (const event of client.deliveries(["main"], { onBegin: (place) => begun.push(place) })) {
     if (event.kind === "message") heard.push(event.text());
     if (heard.length === 2) break;
   }
-  node.stop();
   expect(node.asked).toEqual([
     "?groups=main",
     `?groups=main&after=${position(7)}`,
@@ -61,12 +60,11 @@ test("a stream from now delivers what arrives while the client reconnects", asyn
 });
 
 test("a position from another history ends the stream with a remedy", async () => {
-  const node = serve([message(8), 410]);
+  await using node = await serve([message(8), 410]);
   await using client = await open(node.url);
   const thrown = await (async () => {
     for await (const _ of client.deliveries(["main"], { after: position(7) }));
   })().catch((error: unknown) => error);
-  node.stop();
   expect(thrown).toBeInstanceOf(CarillonError);
   expect(thrown).toMatchObject({ code: "compacted", message: "Cannot go on: begin anew" });
 });
@@ -144,7 +142,7 @@ test("a watch that breaks among several changes at one position gives none of th
     `event: delete\n${more ? "" : `id: ${position(n)}\n`}data: ${
       JSON.stringify({ kind: "delete", key, position: position(n), ...(more ? { more } : {}) })
     }\n\n`;
-  const node = serve([
+  await using node = await serve([
     gone("a", 7, false) + gone("b", 8, true) + gone("c", 8, true),
     gone("b", 8, true),
     gone("b", 8, true) + gone("c", 8, true) + gone("d", 8, false) + gone("b", 9, false),
@@ -155,7 +153,6 @@ test("a watch that breaks among several changes at one position gives none of th
     if (change.kind === "delete") heard.push(change.key);
     if (heard.length === 5) break;
   }
-  node.stop();
   expect(heard).toEqual(["a", "b", "c", "d", "b"]);
   expect(node.asked.map((query) => new URLSearchParams(query).get("after"))).toEqual([
     position(6),

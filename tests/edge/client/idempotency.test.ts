@@ -1,8 +1,11 @@
 /** Automatic retries over connections that break after the request and before the response. */
 import { expect, test } from "bun:test";
-import { connect as dial, createServer, type Socket } from "node:net";
-import { type Carillon, CarillonError, open } from "../../../mod.ts";
+import { type Carillon, CarillonError, type LocalCarillon, open } from "../../../mod.ts";
 import { until } from "../../harness/until.ts";
+import { brokenConnection, startServer } from "../../harness/server.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 interface Relay extends AsyncDisposable {
   readonly url: string;
@@ -10,45 +13,19 @@ interface Relay extends AsyncDisposable {
   readonly cuts: number;
 }
 
-/**
- * Relays everything to `url`, but cuts the connection instead of relaying the first `count` responses. Liveness
- * probes are exempt, including the one that asks whether the port serves TLS.
- */
-async function cutting(url: string, count: number): Promise<Relay> {
+/** Passes requests to the node, but cuts the connection instead of the first `count` responses. Liveness probes are exempt. */
+async function cutting(node: LocalCarillon, count: number): Promise<Relay> {
   let cuts = 0;
-  const sockets = new Set<Socket>();
-  const server = createServer((client) => {
-    const { hostname, port } = new URL(url);
-    const node = dial(Number(port), hostname);
-    for (const socket of [client, node]) {
-      sockets.add(socket);
-      socket.on("error", () => {});
-      socket.on("close", () => {
-        client.destroy();
-        node.destroy();
-      });
-    }
-    let greets = false;
-    client.on("data", (chunk) => {
-      const isTlsHandshake = chunk[0] === 0x16;
-      greets = isTlsHandshake || chunk.toString("latin1").startsWith("GET /livez ");
-    });
-    client.pipe(node);
-    node.on("data", (answer) => {
-      if (greets || cuts >= count) return void client.write(answer);
-      cuts++;
-      client.destroy();
-    });
+  const server = await startServer(async (request) => {
+    const response = await node.fetch(request);
+    if (request.url.endsWith("/livez") || cuts >= count) return response;
+    cuts++;
+    return brokenConnection();
   });
-  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   return {
-    url: `http://127.0.0.1:${(server.address() as { port: number }).port}`,
+    ...server,
     get cuts() {
       return cuts;
-    },
-    async [Symbol.asyncDispose]() {
-      for (const socket of sockets) socket.destroy();
-      await new Promise((resolve) => server.close(resolve));
     },
   };
 }
@@ -87,7 +64,7 @@ test.each(writes)(
     await node.log("audit").create();
     await node.log("audit").append("before");
     await node.kv.put("there", "x");
-    await using relay = await cutting(node.url!, 3);
+    await using relay = await cutting(node, 3);
     await using client = await open(relay.url);
     const result = await write(client, 'a "key" with \\ in it');
     expect([relay.cuts, (result as { replayed?: true }).replayed]).toEqual([3, true]);
@@ -100,7 +77,7 @@ test.each(writes)(
 test("a write without an idempotency key is not retried", async () => {
   await using node = await open(anyNode);
   await node.log("audit").create();
-  await using relay = await cutting(node.url!, 1);
+  await using relay = await cutting(node, 1);
   await using client = await open([relay.url, node.url!]);
   expect(await failure(client.log("audit").append("x"))).toMatchObject({
     code: "unreachable",
@@ -111,7 +88,7 @@ test("a write without an idempotency key is not retried", async () => {
 
 test("a transaction that only reads goes to the next node, as every read does", async () => {
   await using node = await open(anyNode);
-  await using relay = await cutting(node.url!, 1);
+  await using relay = await cutting(node, 1);
   await using client = await open([relay.url, node.url!]);
   expect(await client.txn().check("k", null).get("k").commit()).toMatchObject({ ok: true });
   expect(relay.cuts).toBe(1);
@@ -119,7 +96,7 @@ test("a transaction that only reads goes to the next node, as every read does", 
 
 test("a lock survives the node that was asked for it", async () => {
   await using node = await open(anyNode);
-  await using relay = await cutting(node.url!, 1);
+  await using relay = await cutting(node, 1);
   await using client = await open([relay.url, node.url!]);
   // An orphaned entry would block the lock for an hour.
   await using lock = await client.kv.lock("x", { ttlMs: 3_600_000, waitMs: 10_000 });
@@ -129,7 +106,7 @@ test("a lock survives the node that was asked for it", async () => {
 
 test("the next node is asked first, and the deadline ends it", async () => {
   await using node = await open(anyNode);
-  await using relay = await cutting(node.url!, Infinity);
+  await using relay = await cutting(node, Infinity);
   await using two = await open([relay.url, node.url!]);
   expect(await two.kv.put("k", "v", { idempotencyKey: "1" })).toMatchObject({
     ok: true,
@@ -158,7 +135,7 @@ test("the next node is asked first, and the deadline ends it", async () => {
 test("a refusal by the last node does not make an unknown outcome certain", async () => {
   await using node = await open(anyNode);
   await using guarded = await open({ ...anyNode, token: "a token nobody has told us" });
-  await using relay = await cutting(node.url!, Infinity);
+  await using relay = await cutting(node, Infinity);
   await using client = await open([relay.url, guarded.url!]);
   const error = await failure(client.kv.put("k", "v", { idempotencyKey: "1" }));
   expect([error.code, error.outcome]).toEqual(["unauthenticated", "unknown"]);

@@ -5,6 +5,9 @@ import { open } from "../../../edge/open.ts";
 import { serve, type Served } from "../../backup/served.ts";
 import { failure } from "../../harness/failure.ts";
 import { servicesCluster } from "../../harness/services_cluster.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const deleted = { code: "not-found", message: 'Cannot continue with log "l": it has been deleted' };
 const eventSource = { accept: "text/event-stream", "cache-control": "no-cache" };

@@ -4,6 +4,10 @@ import { type Config, type ConfigSources, loadConfig } from "../../../edge/confi
 import { type NodeOptions, open } from "../../../mod.ts";
 import { runProgram } from "../../harness/program.ts";
 import { sender, statusOf } from "../credentials/callers.ts";
+import { startServer } from "../../harness/server.ts";
+import { inRealTime, onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const http = { host: "127.0.0.1", port: 0 };
 
@@ -67,16 +71,19 @@ test("a root token is trimmed, and an unset one is reported", async () => {
   expect(warn.mock.calls.join()).toContain("token is undefined");
 });
 
-test("hosts may have a scheme or a port", async () => {
-  await using node = await open({ http, hosts: ["a.example:8443", "https://b.example/"] });
-  const statusFor = (host: string): Promise<number> =>
-    statusOf(fetch(`${node.url}/v1/cluster`, { headers: { host } }));
-  expect(await Promise.all(["a.example:8443", "b.example", "c.example"].map(statusFor))).toEqual([
-    200,
-    200,
-    403,
-  ]);
-});
+test(
+  "hosts may have a scheme or a port",
+  inRealTime(async () => {
+    await using node = await open({ http, hosts: ["a.example:8443", "https://b.example/"] });
+    const statusFor = (host: string): Promise<number> =>
+      statusOf(fetch(`${node.url}/v1/cluster`, { headers: { host } }));
+    expect(await Promise.all(["a.example:8443", "b.example", "c.example"].map(statusFor))).toEqual([
+      200,
+      200,
+      403,
+    ]);
+  }),
+);
 
 test("kv count passes on --at, and cluster commands --timeout", async () => {
   await using node = await open({ http });
@@ -84,17 +91,13 @@ test("kv count passes on --at, and cluster commands --timeout", async () => {
   await node.kv.add("k/", "2");
   expect((await runProgram(["kv", "count", "--at", version, "--url", node.url!])).stdout).toBe("1\n");
   const timeouts: (string | null)[] = [];
-  await using proxy = Bun.serve({
-    hostname: http.host,
-    port: 0,
-    fetch(request) {
-      timeouts.push(request.headers.get("carillon-timeout"));
-      return node.fetch(request);
-    },
+  await using proxy = await startServer((request) => {
+    timeouts.push(request.headers.get("carillon-timeout"));
+    return node.fetch(request);
   });
-  await runProgram(["nodes", "drain", "local", "--dry-run", "--timeout", "50s", "--url", proxy.url.origin]);
+  await runProgram(["nodes", "drain", "local", "--dry-run", "--timeout", "50s", "--url", proxy.url]);
   expect(parseInt(timeouts.at(-1)!)).toBeGreaterThan(30_000);
-  await runProgram(["recover", "--timeout", "50s", "--url", proxy.url.origin]);
+  await runProgram(["recover", "--timeout", "50s", "--url", proxy.url]);
   expect(parseInt(timeouts.at(-1)!)).toBeGreaterThan(30_000);
   for (const words of [["kv", "watch", "--count=1"], ["lock", "l", "--", "true"]]) {
     const { code, stderr } = await runProgram(["--timeout=5s", `--url=${node.url}`, ...words]);

@@ -2,6 +2,9 @@
 import { expect, test } from "bun:test";
 import { loadConfig } from "../../../edge/config.ts";
 import { open } from "../../../mod.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const load = (text: string) =>
   loadConfig({

@@ -16,8 +16,11 @@ import { grantsOfSubject } from "../../../edge/credentials/subjects.ts";
 import { type CarillonWithAdmin, type LocalCarillon, open, type TokenTerms } from "../../../mod.ts";
 import { failure } from "../../harness/failure.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { startNodes } from "../http/nodes.ts";
 import { grants, lastItem, root, type Send, sender, statusOf, tokenFor } from "./callers.ts";
+
+onVirtualTime();
 
 let node: LocalCarillon;
 beforeEach(async () => {

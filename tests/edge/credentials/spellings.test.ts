@@ -7,6 +7,9 @@ import fc from "fast-check";
 import { connect } from "../../../edge/client.ts";
 import { type Grant, type LocalCarillon, open } from "../../../mod.ts";
 import { root, sender } from "./callers.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 // Keys are binary strings here. `\xc3\xa9` is é, and `\xc3` alone is not UTF-8.
 const stems = [

@@ -2,6 +2,9 @@
 import { runtime } from "#runtime";
 import { expect, test } from "bun:test";
 import { linkedPair } from "../../harness/linked_pair.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const delayMs = 40;
 

@@ -8,6 +8,9 @@ import { type LocalCarillon, open } from "../../../edge/open.ts";
 import { newKeyRing } from "../../harness/node_keys.ts";
 import { freePorts } from "../../harness/real_cluster.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const closers: (() => Promise<void>)[] = [];
 const removals: (() => Promise<void>)[] = [];

@@ -7,6 +7,9 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { open } from "../../../mod.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 test("a node that reports ready has replayed all its data", async () => {
   const data = await mkdtemp(join(tmpdir(), "carillon-replayed-"));

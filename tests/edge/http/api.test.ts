@@ -7,6 +7,9 @@ import type { Parameter } from "../../../edge/http/api/operation.ts";
 import { startNodes, type TestCluster } from "./nodes.ts";
 import { type Additions, called, type Described, described, requestFor, writes } from "./requests.ts";
 import { defaultHttpLimits } from "../../../edge/http/limits.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 let cluster: TestCluster;
 /** Examples that depend on what is in the node. */

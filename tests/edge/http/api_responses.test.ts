@@ -14,6 +14,9 @@ import type { TopologyInput } from "../../../core/topology.ts";
 import { answerOf, answersOf } from "./described.ts";
 import { type AppContext, startNodes, type TestCluster, type TestNode } from "./nodes.ts";
 import { type Additions, called, type Described, described, requestFor, writes } from "./requests.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 /** Responses that no test can bring about, and why. */
 const impossible: Readonly<Record<string, string>> = {

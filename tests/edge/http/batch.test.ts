@@ -12,9 +12,12 @@ import { newToken } from "../../../edge/credentials/secret.ts";
 import { CredentialStore } from "../../../edge/credentials/store.ts";
 import { cborItems } from "../../../edge/formats/cbor_items.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { grants } from "../credentials/callers.ts";
 import { resultsOf } from "./batches.ts";
 import { startNodes, type TestCluster, type TestNode } from "./nodes.ts";
+
+onVirtualTime();
 
 const one = { nodes: [{ name: "n1" }] };
 

@@ -6,6 +6,10 @@ import { Admission, admitPeer } from "../../../edge/access/admission.ts";
 import { PeerNetwork } from "../../harness/peer_network.ts";
 import { elapse, until } from "../../harness/until.ts";
 import { startNodes, type TestCluster } from "./nodes.ts";
+import { type Server, startServer } from "../../harness/server.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const groups = [
   { name: "eu", learners: ["n1", "n2"], keys: [{ to: "m" }] },
@@ -15,19 +19,19 @@ const groups = [
 describe("forwarding", () => {
   let cluster: TestCluster;
   const peers = new PeerNetwork();
-  const servers = new Map<string, ReturnType<typeof Bun.serve>>();
-  const url = (name: string): string => `http://127.0.0.1:${servers.get(name)!.port}`;
+  const servers = new Map<string, Server>();
+  const url = (name: string): string => servers.get(name)!.url;
   beforeAll(async () => {
     for (const name of ["n1", "n2", "n3"]) {
       const fetch = (request: Request): Response | Promise<Response> =>
         cluster.nodes.find((node) => node.name === name)!.app.fetch(request);
-      servers.set(name, Bun.serve({ port: 0, hostname: "127.0.0.1", idleTimeout: 0, fetch }));
+      servers.set(name, await startServer(fetch));
     }
     const nodes = ["n1", "n2", "n3"].map((name) => ({ name, http: url(name) }));
     cluster = await startNodes({ nodes, groups }, undefined, peers);
   });
   afterAll(async () => {
-    for (const server of servers.values()) await server.stop(true);
+    for (const server of servers.values()) await server[Symbol.asyncDispose]();
     await cluster[Symbol.asyncDispose]();
   });
 

@@ -11,7 +11,10 @@ import { unixMs } from "../../../services/call/time.ts";
 import { until } from "../../harness/until.ts";
 import { open } from "../../../mod.ts";
 import { runProgram } from "../../harness/program.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { startNodes } from "./nodes.ts";
+
+onVirtualTime();
 
 const browser = { accept: "text/event-stream", "cache-control": "no-cache" };
 const urls = (

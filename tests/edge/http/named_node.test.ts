@@ -8,11 +8,14 @@ import { Tokens } from "../../../edge/access/tokens.ts";
 import { startNodes, type TestCluster, type TestNode } from "./nodes.ts";
 import { PeerNetwork } from "../../harness/peer_network.ts";
 import { elapse } from "../../harness/until.ts";
+import { type Server, silence, startServer } from "../../harness/server.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 let cluster: TestCluster;
-const servers = new Map<string, ReturnType<typeof Bun.serve>>();
-const silent = Bun.listen({ hostname: "127.0.0.1", port: 0, socket: { data: () => {} } });
-const url = (name: string): string => `http://127.0.0.1:${servers.get(name)!.port}`;
+const servers = new Map<string, Server>();
+const url = (name: string): string => servers.get(name)!.url;
 const seen: string[] = [];
 
 beforeAll(async () => {
@@ -21,14 +24,15 @@ beforeAll(async () => {
       seen.push(`${name} ${request.method} ${request.url.slice(url(name).length)}`);
       return cluster.nodes.find((node) => node.name === name)!.app.fetch(request);
     };
-    servers.set(name, Bun.serve({ port: 0, hostname: "127.0.0.1", idleTimeout: 0, fetch }));
+    servers.set(name, await startServer(fetch));
   }
+  servers.set("silent", await startServer(silence));
   cluster = await startNodes({
     nodes: [
       ...["n1", "n2", "n3"].map((name) => ({ name, http: url(name) })),
       { name: "hidden" },
       { name: "gone", http: "http://127.0.0.1:9" },
-      { name: "silent", http: `http://127.0.0.1:${silent.port}` },
+      { name: "silent", http: url("silent") },
       // Its address is that of another node.
       { name: "mistaken", http: `${url("n2")}/` },
     ],
@@ -49,8 +53,7 @@ beforeAll(async () => {
   }), new PeerNetwork());
 });
 afterAll(async () => {
-  for (const server of servers.values()) await server.stop(true);
-  silent.stop(true);
+  for (const server of servers.values()) await server[Symbol.asyncDispose]();
   await cluster[Symbol.asyncDispose]();
 });
 

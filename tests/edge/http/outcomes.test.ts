@@ -15,6 +15,9 @@ import { type AppContext, startNodes, type TestCluster, type TestNode } from "./
 import { type Additions, requestFor, writes } from "./requests.ts";
 import { problemReply } from "../../../edge/http/reply.ts";
 import { LargeResponses } from "../../../edge/http/large_responses.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const refusal = (): CarillonError =>
   new CarillonError("overloaded", "Cannot go on: injected; nothing was written", { retryable: true });

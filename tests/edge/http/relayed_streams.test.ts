@@ -4,6 +4,9 @@ import { runtime } from "#runtime";
 import { Admission } from "../../../edge/access/admission.ts";
 import { type AppContext, startNodes, type TestCluster } from "./nodes.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 /** Two nodes, of which the first gets these streams when it asks the second. */
 async function passing(

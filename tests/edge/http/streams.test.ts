@@ -1,15 +1,23 @@
 /** Streaming responses: order, back-pressure, heartbeats, and how they end. */
-import { expect, test } from "bun:test";
+import { beforeEach, expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import { type StreamOptions, streamReply } from "../../../edge/http/streams/streams.ts";
 import { elapse, until } from "../../harness/until.ts";
+import { inRealTime, onVirtualTime } from "../../harness/virtual_time.ts";
 import { Readers } from "../../../edge/http/streams/readers.ts";
 import { TimeSlices } from "../../../edge/http/streams/time_slices.ts";
 
+onVirtualTime();
+
 const utf8 = new TextEncoder();
-const { clock } = runtime;
-const pacing = { clock, readers: new Readers(clock), slices: new TimeSlices(clock) };
+let pacing: Pick<StreamOptions, "clock" | "readers" | "slices">;
+
+function paceByThisClock(): void {
+  const { clock } = runtime;
+  pacing = { clock, readers: new Readers(clock), slices: new TimeSlices(clock) };
+}
+beforeEach(paceByThisClock);
 
 function options(open: StreamOptions["open"], more: Partial<StreamOptions> = {}): StreamOptions {
   return {
@@ -99,29 +107,33 @@ test("nothing is produced for a client that does not read", async () => {
   await reader.cancel();
 });
 
-test("streams that are read as fast as they are written leave time for everything else, and for each other", async () => {
-  const client = new AbortController();
-  const read = Array.from({ length: 20 }, () => 0);
-  const bodies = await Promise.all(read.map(() =>
-    bodyOf(options(
-      async function* () {
-        for (;;) yield new Uint8Array(1_000);
-      },
-      { signal: client.signal },
-    ))
-  ));
-  const reading = bodies.map(async (body, index) => {
-    const reader = body.getReader();
-    while (!client.signal.aborted && !(await reader.read()).done) read[index]!++;
-    await reader.cancel();
-  });
-  // Without time slices no timer would ever fire again.
-  for (let timer = 0; timer < 20; timer++) await elapse(1, "timers have to fire");
-  await until("every stream has been read", () => read.every((pieces) => pieces > 0));
-  client.abort();
-  await Promise.all(reading);
-  expect(read.every((pieces) => pieces > 0)).toBe(true);
-});
+test(
+  "streams that are read as fast as they are written leave time for everything else, and for each other",
+  inRealTime(async () => {
+    paceByThisClock();
+    const client = new AbortController();
+    const read = Array.from({ length: 20 }, () => 0);
+    const bodies = await Promise.all(read.map(() =>
+      bodyOf(options(
+        async function* () {
+          for (;;) yield new Uint8Array(1_000);
+        },
+        { signal: client.signal },
+      ))
+    ));
+    const reading = bodies.map(async (body, index) => {
+      const reader = body.getReader();
+      while (!client.signal.aborted && !(await reader.read()).done) read[index]!++;
+      await reader.cancel();
+    });
+    // Without time slices no timer would ever fire again.
+    for (let timer = 0; timer < 20; timer++) await elapse(1, "timers have to fire");
+    await until("every stream has been read", () => read.every((pieces) => pieces > 0));
+    client.abort();
+    await Promise.all(reading);
+    expect(read.every((pieces) => pieces > 0)).toBe(true);
+  }),
+);
 
 test("a stalled client is cut off, and receives the resume point after its unread items", async () => {
   let cuts = 0;

@@ -11,7 +11,10 @@ import { decodeCheck } from "../../../edge/integrity/messages.ts";
 import { compareHashes } from "../../../edge/integrity/comparison.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { again, digests, inDirectory, Node, topologyOf, write } from "../checkpoints/kit.ts";
+
+onVirtualTime();
 
 const often = { stateCheckMs: 100 };
 /** Checkpoints are written only when the test requests one. */

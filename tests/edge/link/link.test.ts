@@ -9,6 +9,9 @@ import type { OutgoingStream, Runtime } from "../../../edge/runtime.ts";
 import { testIdentity } from "../../harness/identity.ts";
 import { ask, closing, joinUp, node, propose, release, stepped, tick, topology } from "./kit.ts";
 import { elapse, until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 /** The same machine, with every write of every stream noted. */
 function noting(): {

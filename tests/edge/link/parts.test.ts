@@ -12,6 +12,9 @@ import { Queue } from "../../../edge/link/queue.ts";
 import { Opener, recordBytesMax, recordsPerKey, Sealer } from "../../../edge/link/http2/records.ts";
 import type { Runtime } from "../../../edge/runtime.ts";
 import { Random, randomMessage } from "../../fuzz/random.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 function joined(pieces: readonly Uint8Array[]): Uint8Array {
   return new Uint8Array(Buffer.concat(pieces));

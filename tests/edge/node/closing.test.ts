@@ -5,6 +5,9 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type Carillon, CarillonError, open } from "../../../mod.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 let data: string;
 beforeAll(async () => {

@@ -10,6 +10,9 @@ import { openNode, readIfThere } from "../../../edge/node/open.ts";
 import { newNodeKey, open } from "../../../mod.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { elapse, until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 /** A standalone node that accepts peers, on disks that take long to write the given file. */
 async function withSlowDisks(slowFile: string) {

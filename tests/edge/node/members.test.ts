@@ -14,6 +14,9 @@ import { testIdentity } from "../../harness/identity.ts";
 import { FaultyDisk } from "../../harness/faulty_disk.ts";
 import { Running, runProgram } from "../../harness/program.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const named = (...names: readonly string[]): { readonly name: string }[] => names.map((name) => ({ name }));
 const main = { name: "main", keys: [{ from: "" }] };

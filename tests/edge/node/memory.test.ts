@@ -14,7 +14,10 @@ import { open } from "../../../mod.ts";
 import { ReadGate } from "../../../services/call/read_gate.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { runtime } from "#runtime";
+
+onVirtualTime();
 
 const mebibyte = 1 << 20;
 

@@ -7,6 +7,10 @@ import { CarillonError, type LocalCarillon, type NodeOptions, open } from "../..
 import { newKeyRing } from "../../harness/node_keys.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { until } from "../../harness/until.ts";
+import { startServer } from "../../harness/server.ts";
+import { inRealTime, onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 let directory: string;
 beforeAll(async () => {
@@ -61,15 +65,18 @@ test("data written to a directory survives a restart", async () => {
   expect((await second.status()).durability).toBe("sync");
 });
 
-test("a write that times out before the node starts it is not applied, and reports that", async () => {
-  await using node = await open();
-  const late = node.kv.put("late", "x", { timeoutMs: 5 }).catch((
-    error: CarillonError,
-  ) => [error.code, error.outcome]);
-  for (const since = performance.now(); performance.now() - since < 10;);
-  expect(await late).toEqual(["timeout", "none"]);
-  expect(await node.kv.get("late")).toBe(null);
-});
+test(
+  "a write that times out before the node starts it is not applied, and reports that",
+  inRealTime(async () => {
+    await using node = await open();
+    const late = node.kv.put("late", "x", { timeoutMs: 5 }).catch((
+      error: CarillonError,
+    ) => [error.code, error.outcome]);
+    for (const since = performance.now(); performance.now() - since < 10;);
+    expect(await late).toEqual(["timeout", "none"]);
+    expect(await node.kv.get("late")).toBe(null);
+  }),
+);
 
 test("without a directory everything is in memory, and nothing listens", async () => {
   await using node = await open();
@@ -110,8 +117,8 @@ test("invalid options are rejected with a message", async () => {
     "config",
     'Cannot open node "a": it has peers and no link address',
   ]);
-  using taken = Bun.serve({ port: 0, hostname: "127.0.0.1", fetch: () => new Response() });
-  expect((await failure({ http: { host: "127.0.0.1", port: taken.port! } }))[0]).toBe("config");
+  await using taken = await startServer(() => new Response());
+  expect((await failure({ http: { host: "127.0.0.1", port: taken.port } }))[0]).toBe("config");
   await expect(open("not a url")).rejects.toThrow(
     'Cannot connect to "not a url": it is not an http:// or https:// URL',
   );

@@ -1,4 +1,4 @@
-/** Whole nodes with real links and real disks in this process: one order, restarts, and refusals to start. */
+/** Whole nodes with links and data directories: one order, restarts, and refusals to start. */
 import { expect, spyOn, test } from "bun:test";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -17,6 +17,9 @@ import { type RunningNode, startNode, type StartNodeOptions } from "../../../edg
 import type { SubscribeOptions, Subscription } from "../../../services/replica/orderer.ts";
 import { testIdentity } from "../../harness/identity.ts";
 import { until } from "../../harness/until.ts";
+import { inRealTime, onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 async function localTopology(nodes: number, more: Partial<TopologyInput> = {}): Promise<Topology> {
   const named = [];
@@ -230,32 +233,36 @@ test("demand, unsubscribing, rejections and a leadership transfer", () =>
     expect(refusals[2]).toBe("closed: Cannot order a command: this node is closed");
   }));
 
-test("a command whose deadline passes before its tick is rejected, not ordered", () =>
-  inDirectory(async (directory) => {
-    const node = await start(await localTopology(1), 1, directory);
-    const seen = new Seen();
-    const subscription = hear(node, seen);
-    await confirm(node, subscription);
-    const refusals: unknown[] = [];
-    const refused = ({ code, outcome, retryable, message }: CarillonError): void =>
-      void refusals.push({ code, outcome, retryable, message });
-    node.orderer.propose(1, utf8.encode("before"), failed);
-    node.orderer.propose(1, utf8.encode("late"), refused, 5);
-    node.orderer.propose(1, utf8.encode("behind"), failed, 60_000);
-    // Block the event loop for longer than the second command's timeout.
-    for (const since = performance.now(); performance.now() - since < 10;);
-    await until("the commands without a deadline are delivered", () => seen.commands.length >= 2);
-    node.orderer.propose(1, utf8.encode("after"), failed);
-    await until("the last command is delivered", () => seen.commands.includes("after"));
-    expect(seen.commands).toEqual(["before", "behind", "after"]);
-    expect(refusals).toEqual([{
-      code: "timeout",
-      outcome: "none",
-      retryable: true,
-      message: "Cannot order a command: its deadline passed before this node could propose it",
-    }]);
-    await node.close();
-  }));
+test(
+  "a command whose deadline passes before its tick is rejected, not ordered",
+  inRealTime(() =>
+    inDirectory(async (directory) => {
+      const node = await start(await localTopology(1), 1, directory);
+      const seen = new Seen();
+      const subscription = hear(node, seen);
+      await confirm(node, subscription);
+      const refusals: unknown[] = [];
+      const refused = ({ code, outcome, retryable, message }: CarillonError): void =>
+        void refusals.push({ code, outcome, retryable, message });
+      node.orderer.propose(1, utf8.encode("before"), failed);
+      node.orderer.propose(1, utf8.encode("late"), refused, 5);
+      node.orderer.propose(1, utf8.encode("behind"), failed, 60_000);
+      // Block the event loop for longer than the second command's timeout.
+      for (const since = performance.now(); performance.now() - since < 10;);
+      await until("the commands without a deadline are delivered", () => seen.commands.length >= 2);
+      node.orderer.propose(1, utf8.encode("after"), failed);
+      await until("the last command is delivered", () => seen.commands.includes("after"));
+      expect(seen.commands).toEqual(["before", "behind", "after"]);
+      expect(refusals).toEqual([{
+        code: "timeout",
+        outcome: "none",
+        retryable: true,
+        message: "Cannot order a command: its deadline passed before this node could propose it",
+      }]);
+      await node.close();
+    })
+  ),
+);
 
 test("a directory that is in use, foreign or unnecessary is rejected, and nothing is left behind", () =>
   inDirectory(async (directory) => {

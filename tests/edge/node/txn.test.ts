@@ -2,6 +2,9 @@
 import { afterEach, beforeEach, describe, expect, test } from "bun:test";
 import { type Carillon, open } from "../../../mod.ts";
 import type { TxnOutcome, TxnResult } from "../../../services/api.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 let close = () => Promise.resolve();
 afterEach(() => close());

@@ -3,7 +3,10 @@ import { expect, test } from "bun:test";
 import type { Topology } from "../../../core/topology.ts";
 import { withoutVotes } from "../../harness/unvoted.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { again, digests, forget, inDirectory, Node, topologyOf } from "../checkpoints/kit.ts";
+
+onVirtualTime();
 
 /** All nodes learn `near`, and n3 does not learn `far`. Keys from "m" on are in `far`. */
 const apart = (): Promise<Topology> =>

@@ -32,6 +32,8 @@ export interface SimulationOptions {
   readonly stepMs?: Millis;
   /** Default false: packets are authenticated, but not encrypted, which saves CPU time. */
   readonly isEncrypted?: boolean;
+  /** What the clocks show at the start. Default: the real time. */
+  readonly unixMs?: number;
   /** Larger datagrams are dropped. */
   readonly mtuBytes?: number | undefined;
 }
@@ -45,7 +47,7 @@ const firstFreePort = 20_000;
 export class Simulation implements Disposable {
   /** The simulation that the test runs in; null in real time. */
   static current: Simulation | null = null;
-  readonly time = new VirtualTime();
+  readonly time: VirtualTime;
   readonly network: Network;
   /** Called for every packet, or part of a stream, that arrives. */
   onArrival: (from: NodeId, to: NodeId, bytes: number) => void = () => {};
@@ -57,12 +59,14 @@ export class Simulation implements Disposable {
   readonly #directories = new Directories();
   /** The machine that has last listened on each port of 127.0.0.1. */
   readonly #listeners = new Map<number, Machine>();
+  readonly #withoutUdp = new Set<Machine>();
   readonly #own: Runtime;
   #nextId = firstUnnumbered;
   #nextPort = firstFreePort;
   #leave: () => void;
 
   constructor(options: SimulationOptions = {}) {
+    this.time = new VirtualTime(options.unixMs);
     this.#options = options;
     this.#stepMs = options.stepMs ?? 0.25;
     const datagrams = { ...harmless, bytesMax: options.mtuBytes ?? harmless.bytesMax };
@@ -109,7 +113,13 @@ export class Simulation implements Disposable {
       serveHttp: listening(simulated.serveHttp),
       serveRpc: listening(simulated.serveRpc),
       openDatagrams: listening((address, events) =>
-        simulated.openDatagrams({ ...address, host: addressOf(address.host) }, events)
+        simulated.openDatagrams({ ...address, host: addressOf(address.host) }, {
+          ...events,
+          onDatagram: (datagram) => {
+            const ends = [process.machine, this.#listeners.get(datagram.port)!];
+            if (!ends.some((machine) => this.#withoutUdp.has(machine))) events.onDatagram(datagram);
+          },
+        })
       ),
       resolve: (host) => Promise.resolve(addressOf(host)),
       request: this.network.pass(process),
@@ -120,6 +130,12 @@ export class Simulation implements Disposable {
   kill(machine: Machine): void {
     machine.end();
     this.network.processEnded(machine.id, false);
+  }
+
+  /** Drops the datagrams from and to the machine like a firewall, until the returned function is called. */
+  blockUdp(machine: Machine): () => void {
+    this.#withoutUdp.add(machine);
+    return () => void this.#withoutUdp.delete(machine);
   }
 
   /** Runs `act` in real time and with real sockets. The simulation stands still meanwhile. */

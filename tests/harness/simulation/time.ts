@@ -14,12 +14,13 @@ type Restore = () => void;
 export class VirtualTime {
   readonly loop = new Loop();
   /** The wall clock at time 0. A whole second, so that every run rounds alike. */
-  readonly unixMsAtStart: number = Math.ceil(Date.now() / 1_000) * 1_000;
+  readonly unixMsAtStart: number;
   readonly #monoAtStart = Math.ceil(performance.now());
   #holds = 0;
   #isScheduled = false;
 
-  constructor() {
+  constructor(unixMs: number = Date.now()) {
+    this.unixMsAtStart = Math.ceil(unixMs / 1_000) * 1_000;
     const { queue } = this.loop;
     const at = queue.at.bind(queue);
     queue.at = (time, run) => {

@@ -1,29 +1,10 @@
 /** Two groups, each with a node of its own that votes. The second node's clock is two seconds behind. */
-import { runtime } from "#runtime";
 import { expect, spyOn, test } from "bun:test";
-import type { NodeId } from "../../../core/ids.ts";
 import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
-import { decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
-import { type RunningNode, startNode } from "../../../edge/node/start_node.ts";
-import type { Runtime } from "../../../edge/runtime.ts";
-import { freePorts } from "../../harness/ports.ts";
 import type { WriteResult } from "../../../services/api.ts";
-import { createServices, type Services } from "../../../services/services.ts";
-import { failure } from "../../harness/failure.ts";
-import { testIdentity } from "../../harness/identity.ts";
+import type { Services } from "../../../services/services.ts";
+import { Cluster } from "../../harness/cluster.ts";
 import { elapse, until } from "../../harness/until.ts";
-
-const behindMicros = 2_000_000;
-const late: Runtime = {
-  ...runtime,
-  clock: {
-    ...runtime.clock,
-    now() {
-      const { mono, wall } = runtime.clock.now();
-      return { mono, wall: wall - behindMicros };
-    },
-  },
-};
 
 const groups: NonNullable<TopologyInput["groups"]> = [
   { name: "eu", keys: [{ from: "", to: "m" }], acceptors: ["n1"] },
@@ -31,47 +12,14 @@ const groups: NonNullable<TopologyInput["groups"]> = [
 ];
 
 async function withNodes(
-  use: (one: Services, two: Services, running: readonly RunningNode[]) => Promise<void>,
+  use: (one: Services, two: Services, cluster: Cluster) => Promise<void>,
   more: readonly NonNullable<TopologyInput["groups"]>[number][] = [],
 ): Promise<void> {
-  const nodes = (await freePorts(2)).map((port, at) => ({ name: `n${at + 1}`, link: `127.0.0.1:${port}` }));
-  const topology = parseTopology({ cluster: "strict", nodes, groups: [...groups, ...more] });
-  const running: RunningNode[] = [];
-  const services: Services[] = [];
-  const start = async (self: NodeId, machine: Runtime): Promise<void> => {
-    const [host, port] = topology.nodes[self - 1]!.link.split(":");
-    const node = await startNode({
-      runtime: machine,
-      topology,
-      self,
-      durability: "memory",
-      limits: { stallMs: 5_000 },
-      link: { host: host!, port: Number(port) },
-      identity: testIdentity(runtime.cryptography, topology, self),
-      log: () => {},
-      onFatal: (error) => {
-        throw error;
-      },
-    });
-    running.push(node);
-    const after = (ms: number, callback: () => void): () => void => {
-      const timer = setTimeout(callback, ms);
-      return () => clearTimeout(timer);
-    };
-    services.push(createServices(node.orderer, { after, encodeCbor, decodeCbor }));
-  };
-  try {
-    await start(1, runtime);
-    await start(2, late);
-    await until(
-      "every group has a coordinator",
-      () => running.every((node) => node.view().groups.every(({ coordinator }) => coordinator !== 0)),
-    );
-    await use(services[0]!, services[1]!, running);
-  } finally {
-    for (const each of services) await each.close();
-    for (const node of running) await node.close();
-  }
+  const topology = parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }], groups: [...groups, ...more] });
+  await using cluster = await Cluster.start(topology, { limits: { stallMs: 5_000 } });
+  cluster.machine(2).clock.step(-2_000);
+  await cluster.ready();
+  await use(cluster.at(1), cluster.at(2), cluster);
 }
 
 const versionOf = (result: WriteResult): string => result.ok ? result.version : "";
@@ -88,9 +36,9 @@ test("a write that starts after a strict write has a later position, in any grou
 });
 
 test("a strict write is applied, but not answered, while another group has not passed its position", async () => {
-  await withNodes(async (one, _two, [, n2]) => {
+  await withNodes(async (one, _two, cluster) => {
     await one.kv.put("a", "before", { strict: true });
-    const silence = spyOn(n2!.link!, "send").mockImplementation(() => {});
+    const silence = spyOn(cluster.running(2).link!, "send").mockImplementation(() => {});
     let isAnswered = false;
     const strict = one.kv.put("a", "strict", { strict: true }).finally(() => isAnswered = true);
     await until("it is applied", async () => (await one.kv.get("a"))?.text() === "strict");
@@ -116,11 +64,11 @@ test("what is written at a node comes after everything that was read there", asy
   });
 });
 
-test("a node that does not replicate all groups rejects strict writes", async () => {
-  await withNodes(async (one, two) => {
-    const refused = await failure(two.kv.put("a", "strict", { strict: true }));
-    expect([refused.code, refused.outcome]).toEqual(["unreachable", "none"]);
-    expect(await one.kv.get("a")).toBeNull();
-    expect((await one.kv.put("a", "strict", { strict: true })).ok).toBe(true);
+test("a node that does not replicate all groups asks their replicas before it answers a strict write", async () => {
+  await withNodes(async (_one, two, cluster) => {
+    const asked: number[] = [];
+    cluster.interceptPeerCalls(2, (send) => (to, ...rest) => (asked.push(to), send(to, ...rest)));
+    expect((await two.kv.put("z", "strict", { strict: true })).ok).toBe(true);
+    expect(asked).toEqual([1]);
   }, [{ name: "alone", acceptors: ["n1"], learners: ["n1"], proposers: ["n1"] }]);
 });

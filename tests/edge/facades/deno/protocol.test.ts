@@ -9,6 +9,9 @@ import { atomicWrite } from "../../../../edge/facades/deno/write.ts";
 import * as pb from "../../../../edge/facades/protobuf.ts";
 import { type Carillon, open } from "../../../../mod.ts";
 import { packed, sumOf, writeStatus } from "./kit.ts";
+import { onVirtualTime } from "../../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 async function post(node: Carillon, path: string, body: Uint8Array | string): Promise<Response> {
   return await node.fetch(

@@ -14,6 +14,9 @@ import {
   type PublicKeys,
 } from "../../../../mod.ts";
 import { until } from "../../../harness/until.ts";
+import { onVirtualTime } from "../../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const directory = mkdtempSync(join(tmpdir(), "carillon-joins-"));
 const hour = 3_600_000;
