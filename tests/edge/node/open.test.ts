@@ -186,11 +186,14 @@ test("an access token is required, over HTTP and through fetch", async () => {
   expect((await node.fetch(new Request("http://any/livez"))).status).toBe(200);
 });
 
-test("a node on loopback rejects a foreign Host header", async () => {
-  await using node = await open({ http: { host: "127.0.0.1", port: 0 } });
-  const rebound = await fetch(`${node.url}/v1/kv/a`, { headers: { host: "evil.example" } });
-  expect([rebound.status, (await rebound.json() as { code: string }).code]).toEqual([403, "forbidden"]);
-});
+test(
+  "a node on loopback rejects a foreign Host header",
+  inRealTime(async () => {
+    await using node = await open({ http: { host: "127.0.0.1", port: 0 } });
+    const rebound = await fetch(`${node.url}/v1/kv/a`, { headers: { host: "evil.example" } });
+    expect([rebound.status, (await rebound.json() as { code: string }).code]).toEqual([403, "forbidden"]);
+  }),
+);
 
 test("three nodes form one store: any of them responds, and one can stop and return", async () => {
   const [a, b, c] = await three("cluster") as [LocalCarillon, LocalCarillon, LocalCarillon];
