@@ -122,9 +122,9 @@ export class Backups implements Users {
     return this.#kit.world.plan.topology.groups[1]!.name;
   }
 
-  /** The retention is never applied here, but after a restore. */
+  /** The idle consumer needs every record, so retention may trim none, here or during a restore. */
   async #create(client: Client): Promise<boolean> {
-    const settings = { group: this.#group, retention: { records: 2 }, consumers: [consumer] };
+    const settings = { group: this.#group, retention: { records: 2 }, consumers: [consumer, "idle"] };
     return (await this.#ask(
       client,
       (api, options) => api.log(ledger).create({ ...settings, ...options }),
