@@ -32,17 +32,15 @@ export async function inCopy<T>(rule: string, act: (folder: string) => Promise<T
   }
 }
 
-/** Runs a script of the tree in `folder` until it exits. Forwards SIGINT and SIGTERM so that it can clean up. */
+/** Runs a program until it exits. Forwards SIGINT and SIGTERM so that it can clean up. */
 export async function run(
-  folder: string,
-  script: string,
-  args: readonly string[],
-  options: { readonly output: "shown" | "returned"; readonly planted?: string },
+  [program, ...args]: readonly string[],
+  options: { readonly output: "shown" | "returned"; readonly env?: Readonly<Record<string, string>> },
 ): Promise<{ readonly code: number | null; readonly output: string }> {
-  const { output: wanted, planted } = options;
-  const child = spawn(process.execPath, [join(folder, script), ...args], {
+  const { output: wanted, env } = options;
+  const child = spawn(program!, args, {
     stdio: ["ignore", wanted === "shown" ? "inherit" : "pipe", "inherit"],
-    env: planted === undefined ? process.env : { ...process.env, [variable]: planted },
+    env: { ...process.env, ...env },
   });
   const signals = ["SIGINT", "SIGTERM"] as const;
   const pass = (signal: NodeJS.Signals): void => void child.kill(signal);
@@ -66,7 +64,7 @@ export async function rerunPlanted(rule: string | null, script: string): Promise
   if (rule === null || process.env[variable] === rule) return null;
   const { code } = await inCopy(
     rule,
-    (folder) => run(folder, script, process.argv.slice(2), { output: "shown", planted: rule }),
+    (folder) => run([process.execPath, join(folder, script), ...process.argv.slice(2)], { output: "shown", env: { [variable]: rule } }),
   );
   return code ?? 1;
 }

@@ -10,52 +10,64 @@
  *
  * Exit code: 0 if all were found, 1 if one was not, 2 for a usage error.
  */
+import { join } from "node:path";
+import process from "node:process";
 import { CommandLine, exit } from "../harness/arguments.ts";
+import { withCompiled } from "../world/compile.ts";
 import { allRules, readBug, type Seeds, writeKnownSeed } from "./bugs.ts";
 import { inCopy, root, run } from "./copy.ts";
 import type { Found } from "./first.ts";
 
 const seedsMax = 500;
+/** Whole nodes are compiled for the seeds after this one: that costs as much as twenty seeds from source. */
+const sourceSeedsMax = 12;
+const script = "tests/planted/first.ts";
 const baselines = new Map<string, Promise<boolean>>();
 
 /** Returns a seed that detects the bug: the one that the patch names, or else the first of 1 … `most`, or null. */
 export function findPlanted(rule: string, most: number): Promise<Found | null> {
   const { seeds, knownSeed } = readBug(rule);
   return inCopy(rule, async (folder) => {
-    const known = await firstIn(folder, seeds, knownSeed, knownSeed);
-    if (known !== null && await passesWithoutBug(seeds, knownSeed)) return known;
-    if (seeds.simulator === "test") return null;
-    for (let from = knownSeed === 1 ? 2 : 1; from <= most;) {
-      const found = await firstIn(folder, seeds, from, most);
-      if (found === null) return null;
-      if (await passesWithoutBug(seeds, found.seed)) return found;
-      from = found.seed + 1;
-    }
-    return null;
+    const source = [process.execPath, join(folder, script)];
+    const known = await firstDetecting(source, seeds, knownSeed, knownSeed);
+    if (known !== null || seeds.simulator === "test") return known;
+    const last = seeds.simulator === "world" ? Math.min(most, sourceSeedsMax) : most;
+    const early = await firstDetecting(source, seeds, knownSeed === 1 ? 2 : 1, last);
+    if (early !== null || last === most) return early;
+    return await withCompiled(join(folder, script), (compiled) => firstDetecting(compiled, seeds, last + 1, most));
   });
+}
+
+async function firstDetecting(command: readonly string[], seeds: Seeds, from: number, to: number): Promise<Found | null> {
+  while (from <= to) {
+    const found = await firstFailing(command, seeds, from, to);
+    if (found === null || await passesWithoutBug(seeds, found.seed)) return found;
+    from = found.seed + 1;
+  }
+  return null;
 }
 
 /** A seed that also fails without the bug proves nothing. Many rules share a seed or a test, so results are cached. */
 function passesWithoutBug(seeds: Seeds, seed: number): Promise<boolean> {
   const key = `${seeds.simulator} ${seeds.aim} ${seed}`;
-  const passes = baselines.get(key) ?? firstIn(root, seeds, seed, seed).then((found) => found === null);
+  const passes = baselines.get(key) ??
+    firstFailing([process.execPath, join(root, script)], seeds, seed, seed).then((found) => found === null);
   baselines.set(key, passes);
   return passes;
 }
 
-async function firstIn(
-  folder: string,
+async function firstFailing(
+  command: readonly string[],
   { simulator, aim }: Seeds,
   from: number,
   to: number,
 ): Promise<Found | null> {
-  const { code, output } = await run(folder, "tests/planted/first.ts", [
-    simulator,
-    aim ?? "",
-    `${from}`,
-    `${to}`,
-  ], { output: "returned" });
-  if (code !== 0) throw new Error(`Cannot run seeds ${from} to ${to} in ${folder}: exit code ${code}`);
+  const { code, output } = await run([...command, simulator, aim ?? "", `${from}`, `${to}`], {
+    output: "returned",
+    // A few seeds end before the last tier of the JIT compiler has paid for itself.
+    env: simulator === "world" ? { BUN_JSC_useFTLJIT: "0" } : {},
+  });
+  if (code !== 0) throw new Error(`Cannot run seeds ${from} to ${to} with ${command.join(" ")}: exit code ${code}`);
   return JSON.parse(output.trimEnd().split("\n").at(-1)!);
 }
 

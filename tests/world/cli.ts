@@ -7,12 +7,13 @@
  *   --seconds S       virtual seconds with faults per seed (default: 2 to 6, drawn)
  *   --long            two minutes (or --seconds) per seed: bursts of calls and faults, idle in between
  *   --link DRIVER     h2, udp or auto (default: drawn)
- *   --aim NAME        targets one kind of fault (see aims.ts)
+ *   --aim NAME        targets one kind of fault (see aims.ts); `each` takes turns through all of them
  *   --planted RULE    applies this patch of tests/planted: a violation is expected
  *   --trace           prints the events of the run
  *   --shrink          reduces a failing seed to a minimal set of faults
  *   --keep-going      continues after a failing seed
  *   --workers N       number of processes (default: 1)
+ *   --compiled        compiles the simulator first, which takes ten seconds and makes seeds two to three times as fast
  *
  * On SIGINT or SIGTERM it finishes the seeds in progress, and prints its results and the options to resume.
  *
@@ -24,13 +25,14 @@ import { allRules } from "../planted/bugs.ts";
 import { rerunPlanted } from "../planted/copy.ts";
 import { type Aim, aims } from "./aims.ts";
 import { coverageLines } from "./buggify.ts";
+import { rerunCompiled } from "./compile.ts";
 import { coverageReport } from "./coverage.ts";
 import { optionsOf, type PlanSpec } from "./plan_shape.ts";
 import { describeFault } from "./fault.ts";
 import { drawPlan } from "./plan.ts";
 import { flagsOf, type Outcome, replay, runPlan } from "./run.ts";
 import { shrink } from "./shrink.ts";
-import { runSeeds } from "./workers.ts";
+import { isWorker, runSeeds, serveSeeds } from "./workers.ts";
 
 interface Options extends PlanSpec {
   readonly seed: number | null;
@@ -41,6 +43,7 @@ interface Options extends PlanSpec {
   readonly trace: boolean;
   readonly shrink: boolean;
   readonly keepGoing: boolean;
+  readonly compiled: boolean;
 }
 
 const drivers: readonly LinkDriver[] = ["h2", "udp", "auto"];
@@ -49,7 +52,7 @@ const tellEveryMs = 10_000;
 function parse(): Options {
   const commandLine = new CommandLine("simulate", {
     values: ["seed", "seeds", "from", "seconds", "link", "aim", "planted", "workers"],
-    flags: ["long", "trace", "shrink", "keep-going"],
+    flags: ["long", "trace", "shrink", "keep-going", "compiled"],
   });
   if (commandLine.words.length > 0) commandLine.complain(`what is ${JSON.stringify(commandLine.words[0])}?`);
   return {
@@ -60,11 +63,12 @@ function parse(): Options {
     workers: Math.max(1, commandLine.whole("workers") ?? 1),
     long: commandLine.has("long"),
     link: commandLine.oneOf("link", drivers),
-    aim: commandLine.oneOf("aim", Object.keys(aims) as Aim[]),
+    aim: commandLine.oneOf("aim", [...Object.keys(aims) as Aim[], "each" as const]),
     planted: commandLine.oneOf("planted", allRules),
     trace: commandLine.has("trace"),
     shrink: commandLine.has("shrink"),
     keepGoing: commandLine.has("keep-going"),
+    compiled: commandLine.has("compiled"),
   };
 }
 
@@ -74,19 +78,19 @@ async function report(outcome: Outcome, options: Options): Promise<void> {
   console.log(`\nseed ${seed} violates "${failure.check}": ${failure.message}`);
   if (failure.check === "exception" || failure.check === "assertion") console.log(failure.stack);
   console.log(
-    `replay: ${replay({ ...outcome, flags: flagsOf(optionsOf(options)) })}${
+    `replay: ${replay({ ...outcome, flags: flagsOf(optionsOf(options, seed)) })}${
       options.planted === null ? "" : ` --planted ${options.planted}`
     }`,
   );
   if (!options.shrink) return;
-  const shrunk = await shrink(drawPlan(seed, optionsOf(options)), failure.check);
+  const shrunk = await shrink(drawPlan(seed, optionsOf(options, seed)), failure.check);
   console.log(`${shrunk.faults.length} faults are enough, after ${shrunk.runs} runs:`);
   for (const fault of shrunk.faults) console.log(describeFault(fault));
   console.log(`${shrunk.failure.check}: ${shrunk.failure.message}`);
 }
 
 async function one(options: Options, seed: number): Promise<number> {
-  const plan = drawPlan(seed, optionsOf(options));
+  const plan = drawPlan(seed, optionsOf(options, seed));
   if (options.trace) { for (const fault of plan.faults) console.log(describeFault(fault)); }
   const outcome = await runPlan(plan, options.trace ? console.log : null);
   await report(outcome, options);
@@ -150,8 +154,12 @@ async function many(options: Options): Promise<number> {
   return failed.length === 0 ? 0 : 1;
 }
 
-const options = parse();
-exit(
-  await rerunPlanted(options.planted, "tests/world/cli.ts") ??
-    await (options.seed === null ? many(options) : one(options, options.seed)),
-);
+async function main(options: Options): Promise<number> {
+  const code = await rerunPlanted(options.planted, "tests/world/cli.ts");
+  if (code !== null) return code;
+  if (options.compiled) return await rerunCompiled();
+  return await (options.seed === null ? many(options) : one(options, options.seed));
+}
+
+if (isWorker) serveSeeds();
+else exit(await main(parse()));

@@ -8,7 +8,7 @@ const turns = [null, ...Object.keys(aims) as Aim[]];
 
 for (let seed = from; seed < from + count; seed++) {
   const aim = turns[seed % turns.length] ?? null;
-  const { digest, failure } = await runSeed(seed, optionsOf({ aim, seconds: null, long: false, link: null }));
+  const { digest, failure } = await runSeed(seed, optionsOf({ aim, seconds: null, long: false, link: null }, seed));
   console.log(
     `--seed ${seed}${aim === null ? "" : ` --aim ${aim}`}: ${digest} ${failure?.check ?? "no violation"}`,
   );

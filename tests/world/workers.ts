@@ -1,15 +1,19 @@
 /** Distributes seeds to worker processes in order. Each worker gets the next seed when it has finished one. */
 import { type ChildProcess, fork } from "node:child_process";
-import { addStrikes, type Strikes } from "./buggify.ts";
+import process from "node:process";
+import { addStrikes, type Strikes, takeStrikes } from "./buggify.ts";
 import { optionsOf, type PlanSpec } from "./plan_shape.ts";
 import { type Outcome, runSeed } from "./run.ts";
 
-export interface Task {
+const workerFlag = "--as-worker";
+export const isWorker: boolean = process.argv.includes(workerFlag);
+
+interface Task {
   readonly seed: number;
   readonly spec: PlanSpec;
 }
 
-export interface Answer {
+interface Answer {
   readonly outcome: Outcome;
   readonly strikes: Strikes;
 }
@@ -46,12 +50,25 @@ export async function runSeeds(
   }
 }
 
+/** Makes this process a worker: it receives seeds and returns their outcomes. */
+export function serveSeeds(): void {
+  // The process that hands out the seeds decides when to stop.
+  for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => {});
+  process.on("disconnect", () => process.exit(0));
+  process.on("message", async (task) => {
+    const { seed, spec } = task as Task;
+    const outcome = await runSeed(seed, optionsOf(spec, seed));
+    process.send!({ outcome, strikes: takeStrikes() } satisfies Answer);
+  });
+}
+
 function here(spec: PlanSpec): Runner {
-  return { run: (seed) => runSeed(seed, optionsOf(spec)), close: () => {} };
+  return { run: (seed) => runSeed(seed, optionsOf(spec, seed)), close: () => {} };
 }
 
 function inProcess(spec: PlanSpec): Runner {
-  const child = fork(new URL("worker.ts", import.meta.url));
+  // A compiled simulator starts itself, whatever the script.
+  const child = fork(new URL("cli.ts", import.meta.url), [workerFlag]);
   return { run: (seed) => ask(child, { seed, spec }), close: () => child.disconnect() };
 }
 

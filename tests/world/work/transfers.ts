@@ -111,6 +111,7 @@ export class Transfers implements Users {
       return txn.commit(once);
     });
     if (reply.ok && !reply.value.ok || !reply.ok && reply.outcome === "none") return;
+    if (reply.ok) this.#kit.world.coverage.committed(keys);
     const answeredAt = reply.ok ? reply.answeredAt : Infinity;
     this.#order.appended({ who: client.name, calledAt: before.calledAt, answeredAt }, element, keys);
   }
