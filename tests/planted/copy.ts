@@ -64,7 +64,11 @@ export async function rerunPlanted(rule: string | null, script: string): Promise
   if (rule === null || process.env[variable] === rule) return null;
   const { code } = await inCopy(
     rule,
-    (folder) => run([process.execPath, join(folder, script), ...process.argv.slice(2)], { output: "shown", env: { [variable]: rule } }),
+    (folder) =>
+      run([process.execPath, join(folder, script), ...process.argv.slice(2)], {
+        output: "shown",
+        env: { [variable]: rule },
+      }),
   );
   return code ?? 1;
 }

@@ -34,11 +34,19 @@ export function findPlanted(rule: string, most: number): Promise<Found | null> {
     const last = seeds.simulator === "world" ? Math.min(most, sourceSeedsMax) : most;
     const early = await firstDetecting(source, seeds, knownSeed === 1 ? 2 : 1, last);
     if (early !== null || last === most) return early;
-    return await withCompiled(join(folder, script), (compiled) => firstDetecting(compiled, seeds, last + 1, most));
+    return await withCompiled(
+      join(folder, script),
+      (compiled) => firstDetecting(compiled, seeds, last + 1, most),
+    );
   });
 }
 
-async function firstDetecting(command: readonly string[], seeds: Seeds, from: number, to: number): Promise<Found | null> {
+async function firstDetecting(
+  command: readonly string[],
+  seeds: Seeds,
+  from: number,
+  to: number,
+): Promise<Found | null> {
   while (from <= to) {
     const found = await firstFailing(command, seeds, from, to);
     if (found === null || await passesWithoutBug(seeds, found.seed)) return found;
@@ -67,7 +75,9 @@ async function firstFailing(
     // A few seeds end before the last tier of the JIT compiler has paid for itself.
     env: simulator === "world" ? { BUN_JSC_useFTLJIT: "0" } : {},
   });
-  if (code !== 0) throw new Error(`Cannot run seeds ${from} to ${to} with ${command.join(" ")}: exit code ${code}`);
+  if (code !== 0) {
+    throw new Error(`Cannot run seeds ${from} to ${to} with ${command.join(" ")}: exit code ${code}`);
+  }
   return JSON.parse(output.trimEnd().split("\n").at(-1)!);
 }
 

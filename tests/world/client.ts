@@ -100,7 +100,10 @@ export class Client {
   }
 
   moveOn(): void {
-    if (!this.pinned) this.#node = this.prng.pick(this.#world.reachable());
+    const world = this.#world;
+    if (!this.pinned) {
+      this.#node = this.prng.pick(world.reachable().filter((node) => !world.members?.isAbsent(node)));
+    }
   }
 
   /** The process at the current node, if it is up. */

@@ -7,12 +7,23 @@ import { isAheadOfTime } from "../../tools/compiler.ts";
 import { root, run } from "../planted/copy.ts";
 
 /** Calls `act` with the command that runs the script. Where Bun cannot compile ahead of time, that runs the source. */
-export async function withCompiled<T>(script: string, act: (command: readonly string[]) => Promise<T>): Promise<T> {
+export async function withCompiled<T>(
+  script: string,
+  act: (command: readonly string[]) => Promise<T>,
+): Promise<T> {
   if (!isAheadOfTime()) return await act([process.execPath, script]);
   const folder = mkdtempSync(join(tmpdir(), "carillon-simulator-"));
   try {
     const executable = join(folder, "simulator");
-    const build = [process.execPath, "build", script, "--compile", "--aot", "--format=esm", `--outfile=${executable}`];
+    const build = [
+      process.execPath,
+      "build",
+      script,
+      "--compile",
+      "--aot",
+      "--format=esm",
+      `--outfile=${executable}`,
+    ];
     const { code } = await run(build, { output: "returned" });
     if (code !== 0) throw new Error(`Cannot compile ${script}: exit code ${code}`);
     return await act([executable]);

@@ -7,9 +7,10 @@ import { withMeta } from "../../edge/cluster/document.ts";
 import { defaultPolicy, type RegionalTopology } from "../../edge/cluster/regions/policy.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import type { Prng } from "../sim/prng.ts";
+import { harmless } from "./datagrams.ts";
 import { drawFaults, type FaultKind } from "./fault.ts";
 import type { Membership } from "./members.ts";
-import { addressOf } from "./network.ts";
+import { addressOf, type NetworkFaults } from "./network.ts";
 import type { Plan, Work } from "./plan.ts";
 import type { Kind } from "./work/workload.ts";
 
@@ -81,6 +82,8 @@ export function sparse(plan: Plan, prng: Prng): Plan {
     faults: drawFaults(prng, changing.topology, "sync", safetyMs, often).filter(({ at }) =>
       at > calmMs && prng.chance(0.5)
     ),
+    // On a slow or lossy network, the cluster takes most of so short a run to start.
+    ...prng.split("network").chance(0.75) && { network: goodNetwork(plan) },
     work: { ...workOf(plan, chosen), thinkMs: 120, visitors: 1 },
   };
 }
@@ -153,6 +156,17 @@ function economical(
       stateCheckMs: Math.max(500, checkpoints.stateCheckMs),
     },
     afterMs: 0,
+  };
+}
+
+function goodNetwork({ network }: Plan): NetworkFaults {
+  const { delayMinMs, delayTypicalMs, datagrams } = network;
+  return {
+    delayMinMs: Math.min(delayMinMs, 1),
+    delayTypicalMs: Math.min(delayTypicalMs, 1),
+    loss: 0,
+    bytesPerMs: 100_000,
+    datagrams: { ...harmless, bytesMax: datagrams.bytesMax },
   };
 }
 
