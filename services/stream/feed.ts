@@ -57,6 +57,16 @@ export class Feed<T> implements AsyncIterableIterator<T, undefined>, Endable {
     });
   }
 
+  /** The next item if there is one now, without a promise. An error is left for `next` to throw. */
+  poll(): T | null {
+    try {
+      return this.#ended ? null : this.#source.take();
+    } catch (error) {
+      this.fail(error);
+      return null;
+    }
+  }
+
   return(): Promise<IteratorResult<T, undefined>> {
     this.#error = null;
     this.#end();

@@ -19,7 +19,7 @@ import { Merger } from "../../stream/merger.ts";
 import type { StreamContext } from "../../stream/shared.ts";
 import type { Notice, Positioned } from "../../stream/source.ts";
 import { joinSummaries } from "../../summary.ts";
-import { type After, type GroupItem, isReadHere, RemoteSource } from "./remote_source.ts";
+import { type GroupReply, type GroupRequest, isReadHere, RemoteSource, repliesOf } from "./remote_source.ts";
 
 /** The messages that are sent to some groups, or to groups that span them. */
 export function deliveries(
@@ -86,15 +86,10 @@ export function commands(
 
 type Event = Positioned & { readonly kind: string };
 
-interface GroupStream {
-  readonly group: GroupId;
-  readonly after: After;
-}
-
 interface Gathering<E, Args> {
   readonly what: () => string;
   readonly groups: readonly GroupId[];
-  readonly stream: PeerStream<GroupStream & Args, GroupItem<E>, Version>;
+  readonly stream: PeerStream<GroupRequest & Args, GroupReply<E>, Version>;
   readonly args: NoInfer<Args>;
   /** Turns the events that the groups have at one position into those to emit. */
   readonly combine: (events: readonly E[]) => readonly E[];
@@ -143,8 +138,8 @@ class Gathered<E extends Event, Args> {
           merger,
           reader: { wake, fail: (error) => feed.fail(error) },
           after,
-          open: (group, after, signal) =>
-            context.peers.open(stream, [group], { ...args, group, after }, {
+          open: (request, signal) =>
+            context.peers.open(stream, [group], { ...args, ...request }, {
               what,
               signal,
               trail,
@@ -222,22 +217,24 @@ class Gathered<E extends Event, Args> {
 
 const messagesStream = peerStream(
   "messages",
-  (context, { group, after, addressed }: GroupStream & { addressed: readonly GroupId[] }, signal) =>
+  (context, request: GroupRequest & { addressed: readonly GroupId[] }, signal) =>
     served(
-      { after, signal },
-      (options) => openMessages(context as StreamContext, [group], addressed, options),
+      request,
+      (options) =>
+        openMessages(context as StreamContext, [request.group], request.addressed, { ...options, signal }),
       (message) => (message as Arrived).byteLength,
     ),
 );
 
 const commandsStream = peerStream(
   "commands",
-  (context, { group, after, everyMs }: GroupStream & { everyMs: number | undefined }, signal) =>
+  (context, { everyMs, ...request }: GroupRequest & { everyMs: number | undefined }, signal) =>
     served(
-      { after, signal },
+      request,
       (options) =>
-        openCommands(context as StreamContext, [group], {
+        openCommands(context as StreamContext, [request.group], {
           ...options,
+          signal,
           ...everyMs !== undefined && { everyMs },
         }),
       () => 0,
@@ -246,23 +243,22 @@ const commandsStream = peerStream(
 
 /** Serves the local stream of one group. */
 function served<E extends Event>(
-  { after, signal }: { readonly after: After; readonly signal: AbortSignal },
+  request: GroupRequest,
   open: (options: MergedOptions) => MergedFeed<E>,
   sizeOf: (event: E) => number,
-): Served<GroupItem<E>, Version> {
+): Served<GroupReply<E>, Version> {
+  const { after } = request;
   let begun: Version | null = null;
-  const feed = open(
-    after === undefined ? { signal, onBegin: (position) => begun = position } : { signal, after },
-  );
-  async function* items(): AsyncGenerator<GroupItem<E>> {
+  const feed = open(after === undefined ? { onBegin: (position) => begun = position } : { after });
+  async function* items(): AsyncGenerator<GroupReply<E>> {
     if (begun !== null) yield { kind: "begun", position: begun };
-    for await (const event of feed) {
+    yield* repliesOf<E | Notice, E>(request, feed, (event) => {
       // The reader detects stalls itself.
-      if (event.kind === "stalled") continue;
+      if (event.kind === "stalled") return null;
       const { position } = event as Positioned;
-      if (event.kind === "caught-up") yield { kind: "caught-up", position };
-      else yield { kind: "events", position, events: [event as E], bytes: sizeOf(event as E) };
-    }
+      if (event.kind === "caught-up") return { kind: "caught-up", position };
+      return { kind: "events", position, events: [event as E], bytes: sizeOf(event as E) };
+    });
   }
   return { items: items(), receive: (position) => feed.advance(parseAfter(position)) };
 }

@@ -12,6 +12,7 @@ import type { Context } from "../../call/context.ts";
 import { parseAfter } from "../../call/parse.ts";
 import { isTransient, type PeerConnection } from "../../call/peers/peers.ts";
 import { boundary } from "../../call/peers/positions.ts";
+import type { Feed } from "../../stream/feed.ts";
 import type { CaughtUp, GroupSource, Merger } from "../../stream/merger.ts";
 
 /** What one group's stream consists of. Its reader sends positions, and gets `caught-up` once the group has passed them. */
@@ -30,13 +31,22 @@ export type GroupItem<E> =
 /** Where a stream begins: after a position, with the oldest event, or now. */
 export type After = Version | "start" | undefined;
 
-type Connection<E> = PeerConnection<GroupItem<E>, Version>;
+export interface GroupRequest {
+  readonly group: GroupId;
+  readonly after: After;
+  /** The reader accepts several items in one reply. 3731bca9 neither sends this nor reads it. */
+  readonly takesLists?: boolean;
+}
+
+export type GroupReply<E> = GroupItem<E> | GroupItem<E>[];
+
+type Connection<E> = PeerConnection<GroupReply<E>, Version>;
 
 export interface RemoteOptions<E> {
   readonly merger: Merger<E>;
   readonly reader: { wake(): void; fail(error: unknown): void };
   readonly after: After;
-  readonly open: (group: GroupId, after: After, signal: AbortSignal) => Promise<Connection<E>>;
+  readonly open: (request: GroupRequest, signal: AbortSignal) => Promise<Connection<E>>;
   /** A watch reports a position unasked when older ones are about to become too old to resume from. */
   readonly repeatsCaughtUp: boolean;
 }
@@ -45,6 +55,9 @@ export interface RemoteOptions<E> {
 const bufferedBatchesMax = 4_096;
 const bufferedBytesMax = 1 << 20;
 const retryMsMax = 500;
+/** A reply takes no further item once it has this size. An item counts as its payload plus `itemBytes`. */
+const replyBytesMax = 16 << 10;
+const itemBytes = 128;
 
 /** Whether a new stream reads the group from this node's replica. It always does for the configuration. */
 export function isReadHere({ peers }: Context, group: GroupId): boolean {
@@ -131,10 +144,13 @@ export class RemoteSource<E> implements GroupSource<E> {
       const abort = (): void => attempt.abort();
       signal.addEventListener("abort", abort);
       try {
-        const connection = await open(this.group, this.#after, attempt.signal);
-        for await (const item of connection) {
+        const connection = await open(
+          { group: this.group, after: this.#after, takesLists: true },
+          attempt.signal,
+        );
+        for await (const reply of connection) {
           if (signal.aborted) return;
-          this.#accept(connection, item);
+          for (const item of Array.isArray(reply) ? reply : [reply]) this.#accept(connection, item);
           if (this.isConnected) retryMs = 0;
           reader.wake();
           while (!this.#hasRoom && !signal.aborted) {
@@ -180,5 +196,27 @@ export class RemoteSource<E> implements GroupSource<E> {
       if (this.#asked !== null && item.position >= this.#asked) this.#asked = null;
     } else this.begun = position;
     if (isNew || this.#after === undefined) [this.passed, this.#after] = [position, item.position];
+  }
+}
+
+/**
+ * The serving side. A reply costs far more than an event, so it has all events that are ready. `itemOf` returns null for an
+ * event that is not sent, or not yet.
+ */
+export async function* repliesOf<T, E>(
+  { takesLists = false }: GroupRequest,
+  feed: Feed<T>,
+  itemOf: (event: T) => GroupItem<E> | null,
+): AsyncGenerator<GroupReply<E>> {
+  for await (const first of feed) {
+    const items: GroupItem<E>[] = [];
+    let bytes = 0;
+    for (let event: T | null = first; event !== null;) {
+      const item = itemOf(event);
+      if (item !== null) items.push(item);
+      if (item?.kind === "events") bytes += item.bytes + itemBytes;
+      event = takesLists && bytes < replyBytesMax ? feed.poll() : null;
+    }
+    if (items.length > 0) yield takesLists ? items : items[0]!;
   }
 }

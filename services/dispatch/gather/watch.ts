@@ -4,7 +4,6 @@
  * replica.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
 import { metaId } from "../../../core/topology.ts";
 import type { Change, Version, Watch, WatchOptions, WatchRange } from "../../api.ts";
@@ -24,7 +23,14 @@ import { groupedBy } from "../../memory/grouped.ts";
 import { Feed } from "../../stream/feed.ts";
 import { persistently } from "./persistently.ts";
 import { positionOf, readParts } from "./reads.ts";
-import { type GroupItem, isReadHere, RemoteSource } from "./remote_source.ts";
+import {
+  type GroupItem,
+  type GroupReply,
+  type GroupRequest,
+  isReadHere,
+  RemoteSource,
+  repliesOf,
+} from "./remote_source.ts";
 
 /** A page of existing entries is held until the reader has taken it. One from another node costs a round trip. */
 const localPage = { limit: 256, bytes: 64 << 10 };
@@ -113,8 +119,8 @@ class Watcher {
           merger,
           reader,
           after,
-          open: (group, after, signal) => {
-            const args = { group, keys, owned: owned.get(group)!, after: after! };
+          open: (request, signal) => {
+            const args = { ...request, keys, owned: owned.get(group)! };
             return context.peers.open(changesStream, [group], args, { what, signal, trail, avoidsLag: true });
           },
           repeatsCaughtUp: true,
@@ -212,39 +218,37 @@ class Watcher {
   }
 }
 
-interface GroupWatch {
-  readonly group: GroupId;
+interface GroupWatch extends GroupRequest {
   readonly keys: KeyRange;
   /** The stream ends if some of these leave the group. */
   readonly owned: readonly KeyRange[];
-  readonly after: Version;
 }
 
 const changesStream = peerStream(
   "changes",
-  (context, { group, keys, owned, after }: GroupWatch, signal): Served<GroupItem<KeyChange>, Version> => {
+  (context, request: GroupWatch, signal): Served<GroupReply<KeyChange>, Version> => {
+    const { group, keys, owned, after } = request;
     checkOwner(context, group, owned, what());
-    const feed = watchGroup(context, group, keys, { after: parseAfter(after), signal, owned });
-    return { items: byPosition(feed), receive: (position) => feed.catchUp(parseAfter(position)) };
+    const feed = watchGroup(context, group, keys, { after: parseAfter(after!), signal, owned });
+    return {
+      items: repliesOf(request, feed, byPosition()),
+      receive: (position) => feed.catchUp(parseAfter(position)),
+    };
   },
 );
 
-async function* byPosition(changes: AsyncIterable<Change>): AsyncGenerator<GroupItem<KeyChange>> {
+/** Returns a function that collects changes, and returns an item at the last one of each position. */
+function byPosition(): (change: Change) => GroupItem<KeyChange> | null {
   let [events, bytes]: [KeyChange[], number] = [[], 0];
-  for await (const change of changes) {
-    if (change.kind === "caught-up") {
-      yield change;
-      continue;
-    }
+  return (change) => {
+    if (change.kind === "caught-up") return change;
     events.push(change);
     bytes += change.kind === "put" ? change.entry.bytes().byteLength : change.keyBytes.byteLength;
-    if (change.more) continue;
-    yield {
-      kind: "events",
-      position: change.kind === "put" ? change.entry.version : change.position,
-      events,
-      bytes,
-    };
-    [events, bytes] = [[], 0];
-  }
+    if (change.more) return null;
+    const position = change.kind === "put" ? change.entry.version : change.position;
+    const item = { kind: "events", position, events, bytes } as const;
+    events = [];
+    bytes = 0;
+    return item;
+  };
 }
