@@ -2,9 +2,11 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Change, Kv, Watch, WatchRange } from "../../../services/api.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
+import { Feed } from "../../../services/stream/feed.ts";
 import { needsOf } from "../../access/intents.ts";
 import type { Service } from "../../access/service.ts";
 import { changeData } from "../../formats/documents.ts";
+import { joined } from "../../text.ts";
 import { every, type Timers } from "../../timer.ts";
 import type { ServerContext } from "../context.ts";
 import { accepted, lastEventId, streamItem } from "../negotiate.ts";
@@ -22,6 +24,8 @@ import { streamFor, streamReply } from "../streams/streams.ts";
 
 /** Each report of progress needs a quorum. */
 const progressMsMin = 100;
+/** The smallest queue of a stream (readers.ts), so a slow client holds little more than that. */
+const pieceBytesMax = 4 << 10;
 
 export function addWatchRoutes(server: ServerContext): void {
   server.add("GET", "/v1/watch", (request, query, service) => watch(server, request, query, service));
@@ -43,25 +47,42 @@ function watch(server: ServerContext, request: Request, query: Query, { kv }: Se
   // position to resume from until it has caught up.
   let isResumable = after !== undefined;
   let last = after;
+  let left = limit;
+  let isDone = false;
+  const encode = (change: Change): Uint8Array => {
+    if (change.kind === "caught-up") isResumable = true;
+    else left--;
+    // A client that resumed after the first of several changes at one position would miss the others.
+    const isLast = change.kind === "caught-up" || change.more === undefined;
+    const id = isResumable && isLast ? positionOf(change) : null;
+    last = id ?? last;
+    isDone = left <= 0 && isLast;
+    return streamItem(format, changeData(format, change), change.kind, id);
+  };
+  // A piece costs more than a small change does, so it has all changes that are ready.
+  const pieceOf = (first: Change, changes: Watch): Uint8Array => {
+    const items = [encode(first)];
+    let bytes = items[0]!.byteLength;
+    while (changes instanceof Feed && !isDone && bytes < pieceBytesMax) {
+      const change: Change | null = changes.poll();
+      if (change === null) break;
+      items.push(encode(change));
+      bytes += items.at(-1)!.byteLength;
+    }
+    return items.length === 1 ? items[0]! : joined(items);
+  };
   authorize(request, needsOf(kvOperations.watch, [range]));
   return streamReply({
     ...streamFor(server, request),
     format,
     resume: () => last === undefined ? undefined : { after: last },
     open: async function* (signal) {
-      let left = limit;
       const changes = kv.watch(range, traced(request, after === undefined ? { signal } : { after, signal }));
       for await (
         const change of progressMs === null ? changes : withProgress(server.access.clock, changes, progressMs)
       ) {
-        if (change.kind === "caught-up") isResumable = true;
-        // A client that resumed after the first of several changes at one position would miss the others.
-        const isLast = change.kind === "caught-up" || change.more === undefined;
-        const id = isResumable && isLast ? positionOf(change) : null;
-        last = id ?? last;
-        yield streamItem(format, changeData(format, change), change.kind, id);
-        if (change.kind !== "caught-up") left--;
-        if (left <= 0 && isLast) return;
+        yield pieceOf(change, changes);
+        if (isDone) return;
       }
     },
   });
