@@ -65,7 +65,7 @@ export interface Totals {
   readonly bytes: number;
 }
 
-export type Part =
+export type BackupSection =
   | { readonly kind: "head"; readonly content: Head }
   | { readonly kind: "keys"; readonly content: readonly SavedEntry[] }
   | { readonly kind: "log"; readonly content: SavedLog }
@@ -155,7 +155,10 @@ async function* pieces<T extends { bytes(): Uint8Array }>(
  * Yields the parts of a backup after verifying their checksums. If it ends without an error, nothing was missing.
  * Throws CarillonError `corrupt`. `name` identifies the file in messages.
  */
-export async function* readBackup(chunks: AsyncIterable<Uint8Array>, name: string): AsyncGenerator<Part> {
+export async function* readBackup(
+  chunks: AsyncIterable<Uint8Array>,
+  name: string,
+): AsyncGenerator<BackupSection> {
   const found = { keys: 0, logs: 0, records: 0, bytes: 0 };
   let head: Head | null = null;
   let log: SavedLog | null = null;
@@ -170,7 +173,7 @@ export async function* readBackup(chunks: AsyncIterable<Uint8Array>, name: strin
   };
   for await (const { kind, items } of readBlocks(chunks, name)) {
     // The checksum matched, so the items are what a node wrote and need no validation.
-    const part = { kind, content: kind === "keys" || kind === "records" ? items : items[0] } as Part;
+    const part = { kind, content: kind === "keys" || kind === "records" ? items : items[0] } as BackupSection;
     if (isComplete || (part.kind === "head") !== (head === null)) refuse("its blocks are not in order");
     switch (part.kind) {
       case "head":

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Carillon } from "../../services/api.ts";
 import type { Missing } from "../../services/backup/missing.ts";
-import type { Part, SavedEntry, SavedLog } from "./content.ts";
+import type { BackupSection, SavedEntry, SavedLog } from "./content.ts";
 import { refusePartial } from "./missing.ts";
 import { type Retry, withRetries } from "./retry.ts";
 import { LogRestore } from "./restore_log.ts";
@@ -59,7 +59,7 @@ export class Restore {
   }
 
   /** After a failure, running it again with the same parts completes the restore. */
-  async run(parts: AsyncIterable<Part>): Promise<void> {
+  async run(parts: AsyncIterable<BackupSection>): Promise<void> {
     const writing = new Set<Promise<void>>();
     let keys = 0;
     try {

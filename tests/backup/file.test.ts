@@ -1,7 +1,7 @@
 /** Backups as files: any truncation or corruption is detected. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { type Part, readBackup, writeBackup } from "../../edge/backup/content.ts";
+import { type BackupSection, readBackup, writeBackup } from "../../edge/backup/content.ts";
 import type { Backup } from "../../services/backup/backup.ts";
 import { startNodes } from "../edge/http/nodes.ts";
 import { servicesCluster, twoGroups } from "../harness/services_cluster.ts";
@@ -12,7 +12,7 @@ async function* once(...pieces: Uint8Array[]): AsyncGenerator<Uint8Array> {
   yield* pieces;
 }
 
-async function partsOf(...pieces: Uint8Array[]): Promise<Part[]> {
+async function partsOf(...pieces: Uint8Array[]): Promise<BackupSection[]> {
   return await Array.fromAsync(readBackup(once(...pieces), '"x"'));
 }
 

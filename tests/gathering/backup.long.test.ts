@@ -1,6 +1,6 @@
 /** Backups and restores through whole nodes, none of which has all groups. */
 import { expect, test } from "bun:test";
-import { type Part, readBackup } from "../../edge/backup/content.ts";
+import { type BackupSection, readBackup } from "../../edge/backup/content.ts";
 import { Restore } from "../../edge/backup/restore.ts";
 import { writeEntries } from "../../edge/backup/write_entries.ts";
 import type { Carillon, CarillonWithAdmin } from "../../mod.ts";
@@ -11,7 +11,7 @@ import { Transfers } from "./transfers.ts";
 const groups = ["ap", "eu", "us"];
 const text = (bytes: Uint8Array): string => new TextDecoder().decode(bytes);
 
-function backupOf({ admin }: CarillonWithAdmin, partial = false): Promise<Part[]> {
+function backupOf({ admin }: CarillonWithAdmin, partial = false): Promise<BackupSection[]> {
   return Array.fromAsync(readBackup(admin.backup({ partial }), "it"));
 }
 
@@ -49,7 +49,7 @@ test("a backup under load is one cut across all groups", async () => {
     repeat(() => transfers.one()),
     ...["ap", "us"].map((region) => repeat(async () => written.push(await writer.kv.add(`${region}/n`, "")))),
   ]);
-  const backups: { readonly parts: Part[]; readonly before: number }[] = [];
+  const backups: { readonly parts: BackupSection[]; readonly before: number }[] = [];
   for (const name of cluster.names) {
     backups.push({ before: written.length, parts: await backupOf(cluster.node(name)) });
   }

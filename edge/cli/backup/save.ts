@@ -1,6 +1,12 @@
 /** carillon backup save and inspect. */
 import { CarillonError } from "../../../core/errors.ts";
-import { type Head, type Part, readBackup, type SavedLog, type Totals } from "../../backup/content.ts";
+import {
+  type BackupSection,
+  type Head,
+  readBackup,
+  type SavedLog,
+  type Totals,
+} from "../../backup/content.ts";
 import { describeMissing } from "../../backup/missing.ts";
 import { isStandardOutput, newFile } from "../../runtime/large_files.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
@@ -69,7 +75,7 @@ export async function inspect(call: Call): Promise<number> {
 }
 
 /** Reads the whole backup, which verifies it. */
-export async function summaryOf(call: Call, parts: AsyncIterable<Part>): Promise<Summary> {
+export async function summaryOf(call: Call, parts: AsyncIterable<BackupSection>): Promise<Summary> {
   let head: Head | null = null;
   let records = 0;
   let bytes = 0;

@@ -3,7 +3,7 @@
  * while retention runs. In the end every node must have the content of the backup.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import { type Part, readBackup } from "../../../edge/backup/content.ts";
+import { type BackupSection, readBackup } from "../../../edge/backup/content.ts";
 import { type Retry, withRetries } from "../../../edge/backup/retry.ts";
 import { Restore } from "../../../edge/backup/restore.ts";
 import { writeSingly } from "../../../edge/backup/write_entries.ts";
@@ -138,7 +138,7 @@ export class Restores implements Users {
 }
 
 /** Those of the file that concern `restored`, with its records in several parts. */
-async function* partsOf(file: BackupFile): AsyncGenerator<Part> {
+async function* partsOf(file: BackupFile): AsyncGenerator<BackupSection> {
   const keys = [...(await read(file)).entries.keys()].filter((key) => restored.test(key)).length;
   let isWanted = false;
   for await (const part of readBackup(chunksOf(file), "the backup")) {
