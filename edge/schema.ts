@@ -1,9 +1,10 @@
 /**
- * The vocabulary of the schemas of administration, on valibot. A schema gives a type, validation and a part of
- * /openapi.json. Its descriptions become the comments of the published types (docs/decisions/0107).
+ * The vocabulary of the schemas of administration, credentials and settings, on Valibot. A schema gives a type,
+ * validation and a part of /openapi.json. Its descriptions become the comments of the published types (decision 0107).
  */
 import { toJsonSchemaDefs } from "@valibot/to-json-schema";
 import * as v from "valibot";
+import { CarillonError, type ErrorCode } from "../core/errors.ts";
 
 export type Schema<T = unknown> = v.GenericSchema<T>;
 export type Entries = Readonly<Record<string, Schema>>;
@@ -62,7 +63,10 @@ export function either<const S extends readonly Schema[]>(...options: S): v.Unio
 }
 
 export function one<const T extends readonly string[]>(...words: T): Schema<T[number]> {
-  return v.picklist(words, words.join(" or "));
+  return v.picklist(
+    words,
+    `it must be ${words.length > 2 ? `one of ${words.join(", ")}` : words.join(" or ")}`,
+  );
 }
 
 /** `expected` completes the error message "it must be …". */
@@ -71,7 +75,7 @@ export function rule<T>(
   schema: Schema<T>,
   isValid: (value: T) => boolean = () => true,
 ): Schema<T> {
-  return v.message(v.pipe(schema, v.check(isValid)), expected);
+  return v.message(v.pipe(schema, v.check(isValid)), `it must be ${expected}`);
 }
 
 export function integer(
@@ -88,7 +92,63 @@ export function matching(expected: string, pattern: RegExp): Schema<string> {
 
 /** A value that JSON Schema cannot describe. `type` is its name in TypeScript. */
 export function opaque<T>(type: string, expected: string, isValid: (value: unknown) => boolean): Schema<T> {
-  return withKeywords(v.custom<T>(isValid, expected), { title: type });
+  return withKeywords(v.custom<T>(isValid, `it must be ${expected}`), { title: type });
+}
+
+/** Validates what `prepare` makes of a value. It may call `reject`. */
+export function prepared<T>(prepare: (value: unknown) => unknown, schema: Schema<T>): Schema<T> {
+  return v.pipe(refined(v.unknown(), prepare), schema) as Schema<T>;
+}
+
+/** Checks or converts a valid value further. `refine` may call `reject`. */
+export function refined<T, R>(schema: Schema<T>, refine: (value: T) => R): Schema<R> {
+  return v.pipe(
+    schema,
+    v.rawTransform(({ dataset, addIssue, NEVER }) => {
+      try {
+        return refine(dataset.value);
+      } catch (error) {
+        if (!(error instanceof Rejection)) throw error;
+        addIssue({ message: error.message, input: error });
+        return NEVER;
+      }
+    }),
+  ) as Schema as Schema<R>;
+}
+
+class Rejection extends Error {
+  /** The part of the value that is wrong, such as `, keys[0]`. */
+  readonly within?: string;
+  /** The limit that the value exceeds. The error is then `too-large`. */
+  readonly limit?: number;
+}
+
+/** `problem` completes "Cannot use PLACE: …". */
+export function reject(problem: string, details: Pick<Rejection, "within" | "limit"> = {}): never {
+  throw Object.assign(new Rejection(problem), details);
+}
+
+/**
+ * Returns a form of `object` that rejects unknown fields. They are reported first, because one may be the misspelling
+ * of a missing field. A missing field gets the message of its own schema, and an undefined one is omitted.
+ */
+export function closed(
+  noun: string,
+  problem: (unknown: string, known: readonly string[]) => string,
+): typeof object {
+  return <E extends Entries>(entries: E, description?: string) => {
+    const known = Object.keys(entries);
+    const schema = prepared((value) => {
+      if (typeof value !== "object" || value === null || Array.isArray(value)) reject(`it must be ${noun}`);
+      const unknown = Object.keys(value).find((name) => !known.includes(name));
+      if (unknown !== undefined) reject(problem(unknown, known));
+      const given = known.map((name) => [name, (value as Json)[name]] as const);
+      return Object.fromEntries(
+        given.filter(([name, field]) => field !== undefined || !isOptional(entries[name]!)),
+      );
+    }, object(entries, description));
+    return { ...schema, entries } as v.ObjectSchema<E, undefined>;
+  };
 }
 
 /** A lone surrogate has no UTF-8 form, so a URL would carry different text. */
@@ -111,13 +171,11 @@ export const text = rule("a string", wellFormed);
 export const textOrNull = rule("a string or null", v.nullable(wellFormed));
 export const nonEmpty = rule("a non-empty string", wellFormed, (value) => value !== "");
 export const texts = list(text);
-export const flag: Schema<boolean> = v.boolean("true or false");
+export const flag: Schema<boolean> = v.boolean("it must be true or false");
 export const number: Schema<number> = v.number();
 export const count: Schema<number> = v.pipe(v.number(), v.integer(), v.minValue(0));
 /** For a value that something else validates. */
 export const unchecked = <T>(type: string): Schema<T> => opaque(type, "", () => true);
-/** A field that only another member of a union has. */
-export const absent = v.optional(v.never());
 
 export const dateTime = withKeywords(text, { format: "date-time" });
 export const positionPattern = "^[0-9a-f]{20}$";
@@ -126,8 +184,26 @@ export const position = withKeywords(text, {
   description: "A position in the total order: 20 hex digits that sort as text.",
 });
 
-/** What the value must be instead; null if it is valid. */
-export function expectedOf(schema: Schema, value: unknown): string | null {
+/** Returns a copy with the fields in the schema's order. The error names the first invalid part of `place`. */
+export function parse<T>(
+  schema: Schema<T>,
+  value: unknown,
+  place: string,
+  code: ErrorCode = "bad-request",
+): T {
+  const result = v.safeParse(schema, value, { abortEarly: true });
+  if (result.success) return result.output;
+  const [{ path = [], message, input }] = result.issues;
+  const { within = "", limit }: Partial<Rejection> = input instanceof Rejection ? input : {};
+  const parts = path.map(({ key }) => typeof key === "number" ? `[${key}]` : `, ${key}`).join("");
+  const text = `Cannot use ${place}${parts}${within}: ${message}`;
+  throw limit === undefined
+    ? new CarillonError(code, text)
+    : new CarillonError("too-large", text, { facts: { limit } });
+}
+
+/** Such as "it must be a string"; null if the value is valid. */
+export function problemOf(schema: Schema, value: unknown): string | null {
   return v.safeParse(schema, value, { abortEarly: true }).issues?.[0].message ?? null;
 }
 
@@ -142,7 +218,7 @@ export function keywordsOf(schema: Schema): Json {
 }
 
 export function isOptional(schema: Schema): boolean {
-  return schema.type === "optional";
+  return schema.type === "optional" || schema.type === "exact_optional";
 }
 
 /** The fields of an object, whether it is optional or not; undefined for any other schema. */
@@ -159,7 +235,8 @@ export function jsonSchemas<Name extends string>(
 ): Record<Name, Json> {
   return toJsonSchemaDefs(schemas, {
     target: "draft-2020-12",
-    ignoreActions: ["check"],
+    typeMode: "output",
+    ignoreActions: ["check", "raw_transform"],
     overrideRef: ({ referenceId }) => `#/components/schemas/${referenceId}`,
     overrideSchema({ valibotSchema, jsonSchema: { anyOf, required, ...rest } }) {
       if (required?.length === 0) return rest;

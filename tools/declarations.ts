@@ -18,9 +18,10 @@ interface Parts {
 /** The schemas that are exported together with a type of their name, and their declaration files. */
 type Names = ReadonlyMap<unknown, { readonly name: string; readonly path: string }>;
 
+const mentionsSchema = /\bSchema<|\/schema\.ts"|"valibot"/;
 const schemaImport = /^import .* from "[./]*\/schema\.ts";\n/m;
 /** With its comment. Further lines of a statement are indented, or begin with a bracket. */
-const constant = /^(\/\*\*.*\*\/\n)?export declare const .*\n([ }\]].*\n)*/gm;
+const declaredValue = /^(\/\*\*.*\*\/\n)?export declare (const|function) .*\n([ }\]].*\n)*/gm;
 const inferred = /^export type (\w+) = Static<typeof \1>;/gm;
 
 /** `texts`: the compiler's declaration files, by their paths in `root`. */
@@ -30,7 +31,7 @@ export async function withoutSchemas(
 ): Promise<Map<string, string>> {
   const modules = new Map<string, Record<string, unknown>>();
   for (const [path, text] of texts) {
-    if (schemaImport.test(text)) modules.set(path, await import(`${root}/${path.replace(/d\.ts$/, "ts")}`));
+    if (mentionsSchema.test(text)) modules.set(path, await import(`${root}/${path.replace(/d\.ts$/, "ts")}`));
   }
   const names: Names = new Map([...modules].flatMap(([path, module]) =>
     Object.entries(module)
@@ -43,8 +44,8 @@ export async function withoutSchemas(
   for (const [path, module] of modules) {
     const place: Place = { names, path, imports: new Map() };
     const text = texts.get(path)!.replace(schemaImport, "").replace(
-      constant,
-      (statement) => /\bSchema\b|"valibot"/.test(statement) ? "" : statement,
+      declaredValue,
+      (statement) => mentionsSchema.test(statement) ? "" : statement,
     )
       .replace(inferred, (_, name: string) => {
         const schema = module[name] as Parts;
@@ -77,7 +78,7 @@ function typeOf(schema: Parts, place: Place, indent: string): string {
   }
   const { title } = keywordsOf(schema as Schema);
   if (title !== undefined && schema.wrapped === undefined) return title as string;
-  if (schema.pipe !== undefined) return typeOf(schema.pipe[0]!, place, indent);
+  if (schema.pipe !== undefined) return typeOf(schema.pipe.findLast(isSchema)!, place, indent);
   const inner = (part: Parts | string): string =>
     typeof part === "string" ? JSON.stringify(part) : typeOf(part, place, indent);
   switch (schema.type) {
@@ -91,7 +92,7 @@ function typeOf(schema: Parts, place: Place, indent: string): string {
     case "nullable":
       return `${inner(schema.wrapped!)} | null`;
     case "optional":
-      return schema.wrapped!.type === "never" ? "undefined" : `${inner(schema.wrapped!)} | undefined`;
+      return `${inner(schema.wrapped!)} | undefined`;
     case "exact_optional":
       return inner(schema.wrapped!);
     case "array": {
@@ -107,7 +108,8 @@ function typeOf(schema: Parts, place: Place, indent: string): string {
   }
 }
 
-function bodyOf({ entries }: Parts, place: Place, outer: string): string {
+function bodyOf({ entries, pipe }: Parts, place: Place, outer: string): string {
+  if (pipe !== undefined) return bodyOf(pipe.findLast(isSchema)!, place, outer);
   const indent = `${outer}    `;
   const fields = Object.entries(entries!).map(([name, field]) => {
     const mark = field.type.endsWith("optional") ? "?" : "";

@@ -1,7 +1,6 @@
 /** An authenticated caller. Making one compiles its grants, so it is cached for as long as its token is valid. */
 import { toBase64Url } from "../../services/memory/text.ts";
 import {
-  adminGrants,
   anonymousName,
   type Credential,
   type Grant,
@@ -9,7 +8,7 @@ import {
   rootName,
 } from "../credentials/record.ts";
 import { sha256 } from "../credentials/secret.ts";
-import { Rights } from "./rights.ts";
+import { adminGrants, Rights } from "./rights.ts";
 
 export interface Caller {
   /** The access token that was accepted; null if the node has no tokens. */

@@ -5,6 +5,8 @@ import type { Grant } from "../credentials/record.ts";
 import { governedKeys, touchesInternal } from "./internal_keys.ts";
 import type { Need } from "./needs.ts";
 
+export const adminGrants: readonly Grant[] = [{ kind: "cluster", rights: ["admin"] }];
+
 type NamedGrant = Exclude<Grant, { readonly kind: "cluster" }>;
 
 export class Rights {

@@ -5,14 +5,7 @@
 import type { Carillon } from "../../services/api.ts";
 import type { ClusterConfig } from "../cluster/config_view.ts";
 import type { NewRegion, RegionRemoval, RegionUpdate } from "../cluster/regions/arguments.ts";
-import type { AuditRecord } from "../credentials/audit_record.ts";
-import type {
-  Credential,
-  CredentialTerms,
-  Identity,
-  IssuerCredential,
-  TokenCredential,
-} from "../credentials/record.ts";
+import type { Credential, Identity, IssuerCredential } from "../credentials/record.ts";
 import type {
   AdminOptions,
   AuditOptions,
@@ -24,15 +17,21 @@ import type {
   ImportOptions,
   InviteOptions,
   IssuerOptions,
+  IssuerTerms,
   ListOptions,
   MovedLogs,
   MoveRange,
   RecoveryOptions,
   RevokeOptions,
+  TokenTerms,
 } from "./arguments.ts";
 import type {
+  AuditPage,
+  CreatedToken,
+  CredentialList,
   DescribedEvent,
   EventPage,
+  ImportResult,
   InviteResult,
   LinkReport,
   Readiness,
@@ -106,47 +105,6 @@ export interface AdminChanges {
   ): Promise<{ readonly groups: readonly string[] }>;
   /** Removes the lost nodes from the configuration, once every group has a quorum again. */
   finishRecovery(lost: readonly string[], options?: RecoveryOptions): Promise<ClusterConfig>;
-}
-
-export interface TokenTerms extends CredentialTerms {
-  /** Instead of `expiresAtMs`: the time until the token expires. */
-  readonly validMs?: number | undefined;
-}
-
-export interface IssuerTerms extends TokenTerms {
-  /** The `iss` and `aud` claims of its JWTs. In a JWT without `aud`, `client_id` or else `azp` takes its place. */
-  readonly iss: string;
-  readonly aud: string;
-  /** The URL of its key set: `https://`, or `http://` for a loopback address. Default: discovered from `iss`. */
-  readonly jwks?: string | undefined;
-  /** Instead of `jwks`: public keys. Each is a JWK, a JWKS, the JSON text of either, or a PEM key or certificate. */
-  readonly keys?: readonly (string | object)[] | undefined;
-  /** Such as `ES256`. Default: every supported public-key algorithm. */
-  readonly algorithms?: readonly string[] | undefined;
-  /** The longest time from `iat` to `exp`. Default: one hour. */
-  readonly maxLifetimeMs?: number | undefined;
-}
-
-export interface CreatedToken extends Identity {
-  /** The secret. The cluster stores only its hash, so it cannot be shown again. Null for a dry run. */
-  readonly token: string | null;
-}
-
-export interface ImportResult {
-  /** The names of the credentials that were added or replaced. */
-  readonly changed: readonly string[];
-}
-
-export interface CredentialList {
-  /** Stored in the cluster, by name. Pass them to `importCredentials` to restore them. */
-  readonly credentials: readonly Credential[];
-  /** Listed in this node's configuration. */
-  readonly configured: readonly TokenCredential[];
-}
-
-export interface AuditPage {
-  /** Newest first. */
-  readonly records: readonly AuditRecord[];
 }
 
 /** The methods that change credentials. Adding one needs a root token at the node, and all nodes upgraded. */

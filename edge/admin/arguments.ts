@@ -1,5 +1,9 @@
 /** The objects that administration calls take. */
+import { durationMsMax } from "../../services/call/duration.ts";
 import { auditIdPattern, auditPageMax } from "../credentials/audit_record.ts";
+import { fields, listUpTo } from "../credentials/fields.ts";
+import { issuerKeysMax } from "../credentials/issuer.ts";
+import { CredentialTerms } from "../credentials/record.ts";
 import {
   about,
   commaList,
@@ -128,6 +132,39 @@ export type BackupOptions = Static<typeof BackupOptions>;
 export const BackupOptions = object({
   ...call,
   partial: optional(flag, "Omits the groups that have no quorum instead of failing."),
+});
+
+export type TokenTerms = Static<typeof TokenTerms>;
+export const TokenTerms = fields({
+  ...CredentialTerms.entries,
+  validMs: optional(integer(1, durationMsMax), "Instead of `expiresAtMs`: the time until the token expires."),
+});
+
+export type IssuerTerms = Static<typeof IssuerTerms>;
+/** `Issuer` validates the issuer's own settings, once the defaults are filled in. */
+export const IssuerTerms = fields({
+  iss: about(unchecked<string>("string"), "The `iss` claim of its JWTs."),
+  aud: about(
+    unchecked<string>("string"),
+    "The `aud` claim of its JWTs. In a JWT without it, `client_id` or else `azp` takes its place.",
+  ),
+  algorithms: optional(
+    unchecked<string[]>("readonly string[]"),
+    "Such as `ES256`. Default: every supported public-key algorithm.",
+  ),
+  maxLifetimeMs: optional(
+    unchecked<number>("number"),
+    "The longest time from `iat` to `exp`. Default: one hour.",
+  ),
+  jwks: optional(
+    unchecked<string>("string"),
+    "The URL of its key set: `https://`, or `http://` for a loopback address. Default: discovered from `iss`.",
+  ),
+  keys: optional(
+    listUpTo(issuerKeysMax, unchecked<string | object>("string | object")),
+    "Instead of `jwks`: public keys. Each is a JWK, a JWKS, the JSON text of either, or a PEM key or certificate.",
+  ),
+  ...TokenTerms.entries,
 });
 
 export type IssuerOptions = Static<typeof IssuerOptions>;

@@ -1,31 +1,19 @@
 /** Administers the credentials of the node in this process. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Now } from "../../core/ids.ts";
-import { durationMsMax } from "../../services/call/duration.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { add, type CredentialChange, remove, revokeSubject } from "../credentials/changes.ts";
-import { fieldsOf, integerOf, invalid } from "../credentials/fields.ts";
-import {
-  parseCredential,
-  parseCredentials,
-  parseName,
-  parseSubject,
-  termFields,
-} from "../credentials/parse.ts";
-import type { Credential, CredentialTerms } from "../credentials/record.ts";
+import { parseCredential, parseCredentials, parseName } from "../credentials/parse.ts";
+import { type Credential, type CredentialTerms, subjectName } from "../credentials/record.ts";
 import { hashOf, newToken } from "../credentials/secret.ts";
 import type { CredentialStore } from "../credentials/store.ts";
 import { clusterMs, type NodeHealth, timeAt } from "../health/health.ts";
 import { unixMillis } from "../runtime.ts";
-import type {
-  ChangeOptions,
-  CreatedToken,
-  ImportOptions,
-  ImportResult,
-  RevokeOptions,
-  TokenTerms,
-} from "./api.ts";
+import { parse } from "../schema.ts";
 import type { Platform } from "../timer.ts";
+import type { ChangeOptions, CreatedToken, ImportOptions, ImportResult, RevokeOptions } from "./api.ts";
+import { TokenTerms } from "./arguments.ts";
+import { withExpiry } from "./issuers.ts";
 
 export interface CredentialSources {
   readonly platform: Platform;
@@ -39,13 +27,7 @@ export interface CredentialSources {
 /** Validates the terms of a new token, and turns `validMs` into a time. */
 export function tokenTerms(name: string, given: TokenTerms, nowMs: number): CredentialTerms {
   const place = `credential "${parseName(name)}"`;
-  const { validMs, ...terms }: Record<string, unknown> = fieldsOf(given, [...termFields, "validMs"], place);
-  if (validMs !== undefined) {
-    if (terms.expiresAtMs !== undefined) invalid(place, "it has both validMs and expiresAtMs");
-    terms.expiresAtMs = nowMs + integerOf(validMs, 1, durationMsMax, `${place}, validMs`);
-  } else if (typeof terms.expiresAtMs === "number" && terms.expiresAtMs <= nowMs) {
-    invalid(place, "its expiresAtMs is in the past; it counts milliseconds since 1970");
-  }
+  const terms = withExpiry(parse(TokenTerms, given, place), nowMs, place);
   const { name: _name, hash: _hash, ...parsed } = parseCredential({ ...terms, name, hash: hashOf("") });
   return parsed;
 }
@@ -92,7 +74,9 @@ export async function revokeCredential(
   const { subject, signal, dryRun } = options;
   // By a wrong clock, this revocation would miss the subject's JWTs, or earlier ones would be dropped as outdated.
   const nowMs = Math.ceil(unixMillis(timeAt(now().wall, health).time));
-  const change = subject === undefined ? remove(name) : revokeSubject(name, parseSubject(subject), nowMs);
+  const change = subject === undefined
+    ? remove(name)
+    : revokeSubject(name, parse(subjectName, subject, "this subject"), nowMs);
   return { existed: await credentials.change(change, { signal, dryRun, effects: effectsOf(options) }) };
 }
 

@@ -1,12 +1,13 @@
 /** `createIssuer`: builds an issuer's credential in the caller's process, so that a private key never leaves it. */
-import { durationMsMax } from "../../services/call/duration.ts";
-import { fieldsOf, integerOf, invalid, listOf } from "../credentials/fields.ts";
-import { discoveryUrl, issuerFields, issuerKeysMax } from "../credentials/issuer.ts";
+import { invalid } from "../credentials/fields.ts";
+import { discoveryUrl } from "../credentials/issuer.ts";
 import { readPublicKeys } from "../credentials/key_files.ts";
-import { parseCredential, parseName, termFields } from "../credentials/parse.ts";
+import { parseCredential, parseName } from "../credentials/parse.ts";
 import { asymmetricAlgorithms } from "../credentials/public_key.ts";
-import type { IssuerCredential } from "../credentials/record.ts";
-import type { CredentialChanges, IssuerOptions, IssuerTerms } from "./api.ts";
+import type { CredentialTerms, IssuerCredential } from "../credentials/record.ts";
+import { parse } from "../schema.ts";
+import type { CredentialChanges } from "./api.ts";
+import { type IssuerOptions, IssuerTerms, type TokenTerms } from "./arguments.ts";
 
 const defaultLifetimeMs = 3_600_000;
 
@@ -24,20 +25,9 @@ export async function createIssuer(
 
 async function credentialOf(name: string, given: IssuerTerms, nowMs: number): Promise<IssuerCredential> {
   const place = `credential "${parseName(name)}"`;
-  const fields = fieldsOf(given, [...issuerFields, ...termFields, "validMs"], place);
-  const { iss, aud, jwks, keys, algorithms, maxLifetimeMs, validMs, ...rest } = fields;
-  const terms: Record<string, unknown> = rest;
-  if (validMs !== undefined) {
-    if (terms.expiresAtMs !== undefined) invalid(place, "it has both validMs and expiresAtMs");
-    terms.expiresAtMs = nowMs + integerOf(validMs, 1, durationMsMax, `${place}, validMs`);
-  } else if (typeof terms.expiresAtMs === "number" && terms.expiresAtMs <= nowMs) {
-    invalid(place, "its expiresAtMs is in the past; it counts milliseconds since 1970");
-  }
-  const read = keys === undefined ? undefined : await Promise.all(
-    listOf(keys, issuerKeysMax, `${place}, keys`).map((key, at) =>
-      readPublicKeys(key, `${place}, keys[${at}]`)
-    ),
-  );
+  const { iss, aud, jwks, keys, algorithms, maxLifetimeMs, ...rest } = parse(IssuerTerms, given, place);
+  const terms = withExpiry(rest, nowMs, place);
+  const read = keys && await Promise.all(keys.map((key, at) => readPublicKeys(key, `${place}, keys[${at}]`)));
   const issuer = {
     iss,
     aud,
@@ -47,4 +37,14 @@ async function credentialOf(name: string, given: IssuerTerms, nowMs: number): Pr
     keys: read?.flat(),
   };
   return parseCredential({ name, issuer, ...terms }) as IssuerCredential;
+}
+
+/** Turns `validMs` into a time. */
+export function withExpiry({ validMs, ...terms }: TokenTerms, nowMs: number, place: string): CredentialTerms {
+  if (terms.expiresAtMs === undefined) {
+    return validMs === undefined ? terms : { ...terms, expiresAtMs: nowMs + validMs };
+  }
+  if (validMs !== undefined) invalid(place, "it has both validMs and expiresAtMs");
+  if (terms.expiresAtMs > nowMs) return terms;
+  invalid(place, "its expiresAtMs is in the past; it counts milliseconds since 1970");
 }

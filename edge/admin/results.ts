@@ -1,5 +1,7 @@
 /** What administration calls return, besides the configuration. */
 import { ClusterConfig, Emptied, QuorumLoss } from "../cluster/config_view.ts";
+import { AuditRecord } from "../credentials/audit_record.ts";
+import { type Credential, Identity, type TokenCredential } from "../credentials/record.ts";
 import type { NodeEvent } from "../health/event.ts";
 import {
   about,
@@ -131,3 +133,27 @@ export const Readiness = object({
     object({ name: text, ok: flag, reason: about(text, "Why the check failed; empty if it passed.") }),
   ),
 });
+
+export type CreatedToken = Static<typeof CreatedToken>;
+export const CreatedToken = object({
+  ...Identity.entries,
+  token: orNull(
+    text,
+    "The secret. The cluster stores only its hash, so it cannot be shown again. Null for a dry run.",
+  ),
+});
+
+export type ImportResult = Static<typeof ImportResult>;
+export const ImportResult = object({
+  changed: about(texts, "The names of the credentials that were added or replaced."),
+});
+
+export interface CredentialList {
+  /** Stored in the cluster, by name. Pass them to `importCredentials` to restore them. */
+  readonly credentials: readonly Credential[];
+  /** Listed in this node's configuration. */
+  readonly configured: readonly TokenCredential[];
+}
+
+export type AuditPage = Static<typeof AuditPage>;
+export const AuditPage = object({ records: list(AuditRecord, "Newest first.") });

@@ -5,7 +5,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { copyOfData } from "../copies.ts";
 import { refuseUndefined } from "../../services/machines/destructive.ts";
-import { entriesOf, expectedOf, isOptional, type Schema } from "../schema.ts";
+import { entriesOf, isOptional, problemOf, type Schema } from "../schema.ts";
 import { didYouMean } from "../suggest.ts";
 import type { Admin } from "./api.ts";
 import { MovedLogs, MoveRange, RevokeOptions } from "./arguments.ts";
@@ -45,10 +45,10 @@ export function validated(admin: Admin): Admin {
 
 /** Throws CarillonError `bad-request`. */
 export function checkValue(schema: Schema, value: unknown, parameter: string): void {
-  const expected = expectedOf(schema, value);
-  if (expected === null) return;
+  const problem = problemOf(schema, value);
+  if (problem === null) return;
   const shown = typeof value === "string" ? ` ${JSON.stringify(value.slice(0, 100))}` : "";
-  throw invalid(`Cannot use ${parameter}${shown}: it must be ${expected}`, parameter);
+  throw invalid(`Cannot use ${parameter}${shown}: ${problem}`, parameter);
 }
 
 /** Reports an unknown field first, because it may be the misspelling of one that is missing. */

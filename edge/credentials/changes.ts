@@ -1,8 +1,8 @@
 /** Changes of the stored credentials, as functions from one list to the next. The same list means no change. */
 import { CarillonError } from "../../core/errors.ts";
 import { clockToleranceMs } from "./issuer.ts";
-import { checkDistinct, credentialsMax, revokedSubjectsMax } from "./parse.ts";
-import type { Credential, IssuerCredential } from "./record.ts";
+import { checkDistinct, credentialsMax } from "./parse.ts";
+import { type Credential, type IssuerCredential, revokedSubjectsMax } from "./record.ts";
 
 export type CredentialChange = (stored: readonly Credential[]) => readonly Credential[];
 

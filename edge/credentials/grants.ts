@@ -1,7 +1,31 @@
-/** Validates grants, and converts them from and to the notation of flags and configuration files: `shop/*=write`. */
+/** Grants, and their notation in flags and configuration files: `shop/*=write`. */
+import { one, optional, parse, prepared, refined, reject, type Schema, texts } from "../schema.ts";
 import { didYouMean } from "../suggest.ts";
-import { fieldsOf, invalid, listOf, shown, textOf } from "./fields.ts";
-import { type Grant, type GrantKind, rightsByKind } from "./record.ts";
+import { fields, invalid, listUpTo, shown, textUpTo } from "./fields.ts";
+
+/** The rights of each kind of grant. `write` and `consume` include `read`; `admin` includes every other right. */
+export const rightsByKind = {
+  keys: ["read", "write"],
+  logs: ["read", "append", "consume", "manage"],
+  groups: ["send", "listen"],
+  cluster: ["observe", "admin"],
+} as const;
+
+export type GrantKind = keyof typeof rightsByKind;
+
+type RightsOf<Kind extends GrantKind> = readonly (typeof rightsByKind)[Kind][number][];
+
+/** One exact name, or all names with a prefix. The empty prefix matches everything. */
+type Names =
+  | { readonly name: string; readonly prefix?: undefined }
+  | { readonly prefix: string; readonly name?: undefined };
+
+/** Grants only add up: a request is allowed if together they cover everything that it names. */
+export type Grant =
+  | { readonly kind: "keys"; readonly rights: RightsOf<"keys"> } & Names
+  | { readonly kind: "logs"; readonly rights: RightsOf<"logs"> } & Names
+  | { readonly kind: "groups"; readonly rights: RightsOf<"groups"> } & Names
+  | { readonly kind: "cluster"; readonly rights: RightsOf<"cluster"> };
 
 export const grantsMax = 100;
 /** No key is longer. */
@@ -16,46 +40,47 @@ const examples: Readonly<Record<GrantKind, string>> = {
   cluster: "observe",
 };
 
-/** Returns a copy with the fields in a fixed order. Throws `bad-request` or `too-large`. */
-export function parseGrants(value: unknown, place: string): readonly Grant[] {
-  return listOf(value, grantsMax, place).map((grant, index) => parseGrant(grant, `${place}[${index}]`));
-}
+export const Grant: Schema<Grant> = refined(
+  fields({
+    kind: one(...grantKinds),
+    name: optional(textUpTo(nameLengthMax), "One key, log or group."),
+    prefix: optional(textUpTo(nameLengthMax), "Instead of `name`. Empty for all."),
+    // The message for an empty list names the rights of the kind.
+    rights: prepared((value) => Array.isArray(value) ? value : [], texts),
+  }),
+  (grant) => {
+    const rights = rightsOf(grant.kind, grant.rights);
+    checkNames(grant.kind, grant.name, grant.prefix);
+    return { ...grant, rights } as Grant;
+  },
+);
 
-function parseGrant(value: unknown, place: string): Grant {
-  const fields = fieldsOf(value, ["kind", "name", "prefix", "rights"], place);
-  const kind = grantKinds.find((kind) => kind === fields.kind) ??
-    invalid(place, `its kind must be one of ${grantKinds.join(", ")}`);
-  const rights = parseRights(kind, fields.rights, place);
-  const given = (["name", "prefix"] as const).filter((field) => fields[field] !== undefined);
+export const grantList: Schema<readonly Grant[]> = listUpTo(grantsMax, Grant);
+
+function checkNames(kind: GrantKind, name: string | undefined, prefix: string | undefined): void {
+  const text = name ?? prefix;
   if (kind === "cluster") {
-    return given.length === 0 ? { kind, rights } as Grant : invalid(place, `the cluster has no ${given[0]}`);
+    if (text !== undefined) reject(`the cluster has no ${name === undefined ? "prefix" : "name"}`);
+    return;
   }
-  if (given.length !== 1) {
-    invalid(place, 'it needs either a name or a prefix; the prefix "" matches everything');
+  if (text === undefined || name !== undefined && prefix !== undefined) {
+    reject('it needs either a name or a prefix; the prefix "" matches everything');
   }
-  const field = given[0]!;
-  const text = textOf(fields[field], nameLengthMax, `${place}, ${field}`);
-  if (field === "name" && text === "") invalid(place, "its name is empty; * matches everything");
+  if (name === "") reject("its name is empty; * matches everything");
   const [rule, slash] = kind === "logs" ? [/^[\w./-]*$/, '"/", '] : [/^[\w.-]*$/, ""];
   if (kind !== "keys" && !rule.test(text.replaceAll("{sub}", ""))) {
-    invalid(
-      place,
-      `names of ${kind} consist of letters, digits, ${slash}"_", "." and "-", unlike ${shown(text)}`,
-    );
+    reject(`names of ${kind} consist of letters, digits, ${slash}"_", "." and "-", unlike ${shown(text)}`);
   }
-  return { kind, [field]: text, rights } as unknown as Grant;
 }
 
-function parseRights(kind: GrantKind, value: unknown, place: string): readonly string[] {
+/** In a fixed order. */
+function rightsOf(kind: GrantKind, given: readonly string[]): readonly string[] {
   const known: readonly string[] = rightsByKind[kind];
   const choices = `the rights on ${kind === "cluster" ? "the cluster" : kind} are ${known.join(", ")}`;
-  if (!Array.isArray(value) || value.length === 0) invalid(place, `it needs a list of rights; ${choices}`);
-  for (const right of value) {
-    if (known.includes(right)) continue;
-    const text = typeof right === "string" ? right : JSON.stringify(right) ?? "";
-    invalid(place, `there is no right ${shown(text)}; ${choices}${didYouMean(text.slice(0, 64), known)}`);
-  }
-  return known.filter((right) => value.includes(right));
+  if (given.length === 0) reject(`it needs a list of rights; ${choices}`);
+  const other = given.find((right) => !known.includes(right));
+  if (other === undefined) return known.filter((right) => given.includes(right));
+  reject(`there is no right ${shown(other)}; ${choices}${didYouMean(other.slice(0, 64), known)}`);
 }
 
 /** Parses `NAME=RIGHT,…`, `PREFIX*=RIGHT,…`, or only the rights for the cluster. `source`: such as `--keys`. */
@@ -64,12 +89,12 @@ export function grantOfText(kind: GrantKind, text: string, source: string): Gran
   // Keys may contain "=", and rights do not.
   const equals = kind === "cluster" ? -1 : text.lastIndexOf("=");
   const rights = text.slice(equals + 1).split(",").map((right) => right.trim());
-  if (kind === "cluster") return parseGrant({ kind, rights }, place);
+  if (kind === "cluster") return parse(Grant, { kind, rights }, place);
   if (equals === -1) invalid(place, `it needs rights after "=", as in '${examples[kind]}'`);
   const pattern = text.slice(0, equals);
   if (pattern.slice(0, -1).includes("*")) invalid(place, `* can only end a prefix, as in '${examples.keys}'`);
   const names = pattern.endsWith("*") ? { prefix: pattern.slice(0, -1) } : { name: pattern };
-  return parseGrant({ kind, ...names, rights }, place);
+  return parse(Grant, { kind, ...names, rights }, place);
 }
 
 export function grantText(grant: Grant): string {

@@ -1,7 +1,8 @@
 /** Reads public keys in the forms that people have them: PEM keys and certificates, a JWK, or a JWKS. */
 import { importSPKI, importX509 } from "jose/key/import";
+import { parse } from "../schema.ts";
 import { type Fields, invalid } from "./fields.ts";
-import { parsePublicKey, type PublicKey, supportedKeys } from "./public_key.ts";
+import { PublicKey, supportedKeys } from "./public_key.ts";
 
 /** One for each type of key. A PEM block can be imported only by naming an algorithm that fits it. */
 const probes: readonly string[] = ["RS256", "ES256", "ES384", "ES512", "EdDSA"];
@@ -14,7 +15,7 @@ export async function readPublicKeys(given: unknown, place: string): Promise<rea
     ? jwksIn(parseJson(given.trimStart(), place))
     : await pemKeys(given, place);
   return await Promise.all(jwks.map(async (jwk) => {
-    const key = parsePublicKey(jwk, place);
+    const key = parse(PublicKey, jwk, place);
     await checkCurve(key, place);
     return key;
   }));

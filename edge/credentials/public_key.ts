@@ -1,17 +1,23 @@
 /** The public keys of issuers, as JWKs (RFC 7517). Secret keys are refused, so the cluster can never sign a JWT. */
 import { fromBase64 } from "../../services/memory/text.ts";
-import { type Fields, invalid, textOf } from "./fields.ts";
+import { maybe, object, prepared, reject, type Static, text } from "../schema.ts";
+import { type Fields, textUpTo } from "./fields.ts";
 
-export interface PublicKey {
-  readonly kty: string;
-  readonly crv?: string;
-  readonly x?: string;
-  readonly y?: string;
-  readonly n?: string;
-  readonly e?: string;
-  readonly kid?: string;
-  readonly alg?: string;
-}
+export type PublicKey = Static<typeof PublicKey>;
+/** Keeps only the members that verification needs. Errors never show the key. */
+export const PublicKey = prepared(
+  publicPart,
+  object({
+    kty: text,
+    crv: maybe(text),
+    x: maybe(text),
+    y: maybe(text),
+    n: maybe(text),
+    e: maybe(text),
+    kid: maybe(textUpTo(512)),
+    alg: maybe(text),
+  }),
+);
 
 interface KeyType {
   readonly algorithms: readonly string[];
@@ -37,36 +43,32 @@ export const asymmetricAlgorithms: readonly string[] = [...keyTypes.values()].fl
 
 export const supportedKeys = "RSA (2048 to 8192 bits), P-256, P-384, P-521 and Ed25519";
 
-/** Returns only the members that verification needs. Throws `bad-request`, which never shows the key. */
-export function parsePublicKey(value: unknown, place: string): PublicKey {
-  if (typeof value !== "object" || value === null) invalid(place, "it must be a JWK");
+function publicPart(value: unknown): Fields {
+  if (typeof value !== "object" || value === null) reject("it must be a JWK");
   const fields = value as Fields;
   if (["d", "k", "priv"].some((secret) => fields[secret] !== undefined)) {
-    invalid(place, "it is a private or secret key; give only the public key of a key pair");
+    reject("it is a private or secret key; give only the public key of a key pair");
   }
-  const { use = "sig", key_ops: operations = ["verify"], kid, alg } = fields;
+  const { use = "sig", key_ops: operations = ["verify"], kty, kid, alg } = fields;
   if (use !== "sig" || !Array.isArray(operations) || !operations.includes("verify")) {
-    invalid(place, 'its "use" or "key_ops" does not allow verifying signatures');
+    reject('its "use" or "key_ops" does not allow verifying signatures');
   }
-  const kty = textOf(fields.kty, 64, `${place}, kty`);
-  const head = kty === "RSA" ? { kty } : { kty, crv: textOf(fields.crv ?? "", 64, `${place}, crv`) };
-  const type = typeOf(head) ?? invalid(place, `the supported keys are ${supportedKeys}`);
+  const textOf = (name: string): string => typeof fields[name] === "string" ? fields[name] : "";
+  const head = kty === "RSA" ? { kty } : { kty: textOf("kty"), crv: textOf("crv") };
+  const type = typeOf(head) ?? reject(`the supported keys are ${supportedKeys}`);
   const numbers = Object.entries(type.numbers).map(([name, [min, max]]) => {
-    const text = textOf(fields[name], 2_048, `${place}, ${name}`).replace(/=+$/, "");
-    const length = /^[\w-]+$/.test(text) ? fromBase64(text)?.length ?? 0 : 0;
-    if (length >= min && length <= max) return [name, text];
-    invalid(
-      place,
-      `its "${name}" is not base64url of the right size; the supported keys are ${supportedKeys}`,
-    );
+    const digits = /^([\w-]{1,2048})=*$/.exec(textOf(name))?.[1] ?? "";
+    const length = fromBase64(digits)?.length ?? 0;
+    if (length >= min && length <= max) return [name, digits];
+    reject(`its "${name}" is not base64url of the right size; the supported keys are ${supportedKeys}`);
   });
   if (alg !== undefined && !type.algorithms.includes(alg as string)) {
-    invalid(place, `its "alg" must be one of ${type.algorithms.join(", ")}`);
+    reject(`its "alg" must be one of ${type.algorithms.join(", ")}`);
   }
   return {
     ...head,
     ...Object.fromEntries(numbers),
-    ...kid !== undefined && { kid: textOf(kid, 512, `${place}, kid`) },
+    ...kid !== undefined && { kid },
     // "EdDSA" and "Ed25519" are two names of one algorithm.
     ...alg !== undefined && kty !== "OKP" && { alg },
   };

@@ -1,40 +1,51 @@
-/** Credentials and their grants, as they are stored, exported and sent over HTTP. Clients import this file too. */
-import type { Issuer } from "./issuer.ts";
+/** Credentials, as they are stored, exported and sent over HTTP. Clients import this file too. */
+import {
+  about,
+  integer,
+  object,
+  optional,
+  prepared,
+  refined,
+  reject,
+  type Schema,
+  type Static,
+  text,
+} from "../schema.ts";
+import { fields, listUpTo, textUpTo } from "./fields.ts";
+import { type Grant, grantList } from "./grants.ts";
+import { Issuer } from "./issuer.ts";
+import { checkPlaceholders, subjectLengthMax } from "./subjects.ts";
 
-/** The rights of each kind of grant. `write` and `consume` include `read`; `admin` includes every other right. */
-export const rightsByKind = {
-  keys: ["read", "write"],
-  logs: ["read", "append", "consume", "manage"],
-  groups: ["send", "listen"],
-  cluster: ["observe", "admin"],
-} as const;
+export type { Grant };
 
-export type GrantKind = keyof typeof rightsByKind;
+export const revokedSubjectsMax = 5_000;
+const limitMax = 1_000_000_000;
+/** Up to the end of the year 9999, after which dates have another format. */
+const timeMs = integer(0, 253_402_300_799_999);
 
-type RightsOf<Kind extends GrantKind> = readonly (typeof rightsByKind)[Kind][number][];
+/** An invalid name is not shown, because it may be a token that was passed in the wrong place. */
+export const credentialName = prepared((name) => {
+  if (typeof name !== "string" || !/^[A-Za-z0-9][\w.-]{0,39}$/.test(name)) {
+    reject('it takes 1 to 40 letters, digits, "_", "." or "-", and starts with a letter or digit');
+  }
+  return name === rootName || name === anonymousName ? reject(`"${name}" is reserved`) : name;
+}, text);
 
-/** One exact name, or all names with a prefix. The empty prefix matches everything. */
-type Names =
-  | { readonly name: string; readonly prefix?: undefined }
-  | { readonly prefix: string; readonly name?: undefined };
+export const subjectName = refined(textUpTo(subjectLengthMax), (value) => value || reject("it is empty"));
 
-/** Grants only add up: a request is allowed if together they cover everything that it names. */
-export type Grant =
-  | { readonly kind: "keys"; readonly rights: RightsOf<"keys"> } & Names
-  | { readonly kind: "logs"; readonly rights: RightsOf<"logs"> } & Names
-  | { readonly kind: "groups"; readonly rights: RightsOf<"groups"> } & Names
-  | { readonly kind: "cluster"; readonly rights: RightsOf<"cluster"> };
-
-/** What a credential allows, and for how long. */
-export interface CredentialTerms {
-  readonly grants: readonly Grant[];
-  /** Unix milliseconds, by each node's own clock. Default: never. */
-  readonly expiresAtMs?: number | undefined;
-  /** Requests per second at each node; for an issuer, of each subject. Default: no limit. */
-  readonly rate?: number | undefined;
-  /** Open streams and waiting requests at each node; for an issuer, of each subject. Default: no limit. */
-  readonly streams?: number | undefined;
-}
+export type CredentialTerms = Static<typeof CredentialTerms>;
+export const CredentialTerms = object({
+  grants: grantList,
+  expiresAtMs: optional(timeMs, "Unix milliseconds, by each node's own clock. Default: never."),
+  rate: optional(
+    integer(1, limitMax),
+    "Requests per second at each node; for an issuer, of each subject. Default: no limit.",
+  ),
+  streams: optional(
+    integer(0, limitMax),
+    "Open streams and waiting requests at each node; for an issuer, of each subject. Default: no limit.",
+  ),
+}, "What a credential allows, and for how long.");
 
 export interface TokenCredential extends CredentialTerms {
   readonly name: string;
@@ -53,19 +64,46 @@ export interface IssuerCredential extends CredentialTerms {
 }
 
 export type Credential = TokenCredential | IssuerCredential;
+/** The fields are in a fixed order, so that equal credentials have equal JSON. */
+export const Credential: Schema<Credential> = refined(
+  fields({
+    name: credentialName,
+    hash: optional(text, "`sha256:` and the token's hash in hex."),
+    issuer: optional(Issuer, "Instead of `hash`."),
+    ...CredentialTerms.entries,
+    revokedSubjects: optional(
+      prepared(
+        (value) => value ?? [],
+        listUpTo(revokedSubjectsMax, fields({ subject: subjectName, atMs: timeMs })),
+      ),
+    ),
+  }),
+  ({ revokedSubjects, ...credential }) => {
+    const { hash, issuer, grants } = credential;
+    if (grants.length === 0) reject("it needs at least one grant");
+    checkPlaceholders(grants, issuer !== undefined);
+    if (issuer !== undefined) {
+      if (hash !== undefined) reject("it has both a hash and an issuer");
+      return { ...credential, ...revokedSubjects?.length && { revokedSubjects } } as IssuerCredential;
+    }
+    if (revokedSubjects !== undefined) reject("only an issuer has revokedSubjects");
+    if (/^sha256:[0-9a-f]{64}$/.test(hash ?? "")) return credential as TokenCredential;
+    reject('its hash must be "sha256:" and the SHA-256 hash of the token, in 64 lowercase hex digits');
+  },
+);
 
-/** What a caller may know about itself. */
-export interface Identity extends CredentialTerms {
-  /** A credential's name; `root` for a root token, and `anonymous` at a node without tokens. */
-  readonly name: string;
-  /** The `sub` claim of a JWT. */
-  readonly subject?: string | undefined;
-}
+export type Identity = Static<typeof Identity>;
+export const Identity = object({
+  name: about(
+    text,
+    "A credential's name; `root` for a root token, and `anonymous` at a node without tokens.",
+  ),
+  subject: optional(text, "The `sub` claim of a JWT."),
+  ...CredentialTerms.entries,
+}, "What a caller may know about itself.");
 
 export const rootName = "root";
 export const anonymousName = "anonymous";
-
-export const adminGrants: readonly Grant[] = [{ kind: "cluster", rights: ["admin"] }];
 
 /** The grants of `--read-only`. */
 export const readOnlyGrants: readonly Grant[] = [

@@ -1,19 +1,20 @@
 /** `{sub}` in the grants of an issuer. A separator that no subject contains keeps `ada` out of `adam/` and `ada/x/`. */
-import { invalid, shown } from "./fields.ts";
-import type { Grant } from "./record.ts";
+import { reject } from "../schema.ts";
+import { shown } from "./fields.ts";
+import type { Grant } from "./grants.ts";
 
 const placeholder = "{sub}";
 export const subjectLengthMax = 255;
 
-/** Throws `bad-request` for a grant with which one subject could reach the data of another. */
-export function checkPlaceholders(grants: readonly Grant[], isIssuer: boolean, place: string): void {
+/** Rejects a grant with which one subject could reach the data of another. */
+export function checkPlaceholders(grants: readonly Grant[], isIssuer: boolean): void {
   for (const grant of grants) {
     if (grant.kind === "cluster") continue;
     const text = grant.name ?? grant.prefix;
     const rests = text.split(placeholder).slice(1);
     if (rests.length === 0) continue;
     if (!isIssuer) {
-      invalid(place, `${shown(text)} contains {sub}, which only the grants of an issuer can use`);
+      reject(`${shown(text)} contains {sub}, which only the grants of an issuer can use`);
     }
     const separator = grant.kind === "keys" ? "/" : ".";
     // The name of a log cannot end with it: the dead-letter log of `ada` would be the log of `ada-failed`.
@@ -22,8 +23,7 @@ export function checkPlaceholders(grants: readonly Grant[], isIssuer: boolean, p
       rest.startsWith(separator) || grant.kind === "logs" && rest.startsWith("/") ||
       mayEnd && rest === "" && index === rests.length - 1;
     if (!rests.every(isSeparated)) {
-      invalid(
-        place,
+      reject(
         `in ${shown(text)}, "${separator}" must follow {sub}, or one subject could reach another's data`,
       );
     }

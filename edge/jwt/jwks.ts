@@ -5,8 +5,9 @@ import { newHttp1Client } from "../client/http_client.ts";
 import { passByFetch, type Send, sendBy } from "../client/send.ts";
 import { tlsFailureOf } from "../client/tls_failure.ts";
 import type { Fields } from "../credentials/fields.ts";
-import { isLoopback, type Issuer, parseJwksUrl } from "../credentials/issuer.ts";
-import { parsePublicKey, type PublicKey } from "../credentials/public_key.ts";
+import { isLoopback, type Issuer, jwksUrl } from "../credentials/issuer.ts";
+import { PublicKey } from "../credentials/public_key.ts";
+import { parse } from "../schema.ts";
 import { joined } from "../text.ts";
 import type { Runtime } from "../runtime.ts";
 
@@ -38,7 +39,7 @@ export async function fetchJwks(
   if (keys.length > jwksKeysMax) throw new Error(`it lists more than ${jwksKeysMax} keys`);
   return keys.flatMap((key) => {
     try {
-      return [parsePublicKey(key, "a key")];
+      return [parse(PublicKey, key, "a key")];
     } catch {
       return [];
     }
@@ -52,7 +53,7 @@ function discovered({ iss, jwks }: Issuer, document: Fields): string {
       'the "issuer" of its discovery document differs from --iss, which must match exactly, also in a final "/"',
     );
   }
-  const url = parseJwksUrl(document.jwks_uri, "the jwks_uri of its discovery document");
+  const url = parse(jwksUrl, document.jwks_uri, "the jwks_uri of its discovery document");
   const [source, target] = [new URL(jwks!), new URL(url)];
   if (source.protocol === "https:" && target.protocol !== "https:") {
     throw new Error("the jwks_uri of its discovery document is not an https:// URL");

@@ -7,11 +7,12 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Verifier } from "../access/authenticator.ts";
 import { type Caller, callerOf } from "../access/caller.ts";
 import type { IssuerStatus } from "../access/telemetry.ts";
-import { parseGrants } from "../credentials/grants.ts";
+import { grantList } from "../credentials/grants.ts";
 import { algorithmsOf, type PublicKey } from "../credentials/public_key.ts";
 import type { Grant, IssuerCredential } from "../credentials/record.ts";
 import { grantsOfSubject } from "../credentials/subjects.ts";
 import type { Runtime } from "../runtime.ts";
+import { parse } from "../schema.ts";
 import { narrow } from "./allow.ts";
 import { SignatureBudget } from "./budget.ts";
 import {
@@ -202,7 +203,7 @@ export class JwtVerifier implements Verifier {
       if (!await isSigned(candidate, key)) continue;
       let allow: readonly Grant[] | null = null;
       try {
-        if (payload.allow !== undefined) allow = parseGrants(payload.allow, 'its claim "allow"');
+        if (payload.allow !== undefined) allow = parse(grantList, payload.allow, 'its claim "allow"');
       } catch (error) {
         refuse((error as Error).message.replace(/^Cannot use /, ""));
       }

@@ -33,7 +33,7 @@ import { SavedKeys } from "../jwt/saved_keys.ts";
 import { JwtVerifier } from "../jwt/verifier.ts";
 import { checkedTokens, checkRootToken, rootTokens } from "../config/tokens.ts";
 import { AuditTrail } from "../credentials/audit.ts";
-import { adminGrants, rootName, type TokenCredential } from "../credentials/record.ts";
+import { rootName, type TokenCredential } from "../credentials/record.ts";
 import { CredentialStore } from "../credentials/store.ts";
 import { Tokens } from "../access/tokens.ts";
 import { type HttpServer, type Runtime, wallMicros } from "../runtime.ts";
@@ -60,6 +60,7 @@ import type { ServedCertificate } from "../tls/served.ts";
 import type { Traces } from "./traces.ts";
 import { Access, type AccessOptions } from "../access/access.ts";
 import { WriteSamples } from "../access/write_samples.ts";
+import { adminGrants } from "../access/rights.ts";
 
 const pollMs = 2;
 const slowPollMs = 50;

@@ -5,7 +5,7 @@ import { base64url, exportPKCS8, exportSPKI, SignJWT, UnsecuredJWT } from "jose"
 import type { Need } from "../../edge/access/needs.ts";
 import { Rights } from "../../edge/access/rights.ts";
 import type { IssuerTerms } from "../../edge/admin/api.ts";
-import { type Grant, rightsByKind } from "../../edge/credentials/record.ts";
+import { type Grant, rightsByKind } from "../../edge/credentials/grants.ts";
 import { narrow } from "../../edge/jwt/allow.ts";
 import { jwksBytesMax } from "../../edge/jwt/jwks.ts";
 import { jwksPauseMs, jwksRefreshMs } from "../../edge/jwt/key_set.ts";

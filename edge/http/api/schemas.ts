@@ -9,8 +9,7 @@ import { count, number, object, one, text } from "./schema_fields.ts";
 
 export const schemas = {
   ...dataSchemas,
-  ...jsonSchemas(clusterSchemas),
-  ...credentialSchemas,
+  ...jsonSchemas({ ...clusterSchemas, ...credentialSchemas }),
   Version: object({ name: text(), version: text(), api: text(), node: text(), runtime: text() }),
   Explanation: object({ code: text(), status: count(), title: text(), meaning: text() }),
   Document: { type: "object", description: "An OpenAPI document.", additionalProperties: true },

@@ -9,11 +9,12 @@ import {
   optionsAt,
 } from "../../admin/calls.ts";
 import { checkValue } from "../../admin/validate.ts";
-import { credentialsBodyBytesMax, termFields } from "../../credentials/parse.ts";
+import { credentialsBodyBytesMax } from "../../credentials/parse.ts";
 import { pathOf } from "../../formats/path.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
-import { entriesOf, expectedOf } from "../../schema.ts";
+import { entriesOf, problemOf } from "../../schema.ts";
 import { clusterOperations } from "../api/cluster.ts";
+import { credentialSchemas } from "../api/credential_schemas.ts";
 import { credentialOperations } from "../api/credentials.ts";
 import type { Parameter } from "../api/operation.ts";
 import { readObject } from "../body.ts";
@@ -64,7 +65,7 @@ function valueOf(query: Query, field: Field, { schema, required }: Parameter): u
   }
   if (text === undefined) return undefined;
   const list = text.split(",").map((item) => item.trim());
-  const value = expectedOf(field.schema, text) !== null && expectedOf(field.schema, list) === null
+  const value = problemOf(field.schema, text) !== null && problemOf(field.schema, list) === null
     ? list
     : text;
   checkValue(field.schema, value, name);
@@ -93,7 +94,7 @@ async function argumentsInBody(
     admittedOf(request)!.timeoutMs = duration(timeout, "timeout", 1, limits.timeoutMsMax);
   }
   // `configured` is ignored, so that the response of GET can be sent back as it is.
-  const known = method === "createToken" ? ["name", "validMs", ...termFields] : ["credentials", "configured"];
+  const known = Object.keys(credentialSchemas[method === "createToken" ? "NewToken" : "Credentials"].entries);
   const { json } = await readObject(request, known, credentialsBodyBytesMax);
   try {
     const { name, credentials, ...terms } = JSON.parse(new TextDecoder().decode(json));

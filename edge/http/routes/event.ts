@@ -2,7 +2,7 @@
 import type { AdminService } from "../../admin/api.ts";
 import { EventsOptions } from "../../admin/arguments.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
-import { expectedOf } from "../../schema.ts";
+import { problemOf } from "../../schema.ts";
 import type { ServerContext } from "../context.ts";
 import { accepted, envelope, lastEventId, streamItem } from "../negotiate.ts";
 import { flagParameter, numberParameter, type Query } from "../params.ts";
@@ -25,7 +25,7 @@ async function events(
   const format = accepted(request.headers.get("accept"), ["json", "cbor", "ndjson", "cbor-seq", "sse"]);
   const seen = lastEventId(request, format);
   const after = seen ?? query.get("after");
-  if (after !== undefined && expectedOf(EventsOptions.entries.after, after) !== null) {
+  if (after !== undefined && problemOf(EventsOptions.entries.after, after) !== null) {
     throw badRequest(
       `Cannot use ${seen === null ? "after" : "Last-Event-ID"} ${
         quote(after)

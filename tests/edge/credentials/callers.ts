@@ -1,6 +1,6 @@
 /** Tokens and requests for the tests of credentials. */
 import { grantOfText } from "../../../edge/credentials/grants.ts";
-import type { GrantKind } from "../../../edge/credentials/record.ts";
+import type { GrantKind } from "../../../edge/credentials/grants.ts";
 import type { Grant, LocalCarillon, TokenTerms } from "../../../mod.ts";
 
 export const root = "root-secret";
