@@ -6,25 +6,23 @@
  *     parseCluster(config.topology);
  */
 import type { Durability } from "../core/node.ts";
-import { parseDuration, readDuration } from "../services/call/duration.ts";
 import { Partitions } from "../services/call/partitions.ts";
 import { type ClusterInput, parseCluster } from "./cluster/regions/input.ts";
 import { checkJoins, type NodeKeys, readKeys, withoutKeys } from "./config/keys.ts";
 import { asOrigin } from "./config/origins.ts";
 import {
   type Address,
-  asAddress,
-  asMtu,
+  address,
   asTable,
   formatAddress,
   isLoopback,
   onlyKeys,
+  read,
   refuse,
   type Table,
 } from "./config/read.ts";
 import { settings } from "./config/settings.ts";
-import { memoryBytesOf } from "./config/memory.ts";
-import { storeLimits, type StoreSettings } from "./config/store.ts";
+import type { StoreSettings } from "./config/store.ts";
 import {
   checkDelays,
   type NodeInput,
@@ -117,20 +115,20 @@ export function loadConfig(sources: ConfigSources): Config {
   const keys: NodeKeys = file.nodes === undefined ? new Map() : readKeys(file.nodes);
   const groups = file.groups === undefined ? undefined : readGroups(file.groups);
   const delays = readDev(file.dev);
-  const given = values.optional("node.name") ?? sources.own?.name ?? null;
+  const given = values.get("node.name") ?? sources.own?.name ?? null;
   const self = ownName(given, nodes, sources.hostName);
   const listed = nodes.find((node) => node.name === self) ?? sources.own;
   deriveHttp(values, listed);
-  const members = nodes.length > 0 ? nodes : [{ name: self, region: String(values.text("node.region")) }];
-  const merge = values.text("cluster.merge") as "ts" | "rr";
+  const members = nodes.length > 0 ? nodes : [{ name: self, region: values.get("node.region") }];
+  const merge = values.get("cluster.merge");
   const topology: ClusterInput = {
-    cluster: values.text("cluster.name"),
+    cluster: values.get("cluster.name"),
     merge,
     ...(merge === "rr"
       ? {
-        turn: values.number("cluster.turn"),
-        skipRate: values.number("cluster.skipRate"),
-        skipIntervalMs: values.number("cluster.skipIntervalMs"),
+        turn: values.get("cluster.turn"),
+        skipRate: values.get("cluster.skipRate"),
+        skipIntervalMs: values.get("cluster.skipIntervalMs"),
       }
       : {}),
     nodes: members,
@@ -146,21 +144,19 @@ export function loadConfig(sources: ConfigSources): Config {
   const isLinked = isOpen || Boolean(sources.own?.link) && sources.own?.keys?.length !== 0;
   const link = isOpen || isLinked && values.isGiven("listen.link") ? linkAddress(values, own) : null;
   // It is used only after a removal, which is too late to find a typo.
-  values.text("node.whenRemoved");
+  values.get("node.whenRemoved");
+  const etcd = values.get("listen.etcd");
+  const origins = values.get("listen.origins");
+  const memoryMb = values.get("node.memoryMb");
   return {
     self,
-    data: values.text("node.data"),
-    http: values.address("listen.http"),
-    ...values.optional("listen.etcd") !== null && { etcd: values.address("listen.etcd") },
-    hosts: values.names("listen.hosts"),
-    ...(values.isGiven("listen.origins")
-      ? {
-        pageOrigins: values.names("listen.origins").map((text) =>
-          asOrigin(text, values.place("listen.origins"))
-        ),
-      }
-      : {}),
-    ...values.text("listen.denoKv") === "off" && { denoKv: false },
+    data: values.get("node.data"),
+    http: values.get("listen.http"),
+    ...etcd !== null && { etcd },
+    hosts: values.get("listen.hosts") ?? [],
+    ...origins !== null &&
+      { pageOrigins: origins.map((text) => asOrigin(text, values.place("listen.origins"))) },
+    ...values.get("listen.denoKv") === "off" && { denoKv: false },
     ...tlsOf(values),
     link,
     tokens: rootTokens(values.secrets("listen.token"), values.place("listen.token")),
@@ -170,15 +166,15 @@ export function loadConfig(sources: ConfigSources): Config {
     joinFile: joinFileOf(values),
     keys,
     links: {
-      driver: values.text("link.driver") as LinkSettings["driver"],
-      mtuBytesMax: mtuOf(values),
-      trace: values.optional("link.trace"),
+      driver: values.get("link.driver"),
+      mtuBytesMax: values.get("link.mtu"),
+      trace: values.get("link.trace"),
     },
-    ...memoryOf(values),
-    ...values.isGiven("node.cacheMb") && { cacheBytes: cacheOf(values) },
+    ...memoryMb !== null && { memoryMb },
+    ...values.isGiven("node.cacheMb") && { cacheBytes: Math.round(values.get("node.cacheMb") * 2 ** 20) },
     ...storeOf(values),
-    stateCheckMs: stateCheckOf(values),
-    durability: values.text("durability.ack") as Durability,
+    stateCheckMs: values.get("node.stateCheck"),
+    durability: values.get("durability.ack"),
     topology,
     delays,
     origins: values.origins(),
@@ -216,10 +212,10 @@ export function checkSafety(config: Config, insecure: boolean): void {
   checkJoins(config.keys, config.links.driver);
   checkRootToken(config.tokens, config.credentials ?? []);
   const ports = { http: config.http, etcd: config.tls?.etcdClientCa === undefined ? config.etcd : undefined };
-  for (const [name, address] of Object.entries(ports)) {
-    if (insecure || address === undefined || isLoopback(address.host) || config.tokens.length > 0) continue;
+  for (const [name, port] of Object.entries(ports)) {
+    if (insecure || port === undefined || isLoopback(port.host) || config.tokens.length > 0) continue;
     refuse(
-      `listen.${name} ${formatAddress(address)}: any client that reaches it could read and write all data; ` +
+      `listen.${name} ${formatAddress(port)}: any client that reaches it could read and write all data; ` +
         `set listen.token, listen on 127.0.0.1, or pass --insecure`,
     );
   }
@@ -291,24 +287,24 @@ export function loadOwn(sources: ConfigSources): OwnSettings {
   const file = readFile(sources.file);
   const values = new Values(sources, file);
   const nodes = file.nodes === undefined ? [] : readNodes(file.nodes);
-  const name = values.optional("node.name") ?? ownName(null, [], sources.hostName);
-  const region = values.text("node.region");
+  const name = values.get("node.name") ?? ownName(null, [], sources.hostName);
+  const region = values.get("node.region");
   return {
     name,
-    data: values.text("node.data"),
+    data: values.get("node.data"),
     keyFile: keyFileOf(values),
     joinFile: joinFileOf(values),
     node: nodes.find((node) => node.name === name) ?? {
       name,
       ...(region === "local" ? {} : { region }),
       link: values.isGiven("listen.link")
-        ? formatAddress(asSeen(values.address("listen.link"), name))
+        ? formatAddress(asSeen(values.get("listen.link")!, name))
         : `${name}:4101`,
       // The default address is loopback, where other machines would reach themselves. So it is left out.
       ...(values.isGiven("listen.http")
         ? {
           http: `${servesTls(values) ? "https" : "http"}://${
-            formatAddress(asSeen(values.address("listen.http"), name))
+            formatAddress(asSeen(values.get("listen.http"), name))
           }`,
         }
         : {}),
@@ -320,9 +316,9 @@ export function loadOwn(sources: ConfigSources): OwnSettings {
 /** Where a removed node waits; null if it exits. The file need not list the node any more. */
 export function waitingAddress(sources: ConfigSources): Address | null {
   const values = new Values(sources, readFile(sources.file));
-  if (values.text("node.whenRemoved") === "exit") return null;
+  if (values.get("node.whenRemoved") === "exit") return null;
   deriveHttp(values, loadOwn(sources).node);
-  return values.address("listen.http");
+  return values.get("listen.http");
 }
 
 /** The TLS settings alone, which do not require the file to list this node. */
@@ -337,8 +333,8 @@ export function loadNodes(sources: ConfigSources): readonly NodeInput[] {
 }
 
 function tlsOf(values: Values): Pick<Config, "tls"> {
-  const [cert, key, ca] = ["tls.cert", "tls.key", "tls.ca"].map((setting) => values.optional(setting));
-  const etcdClientCa = values.optional("tls.etcdClientCa");
+  const [cert, key, ca] = (["tls.cert", "tls.key", "tls.ca"] as const).map((setting) => values.get(setting));
+  const etcdClientCa = values.get("tls.etcdClientCa");
   if (etcdClientCa && !cert) refuse(`${values.place("tls.etcdClientCa")}: it needs tls.cert and tls.key`);
   const tls = {
     ...cert && { cert },
@@ -367,43 +363,16 @@ function joinFileOf(values: Values): string {
 }
 
 /** A file in the data directory, unless its setting names another path. */
-function inData(values: Values, setting: string, file: string): string {
-  return values.optional(setting) ?? `${values.text("node.data").replace(/\/+$/, "")}/${file}`;
-}
-
-function memoryOf(values: Values): Pick<Config, "memoryMb"> {
-  if (values.optional("node.memoryMb") === null) return {};
-  const memoryMb = values.number("node.memoryMb");
-  memoryBytesOf(memoryMb, values.place("node.memoryMb"));
-  return { memoryMb };
-}
-
-function cacheOf(values: Values): number {
-  const megabytes = values.number("node.cacheMb");
-  if (megabytes >= 0 && Number.isFinite(megabytes)) return Math.round(megabytes * 2 ** 20);
-  refuse(`${values.place("node.cacheMb")}: it must be a number of megabytes from 0, not ${megabytes}`);
+function inData(values: Values, setting: "node.key" | "node.join", file: string): string {
+  return values.get(setting) ?? `${values.get("node.data").replace(/\/+$/, "")}/${file}`;
 }
 
 function storeOf(values: Values): Pick<Config, "store"> {
   if (!values.isGiven("store.valueKb") && !values.isGiven("store.historyMb")) return {};
-  const store = {
-    valueKb: values.number("store.valueKb"),
-    ...values.isGiven("store.historyMb") && { historyMb: values.number("store.historyMb") },
+  const valueKb = values.get("store.valueKb");
+  return {
+    store: { valueKb, ...values.isGiven("store.historyMb") && { historyMb: values.get("store.historyMb") } },
   };
-  storeLimits(store, (key) => values.place(key));
-  return { store };
-}
-
-function stateCheckOf(values: Values): number {
-  const text = values.text("node.stateCheck");
-  if (parseDuration(text) === 0) return 0;
-  const ms = readDuration(text, { minMs: 100, maxMs: 7 * 86_400_000 });
-  return typeof ms === "number" ? ms : refuse(`${values.place("node.stateCheck")}: ${ms.trouble}`);
-}
-
-function mtuOf(values: Values): number | null {
-  if (values.optional("link.mtu") === null) return null;
-  return asMtu(values.number("link.mtu"), values.place("link.mtu"));
 }
 
 function readDev(value: unknown): ReadonlyMap<string, number> {
@@ -444,7 +413,7 @@ function advertisedHttp(values: Values, self: NodeInput | undefined): Address | 
   // A node that has always been standalone advertises no address.
   const url = self?.http === undefined || self.http === "" ? null : new URL(self.http);
   if (url === null || url.port === "") return null;
-  return url.protocol === "http:" || servesTls(values) ? asAddress(url.host, "http") : null;
+  return url.protocol === "http:" || servesTls(values) ? read(address, url.host, "http") : null;
 }
 
 /**
@@ -453,7 +422,7 @@ function advertisedHttp(values: Values, self: NodeInput | undefined): Address | 
  */
 function addressWarnings(values: Values, self: NodeInput | undefined): string[] {
   const advertised = advertisedHttp(values, self);
-  const { host, port } = values.address("listen.http");
+  const { host, port } = values.get("listen.http");
   if (advertised === null) return [];
   const where = `node "${self!.name}" listens on ${formatAddress({ host, port })}, and advertises ${
     self!.http
@@ -474,12 +443,12 @@ function addressWarnings(values: Values, self: NodeInput | undefined): string[] 
  * host could resolve to.
  */
 function linkAddress(values: Values, self: NodeInput): Address {
-  const text = values.optional("listen.link");
-  if (text !== null) return asAddress(text, values.place("listen.link"));
+  const given = values.get("listen.link");
+  if (given !== null) return given;
   if (self.link === undefined) {
     refuse(`node "${self.name}": it has peers but no link address; add link = "host:4101" to it`);
   }
-  const { host, port } = asAddress(self.link, `node "${self.name}", link`);
+  const { host, port } = read(address, self.link, `node "${self.name}", link`);
   const literal = isLoopback(host) || /^[\d.]+$/.test(host) || host.includes(":");
   return { host: literal ? host : "::", port };
 }

@@ -63,25 +63,31 @@ export function either<const S extends readonly Schema[]>(...options: S): v.Unio
 }
 
 export function one<const T extends readonly string[]>(...words: T): Schema<T[number]> {
-  return v.picklist(
-    words,
-    `it must be ${words.length > 2 ? `one of ${words.join(", ")}` : words.join(" or ")}`,
-  );
+  return among(words, words.length > 2 ? `one of ${words.join(", ")}` : words.join(" or "));
 }
 
-/** `expected` completes the error message "it must be …". */
+export function among<const T extends readonly string[]>(words: T, expected: Expected): Schema<T[number]> {
+  return rule(expected, v.picklist(words));
+}
+
+/** Completes the error message "it must be …". A function is given the invalid value. */
+export type Expected = string | ((value: unknown) => string);
+
 export function rule<T>(
-  expected: string,
+  expected: Expected,
   schema: Schema<T>,
   isValid: (value: T) => boolean = () => true,
 ): Schema<T> {
-  return v.message(v.pipe(schema, v.check(isValid)), `it must be ${expected}`);
+  return v.message(
+    v.pipe(schema, v.check(isValid)),
+    ({ input }) => `it must be ${typeof expected === "string" ? expected : expected(input)}`,
+  );
 }
 
 export function integer(
   min: number,
   max: number,
-  expected = `a whole number from ${min} to ${max}`,
+  expected: Expected = `a whole number from ${min} to ${max}`,
 ): Schema<number> {
   return rule(expected, v.pipe(v.number(), v.integer(), v.minValue(min), v.maxValue(max)));
 }

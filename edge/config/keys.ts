@@ -2,7 +2,7 @@
 import { keyText, parseKey } from "../link/keys/key.ts";
 import { parseJoin } from "../link/join/token.ts";
 import type { JoinListing } from "../link/keys/joins.ts";
-import { asText, asTexts, refuse, type Table } from "./read.ts";
+import { name, names, read, refuse, type Table } from "./read.ts";
 import { named } from "./tables.ts";
 
 /**
@@ -91,12 +91,12 @@ function listedIn({ key, keys, join }: Table, place: string): readonly string[] 
     if (key !== undefined || keys !== undefined) {
       refuse(`${place}: it has a key and a join token; once the key is known, remove "join"`);
     }
-    const text = asText(join, `${place}, join`);
+    const text = read(name, join, `${place}, join`);
     if (parseJoin(text) === null) refuse(`${place}: ${describedJoin(text)}`);
     return [text];
   }
-  if (key !== undefined) return [asText(key, `${place}, key`)];
-  return keys === undefined ? null : asTexts(keys, `${place}, keys`);
+  if (key !== undefined) return [read(name, key, `${place}, key`)];
+  return keys === undefined ? null : read(names, keys, `${place}, keys`);
 }
 
 /** Does not echo the text, because it might be a secret token without its prefix. */

@@ -1,6 +1,20 @@
-/** Parses and validates configuration values. Invalid ones throw CarillonError `config`. */
+/** The schemas of configuration values. Unlike those of credentials, their errors show the value. */
 import { CarillonError } from "../../core/errors.ts";
 import { parseDuration } from "../../services/call/duration.ts";
+import {
+  among,
+  closed,
+  integer,
+  list,
+  number,
+  parse,
+  prepared,
+  refined,
+  reject,
+  rule,
+  type Schema,
+  wellFormed,
+} from "../schema.ts";
 import { didYouMean } from "../suggest.ts";
 
 export interface Address {
@@ -13,6 +27,11 @@ export function refuse(what: string, cause?: unknown): never {
   throw new CarillonError("config", `Cannot use ${what}`, { cause });
 }
 
+/** Throws CarillonError `config`. */
+export function read<T>(schema: Schema<T>, value: unknown, place: string): T {
+  return parse(schema, value, place, "config");
+}
+
 export type Table = Readonly<Record<string, unknown>>;
 
 export function asTable(value: unknown, place: string): Table {
@@ -23,71 +42,68 @@ export function asTable(value: unknown, place: string): Table {
 }
 
 /** Unknown keys are errors: a misspelt setting that is silently ignored is found in production. */
-export function onlyKeys(table: Table, known: readonly string[], place: string): void {
-  for (const key of Object.keys(table)) {
-    if (!known.includes(key)) {
-      refuse(
-        `${place}: unknown key "${key}"${didYouMean(key, known) || `; valid keys are ${known.join(", ")}`}`,
-      );
-    }
-  }
+export const table = closed("a table", unknownKey);
+
+/** For a table whose values are read later. */
+export function onlyKeys(given: Table, known: readonly string[], place: string): void {
+  const key = Object.keys(given).find((key) => !known.includes(key));
+  if (key !== undefined) refuse(`${place}: ${unknownKey(key, known)}`);
 }
 
-export function asText(value: unknown, place: string): string {
-  if (typeof value !== "string" || value === "") {
-    refuse(`${place}: it must be a non-empty string, not ${JSON.stringify(value)}`);
-  }
-  return value;
+function unknownKey(key: string, known: readonly string[]): string {
+  return `unknown key "${key}"${didYouMean(key, known) || `; valid keys are ${known.join(", ")}`}`;
 }
 
-export function asNumber(value: unknown, place: string): number {
-  const number = typeof value === "string" && value.trim() !== "" ? Number(value) : value;
-  if (typeof number !== "number" || !Number.isFinite(number)) {
-    refuse(`${place}: it must be a number, not ${JSON.stringify(value)}`);
-  }
-  return number;
+/** Completes "it must be …" with the invalid value. */
+export function insteadOfValue(expected: string): (value: unknown) => string {
+  return (value) => `${expected}, not ${typeof value === "number" ? value : JSON.stringify(value)}`;
 }
 
-/** A number of milliseconds, or a duration with a unit. */
-export function asMillis(value: unknown, place: string): number {
-  return (typeof value === "string" ? parseDuration(value, "ms") : null) ?? asNumber(value, place);
-}
+export const name = rule(insteadOfValue("a non-empty string"), wellFormed, (value) => value !== "");
+export const names = rule(insteadOfValue("a list of names"), list(name));
 
-const mtuBytesMin = 1_200;
-const mtuBytesLimit = 65_507;
-
-export function asMtu(bytes: number, place: string): number {
-  if (Number.isInteger(bytes) && bytes >= mtuBytesMin && bytes <= mtuBytesLimit) return bytes;
-  refuse(
-    `${place}: it must be a whole number of bytes from ${mtuBytesMin} to ${mtuBytesLimit}, not ${bytes}`,
+/** Flags and variables have only text. */
+export function orDigits<T>(schema: Schema<T>): Schema<T> {
+  return prepared(
+    (value) =>
+      typeof value === "string" && value.trim() !== "" && Number.isFinite(Number(value))
+        ? Number(value)
+        : value,
+    schema,
   );
 }
 
-export function asTexts(value: unknown, place: string): readonly string[] {
-  if (!Array.isArray(value)) refuse(`${place}: it must be a list of names, not ${JSON.stringify(value)}`);
-  return value.map((item, index) => asText(item, `${place}[${index}]`));
+export const anyNumber = orDigits(rule(insteadOfValue("a number"), number, Number.isFinite));
+
+/** A number of milliseconds, or a duration with a unit. */
+export const millis = prepared(
+  (value) => (typeof value === "string" ? parseDuration(value, "ms") : null) ?? value,
+  anyNumber,
+);
+
+export function between(min: number, max: number, noun = "a whole number"): Schema<number> {
+  return integer(min, max, insteadOfValue(`${noun} from ${min} to ${max}`));
 }
 
-export function asChoice(value: unknown, choices: readonly string[], place: string): string {
-  if (typeof value === "string" && choices.includes(value)) return value;
-  const hint = typeof value === "string" ? didYouMean(value, choices) : "";
-  refuse(
-    `${place}: it must be ${choices.map((choice) => `"${choice}"`).join(" or ")}, not ${
-      JSON.stringify(value)
-    }${hint}`,
+export function choice<const T extends readonly string[]>(...words: T): Schema<T[number]> {
+  const expected = insteadOfValue(words.map((word) => `"${word}"`).join(" or "));
+  return among(
+    words,
+    (value) => `${expected(value)}${typeof value === "string" ? didYouMean(value, words) : ""}`,
   );
 }
 
 /** `host:port`, `[::1]:port`, `:port` (all interfaces) or a bare port (loopback). */
-export function asAddress(value: unknown, place: string): Address {
-  const text = typeof value === "number" ? String(value) : asText(value, place);
-  const match = /^(?:\[([0-9a-fA-F:.]+)\]|([^:\s\[\]]*)):(\d{1,5})$/.exec(text) ??
-    /^()()(\d{1,5})$/.exec(text);
-  const port = Number(match?.[3]);
-  if (match === null || port > 65_535) refuse(`${place}: it must be host:port, not ${JSON.stringify(value)}`);
-  const host = match[1] || match[2] || (text.startsWith(":") ? "::" : "127.0.0.1");
-  return { host, port };
-}
+export const address: Schema<Address> = refined(
+  prepared((value) => typeof value === "number" ? String(value) : value, name),
+  (text) => {
+    const match = /^(?:\[([0-9a-fA-F:.]+)\]|([^:\s\[\]]*)):(\d{1,5})$/.exec(text) ??
+      /^()()(\d{1,5})$/.exec(text);
+    const port = Number(match?.[3]);
+    if (match === null || port > 65_535) reject(`it must be host:port, not ${JSON.stringify(text)}`);
+    return { host: match[1] || match[2] || (text.startsWith(":") ? "::" : "127.0.0.1"), port };
+  },
+);
 
 /** A shell replaces `~/` only at the beginning of a word: not in `--data=~/x`, nor in a file. */
 export function fromHome(path: string, home: string | undefined): string {

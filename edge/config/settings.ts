@@ -3,204 +3,219 @@
  * `config show` are made from this table. Nodes, groups and simulated delays are lists, which only the file can
  * have (`tables.ts`).
  */
+import { parseDuration, readDuration } from "../../services/call/duration.ts";
+import { integer, number, prepared, refined, reject, rule, type Schema, unchecked } from "../schema.ts";
+import {
+  address,
+  anyNumber,
+  between,
+  choice,
+  insteadOfValue,
+  millis,
+  name,
+  names,
+  orDigits,
+} from "./read.ts";
+import { historyMb, valueKb } from "./store.ts";
 
-export interface Setting {
-  /** `section.key`: in the file, `key` in the table `[section]`; as a flag, `--section.key`. */
-  readonly key: string;
+interface Kind<T> {
   readonly kind: "text" | "path" | "address" | "number" | "choice" | "secrets" | "names";
+  readonly schema: Schema<T>;
   readonly choices?: readonly string[];
+}
+
+interface Described<T, Fallback = string | number | null> extends Kind<T> {
   /** The default; null if there is none, or if it depends on other settings. */
-  readonly fallback: string | number | null;
+  readonly fallback: Fallback;
   readonly help: string;
 }
 
-export const settings: readonly Setting[] = [
-  {
-    key: "node.name",
-    kind: "text",
-    fallback: null,
-    help: "this node's name in the list of nodes (default: the host name)",
-  },
-  {
-    key: "node.region",
-    kind: "text",
-    fallback: "local",
-    help: "region of this node, used in labels and for simulated distances (default: local)",
-  },
-  { key: "node.data", kind: "path", fallback: "./data", help: "data directory (default: ./data)" },
-  {
-    key: "node.key",
-    kind: "path",
-    fallback: null,
-    help: "file with this node's private keys (default: node.key in node.data)",
-  },
-  {
-    key: "node.join",
-    kind: "path",
-    fallback: null,
-    help:
-      "file with this node's join token or invitation, needed until its key is listed (default: join.token in node.data)",
-  },
-  {
-    key: "node.memoryMb",
-    kind: "number",
-    fallback: null,
-    help:
-      "megabytes of memory that the node may use (default: the container's limit, else the machine's memory)",
-  },
-  {
-    key: "node.cacheMb",
-    kind: "number",
-    fallback: 64,
-    help: "megabytes of memory for caching values and records (default: 64, less in a small budget)",
-  },
-  {
-    key: "node.whenRemoved",
-    kind: "choice",
-    choices: ["exit", "wait"],
-    fallback: "exit",
-    help: "after the cluster removes this node: exit with code 8, or wait idle until stopped (default: exit)",
-  },
-  {
-    key: "node.stateCheck",
-    kind: "text",
-    fallback: "5m",
-    help: "interval for comparing changed replicas with other nodes; 0s: never (default: 5m)",
-  },
-  {
-    key: "store.valueKb",
-    kind: "number",
-    fallback: 1_024,
-    help: "largest value, record or message that this node accepts, in KiB, up to 1792 (default: 1024)",
-  },
-  {
-    key: "store.historyMb",
-    kind: "number",
-    fallback: 8,
-    help:
-      "megabytes of history for watches and snapshot reads, per partition (default: 8, less in a small budget)",
-  },
-  {
-    key: "listen.http",
-    kind: "address",
-    fallback: "127.0.0.1:4100",
-    help: "address for clients (default: the port of this node's own http, else 127.0.0.1:4100)",
-  },
-  {
-    key: "listen.link",
-    kind: "address",
-    fallback: null,
-    help: "address for peers (default: the port of this node's own link)",
-  },
-  {
-    key: "listen.etcd",
-    kind: "address",
-    fallback: null,
-    help: "address for etcd v3 clients, such as 127.0.0.1:2379 (default: off)",
-  },
-  {
-    key: "listen.token",
-    kind: "secrets",
-    fallback: null,
-    help: "access token that clients must send as `Authorization: Bearer …`",
-  },
-  {
-    key: "listen.hosts",
-    kind: "names",
-    fallback: null,
-    help: "names that a proxy sends as Host; without a token, all others are refused",
-  },
-  {
-    key: "listen.origins",
-    kind: "names",
-    fallback: null,
-    help: "allowed CORS origins, such as https://app.example (default: only the node's own)",
-  },
-  {
-    key: "listen.denoKv",
-    kind: "choice",
-    choices: ["on", "off"],
-    fallback: "on",
-    help: "serve Deno KV Connect on the HTTP port, under /v1/deno/ (default: on)",
-  },
-  {
-    key: "tls.cert",
-    kind: "path",
-    fallback: null,
-    help: "PEM file with the certificate chain; the HTTP port then accepts only TLS (default: no TLS)",
-  },
-  { key: "tls.key", kind: "path", fallback: null, help: "PEM file with the private key of tls.cert" },
-  {
-    key: "tls.ca",
-    kind: "path",
-    fallback: null,
-    help: "PEM file with the CAs that this node and its commands trust (default: the system's)",
-  },
-  {
-    key: "tls.etcdClientCa",
-    kind: "path",
-    fallback: null,
-    help: "PEM file with CAs; clients of listen.etcd then need one of their certificates (default: none)",
-  },
-  {
-    key: "cluster.name",
-    kind: "text",
-    fallback: "carillon",
-    help: "name of the cluster; nodes of other clusters are refused",
-  },
-  {
-    key: "cluster.merge",
-    kind: "choice",
-    choices: ["ts", "rr"],
-    fallback: "ts",
-    help: "how groups are merged into one order: by timestamp (ts) or round-robin (rr)",
-  },
-  {
-    key: "cluster.turn",
-    kind: "number",
-    fallback: 1,
-    help: "merge rr: commands per group per turn (M)",
-  },
-  {
-    key: "cluster.skipRate",
-    kind: "number",
-    fallback: 9_000,
-    help: "merge rr: slots per second that each group fills, with skips if it is idle (λ)",
-  },
-  {
-    key: "cluster.skipIntervalMs",
-    kind: "number",
-    fallback: 5,
-    help: "merge rr: milliseconds between skip proposals (Δ)",
-  },
-  {
-    key: "link.driver",
-    kind: "choice",
-    choices: ["auto", "udp", "h2"],
-    fallback: "auto",
-    help: "transport between nodes: UDP, HTTP/2, or chosen automatically per peer",
-  },
-  {
-    key: "link.mtu",
-    kind: "number",
-    fallback: null,
-    help: "maximum datagram size in bytes (default: the discovered path MTU)",
-  },
-  {
-    key: "link.trace",
-    kind: "path",
-    fallback: null,
-    help: "directory for link traces, for debugging (default: no traces)",
-  },
-  {
-    key: "durability.ack",
-    kind: "choice",
-    choices: ["sync", "async", "memory"],
-    fallback: "sync",
-    help:
-      "acknowledge a write after it is synced to disk (sync), before that (async), or keep it only in memory",
-  },
-];
+export interface Setting extends Described<unknown> {
+  /** `section.key`: in the file, `key` in the table `[section]`; as a flag, `--section.key`. */
+  readonly key: SettingKey;
+}
+
+export type SettingKey = keyof typeof settingsByKey;
+
+/** Null is possible only for a setting without a default. */
+export type ValueOf<Key extends SettingKey> = (typeof settingsByKey)[Key] extends
+  Described<infer T, infer Fallback> ? T | Extract<Fallback, null>
+  : never;
+
+/** The runtime alone takes about half of this. */
+const memoryMbMin = 128;
+export const memoryMb = integer(
+  memoryMbMin,
+  Number.MAX_SAFE_INTEGER,
+  insteadOfValue(`a whole number of megabytes from ${memoryMbMin}`),
+);
+export const mtuBytes = between(1_200, 65_507, "a whole number of bytes");
+const cacheMb = rule(
+  insteadOfValue("a number of megabytes from 0"),
+  number,
+  (value) => value >= 0 && Number.isFinite(value),
+);
+
+const text = { kind: "text", schema: name } as const;
+const path = { kind: "path", schema: name } as const;
+const hostAndPort = { kind: "address", schema: address } as const;
+/** `Values.secrets` validates them, without showing them. */
+const secrets = { kind: "secrets", schema: unchecked("unknown") } as const;
+/** A list in the file, separated by commas elsewhere. */
+const nameList = {
+  kind: "names",
+  schema: prepared(
+    (value) => typeof value === "string" ? value.split(",").map((one) => one.trim()) : value,
+    names,
+  ),
+} as const;
+/** Milliseconds; 0 for never. */
+const interval = {
+  kind: "text",
+  schema: refined(name, (value) => {
+    const ms = parseDuration(value) === 0 ? 0 : readDuration(value, { minMs: 100, maxMs: 7 * 86_400_000 });
+    return typeof ms === "number" ? ms : reject(ms.trouble);
+  }),
+} as const;
+
+export const settingsByKey = {
+  "node.name": setting(text, null, "this node's name in the list of nodes (default: the host name)"),
+  "node.region": setting(
+    text,
+    "local",
+    "region of this node, used in labels and for simulated distances (default: local)",
+  ),
+  "node.data": setting(path, "./data", "data directory (default: ./data)"),
+  "node.key": setting(path, null, "file with this node's private keys (default: node.key in node.data)"),
+  "node.join": setting(
+    path,
+    null,
+    "file with this node's join token or invitation, needed until its key is listed (default: join.token in node.data)",
+  ),
+  "node.memoryMb": setting(
+    numeric(memoryMb),
+    null,
+    "megabytes of memory that the node may use (default: the container's limit, else the machine's memory)",
+  ),
+  "node.cacheMb": setting(
+    numeric(cacheMb),
+    64,
+    "megabytes of memory for caching values and records (default: 64, less in a small budget)",
+  ),
+  "node.whenRemoved": setting(
+    oneOf("exit", "wait"),
+    "exit",
+    "after the cluster removes this node: exit with code 8, or wait idle until stopped (default: exit)",
+  ),
+  "node.stateCheck": setting(
+    interval,
+    "5m",
+    "interval for comparing changed replicas with other nodes; 0s: never (default: 5m)",
+  ),
+  "store.valueKb": setting(
+    numeric(valueKb),
+    1_024,
+    "largest value, record or message that this node accepts, in KiB, up to 1792 (default: 1024)",
+  ),
+  "store.historyMb": setting(
+    numeric(historyMb),
+    8,
+    "megabytes of history for watches and snapshot reads, per partition (default: 8, less in a small budget)",
+  ),
+  "listen.http": setting(
+    hostAndPort,
+    "127.0.0.1:4100",
+    "address for clients (default: the port of this node's own http, else 127.0.0.1:4100)",
+  ),
+  "listen.link": setting(hostAndPort, null, "address for peers (default: the port of this node's own link)"),
+  "listen.etcd": setting(
+    hostAndPort,
+    null,
+    "address for etcd v3 clients, such as 127.0.0.1:2379 (default: off)",
+  ),
+  "listen.token": setting(secrets, null, "access token that clients must send as `Authorization: Bearer …`"),
+  "listen.hosts": setting(
+    nameList,
+    null,
+    "names that a proxy sends as Host; without a token, all others are refused",
+  ),
+  "listen.origins": setting(
+    nameList,
+    null,
+    "allowed CORS origins, such as https://app.example (default: only the node's own)",
+  ),
+  "listen.denoKv": setting(
+    oneOf("on", "off"),
+    "on",
+    "serve Deno KV Connect on the HTTP port, under /v1/deno/ (default: on)",
+  ),
+  "tls.cert": setting(
+    path,
+    null,
+    "PEM file with the certificate chain; the HTTP port then accepts only TLS (default: no TLS)",
+  ),
+  "tls.key": setting(path, null, "PEM file with the private key of tls.cert"),
+  "tls.ca": setting(
+    path,
+    null,
+    "PEM file with the CAs that this node and its commands trust (default: the system's)",
+  ),
+  "tls.etcdClientCa": setting(
+    path,
+    null,
+    "PEM file with CAs; clients of listen.etcd then need one of their certificates (default: none)",
+  ),
+  "cluster.name": setting(text, "carillon", "name of the cluster; nodes of other clusters are refused"),
+  "cluster.merge": setting(
+    oneOf("ts", "rr"),
+    "ts",
+    "how groups are merged into one order: by timestamp (ts) or round-robin (rr)",
+  ),
+  "cluster.turn": setting(numeric(anyNumber), 1, "merge rr: commands per group per turn (M)"),
+  "cluster.skipRate": setting(
+    numeric(anyNumber),
+    9_000,
+    "merge rr: slots per second that each group fills, with skips if it is idle (λ)",
+  ),
+  "cluster.skipIntervalMs": setting(numeric(millis), 5, "merge rr: milliseconds between skip proposals (Δ)"),
+  "link.driver": setting(
+    oneOf("auto", "udp", "h2"),
+    "auto",
+    "transport between nodes: UDP, HTTP/2, or chosen automatically per peer",
+  ),
+  "link.mtu": setting(
+    numeric(mtuBytes),
+    null,
+    "maximum datagram size in bytes (default: the discovered path MTU)",
+  ),
+  "link.trace": setting(path, null, "directory for link traces, for debugging (default: no traces)"),
+  "durability.ack": setting(
+    oneOf("sync", "async", "memory"),
+    "sync",
+    "acknowledge a write after it is synced to disk (sync), before that (async), or keep it only in memory",
+  ),
+};
+
+export const settings: readonly Setting[] = Object.entries(settingsByKey).map(([key, one]) => ({
+  key: key as SettingKey,
+  ...one,
+}));
+
+function setting<T, Fallback extends string | number | null>(
+  kind: Kind<T>,
+  fallback: Fallback,
+  help: string,
+): Described<T, Fallback> {
+  return { ...kind, fallback, help };
+}
+
+function numeric(schema: Schema<number>): Kind<number> {
+  return { kind: "number", schema: orDigits(schema) };
+}
+
+function oneOf<const T extends readonly string[]>(...choices: T): Kind<T[number]> {
+  return { kind: "choice", schema: choice(...choices), choices };
+}
 
 /** `cluster.skipRate` → `CARILLON_CLUSTER_SKIP_RATE`. */
 export function variableOf(key: string): string {

@@ -1,6 +1,6 @@
 /** The settings of the store: the largest value, and the length of the history. */
 import { defaultServiceLimits, type ServiceLimits, valueBytesCeiling } from "../../services/limits.ts";
-import { refuse } from "./read.ts";
+import { between, read } from "./read.ts";
 
 export interface StoreSettings {
   /** The largest value, record or message that this node accepts, in KiB: 1 024 (the default) to 1 792. */
@@ -9,22 +9,19 @@ export interface StoreSettings {
   readonly historyMb?: number;
 }
 
-const historyMbMax = 4_096;
+const { valueBytesMax, historyBytes, historiesBytes } = defaultServiceLimits;
 
-/** Throws `config`. `place` names a setting in messages. */
-export function storeLimits(
-  settings: StoreSettings = {},
-  place: (key: string) => string = (key) => `the option ${key}`,
-): Partial<ServiceLimits> {
-  const { valueBytesMax, historyBytes, historiesBytes } = defaultServiceLimits;
-  const bytesOf = (name: keyof StoreSettings, unit: number, least: number, most: number): number | null => {
-    const given = settings[name];
-    if (given === undefined) return null;
-    if (Number.isInteger(given) && given >= least && given <= most) return given * unit;
-    refuse(`${place(`store.${name}`)}: it must be a whole number from ${least} to ${most}, not ${given}`);
-  };
-  const value = bytesOf("valueKb", 2 ** 10, valueBytesMax >> 10, valueBytesCeiling >> 10) ?? valueBytesMax;
-  const history = bytesOf("historyMb", 2 ** 20, 1, historyMbMax);
+export const valueKb = between(valueBytesMax >> 10, valueBytesCeiling >> 10);
+export const historyMb = between(1, 4_096);
+
+/** Throws `config`. */
+export function storeLimits(given: StoreSettings = {}): Partial<ServiceLimits> {
+  const value = given.valueKb === undefined
+    ? valueBytesMax
+    : read(valueKb, given.valueKb, "the option store.valueKb") * 2 ** 10;
+  const history = given.historyMb === undefined
+    ? null
+    : read(historyMb, given.historyMb, "the option store.historyMb") * 2 ** 20;
   return {
     valueBytesMax: value,
     batchBytesMax: value,

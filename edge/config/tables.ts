@@ -1,52 +1,108 @@
 /** The lists of a configuration: nodes, groups, regions and, for experiments, simulated distances. */
 import type { TopologyInput } from "../../core/topology.ts";
 import type { RegionInput } from "../cluster/regions/input.ts";
-import type { Replicas, Survive } from "../cluster/regions/policy.ts";
 import {
-  asAddress,
-  asChoice,
-  asMillis,
-  asNumber,
+  either,
+  list,
+  maybe,
+  one,
+  prepared,
+  problemOf,
+  refined,
+  reject,
+  rule,
+  type Schema,
+  text,
+  unchecked,
+  wellFormed,
+} from "../schema.ts";
+import {
+  address,
+  anyNumber,
   asTable,
-  asText,
-  asTexts,
-  onlyKeys,
+  choice,
+  insteadOfValue,
+  millis,
+  name,
+  names,
+  read,
   refuse,
   type Table,
+  table,
 } from "./read.ts";
 
 export type NodeInput = TopologyInput["nodes"][number];
 export type GroupInput = NonNullable<TopologyInput["groups"]>[number];
 
-const nodeKeys = ["name", "id", "region", "link", "http", "key", "keys", "join"];
-const regionKeys = ["name", "survive", "replicas", "prefixes", "keys", "group", "id"];
-const groupKeys = [
-  "name",
-  "id",
-  "acceptors",
-  "learners",
-  "proposers",
-  "ring",
-  "q1",
-  "q2",
-  "shape",
-  "leadMs",
-  "spans",
-  "keys",
-];
+const linkAddress = refined(name, (text) => {
+  const problem = problemOf(address, text);
+  return problem === null ? text : reject(problem);
+});
+
+const httpUrl = refined(
+  name,
+  (url) =>
+    URL.canParse(url) && /^https?:$/.test(new URL(url).protocol)
+      ? url.replace(/\/+$/, "")
+      : reject(`it must be a URL such as "http://fra-1:4100", not "${url}"`),
+);
+
+const keyRanges = oneOrMore(
+  refined(table({ from: maybe(text), to: maybe(text) }), ({ to, ...range }) => to ? { ...range, to } : range),
+);
+
+/** `readKeys` validates them. */
+const nodeKeys = maybe(unchecked("unknown"));
+
+// An absent key stays absent: `parseTopology` sets the defaults.
+const node: Schema<NodeInput> = refined(
+  table({
+    name,
+    id: maybe(anyNumber),
+    region: maybe(name),
+    link: maybe(linkAddress),
+    http: maybe(httpUrl),
+    key: nodeKeys,
+    keys: nodeKeys,
+    join: nodeKeys,
+  }),
+  ({ key: _key, keys: _keys, join: _join, ...rest }) => rest,
+);
+
+const group = table({
+  name,
+  id: maybe(anyNumber),
+  acceptors: maybe(names),
+  learners: maybe(names),
+  proposers: maybe(names),
+  ring: maybe(names),
+  q1: maybe(anyNumber),
+  q2: maybe(anyNumber),
+  shape: maybe(choice("star", "ring")),
+  leadMs: maybe(millis),
+  spans: maybe(names),
+  keys: maybe(keyRanges),
+});
+
+const region = table({
+  name,
+  survive: maybe(choice("node", "region")),
+  replicas: maybe(
+    rule(
+      insteadOfValue('"home", "all" or a list of regions such as ["iad"]'),
+      either(one("home", "all"), names),
+    ),
+  ),
+  // The empty prefix matches every key.
+  prefixes: maybe(oneOrMore(rule(insteadOfValue('a string such as "eu/"'), wellFormed))),
+  keys: maybe(keyRanges),
+  group: maybe(name),
+  id: maybe(anyNumber),
+});
 
 /** `[[nodes]]` with names inside, or `[nodes.NAME]`. */
 export function readNodes(value: unknown): NodeInput[] {
-  const nodes = named(value, "nodes").map(({ name, table, place }): NodeInput => {
-    onlyKeys(table, nodeKeys, place);
-    return {
-      name,
-      ...optional(table, "id", asNumber, place),
-      ...optional(table, "region", asText, place),
-      ...optional(table, "link", linkAddress, place),
-      ...optional(table, "http", httpUrl, place),
-    };
-  });
+  const nodes = named(value, "nodes").map(({ name, table, place }) => read(node, { ...table, name }, place));
   for (const key of ["link", "http"] as const) noneTwice(nodes, key);
   return nodes;
 }
@@ -69,70 +125,22 @@ function noneTwice(nodes: readonly NodeInput[], key: "link" | "http"): void {
 
 /** `[groups.NAME]`, or `[[groups]]` with names inside. */
 export function readGroups(value: unknown): GroupInput[] {
-  return named(value, "groups").map(({ name, table, place }): GroupInput => {
-    onlyKeys(table, groupKeys, place);
-    return {
-      name,
-      ...optional(table, "id", asNumber, place),
-      ...optional(table, "acceptors", asTexts, place),
-      ...optional(table, "learners", asTexts, place),
-      ...optional(table, "proposers", asTexts, place),
-      ...optional(table, "ring", asTexts, place),
-      ...optional(table, "q1", asNumber, place),
-      ...optional(table, "q2", asNumber, place),
-      ...optional(
-        table,
-        "shape",
-        (shape, at) => asChoice(shape, ["star", "ring"], at) as "star" | "ring",
-        place,
-      ),
-      ...optional(table, "leadMs", asMillis, place),
-      ...optional(table, "spans", asTexts, place),
-      ...optional(table, "keys", keyRanges, place),
-    };
-  });
+  return named(value, "groups").map(({ name, table, place }) => read(group, { ...table, name }, place));
 }
 
 /** `[regions.NAME]`, or `[[regions]]` with names inside. */
 export function readRegions(value: unknown): RegionInput[] {
   return named(value, "regions").map(({ name, table, place }): RegionInput => {
-    const role = groupKeys.find((key) => !regionKeys.includes(key) && table[key] !== undefined);
+    const role = Object.keys(group.entries).find((key) =>
+      !(key in region.entries) && table[key] !== undefined
+    );
     if (role !== undefined) {
       refuse(
         `${place}: "${role}" is for [groups]; the roles of a region's group follow from survive and replicas`,
       );
     }
-    onlyKeys(table, regionKeys, place);
-    return {
-      name,
-      ...optional(
-        table,
-        "survive",
-        (survive, at) => asChoice(survive, ["node", "region"], at) as Survive,
-        place,
-      ),
-      ...optional(table, "replicas", replicas, place),
-      ...optional(table, "prefixes", prefixes, place),
-      ...optional(table, "keys", keyRanges, place),
-      ...optional(table, "group", asText, place),
-      ...optional(table, "id", asNumber, place),
-    };
+    return read(region, { ...table, name }, place);
   });
-}
-
-function replicas(value: unknown, place: string): Replicas {
-  if (value === "home" || value === "all") return value;
-  if (Array.isArray(value)) return asTexts(value, place);
-  refuse(
-    `${place}: it must be "home", "all" or a list of regions such as ["iad"], not ${JSON.stringify(value)}`,
-  );
-}
-
-/** The empty prefix matches every key. */
-function prefixes(value: unknown, place: string): readonly string[] {
-  const list: readonly unknown[] = Array.isArray(value) ? value : [value];
-  if (list.every((prefix) => typeof prefix === "string")) return list;
-  refuse(`${place}: it must be a list of strings such as ["eu/"], not ${JSON.stringify(value)}`);
 }
 
 /**
@@ -142,7 +150,7 @@ export function readDelays(value: unknown): ReadonlyMap<string, number> {
   const delays = new Map<string, number>();
   for (const [pair, ms] of Object.entries(asTable(value, "[dev] delays"))) {
     const place = `[dev] delays "${pair}"`;
-    const delayMs = asMillis(ms, place);
+    const delayMs = read(millis, ms, place);
     if (delayMs < 0 || delayMs > 10_000) {
       refuse(`${place}: it must be from 0 to 10000 milliseconds, not ${delayMs}`);
     }
@@ -173,8 +181,8 @@ export function named(value: unknown, section: string): { name: string; table: T
   if (Array.isArray(value)) {
     return value.map((item, index) => {
       const table = asTable(item, `[[${section}]] ${index + 1}`);
-      const name = asText(table.name, `[[${section}]] ${index + 1}, name`);
-      return { name, table, place: `[[${section}]] "${name}"` };
+      const own = read(name, table.name, `[[${section}]] ${index + 1}, name`);
+      return { name: own, table, place: `[[${section}]] "${own}"` };
     });
   }
   return Object.entries(asTable(value, `[${section}]`)).map(([name, item]) => {
@@ -186,42 +194,6 @@ export function named(value: unknown, section: string): { name: string; table: T
   });
 }
 
-function keyRanges(value: unknown, place: string): { from?: string; to?: string | null }[] {
-  return (Array.isArray(value) ? value : [value]).map((item) => {
-    const range = asTable(item, place);
-    onlyKeys(range, ["from", "to"], place);
-    for (const end of ["from", "to"]) {
-      if (range[end] !== undefined && typeof range[end] !== "string") {
-        refuse(`${place}: "${end}" must be a string`);
-      }
-    }
-    return {
-      ...(range.from === undefined ? {} : { from: range.from as string }),
-      ...(range.to === undefined || range.to === "" ? {} : { to: range.to as string }),
-    };
-  });
-}
-
-function linkAddress(value: unknown, place: string): string {
-  asAddress(value, place);
-  return asText(value, place);
-}
-
-function httpUrl(value: unknown, place: string): string {
-  const text = asText(value, place);
-  if (!URL.canParse(text) || !/^https?:$/.test(new URL(text).protocol)) {
-    refuse(`${place}: it must be a URL such as "http://fra-1:4100", not "${text}"`);
-  }
-  return text.replace(/\/+$/, "");
-}
-
-/** Returns an empty object when the key is absent: `parseTopology` sets the defaults. */
-function optional<K extends string, T>(
-  table: Table,
-  key: K,
-  read: (value: unknown, place: string) => T,
-  place: string,
-): { [P in K]?: T } {
-  if (table[key] === undefined) return {};
-  return { [key]: read(table[key], `${place}, ${key}`) } as { [P in K]?: T };
+function oneOrMore<T>(item: Schema<T>): Schema<T[]> {
+  return prepared((value) => Array.isArray(value) ? value : [value], list(item));
 }

@@ -1,19 +1,20 @@
 /** Finds settings that are valid, but have no effect in their combination (decision 0098). */
+import type { SettingKey } from "./settings.ts";
 import type { NodeInput } from "./tables.ts";
 import type { Values } from "./values.ts";
 
 /** `listed`: this node's entry in the file or in the stored configuration. */
 export function unusedSettings(values: Values, listed: NodeInput | undefined, hasLink: boolean): string[] {
-  const region = listed === undefined ? values.text("node.region") : listed.region ?? "local";
-  const rules: readonly (readonly [keys: readonly string[], isUnused: boolean, why: string])[] = [
+  const region = listed === undefined ? values.get("node.region") : listed.region ?? "local";
+  const rules: readonly (readonly [keys: readonly SettingKey[], isUnused: boolean, why: string])[] = [
     [
       ["node.region"],
-      values.text("node.region") !== region,
+      values.get("node.region") !== region,
       `the node's entry in [[nodes]] has the region "${region}"`,
     ],
     [
       ["cluster.turn", "cluster.skipRate", "cluster.skipIntervalMs"],
-      values.text("cluster.merge") !== "rr",
+      values.get("cluster.merge") !== "rr",
       'it needs cluster.merge = "rr"',
     ],
     [
@@ -23,7 +24,7 @@ export function unusedSettings(values: Values, listed: NodeInput | undefined, ha
     ],
     [
       ["link.mtu", "link.trace"],
-      hasLink && values.text("link.driver") === "h2",
+      hasLink && values.get("link.driver") === "h2",
       'it is for UDP, and link.driver is "h2"',
     ],
     [["tls.etcdClientCa"], !values.isGiven("listen.etcd"), "it protects only listen.etcd, which is off"],
@@ -34,8 +35,8 @@ export function unusedSettings(values: Values, listed: NodeInput | undefined, ha
         `${values.place(key)} has no effect: ${why}`
       )
     ),
-    ...["listen.hosts", "listen.origins"].flatMap((key) =>
-      unusedWildcards(values.names(key), values.place(key))
+    ...(["listen.hosts", "listen.origins"] as const).flatMap((key) =>
+      unusedWildcards(values.get(key) ?? [], values.place(key))
     ),
   ];
 }

@@ -2,20 +2,16 @@
 import { describeSystemError } from "../runtime/system_errors.ts";
 import { didYouMean, suggest } from "../suggest.ts";
 import { isPemText } from "../tls/pem.ts";
+import { fromHome, read, refuse, type Table } from "./read.ts";
 import {
-  type Address,
-  asAddress,
-  asChoice,
-  asMillis,
-  asNumber,
-  asText,
-  asTexts,
-  formatAddress,
-  fromHome,
-  refuse,
-  type Table,
-} from "./read.ts";
-import { clientVariables, type Setting, settings, variableOf } from "./settings.ts";
+  clientVariables,
+  type Setting,
+  type SettingKey,
+  settings,
+  settingsByKey,
+  type ValueOf,
+  variableOf,
+} from "./settings.ts";
 import type { NodeInput } from "./tables.ts";
 
 export interface ConfigSources {
@@ -51,7 +47,7 @@ export class Values {
   constructor(sources: ConfigSources, file: Table) {
     this.#sources = sources;
     this.#file = file;
-    const known = settings.map((setting) => setting.key);
+    const known = Object.keys(settingsByKey);
     for (const key of sources.flags.keys()) {
       if (!known.includes(key)) refuse(`--${key}: there is no such setting${didYouMean(key, known)}`);
     }
@@ -61,73 +57,42 @@ export class Values {
    * Sets a value that the rest of the configuration suggests. It replaces the default, and is
    * overridden by everything else.
    */
-  deriveDefault(key: string, value: string, origin: string): void {
+  deriveDefault(key: SettingKey, value: string, origin: string): void {
     this.#derived.set(key, { value, origin });
   }
 
-  text(key: string): string {
-    return this.optional(key) ?? refuse(`${key}: it has no value`);
-  }
-
-  number(key: string): number {
-    return (key.endsWith("Ms") ? asMillis : asNumber)(this.#find(key).value, this.place(key));
-  }
-
-  address(key: string): Address {
-    return asAddress(this.#find(key).value, this.place(key));
-  }
-
-  /** The value, checked against the kind of the setting; null if there is neither a value nor a default. */
-  optional(key: string): string | null {
+  /** Throws `config` if the value is invalid. */
+  get<Key extends SettingKey>(key: Key): ValueOf<Key> {
     const { value } = this.#find(key);
-    if (value === null) return null;
-    const setting = settings.find((candidate) => candidate.key === key)!;
-    switch (setting.kind) {
-      case "choice":
-        return asChoice(value, setting.choices!, this.place(key));
-      case "number":
-        return String(this.number(key));
-      case "address":
-        return formatAddress(asAddress(value, this.place(key)));
-      case "path":
-        return fromHome(asText(value, this.place(key)), this.#sources.home);
-      default:
-        return asText(value, this.place(key));
-    }
-  }
-
-  /** A list in the file, separated by commas elsewhere. */
-  names(key: string): readonly string[] {
-    const { value } = this.#find(key);
-    if (value === null) return [];
-    return asTexts(
-      typeof value === "string" ? value.split(",").map((name) => name.trim()) : value,
-      this.place(key),
-    );
+    const { kind, schema } = settingsByKey[key];
+    const valid = value === null ? null : read<unknown>(schema, value, this.place(key));
+    return (kind === "path" && valid !== null
+      ? fromHome(valid as string, this.#sources.home)
+      : valid) as ValueOf<Key>;
   }
 
   /**
    * One secret or several, without duplicates. `file:PATH` and `env:NAME` refer to a secret; any other text is the
    * secret itself.
    */
-  secrets(key: string): readonly string[] {
+  secrets(key: SettingKey): readonly string[] {
     const secrets = this.#secretTexts(key).map((text) => this.#follow(text, key));
     if (secrets.includes("")) refuse(`${this.place(key)}: the secret is empty`);
     return [...new Set(secrets)];
   }
 
   /** The files that the secrets are read from. */
-  secretFiles(key: string): readonly string[] {
+  secretFiles(key: SettingKey): readonly string[] {
     return this.#secretTexts(key).flatMap((text) =>
       text.startsWith("file:") ? [fromHome(text.slice(5), this.#sources.home)] : []
     );
   }
 
-  isGiven(key: string): boolean {
+  isGiven(key: SettingKey): boolean {
     return this.#find(key).origin !== "default";
   }
 
-  place(key: string): string {
+  place(key: SettingKey): string {
     const { origin } = this.#find(key);
     return origin === "default" || origin.startsWith("file") ? key : `${key} (${origin})`;
   }
@@ -140,7 +105,7 @@ export class Values {
   }
 
   /** Error messages do not repeat the secrets. */
-  #secretTexts(key: string): readonly string[] {
+  #secretTexts(key: SettingKey): readonly string[] {
     const { value } = this.#find(key);
     if (value === null) return [];
     const texts: readonly unknown[] = Array.isArray(value) ? value : [value];
@@ -154,7 +119,7 @@ export class Values {
     );
   }
 
-  #follow(text: string, key: string): string {
+  #follow(text: string, key: SettingKey): string {
     if (text.startsWith("env:")) {
       const name = text.slice(4);
       return this.#sources.environment[name] ?? refuse(`${key}: the variable ${name} is not set`);
@@ -167,7 +132,7 @@ export class Values {
     }
   }
 
-  #find(key: string): { readonly value: unknown; readonly origin: string } {
+  #find(key: SettingKey): { readonly value: unknown; readonly origin: string } {
     const flag = this.#sources.flags.get(key);
     if (flag !== undefined) return { value: flag, origin: `flag --${key}` };
     const variable = variableOf(key);
@@ -177,7 +142,7 @@ export class Values {
     const written = (this.#file[section] as Table | undefined)?.[name];
     if (written !== undefined) return { value: written, origin: `file ${this.#sources.file!.path}` };
     return this.#derived.get(key) ??
-      { value: settings.find((setting) => setting.key === key)!.fallback, origin: "default" };
+      { value: settingsByKey[key].fallback, origin: "default" };
   }
 }
 

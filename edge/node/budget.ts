@@ -6,7 +6,8 @@ import { defaultLimits as core, type Limits } from "../../core/limits.ts";
 import { defaultServiceLimits as services, type ServiceLimits } from "../../services/limits.ts";
 import { type AdmissionLimits, defaultAdmissionLimits as admission } from "../access/admission.ts";
 import { type CheckpointLimits, defaultCheckpointLimits as checkpoints } from "../checkpoints/limits.ts";
-import { memoryBytesOf } from "../config/memory.ts";
+import { read } from "../config/read.ts";
+import * as setting from "../config/settings.ts";
 import { growthBytesMax } from "../forwarding/caller.ts";
 import type { ForwardingLimits } from "../forwarding/peer_requests.ts";
 import { heldBytesMax } from "../forwarding/responder.ts";
@@ -45,9 +46,10 @@ const workingBytes = 256 << 20;
 
 /** `memoryMb`: the option of that name. `groups`: how many the node is a member of. Throws `config`. */
 export function budgetOf(memoryMb: number | undefined, groups: number, resources: Resources): Budget {
-  const { bytes, source } = memoryMb === undefined
-    ? resources.memoryLimit()
-    : { bytes: memoryBytesOf(memoryMb, "the option memoryMb"), source: "setting" as const };
+  const { bytes, source } = memoryMb === undefined ? resources.memoryLimit() : {
+    bytes: read(setting.memoryMb, memoryMb, "the option memoryMb") * 2 ** 20,
+    source: "setting" as const,
+  };
   /** The budget divided by `parts`, but at most `most`, and at least `leastMb`. */
   const share = (parts: number, most: number, leastMb = 0): number =>
     Math.min(most, Math.max(leastMb * mebibyte, Math.floor(bytes / parts)));

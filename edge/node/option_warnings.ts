@@ -2,7 +2,8 @@
 import type { TopologyInput } from "../../core/topology.ts";
 import { defaultCheckpointLimits } from "../checkpoints/limits.ts";
 import type { ClusterInput, RegionInput } from "../cluster/regions/input.ts";
-import { type Address, asChoice, asMtu, refuse } from "../config/read.ts";
+import { type Address, read, refuse } from "../config/read.ts";
+import { mtuBytes, settingsByKey } from "../config/settings.ts";
 import { rootTokens } from "../config/tokens.ts";
 import { unusedWildcards } from "../config/unused.ts";
 import type { NodeOptions } from "./options.ts";
@@ -123,9 +124,9 @@ const meansToken = /^(tokens|(access|auth|root|admin)_?tokens?)$/i;
 /** Throws `config` for values that a configuration file could not have either. Returns the options, normalized. */
 export function checkedValues(given: NodeOptions): NodeOptions {
   const { durability, links, denoKv, token, hosts } = given;
-  asChoice(durability ?? "sync", ["sync", "async", "memory"], "the option durability");
-  asChoice(links?.driver ?? "auto", ["auto", "udp", "h2"], "the option links.driver");
-  if (links?.mtuBytesMax) asMtu(links.mtuBytesMax, "the option links.mtuBytesMax");
+  read(settingsByKey["durability.ack"].schema, durability ?? "sync", "the option durability");
+  read(settingsByKey["link.driver"].schema, links?.driver ?? "auto", "the option links.driver");
+  if (links?.mtuBytesMax) read(mtuBytes, links.mtuBytesMax, "the option links.mtuBytesMax");
   if (typeof (denoKv ?? true) !== "boolean") {
     refuse(`the option denoKv: it must be true or false, not ${JSON.stringify(denoKv)}`);
   }

@@ -5,7 +5,7 @@ import type { Durability } from "../../core/node.ts";
 import type { NodeSpec, Topology } from "../../core/topology.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { asOrigin } from "../config/origins.ts";
-import { type Address, asAddress, isLoopback } from "../config/read.ts";
+import { type Address, address, isLoopback, read } from "../config/read.ts";
 import { storeLimits } from "../config/store.ts";
 import { delayBetween } from "../config/tables.ts";
 import type { NodeInfo } from "../cluster/changes.ts";
@@ -119,7 +119,7 @@ export function linkAddress(
     throw new CarillonError("config", `Cannot open node "${own.name}": it has peers and no link address`);
   }
   if (options.link !== undefined) return options.link;
-  const { host, port } = asAddress(own.link, `node "${own.name}", link`);
+  const { host, port } = read(address, own.link, `node "${own.name}", link`);
   // A host name may resolve to an address that is not local (NAT). Listening on all addresses is safe, because
   // peers authenticate by key.
   return document === null || isLiteral(host) ? { host, port } : { host: "::", port };

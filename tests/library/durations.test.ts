@@ -1,6 +1,6 @@
 /** Durations have one form and a checked range, wherever they are given. */
 import { afterAll, beforeAll, expect, jest, test } from "bun:test";
-import { asMillis } from "../../edge/config/read.ts";
+import { millis, read } from "../../edge/config/read.ts";
 import { later } from "../../edge/timer.ts";
 import { type Carillon, type LocalCarillon, open } from "../../mod.ts";
 import { checkDuration, formatDuration, parseDuration, readDuration } from "../../services/call/duration.ts";
@@ -57,7 +57,7 @@ test("the spellings of all inputs are read", () => {
   for (const ms of [0, 1, 1_500, 60_000, 86_400_000, 2 ** 31]) {
     expect(parseDuration(formatDuration(ms))).toBe(ms);
   }
-  expect([5, "5", "1e1", "0.25s"].map((value) => asMillis(value, "leadMs"))).toEqual([5, 5, 10, 250]);
+  expect([5, "5", "1e1", "0.25s"].map((value) => read(millis, value, "leadMs"))).toEqual([5, 5, 10, 250]);
 });
 
 test("a duration outside its range names the limit", () => {
