@@ -308,7 +308,7 @@ export const kvOperations: Readonly<Record<string, Operation>> = {
         body: { ndjson: "Change", sse: "Change", "cbor-seq": "Change" },
       },
     },
-    errors: [...streaming, "bad-key", "too-large", "no-partition"],
+    errors: [...streaming, "bad-key", "too-large", "no-partition", "disk-full"],
     curl: "curl -N 'localhost:4100/v1/watch?prefix=user/&limit=1'",
   },
 };
