@@ -49,7 +49,9 @@ export const memoryMb = integer(
   Number.MAX_SAFE_INTEGER,
   insteadOfValue(`a whole number of megabytes from ${memoryMbMin}`),
 );
-export const mtuBytes = between(1_200, 65_507, "a whole number of bytes");
+const mtuBytesMin = 1_200;
+const mtuBytesLimit = 65_507;
+export const mtuBytes = between(mtuBytesMin, mtuBytesLimit, "a whole number of bytes");
 const cacheMb = rule(
   insteadOfValue("a number of megabytes from 0"),
   number,

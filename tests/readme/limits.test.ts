@@ -138,7 +138,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Invitation lifetime": () => [constant("edge/", "inviteMs")],
   "Join token lifetime": () => ["min", "max", "usual"].map((key) => field("edge/cli", "validMs", key)),
 
-  "Credential name": () => [1 + find("edge/credentials/parse", /\]\{0,(\d+)\}/)],
+  "Credential name": () => [1 + find("edge/credentials/record", /\]\{0,(\d+)\}/)],
   "Stored credentials": () => ["credentialsMax", "credentialBytesMax"].map((name) => constant("edge/", name)),
   "Grants per credential": () => [constant("edge/credentials", "grantsMax")],
   "Revoked subjects": () => [constant("edge/", "revokedSubjectsMax")],
