@@ -54,9 +54,11 @@ export class PeerCodec {
     try {
       if (bytes[0] !== protocolVersion) throw new Error(`it has version ${bytes[0]}`);
       let at = headBytes + readU32(bytes, 1);
+      // `slice` of a Buffer would not copy.
+      const source = bytes.constructor === Uint8Array ? bytes : new Uint8Array(bytes);
       const take = (length: number): Uint8Array => {
         if (at + length > bytes.byteLength) throw new Error("it is truncated");
-        return new Uint8Array(bytes.subarray(at, at += length));
+        return source.slice(at, at += length);
       };
       return this.#unpack(JSON.parse(decoder.decode(bytes.subarray(headBytes, at))), take);
     } catch (cause) {
@@ -85,7 +87,11 @@ export class PeerCodec {
         return [tags.undefined];
     }
     if (value === null) return null;
-    if (Array.isArray(value)) return [tags.list, ...Array.from(value, (item) => this.#pack(item, strings))];
+    if (Array.isArray(value)) {
+      const list: unknown[] = [tags.list];
+      for (const item of value) list.push(this.#pack(item, strings));
+      return list;
+    }
     if (value instanceof Uint8Array) {
       strings.push(value);
       return [tags.bytes, value.byteLength];
@@ -93,7 +99,8 @@ export class PeerCodec {
     const kind = this.#byType.get(value.constructor);
     if (kind !== undefined) return [kind.name, this.#pack(kind.pack(value as never), strings)];
     const packed: Record<string, unknown> = {};
-    for (const [name, field] of Object.entries(value)) {
+    for (const name of Object.keys(value)) {
+      const field = (value as Record<string, unknown>)[name];
       if (field === undefined || typeof field === "function" || name === "__proto__") continue;
       packed[name] = this.#pack(field, strings);
     }
@@ -104,13 +111,19 @@ export class PeerCodec {
     if (typeof packed !== "object" || packed === null) return packed;
     if (!Array.isArray(packed)) {
       const fields = packed as Record<string, unknown>;
-      for (const name of Object.keys(fields)) fields[name] = this.#unpack(fields[name], take);
+      for (const name in fields) {
+        const field = fields[name];
+        if (typeof field === "object") fields[name] = this.#unpack(field, take);
+      }
       return fields;
     }
-    const [tag, content] = packed;
+    const tag = packed[0], content = packed[1];
     switch (tag) {
-      case tags.list:
-        return packed.slice(1).map((item) => this.#unpack(item, take));
+      case tags.list: {
+        const list: unknown[] = [];
+        for (let at = 1; at < packed.length; at++) list.push(this.#unpack(packed[at], take));
+        return list;
+      }
       case tags.bytes:
         return take(content);
       case tags.bigint:
