@@ -76,11 +76,14 @@ export interface Credentials {
   readonly token: string | null;
   /** Where the protocol carries the token, for the error about a missing token. */
   readonly tokenField: string;
-  /** Another node has forwarded the request. Any client can claim this, so it must never grant anything. */
+  /** A node of 3731bca9 has forwarded the request, because it lacks the data. Any client can claim this, so it must never grant anything. */
   readonly isForwarded?: boolean;
   /** Returns the client's IP address, if that is known. It grants nothing, and only keeps floods from other callers. */
   readonly address?: () => string | null;
 }
+
+/** It never takes a sample, so all nodes of a process can share it. */
+const unsampled = new WriteSamples(() => 0, () => false);
 
 export class Access {
   readonly nodeName: string;
@@ -117,7 +120,7 @@ export class Access {
     this.isDraining = node.draining ?? (() => false);
     this.sendToNode = node.sendToNode ?? (() => Promise.reject(notSent("this node has no links")));
     const quotas = new Quotas(clock, credentials);
-    const { writes = new WriteSamples(() => node.now().mono, () => false) } = node;
+    const { writes = unsampled } = node;
     this.#stages = {
       nodeName,
       limits: this.limits,
@@ -141,20 +144,8 @@ export class Access {
    * Returns a promise only for a token that this node has not verified yet. Throws `unauthenticated`, or an error that is
    * retryable if the node cannot tell.
    */
-  authenticate({ token, tokenField, isForwarded = false, address }: Credentials): Session | Promise<Session> {
-    const stages = this.#stages;
-    const caller = stages.authenticator.identify(token, tokenField, address);
-    return caller instanceof Promise
-      ? caller.then((caller) => this.#sessionOf(caller, isForwarded))
-      : this.#sessionOf(caller, isForwarded);
-  }
-
-  #sessionOf(caller: Caller, isForwarded: boolean): Session {
-    // The etcd adapter of level 2 forwards with the client's token. A false claim to be forwarded gains nothing while
-    // such a node runs, since it serves the internal entries on its own HTTP port.
-    const mayBeAdapter = isForwarded && caller.rights.needsAdapter &&
-      this.#node.carillon.commandLevel?.() === 2;
-    return new Session(this.#stages, mayBeAdapter ? atAdapter(caller) : caller, isForwarded);
+  authenticate({ token, tokenField, isForwarded, address }: Credentials): Session | Promise<Session> {
+    return this.#sessionOf(this.#stages.authenticator.identify(token, tokenField, address), isForwarded);
   }
 
   /**
@@ -162,11 +153,17 @@ export class Access {
    * in for the token that it does not have.
    */
   authenticateCertified(name: string, rootToken: string): Session | Promise<Session> {
-    const stages = this.#stages;
-    const caller = stages.authenticator.certify(name, rootToken);
-    return caller instanceof Promise
-      ? caller.then((caller) => new Session(stages, caller, false))
-      : new Session(stages, caller, false);
+    return this.#sessionOf(this.#stages.authenticator.certify(name, rootToken));
+  }
+
+  #sessionOf(caller: Caller | Promise<Caller>, isForwarded = false): Session | Promise<Session> {
+    if (caller instanceof Promise) return caller.then((caller) => this.#sessionOf(caller, isForwarded));
+    if (!isForwarded) return new Session(this.#stages, caller);
+    // The etcd adapter of 3731bca9 forwards with the client's token. A false claim to be forwarded gains nothing while such a node
+    // runs, since it serves the internal entries on its own HTTP port.
+    const mayBeAdapter = this.#node.carillon.commandLevel?.() === 2;
+    // That node has sampled the request's writes itself.
+    return new Session({ ...this.#stages, writes: unsampled }, mayBeAdapter ? atAdapter(caller) : caller);
   }
 
   get requiresToken(): boolean {

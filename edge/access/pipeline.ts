@@ -47,17 +47,15 @@ export class Pipeline {
   isPrepaid = false;
   readonly #stages: Stages;
   readonly #caller: Caller;
-  readonly #isForwarded: boolean;
   /** The session is one request, which has been counted towards the caller's rate. */
   #isCharged = false;
   /** What the request was authorized for, or else what its last call needed. */
   #needs = noNeeds;
   #isAuthorized = false;
 
-  constructor(stages: Stages, caller: Caller, isForwarded: boolean) {
+  constructor(stages: Stages, caller: Caller) {
     this.#stages = stages;
     this.#caller = caller;
-    this.#isForwarded = isForwarded;
   }
 
   get limits(): ServiceLimits {
@@ -153,8 +151,7 @@ export class Pipeline {
     if (this.admitted === undefined || this.#caller.credential !== null) this.#checkCaller(intent);
     this.#charge();
     this.#authorize(intent.needs);
-    // The node that has forwarded a request has sampled it.
-    if (intent.kind === "write" && !this.#isForwarded) this.#stages.writes.note(intent.needs);
+    if (intent.kind === "write") this.#stages.writes.note(intent.needs);
     if (this.admitted !== undefined || intent.kind === "monitor") return undefined;
     const admitted = this.#enter(isWrite(intent.kind), 0);
     try {

@@ -20,15 +20,13 @@ export class Session {
   readonly #pipeline: Pipeline;
   readonly #stages: Stages;
   readonly #caller: Caller;
-  readonly #isForwarded: boolean;
   readonly #changes: number;
   #interruption: CarillonError | null = null;
 
-  constructor(stages: Stages, caller: Caller, isForwarded: boolean) {
-    this.#pipeline = new Pipeline(stages, caller, isForwarded);
+  constructor(stages: Stages, caller: Caller) {
+    this.#pipeline = new Pipeline(stages, caller);
     this.#stages = stages;
     this.#caller = caller;
-    this.#isForwarded = isForwarded;
     this.#changes = stages.authenticator.changes;
     this.service = new GuardedService(this.#pipeline);
   }
@@ -37,20 +35,20 @@ export class Session {
     return this.#stages.admission.clock;
   }
 
-  /** A new session of the same caller, for a request that counts as not forwarded. */
-  direct(): Session {
-    return new Session(this.#stages, this.#caller, false);
+  /** A new session of the same caller, which has not been admitted or authorized for anything. */
+  fresh(): Session {
+    return new Session(this.#stages, this.#caller);
   }
 
   /** A session for the etcd adapter, in which the caller's grants on its internal entries hold. */
   atAdapter(): Session {
     const caller = atAdapter(this.#caller);
-    return caller === this.#caller ? this : new Session(this.#stages, caller, this.#isForwarded);
+    return caller === this.#caller ? this : new Session(this.#stages, caller);
   }
 
   /** A new session for the calls inside this admitted request. Each is a request of its own, and the first replaces this one in the caller's rate. */
   forCalls(): Session {
-    const session = new Session(this.#stages, this.#caller, this.#isForwarded);
+    const session = this.fresh();
     session.#pipeline.isPrepaid = true;
     return session;
   }

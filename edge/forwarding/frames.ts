@@ -4,6 +4,7 @@
  *   frame: length u32 · kind u8 · request id u32 · payload
  */
 import type { Stamp } from "../../core/ids.ts";
+import { writeU32 } from "../../services/memory/bytes.ts";
 import { DecodeError } from "../codec/bytes.ts";
 import { frameHeaderBytes } from "../link/frames.ts";
 
@@ -62,22 +63,22 @@ export function frame(kind: number, id: number, payload: Uint8Array = empty): Ui
 
 export function creditFrame(id: number, credit: number): Uint8Array {
   const bytes = allocate(kinds.credit, id, 4);
-  setU32(bytes, payloadAt, credit);
+  writeU32(bytes, payloadAt, credit);
   return bytes;
 }
 
 /** payload: timestamp u64 */
 export function stampFrame(stamp: Stamp): Uint8Array {
   const bytes = allocate(kinds.stamp, 0, 8);
-  setU32(bytes, payloadAt, stamp);
-  setU32(bytes, payloadAt + 4, stamp / 2 ** 32);
+  writeU32(bytes, payloadAt, stamp);
+  writeU32(bytes, payloadAt + 4, stamp / 2 ** 32);
   return bytes;
 }
 
 /** payload: initial credit u32 · request */
 export function callFrame(id: number, credit: number, request: Uint8Array): Uint8Array {
   const bytes = allocate(kinds.call, id, 4 + request.byteLength);
-  setU32(bytes, payloadAt, credit);
+  writeU32(bytes, payloadAt, credit);
   bytes.set(request, payloadAt + 4);
   return bytes;
 }
@@ -96,7 +97,7 @@ export function headFrame(
   const json = encoder.encode(JSON.stringify(head));
   const content = typeof body === "string" ? encoder.encode(body) : body;
   const bytes = allocate(kind, id, 4 + json.byteLength + content.byteLength);
-  setU32(bytes, payloadAt, json.byteLength);
+  writeU32(bytes, payloadAt, json.byteLength);
   bytes.set(json, payloadAt + 4);
   bytes.set(content, payloadAt + 4 + json.byteLength);
   return bytes;
@@ -155,12 +156,8 @@ function isObject(value: unknown): value is HeaderFields {
 
 function allocate(kind: number, id: number, payloadBytes: number): Uint8Array {
   const bytes = new Uint8Array(payloadAt + payloadBytes);
-  setU32(bytes, 0, prefixBytes + payloadBytes);
+  writeU32(bytes, 0, prefixBytes + payloadBytes);
   bytes[frameHeaderBytes] = kind;
-  setU32(bytes, frameHeaderBytes + 1, id);
+  writeU32(bytes, frameHeaderBytes + 1, id);
   return bytes;
-}
-
-function setU32(bytes: Uint8Array, at: number, value: number): void {
-  for (let index = 0; index < 4; index++) bytes[at + index] = value >>> 8 * index;
 }

@@ -1,8 +1,8 @@
 /**
- * The remainder of a request's timeout. The timeout starts when the request arrives, so it includes receiving the body
- * and trying other nodes. Once it has expired, no work is started, because the client no longer waits.
+ * The remainder of a request's timeout. The timeout starts when the request arrives, so it includes receiving the body.
+ * Once it has expired, no work is started, because the client no longer waits.
  */
-import { CarillonError, type Outcome } from "../../core/errors.ts";
+import { CarillonError } from "../../core/errors.ts";
 import type { CallOptions } from "../../services/api.ts";
 import type { HttpLimits } from "./limits.ts";
 import { admittedOf } from "./sessions.ts";
@@ -20,16 +20,10 @@ export function withinDeadline<T extends CallOptions>(request: Request, options:
   return timeoutMs - left < timeoutMs * negligible ? options : { ...options, timeoutMs: left };
 }
 
-/** At least one millisecond. Throws `timeout` if none is left; `outcome` is that of the attempts so far. */
-export function leftMs(request: Request, timeoutMs: number, outcome: Outcome = "none"): number {
+/** At least one millisecond. Throws `timeout` if none is left. */
+export function leftMs(request: Request, timeoutMs: number): number {
   const left = Math.floor(timeoutMs - (admittedOf(request)?.ageMs() ?? 0));
   if (left >= 1) return left;
-  throw new CarillonError(
-    "timeout",
-    `Cannot begin this request: its timeout of ${timeoutMs} ms has expired`,
-    {
-      outcome,
-      retryable: true,
-    },
-  );
+  const message = `Cannot begin this request: its timeout of ${timeoutMs} ms has expired`;
+  throw new CarillonError("timeout", message, { retryable: true });
 }

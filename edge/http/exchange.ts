@@ -64,10 +64,7 @@ export class Exchange {
     if (check === null) return;
     this.#query = check(this.#request);
     const name = this.#query.get("node");
-    if (name === undefined) return;
     if (name !== this.#server.access.nodeName) this.#otherNode = name;
-    // At the named node it is an ordinary request.
-    else this.#session = this.#session?.direct();
   }
 
   admit(): void {

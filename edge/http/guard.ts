@@ -25,10 +25,12 @@ export function authenticate(
   const { requiresToken } = access;
   if (!requiresToken) checkHostAndOrigin(options, request);
   const token = requiresToken ? bearerToken(request) : null;
-  const isForwarded = request.headers.has(hopHeader);
-  if (isForwarded && !requiresToken && request.headers.has(restrictedHeader)) {
+  const hasHop = request.headers.has(hopHeader);
+  if (hasHop && !requiresToken && request.headers.has(restrictedHeader)) {
     throw cannotRestrict(access.nodeName);
   }
+  // At the node that `?node=` names, a request is an ordinary one.
+  const isForwarded = hasHop && !new URL(request.url).searchParams.has("node");
   return access.authenticate({ token, tokenField, isForwarded, address: () => clientAddress(received) });
 }
 

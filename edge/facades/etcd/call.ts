@@ -147,7 +147,7 @@ export class Call {
 
   /** Checks rights ahead of the steps that need them. Throws `forbidden`. */
   authorize(needs: readonly Need[]): void {
-    this.session.direct().authorize(needs);
+    this.session.fresh().authorize(needs);
   }
 }
 

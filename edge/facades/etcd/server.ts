@@ -123,7 +123,7 @@ export class EtcdServer {
     if (exchange.header("origin") !== undefined && (token === null || !access.requiresToken)) {
       throw etcdError("permissionDenied", "Requests from web pages need a node with a token, and that token");
     }
-    if (kind === "public") return this.#facade.own.direct();
+    if (kind === "public") return this.#facade.own.fresh();
     if (token !== null || !access.requiresToken) {
       return access.authenticate({ token, tokenField: "token", address: () => exchange.address() });
     }
@@ -168,7 +168,7 @@ export class EtcdServer {
   ): Promise<void> {
     if (this.#stopping.signal.aborted) throw etcdError("stopped");
     const call = new Call(this.#facade, session);
-    const admitted = session.direct().admit(false, 0);
+    const admitted = session.fresh().admit(false, 0);
     const stop = new AbortController();
     const { signal } = stop;
     const interrupted = new Promise<never>((_, reject) => {
