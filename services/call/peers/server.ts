@@ -1,6 +1,6 @@
 /**
  * Runs the operations that other nodes request. The requesting node has authorized and admitted its caller, and the link has
- * authenticated that node as a member (decision 0072).
+ * authenticated that node as a member (decision 0110).
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
@@ -107,7 +107,7 @@ export class PeerServer {
     const { requests, peers, orderer } = this.#context;
     if (requests.closed) throw closing();
     const group = groups.find((group) => peers.lags(group));
-    if (group !== undefined) throw orderer.isLeftBehind?.(group) ? leftBehind() : lagging();
+    if (group !== undefined) throw orderer.isLeftBehind(group) ? leftBehind() : lagging();
   }
 
   /** If only this node is cut off from its group, the readers can continue at another replica. */

@@ -47,7 +47,11 @@ async function puts(cluster: Cluster, at: string = entry, idempotencyKey?: strin
   const ending = (error?: { code: string; outcome: string }): string =>
     error === undefined ? "ok" : `${error.code} ${error.outcome}`;
   const post = (url: string, { path, body }: { path: string; body: unknown }): Promise<Response> =>
-    fetch(url + path, { method: "POST", body: body as BodyInit, headers: { "content-type": "application/json" } });
+    fetch(url + path, {
+      method: "POST",
+      body: body as BodyInit,
+      headers: { "content-type": "application/json" },
+    });
   const keyed = (front: string): { idempotencyKey?: string } =>
     idempotencyKey === undefined ? {} : { idempotencyKey: `${idempotencyKey}-${front}` };
   const calls = [{ put: "batch", text: "x", ...keyed("batch") }];
@@ -129,7 +133,9 @@ test("a replica with a full disk refuses puts, and other nodes do once no quorum
 
 test("no put or transaction fails while a policy gives a node a replica and takes it away", async () => {
   // The distance keeps transactions in progress at the moment when the replica goes.
-  await using cluster = await start({ delayMs: (from, to) => Math.max(from, to) > replicas.length ? 15 : 0.25 });
+  await using cluster = await start({
+    delayMs: (from, to) => Math.max(from, to) > replicas.length ? 15 : 0.25,
+  });
   const { admin } = cluster.node(entry);
   const client = await cluster.client(entry);
   let isChanging = true;
@@ -154,13 +160,14 @@ test("no put or transaction fails while a policy gives a node a replica and take
     change().finally(() => isChanging = false),
     repeat(async () => expect(await puts(cluster)).toEqual(succeeded)),
     // A client would repeat a refused transaction, and so hide it.
-    ...Array.from({ length: 6 }, () => repeat(async () => {
-      const init = { method: "POST", body, headers: { "content-type": "application/json" } };
-      const { code } = await (await fetch(`${cluster.url(entry)}/v1/txn`, init)).json();
-      if (code === undefined) commits++;
-      // Another transaction has written the checked key since this one read it.
-      else expect(code).toBe("check-failed");
-    })),
+    ...Array.from({ length: 6 }, () =>
+      repeat(async () => {
+        const init = { method: "POST", body, headers: { "content-type": "application/json" } };
+        const { code } = await (await fetch(`${cluster.url(entry)}/v1/txn`, init)).json();
+        if (code === undefined) commits++;
+        // Another transaction has written the checked key since this one read it.
+        else expect(code).toBe("check-failed");
+      })),
   ]);
   expect(commits).toBeGreaterThan(10);
   expect((await client.kv.get("home/sum"))!.json<number>()).toBe(commits);
