@@ -9,7 +9,3 @@ import type { Context } from "../context.ts";
 export function boundary({ orderer }: Context, position: Version): Version {
   return orderer.topology.order.merge === "ts" ? `${position.slice(0, -2)}ff` : position;
 }
-
-export function latestOf(positions: readonly Version[]): Version {
-  return positions.reduce((a, b) => a > b ? a : b);
-}

@@ -9,7 +9,7 @@ import { groupName, groupsReaching } from "../../../core/topology.ts";
 import type { DeliveryEvent, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter, parseGroups } from "../../call/parse.ts";
-import { type PeerStream, peerStream, type Served } from "../../call/peers/operations.ts";
+import { peerStream, type Served } from "../../call/peers/operations.ts";
 import { trailOf } from "../../call/peers/trail.ts";
 import { type Arrived, openMessages } from "../../multicast/deliveries.ts";
 import { type CommandEvent, type CommandOptions, openCommands, Periods } from "../../stream/commands.ts";
@@ -19,7 +19,14 @@ import { Merger } from "../../stream/merger.ts";
 import type { StreamContext } from "../../stream/shared.ts";
 import type { Notice, Positioned } from "../../stream/source.ts";
 import { joinSummaries } from "../../summary.ts";
-import { type GroupReply, type GroupRequest, isReadHere, RemoteSource, repliesOf } from "./remote_source.ts";
+import {
+  type GroupReply,
+  type GroupRequest,
+  isReadHere,
+  type RemoteOptions,
+  RemoteSource,
+  repliesOf,
+} from "./remote_source.ts";
 
 /** The messages that are sent to some groups, or to groups that span them. */
 export function deliveries(
@@ -86,11 +93,8 @@ export function commands(
 
 type Event = Positioned & { readonly kind: string };
 
-interface Gathering<E, Args> {
-  readonly what: () => string;
+interface Gathering<E, Args> extends Pick<RemoteOptions<E, Args>, "what" | "stream" | "args"> {
   readonly groups: readonly GroupId[];
-  readonly stream: PeerStream<GroupRequest & Args, GroupReply<E>, Version>;
-  readonly args: NoInfer<Args>;
   /** Turns the events that the groups have at one position into those to emit. */
   readonly combine: (events: readonly E[]) => readonly E[];
   /** See `Filter.resumeFrom`. */
@@ -103,7 +107,7 @@ class Gathered<E extends Event, Args> {
   readonly #context: Context;
   readonly #gathering: Gathering<E, Args>;
   readonly #merger: Merger<E>;
-  readonly #sources: RemoteSource<E>[] = [];
+  readonly #sources: readonly RemoteSource<E, Args>[] = [];
   /** Null once the stream has begun. */
   #onBegin: ((position: Version) => void) | null = null;
   /** In reverse order. */
@@ -132,23 +136,9 @@ class Gathered<E extends Event, Args> {
       if (this.#onBegin !== null) this.#begin();
       feed.wake();
     });
-    for (const group of groups) {
-      this.#sources.push(
-        new RemoteSource(context, group, {
-          merger,
-          reader: { wake, fail: (error) => feed.fail(error) },
-          after,
-          open: (request, signal) =>
-            context.peers.open(stream, [group], { ...args, ...request }, {
-              what,
-              signal,
-              trail,
-              avoidsLag: true,
-            }),
-          repeatsCaughtUp: false,
-        }),
-      );
-    }
+    const reader = { wake, fail: (error: unknown) => feed.fail(error) };
+    const remote = { merger, reader, after, stream, args, what, trail, repeatsCaughtUp: false };
+    this.#sources = groups.map((group) => new RemoteSource(context, group, remote));
     merger.sources.push(...this.#sources);
     if (from === "now") this.#onBegin = onBegin;
     else feed.guard(onBegin)(formatPosition(first));
@@ -192,7 +182,7 @@ class Gathered<E extends Event, Args> {
   }
 
   /** The group that the merger waits for; undefined if there is merely nothing to emit. */
-  get #awaited(): RemoteSource<E> | undefined {
+  get #awaited(): RemoteSource<E, Args> | undefined {
     const next = this.#merger.next ?? start;
     return this.#sources.find(({ passed }) => comparePositions(passed, next) < 0) ??
       this.#sources.find(({ isConnected, head }) => !isConnected && head === null);

@@ -10,7 +10,8 @@ import type { Version } from "../../api.ts";
 import { sleep } from "../../call/activities.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter } from "../../call/parse.ts";
-import { isTransient, type PeerConnection } from "../../call/peers/peers.ts";
+import type { PeerStream } from "../../call/peers/operations.ts";
+import { isTransient, type Opening, type PeerConnection } from "../../call/peers/peers.ts";
 import { boundary } from "../../call/peers/positions.ts";
 import type { Feed } from "../../stream/feed.ts";
 import type { CaughtUp, GroupSource, Merger } from "../../stream/merger.ts";
@@ -42,11 +43,12 @@ export type GroupReply<E> = GroupItem<E> | GroupItem<E>[];
 
 type Connection<E> = PeerConnection<GroupReply<E>, Version>;
 
-export interface RemoteOptions<E> {
+export interface RemoteOptions<E, Args> extends Pick<Opening, "what" | "trail"> {
   readonly merger: Merger<E>;
   readonly reader: { wake(): void; fail(error: unknown): void };
   readonly after: After;
-  readonly open: (request: GroupRequest, signal: AbortSignal) => Promise<Connection<E>>;
+  readonly stream: PeerStream<GroupRequest & Args, GroupReply<E>, Version>;
+  readonly args: NoInfer<Args>;
   /** A watch reports a position unasked when older ones are about to become too old to resume from. */
   readonly repeatsCaughtUp: boolean;
 }
@@ -64,7 +66,7 @@ export function isReadHere({ peers }: Context, group: GroupId): boolean {
   return !peers.isNeeded || group === metaId || peers.serves(group);
 }
 
-export class RemoteSource<E> implements GroupSource<E> {
+export class RemoteSource<E, Args> implements GroupSource<E> {
   readonly group: GroupId;
   head: Position | null = null;
   passed: Position = start;
@@ -73,7 +75,7 @@ export class RemoteSource<E> implements GroupSource<E> {
   /** Where a stream that begins now has begun; null until that is known. */
   begun: Position | null = null;
   readonly #context: Context;
-  readonly #options: RemoteOptions<E>;
+  readonly #options: RemoteOptions<E, Args>;
   readonly #stop = new AbortController();
   readonly #queue: { readonly position: Position; readonly events: readonly E[]; readonly bytes: number }[] =
     [];
@@ -89,7 +91,7 @@ export class RemoteSource<E> implements GroupSource<E> {
   /** Resumes reading from the connection. */
   #resume = (): void => {};
 
-  constructor(context: Context, group: GroupId, options: RemoteOptions<E>) {
+  constructor(context: Context, group: GroupId, options: RemoteOptions<E, Args>) {
     this.group = group;
     this.#context = context;
     this.#options = options;
@@ -136,18 +138,17 @@ export class RemoteSource<E> implements GroupSource<E> {
   }
 
   async #follow(): Promise<void> {
-    const { after, requests, orderer } = this.#context;
-    const { open, reader } = this.#options;
+    const { after, requests, orderer, peers } = this.#context;
+    const { stream, args, what, trail, reader } = this.#options;
     const { signal } = this.#stop;
     for (let retryMs = 0; !signal.aborted; retryMs = Math.min(2 * retryMs + 10, retryMsMax)) {
       const attempt = new AbortController();
       const abort = (): void => attempt.abort();
       signal.addEventListener("abort", abort);
       try {
-        const connection = await open(
-          { group: this.group, after: this.#after, takesLists: true },
-          attempt.signal,
-        );
+        const request = { ...args, group: this.group, after: this.#after, takesLists: true };
+        const opening = { what, trail, signal: attempt.signal, avoidsLag: true };
+        const connection = await peers.open(stream, [this.group], request, opening);
         for await (const reply of connection) {
           if (signal.aborted) return;
           for (const item of Array.isArray(reply) ? reply : [reply]) this.#accept(connection, item);

@@ -4,7 +4,7 @@
  */
 import type { Log, LogPage, LogRecord, TailOptions, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { boundary, latestOf } from "../../call/peers/positions.ts";
+import { boundary } from "../../call/peers/positions.ts";
 import { parseFrom } from "../../log/offsets.ts";
 import { LocalTail, tailPage } from "../../log/tail.ts";
 import { Feed } from "../../stream/feed.ts";
@@ -52,7 +52,8 @@ export function tail(
     local ??= LocalTail.open(context, log.name, generation, changed);
     const records = local?.read(next) ?? null;
     if (records !== null) return records instanceof Promise ? waitFor(records) : turn(records);
-    const after = boundary(context, latestOf([position, local?.position ?? ""]));
+    if (local !== null && local.position > position) position = local.position;
+    const after = boundary(context, position);
     local?.stop();
     local = null;
     const poll = (): Promise<LogPage> => log.read({ ...longPoll, from: next, generation, after, signal });

@@ -16,7 +16,7 @@ import { followingRedirects } from "../../call/peers/redirects.ts";
 import { type Trail, trailOf } from "../../call/peers/trail.ts";
 import { KvEntry } from "../../kv/entry.ts";
 import { checkOwner } from "../../kv/owner.ts";
-import { Changes, type KeyChange, watchGroup } from "../../kv/watch.ts";
+import { Changes, type KeyChange, type Watched, watchGroup } from "../../kv/watch.ts";
 import { type KeyRange, parseRange } from "../../machines/keys.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
 import { groupedBy } from "../../memory/grouped.ts";
@@ -108,24 +108,19 @@ class Watcher {
     const [context, keys, reader] = [this.#context, this.#keys, this.feed];
     const owned = groupedBy(this.#parts, ({ group }) => group);
     const after = isCurrent ? this.#beganForReplicas : formatPosition(position);
-    const trail = owned.size === 1 ? this.#trail : undefined;
-    this.#changes = new Changes(context, {
-      keys,
-      owned,
-      after: position,
-      isCurrent,
-      remote: (group, merger) =>
-        isReadHere(context, group) ? null : new RemoteSource(context, group, {
-          merger,
-          reader,
-          after,
-          open: (request, signal) => {
-            const args = { ...request, keys, owned: owned.get(group)! };
-            return context.peers.open(changesStream, [group], args, { what, signal, trail, avoidsLag: true });
-          },
-          repeatsCaughtUp: true,
-        }),
-    });
+    const options = {
+      reader,
+      after,
+      what,
+      trail: owned.size === 1 ? this.#trail : undefined,
+      repeatsCaughtUp: true,
+    };
+    const remote: Watched["remote"] = (group, merger) => {
+      if (isReadHere(context, group)) return null;
+      const args = { keys, owned: owned.get(group)! };
+      return new RemoteSource(context, group, { ...options, merger, stream: changesStream, args });
+    };
+    this.#changes = new Changes(context, { keys, owned, after: position, isCurrent, remote });
     this.#changes.open(reader);
   }
 
@@ -218,7 +213,7 @@ class Watcher {
   }
 }
 
-interface GroupWatch extends GroupRequest {
+interface GroupWatch {
   readonly keys: KeyRange;
   /** The stream ends if some of these leave the group. */
   readonly owned: readonly KeyRange[];
@@ -226,7 +221,7 @@ interface GroupWatch extends GroupRequest {
 
 const changesStream = peerStream(
   "changes",
-  (context, request: GroupWatch, signal): Served<GroupReply<KeyChange>, Version> => {
+  (context, request: GroupRequest & GroupWatch, signal): Served<GroupReply<KeyChange>, Version> => {
     const { group, keys, owned, after } = request;
     checkOwner(context, group, owned, what());
     const feed = watchGroup(context, group, keys, { after: parseAfter(after!), signal, owned });
