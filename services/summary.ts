@@ -348,7 +348,7 @@ const endingMoves: ReadonlySet<number> = new Set([
 /** A log can leave a group whose disks are full. */
 const copyingLogs: ReadonlySet<number> = new Set([logMove.opOpen, logMove.opCopy, logMove.opRemember]);
 /** Kinds of transaction steps. */
-export const storesNothing: ReadonlySet<string> = new Set([
+const storesNothing: ReadonlySet<string> = new Set([
   "check",
   "unchanged",
   "delete",

@@ -2,7 +2,7 @@
 import type { Key } from "../../services/api.ts";
 import { type KeyRange, parseBound, parseRange } from "../../services/machines/keys.ts";
 import { type Operation, optionsIn } from "../../services/operations/operation.ts";
-import { rangeOf, type Step } from "../../services/txn/steps.ts";
+import { rangeOf, type Step, stores } from "../../services/txn/steps.ts";
 import type { LogRight, Need } from "./needs.ts";
 
 export interface Intent {
@@ -29,7 +29,7 @@ export function isWrite(kind: CallKind): boolean {
 /** The intent of a data operation. `log`: the log whose method is called, if any. */
 export function intentOf(operation: Operation, args: readonly unknown[], log: string): Intent {
   const { effect, deletes, options } = operation;
-  const storesNothing = operation.scope === "steps" ? !(args[0] as Step[]).some(stores) : deletes;
+  const storesNothing = operation.scope === "steps" ? !stores(args[0] as Step[]) : deletes;
   return {
     needs: needsOf(operation, args, log),
     kind: effect === "read" ? "read" : storesNothing ? "cleanup" : "write",
@@ -121,8 +121,4 @@ function keysNeed({ from, to }: KeyRange, writes: boolean): Need {
 
 function logNeed(name: string, right: LogRight): Need {
   return { resource: "log", right, name };
-}
-
-function stores({ kind }: Step): boolean {
-  return kind === "put" || kind === "add" || kind === "number" || kind === "append";
 }

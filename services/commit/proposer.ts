@@ -13,6 +13,7 @@ import type { GroupId, Micros, Millis, Origin, Stamp } from "../../core/ids.ts";
 import { defaultLimits } from "../../core/limits.ts";
 import { groupName, isOpen } from "../../core/topology.ts";
 import type { Requests } from "../replica/requests.ts";
+import { freesSpace } from "../summary.ts";
 import type { Tally } from "./tally.ts";
 import { type Contact, Contacts, type ContactsOptions, earliestAt, probeMs } from "./contacts.ts";
 import { anyIncarnation } from "./courier.ts";
@@ -111,6 +112,14 @@ export class Proposer {
   propose(proposed: Proposal): () => void {
     const { request, what, service, parts } = proposed;
     const groups = [...parts.keys()];
+    const { orderer, requests } = this.#options;
+    // Other nodes could order it, but a node with a full disk refuses every write that needs space.
+    if (groups.some((group) => orderer.isLeftBehind(group)) && ![...parts.values()].every(freesSpace)) {
+      const why = "the disk of this node is full; nothing was written, so send the request to another node";
+      const retry = { retryable: true, retryAfterMs: 5_000 };
+      requests.fail(request, new CarillonError("disk-full", `Cannot ${what()}: ${why}`, retry));
+      return () => {};
+    }
     const name = `${service} ${groups}`;
     const route = this.#routes.get(name) ??
       {

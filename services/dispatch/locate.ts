@@ -14,9 +14,8 @@ import { parseKey } from "../machines/keys.ts";
 import { positionDigits } from "../machines/txn/ranges.ts";
 import { logOperations } from "../operations/log.ts";
 import { optionsIn } from "../operations/operation.ts";
-import { storesNothing } from "../summary.ts";
 import { partsOf } from "../txn/ranges.ts";
-import { rangeOf, type Step } from "../txn/steps.ts";
+import { rangeOf, type Step, stores } from "../txn/steps.ts";
 import type { Call } from "./subject.ts";
 
 /** The groups that the serving node must replicate. None if any node can serve the call, or report its error. */
@@ -53,7 +52,7 @@ function isServed({ peers, orderer }: Context, call: Call, groups: Groups): bool
 /** Retention deletes only what consumers have finished, so their writes count as freeing space. */
 function needsSpace({ operation, args }: Call): boolean {
   if (operation.scope !== "steps") return !operation.deletes && operation.right !== "consume";
-  return !(args[0] as Step[]).every(({ kind }) => storesNothing.has(kind));
+  return stores(args[0] as Step[]);
 }
 
 /** `named`: where another node has found the data. It may know of a move that this one does not. */

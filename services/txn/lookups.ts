@@ -55,9 +55,9 @@ export function loadAnywhere(
   options: CallOptions | undefined,
 ): Promise<Loaded> {
   const rest = withoutConsistency(options);
-  return learns(context.orderer, wanted.group)
+  return context.peers.serves(wanted.group)
     ? loadCurrent(context, wanted, what, rest)
-    : context.peers.call(loadCall, [wanted.group], wanted, { what, options: rest });
+    : context.peers.call(loadCall, [wanted.group], wanted, { what, options: rest, avoidsLag: true });
 }
 
 async function loadCurrent(

@@ -233,6 +233,11 @@ export function writes(steps: readonly Step[]): boolean {
   return steps.some((step) => !isCheck(step) && !isRead(step));
 }
 
+/** Whether the transaction needs disk space. */
+export function stores(steps: readonly Step[]): boolean {
+  return steps.some(({ kind }) => kind === "put" || kind === "add" || kind === "number" || kind === "append");
+}
+
 function microsOf(options: { readonly ttlMs?: number } | undefined): number {
   return options?.ttlMs === undefined ? 0 : checkTtl(options.ttlMs);
 }

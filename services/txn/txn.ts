@@ -179,7 +179,7 @@ export class Transaction extends Steps {
 
   /**
    * The entry's number as known to this node. The replicas need it only if no transaction has written it. If
-   * it is stale they reject the attempt, and by then this node has the new one.
+   * it is stale they reject the attempt, and by then this node has the new one, unless its replica lags.
    */
   async #known(
     step: Step & { readonly kind: "number" },
@@ -188,7 +188,7 @@ export class Transaction extends Steps {
   ): Promise<Known | null> {
     const { options } = attempt;
     const wanted = { group, key: step.key, bytesMax: numberBytesMax };
-    const isRemote = !learns(this.#context.orderer, group);
+    const isRemote = !this.#context.peers.serves(group);
     if (isRemote && !attempt.isRetry) return null;
     for (let isCurrent = isRemote;; isCurrent = true) {
       const entry = await (isCurrent ? loadAnywhere : load)(this.#context, wanted, this.#what, options);

@@ -58,6 +58,29 @@ test("calls avoid lagging replicas, however near they are, until these have caug
   expect([behind(), cluster.running(2).orderer.laggingGroups()!.size]).toEqual([{ entries: 0, ms: 0 }, 0]);
 });
 
+test("a transaction over several groups does not take its numbers from a lagging replica", async () => {
+  const group = { acceptors: ["n1"], learners: ["n1", "n2"] };
+  await using cluster = await Cluster.start(withMeta(parseTopology({
+    nodes: [{ name: "n1" }, { name: "n2" }],
+    groups: [
+      { ...group, name: "low", keys: [{ from: "", to: "m" }] },
+      { ...group, name: "high", keys: [{ from: "m", to: null }] },
+    ],
+  })), { delayMs: () => 40 });
+  await cluster.sleep(4_000);
+  withhold(cluster, 1);
+  await cluster.at(1).kv.put("a", "5");
+  await cluster.sleep(3_000);
+  const result = await Promise.race([
+    cluster.at(2).txn().checkValue("a", "5").sum("a", 1).sum("z", 1).commit(),
+    cluster.sleep(5_000),
+  ]);
+  expect(result).toMatchObject({ ok: true, results: [{ value: 6 }, { value: 1 }] });
+  await cluster.at(1).kv.put("a", "8");
+  expect(await Promise.race([cluster.at(2).txn().sum("a", 1).sum("z", 1).commit(), cluster.sleep(5_000)]))
+    .toMatchObject({ ok: true, results: [{ value: 9 }, { value: 2 }] });
+});
+
 /** Only n2 replicates both groups, so it drives moves. */
 function startPair(): Promise<Cluster> {
   const topology = withMeta(parseTopology({
