@@ -11,7 +11,6 @@ import type {
   CallOptions,
   Carillon,
   ClusterStatus,
-  Consumer,
   DeliveryEvent,
   IdempotentOptions,
   Kv,
@@ -23,8 +22,7 @@ import type {
   Value,
 } from "../services/api.ts";
 import { checkDuration } from "../services/call/duration.ts";
-import { trackWrites } from "../services/call/effects.ts";
-import { carillonWrites, consumerWrites, kvWrites, logWrites } from "../services/call/writes.ts";
+import { tracked } from "../services/call/effects.ts";
 import type { Admin, CarillonWithAdmin } from "./admin/api.ts";
 import { validated } from "./admin/validate.ts";
 import { remoteAdmin } from "./client/admin.ts";
@@ -39,14 +37,13 @@ import {
   typeHeader,
   withContent,
 } from "./client/items.ts";
-import { callOf, documentIn, RemoteKv } from "./client/kv.ts";
+import { callOf, clientKv, documentIn } from "./client/kv.ts";
 import { laneOfAll } from "./client/lanes.ts";
-import { appendToSeveral, listLogs, RemoteLog } from "./client/log.ts";
+import { appendToSeveral, ClientLog, listLogs } from "./client/log.ts";
 import { globalPlatform, isFetchWrapped } from "./client/platform.ts";
 import { type Pass, passByFetch, type Send, sendBy } from "./client/send.ts";
 import { parseToken, type TokenFunction } from "./client/token.ts";
 import { Transport } from "./client/transport.ts";
-import { RemoteConsumer } from "./client/queue.ts";
 import { RemoteTransaction } from "./client/txn.ts";
 import type { Platform } from "./timer.ts";
 
@@ -145,7 +142,7 @@ class RemoteCarillon implements CarillonWithAdmin {
       nearest,
       backOff,
     });
-    this.kv = new RemoteKv(this.#transport);
+    this.kv = clientKv(this.#transport);
     const admin = validated(remoteAdmin(this.#transport));
     const owned = <T>(stream: AsyncIterable<T>): AsyncIterable<T> =>
       this.#transport.owned(stream as AsyncGenerator<T>);
@@ -162,7 +159,7 @@ class RemoteCarillon implements CarillonWithAdmin {
   }
 
   log(name: string): Log {
-    return new RemoteLog(this.#transport, name);
+    return new ClientLog(this.#transport, name);
   }
 
   logs(options: LogsOptions = {}): Promise<readonly LogInfo[]> {
@@ -174,13 +171,17 @@ class RemoteCarillon implements CarillonWithAdmin {
     values: readonly Value[],
     options: IdempotentOptions = {},
   ): Promise<readonly Appended[]> {
-    return appendToSeveral(this.#transport, logs, values, options);
+    return tracked(options, (options) => appendToSeveral(this.#transport, logs, values, options));
   }
 
-  async multicast(
+  multicast(groups: readonly string[], value: Value, options?: IdempotentOptions): Promise<Multicasted> {
+    return tracked(options, (options) => this.#multicast(groups, value, options));
+  }
+
+  async #multicast(
     groups: readonly string[],
     value: Value,
-    options: IdempotentOptions = {},
+    options: IdempotentOptions,
   ): Promise<Multicasted> {
     const content = contentOf(value);
     const path = `/v1/multicast?groups=${namesOf(groups)}`;
@@ -250,12 +251,6 @@ class RemoteCarillon implements CarillonWithAdmin {
     await this.close();
   }
 }
-
-// A put is one operation, whose outcome the transport knows.
-trackWrites<Kv>(RemoteKv.prototype, { ...kvWrites, put: null, insert: null, update: null });
-trackWrites<Log>(RemoteLog.prototype, logWrites);
-trackWrites<Consumer>(RemoteConsumer.prototype, consumerWrites);
-trackWrites<Pick<Carillon, "append" | "multicast">>(RemoteCarillon.prototype, carillonWrites);
 
 function namesOf(groups: readonly string[]): string {
   return groups.map(encodeURIComponent).join(",");

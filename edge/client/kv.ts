@@ -43,6 +43,8 @@ import {
   whyNotDeleteNothing,
   whyNotDeleteRange,
 } from "../../services/call/idempotency.ts";
+import { InvokedKv } from "../../services/operations/kv.ts";
+import { Runner } from "../../services/operations/operation.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { randomId } from "../timer.ts";
 import { parseOperand } from "../../services/machines/txn/numbers.ts";
@@ -73,8 +75,14 @@ import type { FullAnswer, Transport } from "./transport.ts";
 
 const { keyBytesMax } = defaultServiceLimits;
 
-export class RemoteKv implements Kv {
+export function clientKv(transport: Transport): Kv {
+  return new InvokedKv(new Runner(new RemoteKv(transport)));
+}
+
+class RemoteKv implements Kv {
   readonly #transport: Transport;
+  /** The store that locks use. */
+  #contenders: Kv | undefined;
 
   constructor(transport: Transport) {
     this.#transport = transport;
@@ -246,7 +254,7 @@ export class RemoteKv implements Kv {
 
   async lock(name: string, options?: LockOptions): Promise<Lock> {
     // Contenders that use one store object wait for each other's signals.
-    const kv = inWorkerd ? new RemoteKv(this.#transport) : this;
+    const kv = inWorkerd ? clientKv(this.#transport) : this.#contenders ??= clientKv(this.#transport);
     const { platform, activities } = this.#transport;
     return await takeLock(kv, platform.clock.after, name, options, () => randomId(platform), activities);
   }

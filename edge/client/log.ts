@@ -50,6 +50,8 @@ import { laneOfAll, laneOfLog } from "./lanes.ts";
 import { delayRecords, listConsumers, RemoteConsumer } from "./queue.ts";
 import type { FullAnswer, Transport } from "./transport.ts";
 import { parseRetention, parseTimes } from "../../services/log/arguments.ts";
+import { InvokedConsumer, InvokedLog } from "../../services/operations/log.ts";
+import { Runner } from "../../services/operations/operation.ts";
 import { parseConsumers } from "../../services/log/names.ts";
 
 /** The content type of a batch in JSON. */
@@ -63,7 +65,21 @@ interface Start extends GenerationOptions {
   readonly offset: number;
 }
 
-export class RemoteLog implements Log {
+export class ClientLog extends InvokedLog {
+  readonly #log: RemoteLog;
+
+  constructor(transport: Transport, name: string) {
+    const log = new RemoteLog(transport, name);
+    super(name, new Runner(log));
+    this.#log = log;
+  }
+
+  consumer(name: string): Consumer {
+    return this.#log.consumer(name);
+  }
+}
+
+class RemoteLog implements Log {
   readonly name: string;
   readonly #transport: Transport;
   readonly #path: string;
@@ -215,9 +231,12 @@ export class RemoteLog implements Log {
     const transport = this.#transport;
     const remote = this.consumer(consumer);
     // One settlement may cover the jobs of several callers.
-    const [inContext, settle] = [currentContext(), remote.settle.bind(remote)];
-    remote.settle = (settlement) => inContext(() => settle(settlement));
-    return transport.owned(consume(remote, this.name, options, {
+    const inContext = currentContext();
+    const calls: Pick<Consumer, "take" | "settle"> = {
+      take: (options) => remote.take(options),
+      settle: (settlement) => inContext(() => remote.settle(settlement)),
+    };
+    return transport.owned(consume(calls, this.name, options, {
       after: transport.clock.after,
       activities: transport.activities,
       get isClosed() {
@@ -231,7 +250,7 @@ export class RemoteLog implements Log {
   }
 
   consumer(name: string): Consumer {
-    return new RemoteConsumer(this.#transport, this.#path, name);
+    return new InvokedConsumer(name, new Runner(new RemoteConsumer(this.#transport, this.#path, name)));
   }
 
   consumers(options: ReadOptions = {}): Promise<readonly ConsumerInfo[]> {

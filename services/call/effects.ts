@@ -63,36 +63,6 @@ export function carrying<T extends object>(options: T, effects: Effects | undefi
   return options;
 }
 
-/**
- * For each method, the index of its options argument, or null if it needs no tracking. The type requires
- * every method, so a new one cannot be overlooked.
- */
-export type Writes<T> = {
-  readonly [Name in keyof T as T[Name] extends (...args: never[]) => unknown ? Name : never]: number | null;
-};
-
-type Method = (this: object, ...args: unknown[]) => Promise<unknown>;
-
-/** Replaces the writing methods of `target` by ones that track their effects and correct their errors. */
-export function trackWrites<T extends object>(target: T, writes: NoInfer<Writes<T>>): T {
-  const methods = target as Record<string, Method>;
-  for (const [name, index] of Object.entries<number | null>(writes)) {
-    if (index === null) continue;
-    const method = methods[name]!;
-    methods[name] = function (...args): Promise<unknown> {
-      const options = args[index] as object | undefined;
-      // This is part of an enclosing call, which corrects the error.
-      if (effectsOf(options) !== undefined) return method.apply(this, args);
-      const effects = new Effects();
-      args[index] = copyWith(options, effects);
-      return method.apply(this, args).catch((error: unknown) => {
-        throw effects.correct(error);
-      });
-    };
-  }
-  return target;
-}
-
 /** Runs a write with options that carry its effects, and corrects its error. */
 export function tracked<Options extends object, T>(
   options: Options | undefined,

@@ -27,7 +27,7 @@ interface Caller {
 const end: Next = { done: true, value: undefined };
 
 export function consume(
-  consumer: Consumer,
+  consumer: Pick<Consumer, "take" | "settle">,
   log: string,
   options: ConsumeOptions,
   host: WorkerHost,
@@ -36,7 +36,7 @@ export function consume(
 }
 
 class JobIterator implements AsyncIterableIterator<LeasedJob> {
-  readonly #consumer: Consumer;
+  readonly #consumer: Pick<Consumer, "take" | "settle">;
   readonly #log: string;
   readonly #options: ConsumeOptions;
   readonly #host: WorkerHost;
@@ -56,7 +56,12 @@ class JobIterator implements AsyncIterableIterator<LeasedJob> {
   #isOver = false;
   #unregister: (() => void) | null = null;
 
-  constructor(consumer: Consumer, log: string, options: ConsumeOptions, host: WorkerHost) {
+  constructor(
+    consumer: Pick<Consumer, "take" | "settle">,
+    log: string,
+    options: ConsumeOptions,
+    host: WorkerHost,
+  ) {
     this.#consumer = consumer;
     this.#log = log;
     this.#options = options;

@@ -60,13 +60,16 @@ test("calls avoid lagging replicas, however near they are, until these have caug
 
 test("a transaction over several groups does not take its numbers from a lagging replica", async () => {
   const group = { acceptors: ["n1"], learners: ["n1", "n2"] };
-  await using cluster = await Cluster.start(withMeta(parseTopology({
-    nodes: [{ name: "n1" }, { name: "n2" }],
-    groups: [
-      { ...group, name: "low", keys: [{ from: "", to: "m" }] },
-      { ...group, name: "high", keys: [{ from: "m", to: null }] },
-    ],
-  })), { delayMs: () => 40 });
+  await using cluster = await Cluster.start(
+    withMeta(parseTopology({
+      nodes: [{ name: "n1" }, { name: "n2" }],
+      groups: [
+        { ...group, name: "low", keys: [{ from: "", to: "m" }] },
+        { ...group, name: "high", keys: [{ from: "m", to: null }] },
+      ],
+    })),
+    { delayMs: () => 40 },
+  );
   await cluster.sleep(4_000);
   withhold(cluster, 1);
   await cluster.at(1).kv.put("a", "5");

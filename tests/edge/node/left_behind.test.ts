@@ -26,7 +26,10 @@ test("transactions read and delete through other nodes, but nothing is stored", 
 
   const node = cluster.at(3);
   const read = await node.txn().get("a").get("z").commit();
-  expect(read.ok && read.results.map((result) => (result as { entry: Entry }).entry.text())).toEqual(["1", "2"]);
+  expect(read.ok && read.results.map((result) => (result as { entry: Entry }).entry.text())).toEqual([
+    "1",
+    "2",
+  ]);
   await expect(node.txn().delete("a").put("z", "3").commit()).rejects.toMatchObject({
     code: "disk-full",
     outcome: "none",
