@@ -20,10 +20,8 @@ import { clearKeys, discardKeys, type KeyMove, moveKeys, reclaimKeys } from "./k
 import type { Move } from "./machines/kv/moves.ts";
 import { checkServiceLimits, defaultServiceLimits, type ServiceLimits } from "./limits.ts";
 import { CatalogMove } from "./log/catalog_move.ts";
-import { OneLog } from "./log.ts";
 import { linearizablePosition } from "./dispatch/gather/reads.ts";
 import type { KeyRange } from "./machines/keys.ts";
-import { Logs } from "./log/logs.ts";
 import { LogMover } from "./log/mover.ts";
 import { applyRetention } from "./log/retain.ts";
 import type { CarillonCalls } from "./operations/carillon.ts";
@@ -115,8 +113,6 @@ export interface Services
   readonly cluster: Kv | null;
   /** Takes a point-in-time backup of all keys and logs; see `Backup`. */
   backup(options?: BackupOptions): Promise<Backup>;
-  /** Whether all nodes are known to run this release. */
-  isUpgraded(): boolean;
   /** Every replica of this node, for checkpointing. */
   readonly replicas: readonly Replica[];
   /** Subscribes the replicas to the commands that follow their state. Until then, reads wait. */
@@ -142,8 +138,6 @@ export interface Services
   position(): Version;
   /** The command level that all nodes are known to support. */
   commandLevel(): Level;
-  /** Whether the cluster has this level. Right after startup, it waits briefly to find out. */
-  supports(level: Level): boolean | Promise<boolean>;
   /** Calls `listener` with each command level that all nodes have, including those that are down. */
   onCommandLevel(listener: (level: Level) => void): void;
   /** The commands at this node's replicas that are blocked by other groups. */
@@ -215,7 +209,6 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const peers = new Peers(context, options.peers, kindsOf(options, context.times));
   const cluster = clusterKv(context);
   const upgraded = new Upgraded(orderer, cluster, options.after);
-  const logs = new Logs(context);
   const catalogMove = new CatalogMove(context);
   const expiry = new Expiry(context);
   orderer.timekeeping.onLeap((leap) => {
@@ -270,14 +263,12 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     deliveries: (groups, options) => deliveries(context, groups, options),
     linearizablePosition: (ranges, options) => linearizablePosition(context, ranges, options),
     commands: (groups, options) => commands(context, groups, options),
-    isUpgraded: () => upgraded.reached(2),
     backup: (options) => takeBackup(context, options),
     applyRetention: (now, coordinatorOf) =>
-      applyRetention(context, (name) => new OneLog(logs, name), coordinatorOf, now),
+      applyRetention(context, coordinatorOf, now),
     expiry,
     position: () => formatPosition(replicas.position()),
     commandLevel: () => upgraded.level,
-    supports: (level) => upgraded.supports(level),
     onCommandLevel: (listener) => upgraded.onLevel(listener),
     blocked: () => blockedAt(context),
     stats: () => ({ waiting: requests.count, streams: feeds.size, replicas: replicas.stats() }),

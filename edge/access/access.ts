@@ -37,7 +37,7 @@ export interface AccessOptions extends NodeFigures {
   readonly platform: Platform;
   readonly carillon:
     & Pick<Carillon, "kv" | "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
-    & Pick<Services, "commit" | "commands" | "linearizablePosition" | "backup" | "isUpgraded">
+    & Pick<Services, "commit" | "commands" | "linearizablePosition" | "backup">
     & Partial<Pick<Services, "commandLevel">>;
   /** The furthest position that any replica of this node has applied. */
   readonly position: () => Version;
@@ -183,11 +183,6 @@ export class Access {
   /** Names and addresses, for requests that name their node. */
   get nodes(): readonly Peer[] {
     return this.#node.nodes ?? [];
-  }
-
-  /** Whether all nodes are known to run this release. */
-  isUpgraded(): boolean {
-    return this.#node.carillon.isUpgraded();
   }
 
   liveness(): readonly Check[] {

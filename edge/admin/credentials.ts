@@ -95,14 +95,6 @@ async function store(
     );
   }
   for (const { name } of added) checkNotConfigured(credentials, name, "add", "use another name");
-  if (!await credentials.isUpgraded()) {
-    throw new CarillonError(
-      "joining",
-      "Cannot add a credential yet: some nodes cannot be reached, or must be upgraded first, and would refuse it. " +
-        "Nothing was changed; try: carillon doctor",
-      { retryable: true, retryAfterMs: 1_000 },
-    );
-  }
   await credentials.change(change, {
     signal: options.signal,
     dryRun: options.dryRun,

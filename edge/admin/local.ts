@@ -168,7 +168,7 @@ export class LocalAdmin implements AdminService {
     if (range.prefix !== undefined) {
       return await this.#control(options ?? {}).movePrefix(range.prefix, group, options?.dryRun ?? false);
     }
-    return await this.#move((isConcurrent) => startMove(from, to, group, isConcurrent), options);
+    return await this.#change(startMove(from, to, group), options);
   }
 
   async cancelMoves(group: string, range: MoveRange, options?: ChangeOptions): Promise<ClusterConfig> {
@@ -190,11 +190,11 @@ export class LocalAdmin implements AdminService {
   }
 
   splitKeys(key: string, group: string, options?: ChangeOptions): Promise<ClusterConfig> {
-    return this.#move((isConcurrent) => splitKeys(key, group, isConcurrent), options);
+    return this.#change(splitKeys(key, group), options);
   }
 
   mergeKeys(key: string, options?: ChangeOptions): Promise<ClusterConfig> {
-    return this.#move((isConcurrent) => mergeKeys(key, isConcurrent), options);
+    return this.#change(mergeKeys(key), options);
   }
 
   async recoveryStatus(): Promise<RecoveryStatus> {
@@ -282,13 +282,6 @@ export class LocalAdmin implements AdminService {
 
   async #change(change: Change, options: ChangeOptions = {}): Promise<ClusterConfig> {
     return await this.#control(options).change(change, options.dryRun ?? false);
-  }
-
-  async #move(
-    change: (isConcurrent: boolean) => Change,
-    options: ChangeOptions = {},
-  ): Promise<ClusterConfig> {
-    return await this.#control(options).move(change, options.dryRun ?? false);
   }
 
   #control(options?: AdminOptions): ClusterControl {

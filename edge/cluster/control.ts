@@ -59,8 +59,6 @@ export interface ControlOptions {
   readonly configStore: ConfigStore | null;
   /** If absent, nodes of any release may join. */
   readonly commandLevel?: () => number;
-  /** Whether the cluster's command level supports concurrent moves. Default false. */
-  readonly hasConcurrentMoves?: () => boolean | Promise<boolean>;
   readonly topology: Topology;
   /** The node keys in the configuration file. */
   readonly keys: () => PublicKeys;
@@ -131,19 +129,11 @@ export class ClusterControl {
     return this.#configOf(document);
   }
 
-  /** Like `change`, for a change that starts a key move. */
-  async move(change: (isConcurrent: boolean) => Change, dryRun: boolean): Promise<ClusterConfig> {
-    return await this.change(change(await this.#options.hasConcurrentMoves?.() ?? false), dryRun);
-  }
-
   /** Moves the keys and the logs that begin with a prefix. */
   async movePrefix(prefix: string, target: string, dryRun: boolean): Promise<ClusterConfig> {
     const { from, to } = prefixRange(prefix);
     const follow = await this.#following(prefix, target);
-    return await this.move(
-      (isConcurrent) => (document) => follow(startMove(from, to, target, isConcurrent)(document)),
-      dryRun,
-    );
+    return await this.change((document) => follow(startMove(from, to, target)(document)), dryRun);
   }
 
   /** `source`: only the logs in this group. */
@@ -153,29 +143,21 @@ export class ClusterControl {
     target: string,
     dryRun: boolean,
   ): Promise<ClusterConfig> {
-    const isUpgraded = await this.#options.hasConcurrentMoves?.() ?? false;
     const homes = await this.#options.homesOf?.(selection);
     if ("name" in selection && homes?.length === 0) {
       refuse(`there is no log ${quote(selection.name)}`, "log ls");
     }
     return await this.change((document) => {
       const only = source === undefined ? undefined : groupNamed(document, source).id;
-      const next = startLogMoves(selection, homes?.filter((home) => home === (only ?? home)) ?? [], target)(
+      return startLogMoves(selection, homes?.filter((home) => home === (only ?? home)) ?? [], target)(
         document,
       );
-      return isUpgraded || next === document ? next : refuseBeforeUpgrade();
     }, dryRun);
   }
 
   /** Returns the change that lets logs follow the keys with this prefix, once their move has been started. */
   async #following(prefix: string, target: string): Promise<Change> {
-    const isUpgraded = await this.#options.hasConcurrentMoves?.() ?? false;
-    // Earlier releases have no log with a slash, and their catalog may be on other nodes.
-    if (!isUpgraded && prefix.includes("/")) return (document) => document;
-    const homes = await this.#options.homesOf?.({ prefix }) ?? [];
-    if (isUpgraded) return followKeys(prefix, homes, target);
-    return (document) =>
-      homes.every((home) => home === groupNamed(document, target).id) ? document : refuseBeforeUpgrade();
+    return followKeys(prefix, await this.#options.homesOf?.({ prefix }) ?? [], target);
   }
 
   /** Adds a group. It has no keys yet. */
@@ -337,15 +319,12 @@ export class ClusterControl {
 
   /** Like `removeLost`, but empty groups replace those that only the lost nodes had. `names`: these, or their regions. */
   async giveUp(lost: readonly string[], names: readonly string[]): Promise<ClusterConfig> {
-    const { topology, view, self, hasConcurrentMoves, homesOf } = this.#options;
+    const { topology, view, self, homesOf } = this.#options;
     if (!topology.nodes.some(({ name }) => lost.includes(name))) return await this.removeLost(lost);
     await this.surveyLosses();
     const situation = this.#situation;
     checkSilent(lost, situation);
     checkNamed(this.silent(), lost, names);
-    if (!await hasConcurrentMoves?.()) {
-      refuse("a region can be given up only if all nodes had been upgraded to this release", "nodes ls");
-    }
     // This throws if the catalog is lost too, because it had not left the first group.
     await homesOf?.({ prefix: "" });
     const change = giveUpLost(
@@ -478,10 +457,6 @@ export class ClusterControl {
         .map(({ name }) => `${node.name} is handing over group ${name}`);
     });
   }
-}
-
-function refuseBeforeUpgrade(): never {
-  refuse("logs can move only when all nodes run this release", "nodes ls");
 }
 
 function configOf(document: ClusterDocument): Omit<ClusterConfig, "moves" | "pending"> {

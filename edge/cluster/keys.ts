@@ -100,11 +100,8 @@ export function keepingTogether(keys: KeyRange, why: string, change: Change): Ch
   };
 }
 
-/**
- * Starts moving the range [`from`, `to`), which must belong to one group. `isConcurrent`: the cluster has command
- * level 2, so the move can run concurrently with others and be cancelled.
- */
-export function startMove(from: string, to: string | null, targetName: string, isConcurrent = false): Change {
+/** Starts moving the range [`from`, `to`), which must belong to one group. */
+export function startMove(from: string, to: string | null, targetName: string): Change {
   return (document) => {
     if (document.order.merge !== "ts") {
       refuse(
@@ -127,12 +124,6 @@ export function startMove(from: string, to: string | null, targetName: string, i
       isActive(move) && move.from === from && move.to === to && move.target === target.id
     );
     if (isRepeated) return document;
-    const number = (document.moves ?? 0) + 1;
-    if (!isConcurrent && document.openMoves === undefined) {
-      if (source.id === target.id && (document.move?.isOver ?? true)) return document;
-      if (document.move !== undefined) refuse(moveInProgress, "keys ls");
-      return { ...document, moves: number, move: { number, ...wanted } };
-    }
     const overlapping = moves.filter((move) => overlap(move, wanted));
     const active = overlapping.find(isActive);
     if (active !== undefined) {
@@ -157,6 +148,7 @@ export function startMove(from: string, to: string | null, targetName: string, i
     if (moves.length >= openMovesMax) {
       refuse(`${openMovesMax} moves are not finished yet, which is the limit`, "keys ls");
     }
+    const number = (document.moves ?? 0) + 1;
     const move: KeyMove = { number, ...wanted, stage: "copying" };
     return { ...document, moves: number, openMoves: [...document.openMoves ?? [], move] };
   };
@@ -250,18 +242,18 @@ export function rangeText({ from, to }: KeyRange): string {
 }
 
 /** Splits the range that contains `key`: the keys from there to its end move to another group. */
-export function splitKeys(key: string, targetName: string, isConcurrent = false): Change {
+export function splitKeys(key: string, targetName: string): Change {
   return (document) => {
     const range = document.groups.flatMap(({ keys }) => keys).find((one) =>
       contains(one, { from: key, to: `${key}\0` })
     );
     if (range === undefined) refuse(`no group owns the key ${quote(key)}`, "keys ls");
-    return startMove(key, range.to, targetName, isConcurrent)(document);
+    return startMove(key, range.to, targetName)(document);
   };
 }
 
 /** Undoes a split: the range that begins at `key` moves to the group that has the keys before it. */
-export function mergeKeys(key: string, isConcurrent = false): Change {
+export function mergeKeys(key: string): Change {
   return (document) => {
     const { groups } = document;
     const range = groups.flatMap(({ keys }) => keys).find(({ from }) => from === key);
@@ -274,7 +266,7 @@ export function mergeKeys(key: string, isConcurrent = false): Change {
     }
     const before = groups.find(({ keys }) => keys.some(({ to }) => to === key));
     if (before === undefined) refuse(`no group owns the keys just before ${quote(key)}`, "keys ls");
-    return startMove(key, range.to, before.name, isConcurrent)(document);
+    return startMove(key, range.to, before.name)(document);
   };
 }
 

@@ -30,7 +30,7 @@ export interface ReconcilerOptions extends MoveDriverOptions, Pick<KeeperOptions
   readonly handOver: (group: GroupId) => void;
   readonly services:
     & MoveDriverOptions["services"]
-    & Pick<Services, "barrier" | "hasLoggedCommits" | "isUpgraded" | "replicas">;
+    & Pick<Services, "barrier" | "hasLoggedCommits" | "replicas">;
   /** Checkpoints every replica that has changed since its last checkpoint. */
   readonly makeCheckpoints: () => Promise<void>;
   /** The names of the logs in a group. Throws CarillonError `unreachable` if this node cannot tell. */
@@ -170,11 +170,10 @@ export class Reconciler {
     void act().catch(this.#onFailure).finally(() => this.#inProgress.delete(what));
   }
 
-  /** One node completes removals. Earlier releases cannot ask other nodes, so until all are upgraded it needs every group. */
+  /** One node completes removals. */
   #removes(document: ClusterDocument): boolean {
-    const { self, view, services } = this.#options;
-    const needed = services.isUpgraded() ? [] : document.groups.map(({ id }) => id);
-    return chosenAmong(document, view(), needed, metaId) === self;
+    const { self, view } = this.#options;
+    return chosenAmong(document, view(), [], metaId) === self;
   }
 
   /** Waits until this replica has caught up and is checkpointed, and reports that. */

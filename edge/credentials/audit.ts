@@ -26,8 +26,6 @@ export interface AuditOptions {
   /** The store of the configuration group; null if there is none. */
   readonly kv: Kv | null;
   readonly nodeName: string;
-  /** False while some nodes may run a release without a configuration group. */
-  readonly canStore?: () => boolean;
   /** Called with each finished record, whether or not it can be stored. */
   readonly onRecord?: (record: AuditRecord) => void;
   /** The cluster's time. Default: the wall clock. */
@@ -60,7 +58,7 @@ export class AuditTrail {
   async record<T>(request: AuditedRequest, run: () => Promise<T>): Promise<T> {
     const begun = this.#begin(request);
     // Proposed before the change and in the same group, so that a crash right after the change leaves a record.
-    this.#writable?.insert(prefix + begun.id, { json: { format, ...begun } }, { timeoutMs }).catch(() => {});
+    this.#options.kv?.insert(prefix + begun.id, { json: { format, ...begun } }, { timeoutMs }).catch(() => {});
     try {
       const result = await run();
       await this.#finish({ ...begun, outcome: "applied" });
@@ -106,10 +104,6 @@ export class AuditTrail {
     this.#cancelRetry?.();
   }
 
-  get #writable(): Kv | null {
-    return this.#options.canStore?.() === false ? null : this.#options.kv;
-  }
-
   #begin({ target, details, ...request }: AuditedRequest): AuditRecord {
     const nowMs = this.nowMs();
     this.#lastMs = Math.max(nowMs, this.#lastMs + 1);
@@ -135,7 +129,7 @@ export class AuditTrail {
 
   /** Returns false after a failure, and schedules a retry. */
   async #store(record: AuditRecord): Promise<boolean> {
-    const kv = this.#writable;
+    const kv = this.#options.kv;
     const result = await kv?.put(prefix + record.id, { json: { format, ...record } }, { timeoutMs })
       .catch(() => undefined);
     if (result === undefined) {

@@ -26,8 +26,6 @@ const catchUpTimeoutMs = 3_000;
 export interface CredentialStoreOptions {
   /** The store of the configuration group; null if there is none. */
   readonly kv: Kv | null;
-  /** Whether all nodes run a release that knows credentials. */
-  readonly isUpgraded: () => boolean | Promise<boolean>;
   /** Whether the replica has applied all that this node knows to be decided. Earlier states list revoked tokens. */
   readonly isReplayed?: () => boolean;
   readonly log?: (message: string) => void;
@@ -40,7 +38,6 @@ export interface StoreCallOptions {
 }
 
 export class CredentialStore {
-  readonly isUpgraded: CredentialStoreOptions["isUpgraded"];
   readonly #clock: Timers;
   readonly #options: CredentialStoreOptions;
   readonly #closing = new AbortController();
@@ -60,10 +57,9 @@ export class CredentialStore {
   #pause: Promise<unknown> = Promise.resolve();
   #nextCatchUp: Promise<void> | null = null;
 
-  constructor(clock: Timers, options: CredentialStoreOptions = { kv: null, isUpgraded: () => false }) {
+  constructor(clock: Timers, options: CredentialStoreOptions = { kv: null }) {
     this.#clock = clock;
     this.#options = options;
-    this.isUpgraded = options.isUpgraded;
   }
 
   /** Those of the configuration file. */

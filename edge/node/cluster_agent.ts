@@ -112,7 +112,6 @@ export class ClusterAgent {
       view,
       self,
       commandLevel: () => services.commandLevel(),
-      hasConcurrentMoves: () => services.supports(2),
       force: (group) => node.force(group),
       survey: (nodes) => node.survey(nodes),
       after,

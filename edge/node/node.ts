@@ -150,7 +150,6 @@ export class LocalNode implements LocalCarillon {
     );
     this.#credentials = new CredentialStore(runtime.clock, {
       kv: this.#services.cluster,
-      isUpgraded: () => this.#services.supports(2),
       isReplayed: () =>
         this.#agent.isFilled &&
         node.wholeView().subscriptions.some(({ groups, lag }) => groups.includes(metaId) && lag === 0),
@@ -171,7 +170,6 @@ export class LocalNode implements LocalCarillon {
       kv: this.#services.cluster,
       nodeName: this.#names.node(resolved.self),
       nowMs: this.#nowMs,
-      canStore: () => this.#services.commandLevel() >= 1,
       onRecord: ({ id: _id, at: _at, node: _node, ...record }) => this.tell({ kind: "audit", ...record }),
     });
     this.#checkpoints = new Checkpoints({

@@ -20,8 +20,7 @@ const what = (): string => "wait for the commands in flight";
 export async function barrier(context: Context): Promise<void> {
   const { peers, orderer } = context;
   const last = await localBarrier(context, start);
-  // Earlier releases cannot be asked. They do not vote either, so no command is parked there.
-  if (!peers.isNeeded || !await peers.whenReady()) return;
+  if (!peers.isNeeded || !peers.isReady) return;
   const remote = orderer.topology.groups.filter(({ id }) => !peers.has(id));
   await Promise.all(remote.map(({ id }) => peers.call(barrierCall, [id], { group: id, last }, { what })));
 }

@@ -52,7 +52,7 @@ async function checkBorrowed(
 ): Promise<void> {
   const { peers } = context;
   const unknown = unknownPosition(position);
-  if (!await peers.whenReady(options)) throw unknown;
+  if (!peers.isReady) throw unknown;
   const what = (): string => `continue after ${formatPosition(position)}`;
   await Promise.any(groups.map(async (group) => {
     if (!await peers.call(borrowedCall, [group], { group, position }, { what, options })) throw unknown;

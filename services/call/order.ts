@@ -65,11 +65,7 @@ export async function orderParts<R extends { readonly kind: string }>(
 }
 
 function propose<T extends Ordered>(context: Context, command: Command, parts: number): Promise<T> {
-  return checkStrict(context, command.options)?.then(() => gate<T>(context, command, parts)) ??
-    gate(context, command, parts);
-}
-
-function gate<T extends Ordered>(context: Context, command: Command, parts: number): Promise<T> {
+  checkStrict(context, command.options);
   const { upgraded } = context;
   if (upgraded.reached(currentLevel)) return dispatch(context, command, parts);
   // Every command passes here, so none can reach a replica of an earlier release that would skip it.

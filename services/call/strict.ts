@@ -12,17 +12,11 @@ import { peerCall } from "./peers/operations.ts";
 import { passed } from "./ready.ts";
 import { learns, unreachableGroup } from "../replica/replicas.ts";
 
-/**
- * Call before a strict call does any work. Rejects with `unreachable` if this node lacks a group and cannot ask its
- * replicas. Returns undefined if there is nothing to wait for.
- */
-export function checkStrict(context: Context, options: CallOptions | undefined): Promise<void> | undefined {
-  if (options?.strict !== true) return undefined;
+/** Call before a strict call does any work. Throws `unreachable` if this node lacks a group and cannot ask its replicas. */
+export function checkStrict(context: Context, options: CallOptions | undefined): void {
+  if (options?.strict !== true || context.peers.isReady) return;
   const [missing] = remoteGroups(context);
-  if (missing === undefined || context.peers.isReady) return undefined;
-  return Promise.resolve(context.peers.whenReady(options)).then((isReady) => {
-    if (!isReady) throw unreachableGroup(context.orderer, missing.id);
-  });
+  if (missing !== undefined) throw unreachableGroup(context.orderer, missing.id);
 }
 
 function remoteGroups({ orderer }: Context): readonly GroupSpec[] {
@@ -53,7 +47,7 @@ export async function passedByAll(
 ): Promise<void> {
   if (options?.strict !== true) return;
   try {
-    await checkStrict(context, options);
+    checkStrict(context, options);
     const { replicas: { ofUsers }, peers } = context;
     await Promise.all([
       ...ofUsers.map((replica) => passed(context, replica, position, options, what)),

@@ -111,11 +111,8 @@ export class Upgraded {
     return this.reached(level) || !this.#hasWaited && this.#reach(level, options);
   }
 
-  /**
-   * Throws `joining`, with the names of the nodes, while some may not have this level. Every command is checked when it is
-   * proposed. Call this only to fail before the first of several commands.
-   */
-  check(what: () => string, options?: CallOptions, level: Level = oldestLevel): Promise<void> | undefined {
+  /** Throws `joining`, with the names of the nodes, while some may not have this level. */
+  check(what: () => string, options: CallOptions | undefined, level: Level): Promise<void> | undefined {
     return this.reached(level) ? undefined : this.#require(what, options, level);
   }
 

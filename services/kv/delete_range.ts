@@ -29,7 +29,6 @@ export async function deleteRange(
 ): Promise<RangeDeleted> {
   const keys = parseErased(range, context.limits);
   refuseIdempotencyKey(options, "delete a range of keys", whyNotDeleteRange);
-  await context.upgraded.check(what, options);
   const done = { deleted: 0, position: start };
   try {
     await followingRedirects(context, what, options, async () => {
@@ -68,7 +67,7 @@ async function deleteOnce(
   const groups = new Set(parts.map(({ group }) => group));
   const { peers, replicas } = context;
   // Throws before anything is deleted if this node can neither learn the result nor ask another.
-  for (const group of groups) if (peers.has(group) || !await peers.whenReady(options)) replicas.kv(group);
+  for (const group of groups) if (peers.has(group) || !peers.isReady) replicas.kv(group);
   for (const group of groups) {
     const ranges = parts.filter((part) => part.group === group);
     for (let more = true; more;) {

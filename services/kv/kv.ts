@@ -113,13 +113,12 @@ export class KvStore implements OnOneKey {
   }
 
   async add(prefix: Key, value: Value, options?: LastingOptions): Promise<Added> {
-    const { limits, cbor, upgraded } = this.#context;
+    const { limits, cbor } = this.#context;
     const binary = parseKey(prefix, limits.keyBytesMax - positionDigits);
     const group = groupOfAdded(this.#partitions, binary);
     const { type, bytes } = parseValue(value, cbor, limits);
     const what = (): string => `add to ${quoted(binary)}`;
-    const ttl = await parseTtl(this.#context, options?.ttlMs, what, options);
-    await upgraded.check(what, options);
+    const ttl = parseTtl(this.#context, options?.ttlMs);
     if (this.#context.keySpace.isShort) await refuseNewKey(this.#context, group, null, what, options);
     const reply = await this.#order(
       addedRange(binary).from,
@@ -153,7 +152,7 @@ export class KvStore implements OnOneKey {
     const binary = this.#key(key);
     refuseIdempotencyKey(options, "renew", whyIdempotent);
     const at = parseAfter(version);
-    const ttl = await parseTtl(this.#context, ttlMs, () => `renew ${quoted(binary)}`, options);
+    const ttl = parseTtl(this.#context, ttlMs);
     const reply = await this.#order(binary, "renew", encodeRenew(binary, at, ttl!), options);
     const { result } = reply;
     if (result.kind !== "renewed") return await this.#refused(binary, reply, result as RefusedResult);
@@ -191,9 +190,7 @@ export class KvStore implements OnOneKey {
     const wanted = verb === "put" ? condition(options) : verb === "insert" ? "absent" : "present";
     const binary = this.#key(key);
     const { type, bytes } = parseValue(value, this.#context.cbor, this.#context.limits);
-    const ttl = options?.ttlMs === undefined
-      ? null
-      : await parseTtl(this.#context, options.ttlMs, () => `${verb} ${quoted(binary)}`, options);
+    const ttl = parseTtl(this.#context, options?.ttlMs);
     if (this.#context.keySpace.isShort && (wanted === "always" || wanted === "absent")) {
       const what = (): string => `${verb} ${quoted(binary)}`;
       await refuseNewKey(this.#context, this.#partitions.groupOf(binary), binary, what, options);
@@ -317,17 +314,11 @@ function quoted(key: string): string {
   return JSON.stringify(binaryText(key));
 }
 
-/** Returns null without a TTL. Throws `bad-request`, or `joining` while some nodes do not support TTLs. */
-async function parseTtl(
-  context: Context,
-  ttlMs: number | undefined,
-  what: () => string,
-  options: CallOptions | undefined,
-): Promise<Micros | null> {
+/** Returns null without a TTL. Throws `bad-request`. */
+function parseTtl(context: Context, ttlMs: number | undefined): Micros | null {
   if (ttlMs === undefined) return null;
   const micros = checkTtl(ttlMs);
   checkTimed(context, "set a TTL");
-  await context.upgraded.check(what, options);
   return micros;
 }
 

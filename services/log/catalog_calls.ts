@@ -59,7 +59,7 @@ export async function orderInCatalog<R extends { readonly kind: string }>(
     const reply = await order<R>(context, { ...command, group: context.replicas.firstGroup!, options });
     if (reply.result.kind !== "moved") return reply as Done;
   }
-  await checkStrict(context, options);
+  checkStrict(context, options);
   if (!context.replicas.ownCatalog().machine.hasMoved) await finishMove(context, what, options);
   check?.();
   // Copied because the header is rewritten, and the first proposal may still refer to the bytes.

@@ -30,7 +30,7 @@ export class CatalogMove {
     this.#context = context;
   }
 
-  /** Call when the node starts, reaches the current command level, or gets a new topology. */
+  /** Call when the node starts or gets a new topology. */
   start(): void {
     const { orderer: { topology, self }, replicas } = this.#context;
     if (this.#cancel !== null || !this.#isDue) return;
@@ -43,11 +43,9 @@ export class CatalogMove {
   }
 
   get #isDue(): boolean {
-    const { orderer: { topology }, replicas, upgraded } = this.#context;
+    const { orderer: { topology }, replicas } = this.#context;
     const [first, own] = [replicas.catalogs.get(replicas.firstGroup ?? 0), replicas.catalogs.get(metaId)];
-    if (this.#isClosed || first === undefined || own === undefined || !upgraded.reached(2)) {
-      return false;
-    }
+    if (this.#isClosed || first === undefined || own === undefined) return false;
     // A move that has started is completed even if the cluster has shrunk since.
     if (first.machine.hasMoved || own.machine.hasMoved) {
       return first.machine.hasMoved !== own.machine.hasMoved;

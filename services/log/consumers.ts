@@ -13,15 +13,8 @@ import { checkTimed } from "../call/time.ts";
 import { parseConsumers } from "./names.ts";
 
 /** Call before the log is created, so that a rejection leaves nothing behind. */
-export async function checkConsumers(
-  context: Context,
-  log: string,
-  names: readonly string[],
-  options: CallOptions | undefined,
-): Promise<void> {
-  if (parseConsumers(names).length === 0) return;
-  checkTimed(context, "create consumers");
-  await context.upgraded.check(() => `create log "${log}" with consumers`, options, 2);
+export function checkConsumers(context: Context, names: readonly string[]): void {
+  if (parseConsumers(names).length > 0) checkTimed(context, "create consumers");
 }
 
 /** Existing consumers keep their progress. */

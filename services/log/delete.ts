@@ -29,7 +29,6 @@ export async function deleteLog(
 ): Promise<LogDeleted> {
   const what = () => `delete log "${name}"`;
   const rest = withoutConsistency(options);
-  await context.upgraded.check(what, rest);
   const { log, wasReplayed } = await which(context, name, options, what);
   if (log === undefined) {
     return { existed: false, position: formatPosition(catalogPosition(context, start)), ...wasReplayed };

@@ -99,10 +99,8 @@ export class Logs {
     context.replicas.catalog();
     context.replicas.log(known !== undefined && isOpen(context.orderer.topology, known) ? known : home);
     const what = () => `create log "${name}"`;
-    // These need a second command, which must not be rejected after the first has created the log.
-    if (retention !== null || first > 0) await context.upgraded.check(what, options);
     const consumers = options?.consumers ?? [];
-    await checkConsumers(context, name, consumers, options);
+    checkConsumers(context, consumers);
     const result = await this.#list(name, home, what, options);
     const stored = storedName(name, result.generation);
     const now = knownLog(context, name);

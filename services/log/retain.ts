@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Micros, NodeId } from "../../core/ids.ts";
 import { groupById, groupsReaching, metaId } from "../../core/topology.ts";
-import type { CallOptions, Log, ReadOptions, Retention } from "../api.ts";
+import type { CallOptions, ReadOptions, Retention } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { order } from "../call/order.ts";
 import { trimFinished } from "./consumers.ts";
@@ -116,7 +116,6 @@ export async function retainCreated(
  */
 export async function applyRetention(
   context: Context,
-  log: (name: string) => Pick<Log, "trim">,
   coordinatorOf: (group: GroupId) => NodeId,
   now: Micros,
 ): Promise<void> {
@@ -149,8 +148,7 @@ export async function applyRetention(
       await listedRetentions(context, options, what);
       if (hasLeftFirstGroup(context)) await ready(context, hosted.replica, options, what);
       if (!sameRetention(retentionOf(context, limited), retention)) continue;
-      if (context.upgraded.reached(2)) await trimFinished(context, limited, offset, options);
-      else await log(name).trim(offset, { ...options, generation: generationOf(stored) });
+      await trimFinished(context, limited, offset, options);
     } catch (error) {
       if (error instanceof CarillonError && ["timeout", "no-quorum"].includes(error.code)) stuck.add(home);
       // Its group may lack a quorum, or a record may be corrupt. That must not delay the other logs.

@@ -39,14 +39,12 @@ export function parseJobId(id: string): JobId {
  */
 export function failureOf(
   { offset, tries }: LeasedRecord,
-  { log, consumer, reason, content, bytesMax, maySplit }: {
+  { log, consumer, reason, content, bytesMax }: {
     readonly log: string;
     readonly consumer: string;
     readonly reason: string;
     readonly content: Content | null;
     readonly bytesMax: number;
-    /** False while nodes of c2bd5cb are in the cluster. */
-    readonly maySplit: boolean;
   },
 ): { readonly record: Content; readonly original?: Content } {
   const facts = { log, offset, consumer, tries, reason };
@@ -59,7 +57,5 @@ export function failureOf(
   const text = utf8OrNull(bytes);
   const whole = written({ type, ...(text === null ? { base64: toBase64(bytes) } : { text }) });
   if (whole.bytes.byteLength <= bytesMax) return { record: whole };
-  return maySplit
-    ? { record: written({ type, follows: true }), original: content }
-    : { record: written({ type }) };
+  return { record: written({ type, follows: true }), original: content };
 }

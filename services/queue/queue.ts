@@ -27,10 +27,7 @@ import { queueService } from "../machines/command.ts";
 import {
   encodeForget,
   encodeSeek,
-  encodeSeekV2,
   encodeTake,
-  opTake,
-  opTakeV2,
 } from "../machines/queue/command.ts";
 import { type Consumer as State, delayedMax, openMax } from "../machines/queue/consumer.ts";
 import { parseDelays } from "./delays.ts";
@@ -69,7 +66,6 @@ export class OneConsumer implements Consumer {
     const { logs: { context }, log: name } = this.#ref;
     const taking = parseTake(name, options, context);
     const what = () => `take records of log "${name}"`;
-    await context.upgraded.check(what, options);
     const wait = new Wait(context, taking.waitMs, what);
     const waiter = { consumer: this.name, limit: taking.limit, signal: options.signal };
     try {
@@ -100,7 +96,6 @@ export class OneConsumer implements Consumer {
     const { logs: { context }, log: name } = this.#ref;
     const { dispositions, fail, reason, failures } = parseSettlement(name, settlement);
     const what = () => `settle records of log "${name}"`;
-    await context.upgraded.check(what, settlement);
     // Before the first command, so that the call can still be redirected.
     const log = fail.length > 0
       ? await findToRead(context, name, withoutConsistency(settlement), what)
@@ -143,16 +138,9 @@ export class OneConsumer implements Consumer {
     const delays = parseDelays(options.delays ?? [], openMax + delayedMax, context.times());
     const dues = [...new Map([...unfinished.map((offset) => [offset, 0] as const), ...delays])];
     parseUnfinished(dues.map(([offset]) => offset));
-    await context.upgraded.check(what, options);
-    // A seek that the older command cannot express requires the upgrade.
-    const isV2 = delays.length > 0 || unfinished.length > openMax ||
-      await context.upgraded.supports(2, options);
     const { reply: { result, position } } = await orderFor<QueueResult>(context, name, {
       service: queueService,
-      encode: (log) =>
-        isV2
-          ? encodeSeekV2(log.name, this.name, wanted, dues)
-          : encodeSeek(log.name, this.name, wanted, unfinished),
+      encode: (log) => encodeSeek(log.name, this.name, wanted, dues),
       what,
       options: withoutConsistency(options),
     });
@@ -164,7 +152,6 @@ export class OneConsumer implements Consumer {
     refuseIdempotencyKey(options, "forget a consumer", whyIdempotent);
     const { logs: { context }, log: name } = this.#ref;
     const what = () => `forget consumer "${this.name}" of log "${name}"`;
-    await context.upgraded.check(what, options);
     const { reply: { result, position } } = await orderFor<QueueResult>(context, name, {
       service: queueService,
       encode: (log) => encodeForget(log.name, this.name),
@@ -191,14 +178,13 @@ export class OneConsumer implements Consumer {
       if (signal?.aborted) throw new CarillonError("cancelled", `Cannot ${what()}: it was cancelled`);
     };
     checkSignal();
-    const op = await context.upgraded.supports(2, options) ? opTakeV2 : opTake;
     const isBounded = context.upgraded.reached(3) && context.times().steady > 0;
     const postponement = ({ home }: Homed): QueuePostponement =>
       QueuePostponement.of(context, context.replicas.queue(home));
     const { log, reply: { result, position } } = await orderFor<QueueResult>(context, name, {
       service: queueService,
       encode: (log) =>
-        encodeTake(log.name, this.name, taking, isBounded ? { by: postponement(log).takeBy(log) } : op),
+        encodeTake(log.name, this.name, taking, isBounded ? postponement(log).takeBy(log) : null),
       what,
       options: generation === undefined ? options : { ...options, generation },
     });

@@ -27,8 +27,6 @@ import {
   deadLettersOf,
   type Disposition,
   encodeSettle,
-  opSettle,
-  opSettleV2,
 } from "../machines/queue/command.ts";
 import { failureOf, type JobId } from "./job.ts";
 import type { DispositionResult, QueueResult } from "../machines/queue/machine.ts";
@@ -52,7 +50,6 @@ export async function orderSettlement(
   options: CallOptions | undefined,
   failures?: Homed,
 ): Promise<SettleResult> {
-  const op = await logs.context.upgraded.supports(2, options) ? opSettleV2 : opSettle;
   const { result, position } = await orderAnywhere<QueueResult>(logs.context, log, {
     service: queueService,
     // A group would take a log that it has never had for an empty one.
@@ -62,7 +59,6 @@ export async function orderSettlement(
         consumer,
         failures?.name ?? "",
         home === (failures?.home ?? home) ? dispositions : [],
-        op,
       ),
     what: () => `settle records of log "${log}"`,
     options: withoutConsistency(options),
@@ -88,8 +84,7 @@ export async function deadLetter(
     if (content === null && from.machine.isElsewhere(from.name)) {
       ({ content } = await inspect(ref, from, job, rest));
     }
-    const maySplit = await context.upgraded.supports(2, options);
-    const letter = failureOf(job, { log, consumer, reason: reason(job), content, bytesMax, maySplit });
+    const letter = failureOf(job, { log, consumer, reason: reason(job), content, bytesMax });
     const settled = await fail(
       ref,
       from,

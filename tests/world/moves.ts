@@ -88,7 +88,7 @@ export async function provideGroup(control: ClusterControl, group: string): Prom
 async function move(world: World, control: ClusterControl, planned: PlannedMove): Promise<readonly string[]> {
   const { from, to, group, cancelAfterMs } = planned;
   await provideGroup(control, group);
-  const { pending } = await control.move((isConcurrent) => startMove(from, to, group, isConcurrent), false);
+  const { pending } = await control.change(startMove(from, to, group), false);
   if (cancelAfterMs !== undefined) {
     const give = (control: ClusterControl) => cancel(world, control, planned);
     world.loop.queue.after(

@@ -99,7 +99,7 @@ export function removeRegion(
     }
     const leaving = { ...document, regions: replaced(document, { ...policy, successor: target.id }) };
     return group.keys.reduce<ClusterDocument>(
-      (next, range) => startMove(range.from, range.to, target.name, true)(next),
+      (next, range) => startMove(range.from, range.to, target.name)(next),
       startLogMoves({ prefix: "" }, [group.id], target.name, true)(leaving),
     );
   };
@@ -185,7 +185,7 @@ function withPrefix(document: ClusterDocument, policy: RegionPolicy, prefix: str
   const range = prefixRange(prefix);
   return keys.some((owned) => contains(owned, range))
     ? document
-    : startMove(range.from, range.to, name, true)(document);
+    : startMove(range.from, range.to, name)(document);
 }
 
 function checkHome({ nodes }: ClusterDocument, name: string): void {

@@ -78,12 +78,9 @@ export async function readLog(
   const log = service.log(name);
   if (wait !== undefined) admittedOf(request)?.linger();
   if (streams) {
-    const isUpgraded = server.access.isUpgraded();
-    return streamLog(log, server, request, {
-      format,
+    return streamLog(log, server, request, { format,
       follows,
       echoesIds,
-      isUpgraded,
       options,
       limit: limit ?? Infinity,
     });
@@ -128,8 +125,6 @@ interface StreamRequest {
   readonly follows: boolean;
   /** The client sends the last id back as it is, so each event can be followed by an id with the generation. */
   readonly echoesIds: boolean;
-  /** The client may continue at any node, and older ones refuse a generation in an id or a URL. */
-  readonly isUpgraded: boolean;
   readonly options: Mutable<LogReadOptions>;
   readonly limit: number;
 }
@@ -139,9 +134,8 @@ async function streamLog(
   log: Log,
   server: ServerContext,
   request: Request,
-  { format, follows, echoesIds, isUpgraded, options, limit }: StreamRequest,
+  { format, follows, echoesIds, options, limit }: StreamRequest,
 ): Promise<Reply> {
-  const hasFullIds = echoesIds && isUpgraded;
   const hasOffset = typeof options.from === "number";
   if (options.from === undefined && follows) options.from = "tail-0";
   options.limit = Math.min(limit, streamPageRecords);
@@ -152,14 +146,14 @@ async function streamLog(
   const begin = first.records[0]?.offset ?? next;
   // Without an offset in the URL, the same request would begin somewhere else the next time.
   const before = begin === 0 ? idBeforeAll : String(begin - 1);
-  const initialId = hasFullIds ? `${before}@${generation}` : hasOffset ? null : before;
+  const initialId = echoesIds ? `${before}@${generation}` : hasOffset ? null : before;
   let resumeFrom = begin;
   let left = limit;
   let page: LogPage | null = first;
   return streamReply({
     ...streamFor(server, request),
     format,
-    resume: () => ({ from: resumeFrom, ...(isUpgraded ? { generation } : {}) }),
+    resume: () => ({ from: resumeFrom, generation }),
     headers: {
       "carillon-tail": String(tail),
       "carillon-next": String(begin),
@@ -204,7 +198,7 @@ async function streamLog(
     return joined(shown.flatMap((record) => {
       const item = streamItem(format, recordData(format, record), "record", String(record.offset));
       // An id without data dispatches no event, so the page still sees the offset as the record's `lastEventId`.
-      return hasFullIds ? [item, utf8.encode(`id: ${record.offset}@${generation}\n\n`)] : [item];
+      return echoesIds ? [item, utf8.encode(`id: ${record.offset}@${generation}\n\n`)] : [item];
     }));
   }
 }

@@ -130,14 +130,9 @@ export class Peers {
     return this.#isNeeded || this.lagsAnywhere;
   }
 
-  /** Whether other nodes can be called. May be a false negative right after startup. */
+  /** Whether other nodes can be called. False only without a transport, as in a single in-memory node. */
   get isReady(): boolean {
-    return this.#transport !== undefined && this.#context.upgraded.reached(2);
-  }
-
-  /** Like `isReady`, but right after startup it waits to find out. */
-  whenReady(options?: CallOptions): boolean | Promise<boolean> {
-    return this.#transport !== undefined && this.#context.upgraded.supports(2, options);
+    return this.#transport !== undefined;
   }
 
   /** `groups`: the serving node must replicate all of them. Throws `unreachable` or `no-quorum` if none responds. */
@@ -261,7 +256,7 @@ export class Peers {
     const { orderer, requests, limits } = this.#context;
     const { what, options: { signal, timeoutMs = limits.timeoutMs } = {}, effect = "read", waitMs = 0 } =
       calling;
-    if (!this.isReady && !await this.whenReady(calling.options)) {
+    if (!this.isReady) {
       throw unreachableGroup(orderer, groups.find((group) => !this.has(group)) ?? groups[0]!);
     }
     // An invalid timeout is left for `ask` to refuse.

@@ -33,7 +33,7 @@ export async function followingRedirects<T>(
       return await attempt(redirect);
     } catch (error) {
       if (!isRedirect(error)) throw error;
-      if ("group" in error.facts && !await context.peers.whenReady(options)) throw error;
+      if ("group" in error.facts && !context.peers.isReady) throw error;
       redirect = error;
     }
     // The first redirects are usual: from this node to the data, perhaps by way of the catalog.

@@ -81,7 +81,7 @@ function begin(op: number, log: string, consumer: string, more: number): Writer 
   return beginForLog(op, log, 1 + consumer.length + more).u8(consumer.length).binary(consumer);
 }
 
-/** Room for the header is left in front. */
+/** Room for the header is left in front. `by`: the last timestamp at which it applies. */
 export function encodeTake(
   log: string,
   consumer: string,
@@ -90,11 +90,9 @@ export function encodeTake(
     readonly leaseMicros: number;
     readonly triesMax: number;
   },
-  op: typeof opTake | typeof opTakeV2 | { readonly by: Micros } = opTake,
+  by: Micros | null = null,
 ): Uint8Array {
-  const writer = typeof op === "number"
-    ? begin(op, log, consumer, 11)
-    : begin(opTakeBy, log, consumer, 18).u53(op.by);
+  const writer = by === null ? begin(opTakeV2, log, consumer, 11) : begin(opTakeBy, log, consumer, 18).u53(by);
   return writer.u16(limit).u53(leaseMicros).u16(triesMax).out;
 }
 
@@ -103,10 +101,9 @@ export function encodeSettle(
   consumer: string,
   deadLetterLog: string,
   all: readonly Disposition[],
-  op: typeof opSettle | typeof opSettleV2 = opSettle,
 ): Uint8Array {
   const size = all.reduce((sum, disposition) => sum + 15 + extraBytes(disposition), 0);
-  const writer = begin(op, log, consumer, 3 + deadLetterLog.length + size);
+  const writer = begin(opSettleV2, log, consumer, 3 + deadLetterLog.length + size);
   writer.u8(deadLetterLog.length).binary(deadLetterLog).u16(all.length);
   for (const disposition of all) {
     const records = deadLettersOf(disposition);
@@ -142,18 +139,6 @@ export function encodeForget(log: string, consumer: string): Uint8Array {
 }
 
 export function encodeSeek(
-  log: string,
-  consumer: string,
-  from: OffsetSpec,
-  unfinished: readonly number[],
-): Uint8Array {
-  const writer = writeFrom(begin(opSeek, log, consumer, 8 + 2 + 7 * unfinished.length), from);
-  writer.u16(unfinished.length);
-  for (const offset of unfinished) writer.u53(offset);
-  return writer.out;
-}
-
-export function encodeSeekV2(
   log: string,
   consumer: string,
   from: OffsetSpec,

@@ -9,17 +9,18 @@ import {
   replaceNode,
   setGroup,
 } from "../../../edge/cluster/changes.ts";
-import { type ClusterDocument, initialDocument, withMeta } from "../../../edge/cluster/document.ts";
+import { type ClusterDocument, movesOf, initialDocument, withMeta } from "../../../edge/cluster/document.ts";
 import {
   addGroup,
+  advanceMove,
   endMove,
   mergeKeys,
   splitKeys,
-  startMove,
   switchKeys,
 } from "../../../edge/cluster/keys.ts";
 import { markReady } from "../../../edge/cluster/learners.ts";
 import { closeGroup, endRemoval, removeGroup } from "../../../edge/cluster/removal.ts";
+import { startOlderMove } from "../../harness/older_formats.ts";
 
 const names = ["n1", "n2", "n3", "n4"];
 const lives = new Map(names.map((_, index) => [index + 1, index + 1]));
@@ -126,7 +127,7 @@ test("a group is removed when no node uses it any more, and its id is never reus
 
 test("a group that holds something, or that others need, stays", () => {
   const document = after(side);
-  const moving = startMove("a b", "c", "side")(document);
+  const moving = startOlderMove("a b", "c", "side")(document);
   const moved = switchKeys(moving.move!)(moving);
   const removed = (name: string, from: ClusterDocument, logs?: string[]): string =>
     refused(removeGroup(name, logs), from);
@@ -154,7 +155,7 @@ test("a group remembers which keys came last, and merges the oldest records", ()
     to: string | null,
     target: string,
   ): ClusterDocument => {
-    const moving = startMove(from, to, target)(document);
+    const moving = startOlderMove(from, to, target)(document);
     return { ...switchKeys(moving.move!)(moving), move: undefined } as unknown as ClusterDocument;
   };
   const arrivalsOf = ({ groups }: ClusterDocument, name: string) =>
@@ -173,9 +174,10 @@ test("a group remembers which keys came last, and merges the oldest records", ()
 test("a range is split and merged at a key, and both can be repeated at every step", () => {
   const completed = (change: Change): Change => (document) => {
     const begun = change(document);
-    const switched = switchKeys(begun.move!)(begun);
-    const ended = endMove(begun.move!)(switched);
-    for (const step of [begun, switched, ended]) expect(change(step)).toBe(step);
+    const committed = advanceMove(movesOf(begun)[0]!, "committed")(begun);
+    const switched = switchKeys(movesOf(committed)[0]!)(committed);
+    const ended = endMove(movesOf(switched)[0]!)(switched);
+    for (const step of [begun, committed, switched, ended]) expect(change(step)).toBe(step);
     return ended;
   };
   const ranges = ({ groups }: ClusterDocument) => groups.map(({ keys }) => keys);

@@ -58,11 +58,11 @@ test("logs do not move with the merge rr, or in a group that another spans", () 
   expect(() => start(founded({ merge: "rr" }))).toThrow('cluster.merge = "ts"');
   const spanned = founded({ groups: [...groups, { name: "all", spans: ["eu", "asia"] }] });
   expect(() => start(spanned)).toThrow("another group spans group eu");
-  expect(followKeys("a/", [], "us")(startMove("a/", "a0", "us", true)(spanned)).logMoves).toBeUndefined();
+  expect(followKeys("a/", [], "us")(startMove("a/", "a0", "us")(spanned)).logMoves).toBeUndefined();
 });
 
 test("logs follow the keys of their prefix from every group, and are cancelled with them", () => {
-  const both = after(startMove("a/", "a0", "us", true), followKeys("a/", [2, 3], "us"));
+  const both = after(startMove("a/", "a0", "us"), followKeys("a/", [2, 3], "us"));
   expect(both.logMoves!.map((move) => [move.source, waitsForKeys(both, move)])).toEqual([[1, true], [
     3,
     true,

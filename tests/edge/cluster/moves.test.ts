@@ -12,6 +12,7 @@ import {
   switchKeys,
 } from "../../../edge/cluster/keys.ts";
 import { removeGroup } from "../../../edge/cluster/removal.ts";
+import { startOlderMove } from "../../harness/older_formats.ts";
 
 const found = initialDocument(
   withMeta(parseTopology({
@@ -22,7 +23,7 @@ const found = initialDocument(
 );
 const after = (...changes: Change[]): ClusterDocument =>
   changes.reduce((document, change) => change(document), found);
-const move = (group: string, from = "g", to = "i"): Change => startMove(from, to, group, true);
+const move = (group: string, from = "g", to = "i"): Change => startMove(from, to, group);
 const cancel = cancelMoves("", null, "asia");
 const commit = (number: number): Change => (document) =>
   advanceMove(moveIn(document, number)!, "committed")(document);
@@ -42,12 +43,9 @@ test("a move is either cancelled or committed, whichever comes first", () => {
 });
 
 test("a move of an earlier release cannot be cancelled, but blocks no other after the upgrade", () => {
-  const old = startMove("g", "i", "asia");
+  const old = startOlderMove("g", "i", "asia");
   expect(() => after(old, cancel)).toThrow("began before all nodes were upgraded");
-  expect(() => after(old, startMove("a", "b", "us"))).toThrow("still moving");
   expect(stages(after(old, move("us", "a", "b"), finish(1)))).toEqual(["moved", "copying"]);
-  // A node that has just started may not know the level yet.
-  expect(stages(after(move("us", "a", "b"), old))).toEqual(["copying", "copying"]);
 });
 
 test("only moves of the same keys wait for each other", () => {

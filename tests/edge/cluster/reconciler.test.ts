@@ -24,7 +24,7 @@ test("a group is removed only when this node's commands for it are answered, and
       groups: [side, { group: founded.meta.id, coordinator: 1, pendingCommands: 0 }],
       peers: [],
     }),
-    services: { replicas: [], isUpgraded: () => true, barrier: () => applied.promise },
+    services: { replicas: [], barrier: () => applied.promise },
     logsIn: () => Promise.resolve([]),
     after: (_: number, callback: () => void) => timers.push(callback),
   } as unknown as ReconcilerOptions).wake();

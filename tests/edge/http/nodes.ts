@@ -161,12 +161,7 @@ function nodeOf(
     refused: () => 0,
   }, (event) => events.tell(event));
   // Records stay in memory, so that tests can check that a refused request changes no replica.
-  const audit = new AuditTrail({
-    platform: runtime,
-    kv: services.cluster,
-    nodeName: name,
-    canStore: () => false,
-  });
+  const audit = new AuditTrail({ platform: runtime, kv: null, nodeName: name });
   const context: AppContext = {
     platform: runtime,
     carillon: { ...services, status: () => Promise.resolve({ ...status(), blocked: services.blocked() }) },
@@ -180,7 +175,6 @@ function nodeOf(
     cluster: controlOf(member, services),
     credentials: new CredentialStore(runtime.clock, {
       kv: services.cluster,
-      isUpgraded: () => services.supports(2),
     }),
     audit,
     events,

@@ -348,7 +348,7 @@ test("a node whose disk hangs holds a bounded backlog, and catches up afterwards
     }
   }));
 
-test("a new node follows every group only if an earlier release made the last change of its configuration", async () => {
+test("a new node follows only its own groups, whichever release made the last change of its configuration", async () => {
   const stored = readDocument(await Bun.file(join(import.meta.dir, "../../data/unmixed_1.json")).json())!;
   const hostedGroups = async (version: number) => {
     const ports = await freePorts(stored.nodes.length);
@@ -364,5 +364,5 @@ test("a new node follows every group only if an earlier release made the last ch
   };
   expect(await hostedGroups(stored.version)).toEqual([1]);
   // An earlier release increments the version, and copies `unmixedVersion` unchanged.
-  expect(await hostedGroups(stored.version + 1)).toEqual([1, 2]);
+  expect(await hostedGroups(stored.version + 1)).toEqual([1]);
 });

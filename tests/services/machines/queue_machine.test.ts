@@ -9,15 +9,13 @@ import { Reader } from "../../../services/memory/bytes.ts";
 import {
   type Disposition,
   encodeForget,
-  encodeSeek,
-  encodeSettle,
-  encodeTake,
 } from "../../../services/machines/queue/command.ts";
 import { QueueMachine, type QueueResult } from "../../../services/machines/queue/machine.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
 import { Assembler } from "../../../services/machines/restore.ts";
 import { Chunker } from "../../../services/machines/snapshot.ts";
 import { drained, feed } from "./store/kit.ts";
+import { encodeOlderSeek, encodeOlderSettle, encodeOlderTake } from "../../harness/older_formats.ts";
 
 const at = (major: number): Position => ({ major, group: 1, minor: 0 });
 const record = { type: "", bytes: Uint8Array.of(1) };
@@ -41,11 +39,11 @@ class Group {
 
   /** With leases of 100. */
   take(major: number, limit: number, triesMax = 0, consumer = "c"): QueueResult {
-    return this.apply(major, encodeTake("l", consumer, { limit, leaseMicros: 100, triesMax }));
+    return this.apply(major, encodeOlderTake("l", consumer, { limit, leaseMicros: 100, triesMax }));
   }
 
   settle(major: number, dispositions: readonly Disposition[], failures = "", consumer = "c"): QueueResult {
-    return this.apply(major, encodeSettle("l", consumer, failures, dispositions));
+    return this.apply(major, encodeOlderSettle("l", consumer, failures, dispositions));
   }
 }
 
@@ -174,17 +172,17 @@ test("a seek finishes all records before its offset, except the listed ones", ()
   group.log(2, encodeTrim({ name: "l", home: 1 }, 1));
   group.take(10, 2);
   expect([
-    group.apply(11, encodeSeek("l", "c", { offset: 4 }, [0, 2, 4])),
+    group.apply(11, encodeOlderSeek("l", "c", { offset: 4 }, [0, 2, 4])),
     // The old lease of the unfinished record is stale.
     group.settle(12, [{ kind: "done", offset: 1, lease: 10 }, { kind: "done", offset: 2, lease: 10 }]),
     group.take(13, 9),
-    group.apply(14, encodeSeek("l", "c", { last: 0 }, [])),
+    group.apply(14, encodeOlderSeek("l", "c", { last: 0 }, [])),
     group.take(15, 9),
-    group.apply(16, encodeSeek("l", "new", { last: 2 }, [])),
+    group.apply(16, encodeOlderSeek("l", "new", { last: 2 }, [])),
     group.take(17, 9, 0, "new"),
-    group.apply(18, encodeSeek("l", "c", { last: 100 }, [])),
-    group.apply(19, encodeSeek("l", "c", { offset: 0 }, [])),
-    group.apply(20, encodeSeek("l", "c", { offset: 7 }, [])),
+    group.apply(18, encodeOlderSeek("l", "c", { last: 100 }, [])),
+    group.apply(19, encodeOlderSeek("l", "c", { offset: 0 }, [])),
+    group.apply(20, encodeOlderSeek("l", "c", { offset: 7 }, [])),
     group.take(21, 9),
   ]).toEqual([
     { kind: "sought", next: 4 },
@@ -225,7 +223,7 @@ test("no finished record is redelivered and no other is lost, across checkpoints
         count += more;
       } else if (chance < 0.6) {
         const result = both(
-          encodeTake("l", "c", { limit: 1 + random.below(5), leaseMicros: 100, triesMax: 0 }),
+          encodeOlderTake("l", "c", { limit: 1 + random.below(5), leaseMicros: 100, triesMax: 0 }),
         );
         if (result.kind !== "taken") throw new Error(result.kind);
         for (const { offset } of result.records) {
@@ -237,7 +235,7 @@ test("no finished record is redelivered and no other is lost, across checkpoints
         const [offset, { lease }] = [...held][random.below(held.size)] ?? [0, { lease: 1 }];
         const isOld = random.unit() < 0.2;
         const result = both(
-          encodeSettle("l", "c", "", [{ kind: "done", offset, lease: isOld ? lease - 1 : lease }]),
+          encodeOlderSettle("l", "c", "", [{ kind: "done", offset, lease: isOld ? lease - 1 : lease }]),
         );
         const isFine = result.kind === "settled" && result.results[0] === "fine";
         expect(isFine).toBe(done.has(offset) || held.has(offset) && !isOld);
@@ -245,7 +243,7 @@ test("no finished record is redelivered and no other is lost, across checkpoints
       } else if (chance < 0.97) {
         const next = random.below(count + 1);
         const unfinished = Array.from({ length: random.below(4) }, () => random.below(count + 1));
-        expect(both(encodeSeek("l", "c", { offset: next }, unfinished))).toEqual({ kind: "sought", next });
+        expect(both(encodeOlderSeek("l", "c", { offset: next }, unfinished))).toEqual({ kind: "sought", next });
         done.clear();
         held.clear();
         for (let offset = 0; offset < next; offset++) if (!unfinished.includes(offset)) done.add(offset);
@@ -259,7 +257,7 @@ test("no finished record is redelivered and no other is lost, across checkpoints
       }
     }
     now += 1_000;
-    const rest = both(encodeTake("l", "c", { limit: 10_000, leaseMicros: 100, triesMax: 0 }));
+    const rest = both(encodeOlderTake("l", "c", { limit: 10_000, leaseMicros: 100, triesMax: 0 }));
     const left = Array.from({ length: count }, (_, offset) => offset).filter((offset) => !done.has(offset));
     expect(rest.kind === "taken" && rest.records.map(({ offset }) => offset)).toEqual(left);
   }));
@@ -270,9 +268,9 @@ test("malformed commands change nothing", () => {
   group.append(1, 2);
   group.take(2, 1);
   const before = group.queue.digest();
-  const take = encodeTake("l", "c", { limit: 1, leaseMicros: 1, triesMax: 0 });
-  const fail = encodeSettle("l", "c", "f", [{ kind: "fail", offset: 0, lease: 1, record }]);
-  for (const command of [take, fail, encodeForget("l", "c"), encodeSeek("l", "c", { last: 1 }, [1])]) {
+  const take = encodeOlderTake("l", "c", { limit: 1, leaseMicros: 1, triesMax: 0 });
+  const fail = encodeOlderSettle("l", "c", "f", [{ kind: "fail", offset: 0, lease: 1, record }]);
+  for (const command of [take, fail, encodeForget("l", "c"), encodeOlderSeek("l", "c", { last: 1 }, [1])]) {
     for (let end = headerBytes; end < command.byteLength; end++) {
       expect(group.apply(3, command.subarray(0, end))).toEqual({ kind: "bad-request" });
     }

@@ -8,7 +8,6 @@ import {
   encodeAppendDelayed,
   encodeCreateConsumer,
   encodePostpone,
-  encodeSettle,
   encodeTake,
   opTake,
   opTakeV2,
@@ -19,6 +18,7 @@ import { headerBytes } from "../../../services/machines/command.ts";
 import { Assembler } from "../../../services/machines/restore.ts";
 import { Chunker } from "../../../services/machines/snapshot.ts";
 import { drained, feed } from "./store/kit.ts";
+import { encodeOlderSettle, encodeOlderTake } from "../../harness/older_formats.ts";
 
 /** A log that has been created again. */
 const log = "l~1";
@@ -36,7 +36,8 @@ function take(
   name: string,
   op: typeof opTake | typeof opTakeV2,
 ): unknown {
-  const result = apply(queue, major, encodeTake(log, name, { limit: 9, leaseMicros: 100, triesMax: 5 }, op));
+  const encode = op === opTake ? encodeOlderTake : encodeTake;
+  const result = apply(queue, major, encode(log, name, { limit: 9, leaseMicros: 100, triesMax: 5 }));
   return result.kind === "taken" && result.records.map(({ offset }) => offset);
 }
 
@@ -70,7 +71,7 @@ test("a late take does nothing, and a postponement applies once, also to a dropp
   const queue = new QueueMachine(new LogMachine(1));
   apply(queue, 10, encodeAppendDelayed(log, 6, 1, append(1)));
   take(queue, 11, "c", opTakeV2);
-  const late = encodeTake(log, "c", { limit: 9, leaseMicros: 100, triesMax: 5 }, { by: 15 });
+  const late = encodeTake(log, "c", { limit: 9, leaseMicros: 100, triesMax: 5 }, 15);
   expect(apply(queue, 200, late)).toEqual({ kind: "late" });
   apply(queue, 201, encodeAppendDelayed(log, 1_000, 1, append(1)));
   for (const micros of [200, 300]) {
@@ -89,7 +90,7 @@ test("the commands of c2bd5cb keep their effect, and cause no item that it canno
   const queue = new QueueMachine(logs);
   logs.apply({ major: 1, group: 1, minor: 0 }, new Reader().reset(append(2), headerBytes), false);
   expect([10, 110, 210].map((now) => take(queue, now, "c", opTake))).toEqual([[0, 1], [0, 1], [0, 1]]);
-  apply(queue, 211, encodeSettle(log, "c", "", [{ kind: "release", offset: 0, lease: 210 }]));
+  apply(queue, 211, encodeOlderSettle(log, "c", "", [{ kind: "release", offset: 0, lease: 210 }]));
   expect(queue.stats().retried).toBe(4);
   // One consumer with two open records, and the end.
   expect(drained(new Chunker(queue.snapshot()), 7).byteLength).toBe(38 + 2 * 24 + 11);
