@@ -1,33 +1,18 @@
 /**
  * A cluster of an earlier release is upgraded node by node, and then grows into a second region. All the time it is under
- * load, and a client of that release is among those who use it.
+ * load, and a client of the first release is among those who use it.
  */
 import { expect } from "bun:test";
-import type { Carillon, CarillonError } from "../../mod.ts";
-import { allServe, carillon, clusterConfig, join, newMachine, succeed, voters } from "../harness/operator.ts";
+import type { Carillon } from "../../mod.ts";
+import { allServe, clusterConfig, join, newMachine, succeed, voters } from "../harness/operator.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { builtCommand, RealCluster } from "../harness/real_cluster.ts";
 import { elapse } from "../harness/until.ts";
 import { checkNotes } from "./check.ts";
 import { acknowledged, startLoad } from "./scenarios.ts";
+import { reachesLevel } from "../upgrade/kit.ts";
 
-const commit = "d04397d";
-
-/**
- * A node of d04397d that is stopping can refuse a command as "closed", which that client does not take to another node.
- * Nothing has happened then, so the caller has to retry.
- */
-async function untilOpen<T>(call: () => Promise<T>): Promise<T> {
-  for (;;) {
-    try {
-      return await call();
-    } catch (error) {
-      const { code, outcome } = error as CarillonError;
-      if (code !== "closed" || outcome !== "none") throw error;
-      await elapse(20, "back-off");
-    }
-  }
-}
+const commit = "3731bca9";
 
 /** Counts with compare-and-set, and appends each number once. Returns what has to be there in the end. */
 async function count(client: Carillon, isOver: () => boolean): Promise<number> {
@@ -35,19 +20,19 @@ async function count(client: Carillon, isOver: () => boolean): Promise<number> {
   while (!isOver()) {
     const idempotencyKey = `count ${number + 1}`;
     const [next, ifVersion] = [`${number + 1}`, version];
-    const put = await untilOpen(() => client.kv.put("counter", next, { ifVersion, idempotencyKey }));
+    const put = await client.kv.put("counter", next, { ifVersion, idempotencyKey });
     if (!put.ok) throw new Error(`Cannot count beyond ${number}: another client has written the counter`);
     [number, version] = [number + 1, put.version];
     const record = `${number}`;
-    await untilOpen(() => client.log("numbers").append(record, { idempotencyKey: `append ${record}` }));
-    const read = await untilOpen(() => client.kv.get("counter"));
+    await client.log("numbers").append(record, { idempotencyKey: `append ${record}` });
+    const read = await client.kv.get("counter");
     expect(read?.text()).toBe(`${number}`);
     await elapse(5, "load pacing");
   }
   return number;
 }
 
-needsRelease(commit)(
+needsRelease(commit, "d04397d")(
   `a cluster of ${commit} is upgraded under load and grows to five nodes in two regions`,
   async () => {
     await using older = await OlderRelease.of(commit);
@@ -58,8 +43,10 @@ needsRelease(commit)(
       typeof cluster.nodes[0],
       typeof cluster.nodes[0],
     ];
+    for (const node of cluster.nodes) await reachesLevel(node, 2);
     const load = await startLoad(cluster, 5);
-    const library = await older.library();
+    await using first = await OlderRelease.of("d04397d");
+    const library = await first.library();
     await using client = await library.open(cluster.nodes.map(({ url }) => url));
     await client.log("numbers").create();
     let isOver = false;
@@ -73,12 +60,6 @@ needsRelease(commit)(
       node.start(command);
       await node.ready();
       await acknowledged(cluster, load, 50, 20_000);
-      if (node !== n1) continue;
-      const early = await carillon(n1, "nodes invite n4");
-      expect([early.code === 0, early.stderr]).toEqual([
-        false,
-        expect.stringContaining("n2, n3 cannot be reached, or must be upgraded first; nothing was changed"),
-      ]);
     }
 
     for (const name of ["n4", "n5"]) {

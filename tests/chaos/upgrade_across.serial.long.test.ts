@@ -1,22 +1,37 @@
-/** Two regions of an earlier release are upgraded node by node, with commands for both of their groups in flight all the time. */
+/** Two regions of an earlier release are upgraded, with commands for both of their groups in flight all the time. */
 import { expect } from "bun:test";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { builtCommand, type RealNode } from "../harness/real_cluster.ts";
 import { Regions, restart } from "../harness/regions.ts";
 import { rideOut, startPairs } from "../harness/outage/outage.ts";
 import { describeIncident } from "../harness/outage/timings.ts";
-import { until } from "../harness/until.ts";
+import { reachesLevel, statusAt } from "../upgrade/kit.ts";
 
-const commit = "c2bd5cb";
+type Upgrade = (nodes: readonly RealNode[], progress: () => Promise<unknown>) => Promise<void>;
 
-async function levelAt({ url }: RealNode): Promise<number | undefined> {
-  return (await (await fetch(`${url}/v1/cluster`)).json() as { commandLevel?: number }).commandLevel;
-}
+const nodeByNode: Upgrade = async (nodes, progress) => {
+  for (const node of nodes) await reachesLevel(node, 2);
+  for (const [index, node] of nodes.entries()) {
+    await progress();
+    for (const upgraded of nodes.slice(0, index)) expect((await statusAt(upgraded))!.commandLevel).toBe(2);
+    await restart(node, builtCommand());
+  }
+};
 
+/** The journals end with commands that only some of their groups have ordered, and on which no replica votes. */
+const allAtOnce: Upgrade = async (nodes, progress) => {
+  await progress();
+  await Promise.all(nodes.map((node) => node.kill()));
+  for (const node of nodes) node.start(builtCommand());
+  await Promise.all(nodes.map((node) => node.ready()));
+};
+
+for (const [commit, upgrade] of [["3731bca9", nodeByNode], ["c2bd5cb", allAtOnce]] as const) {
 needsRelease(commit)(
   `commands for two groups stay atomic through an upgrade from ${commit}, and then an outage stays local`,
   async () => {
-    const command = builtCommand();
+    // Before the load starts, because building takes a while.
+    builtCommand();
     await using older = await OlderRelease.of(commit);
     await using regions = await Regions.start(["fra", "iad"], { command: older.command });
     const pairs = await startPairs(regions);
@@ -24,12 +39,8 @@ needsRelease(commit)(
     const order = [0, 1, 2].flatMap((place) =>
       regions.names.map((region) => regions.nodesOf(region)[place]!)
     );
-    for (const [index, node] of order.entries()) {
-      await pairs[0]!.progress(2);
-      for (const upgraded of order.slice(0, index)) expect(await levelAt(upgraded)).toBeLessThan(2);
-      await restart(node, command);
-    }
-    for (const node of order) await until(`${node.name} has level 3`, async () => await levelAt(node) === 3);
+    await upgrade(order, () => pairs[0]!.progress(2));
+    for (const node of order) await reachesLevel(node, 3);
 
     // This also checks every command since the start.
     const { served, refused, trimmedMessages } = await rideOut(regions, pairs, {
@@ -45,3 +56,4 @@ needsRelease(commit)(
   },
   180_000,
 );
+}

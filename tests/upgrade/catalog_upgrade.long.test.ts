@@ -1,22 +1,16 @@
-/** A cluster of c2bd5cb is upgraded node by node, and then its logs outlast the first group. */
+/** A cluster of c2bd5cb is upgraded, and then its logs outlast the first group. */
 import { expect } from "bun:test";
 import { open } from "../../mod.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
-import { RealCluster, type RealNode, sourceCommand } from "../harness/real_cluster.ts";
-import { testedBinary } from "../harness/tested_binary.ts";
+import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
 import { until } from "../harness/until.ts";
+import { restart, stop } from "./kit.ts";
 
 const groups = [
   '[groups.first]\nacceptors = ["n1"]\nkeys = { to = "m" }',
   '[groups.second]\nacceptors = ["n2"]\nkeys = { from = "m" }',
   '[groups.third]\nacceptors = ["n3"]',
 ];
-
-async function restart(node: RealNode): Promise<void> {
-  node.signal("SIGTERM");
-  await node.exited();
-  node.start(testedBinary ?? sourceCommand);
-}
 
 needsRelease("c2bd5cb")(
   "logs of c2bd5cb are kept, and new ones need no first group",
@@ -29,9 +23,9 @@ needsRelease("c2bd5cb")(
     await old.create({ group: "third" });
     await old.delete({ idempotencyKey: "once" });
     await old.create({ group: "second", retention: { records: 9 } });
+    await restart(cluster.nodes);
+    // These are created while the catalog moves.
     for (const node of cluster.nodes) {
-      await restart(node);
-      await cluster.ready();
       await client.log(`at-${node.name}`).create({ group: "second" });
     }
     const { body } = await fetch(`${n3.url}/v1/order?groups=first&after=${"0".repeat(20)}`);
@@ -45,7 +39,8 @@ needsRelease("c2bd5cb")(
     expect(await old.delete({ idempotencyKey: "once" })).toMatchObject({ replayed: true });
 
     await n1.kill();
-    await restart(n3);
+    await stop(n3);
+    n3.start();
     await until("n3 serves the log", () => fetch(`${n3.url}/v1/logs/old`).then(({ ok }) => ok, () => false));
     await using restarted = await open(n3.url);
     expect(await restarted.log("new").create()).toMatchObject({ created: true, group: "third" });

@@ -1,13 +1,10 @@
-/** Nodes without a role in a group follow its log while an earlier release runs, and leave it after the upgrade. */
+/** Nodes without a role in a group follow its log in c2bd5cb, and leave it after the upgrade. */
 import { expect } from "bun:test";
 import { open } from "../../mod.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
-import { RealCluster, type RealNode, sourceCommand } from "../harness/real_cluster.ts";
-import { restart } from "../harness/regions.ts";
-import { testedBinary } from "../harness/tested_binary.ts";
+import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
 import { until } from "../harness/until.ts";
-
-const current = testedBinary ?? sourceCommand;
+import { restart } from "./kit.ts";
 
 /** How far the node has the log of each group. */
 async function decidedAt(node: RealNode): Promise<number[]> {
@@ -16,12 +13,12 @@ async function decidedAt(node: RealNode): Promise<number[]> {
 }
 
 needsRelease("c2bd5cb")(
-  "a ring passes through proposers until the last node is upgraded, and restarts need no configuration group",
+  "a ring passes through proposers until the upgrade, and restarts need no configuration group",
   async () => {
     await using older = await OlderRelease.of("c2bd5cb");
     await using cluster = await RealCluster.start({
       nodes: 4,
-      commands: [older.command, current, current, current],
+      command: older.command,
       groups: [
         '[groups.a]\nacceptors = ["n1", "n2"]\nlearners = ["n1", "n2"]\nring = ["n1", "n4", "n2"]\nshape = "ring"\nkeys = { to = "m" }',
         '[groups.b]\nacceptors = ["n3"]\nlearners = ["n3", "n4"]\nkeys = { from = "m" }',
@@ -43,7 +40,7 @@ needsRelease("c2bd5cb")(
       );
     }
 
-    await restart(n1, current);
+    await restart(cluster.nodes);
     for (const [node, group] of [[n1, 1], [n2, 1], [n3, 0], [n4, 0]] as const) {
       await until(`${node.name} has left the other group`, async () => (await decidedAt(node))[group] === 0);
     }

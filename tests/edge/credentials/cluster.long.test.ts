@@ -9,9 +9,10 @@ import { failure } from "../../harness/failure.ts";
 import { needsRelease, OlderRelease } from "../../harness/older_release.ts";
 import { freePorts } from "../../harness/ports.ts";
 import { Running, runProgram } from "../../harness/program.ts";
-import { RealCluster, type RealNode, sourceCommand } from "../../harness/real_cluster.ts";
+import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
 import { until } from "../../harness/until.ts";
 import { grants, lastItem, root, sender, statusOf, tokenFor } from "./callers.ts";
+import { restart } from "../../upgrade/kit.ts";
 
 const unknown = `ct1_${"A".repeat(43)}`;
 const env = { CARILLON_LISTEN_TOKEN: root };
@@ -133,12 +134,12 @@ test("three nodes: new tokens, revocation, and what works without a quorum", asy
 }, 180_000);
 
 needsRelease("c2bd5cb")(
-  "tokens can be created once the last node is upgraded, and can invite nodes",
+  "tokens can be created after an upgrade, and can invite nodes",
   async () => {
     await using older = await OlderRelease.of("c2bd5cb");
     await using cluster = await RealCluster.start({
       durability: "async",
-      commands: [sourceCommand, sourceCommand, older.command],
+      command: older.command,
       beforeStart: (nodes) => Promise.resolve(nodes.forEach((node) => node.env = env)),
     });
     const [n1, , n3] = cluster.nodes as [RealNode, RealNode, RealNode];
@@ -148,18 +149,8 @@ needsRelease("c2bd5cb")(
       expect(await statusOf(sender(url, root)("PUT /v1/kv/a", "x", key))).toBe(201);
       expect(await statusOf(sender(url, unknown)("GET /v1/kv/a"))).toBe(401);
     }
-    const refusal = await failure(tokenFor(admin, "app", ["keys *=read"]));
-    expect(refusal).toMatchObject({
-      code: "joining",
-      outcome: "none",
-      message: expect.stringContaining("upgraded"),
-    });
+    await restart(cluster.nodes);
     await Array.fromAsync(admin.admin.backup());
-
-    n3.signal("SIGTERM");
-    await n3.exited();
-    n3.start(sourceCommand);
-    await cluster.ready();
     const token = await until(
       "a token is created",
       () => tokenFor(admin, "app", ["keys *=read"]).catch(() => null),

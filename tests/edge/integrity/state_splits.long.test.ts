@@ -6,6 +6,7 @@ import { carillon, ownCopy, put, succeed } from "../../harness/operator.ts";
 import { needs } from "../../harness/prerequisite.ts";
 import { RealCluster, type RealNode, sourceCommand } from "../../harness/real_cluster.ts";
 import { until } from "../../harness/until.ts";
+import { stop } from "../../upgrade/kit.ts";
 
 const text = (node: RealNode, path: string): Promise<string> =>
   fetch(node.url + path).then((response) => response.text(), () => "");
@@ -46,7 +47,8 @@ needs(
       return readdirSync(n3.directory).some((file) => /^checkpoint-main-[0-9a-f]+$/.test(file));
     }, 60_000);
 
-    for (const node of [n3, n1, n2]) await restart(node, sourceCommand);
+    await stop(n1, n2, n3);
+    for (const node of cluster.nodes) node.start(sourceCommand);
     await until("n3 has repaired itself", async () => await metric(n3, "repairs_total") === 1, 60_000);
     await until(
       "all agree",
