@@ -40,7 +40,7 @@ import type { Replica } from "./replica/replica.ts";
 import { Requests } from "./replica/requests.ts";
 import { Replicas, type ReplicaStats } from "./replica/replicas.ts";
 import { Sources, type StreamContext } from "./stream/shared.ts";
-import { OutcomeQueries } from "./replica/outcome_queries.ts";
+import { OutcomeQueries } from "./replica/unvoted/outcome_queries.ts";
 import { Upgraded } from "./call/upgraded.ts";
 import { postponeQueues } from "./queue/postponement.ts";
 
@@ -264,8 +264,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     linearizablePosition: (ranges, options) => linearizablePosition(context, ranges, options),
     commands: (groups, options) => commands(context, groups, options),
     backup: (options) => takeBackup(context, options),
-    applyRetention: (now, coordinatorOf) =>
-      applyRetention(context, coordinatorOf, now),
+    applyRetention: (now, coordinatorOf) => applyRetention(context, coordinatorOf, now),
     expiry,
     position: () => formatPosition(replicas.position()),
     commandLevel: () => upgraded.level,

@@ -58,7 +58,9 @@ export class AuditTrail {
   async record<T>(request: AuditedRequest, run: () => Promise<T>): Promise<T> {
     const begun = this.#begin(request);
     // Proposed before the change and in the same group, so that a crash right after the change leaves a record.
-    this.#options.kv?.insert(prefix + begun.id, { json: { format, ...begun } }, { timeoutMs }).catch(() => {});
+    this.#options.kv?.insert(prefix + begun.id, { json: { format, ...begun } }, { timeoutMs }).catch(
+      () => {},
+    );
     try {
       const result = await run();
       await this.#finish({ ...begun, outcome: "applied" });

@@ -24,11 +24,7 @@ import type { Logs } from "../log/logs.ts";
 import { parseConsumer } from "../log/names.ts";
 import { parseFrom, pastTail } from "../log/offsets.ts";
 import { queueService } from "../machines/command.ts";
-import {
-  encodeForget,
-  encodeSeek,
-  encodeTake,
-} from "../machines/queue/command.ts";
+import { encodeForget, encodeSeek, encodeTake } from "../machines/queue/command.ts";
 import { type Consumer as State, delayedMax, openMax } from "../machines/queue/consumer.ts";
 import { parseDelays } from "./delays.ts";
 import { OneJob, parseJobId } from "./job.ts";

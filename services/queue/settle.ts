@@ -23,11 +23,7 @@ import { Hash } from "../memory/hash.ts";
 import { toBase64Url } from "../memory/text.ts";
 import { queueService } from "../machines/command.ts";
 import { encodeAppend, generationOf, type Homed, plainName } from "../machines/log/command.ts";
-import {
-  deadLettersOf,
-  type Disposition,
-  encodeSettle,
-} from "../machines/queue/command.ts";
+import { deadLettersOf, type Disposition, encodeSettle } from "../machines/queue/command.ts";
 import { failureOf, type JobId } from "./job.ts";
 import type { DispositionResult, QueueResult } from "../machines/queue/machine.ts";
 

@@ -34,7 +34,7 @@ import { Replica } from "./replica.ts";
 import type { Requests } from "./requests.ts";
 import { DataFiles, type DataFilesOptions } from "../machines/store/data_files.ts";
 import { TxnMachine } from "../machines/txn/machine.ts";
-import { Decider } from "./decider.ts";
+import { Decider } from "./unvoted/decider.ts";
 
 /** What one replica holds; for metrics. */
 export interface ReplicaStats {

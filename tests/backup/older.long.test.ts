@@ -23,11 +23,11 @@ withOlderRelease(
     const backup = await (await fetch(`${source.url}/v1/backup`)).bytes();
 
     await using client = await open(oldUrl);
-      expect(await runProgram(["backup", "restore", "-", "--url", oldUrl], { input: backup })).toMatchObject({
-        code: 0,
-        stderr: expect.stringContaining("3 records have a new timestamp"),
-      });
-      expect(await client.log("jobs").consumers()).toMatchObject([{ name: "worker", waiting: 3 }]);
+    expect(await runProgram(["backup", "restore", "-", "--url", oldUrl], { input: backup })).toMatchObject({
+      code: 0,
+      stderr: expect.stringContaining("3 records have a new timestamp"),
+    });
+    expect(await client.log("jobs").consumers()).toMatchObject([{ name: "worker", waiting: 3 }]);
     const tail = ["log", "tail", "jobs", "--count", "3", "--url"];
     expect((await runProgram([...tail, oldUrl])).stdout).toBe("a\nb\nc\n");
     expect((await runProgram([...tail, source.url], { command: older!.command })).stdout).toBe("a\nb\nc\n");

@@ -27,33 +27,33 @@ const allAtOnce: Upgrade = async (nodes, progress) => {
 };
 
 for (const [commit, upgrade] of [["3731bca9", nodeByNode], ["c2bd5cb", allAtOnce]] as const) {
-needsRelease(commit)(
-  `commands for two groups stay atomic through an upgrade from ${commit}, and then an outage stays local`,
-  async () => {
-    // Before the load starts, because building takes a while.
-    builtCommand();
-    await using older = await OlderRelease.of(commit);
-    await using regions = await Regions.start(["fra", "iad"], { command: older.command });
-    const pairs = await startPairs(regions);
-    using _ = { [Symbol.dispose]: () => pairs.forEach((load) => load.abandon()) };
-    const order = [0, 1, 2].flatMap((place) =>
-      regions.names.map((region) => regions.nodesOf(region)[place]!)
-    );
-    await upgrade(order, () => pairs[0]!.progress(2));
-    for (const node of order) await reachesLevel(node, 3);
+  needsRelease(commit)(
+    `commands for two groups stay atomic through an upgrade from ${commit}, and then an outage stays local`,
+    async () => {
+      // Before the load starts, because building takes a while.
+      builtCommand();
+      await using older = await OlderRelease.of(commit);
+      await using regions = await Regions.start(["fra", "iad"], { command: older.command });
+      const pairs = await startPairs(regions);
+      using _ = { [Symbol.dispose]: () => pairs.forEach((load) => load.abandon()) };
+      const order = [0, 1, 2].flatMap((place) =>
+        regions.names.map((region) => regions.nodesOf(region)[place]!)
+      );
+      await upgrade(order, () => pairs[0]!.progress(2));
+      for (const node of order) await reachesLevel(node, 3);
 
-    // This also checks every command since the start.
-    const { served, refused, trimmedMessages } = await rideOut(regions, pairs, {
-      mode: "killed",
-      lost: "iad",
-      forMs: 0,
-      bytes: 0,
-      restarted: regions.nodesOf("fra").slice(0, 1),
-    });
-    expect([...served.failures, ...refused.failures].map(describeIncident)).toEqual([]);
-    expect([...served.durations.keys()]).toContainValues(["put", "get", "append", "expiry"]);
-    expect(trimmedMessages).toBe(0);
-  },
-  180_000,
-);
+      // This also checks every command since the start.
+      const { served, refused, trimmedMessages } = await rideOut(regions, pairs, {
+        mode: "killed",
+        lost: "iad",
+        forMs: 0,
+        bytes: 0,
+        restarted: regions.nodesOf("fra").slice(0, 1),
+      });
+      expect([...served.failures, ...refused.failures].map(describeIncident)).toEqual([]);
+      expect([...served.durations.keys()]).toContainValues(["put", "get", "append", "expiry"]);
+      expect(trimmedMessages).toBe(0);
+    },
+    180_000,
+  );
 }

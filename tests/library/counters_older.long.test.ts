@@ -27,5 +27,8 @@ needsRelease("c2bd5cb")("the numbers of c2bd5cb are replayed as that release rou
   }
   // New commands do not round.
   await client.kv.put("big", "1798278752565000001");
-  await expect(client.txn().max("big", 1).commit()).rejects.toMatchObject({ code: "bad-request", outcome: "none" });
+  await expect(client.txn().max("big", 1).commit()).rejects.toMatchObject({
+    code: "bad-request",
+    outcome: "none",
+  });
 }, 120_000);

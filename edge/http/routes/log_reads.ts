@@ -78,12 +78,7 @@ export async function readLog(
   const log = service.log(name);
   if (wait !== undefined) admittedOf(request)?.linger();
   if (streams) {
-    return streamLog(log, server, request, { format,
-      follows,
-      echoesIds,
-      options,
-      limit: limit ?? Infinity,
-    });
+    return streamLog(log, server, request, { format, follows, echoesIds, options, limit: limit ?? Infinity });
   }
   if (limit !== undefined || format === "cbor") {
     options.limit = format === "cbor" ? Math.min(limit ?? limits.pageItems, cborPageItems) : limit!;

@@ -92,7 +92,9 @@ export function encodeTake(
   },
   by: Micros | null = null,
 ): Uint8Array {
-  const writer = by === null ? begin(opTakeV2, log, consumer, 11) : begin(opTakeBy, log, consumer, 18).u53(by);
+  const writer = by === null
+    ? begin(opTakeV2, log, consumer, 11)
+    : begin(opTakeBy, log, consumer, 18).u53(by);
   return writer.u16(limit).u53(leaseMicros).u16(triesMax).out;
 }
 

@@ -9,7 +9,7 @@ import {
   replaceNode,
   setGroup,
 } from "../../../edge/cluster/changes.ts";
-import { type ClusterDocument, movesOf, initialDocument, withMeta } from "../../../edge/cluster/document.ts";
+import { type ClusterDocument, initialDocument, movesOf, withMeta } from "../../../edge/cluster/document.ts";
 import {
   addGroup,
   advanceMove,

@@ -5,7 +5,7 @@ import { parseTopology, type Topology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { clusterStatus } from "../../../edge/health/status.ts";
 import { adoptDirectory } from "../../../edge/journal/superblock.ts";
-import { Decider } from "../../../services/replica/decider.ts";
+import { Decider } from "../../../services/replica/unvoted/decider.ts";
 import { failure } from "../../harness/failure.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
 import { regionalTopology } from "../../harness/virtual_regions.ts";

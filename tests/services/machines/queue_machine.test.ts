@@ -6,10 +6,7 @@ import { Prng } from "../../../core/prng.ts";
 import { encodeAppend, encodeDeleteLog, encodeTrim } from "../../../services/machines/log/command.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
-import {
-  type Disposition,
-  encodeForget,
-} from "../../../services/machines/queue/command.ts";
+import { type Disposition, encodeForget } from "../../../services/machines/queue/command.ts";
 import { QueueMachine, type QueueResult } from "../../../services/machines/queue/machine.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
 import { Assembler } from "../../../services/machines/restore.ts";
@@ -243,7 +240,10 @@ test("no finished record is redelivered and no other is lost, across checkpoints
       } else if (chance < 0.97) {
         const next = random.below(count + 1);
         const unfinished = Array.from({ length: random.below(4) }, () => random.below(count + 1));
-        expect(both(encodeOlderSeek("l", "c", { offset: next }, unfinished))).toEqual({ kind: "sought", next });
+        expect(both(encodeOlderSeek("l", "c", { offset: next }, unfinished))).toEqual({
+          kind: "sought",
+          next,
+        });
         done.clear();
         held.clear();
         for (let offset = 0; offset < next; offset++) if (!unfinished.includes(offset)) done.add(offset);

@@ -5,16 +5,16 @@
  * checkpoint knows the decision. If the node lacks a replica of some group, it has queried the outcome beforehand
  * (see outcome_queries.ts).
  */
-import type { GroupId } from "../../core/ids.ts";
-import { before, comparePositions, formatPosition, type Position } from "../../core/position.ts";
-import { binaryBytes, Reader } from "../memory/bytes.ts";
-import type { Replica } from "./replica.ts";
-import type { Operation } from "../machines/txn/command.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { before, comparePositions, formatPosition, type Position } from "../../../core/position.ts";
+import { binaryBytes, Reader } from "../../memory/bytes.ts";
+import type { Replica } from "../replica.ts";
+import type { Operation } from "../../machines/txn/command.ts";
 import { type OutcomeQuery, type OutcomeResponse, type Refused, refusedBytes } from "./outcome_notes.ts";
-import { claimsOf } from "../machines/txn/dry_run.ts";
-import type { TxnMachine } from "../machines/txn/machine.ts";
-import { ReadBudget, readLimitOf } from "../machines/txn/reads.ts";
-import type { Failed, Rejection, TxnDecider, TxnDecision } from "../machines/txn/decision.ts";
+import { claimsOf } from "../../machines/txn/dry_run.ts";
+import type { TxnMachine } from "../../machines/txn/machine.ts";
+import { ReadBudget, readLimitOf } from "../../machines/txn/reads.ts";
+import type { Failed, Rejection, TxnDecider, TxnDecision } from "../../machines/txn/decision.ts";
 
 interface Participant {
   readonly replica: Replica;

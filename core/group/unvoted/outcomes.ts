@@ -4,10 +4,10 @@
  * recorded the outcome: after a restart, the others would need the copy to determine the outcome
  * again.
  */
-import type { Context } from "./context.ts";
-import type { JournalRecord } from "./effects.ts";
-import type { Group } from "./group/group.ts";
-import type { GroupId, Instance, Lsn, Millis } from "./ids.ts";
+import type { Context } from "../../context.ts";
+import type { JournalRecord } from "../../effects.ts";
+import type { Group } from "../group.ts";
+import type { GroupId, Instance, Lsn, Millis } from "../../ids.ts";
 
 type Locations = ReadonlyMap<GroupId, Instance>;
 

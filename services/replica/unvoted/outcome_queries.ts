@@ -3,11 +3,11 @@
  * replicas of a group reach the same decision, so any node that has passed the transactions can respond, and one
  * response covers everything it has passed. Nodes that replicate all groups never wait for others.
  */
-import type { BlockedSubscription } from "../../core/effects.ts";
-import type { GroupId, NodeId } from "../../core/ids.ts";
-import { comparePositions } from "../../core/position.ts";
-import { groupById } from "../../core/topology.ts";
-import type { Orderer } from "./orderer.ts";
+import type { BlockedSubscription } from "../../../core/effects.ts";
+import type { GroupId, NodeId } from "../../../core/ids.ts";
+import { comparePositions } from "../../../core/position.ts";
+import { groupById } from "../../../core/topology.ts";
+import type { Orderer } from "../orderer.ts";
 import {
   decodeNote,
   encodeQuery,

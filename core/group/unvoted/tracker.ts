@@ -9,10 +9,10 @@
  * command, the node's replicas resume from a checkpoint (`#forget`). It then writes a `base`, so
  * that no restart finds the command again.
  */
-import type { Context } from "./context.ts";
-import type { JournalRecord } from "./effects.ts";
-import type { Batch, Entry } from "./entry.ts";
-import type { Group } from "./group/group.ts";
+import type { Context } from "../../context.ts";
+import type { JournalRecord } from "../../effects.ts";
+import type { Batch, Entry } from "../../entry.ts";
+import type { Group } from "../group.ts";
 import {
   type GroupId,
   type Instance,
@@ -21,15 +21,15 @@ import {
   type NodeId,
   type Origin,
   origin,
-} from "./ids.ts";
+} from "../../ids.ts";
 import {
   multiGroupBatch,
   type MultiGroupHeader,
   type MultiGroupPart,
   readMultiGroup,
-} from "./multi_group.ts";
-import type { Trace } from "./message.ts";
-import { Outcomes } from "./multi_group_outcomes.ts";
+} from "../../multi_group.ts";
+import type { Trace } from "../../message.ts";
+import { Outcomes } from "./outcomes.ts";
 
 interface Open {
   readonly header: MultiGroupHeader;

@@ -5,9 +5,9 @@
  *   response: 2 u8 · group u16 · up to 10 bytes · forgotten 10 bytes · count u32 ·
  *             each: position 10 bytes · length u32 · outcome
  */
-import type { GroupId } from "../../core/ids.ts";
-import type { Position } from "../../core/position.ts";
-import { positionBytes, Reader, Writer } from "../memory/bytes.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import type { Position } from "../../../core/position.ts";
+import { positionBytes, Reader, Writer } from "../../memory/bytes.ts";
 
 /**
  * Asks which transactions after `after` had no effect. The response may wait until all outcomes up to `upTo` are
