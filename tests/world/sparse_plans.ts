@@ -8,7 +8,7 @@ import { defaultPolicy, type RegionalTopology } from "../../edge/cluster/regions
 import type { LogSelection } from "../../services/log/selection.ts";
 import type { Prng } from "../sim/prng.ts";
 import { harmless } from "./datagrams.ts";
-import { drawFaults, type FaultKind } from "./fault.ts";
+import { drawFaults, type Fault, type FaultKind } from "./fault.ts";
 import type { Membership } from "./members.ts";
 import { addressOf, type NetworkFaults } from "./network.ts";
 import type { Plan, Work } from "./plan.ts";
@@ -85,6 +85,35 @@ export function sparse(plan: Plan, prng: Prng): Plan {
     // On a slow or lossy network, the cluster takes most of so short a run to start.
     ...prng.split("network").chance(0.75) && { network: goodNetwork(plan) },
     work: { ...workOf(plan, chosen), thinkMs: 120, visitors: 1 },
+  };
+}
+
+/** Busy clients whose writes are forwarded to one of three replicas, while those keep losing their replies. */
+export function sparseCalls(plan: Plan, prng: Prng): Plan {
+  const nodes = [1, 2, 3, 4, 5].map((id) => ({ id, name: `n${id}`, link: addressOf(id) }));
+  const placed = [["n1", "n2", "n3"], ["n2", "n3", "n4"], ["n1", "n4", "n5"]]
+    .map((acceptors, index) => ({ ...groups[index]!, acceptors, learners: acceptors }));
+  const safetyMs = 2_000;
+  const faults: Fault[] = [];
+  for (let at = 700; at < safetyMs; at += prng.range(100, 400)) {
+    const target = prng.pick(nodes).id;
+    faults.push({ at, kind: "cut", shape: "mute", target, lastsMs: prng.range(5, 40), breaks: true });
+    // Only a restart breaks a link over UDP.
+    if (prng.chance(0.5)) faults.push({ at: at + 5, kind: "crash", target, how: "kill", downMs: 1 });
+  }
+  const writers = clients.filter(([[kind]]) => ["logs", "counts", "outcomes"].includes(kind!));
+  return {
+    ...plan,
+    ...economical(plan),
+    isSparse: true,
+    topology: withMeta(parseTopology({ cluster: "world", nodes, groups: placed })),
+    network: goodNetwork(plan),
+    durability: "sync",
+    permanentFault: "none",
+    safetyMs,
+    faults,
+    moves: [],
+    work: { ...workOf(plan, writers), appenders: 4, thinkMs: 10, visitors: 1 },
   };
 }
 

@@ -49,6 +49,7 @@ const attempts: Readonly<Record<string, readonly [Right | "never", Attempt]>> = 
     "never",
     ({ kv }, prefix, options) => kv.scan({ prefix: prefix.slice(0, -1), ...options }),
   ],
+  "a longer scan": ["never", ({ kv }, start, options) => kv.scan({ start, end: `${start[0]}.`, ...options })],
   "put": ["write", ({ kv }, prefix, options) => kv.put(`${prefix}k`, "1", options)],
   "increment": ["write", ({ kv }, prefix, options) => kv.increment(`${prefix}k`, 1, options)],
   "add": ["write", ({ kv }, prefix, options) => kv.add(`${prefix}added/`, "1", options)],
@@ -138,6 +139,7 @@ export class Tenants implements Users {
           return demand(isAllowed, "access", say("has allowed what no grant covers"));
         }
         demand(reply.code !== "forbidden" || !isAllowed, "access", say("has forbidden what is granted"));
+        demand(reply.code !== "not-found" || isAllowed, "access", say("has looked for what no grant covers"));
         const isValid = stored === null && number === this.#current;
         demand(reply.code !== "unauthenticated" || !isValid, "access", say("has refused a valid token"));
       }));
