@@ -80,7 +80,7 @@ export class Client {
 
   /** When a node gave the response that this client has just got, or a moment later. */
   get answeredAt(): Millis {
-    return this.#isEmbedded ? this.now : this.#world.fronts.answeredAt;
+    return this.#isEmbedded || this.underWay.size > 0 ? this.now : this.#world.fronts.answeredAt;
   }
 
   async pause(meanMs: Millis): Promise<void> {

@@ -59,10 +59,10 @@ export function openAt<T>(
   }
 }
 
-/** Whether a node has ended a stream because it learns other groups now, or withholds a replica after a loss. */
+/** Whether a node has ended a stream because it lacks a group and reaches no replica, or withholds one after a loss. */
 export function mayHaveLeft({ plan: { learnerChanges = [] }, faults }: World, error: unknown): boolean {
   if (!(error instanceof CarillonError)) return false;
-  return learnerChanges.length > 0 && error.code === "unreachable" ||
+  return learnerChanges.length > 0 && ["unreachable", "no-quorum"].includes(error.code) ||
     faults.dataLoss.mayLoseWrites && error.code === "joining";
 }
 
