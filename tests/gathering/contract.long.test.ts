@@ -10,9 +10,6 @@ const groups = [
   { name: "right", acceptors: ["right1"], learners: ["right1"], keys: [{ from: "m" }] },
 ];
 
-/** Most of a story's time is spent waiting for its cluster to start. */
-const concurrency = 4;
-
 /** These describe the usual contract's cluster, which has one node and a spanning group. */
 const notApplicable = /status names the node|an invalid transaction is refused/;
 
@@ -28,11 +25,9 @@ test("an embedded node without data keeps the contract", async () => {
   const stories = takeTests().filter(({ name }) => !notApplicable.test(name));
   expect(stories.length).toBeGreaterThan(30);
   const failures: string[] = [];
-  await Promise.all(Array.from({ length: concurrency }, async () => {
-    for (let story = stories.shift(); story !== undefined; story = stories.shift()) {
-      const { name, body } = story;
-      await Promise.resolve(body()).catch((error: Error) => failures.push(`${name}: ${error.message}`));
-    }
-  }));
+  // One at a time, because each story has its own simulation.
+  for (const { name, body } of stories) {
+    await Promise.resolve(body()).catch((error: Error) => failures.push(`${name}: ${error.message}`));
+  }
   expect(failures).toEqual([]);
 }, 300_000);
