@@ -7,6 +7,7 @@ import { type CarillonWithAdmin, open } from "../../mod.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { type Name, names, RecordedCluster, secrets } from "../harness/recorded_cluster.ts";
 import { until } from "../harness/until.ts";
+import { protocols } from "../world/work/adapters.ts";
 
 /** Each group is named after the prefix of its keys. No node has both, and n3 has neither. */
 const groups = [
@@ -110,6 +111,22 @@ async function useHttp(cluster: RecordedCluster, at: Name): Promise<void> {
   }
 }
 
+/** The keys of both adapters are in group b. */
+async function useAdapters(cluster: RecordedCluster, at: Name): Promise<void> {
+  const node = cluster.nodes.get(at)!;
+  for (const protocol of Object.values(protocols)) {
+    const send = async ({ path, body }: typeof protocol.read): Promise<Uint8Array> => {
+      const url = protocol.port === "etcd" ? node.etcdUrl! : cluster.url(at);
+      const headers = { authorization: `Bearer ${secrets.token}` };
+      return await (await fetch(url + path, { method: "POST", headers, body: body as BodyInit })).bytes();
+    };
+    const before = protocol.found(await send(protocol.read));
+    expect(protocol.isWritten(await send(protocol.write(at, before)))).toBe(true);
+    expect(protocol.found(await send(protocol.read)).value).toBe(at);
+  }
+  await node.kv.deleteRange({ start: "c" });
+}
+
 needsRelease("3731bca9")("every kind of call works at every node during a rolling upgrade", async () => {
   await using older = await OlderRelease.of("3731bca9");
   const { open: openOlder } = await older.library();
@@ -118,7 +135,11 @@ needsRelease("3731bca9")("every kind of call works at every node during a rollin
   await using cluster = await RecordedCluster.start({
     groups,
     releases: { n1: openOlder, n2: openOlder, n3: openOlder },
-    options: (name) => ({ data: join(root, name), durability: "async" }),
+    options: (name) => ({
+      data: join(root, name),
+      durability: "async",
+      etcd: { host: "127.0.0.1", port: 0 },
+    }),
   });
   const hasLevel = (level: number): Promise<boolean> =>
     Promise.all([...cluster.nodes.values()].map((node) => node.status()))
@@ -135,6 +156,7 @@ needsRelease("3731bca9")("every kind of call works at every node during a rollin
       await useEverything(cluster.nodes.get(name)!, `${upgraded}-${name}-embedded`);
       await useEverything(client, `${upgraded}-${name}-client`);
       await useHttp(cluster, name);
+      await useAdapters(cluster, name);
     }
     const { admin } = cluster.nodes.get("n3")!;
     const { kv } = cluster.nodes.get("n1")!;
