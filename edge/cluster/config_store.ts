@@ -18,6 +18,7 @@ import {
   type PublicKeys,
   readDocument,
 } from "./document.ts";
+import { assertChange } from "./invariants.ts";
 import { withAcceptorsRestored } from "./recovery.ts";
 import { silentIn } from "./placement.ts";
 
@@ -126,6 +127,7 @@ export class ConfigStore {
       }
       const view = this.#options.view();
       const next = make(withAcceptorsRestored(document, view), silentIn(view));
+      assertChange(document, next);
       if (next === document || dryRun) return next;
       const version = document.version + 1;
       const changed = { ...next, version, ...this.#options.isUnmixed?.() && { unmixedVersion: version } };

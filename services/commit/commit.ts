@@ -9,6 +9,7 @@
  *
  * The replicated state is in services/machines/parking.
  */
+import { assert } from "../../core/assert.ts";
 import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { keyedBit, stamp } from "../machines/command.ts";
@@ -89,8 +90,13 @@ export class AtomicCommit {
 
   /** Settles the command's request with one reply for each group, or fails it. Call the result when it has ended. */
   propose({ request, what, service, groups, bytes, partOf }: MultiGroupCommand): () => void {
+    // The last group is part of the command's position.
+    assert(
+      groups.every((group, index) => group > (groups[index - 1] ?? 0)),
+      "Cannot propose a command: its groups are not in ascending order",
+    );
     const parts = new Map(groups.map((group) => [group, stamp(partOf?.(group) ?? bytes, service, request)]));
-    const forget = this.#tally.expect(request, groups.length);
+    const forget = this.#tally.expect(request, groups);
     const cancel = this.#proposer.propose({ request, what, service: service % keyedBit, parts });
     return () => {
       forget();

@@ -2,6 +2,7 @@
  * A replica's side of a relayed command: proposes its group's part, and tells the entry node the group's vote, or that
  * there will be none. The entry node repeats a command after `missed`, so that must be certain.
  */
+import { assert } from "../../core/assert.ts";
 import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Origin, Stamp } from "../../core/ids.ts";
 import { comparePositions } from "../../core/position.ts";
@@ -148,6 +149,7 @@ export class Delegate {
   #sendMissed(result: Result, error?: CarillonError): void {
     const { replica: { home: group }, command, asker, late } = result;
     if (asker === null) return;
+    assert(result.vote === null, "Cannot report a miss: the group has cast its commit vote");
     result.asker = null;
     const failure = error && { failure: failureOf(error) };
     this.#options.courier.send(asker, {
@@ -167,6 +169,7 @@ export class Delegate {
     if (asker === null) return;
     result.asker = null;
     const { group, position: { major: stamp }, isYes, reply, reads, error } = result.vote!;
+    assert(!isYes || reply !== undefined, "Cannot send a commit vote: a yes has no result");
     const vote = { kind: "vote", group, stamp, isYes, reads } as const;
     if (reply === undefined) return courier.send(asker, { ...vote, failure: failureOf(error!) });
     if (reads === undefined || asker === orderer.origin) return courier.send(asker, { ...vote, reply });

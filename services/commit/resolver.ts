@@ -4,6 +4,7 @@
  * group's vote, and a vote that is still missing is queried. Any replica of a group may do this, and all reach the
  * same decision. A preferred node goes first only to save work; the others step in shortly afterwards.
  */
+import { assert } from "../../core/assert.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { comparePositions, type Position, start } from "../../core/position.ts";
 import { groupById, groupName, hasGroup, nextGroupOf } from "../../core/topology.ts";
@@ -253,6 +254,10 @@ export class Resolver {
   }
 
   #plan(replica: Replica, parked: Parked): void {
+    assert(
+      parked.decision !== null || isReadLock(parked),
+      "Cannot propose a decision: only a read lock may be given up without all commit votes",
+    );
     if (!this.#proposals.get(replica)?.push(parked)) this.#proposals.set(replica, [parked]);
   }
 
@@ -384,6 +389,7 @@ export class Resolver {
     if (frontier.cancel !== null) return;
     frontier.cancel = replica.confirm([], () => {
       frontier.cancel = null;
+      assert(comparePositions(frontier.passed, command.position) < 0, "Cannot move a frontier back");
       frontier.passed = command.position;
       if (command.voters !== undefined) this.changed(command as Voted);
     }, command.position);

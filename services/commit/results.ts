@@ -2,6 +2,7 @@
  * What this node's replicas know of recent relayed commands: their votes with the results, and who waits for them.
  * This is not replicated state, and never reaches the disk.
  */
+import { assert } from "../../core/assert.ts";
 import type { GroupId, Micros, Origin } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
 import { type CommandId, type GroupVote, nameOf } from "../machines/parking/parked.ts";
@@ -59,6 +60,10 @@ export class Results {
   }
 
   record(result: Result, vote: GroupVote): void {
+    assert(
+      vote.group === result.replica.home && comparePositions(vote.position, result.command.position) === 0,
+      "Cannot record a commit vote: it is for another group or attempt",
+    );
     result.vote = vote;
     this.#bytes += vote.reads?.bytes ?? 0;
   }

@@ -2,6 +2,7 @@
  * Collects the votes on this node's multi-group commands. They contain the whole response, so the caller gets it as
  * soon as the local replicas have voted, without waiting for the decision to be logged.
  */
+import { assert } from "../../core/assert.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
 import type { Requests } from "../replica/requests.ts";
@@ -10,7 +11,7 @@ import type { GroupVote, Reads } from "../machines/parking/parked.ts";
 import type { Reply } from "../machines/machine.ts";
 
 interface Open {
-  readonly groups: number;
+  readonly groups: readonly GroupId[];
   /** The newest vote of each group. A group that missed an attempt casts no vote, so that attempt never completes. */
   readonly votes: Map<GroupId, GroupVote>;
   first: Position | null;
@@ -25,7 +26,8 @@ export class Tally {
   }
 
   /** Returns a function that is to be called when the request has ended. */
-  expect(request: number, groups: number): () => void {
+  expect(request: number, groups: readonly GroupId[]): () => void {
+    assert(!this.#open.has(request), "Cannot collect the commit votes of a request twice");
     this.#open.set(request, { groups, votes: new Map(), first: null });
     return () => void this.#open.delete(request);
   }
@@ -34,16 +36,21 @@ export class Tally {
     const open = this.#open.get(request);
     if (open === undefined) return;
     const { position, group } = vote;
+    assert(open.groups.includes(group), "Cannot count a commit vote: the command does not address its group");
     if (open.first === null || comparePositions(position, open.first) < 0) open.first = position;
     if (comparePositions(open.votes.get(group)?.position ?? position, position) > 0) return;
     const votes = [...open.votes.set(group, vote).values()];
-    if (votes.length < open.groups || votes.some((one) => comparePositions(one.position, position) !== 0)) {
+    if (
+      votes.length < open.groups.length || votes.some((one) => comparePositions(one.position, position) !== 0)
+    ) {
       return;
     }
     this.#open.delete(request);
     const error = votes.find((one) => one.error !== undefined)?.error;
     if (error !== undefined) return this.#requests.fail(request, error);
-    for (const [home, reply] of repliesOf(votes, open.first)) this.#requests.settle(request, reply, home);
+    const replies = repliesOf(votes, open.first);
+    assert(replies.length === votes.length, "Cannot respond: every group must have one reply");
+    for (const [home, reply] of replies) this.#requests.settle(request, reply, home);
   }
 }
 

@@ -17,6 +17,7 @@
  *   frontier query:    23 u8 · asking group u16 · asked group u16 · position 10 bytes
  *   frontier response: 24 u8 · asking group u16 · asked group u16 · passed 10 bytes · groups u16 · each u16
  */
+import { assert } from "../../core/assert.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
 import { positionBytes, Reader, Writer } from "../memory/bytes.ts";
@@ -86,6 +87,7 @@ export function voteStatusOf(parking: Parking, passed: Position, command: Asked,
 
 /** Whether the command commits; null if that is not known yet. Takes one status for each of its groups. */
 export function decisionOf(statuses: readonly VoteStatus[]): boolean | null {
+  assert(statuses.length > 0, "Cannot decide a command that has no participants");
   const some = (wanted: VoteStatus["kind"]): boolean => statuses.some(({ kind }) => kind === wanted);
   if (some("committed")) return true;
   // An abort needs all votes too. Failed checks are reads, which must all be made before any group releases its keys. And

@@ -223,6 +223,7 @@ export class Parking implements Machine {
 
   /** Records whether all groups vote yes. This changes no replicated state, but may allow more votes to be computed. */
   decide(parked: Parked, commits: boolean, isVoid: boolean): void {
+    assert(parked.decision === null && parked.outcome === null, "Cannot decide a command twice");
     parked.decision = commits;
     parked.isVoid = isVoid;
     this.#speculation.advance([parked]);
@@ -397,6 +398,7 @@ export class Parking implements Machine {
 
   #voted(parked: Parked): void {
     const { position, vote } = parked;
+    assert(vote!.isYes || !parked.isEarlyYes, "Cannot vote no on a command after an early yes");
     this.events.changed(parked);
     if (!this.#wantsVote(parked)) return;
     const { isYes, result, reads } = vote!;

@@ -1,0 +1,71 @@
+/**
+ * What every change of the cluster configuration must preserve. A request that would break one of these rules is refused
+ * earlier, so a violation is a bug. It is caught before the document is written, since every node would adopt it.
+ */
+import { assert } from "../../core/assert.ts";
+import { allGroups, type GroupSpec, nextGroupOf } from "../../core/topology.ts";
+import { type ClusterDocument, isActive, type MoveProgress, movesOf } from "./document.ts";
+import { overlap } from "./ranges.ts";
+
+/** Checks only what has changed, so that a flaw in a stored document does not prevent its repair. */
+export function assertChange(before: ClusterDocument, after: ClusterDocument): void {
+  const nodes = new Set(before.nodes.map(({ id }) => id));
+  holds(
+    after.nextNode >= before.nextNode &&
+      after.nodes.every(({ id }) => nodes.has(id) || id >= before.nextNode && id < after.nextNode),
+    "a node id would be reused",
+  );
+  holds(nextGroupOf(after) >= nextGroupOf(before), "a group id could be reused");
+  const groups = new Map(allGroups(before).map((group) => [group.id, group]));
+  for (const group of allGroups(after)) {
+    const old = groups.get(group.id);
+    if (old === undefined) holds(group.id >= nextGroupOf(before), "a group id would be reused");
+    if (group !== old) assertQuorums(old, group);
+    if (group.keys !== old?.keys && group !== after.meta) assertOnlyOwner(after, group);
+  }
+  assertStages(movesOf(before), movesOf(after));
+  assertStages(before.logMoves ?? [], after.logMoves ?? []);
+  const active = movesOf(after).filter(isActive);
+  for (const move of active.filter(({ number }) => number > (before.moves ?? 0))) {
+    holds(active.every((other) => other === move || !overlap(move, other)), "two moves would overlap");
+  }
+}
+
+function assertQuorums(old: GroupSpec | undefined, { name, acceptors, q1, q2, epoch }: GroupSpec): void {
+  const { length } = acceptors;
+  holds(q1 + q2 > length && Math.max(q1, q2) <= length, `the quorums of group ${name} would not intersect`);
+  if (old === undefined) return;
+  const isSame = `${[q1, q2, acceptors]}` === `${[old.q1, old.q2, old.acceptors]}`;
+  const epochs = (epoch?.number ?? 0) - (old.epoch?.number ?? 0);
+  holds(epochs > 0 || epochs === 0 && isSame, `group ${name} would change its quorums without a newer epoch`);
+}
+
+function assertOnlyOwner({ groups }: ClusterDocument, group: GroupSpec): void {
+  const others = groups.flatMap((other) => other === group ? [] : other.keys);
+  holds(
+    group.keys.every((range) => others.every((other) => !overlap(range, other))),
+    `group ${group.name} would share keys with another`,
+  );
+}
+
+/** A move's stages never go back. Only a lost group can get a committed move cancelled. */
+function assertStages(before: readonly MoveProgress[], after: readonly MoveProgress[]): void {
+  const stages = ["copying", "committed", "cancelled", "reclaimed"];
+  for (const { number, stage = "committed", isOver, source, target } of after) {
+    holds(!isOver || stage === "committed", `move ${number} would be over without a commit`);
+    const old = before.find((move) => move.number === number);
+    if (old?.stage === undefined) continue;
+    holds(
+      stages.indexOf(stage) >= stages.indexOf(old.stage) && (isOver || !old.isOver),
+      `move ${number} would return to an earlier stage`,
+    );
+    holds(
+      old.stage !== "committed" || stage === "committed" || source !== old.source || target !== old.target,
+      `move ${number} would be cancelled after its commit`,
+    );
+  }
+}
+
+function holds(condition: boolean, otherwise: string): void {
+  assert(condition, `Cannot change the cluster: ${otherwise}; nothing was changed. Please report this bug`);
+}
