@@ -158,12 +158,15 @@ export class Contacts {
     if (this.#isFresh(contact)) contact.silentMs = 0;
   }
 
-  /** Adapts the margin after a batch. It grows in steps, so that a one-off pause does not delay later commands. */
-  onBatch(group: GroupId, isMissed: boolean): void {
+  /** The margin grows in steps, so that a one-off pause does not delay later commands. `late`: Infinity if not known. */
+  onMissed(group: GroupId, late: Micros): void {
     const contact = this.of(group);
-    contact.margin = isMissed
-      ? Math.min(2 * Math.max(contact.margin, marginMin), marginMax)
-      : contact.margin * 0.99;
+    contact.margin = Math.min(contact.margin + late, 2 * Math.max(contact.margin, marginMin), marginMax);
+  }
+
+  /** The way to a delegate has more jitter, so its margin decays more slowly. */
+  onKept(group: GroupId, isDirect: boolean): void {
+    this.of(group).margin *= isDirect ? 0.95 : 0.99;
   }
 
   #useLocal(group: GroupId, contact: Contact): boolean {

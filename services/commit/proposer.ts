@@ -50,6 +50,7 @@ interface Attempt {
 }
 
 interface Batch {
+  readonly isDirect: boolean;
   readonly sentMs: Millis;
   /** Commands whose attempt has not ended. */
   left: number;
@@ -200,7 +201,8 @@ export class Proposer {
     if (!batch.isMissed) {
       batch.isMissed = true;
       route.allowed = Math.ceil(route.allowed / 2);
-      this.#contacts.onBatch(group, true);
+      // A delegate only estimates how late a part is.
+      this.#contacts.onMissed(group, batch.isDirect ? late : Infinity);
     }
     this.#end(command);
     // Lateness beyond the round trip is a jump of the group's clock, which its last response already shows.
@@ -231,7 +233,7 @@ export class Proposer {
     if (route.queued.size > 0) this.#flushSoon();
     if (batch.isMissed || open.size > 0 || this.#isClosed) return;
     route.allowed = Math.min(route.allowed + 1, inFlightMax);
-    for (const group of route.groups) this.#contacts.onBatch(group, false);
+    for (const group of route.groups) this.#contacts.onKept(group, batch.isDirect);
   }
 
   #flushSoon(): void {
@@ -297,7 +299,7 @@ export class Proposer {
     const needed = Math.max(...contacts.map((contact) => earliestAt(contact, sentMs, isDirect))) + extra;
     const at = Math.max(needed, clock + 1, orderer.session.latest() + 1, this.#newest + 1);
     this.#newest = at + commands.length - 1;
-    const batch = { sentMs, left: commands.length, isMissed: false };
+    const batch = { sentMs, isDirect, left: commands.length, isMissed: false };
     route.inFlight.add(batch);
     const dueMs = sentMs + Math.max(...contacts.map(({ rttMs }) => rttMs)) + extra / 1_000 + orderingMs;
     commands.forEach((command, index) => {
