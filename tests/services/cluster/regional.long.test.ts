@@ -31,6 +31,8 @@ test(
     await using cluster = await start();
     const roundTrip = roundTripMs("fra", "sin");
     const { kv } = cluster.at(2);
+    await kv.put("fra/plain", "");
+    await cluster.sleep(1_000);
     using heartbeats = spyOn(Heartbeats.prototype, "onHeartbeat");
     const [transactions, locals, scans]: Promise<number>[][] = [[], [], []];
     for (let turn = 0; turn < 50; turn++) {
