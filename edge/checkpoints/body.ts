@@ -1,6 +1,6 @@
 /** Writes what a replica holds into a checkpoint, in blocks. */
 import { blockHeaderBytes, bodyBytesMax, type Chain } from "./blocks.ts";
-import type { Part } from "../data/part.ts";
+import type { PartialFile } from "../data/partial_file.ts";
 
 /** The source of a checkpoint's body. */
 export interface Contents {
@@ -19,7 +19,11 @@ const blocksWrittenLate = 16;
 /** The buffer of the previous checkpoint, reused for the next. */
 let spare: Uint8Array | null = null;
 
-export async function writeBody(part: Part, chain: Chain, { next, isLate, pause }: Contents): Promise<void> {
+export async function writeBody(
+  part: PartialFile,
+  chain: Chain,
+  { next, isLate, pause }: Contents,
+): Promise<void> {
   const blocks = spare ?? new Uint8Array(blocksWrittenLate * blockBytesMax);
   spare = null;
   try {

@@ -21,7 +21,7 @@ import {
   peekSuffix,
   pieceBytes,
 } from "./provider.ts";
-import { type Files, Part } from "../data/part.ts";
+import { type Files, PartialFile } from "../data/partial_file.ts";
 import { type Found, Puller, type PullerOptions } from "./puller.ts";
 
 /** Number of damaged peer files that are remembered. The set is cleared when it is full. */
@@ -117,7 +117,7 @@ export class Exchange {
    * Fetches the whole file without verifying it. Returns null on a transient failure. The bytes received are kept
    * for the next attempt, even across a restart.
    */
-  async download(replica: string, found: Found): Promise<Part | null> {
+  async download(replica: string, found: Found): Promise<PartialFile | null> {
     const part = await this.#options.store.receive(replica, found.position, found.bytes);
     const whole = this.#puller.fill(part, found).catch(async (error) => {
       await this.#options.store.discard(part);
@@ -154,7 +154,7 @@ export class Exchange {
       from.length > 1 ? from.map((node) => ({ bytes, from: [node] })) : []
     );
     for (const { bytes, from } of [...together, ...alone]) {
-      const part = await Part.create(this.#options.files, `${name}.part`);
+      const part = await PartialFile.create(this.#options.files, `${name}.part`);
       try {
         if (!await this.#puller.fill(part, { name, position: anyPosition, bytes, sources: from })) {
           if (this.#closed) return false;
@@ -183,7 +183,7 @@ export class Exchange {
     const others = await this.#copies(`data-${id}`, members);
     if (own === null && others.length === 0) return false;
     const items = (sum: number, size: number) => this.#copies(`item:${sum}:${size}`, members);
-    const part = await Part.create(files, `data-${id}.part`);
+    const part = await PartialFile.create(files, `data-${id}.part`);
     try {
       const lost = await salvage(data.tools, id, { own, others, items }, part);
       if (lost === null || this.#closed) return await part.discard().then(() => false);

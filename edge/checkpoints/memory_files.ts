@@ -1,6 +1,6 @@
 /** Files in memory, for a node without a disk. They are lost when the process ends. */
 import type { DiskFile } from "../runtime.ts";
-import type { Files } from "../data/part.ts";
+import type { Files } from "../data/partial_file.ts";
 
 class MemoryFile {
   #bytes = new Uint8Array(0);

@@ -6,7 +6,7 @@ import type { Clock } from "../runtime.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import { pieceBytes } from "./provider.ts";
 import type { CheckpointLimits } from "./limits.ts";
-import type { Part } from "../data/part.ts";
+import type { PartialFile } from "../data/partial_file.ts";
 
 /** A file that peers have. */
 export interface Found {
@@ -76,13 +76,13 @@ export class Puller {
   }
 
   /** Fetches the rest of the file. Returns false if the transfer was interrupted. */
-  async fill(part: Part, found: Found): Promise<boolean> {
+  async fill(part: PartialFile, found: Found): Promise<boolean> {
     const filled = this.#fill(part, found);
     this.#fills.add(filled);
     return await filled.finally(() => this.#fills.delete(filled));
   }
 
-  async #fill(part: Part, found: Found): Promise<boolean> {
+  async #fill(part: PartialFile, found: Found): Promise<boolean> {
     const before = part.bytes;
     const { clock, limits } = this.#options;
     const began = clock.now().mono;

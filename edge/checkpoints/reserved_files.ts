@@ -5,7 +5,7 @@
 import type { DiskFile } from "../runtime.ts";
 import { isDiskFull } from "../runtime/system_errors.ts";
 import type { Checkpointing } from "./checkpointing.ts";
-import type { Files } from "../data/part.ts";
+import type { Files } from "../data/partial_file.ts";
 
 export function reservedFiles(files: Files, node: Pick<Checkpointing, "isDiskFull" | "makeRoom">): Files {
   const withRoom = async (write: () => Promise<void>): Promise<void> => {

@@ -5,7 +5,7 @@
  */
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
-import type { Files } from "../data/part.ts";
+import type { Files } from "../data/partial_file.ts";
 import { sectorBytes } from "../journal/frame.ts";
 import type { Clock, DiskFile } from "../runtime.ts";
 

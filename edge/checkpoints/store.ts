@@ -11,7 +11,7 @@ import type { Hash } from "../data/table.ts";
 import { describeSystemError } from "../runtime/system_errors.ts";
 import { blockHeaderBytes, Chain, contentBytes, damaged, type Head, readHead, writeHead } from "./blocks.ts";
 import { type Contents, writeBody } from "./body.ts";
-import { type Files, Part } from "../data/part.ts";
+import { type Files, PartialFile } from "../data/partial_file.ts";
 
 export interface Stored {
   readonly replica: string;
@@ -150,7 +150,7 @@ export class CheckpointStore {
 
   async write(head: Omit<Head, "cluster" | "isOld">, contents: Contents): Promise<Stored> {
     const file = fileName(head.replica, head.position);
-    const part = await Part.create(this.#files, `${file}.part`);
+    const part = await PartialFile.create(this.#files, `${file}.part`);
     const chain = new Chain(this.#hash);
     try {
       const writer = new Writer();
@@ -170,7 +170,7 @@ export class CheckpointStore {
    * complete file. An earlier attempt at the same file is kept as far as its checksums are valid. Attempts at other
    * files are deleted.
    */
-  async receive(replica: string, position: Position, bytes: number): Promise<Part> {
+  async receive(replica: string, position: Position, bytes: number): Promise<PartialFile> {
     const name = `${fileName(replica, position)}.${bytes}.part`;
     if (!this.#isInstalling) await this.#files.preallocate(takeoverFile, 0);
     this.#isInstalling = true;
@@ -178,7 +178,9 @@ export class CheckpointStore {
     await this.#dropFetched(replica, name);
     const whole = known ? await this.#wholeBytes(name, replica, position) : 0;
     if (!known) this.#fetched.push({ replica, position, name });
-    return whole === 0 ? await Part.create(this.#files, name) : await Part.resume(this.#files, name, whole);
+    return whole === 0
+      ? await PartialFile.create(this.#files, name)
+      : await PartialFile.resume(this.#files, name, whole);
   }
 
   /** Registers a complete file as a checkpoint. Deletes all but the two newest, and any partly fetched files. */
@@ -204,7 +206,7 @@ export class CheckpointStore {
   }
 
   /** Deletes a partial file that is useless or does not fit on the disk. */
-  async discard(part: Part): Promise<void> {
+  async discard(part: PartialFile): Promise<void> {
     this.#fetched = this.#fetched.filter(({ name }) => name !== part.name);
     await part.discard();
   }

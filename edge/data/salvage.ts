@@ -5,7 +5,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { Reader } from "../../services/memory/bytes.ts";
 import type { Table } from "../../services/machines/checkpoint.ts";
-import type { Part } from "./part.ts";
+import type { PartialFile } from "./partial_file.ts";
 import { startOf, stretch } from "./directory.ts";
 import { endBytes, readEnd, readTableAsync } from "./table.ts";
 import type { Tools } from "./writer.ts";
@@ -37,7 +37,7 @@ export async function salvage(
   tools: Checks,
   id: string,
   sources: Sources,
-  part: Part,
+  part: PartialFile,
 ): Promise<number | null> {
   const { own, others } = sources;
   const copies = withMajority(own === null ? others : [own, ...others]);

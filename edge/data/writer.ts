@@ -1,6 +1,6 @@
 /** Writes a data file: items one after another, then their table. */
 import type { Table } from "../../services/machines/checkpoint.ts";
-import { type Files, Part } from "./part.ts";
+import { type Files, PartialFile } from "./partial_file.ts";
 import { sectorBytes } from "../journal/frame.ts";
 import { type Crc32, type Hash, readTableAsync, TableWriter } from "./table.ts";
 
@@ -29,21 +29,21 @@ let spare: Uint8Array | null = null;
 
 export class DataWriter {
   readonly #tools: Tools;
-  readonly #part: Part;
+  readonly #part: PartialFile;
   readonly #table = new TableWriter();
   #buffer: Uint8Array = spare ?? new Uint8Array(smallestBytes);
   #used = 0;
   /** Number of live items. */
   #written = 0;
 
-  private constructor(tools: Tools, part: Part) {
+  private constructor(tools: Tools, part: PartialFile) {
     this.#tools = tools;
     this.#part = part;
     spare = null;
   }
 
   static async create(tools: Tools, name: string): Promise<DataWriter> {
-    return new DataWriter(tools, await Part.create(tools.files, name));
+    return new DataWriter(tools, await PartialFile.create(tools.files, name));
   }
 
   /** Whether `flush` should be called before more items are added. */

@@ -9,7 +9,7 @@ import { CborReader } from "../codec/cbor_reader.ts";
 import { didYouMean } from "../suggest.ts";
 import { type Field, type Verb, verbs } from "./batch_verbs.ts";
 import { checkedType } from "./content_type.ts";
-import { isArray, isObject, type Part, partsOf, textAt } from "./json.ts";
+import { isArray, isObject, type Span, spansOf, textAt } from "./json.ts";
 import { objectOf, refuseField } from "./json_object.ts";
 import { badRequest, quote } from "./problems.ts";
 import type { Typed } from "./records.ts";
@@ -62,11 +62,11 @@ export function callsOfJson(body: Uint8Array): readonly unknown[] {
   const list = object.part("calls");
   if (list === undefined || !isArray(json, list)) return refuseField("calls", "a list");
   const calls: unknown[] = [];
-  for (const part of partsOf(json, list)) {
+  for (const part of spansOf(json, list)) {
     if (calls.length === batchCallsMax) throw tooMany();
     const fields: Record<string, unknown> = Object.create(null);
     let call: unknown = isObject(json, part) ? fields : null;
-    for (const field of call === null ? [] : partsOf(json, part)) {
+    for (const field of call === null ? [] : spansOf(json, part)) {
       const { key, from, to } = field;
       if (key in fields) call = new Invalid(`the field ${quote(key)} is given twice`);
       fields[key] = key === "json" || key === "by"
@@ -79,9 +79,9 @@ export function callsOfJson(body: Uint8Array): readonly unknown[] {
 }
 
 /** Text, a short value, or a list of texts. No field accepts anything else, and parsing it could take long. */
-function fieldAt(json: Uint8Array, part: Part): unknown {
+function fieldAt(json: Uint8Array, part: Span): unknown {
   const { from, to } = part;
-  if (isArray(json, part)) return Array.from(partsOf(json, part), (item) => textAt(json, item));
+  if (isArray(json, part)) return Array.from(spansOf(json, part), (item) => textAt(json, item));
   return textAt(json, part) ?? (to - from > 64 ? {} : JSON.parse(decoder.decode(json.subarray(from, to))));
 }
 

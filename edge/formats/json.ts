@@ -9,7 +9,7 @@
 export class NotJson extends Error {}
 
 /** The byte range of a value; `to` is exclusive. */
-export interface Part {
+export interface Span {
   /** The field's name in an object; "" in an array. */
   readonly key: string;
   readonly from: number;
@@ -30,7 +30,7 @@ export function checkJson(json: Uint8Array): void {
 }
 
 /** All of `json` without the white space around it, and without checking it. */
-export function wholeOf(json: Uint8Array): Part {
+export function wholeOf(json: Uint8Array): Span {
   let to = json.length;
   while (isSpace(json[to - 1])) to--;
   return { key: "", from: afterSpace(json, 0), to };
@@ -40,16 +40,16 @@ export function isSpace(byte: number | undefined): boolean {
   return byte === 0x20 || byte === 0x0a || byte === 0x0d || byte === 0x09;
 }
 
-export function isObject(json: Uint8Array, { from }: Part): boolean {
+export function isObject(json: Uint8Array, { from }: Span): boolean {
   return json[from] === brace;
 }
 
-export function isArray(json: Uint8Array, { from }: Part): boolean {
+export function isArray(json: Uint8Array, { from }: Span): boolean {
   return json[from] === bracket;
 }
 
 /** The text of a string; null if the value is not a string. */
-export function textAt(json: Uint8Array, { from, to }: Part): string | null {
+export function textAt(json: Uint8Array, { from, to }: Span): string | null {
   return json[from] === quote ? JSON.parse(utf8.decode(json.subarray(from, to))) : null;
 }
 
@@ -57,7 +57,7 @@ export function textAt(json: Uint8Array, { from, to }: Part): string | null {
  * The values of an object or array. Throws NotJson at the first syntax error, so the whole has been validated once the
  * iteration ends.
  */
-export function* partsOf(json: Uint8Array, { from, to: end }: Part): Generator<Part> {
+export function* spansOf(json: Uint8Array, { from, to: end }: Span): Generator<Span> {
   const close = closingOf(json[from]!);
   for (let at = afterSpace(json, from + 1), first = true;; first = false) {
     if (json[at] === close && at === end - 1) return;

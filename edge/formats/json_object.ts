@@ -4,18 +4,18 @@
  */
 import { didYouMean } from "../suggest.ts";
 import { decodeText, withoutMark } from "../text.ts";
-import { isArray, isObject, NotJson, type Part, partsOf, textAt, wholeOf } from "./json.ts";
+import { isArray, isObject, NotJson, type Span, spansOf, textAt, wholeOf } from "./json.ts";
 import { badRequest, quote } from "./problems.ts";
 
 export class JsonObject {
   readonly json: Uint8Array;
-  readonly #fields: Map<string, Part> = new Map();
+  readonly #fields: Map<string, Span> = new Map();
 
   /** `what`: the object's name in messages. Throws `bad-request` if `part` is not an object or has unknown fields. */
-  constructor(json: Uint8Array, part: Part, known: readonly string[], what: string) {
+  constructor(json: Uint8Array, part: Span, known: readonly string[], what: string) {
     this.json = json;
     if (!isObject(json, part)) throw badRequest(`Cannot read ${what}: not a JSON object`);
-    for (const field of partsOf(json, part)) {
+    for (const field of spansOf(json, part)) {
       const { key } = field;
       if (!known.includes(key)) {
         throw badRequest(
@@ -33,7 +33,7 @@ export class JsonObject {
   }
 
   /** Where the field's value is; undefined if the field is absent. */
-  part(field: string): Part | undefined {
+  part(field: string): Span | undefined {
     return this.#fields.get(field);
   }
 
@@ -50,7 +50,7 @@ export class JsonObject {
     const part = this.part(field);
     const texts: string[] = [];
     if (part === undefined || !isArray(this.json, part)) return refuseField(field, "a list of names");
-    for (const item of partsOf(this.json, part)) {
+    for (const item of spansOf(this.json, part)) {
       texts.push(textAt(this.json, item) ?? refuseField(field, "a list of names"));
       if (texts.length > max) break;
     }
@@ -69,10 +69,10 @@ export class JsonObject {
     if (part === undefined) return [];
     const refuse = (): never => refuseField(field, "a list of whole numbers from 0");
     if (!isArray(this.json, part)) return refuse();
-    return Array.from(partsOf(this.json, part), (item) => this.#whole(item) ?? refuse());
+    return Array.from(spansOf(this.json, part), (item) => this.#whole(item) ?? refuse());
   }
 
-  #whole({ from, to }: Part): number | null {
+  #whole({ from, to }: Span): number | null {
     // No whole number that is accepted is longer than 32 characters.
     const text = to - from > 32 ? "" : String.fromCharCode(...this.json.subarray(from, to));
     const value = /^[0-9]/.test(text) ? Number(text) : NaN;

@@ -4,7 +4,7 @@ import type { ServiceLimits } from "../../services/limits.ts";
 import { fromBase64 } from "../../services/memory/text.ts";
 import { cborItems } from "./cbor_items.ts";
 import { checkedType } from "./content_type.ts";
-import { checkJson, isArray, isSpace, partsOf } from "./json.ts";
+import { checkJson, isArray, isSpace, spansOf } from "./json.ts";
 import { JsonObject, jsonOf, objectOf, refuseField } from "./json_object.ts";
 import { badRequest } from "./problems.ts";
 
@@ -42,7 +42,7 @@ export function recordsField(body: JsonObject, limits: BatchLimits, isDated: boo
   const records = body.part("records");
   if (records === undefined || !isArray(json, records)) return refuseField("records", "a list");
   const fields = ["text", "json", "base64", "type", ...(isDated ? ["appendedAtMs"] : [])];
-  return atMost(partsOf(json, records), limits).map((part, index) => {
+  return atMost(spansOf(json, records), limits).map((part, index) => {
     const record = new JsonObject(json, part, fields, `record ${index}`);
     const appendedAtMs = record.wholeNumber("appendedAtMs");
     const content = contentOf(record, `record ${index}`);

@@ -10,7 +10,7 @@ import { fromBase64 } from "../../services/memory/text.ts";
 import { decodeCbor } from "../codec/cbor.ts";
 import { didYouMean } from "../suggest.ts";
 import { checkedType } from "./content_type.ts";
-import { isArray, isObject, type Part, partsOf, textAt } from "./json.ts";
+import { isArray, isObject, type Span, spansOf, textAt } from "./json.ts";
 import { objectOf, refuseField } from "./json_object.ts";
 import { badRequest, quote } from "./problems.ts";
 import type { Typed } from "./records.ts";
@@ -25,7 +25,7 @@ export function txnOfJson(body: Uint8Array): TxnSteps {
     if (part === undefined) return [];
     if (!isArray(object.json, part)) return refuseField(field, "a list");
     return Array.from(
-      partsOf(object.json, part),
+      spansOf(object.json, part),
       (one, index) => jsonItem(object.json, one, `${what} ${index}`, ranges),
     );
   };
@@ -288,10 +288,10 @@ const utf8 = new TextEncoder();
 const ranges: readonly string[] = ["range", "deleteRange"];
 
 /** `nested`: the fields that may hold an object. */
-function jsonItem(json: Uint8Array, part: Part, what: string, nested: readonly string[] = []): Item {
+function jsonItem(json: Uint8Array, part: Span, what: string, nested: readonly string[] = []): Item {
   if (!isObject(json, part)) throw badRequest(`Cannot read ${what}: not a JSON object`);
   const fields = new Map<string, unknown>();
-  for (const field of partsOf(json, part)) {
+  for (const field of spansOf(json, part)) {
     const { key, from, to } = field;
     if (fields.has(key)) throw badRequest(`Cannot use field ${quote(key)} of ${what}: it is given twice`);
     if (nested.includes(key) && isObject(json, field)) fields.set(key, jsonItem(json, field, what));
@@ -311,7 +311,7 @@ class JsonNumber {
 }
 
 /** Text, a number, true or null. Any other value is undefined, since only the field `json` accepts it. */
-function scalarAt(json: Uint8Array, part: Part): unknown {
+function scalarAt(json: Uint8Array, part: Span): unknown {
   const text = textAt(json, part);
   // No valid number is longer.
   if (text !== null || part.to - part.from > 64) return text ?? undefined;

@@ -42,7 +42,7 @@ const machineNames = [
 const workPerStep = 50_000;
 const pieceBytes = 32 << 10;
 
-type Part = { readonly name: string; readonly hash: () => Promise<string> };
+type HashedSection = { readonly name: string; readonly hash: () => Promise<string> };
 
 export class StateHasher {
   readonly #position: Position;
@@ -51,7 +51,7 @@ export class StateHasher {
   readonly #files: FilesView;
   readonly #logs: LogView[] = [];
   readonly #items: Items[] = [];
-  readonly #parts: readonly Part[];
+  readonly #parts: readonly HashedSection[];
   #work = 0;
   #isClosed = false;
 
@@ -84,7 +84,7 @@ export class StateHasher {
     for (const items of this.#items.splice(0)) items.close();
   }
 
-  #capture({ kind, number, state }: Section): Part {
+  #capture({ kind, number, state }: Section): HashedSection {
     const name = kind === machineKind
       ? machineNames[number] ?? `service ${number}`
       : kind === adoptedKind

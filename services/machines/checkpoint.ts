@@ -111,7 +111,7 @@ export class CheckpointItems implements Items {
   }
 }
 
-interface Part {
+interface SectionLoader {
   readonly kind: number;
   readonly number: number;
   readonly loader: Loader | ItemLoader;
@@ -125,9 +125,9 @@ export class CheckpointLoader implements Loader {
   readonly #files: DataFiles;
   readonly #list: FilesLoader;
   /** Empty before the version. */
-  #parts: readonly Part[] = [];
+  #parts: readonly SectionLoader[] = [];
   /** The parts that the checkpoint omits. */
-  readonly #missing: Part[] = [];
+  readonly #missing: SectionLoader[] = [];
   /** Version 2, in which the machine sections contain all items. */
   #isOld = false;
   #at = 0;
@@ -168,7 +168,7 @@ export class CheckpointLoader implements Loader {
     }
     const kind = bytes[at]!;
     const number = kind === 0 ? 0 : bytes[at + 1]! | bytes[at + 2]! << 8;
-    const isNext = (part: Part): boolean => part.kind === kind && part.number === number;
+    const isNext = (part: SectionLoader): boolean => part.kind === kind && part.number === number;
     const index = this.#parts.findIndex((part, index) =>
       index >= this.#at && (part.clear === null || isNext(part))
     );
@@ -229,7 +229,7 @@ export class CheckpointLoader implements Loader {
     for (const { loader } of this.#parts) loader.finish();
   }
 
-  #begin(found: number): readonly Part[] {
+  #begin(found: number): readonly SectionLoader[] {
     if (found !== version && found !== oldVersion) {
       throw corrupt(`its format is version ${found}, and this program supports ${oldVersion} and ${version}`);
     }

@@ -14,7 +14,7 @@ import {
 } from "../api/order.ts";
 
 /** The commands of a bucket that one region has delivered, by position, with the last round that received them. */
-type Part = Map<string, Received>;
+type RegionCommands = Map<string, Received>;
 
 interface Received {
   readonly command: Command;
@@ -27,7 +27,7 @@ export interface Bucket {
   readonly at: Date | null;
   /** When this page first received it, by the browser's clock. */
   readonly seenMs: number;
-  readonly parts: Map<string, Part>;
+  readonly parts: Map<string, RegionCommands>;
 }
 
 /** A whole number of sampling periods. */
@@ -156,7 +156,7 @@ export class Timeline {
   }
 
   /** Only this round's commands, because only its streams have the same groups in every region. */
-  #delivered(part: Part = new Map()): Command[] {
+  #delivered(part: RegionCommands = new Map()): Command[] {
     return inOrder([...part.values()].filter(({ round }) => round === this.#round));
   }
 }
@@ -165,7 +165,7 @@ export class Timeline {
  * The commands of a part to display, in order. A period that was read in two rounds with different groups may have
  * two commands. The first is the one that a stream of all groups would return.
  */
-export function commandsOf(part: Part): Command[] {
+export function commandsOf(part: RegionCommands): Command[] {
   const commands = inOrder([...part.values()]);
   return commands.filter(({ position }, at) =>
     periodOf(position) !== periodOf(commands[at - 1]?.position ?? "")

@@ -14,9 +14,9 @@ const ttl = {
 };
 
 /** Shared by the routes with the key in the path and in the query. */
-type Part = Omit<Operation, "id" | "summary" | "curl">;
+type SharedFields = Omit<Operation, "id" | "summary" | "curl">;
 
-const getting: Part = {
+const getting: SharedFields = {
   query: { ...parameter.reading, at: parameter.at, wait: parameter.wait },
   headers: { ...parameter.readHeaders, ...parameter.cacheHeaders },
   answers: {
@@ -30,7 +30,7 @@ const getting: Part = {
   errors: [...reading, "bad-key", "not-found", "check-failed", "too-large", "no-partition"],
 };
 
-const putting: Part = {
+const putting: SharedFields = {
   details: "The body is stored whole and unchanged, with its `Content-Type`. " +
     "With `If-Match` or `If-None-Match: *` this is a compare-and-set.",
   query: parameter.writing,
@@ -58,7 +58,7 @@ const putting: Part = {
   errors: [...receiving, ...repeating, "bad-key", "check-failed", "no-partition", "joining"],
 };
 
-const deleting: Part = {
+const deleting: SharedFields = {
   details: "Deleting a key that does not exist succeeds, unless `If-Match` is set.",
   query: parameter.writing,
   headers: {

@@ -6,7 +6,7 @@ import { consumerOperations, logOperations } from "../../../services/operations/
 import { needsOf } from "../../access/intents.ts";
 import type { Service } from "../../access/service.ts";
 import { recordData } from "../../formats/documents.ts";
-import { isArray, partsOf } from "../../formats/json.ts";
+import { isArray, spansOf } from "../../formats/json.ts";
 import { JsonObject, refuseField } from "../../formats/json_object.ts";
 import { badRequest } from "../../formats/problems.ts";
 import { readObject } from "../body.ts";
@@ -216,7 +216,7 @@ function delaysIn(body: JsonObject): Delay[] {
   if (list === undefined) return [];
   const refuse = (): never => refuseField("delays", 'a list of objects with "offset" and "untilMs"');
   if (!isArray(body.json, list)) return refuse();
-  return Array.from(partsOf(body.json, list), (part) => {
+  return Array.from(spansOf(body.json, list), (part) => {
     const delay = new JsonObject(body.json, part, ["offset", "untilMs"], "a delay");
     return {
       offset: delay.wholeNumber("offset") ?? refuse(),

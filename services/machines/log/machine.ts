@@ -25,7 +25,7 @@ import {
   plainName,
 } from "./command.ts";
 import { tombstone, tombstoneOffset } from "./tombstone.ts";
-import { type Extent, logOutcomes, type LogResult, type Part, type Refusal } from "./outcome.ts";
+import { type Extent, logOutcomes, type LogResult, type Offsets, type Refusal } from "./outcome.ts";
 import { Records, type Run } from "./records.ts";
 import type { LogView } from "./view.ts";
 import { firstKept } from "./retention.ts";
@@ -107,7 +107,7 @@ export class LogMachine implements Machine {
     if (!reader.done || count === 0 || mine.length === 0) return null;
     const refusal = this.#refusalOfAny(mine);
     if (refusal !== null) return draft === null ? { isYes: false, result: refusal } : null;
-    const parts = mine.map((name): Part => {
+    const parts = mine.map((name): Offsets => {
       const first = this.nextIn(draft, name);
       return { first, next: first + count };
     });
@@ -133,7 +133,7 @@ export class LogMachine implements Machine {
    * `refusal`, which can be checked beforehand. No further call is needed: this notifies the log's readers, and
    * the replica settles the data files after every command. `name`: see `Homed`.
    */
-  appendAt(position: Position, name: string, records: readonly Content[]): Part | null {
+  appendAt(position: Position, name: string, records: readonly Content[]): Offsets | null {
     if (this.refusal(name) !== null) return null;
     this.#keep(name);
     const log = this.#log(name);
@@ -398,7 +398,7 @@ export class LogMachine implements Machine {
       const { next } = this.extent(mine[0]!);
       if (next !== expect) return { kind: "unexpected", next };
     }
-    const parts: Part[] = [];
+    const parts: Offsets[] = [];
     for (const name of mine) {
       if (refusal !== null && this.refusal(name) !== null) {
         parts.push({ first: tombstoneOffset, next: tombstoneOffset + count });
@@ -477,7 +477,7 @@ export class LogMachine implements Machine {
   }
 }
 
-function appended(parts: readonly Part[], names: readonly string[], mine: readonly string[]): LogResult {
+function appended(parts: readonly Offsets[], names: readonly string[], mine: readonly string[]): LogResult {
   if (names.length === 1) return { kind: "appended", parts };
   return { kind: "appended", parts, indices: mine.map((name) => names.indexOf(name)) };
 }

@@ -18,7 +18,7 @@ export interface Extent {
   readonly next: number;
 }
 
-export interface Part {
+export interface Offsets {
   readonly first: number;
   readonly next: number;
 }
@@ -31,7 +31,7 @@ export type LogResult =
    * One part for each log of the command that has its home here. `indices`: their places among the command's logs, which
    * still identify them after they have moved. Absent for a single log, and in the records of earlier releases.
    */
-  | { readonly kind: "appended"; readonly parts: readonly Part[]; readonly indices?: readonly number[] }
+  | { readonly kind: "appended"; readonly parts: readonly Offsets[]; readonly indices?: readonly number[] }
   /** The first record would not have had the expected offset. */
   | { readonly kind: "unexpected"; readonly next: number }
   | { readonly kind: "trimmed"; readonly extent: Extent }

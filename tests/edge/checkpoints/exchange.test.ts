@@ -9,7 +9,7 @@ import { start } from "../../../core/position.ts";
 import { type CheckpointLimits, defaultCheckpointLimits } from "../../../edge/checkpoints/limits.ts";
 import { Exchange } from "../../../edge/checkpoints/exchange.ts";
 import { memoryFiles } from "../../../edge/checkpoints/memory_files.ts";
-import type { Files } from "../../../edge/data/part.ts";
+import type { Files } from "../../../edge/data/partial_file.ts";
 import type { Contents } from "../../../edge/checkpoints/body.ts";
 import { CheckpointStore } from "../../../edge/checkpoints/store.ts";
 import type { Checkpointing, CheckpointMessage } from "../../../edge/checkpoints/checkpointing.ts";

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { memoryFiles } from "../../../edge/checkpoints/memory_files.ts";
 import { pieceBytes, roundMs, staggeredFiles, turnOf } from "../../../edge/checkpoints/staggered_files.ts";
-import { type Files, Part } from "../../../edge/data/part.ts";
+import { type Files, PartialFile } from "../../../edge/data/partial_file.ts";
 import { ManualClock } from "../../harness/manual_clock.ts";
 
 const topology = parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] });
@@ -39,7 +39,7 @@ async function written(self: number, journalBytesPerMs: number, isUrgent = false
     journalBytes: () => journalBytesPerMs * (clock.now().mono + looks++),
     isUrgent: () => isUrgent,
   });
-  const done = Part.create(files, "file").then((part) => part.append(content));
+  const done = PartialFile.create(files, "file").then((part) => part.append(content));
   await clock.pass(1_000);
   await done;
   expect(Buffer.compare(await disk.read("file", 0, content.byteLength), content)).toBe(0);

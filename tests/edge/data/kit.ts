@@ -5,7 +5,7 @@ import { packCommands } from "../../../core/entry.ts";
 import { origin } from "../../../core/ids.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { memoryFiles } from "../../../edge/checkpoints/memory_files.ts";
-import type { Files } from "../../../edge/data/part.ts";
+import type { Files } from "../../../edge/data/partial_file.ts";
 import { DataStore, type DataStoreOptions } from "../../../edge/data/store.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
 import { LogMachine } from "../../../services/machines/log/machine.ts";

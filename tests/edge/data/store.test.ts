@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import { memoryFiles } from "../../../edge/checkpoints/memory_files.ts";
-import { type Files, Part } from "../../../edge/data/part.ts";
+import { type Files, PartialFile } from "../../../edge/data/partial_file.ts";
 import type { DiskFile } from "../../../edge/runtime.ts";
 import { encodeDelete, encodePut } from "../../../services/machines/kv/command.ts";
 import { kvService } from "../../../services/machines/command.ts";
@@ -26,7 +26,7 @@ async function turn(files: Files, name: string, at: number, bit = 1): Promise<vo
 }
 
 async function copy(files: Files, name: string, bytes: Uint8Array): Promise<void> {
-  const part = await Part.create(files, name);
+  const part = await PartialFile.create(files, name);
   await part.append(bytes);
   await part.finish();
 }

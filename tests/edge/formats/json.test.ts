@@ -1,7 +1,7 @@
 /** JSON as bytes: what is accepted, and where its parts are. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { checkJson, isArray, NotJson, partsOf, textAt, wholeOf } from "../../../edge/formats/json.ts";
+import { checkJson, isArray, NotJson, spansOf, textAt, wholeOf } from "../../../edge/formats/json.ts";
 
 const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text);
 const accepted = (check: () => unknown): boolean => {
@@ -25,7 +25,7 @@ test("the parts of any JSON are what it was made of", () => {
           const json = utf8(` ${JSON.stringify(whole, null, indent)}\n`);
           const value = wholeOf(json);
           expect(isArray(json, value)).toBe(Array.isArray(whole));
-          const parts = Array.from(partsOf(json, value), (part) => {
+          const parts = Array.from(spansOf(json, value), (part) => {
             const text = new TextDecoder().decode(json.subarray(part.from, part.to));
             if (text.startsWith('"')) expect(textAt(json, part)).toBe(JSON.parse(text));
             return [part.key, JSON.parse(text)];
@@ -60,7 +60,7 @@ test("what JSON.parse accepts is accepted, and nothing else", () => {
     // Iterating over all parts also validates the whole.
     const whole = wholeOf(json);
     if (/^\s*[[{]/.test(text)) {
-      expect([text, accepted(() => [...partsOf(json, whole)])]).toEqual([text, right]);
+      expect([text, accepted(() => [...spansOf(json, whole)])]).toEqual([text, right]);
     }
   };
   fc.assert(fc.property(fc.array(pieces, { maxLength: 8 }), (parts) => same(parts.join(""))), {

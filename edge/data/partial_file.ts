@@ -7,7 +7,7 @@ export type Files = Pick<Disk, "list" | "read" | "size" | "preallocate" | "open"
 /** Syncs after this many bytes, because a larger sync would delay those of the journal. */
 const syncEveryBytes = 4 << 20;
 
-export class Part {
+export class PartialFile {
   readonly name: string;
   bytes: number;
   readonly #files: Files;
@@ -22,14 +22,14 @@ export class Part {
     this.bytes = bytes;
   }
 
-  static async create(files: Files, name: string): Promise<Part> {
+  static async create(files: Files, name: string): Promise<PartialFile> {
     await files.preallocate(name, 0);
-    return new Part(files, name, await files.open(name), 0);
+    return new PartialFile(files, name, await files.open(name), 0);
   }
 
   /** Resumes after the first `bytes` of an existing file. */
-  static async resume(files: Files, name: string, bytes: number): Promise<Part> {
-    return new Part(files, name, await files.open(name), bytes);
+  static async resume(files: Files, name: string, bytes: number): Promise<PartialFile> {
+    return new PartialFile(files, name, await files.open(name), bytes);
   }
 
   /** `uncached`: see `DiskFile.writeUncached`. */
