@@ -29,7 +29,7 @@ export type Input =
   }
   /**
    * Proposes one attempt of multi-group commands (merge `ts`). It is refused in all groups or in none. Unless it is
-   * relayed, each group that misses its timestamp is reported in `misses`.
+   * delegated, each group that misses its timestamp is reported in `misses`.
    */
   | { readonly kind: "attempt"; readonly ticket: number; readonly attempt: Attempt }
   /** Another node has reported this value of its clock, outside a heartbeat. */

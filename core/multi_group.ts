@@ -14,7 +14,7 @@
  * carries it from one group to another, so each group's batch may hold only its own part of each
  * command. Batches that are not voted are no longer proposed, but old journals have them.
  *
- * A *relayed* batch is a voted one that a node proposes on behalf of another, which is not a member
+ * A *delegated* batch is a voted one that a node proposes on behalf of another, which is not a member
  * of all the groups (services/commit).
  */
 import { type Batch, eachCommand, type Entry, packCommands } from "./entry.ts";
@@ -22,17 +22,17 @@ import type { GroupId, Origin, Stamp } from "./ids.ts";
 
 export interface MultiGroupHeader {
   readonly at: Stamp;
-  /** In ascending order of groups; at least two, unless the batch is relayed. */
+  /** In ascending order of groups; at least two, unless the batch is delegated. */
   readonly parts: readonly MultiGroupPart[];
   readonly isVoted?: boolean;
-  /** For a relayed batch, the origin of its commands. It is the same in all groups, unlike that of the batch. */
-  readonly relayedFor?: Origin;
+  /** For a delegated batch, the origin of its commands. It is the same in all groups, unlike that of the batch. */
+  readonly delegatedBy?: Origin;
 }
 
 /** One attempt to order some commands in `groups`, which are in ascending order. */
 export interface Attempt extends Omit<MultiGroupHeader, "parts"> {
   readonly groups: readonly GroupId[];
-  /** The commands for each group in which this node proposes: all of `groups`, or one if the attempt is relayed. */
+  /** The commands for each group in which this node proposes: all of `groups`, or one if the attempt is delegated. */
   readonly payloads: ReadonlyMap<GroupId, readonly Uint8Array[]>;
 }
 
@@ -57,14 +57,14 @@ export function headerBytesMax(groups: number): number {
 
 /**
  * The body of a multi-group batch starts with an extra, uncounted command: `at f64 · (group u16 ·
- * sequence f64)…`. The sign of `at` is set if the batch is voted. A relayed batch begins the list
+ * sequence f64)…`. The sign of `at` is set if the batch is voted. A delegated batch begins the list
  * with group 0 and the origin of its commands.
  */
 export function packMultiGroup(header: MultiGroupHeader, payloads: readonly Uint8Array[]): Uint8Array {
-  const { at, isVoted, relayedFor } = header;
-  const parts = relayedFor === undefined
+  const { at, isVoted, delegatedBy } = header;
+  const parts = delegatedBy === undefined
     ? header.parts
-    : [{ group: 0, sequence: relayedFor }, ...header.parts];
+    : [{ group: 0, sequence: delegatedBy }, ...header.parts];
   const head = new Uint8Array(8 + partBytes * parts.length);
   const view = new DataView(head.buffer);
   view.setFloat64(0, isVoted ? -at : at, true);
@@ -101,7 +101,7 @@ function parseHead(head: Uint8Array): MultiGroupHeader | null {
   );
   if (!isOrdered || !isWhole) return null;
   if (parts[0]!.group !== 0) return { at, parts, ...signed < 0 && { isVoted: true } };
-  return signed < 0 ? { at, parts: parts.slice(1), isVoted: true, relayedFor: parts[0]!.sequence } : null;
+  return signed < 0 ? { at, parts: parts.slice(1), isVoted: true, delegatedBy: parts[0]!.sequence } : null;
 }
 
 /** The entry's multi-group batch, which is then its only one; otherwise null. */
@@ -136,13 +136,13 @@ export function isVoted({ bytes }: Batch): boolean {
 }
 
 /** For a multi-group batch. */
-function isRelayed({ bytes }: Batch): boolean {
+function isDelegated({ bytes }: Batch): boolean {
   return bytes[12] === 0 && bytes[13] === 0;
 }
 
 /** The origin of the commands in a multi-group batch. */
 export function originOf(batch: Batch): Origin {
-  return isRelayed(batch) ? readMultiGroup(batch.bytes)!.relayedFor! : batch.origin;
+  return isDelegated(batch) ? readMultiGroup(batch.bytes)!.delegatedBy! : batch.origin;
 }
 
 /**

@@ -59,12 +59,15 @@ const pause = {
   end: (_: RealCluster, victim: RealNode) => victim.signal("SIGCONT"),
 };
 const heal = (cluster: RealCluster): void => restoreNetwork(cluster);
-const deaf = { begin: ({ relay }: RealCluster, { name }: RealNode) => relay.deafen(name), end: heal };
-const mute = { begin: ({ relay }: RealCluster, { name }: RealNode) => relay.mute(name), end: heal };
-const cutOff = { begin: ({ relay }: RealCluster, { name }: RealNode) => relay.isolate(name), end: heal };
+const deaf = { begin: ({ middlebox }: RealCluster, { name }: RealNode) => middlebox.deafen(name), end: heal };
+const mute = { begin: ({ middlebox }: RealCluster, { name }: RealNode) => middlebox.mute(name), end: heal };
+const cutOff = {
+  begin: ({ middlebox }: RealCluster, { name }: RealNode) => middlebox.isolate(name),
+  end: heal,
+};
 /** A partial partition: the third node still reaches both. */
 const partial = {
-  begin: ({ relay }: RealCluster, a: RealNode, b: RealNode) => relay.cutBoth(a.name, b.name),
+  begin: ({ middlebox }: RealCluster, a: RealNode, b: RealNode) => middlebox.cutBoth(a.name, b.name),
   end: heal,
 };
 
@@ -119,9 +122,9 @@ function slowDisk(): Pick<Fault, "begin" | "end"> {
   };
 }
 
-function restoreNetwork({ relay }: RealCluster): void {
-  relay.heal();
-  if (wan) relay.delayAll(40);
+function restoreNetwork({ middlebox }: RealCluster): void {
+  middlebox.heal();
+  if (wan) middlebox.delayAll(40);
 }
 
 /** Returns each node's status of the only group, or null if the node does not respond. */
@@ -202,7 +205,7 @@ let missed = 0;
 for (const shape of ["star", "ring"] as const) {
   const here = wanted.filter((fault) => (fault.shape ?? "star") === shape);
   if (here.length === 0) continue;
-  await using cluster = await RealCluster.start({ shape, relay: true, command: builtCommand() });
+  await using cluster = await RealCluster.start({ shape, middlebox: true, command: builtCommand() });
   restoreNetwork(cluster);
   const load = new Writers(cluster.nodes.map(({ url }) => url), { writers, timeoutMs });
   for (const fault of here) {

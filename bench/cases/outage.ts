@@ -38,7 +38,10 @@ const bytes = options.megabytes * 1e6;
 const command = options.binary === undefined ? builtCommand() : [options.binary];
 
 async function run(mode: Mode): Promise<OutageReport> {
-  await using regions = await Regions.start(names, { command, relay: mode === "cut" && { around: lost } });
+  await using regions = await Regions.start(names, {
+    command,
+    middlebox: mode === "cut" && { around: lost },
+  });
   const restarted = names.filter((name) => name !== lost).flatMap((name) => regions.nodesOf(name));
   return await rideOut(regions, await startPairs(regions), { mode, lost, forMs, bytes, restarted });
 }

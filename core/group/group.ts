@@ -36,7 +36,7 @@ export interface GroupNode {
   /** Tracks the outcomes of multi-group commands. */
   readonly multiGroup: MultiGroupTracker;
   /**
-   * The largest known slot count of any group. Members of several groups relay it, so it includes
+   * The largest known slot count of any group. Members of several groups pass it on, so it includes
    * groups that this node is not a member of.
    */
   fastestSlots(): number;

@@ -54,7 +54,7 @@ export class Learner {
     for (const vote of message.votes) {
       if (vote.clock !== 0) frontier.acceptorStates(vote.node, message.ballot, vote.clock);
       const news = this.vote(vote.node, message.ballot, vote.upTo);
-      if (message.ring && news) shape.relay(message.ballot, vote);
+      if (message.ring && news) shape.passVote(message.ballot, vote);
     }
   }
 

@@ -27,7 +27,7 @@ export class Shape {
   readonly #cache = new Map<Origin, Map<number, Batch>>();
   #cachedBytes = 0;
   /** Votes of other acceptors to pass on with the next flush: the newest of each. */
-  readonly #relay = new Map<NodeId, { readonly ballot: Ballot; readonly vote: AcceptorVote }>();
+  readonly #votesToPass = new Map<NodeId, { readonly ballot: Ballot; readonly vote: AcceptorVote }>();
 
   constructor(group: Group) {
     this.#group = group;
@@ -196,23 +196,23 @@ export class Shape {
     }
   }
 
-  relay(ballot: Ballot, vote: AcceptorVote): void {
-    this.#relay.set(vote.node, { ballot, vote });
+  passVote(ballot: Ballot, vote: AcceptorVote): void {
+    this.#votesToPass.set(vote.node, { ballot, vote });
   }
 
   /** Sends the votes of others on, except to the acceptor that cast them. */
   flush(): void {
-    if (this.#relay.size === 0) return;
+    if (this.#votesToPass.size === 0) return;
     const { context, id } = this.#group;
     const to = this.successors();
     const byBallot = new Map<Ballot, AcceptorVote[]>();
-    for (const [node, { ballot, vote }] of this.#relay) {
+    for (const [node, { ballot, vote }] of this.#votesToPass) {
       if (node === to[0]) continue;
       const votes = byBallot.get(ballot);
       if (votes) votes.push(vote);
       else byBallot.set(ballot, [vote]);
     }
-    this.#relay.clear();
+    this.#votesToPass.clear();
     for (const [ballot, votes] of byBallot) {
       context.out.send(to, { kind: "vote", group: id, ballot, ring: true, votes });
     }

@@ -71,7 +71,7 @@ export class Exchange {
     const session = this.#session;
     if (session === undefined) return;
     attachSession(this.#request, session);
-    // Relaying is work like any other, and takes as long as the other node likes.
+    // Forwarding is work like any other, and takes as long as the other node likes.
     if (this.#route.exempt === true && this.#otherNode === undefined) return session.charge();
     const { responses, access, limits } = this.#server;
     // The response to a write cannot be refused afterwards.

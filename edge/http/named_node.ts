@@ -1,5 +1,5 @@
 /**
- * `?node=NAME` addresses one node, so a client that reaches one node can query all of them. The request is relayed once,
+ * `?node=NAME` addresses one node, so a client that reaches one node can query all of them. The request is forwarded once,
  * over the link, and never to another node. At the named node it is an ordinary request, whose token is checked again.
  */
 import { CarillonError } from "../../core/errors.ts";
@@ -62,7 +62,7 @@ export async function forwardToNode(
       ),
   );
   if (writes && response.ok) admittedOf(request)!.effects.add();
-  return await relayed(server, request, response, lost);
+  return await forwarded(server, request, response, lost);
 }
 
 /** Passes a request on, with what is left of its timeout. That lasts until the headers arrive: a stream has no time limit. */
@@ -132,7 +132,7 @@ function timeoutIn(headers: Headers, limits: HttpLimits): number {
 }
 
 /** The response as one of this node, so that its limits for large responses and for streams apply. */
-async function relayed(
+async function forwarded(
   server: ServerContext,
   request: Request,
   response: Response,
@@ -146,7 +146,7 @@ async function relayed(
   const head = { status, headers, ...position !== undefined && { position } };
   if (body === null || request.method === "HEAD") return head;
   if (length === undefined && status === 200) {
-    return { ...await relayedStream(server, request, body, headers, lost), ...head };
+    return { ...await forwardedStream(server, request, body, headers, lost), ...head };
   }
   const bytes = Number(length ?? 0);
   if (bytes >= largeBytes && request.method === "GET" && !responses.hasRoom(bytes)) {
@@ -160,7 +160,7 @@ async function relayed(
   };
 }
 
-async function relayedStream(
+async function forwardedStream(
   server: ServerContext,
   request: Request,
   body: ReadableStream<Uint8Array>,

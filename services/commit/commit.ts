@@ -62,7 +62,7 @@ export class AtomicCommit {
       ...options,
       replicas: () => replicas.ofUsers,
       replicaOf: (group, service) => replicas.replicaOf(group, service),
-      hasRelayed: (group, command) => this.#delegate.hasProposed(group, command),
+      hasProposed: (group, command) => this.#delegate.hasProposed(group, command),
     });
     const courier = this.#courier = new Courier(orderer, codec, (from, message) => {
       switch (message.kind) {
@@ -78,7 +78,7 @@ export class AtomicCommit {
     this.#proposer = new Proposer({ ...options, courier, tally, localState: (id) => delegate.stateOf(id) });
     replicas.parkingEvents = {
       onVote: (command, vote) =>
-        command.isRelayed ? delegate.onVote(command, vote) : tally.onVote(command.request, vote),
+        command.isDelegated ? delegate.onVote(command, vote) : tally.onVote(command.request, vote),
       changed: (command) => resolver.changed(command),
     };
   }

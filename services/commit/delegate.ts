@@ -1,5 +1,5 @@
 /**
- * A replica's side of a relayed command: proposes its group's part, and tells the entry node the group's vote, or that
+ * A replica's side of a delegated command: proposes its group's part, and tells the entry node the group's vote, or that
  * there will be none. The entry node repeats a command after `missed`, so that must be certain.
  */
 import { assert } from "../../core/assert.ts";
@@ -48,7 +48,7 @@ export class Delegate {
   }
 
   hasProposed(group: GroupId, command: CommandId): boolean {
-    return this.#results.find(group, command)?.isDelegated === true;
+    return this.#results.find(group, command)?.isProposedHere === true;
   }
 
   stateOf(group: GroupId): GroupState {
@@ -71,11 +71,11 @@ export class Delegate {
     if (request.kind === "part") this.#onPart(from, request, state);
   }
 
-  /** A replica of this node has voted on a relayed command. */
+  /** A replica of this node has voted on a delegated command. */
   onVote(command: Voted, vote: GroupVote): void {
     const result = this.#results.of(this.#options.replicas.replicaOf(vote.group, command.service)!, command);
     this.#results.record(result, vote);
-    if (result.isDelegated) this.#options.resolver.announce(vote.group, command, false);
+    if (result.isProposedHere) this.#options.resolver.announce(vote.group, command, false);
     this.#sendVote(result);
   }
 
@@ -87,10 +87,10 @@ export class Delegate {
     const results = part.payloads.map((_, index) => this.#resultOf(replica, from, part, at + index));
     // The entry node sends a part once, to one incarnation. But the network may duplicate it, and then a refusal would
     // say nothing about the other copy.
-    const isFirst = results.every((result) => !result.isDelegated && this.#results.isMissed(result));
+    const isFirst = results.every((result) => !result.isProposedHere && this.#results.isMissed(result));
     if (!isFirst) return this.#awaitPosition(results);
     for (const result of results) {
-      Object.assign(result, { isDelegated: true, late: Math.max(0, (timing?.earliest ?? 0) - at) });
+      Object.assign(result, { isProposedHere: true, late: Math.max(0, (timing?.earliest ?? 0) - at) });
     }
     if (timing === null) return results.forEach((result) => this.#sendMissed(result));
     const payloads = part.payloads.map((payload, index) => {
@@ -100,7 +100,7 @@ export class Delegate {
     });
     if (payloads.every((payload) => payload === placeholder)) return;
     this.#awaitPosition(results);
-    const attempt = { groups, at, isVoted: true, relayedFor: from, payloads: new Map([[group, payloads]]) };
+    const attempt = { groups, at, isVoted: true, delegatedBy: from, payloads: new Map([[group, payloads]]) };
     orderer.multiGroup.propose(attempt, (error) => {
       // These are about this node, so another delegate may succeed.
       const isOwn = error.code === "closed" || error.code === "joining";

@@ -3,7 +3,7 @@
  * if a group has missed it. A miss is always certain, so at most one attempt can commit.
  *
  * An attempt is *direct* if this node can propose in all groups: its own replicas then report commit votes and misses.
- * Otherwise it is relayed. A part is never resent to a delegate. If its response is overdue, the group's replicas are
+ * Otherwise it is delegated. A part is never resent to a delegate. If its response is overdue, the group's replicas are
  * queried in turn.
  */
 import { assert } from "../../core/assert.ts";

@@ -1,6 +1,6 @@
 /**
  * Determines the decisions of the commands parked at this node, and proposes them to the groups' logs. Votes come
- * from this node's other replicas, or from other nodes: the node that has proposed a relayed part announces its
+ * from this node's other replicas, or from other nodes: the node that has proposed a delegated part announces its
  * group's vote, and a vote that is still missing is queried. Any replica of a group may do this, and all reach the
  * same decision. A preferred node goes first only to save work; the others step in shortly afterwards.
  */
@@ -53,8 +53,8 @@ export interface ResolverOptions {
   readonly replicaOf: (group: GroupId, service: number) => Replica | undefined;
   /** From this number of stored commits on, a group is told which it may drop. */
   readonly commitsKept: number;
-  /** Whether this node has proposed the group's part of a relayed command. */
-  readonly hasRelayed: (group: GroupId, command: CommandId) => boolean;
+  /** Whether this node has proposed the group's part of a delegated command. */
+  readonly hasProposed: (group: GroupId, command: CommandId) => boolean;
 }
 
 /** `atMs`: when another node has reported it. */
@@ -127,7 +127,7 @@ export class Resolver {
       },
       voted: ({ home }, parked) => {
         this.changed(parked);
-        if (options.hasRelayed(home, parked)) this.announce(home, parked, false);
+        if (options.hasProposed(home, parked)) this.announce(home, parked, false);
       },
     });
     options.orderer.listen((from, bytes) => this.#onNote(from, bytes));
@@ -150,7 +150,7 @@ export class Resolver {
     this.#changed.set(command.name, command);
   }
 
-  /** Sends the group's vote on a relayed command to the replicas of its other groups. `isMissed`: it will never vote. */
+  /** Sends the group's vote on a delegated command to the replicas of its other groups. `isMissed`: it will never vote. */
   announce(group: GroupId, command: Voted, isMissed: boolean): void {
     if (command.voters.length === 1) return;
     if (this.#announcements.length === 0) void Promise.resolve().then(() => this.#sendAnnouncements());
@@ -224,14 +224,14 @@ export class Resolver {
    * proposed the command in this group.
    */
   #isPreferred(home: GroupId, parked: Parked): boolean {
-    const { voters, origin, isRelayed } = parked;
-    const { orderer, hasRelayed } = this.#options;
+    const { voters, origin, isDelegated } = parked;
+    const { orderer, hasProposed } = this.#options;
     const coordinator = orderer.coordinatorOf(home);
     const isAble = voters.every((group) =>
       hasGroup(orderer.topology, group) && groupById(orderer.topology, group).learners.includes(coordinator)
     );
     if (isAble) return coordinator === orderer.self;
-    return isRelayed ? hasRelayed(home, parked) : origin === orderer.origin;
+    return isDelegated ? hasProposed(home, parked) : origin === orderer.origin;
   }
 
   #watchOf({ home }: Replica, parked: Parked): Watch {

@@ -1,5 +1,5 @@
 /**
- * What this node's replicas know of recent relayed commands: their votes with the results, and who waits for them.
+ * What this node's replicas know of recent delegated commands: their votes with the results, and who waits for them.
  * This is not replicated state, and never reaches the disk.
  */
 import { assert } from "../../core/assert.ts";
@@ -21,7 +21,7 @@ export interface Result {
   /** The entry node, while it waits for a response. */
   asker: Origin | null;
   /** This node is the command's delegate in this group. */
-  isDelegated: boolean;
+  isProposedHere: boolean;
   /** By how much the part seemed to be too late when it arrived. */
   late: Micros;
   /** Ends the wait for the replica to pass the command; null if there is none. */
@@ -53,7 +53,15 @@ export class Results {
     // The node may have dropped the group's replica, and got a new one.
     if (known?.replica === replica) return known;
     if (this.#current.size >= countMax || this.#bytes >= bytesMax) this.#rotate();
-    const result = { replica, command, vote: null, asker: null, isDelegated: false, late: 0, cancel: null };
+    const result = {
+      replica,
+      command,
+      vote: null,
+      asker: null,
+      isProposedHere: false,
+      late: 0,
+      cancel: null,
+    };
     this.#current.set(`${replica.home} ${name}`, result);
     this.#cancel ??= this.#after(periodMs, () => this.#rotate());
     return result;

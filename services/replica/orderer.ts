@@ -75,7 +75,7 @@ export interface GroupOutage extends Omit<Outage, "since"> {
 export interface MultiGroupOrderer {
   /** `refused` is called, at most once, if the attempt was not and will not be ordered in any of its groups. */
   propose(attempt: Attempt, refused: (error: CarillonError) => void): void;
-  /** Sets the one listener for the misses of this node's attempts that are not relayed. */
+  /** Sets the one listener for the misses of this node's attempts that are not delegated. */
   onMiss(listener: (miss: Miss) => void): void;
   /** Calls back just before the next proposals are ordered, so that they form one batch and have a fresh timestamp. */
   beforeTick(callback: () => void): void;

@@ -93,8 +93,8 @@ export class Replica {
   readonly parking: Parking;
   /** The groups that vote on the commands of the current delivery; usually none. */
   #voters: readonly GroupId[] = noVoters;
-  /** The origin of the current delivery's commands, if its batch is relayed. */
-  #relayedFor: Origin | undefined;
+  /** The origin of the current delivery's commands, if its batch is delegated. */
+  #delegatedBy: Origin | undefined;
   /** The replica has received every command after this position itself, rather than through a checkpoint. */
   restoredAt: Position = start;
   /** The current delivery is for several groups that do not vote: multi-group, or from a spanning group. */
@@ -400,7 +400,7 @@ export class Replica {
     const multiGroup = multiGroupBatch(entry);
     const header = multiGroup !== null && isVoted(multiGroup) ? readMultiGroup(multiGroup.bytes) : null;
     this.#voters = header?.parts.map(({ group }) => group) ?? noVoters;
-    this.#relayedFor = header?.relayedFor;
+    this.#delegatedBy = header?.delegatedBy;
     this.#isShared = this.#voters === noVoters && (multiGroup !== null || group !== this.home);
     eachDelivered(delivery, order, this.#apply, this.#batchCursor);
     if (this.#isLost) return;
@@ -432,17 +432,17 @@ export class Replica {
     const [voters, isShared] = [this.#voters, this.#isShared];
     // This node's replicas decide such a transaction together and immediately: see decider.ts.
     if (isShared && bytes[0]! % keyedBit === txnService) return false;
-    const isRelayed = this.#relayedFor !== undefined;
+    const isDelegated = this.#delegatedBy !== undefined;
     return this.parking.take({
       position,
-      origin: this.#relayedFor ?? origin,
+      origin: this.#delegatedBy ?? origin,
       bytes,
       voters,
       isShared,
-      isRelayed,
+      isDelegated,
     }) ||
       // The batch's origin is not the command's, so the request number would be mistaken for one of this node.
-      isRelayed;
+      isDelegated;
   }
 
   readonly #run: Visit = (position, bytes, at, end, origin) => {

@@ -17,7 +17,7 @@ const gapMsMax = 8_000;
 
 /** The coordinator is killed, another is cut off, the coordinator receives nothing, connections break. */
 async function underLoad(what: string, options: ClusterOptions): Promise<void> {
-  await using cluster = await RealCluster.start({ relay: true, ...options });
+  await using cluster = await RealCluster.start({ middlebox: true, ...options });
   const load = await startLoad(cluster);
   const rounds: [string, number][] = [[
     "coordinator killed",

@@ -87,7 +87,10 @@ class Clients {
 export async function contend(
   { clients, atOnce, ttlMs, troubles }: Contest,
 ): Promise<Clients["counts"] & { troubles: number }> {
-  await using cluster = await RealCluster.start({ relay: troubles === allFaults, command: builtCommand() });
+  await using cluster = await RealCluster.start({
+    middlebox: troubles === allFaults,
+    command: builtCommand(),
+  });
   await using stack = new AsyncDisposableStack();
   const urls = cluster.nodes.map(({ url }) => url);
   const stores = await Promise.all(

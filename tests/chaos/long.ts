@@ -39,7 +39,7 @@ let writes = 0;
 let operations = 0;
 
 for (let round = 1; performance.now() < deadline; round++) {
-  await using cluster = await RealCluster.start({ nodes, shape, relay: true, command: builtCommand() });
+  await using cluster = await RealCluster.start({ nodes, shape, middlebox: true, command: builtCommand() });
   const load = await startLoad(cluster);
   for (let step = 0; step < faultsPerRound && performance.now() < deadline; step++) {
     const kind = wanted[Math.floor(Math.random() * wanted.length)]!;

@@ -15,9 +15,9 @@ async function restart(nodes: readonly RealNode[]): Promise<void> {
 
 function cut(injectNetworkFault: NetworkFault): Fault {
   return async (cluster, victim) => {
-    injectNetworkFault(cluster.relay, victim, cluster);
+    injectNetworkFault(cluster.middlebox, victim, cluster);
     await aWhile();
-    cluster.relay.heal();
+    cluster.middlebox.heal();
   };
 }
 

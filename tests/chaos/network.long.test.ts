@@ -12,7 +12,7 @@ async function underLoad(
   nodes: number,
   rounds: readonly (readonly [what: string, act: faults.NetworkFault, role: "coordinator" | "other"])[],
 ) {
-  await using cluster = await RealCluster.start({ nodes, relay: true, command: builtCommand() });
+  await using cluster = await RealCluster.start({ nodes, middlebox: true, command: builtCommand() });
   const load = await startLoad(cluster);
   for (const [what, act, role] of rounds) {
     const coordinator = await cluster.coordinator();

@@ -11,7 +11,7 @@ test.each(modes.map((mode, place) => ({ mode, place })))(
   async ({ mode, place }) => {
     await using regions = await Regions.start(["fra", "iad", "sin"], {
       command: builtCommand(),
-      relay: mode === "cut" && { around: "sin" },
+      middlebox: mode === "cut" && { around: "sin" },
     });
     const { served, refused } = await rideOut(regions, await startPairs(regions), {
       mode,

@@ -146,7 +146,7 @@ function amountOf(entry: Entry | null): number {
 
 /** Throws at the first violation. */
 export async function transferThrough(troubles: number): Promise<Users["counts"]> {
-  await using cluster = await RealCluster.start({ groups, relay: true, command: builtCommand() });
+  await using cluster = await RealCluster.start({ groups, middlebox: true, command: builtCommand() });
   await using stack = new AsyncDisposableStack();
   const users = new Users(
     await Promise.all(cluster.nodes.map(async ({ url }) => stack.use(await open(url)))),

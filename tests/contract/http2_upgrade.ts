@@ -16,7 +16,7 @@ interface Scene {
   readonly cut: () => void;
 }
 
-/** A server behind a relay, which closes HTTP/2 connections unless `hasHttp2`. */
+/** A server behind a middlebox, which closes HTTP/2 connections unless `hasHttp2`. */
 async function withServer(
   runtime: Runtime,
   hasHttp2: boolean,
@@ -31,7 +31,7 @@ async function withServer(
   });
   const sockets: Socket[] = [];
   let [prefaces, http1Chunks] = [0, 0];
-  const relay = createServer((socket) => {
+  const middlebox = createServer((socket) => {
     sockets.push(socket);
     socket.on("error", () => {}).once("data", (first) => {
       const isHttp2 = first.toString().startsWith("PRI ");
@@ -44,8 +44,8 @@ async function withServer(
       socket.pipe(far).pipe(socket);
     });
   });
-  await new Promise<void>((resolve) => relay.listen(0, "127.0.0.1", resolve));
-  const url = `http://127.0.0.1:${(relay.address() as AddressInfo).port}`;
+  await new Promise<void>((resolve) => middlebox.listen(0, "127.0.0.1", resolve));
+  const url = `http://127.0.0.1:${(middlebox.address() as AddressInfo).port}`;
   const client = await newHttpClient(() => false);
   const body = "ü".repeat(50_000);
   const ask: Scene["ask"] = (path, signal = new AbortController().signal, sent = body) =>
@@ -63,7 +63,7 @@ async function withServer(
   } finally {
     await client.close();
     cut();
-    relay.close();
+    middlebox.close();
     await server.close();
   }
 }

@@ -19,7 +19,7 @@ import type { LinkDriver } from "../../edge/link/open.ts";
 import type { TestAuthority } from "./certificates.ts";
 import { freePorts } from "./ports.ts";
 import { newNodeKey } from "../../mod.ts";
-import { Relay } from "./relay.ts";
+import { Middlebox } from "./middlebox.ts";
 import { type Child, type Signal, SimulatedProgram } from "./simulation/program.ts";
 import { Simulation } from "./simulation/simulation.ts";
 import type { Machine } from "../world/machine.ts";
@@ -50,8 +50,8 @@ export interface ClusterOptions {
   readonly regions?: readonly string[];
   /** Simulated one-way delays in milliseconds, by pair of regions: `fra-iad`. */
   readonly delays?: ReadonlyMap<string, number>;
-  /** All traffic between nodes passes a relay, where faults can be injected. With a region: only the traffic to and from it. */
-  readonly relay?: boolean | { readonly around: string };
+  /** All traffic between nodes passes a middlebox, where faults can be injected. With a region: only the traffic to and from it. */
+  readonly middlebox?: boolean | { readonly around: string };
   /** The HTTP ports serve TLS, with certificates of this CA. */
   readonly tls?: TestAuthority;
   /** Called when the directories' parent exists, before any node is started. */
@@ -255,12 +255,12 @@ export class RealNode {
 export class RealCluster implements AsyncDisposable {
   readonly nodes: RealNode[];
   readonly directory: string;
-  readonly #relay: Relay | null;
+  readonly #middlebox: Middlebox | null;
 
-  private constructor(nodes: RealNode[], directory: string, relay: Relay | null) {
+  private constructor(nodes: RealNode[], directory: string, middlebox: Middlebox | null) {
     this.nodes = nodes;
     this.directory = directory;
-    this.#relay = relay;
+    this.#middlebox = middlebox;
   }
 
   static async start(options: ClusterOptions = {}): Promise<RealCluster> {
@@ -279,19 +279,19 @@ export class RealCluster implements AsyncDisposable {
           options.tls?.ca,
         ),
     );
-    const relay = options.relay
-      ? await Relay.start(new Map(nodes.map(({ name, linkPort }) => [name, linkPort])))
+    const middlebox = options.middlebox
+      ? await Middlebox.start(new Map(nodes.map(({ name, linkPort }) => [name, linkPort])))
       : null;
     const made = new Map(nodes.map((node) => [node, newNodeKey()]));
     const keys = new Map([...made].map(([node, { publicKey }]) => [node.name, publicKey]));
     for (const node of nodes) {
-      await writeFile(node.config, configOf(node, nodes, options, keys, relay));
+      await writeFile(node.config, configOf(node, nodes, options, keys, middlebox));
       if (options.tls === undefined) continue;
       const { cert, key } = await options.tls.issue({ name: node.name });
       await writeFile(`${node.directory}.crt`, cert);
       await writeFile(`${node.directory}.key`, key);
     }
-    const cluster = new RealCluster(nodes, directory, relay);
+    const cluster = new RealCluster(nodes, directory, middlebox);
     try {
       await options.beforeStart?.(nodes);
       // `beforeStart` may have put another file system there.
@@ -308,12 +308,12 @@ export class RealCluster implements AsyncDisposable {
     return cluster;
   }
 
-  /** The relay of a cluster that was started with one. Throws if there is none. */
-  get relay(): Relay {
-    if (this.#relay === null) {
-      throw new Error("Cannot inject network faults: this cluster was started without a relay");
+  /** The middlebox of a cluster that was started with one. Throws if there is none. */
+  get middlebox(): Middlebox {
+    if (this.#middlebox === null) {
+      throw new Error("Cannot inject network faults: this cluster was started without a middlebox");
     }
-    return this.#relay;
+    return this.#middlebox;
   }
 
   async ready(timeoutMs?: number): Promise<void> {
@@ -339,7 +339,7 @@ export class RealCluster implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await Promise.all(this.nodes.map((node) => node.kill()));
-    await this.#relay?.[Symbol.asyncDispose]();
+    await this.#middlebox?.[Symbol.asyncDispose]();
     await rm(this.directory, { recursive: true, force: true });
   }
 }
@@ -347,20 +347,20 @@ export class RealCluster implements AsyncDisposable {
 function configOf(
   self: RealNode,
   nodes: readonly RealNode[],
-  { durability = "sync", shape = "star", link = "auto", groups, regions, delays, relay: relayed }:
+  { durability = "sync", shape = "star", link = "auto", groups, regions, delays, middlebox: wanted }:
     ClusterOptions,
   keys: ReadonlyMap<string, string>,
-  relay: Relay | null,
+  middlebox: Middlebox | null,
 ): string {
   const regionOf = (node: RealNode): string | undefined => regions?.[nodes.indexOf(node)];
   const regionLine = (node: RealNode): string =>
     regions === undefined ? "" : `\nregion = "${regionOf(node)}"`;
   const isDirect = (node: RealNode): boolean =>
     node === self ||
-    typeof relayed === "object" &&
-      (regionOf(node) === relayed.around) === (regionOf(self) === relayed.around);
+    typeof wanted === "object" &&
+      (regionOf(node) === wanted.around) === (regionOf(self) === wanted.around);
   const linkPort = (node: RealNode): number =>
-    relay === null || isDirect(node) ? node.linkPort : relay.port(self.name, node.name);
+    middlebox === null || isDirect(node) ? node.linkPort : middlebox.port(self.name, node.name);
   const lines = [
     `[node]\nname = "${self.name}"\ndata = ${JSON.stringify(self.directory)}${regionLine(self)}`,
     `[listen]\nhttp = "127.0.0.1:${self.httpPort}"`,

@@ -1,5 +1,5 @@
 /**
- * Three nodes in this process, with recording relays on every port between them: TCP and UDP of the link, and HTTP. Only
+ * Three nodes in this process, with recording middleboxes on every port between them: TCP and UDP of the link, and HTTP. Only
  * n1 replicates the data. Clients call the nodes directly.
  */
 import { Buffer } from "node:buffer";
@@ -8,7 +8,7 @@ import type { NodeOptions } from "../../edge/node/options.ts";
 import { type LocalCarillon, open } from "../../mod.ts";
 import { newKeyRing } from "./node_keys.ts";
 import { freePorts } from "./ports.ts";
-import { Relay } from "./relay.ts";
+import { Middlebox } from "./middlebox.ts";
 import { until } from "./until.ts";
 
 export const names = ["n1", "n2", "n3"] as const;
@@ -35,22 +35,22 @@ export interface RecordedOptions {
 export class RecordedCluster implements AsyncDisposable {
   readonly nodes = new Map<Name, LocalCarillon>();
   readonly notices: string[] = [];
-  readonly links: Relay;
-  readonly http: Relay;
+  readonly links: Middlebox;
+  readonly http: Middlebox;
   readonly #ports: readonly number[];
   readonly #options: RecordedOptions;
   readonly #ring = newKeyRing(names);
   #recorded: { readonly wire: Wire; readonly path: string; readonly bytes: Uint8Array }[] = [];
 
-  private constructor(ports: readonly number[], links: Relay, http: Relay, options: RecordedOptions) {
+  private constructor(ports: readonly number[], links: Middlebox, http: Middlebox, options: RecordedOptions) {
     this.#ports = ports;
     this.links = links;
     this.http = http;
     this.#options = options;
-    for (const [port, relay] of [["link", links], ["http", http]] as const) {
+    for (const [port, middlebox] of [["link", links], ["http", http]] as const) {
       for (const from of names) {
         for (const to of names.filter((name) => name !== from)) {
-          relay.set(from, to, {
+          middlebox.set(from, to, {
             record: (bytes, protocol) =>
               this.#recorded.push({
                 wire: `${port} ${protocol}`,
@@ -65,9 +65,9 @@ export class RecordedCluster implements AsyncDisposable {
 
   static async start(options: RecordedOptions = {}): Promise<RecordedCluster> {
     const ports = await freePorts(6);
-    const relay = (first: number): Promise<Relay> =>
-      Relay.start(new Map(names.map((name, index) => [name, ports[first + index]!])));
-    const cluster = new RecordedCluster(ports, await relay(0), await relay(3), options);
+    const middlebox = (first: number): Promise<Middlebox> =>
+      Middlebox.start(new Map(names.map((name, index) => [name, ports[first + index]!])));
+    const cluster = new RecordedCluster(ports, await middlebox(0), await middlebox(3), options);
     try {
       await Promise.all(names.map((name) => cluster.open(name, options.releases?.[name])));
       await cluster.connected();

@@ -22,7 +22,7 @@ export class Regions implements AsyncDisposable {
   /** `names`: in alphabetical order. */
   static async start(
     names: readonly string[],
-    options: Pick<ClusterOptions, "command" | "relay" | "parent">,
+    options: Pick<ClusterOptions, "command" | "middlebox" | "parent">,
   ): Promise<Regions> {
     const groups = names.map((name, index) => {
       const acceptors = Array.from({ length: nodesEach }, (_, place) => `n${index * nodesEach + place + 1}`);

@@ -22,11 +22,11 @@ AtomicCommit.prototype.propose = function (command) {
   });
 };
 
-/** Relayed attempts and read locks have always been voted. */
+/** Delegated attempts and read locks have always been voted. */
 export function asUnvoted(attempt: Attempt): Attempt {
-  const { groups, at, payloads, relayedFor } = attempt;
+  const { groups, at, payloads, delegatedBy } = attempt;
   const parts = payloads.get(groups[0]!);
-  if (relayedFor !== undefined || parts![0]![0] === kvService) return attempt;
+  if (delegatedBy !== undefined || parts![0]![0] === kvService) return attempt;
   const commands = parts!.map((part) => {
     const whole = wholes.get(part)!.slice();
     whole.set(part.subarray(0, headerBytes));

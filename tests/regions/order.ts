@@ -24,7 +24,7 @@ export class Regions {
   readonly orderers = new Map<NodeId, ModelOrderer>();
   misses = 0;
   /** The number of batches that one node has proposed for another. */
-  relayed = 0;
+  delegated = 0;
   /** The share of notes that are lost, and of those that arrive twice. */
   noteLoss = 0.1;
   noteDuplication = 0;
@@ -173,8 +173,8 @@ export class ModelOrderer extends IdleOrderer {
     propose: ({ groups, payloads, ...header }, refused) => {
       if (this.#refuses([...payloads.keys()], refused)) return;
       const regions = this.#regions;
-      const { at, relayedFor } = header;
-      if ((relayedFor ?? this.origin) !== this.origin) regions.relayed++;
+      const { at, delegatedBy } = header;
+      if ((delegatedBy ?? this.origin) !== this.origin) regions.delegated++;
       const parts = groups.map((group) => ({ group, sequence: 1 }));
       for (const [group, commands] of payloads) {
         const [log, bytes] = [regions.logs.get(group)!, packMultiGroup({ ...header, parts }, commands)];
@@ -186,7 +186,7 @@ export class ModelOrderer extends IdleOrderer {
             const late = log.append(this.origin, bytes, at, count) - at;
             if (late === 0) return;
             regions.misses++;
-            if (relayedFor !== undefined) return;
+            if (delegatedBy !== undefined) return;
             regions.travel(group, this.self, () => this.isAlive && this.#onMiss({ group, at, count, late }));
           });
         });

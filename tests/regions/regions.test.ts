@@ -13,7 +13,7 @@ test.each([1048, 10188, 10651, 11250])(
   "a blocked request fails promptly and names the lost group (seed %i)",
   async (seed) => {
     const { failure, counts } = await runSeed(seed, true);
-    expect([failure, counts["relayed"]! > 0]).toEqual([null, true]);
+    expect([failure, counts["delegated"]! > 0]).toEqual([null, true]);
   },
 );
 

@@ -66,7 +66,7 @@ class Run implements Environment {
     calls: 0,
     applied: 0,
     misses: 0,
-    relayed: 0,
+    delegated: 0,
     outages: 0,
     probes: 0,
     blocked: 0,
@@ -108,9 +108,9 @@ class Run implements Environment {
     );
   }
 
-  entryNodes(groups: readonly number[], isRelayable: boolean): readonly number[] {
+  entryNodes(groups: readonly number[], isDelegable: boolean): readonly number[] {
     if (!this.#layout.isApart) return this.nodesWith(groups);
-    return this.nodesWith(isRelayable ? [] : groups.slice(0, 1));
+    return this.nodesWith(isDelegable ? [] : groups.slice(0, 1));
   }
 
   #witnessOf(group: number): Services {
@@ -271,7 +271,7 @@ class Run implements Environment {
       );
       this.counts[isBlocked ? "blocked" : "probes"]++;
     };
-    // A relayed transaction that loses several notes would take too long for another reason.
+    // A delegated transaction that loses several notes would take too long for another reason.
     const { noteLoss } = this.#regions;
     if (this.#layout.isApart) this.#regions.noteLoss = 0;
     await loop.sleep(this.#prng.pick([100, 1_000]));
@@ -402,7 +402,7 @@ class Run implements Environment {
       calls: this.calls.length,
       applied: this.calls.filter(({ outcome }) => outcome === "applied").length,
       misses: this.#regions.misses,
-      relayed: this.#regions.relayed,
+      delegated: this.#regions.delegated,
       watched: this.#watches.reduce((sum, { changes }) => sum + changes.length, 0),
     });
   }

@@ -21,7 +21,7 @@ interface Plan {
   /** The read need not see writes that completed before it was called. */
   readonly isPast?: true;
   /** It needs no replica on its node. */
-  readonly isRelayable?: true;
+  readonly isDelegable?: true;
   /** May take an idempotency key. */
   readonly repeats?: true;
   run(services: Services, options: CallOptions): Promise<Told>;
@@ -31,8 +31,8 @@ export interface Environment {
   readonly loop: Loop;
   readonly calls: Call[];
   readonly isClosing: boolean;
-  /** Nodes that take a call for these groups. One that cannot be relayed uses only the first. */
-  entryNodes(groups: readonly number[], isRelayable: boolean): readonly number[];
+  /** Nodes that take a call for these groups. One that cannot be delegated uses only the first. */
+  entryNodes(groups: readonly number[], isDelegable: boolean): readonly number[];
   /** Rejects with outcome `unknown` if the node crashes during the call. */
   at<T>(node: number, call: (services: Services) => Promise<T>): Promise<T>;
 }
@@ -86,7 +86,7 @@ export class User {
       try {
         const options = { timeoutMs: prng.pick([60, 1_000, 1_000]), ...once };
         const told = await world.at(
-          prng.pick(world.entryNodes(groups, plan.isRelayable === true)),
+          prng.pick(world.entryNodes(groups, plan.isDelegable === true)),
           (services) => plan.run(services, options),
         );
         const outcome = told.ok === false ? "refused" : "applied";
@@ -146,7 +146,7 @@ export class User {
     steps.push({ kind: "put", name: markOf(groups[0]!, id), value: id });
     return {
       steps,
-      isRelayable: true,
+      isDelegable: true,
       ...!steps.some(({ kind }) => kind === "get") && { repeats: true },
       run: async (services, options) => {
         const result = await steps.reduce(withStep, services.txn() as Txn).commit(options);
@@ -167,7 +167,7 @@ export class User {
   #append(id: string, groups: readonly number[]): Plan {
     return {
       steps: groups.map((group) => ({ kind: "append", name: `log ${logOf(group)}`, value: id })),
-      isRelayable: true,
+      isDelegable: true,
       repeats: true,
       run: async (services, options) => {
         const parts = await services.append(groups.map(logOf), [id], options);
@@ -179,7 +179,7 @@ export class User {
   #message(id: string, groups: readonly number[]): Plan {
     return {
       steps: groups.map((group) => ({ kind: "append", name: `messages g${group}`, value: id })),
-      isRelayable: true,
+      isDelegable: true,
       repeats: true,
       run: async (services, options) => {
         const { position } = await services.multicast(groups.map((group) => `g${group}`), id, options);

@@ -1,4 +1,4 @@
-/** The formats of voted and relayed commands keep their bytes and their meaning. tests/data/parts_2.json has the bytes. */
+/** The formats of voted and delegated commands keep their bytes and their meaning. tests/data/parts_2.json has the bytes. */
 import { expect, test } from "bun:test";
 import { packMultiGroup, readMultiGroup } from "../../core/multi_group.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";
@@ -12,7 +12,7 @@ import { parkingItems, parkingLoader } from "../../services/machines/parking/sna
 import { Assembler } from "../../services/machines/restore.ts";
 import { Chunker } from "../../services/machines/snapshot.ts";
 import { Reader } from "../../services/memory/bytes.ts";
-import * as relay from "../../services/commit/notes.ts";
+import * as notes from "../../services/commit/notes.ts";
 import { decodeNote, encodeNote, type Note } from "../../services/commit/votes.ts";
 import written from "../data/parts_2.json";
 
@@ -43,11 +43,11 @@ test("decisions in a log: commit, abort and void", () => {
   );
 });
 
-test("a checkpoint with a void attempt, a relayed command and a kept abort", () => {
+test("a checkpoint with a void attempt, a delegated command and a kept abort", () => {
   const common = { bytes: command, voters: [1, 2], isShared: false };
   const parked: Taken[] = [
-    { ...id(3), ...common, isRelayed: false, outcome: "void" },
-    { ...id(4), ...common, isRelayed: true, outcome: null },
+    { ...id(3), ...common, isDelegated: false, outcome: "void" },
+    { ...id(4), ...common, isDelegated: true, outcome: null },
   ];
   const commits = new Commits();
   for (const isAbort of [false, true]) {
@@ -62,7 +62,7 @@ test("a checkpoint with a void attempt, a relayed command and a kept abort", () 
   expect(restored).toEqual([parked, commits.all]);
 });
 
-test("a relayed batch", () => {
+test("a delegated batch", () => {
   const at = id(1).position.major;
   const bytes = stored(
     "batch",
@@ -70,11 +70,11 @@ test("a relayed batch", () => {
       at,
       parts: [1, 2].map((group) => ({ group, sequence: 5 })),
       isVoted: true,
-      relayedFor: origin,
+      delegatedBy: origin,
     }, [command]),
   );
   const parts = [{ group: 1, sequence: 5 }, { group: 2, sequence: 5 }];
-  expect(readMultiGroup(bytes)).toEqual({ at, parts, isVoted: true, relayedFor: origin });
+  expect(readMultiGroup(bytes)).toEqual({ at, parts, isVoted: true, delegatedBy: origin });
 });
 
 test("one group's part of an append", () => {
@@ -118,7 +118,7 @@ test("notes about votes", () => {
 test("a note with a part", () => {
   const codec = new PeerCodec([]);
   const { major: at } = id(1).position;
-  const part: relay.Message = {
+  const part: notes.Message = {
     kind: "part",
     group: 1,
     sentMs: 1.5,
@@ -128,8 +128,8 @@ test("a note with a part", () => {
     payloads: [command],
   };
   const head = { from: origin, to: 2 ** 32 + 5, clock: at - 1 };
-  const bytes = stored("part", relay.encodeNote(head, [codec.encode(part)]));
-  const { messages, ...read } = relay.decodeNote(bytes)!;
+  const bytes = stored("part", notes.encodeNote(head, [codec.encode(part)]));
+  const { messages, ...read } = notes.decodeNote(bytes)!;
   expect([read, messages.map((message) => codec.decode(message))]).toEqual([head, [part]]);
-  expect(relay.decodeNote(bytes.subarray(0, -1))).toBeNull();
+  expect(notes.decodeNote(bytes.subarray(0, -1))).toBeNull();
 });

@@ -9,7 +9,7 @@ import { reachesLevel, restart, statusAt } from "./kit.ts";
 
 const commit = "3731bca9";
 
-/** Every node lacks a group, so calls are forwarded, gathered and relayed. */
+/** Every node lacks a group, so calls are forwarded, gathered and delegated. */
 const groups = [
   '[groups.a]\nacceptors = ["n1", "n2"]\nlearners = ["n1", "n2"]\nkeys = { to = "m" }',
   '[groups.z]\nacceptors = ["n3"]\nlearners = ["n3", "n4"]\nkeys = { from = "m" }',

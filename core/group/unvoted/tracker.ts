@@ -72,7 +72,7 @@ export class MultiGroupTracker {
     const { id, repeats } = group;
     const batch = multiGroupBatch(entry)!;
     const header = readMultiGroup(batch.bytes)!;
-    if (header.relayedFor !== undefined) return;
+    if (header.delegatedBy !== undefined) return;
     const late = entry.stamp - header.at;
     if (late !== 0 && batch.origin === this.#origin) {
       this.#context.out.miss({ group: id, at: header.at, count: batch.count, late });

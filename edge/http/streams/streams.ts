@@ -26,7 +26,7 @@ const firstItemMs = 5;
 /** The format of another protocol. It has no item for an error, so the stream just ends. */
 interface Framing {
   readonly type: string;
-  /** Null for relayed bytes, whose pieces may end anywhere in an item. An error then breaks the connection. */
+  /** Null for forwarded bytes, whose pieces may end anywhere in an item. An error then breaks the connection. */
   readonly heartbeat: Uint8Array | null;
 }
 

@@ -34,7 +34,7 @@ export interface Taken extends CommandId {
   /** Other groups apply it without a vote, so this group must not reject it. */
   readonly isShared: boolean;
   /** Its origin may have no replica of this group, so every replica computes the results: see services/commit. */
-  readonly isRelayed: boolean;
+  readonly isDelegated: boolean;
   /** The decision in this group's log, for a command with voters. */
   outcome: Outcome;
 }

@@ -59,8 +59,8 @@ export interface ParkingHost {
 
 /** Notifications for other parts of the node. */
 export interface ParkingEvents {
-  /** This group has voted on a command that is this node's own, or relayed. */
-  onVote(command: Voted & Pick<Parked, "request" | "isRelayed">, vote: GroupVote): void;
+  /** This group has voted on a command that is this node's own, or delegated. */
+  onVote(command: Voted & Pick<Parked, "request" | "isDelegated">, vote: GroupVote): void;
   /** The vote, decision or state of a command with voters has changed. */
   changed(command: Voted): void;
 }
@@ -383,8 +383,8 @@ export class Parking implements Machine {
     return true;
   }
 
-  #wantsVote({ voters, origin, isRelayed }: Parked): boolean {
-    return isRelayed || voters.length > 0 && this.#host.isOurs(origin);
+  #wantsVote({ voters, origin, isDelegated }: Parked): boolean {
+    return isDelegated || voters.length > 0 && this.#host.isOurs(origin);
   }
 
   #evaluate(parked: Parked, draft: Draft | null, loadsValues: boolean): Vote | null {

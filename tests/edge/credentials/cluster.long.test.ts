@@ -75,10 +75,10 @@ test("three nodes: new tokens, revocation, and what works without a quorum", asy
     expect(await statusOf(sender(url, token)("GET /v1/kv/app/a"))).toBe(401);
   }
 
-  // Only the forwarding node drops this token, so it has to end the relayed requests itself.
-  const relayed = await sender(n3.url, listed.token)("GET /v1/watch");
+  // Only the forwarding node drops this token, so it has to end the forwarded requests itself.
+  const forwarded = await sender(n3.url, listed.token)("GET /v1/watch");
   const poll = statusOf(sender(n3.url, listed.token)("GET /v1/kv/absent?wait=60s"));
-  const ended = relayed.text().catch(() => "");
+  const ended = forwarded.text().catch(() => "");
   await writeFile(n3.config, (await readFile(n3.config, "utf8")).replace(/\[\[tokens\]\][^]*/, ""));
   await ended;
   expect(await poll).toBe(401);

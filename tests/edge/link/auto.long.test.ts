@@ -4,7 +4,7 @@ import { runtime } from "#runtime";
 import type { Message } from "../../../core/message.ts";
 import type { Link } from "../../../edge/link/link.ts";
 import type { Runtime } from "../../../edge/runtime.ts";
-import { Relay } from "../../harness/relay.ts";
+import { Middlebox } from "../../harness/middlebox.ts";
 import { ask, closing, node, propose, type TestNode, tick } from "./kit.ts";
 import { until } from "../../harness/until.ts";
 
@@ -33,17 +33,17 @@ const heartbeat = (sequence: number): Message => ({
   beats: [],
 });
 
-/** The two find each other through a relay. */
-async function joinThrough(a: TestNode, b: TestNode): Promise<Relay> {
+/** The two find each other through a middlebox. */
+async function joinThrough(a: TestNode, b: TestNode): Promise<Middlebox> {
   const port = ({ link }: TestNode): number => Number(link.address.split(":")[1]);
-  const relay = await Relay.start(new Map([["a", port(a)], ["b", port(b)]]));
-  closing(() => relay[Symbol.asyncDispose]());
-  return relay;
+  const middlebox = await Middlebox.start(new Map([["a", port(a)], ["b", port(b)]]));
+  closing(() => middlebox[Symbol.asyncDispose]());
+  return middlebox;
 }
 
-function open(relay: Relay, a: TestNode, b: TestNode): void {
-  a.link.open(2, `127.0.0.1:${relay.port("a", "b")}`);
-  b.link.open(1, `127.0.0.1:${relay.port("b", "a")}`);
+function open(middlebox: Middlebox, a: TestNode, b: TestNode): void {
+  a.link.open(2, `127.0.0.1:${middlebox.port("a", "b")}`);
+  b.link.open(1, `127.0.0.1:${middlebox.port("b", "a")}`);
 }
 
 const driver = (link: Link): string => link.stats()[0]!.driver;
@@ -139,12 +139,12 @@ describe("with both drivers", () => {
       const noted = noting();
       const a = await node(1, { driver: "auto", runtime: noted.runtime, mtuBytesMax: 1_452 });
       const b = await node(2, { driver: "auto", mtuBytesMax: 1_452 });
-      const relay = await joinThrough(a, b);
-      open(relay, a, b);
+      const middlebox = await joinThrough(a, b);
+      open(middlebox, a, b);
       chatter(a, b);
       const proposes = (): number => b.heard.filter(({ message }) => message.kind === "propose").length;
       const short = "UDP works, and HTTP/2 for payloads: the path has low latency and low loss";
-      relay.delayAll(20);
+      middlebox.delayAll(20);
       await until(
         "UDP is used for all",
         () => reason(a.link) === "UDP works" && a.link.stats()[0]!.rttMs! > 30,
@@ -153,14 +153,14 @@ describe("with both drivers", () => {
       a.link.send({ to: [2], message: propose(1, 50_000) });
       await until("it has come", () => proposes() === 1);
       expect(noted.streamed() - before).toBeLessThan(25_000);
-      relay.delayAll(0);
+      middlebox.delayAll(0);
       // Other work on this machine may make a short way long.
       await until("the way is found to be short", () => reason(a.link) === short);
       a.link.send({ to: [2], message: propose(2, 50_000) });
       await until("it has come", () => proposes() === 2);
       expect(noted.streamed() - before).toBeGreaterThan(50_000);
       expect(driver(a.link)).toBe("udp");
-      relay.set("a", "b", { lossRatio: 0.3 });
+      middlebox.set("a", "b", { lossRatio: 0.3 });
       await until("losses are noticed", () => reason(a.link) === "UDP works");
     },
     60_000,
@@ -170,9 +170,9 @@ describe("with both drivers", () => {
     "if UDP is blocked, HTTP/2 is used from the first message, and the reason is reported",
     async () => {
       const [a, b] = [await node(1, { driver: "auto" }), await node(2, { driver: "auto" })];
-      const relay = await joinThrough(a, b);
-      relay.block("a", true);
-      open(relay, a, b);
+      const middlebox = await joinThrough(a, b);
+      middlebox.block("a", true);
+      open(middlebox, a, b);
       a.link.send({ to: [2], message: ask(1) });
       await until("it has come", () => b.heard.length === 1);
       expect(a.link.stats()[0]).toMatchObject({
@@ -211,12 +211,12 @@ describe("with both drivers", () => {
     "blocking UDP falls back to HTTP/2 without reporting the peer unreachable, and unblocking restores UDP",
     async () => {
       const [a, b] = [await node(1, { driver: "auto" }), await node(2, { driver: "auto" })];
-      const relay = await joinThrough(a, b);
-      open(relay, a, b);
+      const middlebox = await joinThrough(a, b);
+      open(middlebox, a, b);
       await until("UDP is used", () => driver(a.link) === "udp" && driver(b.link) === "udp");
       chatter(a, b);
       await until("they hear each other", () => a.heard.length > 0 && b.heard.length > 0);
-      relay.block("a", true);
+      middlebox.block("a", true);
       await until("HTTP/2 is used", () => driver(a.link) === "h2" && driver(b.link) === "h2");
       expect(reason(a.link)).toStartWith("UDP failed: ");
       const heard = b.heard.length;
@@ -225,7 +225,7 @@ describe("with both drivers", () => {
         "a message finds its way",
         () => b.heard.slice(heard).some(({ message }) => message.kind === "ask"),
       );
-      relay.block("a", false);
+      middlebox.block("a", false);
       await until("UDP is used again", () => driver(a.link) === "udp" && driver(b.link) === "udp");
       expect(reason(a.link)).toBe("UDP works again");
       expect([a.unreachable, b.unreachable]).toEqual([[], []]);
@@ -272,17 +272,17 @@ describe("over UDP", () => {
 
   test("a lost heartbeat is not retransmitted, but a lost request is", async () => {
     const [a, b] = [await node(1, { driver: "udp" }), await node(2, { driver: "udp" })];
-    const relay = await joinThrough(a, b);
-    open(relay, a, b);
+    const middlebox = await joinThrough(a, b);
+    open(middlebox, a, b);
     await until(
       "it is connected",
       () => a.link.stats()[0]!.connectedSince !== null && b.link.stats()[0]!.connectedSince !== null,
     );
-    relay.block("a", true);
+    middlebox.block("a", true);
     a.link.send({ to: [2], message: heartbeat(1) });
     a.link.send({ to: [2], message: ask(1) });
     await until("two probes have followed the lost packet", () => a.link.stats()[0]!.retransmitted! >= 2);
-    relay.block("a", false);
+    middlebox.block("a", false);
     await until("the request has arrived", () => b.heard.length > 0);
     a.link.send({ to: [2], message: ask(2) });
     await until("the next as well", () => b.heard.length > 1);
@@ -293,9 +293,9 @@ describe("over UDP", () => {
     "everything arrives in order on a slow path with loss, jitter and a small MTU",
     async () => {
       const [a, b] = [await node(1, { driver: "udp" }), await node(2, { driver: "udp" })];
-      const relay = await joinThrough(a, b);
+      const middlebox = await joinThrough(a, b);
       for (const [from, to] of [["a", "b"], ["b", "a"]] as const) {
-        relay.set(from, to, {
+        middlebox.set(from, to, {
           lossRatio: 0.05,
           delayMs: 10,
           jitterMs: 5,
@@ -303,7 +303,7 @@ describe("over UDP", () => {
           datagramBytesMax: 1_300,
         });
       }
-      open(relay, a, b);
+      open(middlebox, a, b);
       const sizes = Array.from({ length: 60 }, (_, index) => index % 10 === 0 ? 50_000 : 1_000);
       sizes.forEach((bytes, index) => a.link.send({ to: [2], message: propose(index + 1, bytes) }));
       await until("all have come", () => b.heard.length === sizes.length);
@@ -324,14 +324,14 @@ describe("over UDP", () => {
       await node(2, { driver: "udp" }),
       await node(3, { driver: "udp" }),
     ];
-    const relay = await joinThrough(a, b);
-    open(relay, a, b);
+    const middlebox = await joinThrough(a, b);
+    open(middlebox, a, b);
     a.link.open(3, c.link.address);
     await until(
       "both are connected",
       () => a.link.stats().every(({ connectedSince }) => connectedSince !== null),
     );
-    relay.block("b", true);
+    middlebox.block("b", true);
     // Soon: a link over which nothing comes back for seconds is given up, and what waits for it with it.
     for (let sequence = 1; sequence <= 100; sequence++) {
       a.link.send({ to: [2], message: propose(sequence, 500_000) });

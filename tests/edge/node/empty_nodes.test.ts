@@ -63,7 +63,7 @@ test("errors and readiness name the acceptor of another group that a new cluster
   }
 });
 
-test("a relayed transaction says that wiped nodes have lost their data", async () => {
+test("a delegated transaction says that wiped nodes have lost their data", async () => {
   await using cluster = await start(regionalTopology(2));
   const commit = () => cluster.at(1).txn().put("0", "a").put("1", "b").commit();
   await cluster.sleep(3_000);

@@ -63,7 +63,7 @@ test.each([true, false])(
       expect(await retry().commit({ idempotencyKey: "fails" })).toEqual({ ...all[1]!, replayed: true });
       await caughtUp(nodes);
 
-      // Its own transactions are relayed.
+      // Its own transactions are delegated.
       const own = await c.txn().put("anna", "own").put("zoe", "own").commit();
       expect((await a.kv.get("zoe"))!.version).toBe(own.position);
     });

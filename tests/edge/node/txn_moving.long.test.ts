@@ -1,4 +1,4 @@
-/** Relayed transactions while their keys move between groups that share no node. */
+/** Delegated transactions while their keys move between groups that share no node. */
 import { expect, test } from "bun:test";
 import { startRegional } from "../../harness/regional_cluster.ts";
 

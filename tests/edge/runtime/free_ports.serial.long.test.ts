@@ -1,4 +1,4 @@
-/** Ports for nodes and relays that are started one after the other. */
+/** Ports for nodes and middleboxes that are started one after the other. */
 import { expect, test } from "bun:test";
 import { freePorts } from "../../../edge/runtime/system.ts";
 

@@ -15,7 +15,7 @@ export const modes = ["killed", "frozen", "cut"] as const;
 export type Mode = typeof modes[number];
 
 export interface Outage {
-  /** `cut` needs a relay around the region. */
+  /** `cut` needs a middlebox around the region. */
   readonly mode: Mode;
   readonly lost: string;
   /** It lasts longer if the writes or restarts take longer. */
@@ -209,11 +209,11 @@ async function takeAway(regions: Regions, lost: string, mode: Mode): Promise<() 
   if (mode === "killed") await Promise.all(nodes.map((node) => node.kill()));
   for (const node of nodes) {
     if (mode === "frozen") node.signal("SIGSTOP");
-    // Links within the region do not pass the relay.
-    if (mode === "cut") cluster.relay.isolate(node.name);
+    // Links within the region do not pass the middlebox.
+    if (mode === "cut") cluster.middlebox.isolate(node.name);
   }
   return async () => {
-    if (mode === "cut") cluster.relay.heal();
+    if (mode === "cut") cluster.middlebox.heal();
     for (const node of nodes) {
       if (mode === "killed") node.start();
       if (mode === "frozen") node.signal("SIGCONT");

@@ -76,7 +76,7 @@ test("the commands of one tick form one batch, except for a large one", () => {
   expect(sizes(node.attempts)).toEqual([2, 1, 1]);
 });
 
-test("a direct and a relayed command never get the same timestamp, which would give them one name", () => {
+test("a direct and a delegated command never get the same timestamp, which would give them one name", () => {
   const node = setUp();
   node.propose([3, 4]);
   node.tick();

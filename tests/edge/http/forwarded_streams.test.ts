@@ -20,7 +20,7 @@ async function passing(
   }));
 }
 
-test("relayed streams count as open streams until they end or their clients disconnect", async () => {
+test("forwarded streams count as open streams until they end or their clients disconnect", async () => {
   const admission = new Admission(runtime.clock, { streamsMax: 2 });
   const sources: ReadableStreamDefaultController<Uint8Array>[] = [];
   let cancelled = 0;

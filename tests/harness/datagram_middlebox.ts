@@ -1,10 +1,10 @@
 /**
- * The part of the relay that carries datagrams: those of one node to one other, and the responses. A datagram
+ * The part of the middlebox that carries datagrams: those of one node to one other, and the responses. A datagram
  * is lost if the path is cut or blocked, if it is too long, or if the queue is full. With jitter, datagrams
  * overtake each other.
  */
 import { createSocket, type Socket } from "node:dgram";
-import type { Path } from "./relay.ts";
+import type { Path } from "./middlebox.ts";
 import { elapse } from "./until.ts";
 
 /** At most this much waits for a narrow path. Further datagrams are lost. */
@@ -12,7 +12,7 @@ const queueBytesMax = 256 << 10;
 const host = "127.0.0.1";
 const bufferBytes = 4 << 20;
 
-export class DatagramRelay {
+export class DatagramMiddlebox {
   readonly #near = newSocket();
   readonly #far = newSocket();
   /** The source port of the node that initiates the exchange. */
@@ -22,19 +22,19 @@ export class DatagramRelay {
   private constructor() {}
 
   /** Forwards datagrams that arrive at `port` to `target`, and the responses back. */
-  static async open(port: number, target: number, there: Path, back: Path): Promise<DatagramRelay> {
-    const relay = new DatagramRelay();
-    await Promise.all([bind(relay.#near, port), bind(relay.#far, 0)]);
-    const outwards = new Way(there, (bytes) => relay.#send(relay.#far, bytes, target));
-    const homewards = new Way(back, (bytes) => relay.#send(relay.#near, bytes, relay.#nearPort));
-    relay.#near.on("message", (bytes, from) => {
-      relay.#nearPort = from.port;
+  static async open(port: number, target: number, there: Path, back: Path): Promise<DatagramMiddlebox> {
+    const middlebox = new DatagramMiddlebox();
+    await Promise.all([bind(middlebox.#near, port), bind(middlebox.#far, 0)]);
+    const outwards = new Way(there, (bytes) => middlebox.#send(middlebox.#far, bytes, target));
+    const homewards = new Way(back, (bytes) => middlebox.#send(middlebox.#near, bytes, middlebox.#nearPort));
+    middlebox.#near.on("message", (bytes, from) => {
+      middlebox.#nearPort = from.port;
       outwards.carry(bytes);
     });
-    relay.#far.on("message", (bytes) => {
-      if (relay.#nearPort !== 0) homewards.carry(bytes);
+    middlebox.#far.on("message", (bytes) => {
+      if (middlebox.#nearPort !== 0) homewards.carry(bytes);
     });
-    return relay;
+    return middlebox;
   }
 
   close(): void {

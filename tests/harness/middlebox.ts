@@ -2,11 +2,11 @@
  * The network between real nodes, in user space. Every node reaches every other one through a port of its own
  * here, and each direction of each pair can be cut, delayed, throttled or reset while it is in use.
  * Bytes on a cut connection wait, as at a sender that gets no acknowledgements, and arrive once the path is
- * healed. Datagrams on the same ports are lost (`datagram_relay.ts`).
+ * healed. Datagrams on the same ports are lost (`datagram_middlebox.ts`).
  */
 import { createServer, type Server, Socket } from "node:net";
 import { freePorts } from "./ports.ts";
-import { DatagramRelay } from "./datagram_relay.ts";
+import { DatagramMiddlebox } from "./datagram_middlebox.ts";
 
 /** One direction between two nodes, for all connections that carry it. */
 export interface Path {
@@ -28,26 +28,26 @@ export interface Path {
   record?: (bytes: Uint8Array, protocol: "tcp" | "udp") => void;
 }
 
-/** If more than this is held, the relay stops reading from the sender, like a full pipe. */
+/** If more than this is held, the middlebox stops reading from the sender, like a full pipe. */
 const heldBytesMax = 256 << 10;
 
-export class Relay implements AsyncDisposable {
+export class Middlebox implements AsyncDisposable {
   readonly #servers: Server[] = [];
   readonly #ports = new Map<string, number>();
   readonly #paths = new Map<string, Path>();
   readonly #connections = new Set<Connection>();
-  readonly #datagrams: DatagramRelay[] = [];
+  readonly #datagrams: DatagramMiddlebox[] = [];
 
   /** `targets`: node names with the ports they listen on. */
-  static async start(targets: ReadonlyMap<string, number>): Promise<Relay> {
-    const relay = new Relay();
+  static async start(targets: ReadonlyMap<string, number>): Promise<Middlebox> {
+    const middlebox = new Middlebox();
     for (const from of targets.keys()) {
-      for (const to of targets.keys()) if (from !== to) relay.#paths.set(key(from, to), open());
+      for (const to of targets.keys()) if (from !== to) middlebox.#paths.set(key(from, to), open());
     }
     for (const from of targets.keys()) {
-      for (const [to, port] of targets) if (from !== to) await relay.#open(from, to, port);
+      for (const [to, port] of targets) if (from !== to) await middlebox.#open(from, to, port);
     }
-    return relay;
+    return middlebox;
   }
 
   /** The port on which `from` reaches `to`. */
@@ -151,7 +151,9 @@ export class Relay implements AsyncDisposable {
     this.#servers.push(server);
     const { port } = server.address() as { port: number };
     this.#ports.set(key(from, to), port);
-    this.#datagrams.push(await DatagramRelay.open(port, target, this.#path(from, to), this.#path(to, from)));
+    this.#datagrams.push(
+      await DatagramMiddlebox.open(port, target, this.#path(from, to), this.#path(to, from)),
+    );
   }
 }
 
