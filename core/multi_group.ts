@@ -9,13 +9,13 @@
  *
  * So each log is delivered in its own order, and the outcome follows from decided entries alone.
  *
- * A *voted* batch leaves the second rule to the replicas (services/machines/parking). Each group
+ * A batch *with commit votes* leaves the second rule to the replicas (services/commit). Each group
  * that has kept the timestamp delivers it without waiting for the others. Nothing in the core
  * carries it from one group to another, so each group's batch may hold only its own part of each
- * command. Batches that are not voted are no longer proposed, but old journals have them.
+ * command. Batches without commit votes are no longer proposed, but old journals have them.
  *
- * A *delegated* batch is a voted one that a node proposes on behalf of another, which is not a member
- * of all the groups (services/commit).
+ * A *delegated* batch has commit votes. A node proposes it on behalf of another, which is not a
+ * member of all the groups.
  */
 import { type Batch, eachCommand, type Entry, packCommands } from "./entry.ts";
 import type { GroupId, Origin, Stamp } from "./ids.ts";
@@ -24,7 +24,7 @@ export interface MultiGroupHeader {
   readonly at: Stamp;
   /** In ascending order of groups; at least two, unless the batch is delegated. */
   readonly parts: readonly MultiGroupPart[];
-  readonly isVoted?: boolean;
+  readonly hasCommitVotes?: boolean;
   /** For a delegated batch, the origin of its commands. It is the same in all groups, unlike that of the batch. */
   readonly delegatedBy?: Origin;
 }
@@ -57,17 +57,17 @@ export function headerBytesMax(groups: number): number {
 
 /**
  * The body of a multi-group batch starts with an extra, uncounted command: `at f64 · (group u16 ·
- * sequence f64)…`. The sign of `at` is set if the batch is voted. A delegated batch begins the list
+ * sequence f64)…`. The sign of `at` is set if the batch has commit votes. A delegated batch begins the list
  * with group 0 and the origin of its commands.
  */
 export function packMultiGroup(header: MultiGroupHeader, payloads: readonly Uint8Array[]): Uint8Array {
-  const { at, isVoted, delegatedBy } = header;
+  const { at, hasCommitVotes, delegatedBy } = header;
   const parts = delegatedBy === undefined
     ? header.parts
     : [{ group: 0, sequence: delegatedBy }, ...header.parts];
   const head = new Uint8Array(8 + partBytes * parts.length);
   const view = new DataView(head.buffer);
-  view.setFloat64(0, isVoted ? -at : at, true);
+  view.setFloat64(0, hasCommitVotes ? -at : at, true);
   parts.forEach(({ group, sequence }, index) => {
     view.setUint16(8 + partBytes * index, group, true);
     view.setFloat64(10 + partBytes * index, sequence, true);
@@ -100,8 +100,10 @@ function parseHead(head: Uint8Array): MultiGroupHeader | null {
     Number.isSafeInteger(value) && value >= 1
   );
   if (!isOrdered || !isWhole) return null;
-  if (parts[0]!.group !== 0) return { at, parts, ...signed < 0 && { isVoted: true } };
-  return signed < 0 ? { at, parts: parts.slice(1), isVoted: true, delegatedBy: parts[0]!.sequence } : null;
+  if (parts[0]!.group !== 0) return { at, parts, ...signed < 0 && { hasCommitVotes: true } };
+  return signed < 0
+    ? { at, parts: parts.slice(1), hasCommitVotes: true, delegatedBy: parts[0]!.sequence }
+    : null;
 }
 
 /** The entry's multi-group batch, which is then its only one; otherwise null. */
@@ -122,7 +124,7 @@ export function beginsWithOneOf({ bytes }: Batch, firsts: readonly number[]): bo
 export function isMissed(entry: Entry, withoutEffect: ReadonlySet<number> | null): boolean {
   const batch = multiGroupBatch(entry);
   if (batch === null) return false;
-  return isVoted(batch)
+  return hasCommitVotes(batch)
     ? readMultiGroup(batch.bytes)!.at !== entry.stamp
     : withoutEffect?.has(missed) === true;
 }
@@ -131,7 +133,7 @@ export function isMissed(entry: Entry, withoutEffect: ReadonlySet<number> | null
  * For a multi-group batch. The sign is the highest bit of the last byte of `at`, which follows the
  * header's length.
  */
-export function isVoted({ bytes }: Batch): boolean {
+export function hasCommitVotes({ bytes }: Batch): boolean {
   return bytes[11]! >= 0x80;
 }
 

@@ -107,7 +107,7 @@ export interface Services
   readonly logMover: LogMover;
   /** Resolves when the local replicas have applied the commands in flight in their groups. */
   barrier(): Promise<void>;
-  /** Whether all commits that this node has decided with the vote of a lost group are in the logs. */
+  /** Whether all commits that this node has decided with the commit vote of a lost group are in the logs. */
   hasLoggedCommits(lost: GroupId): Promise<boolean>;
   /** The store of the configuration group; null if the cluster has none. */
   readonly cluster: Kv | null;

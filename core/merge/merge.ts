@@ -10,7 +10,7 @@ import type { Group } from "../group/group.ts";
 import type { GroupId, Instance, Millis } from "../ids.ts";
 import {
   beginsWithOneOf,
-  isVoted,
+  hasCommitVotes,
   leadOf,
   multiGroupBatch,
   originOf,
@@ -247,7 +247,7 @@ export class Merge {
   }
 
   /**
-   * Sources whose next command is a different one at the same position. Voted commands that propose
+   * Sources whose next command is a different one at the same position. Multi-group commands that propose
    * the same timestamp may each get it in some of their groups. At most one commits, and only the
    * replicas know which. So all are delivered, and together, since a reader that resumed after
    * their position would miss the rest.
@@ -263,7 +263,7 @@ export class Merge {
   /** Whether these commands need no barrier, or the other replicas have arrived. */
   #passesBarrier(source: Source, key: Position): boolean {
     const batch = multiGroupBatch(source.head!);
-    if (batch === null || isVoted(batch)) return true;
+    if (batch === null || hasCommitVotes(batch)) return true;
     const { groups, needsFullState } = this.#multiGroupEntryOf(source.head!, batch);
     // The rest of a batch passes with its first command, unless it needs the state that the first
     // one leaves.

@@ -32,7 +32,7 @@ export interface Wait {
 /** Commands of a group that cannot be executed until other groups vote on them, or on earlier commands. */
 export interface Blocked {
   readonly group: string;
-  /** The groups whose votes are missing, or the group itself if it cannot log a decision. */
+  /** The groups whose commit votes are missing, or the group itself if it cannot log a decision. */
   readonly by: readonly string[];
   /** When the oldest blocked command was ordered, in Unix milliseconds. */
   readonly sinceMs: number;

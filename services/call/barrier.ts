@@ -26,14 +26,14 @@ export async function barrier(context: Context): Promise<void> {
 }
 
 /**
- * Whether all commits that this node has decided with a lost group's vote are in the logs. The no-ops follow whatever an
+ * Whether all commits that this node has decided with a lost group's commit vote are in the logs. The no-ops follow whatever an
  * earlier incarnation has proposed.
  */
 export async function hasLoggedCommits(context: Context, lost: GroupId): Promise<boolean> {
   await orderNoOps(context);
   return context.replicas.ofUsers.flatMap(({ parking }) => [...parking.all])
-    .every(({ voters, decision, outcome }) =>
-      !voters.includes(lost) || decision !== true || outcome !== null
+    .every(({ participants, decision, outcome }) =>
+      !participants.includes(lost) || decision !== true || outcome !== null
     );
 }
 
@@ -61,7 +61,7 @@ async function localBarrier(context: Context, atLeast: Position): Promise<Positi
   await Promise.all(
     context.replicas.ofUsers.map((replica) => passed(context, replica, last, undefined, what)),
   );
-  // A removed group can no longer report its votes.
+  // A removed group can no longer report its commit votes.
   const { topology } = context.orderer;
   await until(
     context,
@@ -69,7 +69,9 @@ async function localBarrier(context: Context, atLeast: Position): Promise<Positi
     what,
     () =>
       context.replicas.ofUsers.flatMap(({ parking }) => [...parking.all])
-        .find(({ voters, outcome }) => outcome === null && !voters.every((group) => isOpen(topology, group))),
+        .find(({ participants, outcome }) =>
+          outcome === null && !participants.every((group) => isOpen(topology, group))
+        ),
   );
   return last;
 }

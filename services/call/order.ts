@@ -27,7 +27,7 @@ export interface Command {
   /** What one of `groups` gets instead of `bytes`, so that its log holds no data of the others. */
   readonly partOf?: ((group: GroupId) => Uint8Array) | undefined;
   /** Its one group treats it as a multi-group command. This node then needs no replica of it. */
-  readonly isVoted?: boolean;
+  readonly hasCommitVotes?: boolean;
   /** The bytes that identify the request under its idempotency key. Default: `bytes`. */
   readonly identity?: Uint8Array;
   readonly what: () => string;
@@ -178,8 +178,8 @@ function send<T>(context: Context, command: Command, parts: number): Promise<T> 
   return replies;
 }
 
-function isMultiGroup({ groups, isVoted }: Command): boolean {
-  return isVoted === true || groups !== undefined && groups.length > 1;
+function isMultiGroup({ groups, hasCommitVotes }: Command): boolean {
+  return hasCommitVotes === true || groups !== undefined && groups.length > 1;
 }
 
 /** Whether other nodes will propose some of its parts. They then report outages, too. */

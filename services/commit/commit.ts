@@ -77,8 +77,10 @@ export class AtomicCommit {
     const delegate = this.#delegate = new Delegate({ ...options, courier, resolver });
     this.#proposer = new Proposer({ ...options, courier, tally, localState: (id) => delegate.stateOf(id) });
     replicas.parkingEvents = {
-      onVote: (command, vote) =>
-        command.isDelegated ? delegate.onVote(command, vote) : tally.onVote(command.request, vote),
+      onCommitVote: (command, vote) =>
+        command.isDelegated
+          ? delegate.onCommitVote(command, vote)
+          : tally.onCommitVote(command.request, vote),
       changed: (command) => resolver.changed(command),
     };
   }

@@ -9,7 +9,7 @@ import { comparePositions } from "../../core/position.ts";
 import { groupById, hasGroup } from "../../core/topology.ts";
 import { multicastService } from "../machines/command.ts";
 import { type CommandId, type GroupVote, nameOf } from "../machines/parking/parked.ts";
-import type { Voted } from "../machines/parking/parking.ts";
+import type { MultiGroupId } from "../machines/parking/parking.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
@@ -72,7 +72,7 @@ export class Delegate {
   }
 
   /** A replica of this node has voted on a delegated command. */
-  onVote(command: Voted, vote: GroupVote): void {
+  onCommitVote(command: MultiGroupId, vote: GroupVote): void {
     const result = this.#results.of(this.#options.replicas.replicaOf(vote.group, command.service)!, command);
     this.#results.record(result, vote);
     if (result.isProposedHere) this.#options.resolver.announce(vote.group, command, false);
@@ -100,7 +100,13 @@ export class Delegate {
     });
     if (payloads.every((payload) => payload === placeholder)) return;
     this.#awaitPosition(results);
-    const attempt = { groups, at, isVoted: true, delegatedBy: from, payloads: new Map([[group, payloads]]) };
+    const attempt = {
+      groups,
+      at,
+      hasCommitVotes: true,
+      delegatedBy: from,
+      payloads: new Map([[group, payloads]]),
+    };
     orderer.multiGroup.propose(attempt, (error) => {
       // These are about this node, so another delegate may succeed.
       const isOwn = error.code === "closed" || error.code === "joining";
@@ -124,7 +130,7 @@ export class Delegate {
     stamp: Stamp,
   ): Result {
     const id = { position: positionOf(stamp, groups), origin };
-    const result = this.#results.of(replica, { ...id, name: nameOf(id), service, voters: groups });
+    const result = this.#results.of(replica, { ...id, name: nameOf(id), service, participants: groups });
     result.asker = origin;
     return result;
   }

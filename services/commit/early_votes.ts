@@ -70,10 +70,10 @@ export class EarlyVotes {
 
   /** The commands that could get an early yes. None if this node has all their groups, and so needs no messages. */
   #candidates({ parking }: Replica): readonly Parked[] {
-    const isOpen = ({ voters, vote, isEarlyYes, outcome, blockedBy }: Parked): boolean =>
-      voters.length > 0 && vote === null && !isEarlyYes && outcome === null && blockedBy === null;
-    const isApart = ({ voters, service }: Parked): boolean =>
-      voters.some((group) => this.#options.healthy(group, service) === undefined);
+    const isOpen = ({ participants, vote, isEarlyYes, outcome, blockedBy }: Parked): boolean =>
+      participants.length > 0 && vote === null && !isEarlyYes && outcome === null && blockedBy === null;
+    const isApart = ({ participants, service }: Parked): boolean =>
+      participants.some((group) => this.#options.healthy(group, service) === undefined);
     const isHarmless = (earlier: Parked): boolean => earlier.isSpeculated || this.#certain.has(earlier);
     const all = [...parking.all];
     // Read locks alternate with the writes that they hold back, which cannot be evaluated on a draft.
@@ -94,8 +94,8 @@ export class EarlyVotes {
     const undecided = new Set<GroupId>();
     for (const replica of new Set([messages, logs])) {
       pass(replica, wanted);
-      for (const { voters, decision, outcome } of replica.parking.all) {
-        if (decision === null && outcome === null) { for (const voter of voters) undecided.add(voter); }
+      for (const { participants, decision, outcome } of replica.parking.all) {
+        if (decision === null && outcome === null) { for (const voter of participants) undecided.add(voter); }
       }
     }
     return { passed: [passed(messages), passed(logs)].sort(comparePositions)[0]!, undecided: [...undecided] };

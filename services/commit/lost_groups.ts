@@ -24,16 +24,16 @@ export class LostGroups {
     this.#orderer = orderer;
   }
 
-  includesAny(voters: readonly GroupId[]): boolean {
-    return this.#orderer.topology.lostGroups?.some(({ id }) => voters.includes(id)) ?? false;
+  includesAny(participants: readonly GroupId[]): boolean {
+    return this.#orderer.topology.lostGroups?.some(({ id }) => participants.includes(id)) ?? false;
   }
 
   /** What a replica reports in place of its vote `yes` on a parked command. */
   revise(replica: Replica, command: CommandId, yes: VoteStatus): VoteStatus {
     const { lostGroups } = this.#orderer.topology;
     if (lostGroups === undefined) return yes;
-    const { voters } = replica.parking.find(nameOf(command))!;
-    const lost = lostGroups.filter(({ id }) => voters.includes(id));
+    const { participants } = replica.parking.find(nameOf(command))!;
+    const lost = lostGroups.filter(({ id }) => participants.includes(id));
     if (lost.length === 0) return yes;
     const isFinal = lost.every(isSettled) && this.#isCurrent(replica, lostGroups.filter(isSettled).length);
     return isFinal ? { kind: "absent" } : unknown;

@@ -63,8 +63,8 @@ export class GroupProgress {
   #local(asker: GroupId, group: GroupId, service: number): Progress | undefined {
     const other = this.#options.healthy(group, service);
     if (other === undefined) return undefined;
-    const open = [...other.parking.all].filter(({ voters, outcome }) =>
-      outcome === null && voters.includes(asker)
+    const open = [...other.parking.all].filter(({ participants, outcome }) =>
+      outcome === null && participants.includes(asker)
     );
     return { group, service, upTo: other.applied, open: open.map(({ position }) => position) };
   }

@@ -21,7 +21,7 @@ import { errorOf, positionOf, type Response } from "./notes.ts";
 
 export interface ProposerOptions extends ContactsOptions {
   readonly requests: Pick<Requests, "fail">;
-  readonly tally: Pick<Tally, "onVote">;
+  readonly tally: Pick<Tally, "onCommitVote">;
 }
 
 export interface Proposal {
@@ -178,7 +178,7 @@ export class Proposer {
     attempt!.open.delete(group);
     this.#options.orderer.session.follow(stamp);
     const result = failure === undefined ? { reply: reply! } : { error: errorOf(failure) };
-    this.#options.tally.onVote(request, {
+    this.#options.tally.onCommitVote(request, {
       group,
       position: positionOf(stamp, route.groups),
       isYes,
@@ -311,7 +311,7 @@ export class Proposer {
     });
     const payloads = new Map(groups.map((group) => [group, commands.map(({ parts }) => parts.get(group)!)]));
     if (isDirect) {
-      return orderer.multiGroup.propose({ groups, at, isVoted: true, payloads }, (error) => {
+      return orderer.multiGroup.propose({ groups, at, hasCommitVotes: true, payloads }, (error) => {
         for (const command of commands) if (command.attempt?.batch === batch) this.#fail(command, error);
       });
     }

@@ -17,7 +17,7 @@ import { encodeResolve } from "../machines/parking/command.ts";
 import { GroupProgress } from "./progress.ts";
 import { willCommit } from "../machines/parking/speculation.ts";
 import { type CommandId, isReadLock, nameOf, type Parked } from "../machines/parking/parked.ts";
-import type { Voted } from "../machines/parking/parking.ts";
+import type { MultiGroupId } from "../machines/parking/parking.ts";
 import {
   type Asked,
   decisionOf,
@@ -64,7 +64,7 @@ type Causes = Map<Parked, readonly GroupId[]>;
 
 interface Announcement {
   readonly group: GroupId;
-  readonly command: Voted;
+  readonly command: MultiGroupId;
   readonly isMissed: boolean;
 }
 
@@ -92,7 +92,7 @@ export class Resolver {
   readonly #watches = new WeakMap<Parked, Watch>();
   readonly #frontiers = new Map<Replica, Frontier>();
   /** Commands whose state has changed, by name. */
-  #changed = new Map<string, Voted>();
+  #changed = new Map<string, MultiGroupId>();
   /** Decisions that are to be proposed at the end of this flush. */
   readonly #proposals = new Map<Replica, Parked[]>();
   #announcements: Announcement[] = [];
@@ -145,14 +145,14 @@ export class Resolver {
   }
 
   /** Called in the middle of a delivery, so the work waits until that is over. */
-  changed(command: Voted): void {
+  changed(command: MultiGroupId): void {
     if (this.#changed.size === 0) void Promise.resolve().then(() => this.#flush());
     this.#changed.set(command.name, command);
   }
 
   /** Sends the group's vote on a delegated command to the replicas of its other groups. `isMissed`: it will never vote. */
-  announce(group: GroupId, command: Voted, isMissed: boolean): void {
-    if (command.voters.length === 1) return;
+  announce(group: GroupId, command: MultiGroupId, isMissed: boolean): void {
+    if (command.participants.length === 1) return;
     if (this.#announcements.length === 0) void Promise.resolve().then(() => this.#sendAnnouncements());
     this.#announcements.push({ group, command, isMissed });
   }
@@ -163,8 +163,8 @@ export class Resolver {
       const changed = this.#changed;
       this.#changed = new Map();
       if (this.#isClosed) return;
-      for (const { name, service, voters } of changed.values()) {
-        for (const group of voters) {
+      for (const { name, service, participants } of changed.values()) {
+        for (const group of participants) {
           const replica = this.#options.replicaOf(group, service);
           const parked = replica?.parking.find(name);
           if (parked !== undefined) this.#decide(replica!, parked);
@@ -177,7 +177,7 @@ export class Resolver {
 
   #decide(replica: Replica, parked: Parked): void {
     if (parked.outcome !== null || parked.decision !== null) return;
-    const statuses = parked.voters.map((group) => this.#statusOf(group, replica, parked));
+    const statuses = parked.participants.map((group) => this.#statusOf(group, replica, parked));
     const decision = decisionOf(statuses);
     if (decision === null) return;
     replica.parking.decide(parked, decision, statuses.some(({ kind }) => kind === "absent"));
@@ -193,7 +193,7 @@ export class Resolver {
     const reported = this.#watches.get(parked)?.reported ?? this.#early.get(`${asker.home} ${parked.name}`);
     const status = reported?.get(group) ?? own;
     // That group may have committed since, with a vote that only it has received from the lost one.
-    return status.kind === "yes" && this.#lost.includesAny(parked.voters) ? own : status;
+    return status.kind === "yes" && this.#lost.includesAny(parked.participants) ? own : status;
   }
 
   #localStatus(group: GroupId, command: Asked, asker: GroupId): VoteStatus {
@@ -224,10 +224,10 @@ export class Resolver {
    * proposed the command in this group.
    */
   #isPreferred(home: GroupId, parked: Parked): boolean {
-    const { voters, origin, isDelegated } = parked;
+    const { participants, origin, isDelegated } = parked;
     const { orderer, hasProposed } = this.#options;
     const coordinator = orderer.coordinatorOf(home);
-    const isAble = voters.every((group) =>
+    const isAble = participants.every((group) =>
       hasGroup(orderer.topology, group) && groupById(orderer.topology, group).learners.includes(coordinator)
     );
     if (isAble) return coordinator === orderer.self;
@@ -313,7 +313,7 @@ export class Resolver {
         const isDue = watch.dueMs <= this.#nowMs;
         if (isDue) watch.dueMs = this.#nowMs + stepInMs;
         if (parked.blockedBy !== null && !isDue) continue;
-        if (parked.voters.length > 0 && parked.outcome === null) {
+        if (parked.participants.length > 0 && parked.outcome === null) {
           this.#pursue(replica, parked, isDue, leaderless, queries);
         }
         parked.isCongested = false;
@@ -343,13 +343,13 @@ export class Resolver {
    */
   #isOverdue(
     replica: Replica,
-    { position, voters }: Parked,
+    { position, participants }: Parked,
     watch: Watch,
     leaderless: readonly string[],
   ): boolean {
     if (this.#nowMs - watch.sinceMs >= blockedMs) return true;
     return replica.applied.major - position.major >= blockedMs * 1_000 &&
-      voters.some((group) => leaderless.includes(this.#nameOf(group)));
+      participants.some((group) => leaderless.includes(this.#nameOf(group)));
   }
 
   #pursue(
@@ -368,7 +368,7 @@ export class Resolver {
     this.#decide(replica, parked);
     if (parked.decision !== null) return;
     const isOverdue = this.#nowMs - this.#watchOf(replica, parked).sinceMs >= overdueMs;
-    for (const group of parked.voters) {
+    for (const group of parked.participants) {
       // A node with a replica of the group gets no announcement of its vote, so one that lags asks early.
       if (!isOverdue && !this.#options.orderer.laggingGroups()?.has(group)) continue;
       const { kind } = this.#statusOf(group, replica, parked);
@@ -382,7 +382,7 @@ export class Resolver {
   }
 
   /** A group that has missed a command may order nothing for long. Its clocks show that it has passed the position. */
-  #await(replica: Replica, command: Pick<Voted, "position"> & Partial<Voted>): void {
+  #await(replica: Replica, command: Pick<MultiGroupId, "position"> & Partial<MultiGroupId>): void {
     if (comparePositions(this.#passed(replica), command.position) >= 0) return;
     let frontier = this.#frontiers.get(replica);
     if (frontier === undefined) this.#frontiers.set(replica, frontier = { passed: start, cancel: null });
@@ -391,7 +391,7 @@ export class Resolver {
       frontier.cancel = null;
       assert(comparePositions(frontier.passed, command.position) < 0, "Cannot move a frontier back");
       frontier.passed = command.position;
-      if (command.voters !== undefined) this.changed(command as Voted);
+      if (command.participants !== undefined) this.changed(command as MultiGroupId);
     }, command.position);
   }
 
@@ -431,7 +431,7 @@ export class Resolver {
         continue;
       }
       for (const earlier of parked.waitsFor) open.set(earlier, home);
-      for (const group of willCommit(parked) === null ? parked.voters : []) {
+      for (const group of willCommit(parked) === null ? parked.participants : []) {
         if (group === home.home) continue;
         const { kind, blockedBy = [], atMs = -Infinity } = this.#statusOf(group, home, parked);
         const other = this.#healthy(group, parked.service);
@@ -466,7 +466,7 @@ export class Resolver {
     const { orderer, orderer: { topology, self } } = this.#options;
     const notes = new Map<string, Omit<Note & { kind: "response" }, "statuses"> & { statuses: Reported[] }>();
     for (const { group, command, isMissed } of this.#announcements.splice(0)) {
-      for (const asker of this.#isClosed ? [] : command.voters) {
+      for (const asker of this.#isClosed ? [] : command.participants) {
         if (asker === group || !hasGroup(topology, asker) || !hasGroup(topology, group)) continue;
         const status: VoteStatus = isMissed ? { kind: "absent" } : this.#localStatus(group, command, asker);
         const name = `${asker} ${group}`;

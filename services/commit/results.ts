@@ -6,7 +6,7 @@ import { assert } from "../../core/assert.ts";
 import type { GroupId, Micros, Origin } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
 import { type CommandId, type GroupVote, nameOf } from "../machines/parking/parked.ts";
-import type { Voted } from "../machines/parking/parking.ts";
+import type { MultiGroupId } from "../machines/parking/parking.ts";
 import type { Replica } from "../replica/replica.ts";
 
 /** A result is kept for one or two periods. A period ends early when it reaches a limit. */
@@ -16,7 +16,7 @@ const bytesMax = 64 << 20;
 
 export interface Result {
   readonly replica: Replica;
-  readonly command: Voted;
+  readonly command: MultiGroupId;
   vote: GroupVote | null;
   /** The entry node, while it waits for a response. */
   asker: Origin | null;
@@ -47,8 +47,8 @@ export class Results {
   }
 
   /** Creates the result if there is none. */
-  of(replica: Replica, { position, origin, name, service, voters }: Voted): Result {
-    const command = { position, origin, name, service, voters };
+  of(replica: Replica, { position, origin, name, service, participants }: MultiGroupId): Result {
+    const command = { position, origin, name, service, participants };
     const known = this.find(replica.home, command);
     // The node may have dropped the group's replica, and got a new one.
     if (known?.replica === replica) return known;

@@ -32,7 +32,7 @@ export class Tally {
     return () => void this.#open.delete(request);
   }
 
-  onVote(request: number, vote: GroupVote): void {
+  onCommitVote(request: number, vote: GroupVote): void {
     const open = this.#open.get(request);
     if (open === undefined) return;
     const { position, group } = vote;
@@ -67,7 +67,7 @@ export function readsFit(all: readonly (Reads | undefined)[]): boolean {
 }
 
 /**
- * One reply for each group, the decisive ones first. If the command aborts, yes voters get another group's rejection.
+ * One reply for each group, the decisive ones first. If the command aborts, yes participants get another group's rejection.
  */
 function repliesOf(votes: readonly GroupVote[], first: Position): (readonly [GroupId, Reply<object>])[] {
   const isRefusal = ({ reply }: GroupVote): boolean => (reply!.result as { kind: string }).kind === "refused";

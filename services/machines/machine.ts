@@ -5,7 +5,7 @@
 import type { Position } from "../../core/position.ts";
 import type { Reader } from "../memory/bytes.ts";
 import type { Claim } from "./parking/claims.ts";
-import type { Draft, Vote } from "./parking/parked.ts";
+import type { CommitVote, Draft } from "./parking/parked.ts";
 import type { DataFiles } from "./store/data_files.ts";
 import type { AdoptedRecords } from "./idempotency/adopted.ts";
 import type { ItemLoader, Loader } from "./restore.ts";
@@ -89,12 +89,17 @@ export interface Machine extends Partial<State> {
    * Evaluates the command without applying it. `draft` holds the pending changes that precede it, or is null. Returns
    * null if the result cannot be determined. Loads values only if `loadsValues` is set.
    */
-  vote?(position: Position, reader: Reader, draft: Draft | null, loadsValues: boolean): Vote | null;
-  /** Whether the vote is yes now, and stays so after any commands that have a vote. The result may depend on them. */
+  commitVote?(
+    position: Position,
+    reader: Reader,
+    draft: Draft | null,
+    loadsValues: boolean,
+  ): CommitVote | null;
+  /** Whether the commit vote is yes now, and stays so after any commands that have a vote. The result may depend on them. */
   isUnconditional?(position: Position, reader: Reader): boolean;
   /** Applies a command on which all groups have voted yes. No caller waits for the result. */
   commit?(position: Position, reader: Reader): object;
-  /** Records that a command with voters was aborted. Later commands may already have been applied. */
+  /** Records that a command with participants was aborted. Later commands may already have been applied. */
   abort?(position: Position): void;
   /** KV machine only: called when a command is parked. */
   hold?(position: Position, claims: readonly Claim[]): void;

@@ -5,7 +5,7 @@
 import type { Delivery } from "../../core/effects.ts";
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { isVoted, multiGroupBatch } from "../../core/multi_group.ts";
+import { hasCommitVotes, multiGroupBatch } from "../../core/multi_group.ts";
 import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
 import { groupById, groupName } from "../../core/topology.ts";
 import type { Delivered, DeliveryEvent } from "../api.ts";
@@ -168,7 +168,7 @@ class Messages implements Filter<Arrived> {
   pass(delivery: Delivery): void {
     const { topology } = this.#context.orderer;
     const multiGroup = multiGroupBatch(delivery.entry);
-    const hasVoters = multiGroup !== null && isVoted(multiGroup);
+    const hasParticipants = multiGroup !== null && hasCommitVotes(multiGroup);
     eachDelivered(delivery, topology.order, (position, bytes, at, end) => {
       const keyed = bytes[at] === multicastService + keyedBit;
       if (end - at < headerBytes || !keyed && bytes[at] !== multicastService) return;
@@ -178,7 +178,10 @@ class Messages implements Filter<Arrived> {
       if (message === null || !message.groups.some((id) => this.#addressed.has(id))) return;
       const groups = message.groups.map((id) => groupName(topology, id));
       const event = new Arrived(position, groups, message, this.#context.cbor);
-      this.#queue.push({ event, keyed: keyed || hasVoters ? { group: delivery.group, position } : null });
+      this.#queue.push({
+        event,
+        keyed: keyed || hasParticipants ? { group: delivery.group, position } : null,
+      });
       this.#bytes += event.byteLength;
     });
   }

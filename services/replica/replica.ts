@@ -6,7 +6,7 @@ import { assert } from "../../core/assert.ts";
 import { CarillonError } from "../../core/errors.ts";
 import type { Cursor, Delivery } from "../../core/effects.ts";
 import type { Ballot, GroupId, Origin } from "../../core/ids.ts";
-import { isVoted, multiGroupBatch, readMultiGroup } from "../../core/multi_group.ts";
+import { hasCommitVotes, multiGroupBatch, readMultiGroup } from "../../core/multi_group.ts";
 import {
   commandPosition,
   comparePositions,
@@ -61,7 +61,7 @@ export interface ReplicaSnapshot extends Snapshot {
   readonly files: readonly DataFile[];
 }
 
-const noVoters: readonly GroupId[] = [];
+const noParticipants: readonly GroupId[] = [];
 
 export class Replica {
   /** The same at every node and in every incarnation; letters, digits and `_.-+`. */
@@ -92,7 +92,7 @@ export class Replica {
   /** Commands up to `applied` that have not been executed. */
   readonly parking: Parking;
   /** The groups that vote on the commands of the current delivery; usually none. */
-  #voters: readonly GroupId[] = noVoters;
+  #participants: readonly GroupId[] = noParticipants;
   /** The origin of the current delivery's commands, if its batch is delegated. */
   #delegatedBy: Origin | undefined;
   /** The replica has received every command after this position itself, rather than through a checkpoint. */
@@ -398,10 +398,12 @@ export class Replica {
       this.gaps.add(this.#applied, commandPosition(order, group, entry, from));
     }
     const multiGroup = multiGroupBatch(entry);
-    const header = multiGroup !== null && isVoted(multiGroup) ? readMultiGroup(multiGroup.bytes) : null;
-    this.#voters = header?.parts.map(({ group }) => group) ?? noVoters;
+    const header = multiGroup !== null && hasCommitVotes(multiGroup)
+      ? readMultiGroup(multiGroup.bytes)
+      : null;
+    this.#participants = header?.parts.map(({ group }) => group) ?? noParticipants;
     this.#delegatedBy = header?.delegatedBy;
-    this.#isShared = this.#voters === noVoters && (multiGroup !== null || group !== this.home);
+    this.#isShared = this.#participants === noParticipants && (multiGroup !== null || group !== this.home);
     eachDelivered(delivery, order, this.#apply, this.#batchCursor);
     if (this.#isLost) return;
     // A delivery may end with a duplicate or malformed batch, whose commands are skipped but still advance the
@@ -420,16 +422,16 @@ export class Replica {
     this.#before = this.#applied;
     this.#applied = position;
     this.commands++;
-    if (this.#voters !== noVoters && position.group !== this.home) this.borrowed.add(position);
+    if (this.#participants !== noParticipants && position.group !== this.home) this.borrowed.add(position);
     if (end - at < headerBytes) return;
-    const mayBeParked = this.#voters !== noVoters || !this.parking.isEmpty;
+    const mayBeParked = this.#participants !== noParticipants || !this.parking.isEmpty;
     if (!mayBeParked || !this.#parks(position, bytes.subarray(at, end), origin)) {
       this.#run(position, bytes, at, end, origin);
     }
   };
 
   #parks(position: Position, bytes: Uint8Array, origin: Origin): boolean {
-    const [voters, isShared] = [this.#voters, this.#isShared];
+    const [participants, isShared] = [this.#participants, this.#isShared];
     // This node's replicas decide such a transaction together and immediately: see decider.ts.
     if (isShared && bytes[0]! % keyedBit === txnService) return false;
     const isDelegated = this.#delegatedBy !== undefined;
@@ -437,7 +439,7 @@ export class Replica {
       position,
       origin: this.#delegatedBy ?? origin,
       bytes,
-      voters,
+      participants,
       isShared,
       isDelegated,
     }) ||

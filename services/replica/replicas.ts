@@ -95,10 +95,10 @@ export class Replicas {
   /** Called with a replica that is made while the node runs, before it starts. */
   onNew: (replica: Replica) => void = () => {};
   /** Receives the parking events of all replicas. */
-  parkingEvents: ParkingEvents = { onVote: () => {}, changed: () => {} };
+  parkingEvents: ParkingEvents = { onCommitVote: () => {}, changed: () => {} };
   /** Called when a replica is no longer served, with the error that calls get. */
   onWithheld: (error: CarillonError) => void = () => {};
-  /** Decides multi-group transactions that have no voters. */
+  /** Decides multi-group transactions that have no participants. */
   readonly decider = new Decider();
   /** Called when a group's replica needs the outcomes of its next transactions from other nodes. */
   onBlocked: (group: GroupId, blocked: Parameters<Replica["onBlocked"]>[0]) => void = () => {};
@@ -407,7 +407,7 @@ export class Replicas {
       limits: this.#limits,
     });
     replica.parking.events = {
-      onVote: (command, vote) => this.parkingEvents.onVote(command, vote),
+      onCommitVote: (command, vote) => this.parkingEvents.onCommitVote(command, vote),
       changed: (command) => this.parkingEvents.changed(command),
     };
     replica.onWithheld = (reason) => this.onWithheld(withheldError(reason));

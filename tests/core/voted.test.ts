@@ -49,7 +49,7 @@ function hand(
     origin: origin(3, incarnation),
     sequence: 1,
     count: 1,
-    bytes: packMultiGroup({ at, parts, isVoted: true }, [bytes(text)]),
+    bytes: packMultiGroup({ at, parts, hasCommitVotes: true }, [bytes(text)]),
   };
   const message = { kind: "propose", group, batches: [{ ...batch, isMultiGroup: true }] } as const;
   env.input(group, { kind: "receive", from: group % 3 + 1, message });
@@ -59,7 +59,7 @@ test("a group continues although the other group of a voted command is cut off",
   const env = started([1]);
   for (const node of [1, 2]) env.cut(node, 3);
   const payloads = new Map([1, 3].map((group) => [group, [bytes("both")]]));
-  const attempt = { groups: [1, 3], at: env.view(1, 1)!.clock + 10_000, isVoted: true, payloads };
+  const attempt = { groups: [1, 3], at: env.view(1, 1)!.clock + 10_000, hasCommitVotes: true, payloads };
   env.input(1, { kind: "attempt", ticket: 100, attempt });
   env.tick(50);
   env.propose(1, 1, "local");

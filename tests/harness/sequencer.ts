@@ -134,8 +134,8 @@ export class Sequencer {
       const repeated = new Set<number>();
       const before = this.ordered.findLast((other) => other.group === group);
       // As in the core, a voted command has an entry of its own.
-      const isVoted = this.votes && before?.entry.batches[0]?.isMultiGroup === true;
-      if (before !== undefined && this.random.unit() < 0.2 && !isVoted) {
+      const hasCommitVotes = this.votes && before?.entry.batches[0]?.isMultiGroup === true;
+      if (before !== undefined && this.random.unit() < 0.2 && !hasCommitVotes) {
         const at = this.random.below(batches.length + 1);
         batches.splice(at, 0, before.entry.batches[0]!);
         repeated.add(at);

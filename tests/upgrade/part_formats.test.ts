@@ -44,7 +44,7 @@ test("decisions in a log: commit, abort and void", () => {
 });
 
 test("a checkpoint with a void attempt, a delegated command and a kept abort", () => {
-  const common = { bytes: command, voters: [1, 2], isShared: false };
+  const common = { bytes: command, participants: [1, 2], isShared: false };
   const parked: Taken[] = [
     { ...id(3), ...common, isDelegated: false, outcome: "void" },
     { ...id(4), ...common, isDelegated: true, outcome: null },
@@ -69,12 +69,12 @@ test("a delegated batch", () => {
     packMultiGroup({
       at,
       parts: [1, 2].map((group) => ({ group, sequence: 5 })),
-      isVoted: true,
+      hasCommitVotes: true,
       delegatedBy: origin,
     }, [command]),
   );
   const parts = [{ group: 1, sequence: 5 }, { group: 2, sequence: 5 }];
-  expect(readMultiGroup(bytes)).toEqual({ at, parts, isVoted: true, delegatedBy: origin });
+  expect(readMultiGroup(bytes)).toEqual({ at, parts, hasCommitVotes: true, delegatedBy: origin });
 });
 
 test("one group's part of an append", () => {

@@ -77,7 +77,7 @@ export class MultiGroupTracker {
     if (late !== 0 && batch.origin === this.#origin) {
       this.#context.out.miss({ group: id, at: header.at, count: batch.count, late });
     }
-    if (header.isVoted) return;
+    if (header.hasCommitVotes) return;
     const name = nameOf(batch, header);
     const open = this.#open.get(name) ?? this.#begin(name, header, batch);
     open.locations.set(id, entry.instance);

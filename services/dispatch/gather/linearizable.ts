@@ -166,8 +166,8 @@ async function lock(context: Context, ranges: Ranges, { what, options }: Calling
       groups,
       bytes: encodeReadLock([...ranges.values()].flat()),
       partOf: (group) => encodeReadLock(ranges.get(group)!),
-      // Without a vote, the lock of a single group would not expire.
-      isVoted: true,
+      // Without a commit vote, the lock of a single group would not expire.
+      hasCommitVotes: true,
       what,
       options,
     }, groups);

@@ -8,7 +8,7 @@ import { binaryString, positionBytes, Reader, Writer } from "../../memory/bytes.
 import { readType, skipType, typeBytes, writeType } from "../../memory/content.ts";
 import { Hash } from "../../memory/hash.ts";
 import { type Claim, keysOf } from "../parking/claims.ts";
-import type { Vote } from "../parking/parked.ts";
+import type { CommitVote } from "../parking/parked.ts";
 import { AdoptedRecords } from "../idempotency/adopted.ts";
 import { badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { ItemLoader, Loader } from "../restore.ts";
@@ -69,7 +69,7 @@ export class KvMachine implements Machine {
   readonly #steps: MoveSteps;
   /** Called when `deadlines.first` may be earlier than before. */
   onDeadline: () => void = () => {};
-  /** Whether a parked command touches the key. Such a key does not expire, since votes may depend on it. */
+  /** Whether a parked command touches the key. Such a key does not expire, since commit votes may depend on it. */
   isHeld: (key: string) => boolean = () => false;
   #entries: Entries;
   readonly #part = new Reader();
@@ -139,7 +139,7 @@ export class KvMachine implements Machine {
   }
 
   /** Only read locks address several groups. */
-  vote(_position: Position, reader: Reader): Vote | null {
+  commitVote(_position: Position, reader: Reader): CommitVote | null {
     return reader.u8() === opReadLock ? { isYes: true, result: locked } : null;
   }
 

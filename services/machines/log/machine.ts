@@ -10,7 +10,7 @@ import { type Content, skipType, typeBytes, writeType } from "../../memory/conte
 import { Hash } from "../../memory/hash.ts";
 import { Tree } from "../../memory/tree.ts";
 import { type Claim, logClaim } from "../parking/claims.ts";
-import type { Draft, Vote } from "../parking/parked.ts";
+import type { CommitVote, Draft } from "../parking/parked.ts";
 import { badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { ItemLoader, Loader } from "../restore.ts";
 import { DataFiles } from "../store/data_files.ts";
@@ -96,9 +96,9 @@ export class LogMachine implements Machine {
   }
 
   /**
-   * Evaluates appends only. If a log is deleted or has moved, the vote on a multi-group append is no, so that nothing is appended.
+   * Evaluates appends only. If a log is deleted or has moved, the commit vote on a multi-group append is no, so that nothing is appended.
    */
-  vote(position: Position, reader: Reader, draft: Draft | null): Vote | null {
+  commitVote(position: Position, reader: Reader, draft: Draft | null): CommitVote | null {
     const op = reader.u8();
     const { names, mine } = this.#readNames(reader);
     if (op !== opAppend && op !== opAppendDated || reader.u8() !== 0) return null;
@@ -116,7 +116,7 @@ export class LogMachine implements Machine {
   }
 
   isUnconditional(position: Position, reader: Reader): boolean {
-    return this.vote(position, reader, null)?.isYes === true;
+    return this.commitVote(position, reader, null)?.isYes === true;
   }
 
   commit(position: Position, reader: Reader): LogResult {

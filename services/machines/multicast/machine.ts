@@ -6,7 +6,7 @@ import type { Position } from "../../../core/position.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
 import { type Claim, messagesClaim } from "../parking/claims.ts";
-import type { Vote } from "../parking/parked.ts";
+import type { CommitVote } from "../parking/parked.ts";
 import { type BadRequest, badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
@@ -45,7 +45,7 @@ export class MulticastMachine implements Machine {
     return isForSeveral ? [messagesClaim] : [];
   }
 
-  vote(): Vote {
+  commitVote(): CommitVote {
     return { isYes: true, result: sent };
   }
 

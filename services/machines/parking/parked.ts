@@ -30,12 +30,12 @@ export interface Taken extends CommandId {
   /** The whole command, with its header. */
   readonly bytes: Uint8Array;
   /** The groups that vote on it; none if it takes effect in any case. */
-  readonly voters: readonly GroupId[];
+  readonly participants: readonly GroupId[];
   /** Other groups apply it without a vote, so this group must not reject it. */
   readonly isShared: boolean;
   /** Its origin may have no replica of this group, so every replica computes the results: see services/commit. */
   readonly isDelegated: boolean;
-  /** The decision in this group's log, for a command with voters. */
+  /** The decision in this group's log, for a command with participants. */
   outcome: Outcome;
 }
 
@@ -55,7 +55,7 @@ export interface Parked extends Taken {
   // The remaining fields are local knowledge, and differ between replicas.
 
   /** This group's vote. It may be known before the command is at the head: see speculation.ts. */
-  vote: Vote | null;
+  vote: CommitVote | null;
   /** This group's vote counts as yes, although its result may not be known yet: see commit/early_votes.ts. */
   isEarlyYes: boolean;
   /** Whether all groups vote yes. This is known before the decision is logged. */
@@ -74,8 +74,8 @@ export interface Parked extends Taken {
  * A read lock has no effect, so its groups need not agree on its outcome: each may give it up alone, and the reader
  * finds out (dispatch/gather/linearizable.ts).
  */
-export function isReadLock({ service, voters, claims }: Parked): boolean {
-  return service === kvService && voters.length > 0 && !claims.some(({ writes }) => writes);
+export function isReadLock({ service, participants, claims }: Parked): boolean {
+  return service === kvService && participants.length > 0 && !claims.some(({ writes }) => writes);
 }
 
 /** How much a transaction reads in one group, and its overall limit. */
@@ -86,7 +86,7 @@ export interface Reads {
 }
 
 /** What a command would do in one group. Computing it changes nothing. */
-export interface Vote {
+export interface CommitVote {
   readonly isYes: boolean;
   /** This group's response to the caller: the result, or the rejection. */
   readonly result: object;

@@ -24,13 +24,13 @@ import { LateWrites } from "./late_writes.ts";
 import { Speculation, willCommit } from "./speculation.ts";
 import {
   type CommandId,
+  type CommitVote,
   type Draft,
   type GroupVote,
   isReadLock,
   nameOf,
   type Parked,
   type Taken,
-  type Vote,
 } from "./parked.ts";
 import { parkingItems, parkingLoader } from "./snapshot.ts";
 
@@ -52,7 +52,7 @@ export interface ParkingHost {
   run(command: Taken): void;
   /** To be called after each command that a machine has applied. */
   applied(): void;
-  /** Only for this node's own commands without voters. */
+  /** Only for this node's own commands without participants. */
   answer(request: number, reply: Reply<object> | CarillonError): void;
   report(error: unknown): void;
 }
@@ -60,12 +60,12 @@ export interface ParkingHost {
 /** Notifications for other parts of the node. */
 export interface ParkingEvents {
   /** This group has voted on a command that is this node's own, or delegated. */
-  onVote(command: Voted & Pick<Parked, "request" | "isDelegated">, vote: GroupVote): void;
-  /** The vote, decision or state of a command with voters has changed. */
-  changed(command: Voted): void;
+  onCommitVote(command: MultiGroupId & Pick<Parked, "request" | "isDelegated">, vote: GroupVote): void;
+  /** The vote, decision or state of a command with participants has changed. */
+  changed(command: MultiGroupId): void;
 }
 
-export type Voted = CommandId & Pick<Parked, "name" | "service" | "voters">;
+export type MultiGroupId = CommandId & Pick<Parked, "name" | "service" | "participants">;
 
 /** Fails an attempt whose idempotency key is held by a parked command. The caller retries after its release. */
 export class KeyInUse extends CarillonError {
@@ -78,7 +78,7 @@ export class KeyInUse extends CarillonError {
 const readLocksKept = 4_096;
 
 export class Parking implements Machine {
-  events: ParkingEvents = { onVote: () => {}, changed: () => {} };
+  events: ParkingEvents = { onCommitVote: () => {}, changed: () => {} };
   commits: Commits = new Commits();
   lateWrites: LateWrites = new LateWrites(start);
   /** The position of the log's current command. */
@@ -89,7 +89,7 @@ export class Parking implements Machine {
   #claims = new ClaimTable<Parked>();
   /** By idempotency key. Only shared commands can follow one with the same key. */
   readonly #byKey = new Map<string, readonly Parked[]>();
-  /** Commands with voters, by origin and request. */
+  /** Commands with participants, by origin and request. */
   readonly #byRequest = new Map<string, Parked>();
   /**
    * The load of commands at the head, and of those behind others. Each has its own limits, so that blocked keys
@@ -182,7 +182,7 @@ export class Parking implements Machine {
     const parked = this.#read({ ...command, outcome: null });
     const machine = this.#host.machines[parked?.service ?? -1];
     if (parked === null || !machine) return false;
-    const earlier = parked.voters.length > 0 ? this.#supersede(parked) : null;
+    const earlier = parked.participants.length > 0 ? this.#supersede(parked) : null;
     const isTaken = this.#admit(parked, machine);
     // Released last, because the watches that this wakes must find the placeholder of the new command.
     if (earlier !== null) this.#release([earlier]);
@@ -191,17 +191,17 @@ export class Parking implements Machine {
 
   #admit(parked: Parked, machine: Machine): boolean {
     const { machines, idempotency, limits } = this.#host;
-    const { voters, keyed, position, isShared } = parked;
-    const hasVoters = voters.length > 0;
+    const { participants, keyed, position, isShared } = parked;
+    const hasParticipants = participants.length > 0;
     if (keyed !== null && idempotency.find(keyed, position).length > 0) {
-      if (hasVoters) this.#repeated(parked, machine);
-      return hasVoters;
+      if (hasParticipants) this.#repeated(parked, machine);
+      return hasParticipants;
     }
     if (keyed !== null && !isShared && this.#byKey.has(keyed.key)) {
       return this.#refuse(parked, new KeyInUse());
     }
     const waitsFor = this.#claims.conflicts(parked.claims);
-    if (!hasVoters && waitsFor.size === 0) return false;
+    if (!hasParticipants && waitsFor.size === 0) return false;
     const load = this.#loads[Math.min(waitsFor.size, 1)]!;
     if (!isShared && (load.commands >= limits.parkedCommands || load.bytes >= limits.parkedBytes)) {
       return this.#refuse(parked, tooMany(load.commands));
@@ -210,7 +210,7 @@ export class Parking implements Machine {
     this.#add(kept, waitsFor);
     machines[kvService]?.hold?.(position, kept.claims);
     this.#speculation.advance([kept]);
-    if (hasVoters) this.events.changed(kept);
+    if (hasParticipants) this.events.changed(kept);
     this.#release([kept]);
     return true;
   }
@@ -238,7 +238,7 @@ export class Parking implements Machine {
     let isMispredicted = false;
     for (const decision of resolve.decisions) {
       const parked = this.#parked.get(nameOf(decision));
-      if (parked === undefined || parked.voters.length === 0 || parked.outcome !== null) continue;
+      if (parked === undefined || parked.participants.length === 0 || parked.outcome !== null) continue;
       // A contradiction is possible only after a group has lost part of its log.
       isMispredicted ||= parked.decision === !decision.commits && !isReadLock(parked);
       parked.outcome = decision.commits ? "commit" : decision.isVoid ? "void" : "abort";
@@ -290,7 +290,13 @@ export class Parking implements Machine {
       request: requestOf(bytes, 0),
       keyed,
       bodyAt,
-      claims: this.claimsOf(service, position, bytes, bodyAt, taken.voters.length > 0 || taken.isShared),
+      claims: this.claimsOf(
+        service,
+        position,
+        bytes,
+        bodyAt,
+        taken.participants.length > 0 || taken.isShared,
+      ),
       waitsFor: new Set(),
       holdsBack: new Set(),
       waiters: new Set(),
@@ -320,7 +326,7 @@ export class Parking implements Machine {
     this.#claims.add(parked, parked.claims);
     this.#count(parked, 1);
     if (parked.outcome === "superseded") return;
-    if (parked.voters.length > 0) this.#byRequest.set(`${parked.origin} ${parked.request}`, parked);
+    if (parked.participants.length > 0) this.#byRequest.set(`${parked.origin} ${parked.request}`, parked);
     const key = parked.keyed?.key;
     if (key !== undefined) this.#byKey.set(key, [...this.#byKey.get(key) ?? [], parked]);
   }
@@ -367,33 +373,33 @@ export class Parking implements Machine {
       result: replayResult(known, machine.outcomes!),
       replayed: true,
     } as const;
-    this.events.onVote(command, { group: this.#host.home, position, isYes: false, reply });
+    this.events.onCommitVote(command, { group: this.#host.home, position, isYes: false, reply });
   }
 
   /** Rejects a command without parking it or using its idempotency key. */
   #refuse(command: Parked, error: CarillonError): true {
-    const { position, request, voters, origin, service } = command;
-    if (voters.length > 0) {
+    const { position, request, participants, origin, service } = command;
+    if (participants.length > 0) {
       this.#host.machines[service]!.abort?.(position);
       this.events.changed(command);
     } else this.#host.machines[service]!.passOver?.(position);
     if (this.#wantsVote(command)) {
-      this.events.onVote(command, { group: this.#host.home, position, isYes: false, error });
+      this.events.onCommitVote(command, { group: this.#host.home, position, isYes: false, error });
     } else if (this.#host.isOurs(origin)) this.#host.answer(request, error);
     return true;
   }
 
-  #wantsVote({ voters, origin, isDelegated }: Parked): boolean {
-    return isDelegated || voters.length > 0 && this.#host.isOurs(origin);
+  #wantsVote({ participants, origin, isDelegated }: Parked): boolean {
+    return isDelegated || participants.length > 0 && this.#host.isOurs(origin);
   }
 
-  #evaluate(parked: Parked, draft: Draft | null, loadsValues: boolean): Vote | null {
-    const { service, position, bytes, bodyAt, isShared, keyed, voters } = parked;
+  #evaluate(parked: Parked, draft: Draft | null, loadsValues: boolean): CommitVote | null {
+    const { service, position, bytes, bodyAt, isShared, keyed, participants } = parked;
     // It may still turn out to be a duplicate.
     if (isShared && keyed !== null) return null;
     const reader = this.#reader.reset(bytes, bodyAt);
-    const vote = this.#host.machines[service]!.vote?.(position, reader, draft, loadsValues) ?? null;
-    return vote ?? (draft === null && voters.length > 0 ? { isYes: false, result: badRequest } : null);
+    const vote = this.#host.machines[service]!.commitVote?.(position, reader, draft, loadsValues) ?? null;
+    return vote ?? (draft === null && participants.length > 0 ? { isYes: false, result: badRequest } : null);
   }
 
   #voted(parked: Parked): void {
@@ -402,7 +408,7 @@ export class Parking implements Machine {
     this.events.changed(parked);
     if (!this.#wantsVote(parked)) return;
     const { isYes, result, reads } = vote!;
-    this.events.onVote(parked, {
+    this.events.onCommitVote(parked, {
       group: this.#host.home,
       position,
       isYes,
@@ -443,8 +449,10 @@ export class Parking implements Machine {
 
   /** What to do with a command at the head; null while it has to wait for its decision. */
   #actionOf(parked: Parked): (() => void) | null {
-    const { voters, outcome, position, service } = parked;
-    if (voters.length === 0) return () => parked.isShared ? this.#host.run(parked) : this.#execute(parked);
+    const { participants, outcome, position, service } = parked;
+    if (participants.length === 0) {
+      return () => parked.isShared ? this.#host.run(parked) : this.#execute(parked);
+    }
     const abort = (): void => this.#host.machines[service]!.abort?.(position);
     if (outcome === "superseded") return abort;
     // Waits even after its own no: the caller gets the failed checks of all groups, so they must reflect one moment.
@@ -472,7 +480,9 @@ export class Parking implements Machine {
     if (kv?.release === undefined) act();
     else kv.release(parked.position, parked.claims, act);
     this.#parked.delete(parked.name);
-    if (parked.voters.length === 0 || parked.outcome === "commit") this.lateWrites.add(parked, this.#now);
+    if (parked.participants.length === 0 || parked.outcome === "commit") {
+      this.lateWrites.add(parked, this.#now);
+    }
     // Other groups must not take this one for absent: they would not keep a refusal that the caller has received.
     if (parked.outcome === "abort" && parked.keyed !== null) this.#keepDecision(parked, true);
     this.#claims.remove(parked, parked.claims);
@@ -491,7 +501,7 @@ export class Parking implements Machine {
       "Cannot keep the limit of parked commands: they are miscounted",
     );
     kv?.released?.(parked.claims);
-    if (parked.voters.length > 0) this.events.changed(parked);
+    if (parked.participants.length > 0) this.events.changed(parked);
     this.#wake(parked, "left");
     if (isMispredicted) this.#speculation.restart([...this.all]);
     else this.#speculation.advance(parked.holdsBack);
@@ -527,8 +537,8 @@ export class Parking implements Machine {
     this.#keepDecision(parked, false);
   }
 
-  #keepDecision({ position, origin, service, voters }: Parked, isAbort: boolean): void {
-    const others = voters.filter((group) => group !== this.#host.home);
+  #keepDecision({ position, origin, service, participants }: Parked, isAbort: boolean): void {
+    const others = participants.filter((group) => group !== this.#host.home);
     this.commits.add({ position, origin, service, others, isAbort });
   }
 
@@ -555,7 +565,9 @@ export class Parking implements Machine {
       this.#add(parked, this.#claims.conflicts(parked.claims));
     }
     this.#speculation.restart([...this.all]);
-    for (const parked of [...before, ...this.all]) if (parked.voters.length > 0) this.events.changed(parked);
+    for (const parked of [...before, ...this.all]) {
+      if (parked.participants.length > 0) this.events.changed(parked);
+    }
     for (const parked of before) this.#wake(parked, "replaced");
   }
 

@@ -2,7 +2,7 @@
  * Parked commands and remembered commits in a checkpoint.
  *
  *   item:     size of the rest u32 · kind u8 · …; ends with a size of 0
- *   parked:   1 · id · 1 shared, 2 delegated, else 0 u8 · outcome u8 · voters u16 · each u16 · the command
+ *   parked:   1 · id · 1 shared, 2 delegated, else 0 u8 · outcome u8 · participants u16 · each u16 · the command
  *   commit:   2 · id · service u8 · other groups u16 · each u16
  *   progress: 3 · as in command.ts
  *   abort:    4 · as a commit
@@ -21,12 +21,12 @@ type Item = readonly [size: number, write: (writer: Writer) => void];
 
 export function parkingItems(parked: Iterable<Taken>, commits: Commits): Items {
   const items: Item[] = [];
-  for (const { position, origin, isShared, isDelegated, outcome, voters, bytes } of parked) {
-    items.push([5 + idBytes + 2 * voters.length + bytes.byteLength, (writer) => {
+  for (const { position, origin, isShared, isDelegated, outcome, participants, bytes } of parked) {
+    items.push([5 + idBytes + 2 * participants.length + bytes.byteLength, (writer) => {
       writeId(writer.u8(1), { position, origin }).u8(isShared ? 1 : isDelegated ? 2 : 0).u8(
         outcomes.indexOf(outcome),
       );
-      writeGroups(writer, voters).bytes(bytes);
+      writeGroups(writer, participants).bytes(bytes);
     }]);
   }
   for (const commit of commits.all) {
@@ -65,7 +65,7 @@ export function parkingLoader(
   const reader = new Reader();
   const groups = (): GroupId[] => readList(reader, reader.u16(), () => reader.u16());
   const takeParked = (): boolean => {
-    const [id, mode, outcome, voters] = [
+    const [id, mode, outcome, participants] = [
       readId(reader),
       reader.u8(),
       outcomes[reader.u8()],
@@ -79,7 +79,7 @@ export function parkingLoader(
       isShared: mode === 1,
       isDelegated: mode === 2,
       outcome,
-      voters,
+      participants,
       bytes: reader.slice(reader.left),
     });
     return true;

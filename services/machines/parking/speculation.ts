@@ -7,12 +7,12 @@
  * Nothing here is replicated state. The vote equals the one computed at the head, because no command that overtakes
  * it touches what it reads.
  */
-import type { Draft, Drafted, Parked, Vote } from "./parked.ts";
+import type { CommitVote, Draft, Drafted, Parked } from "./parked.ts";
 
 export interface SpeculationHost {
   /** Null if the command cannot be evaluated before it is at the head. */
-  evaluate(parked: Parked, draft: Draft | null): Vote | null;
-  /** Called when a command with voters has its vote. */
+  evaluate(parked: Parked, draft: Draft | null): CommitVote | null;
+  /** Called when a command with participants has its vote. */
   voted(parked: Parked): void;
 }
 
@@ -53,7 +53,7 @@ export class Speculation {
     for (const earlier of parked.waitsFor) if (!earlier.isSpeculated) return false;
     if (parked.vote === null && parked.outcome !== "superseded") {
       parked.vote = this.#host.evaluate(parked, parked.waitsFor.size === 0 ? null : this.#draft);
-      if (parked.vote !== null && parked.voters.length > 0) this.#host.voted(parked);
+      if (parked.vote !== null && parked.participants.length > 0) this.#host.voted(parked);
     }
     const commits = willCommit(parked);
     if (commits === null || parked.vote === null && parked.outcome !== "superseded") return false;
@@ -67,8 +67,8 @@ export class Speculation {
 }
 
 /** Null while this node does not know the decision. */
-export function willCommit({ voters, outcome, vote, decision }: Parked): boolean | null {
-  if (voters.length === 0) return vote?.isYes ?? null;
+export function willCommit({ participants, outcome, vote, decision }: Parked): boolean | null {
+  if (participants.length === 0) return vote?.isYes ?? null;
   // A no is not sufficient: later commands would complete before the other groups have voted.
   const commits = outcome === null ? decision : outcome === "commit";
   return commits && vote?.isYes !== false;

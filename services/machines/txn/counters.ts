@@ -31,7 +31,7 @@ export class Counters {
     return known !== undefined && comparePositions(known.version, version) === 0 ? known.value : null;
   }
 
-  /** `isHeld`: a parked command touches the key. Its number is not evicted, since a vote may depend on it. */
+  /** `isHeld`: a parked command touches the key. Its number is not evicted, since a commit vote may depend on it. */
   set(key: string, version: Position, value: number, isHeld: (key: string) => boolean = () => false): void {
     this.#known.delete(key);
     this.#known.set(key, { version, value });

@@ -1,4 +1,4 @@
-/** The decision on a transaction that has no voters, and what a transaction machine needs to obtain it. */
+/** The decision on a transaction that has no participants, and what a transaction machine needs to obtain it. */
 import type { GroupId } from "../../../core/ids.ts";
 import type { Position } from "../../../core/position.ts";
 import type { Operation } from "./command.ts";

@@ -12,7 +12,7 @@ import { binaryBytes, binaryString, type Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
 import { RepeatedPositions } from "../multicast/repeats.ts";
 import type { Claim } from "../parking/claims.ts";
-import type { Draft, Vote } from "../parking/parked.ts";
+import type { CommitVote, Draft } from "../parking/parked.ts";
 import { type BadRequest, badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
@@ -111,7 +111,12 @@ export class TxnMachine implements Machine {
     return claimsOf(this.#own(readTxn(reader, position)));
   }
 
-  vote(position: Position, reader: Reader, draft: Draft | null, loadsValues: boolean): Vote | null {
+  commitVote(
+    position: Position,
+    reader: Reader,
+    draft: Draft | null,
+    loadsValues: boolean,
+  ): CommitVote | null {
     const operations = readTxn(reader, position);
     const own = this.#own(operations);
     // A draft has neither values nor ranges.

@@ -196,5 +196,5 @@ test("the first transaction of a new cluster is not sent whole to all its groups
   const keys = [...attempt.payloads.values()].map(([part]) =>
     new TextDecoder().decode(part).match(/eu\/a|us\/a/g)
   );
-  expect([attempt.isVoted, keys]).toEqual([true, [["eu/a"], ["us/a"]]] as never);
+  expect([attempt.hasCommitVotes, keys]).toEqual([true, [["eu/a"], ["us/a"]]] as never);
 });

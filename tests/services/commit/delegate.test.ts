@@ -64,8 +64,8 @@ test("nor does one that has dropped its vote", () => {
   const state = setUp();
   const { delegate, replica, sent } = state;
   replica.applied = later;
-  const command = { position, origin, name: nameOf({ position, origin }), service: 4, voters: groups };
-  delegate.onVote(command, {
+  const command = { position, origin, name: nameOf({ position, origin }), service: 4, participants: groups };
+  delegate.onCommitVote(command, {
     group: 1,
     position,
     isYes: true,
