@@ -8,7 +8,7 @@ import { type Effects, effectsOf, withOutcome } from "./effects.ts";
 import { inProgress, parseIdempotencyKey } from "./idempotency.ts";
 import { refuseBlocked, until } from "./blocked.ts";
 import type { Parked } from "../machines/parking/parked.ts";
-import { KeyInUse } from "../machines/parking/parking.ts";
+import { KeyInUse } from "../machines/parking/errors.ts";
 import { keyedBit, stamp, withKey } from "../machines/command.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
 import { checkStrict, passedByAll } from "./strict.ts";

@@ -11,7 +11,7 @@ import type { GroupId, Micros, Millis, NodeId, Origin, Stamp } from "../../core/
 import type { Timing } from "../../core/group/parts.ts";
 import type { Position } from "../../core/position.ts";
 import type { GroupVote } from "../machines/parking/parked.ts";
-import { KeyInUse } from "../machines/parking/parking.ts";
+import { KeyInUse } from "../machines/parking/errors.ts";
 import { Reader, Writer } from "../memory/bytes.ts";
 
 /** A group as one of its replicas sees it. */

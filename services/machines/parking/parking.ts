@@ -6,9 +6,9 @@
  * replicas write the same data files and checkpoints. docs/protocol.md has the rules.
  */
 import { assert } from "../../../core/assert.ts";
-import { CarillonError } from "../../../core/errors.ts";
+import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Origin } from "../../../core/ids.ts";
-import { before, comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
+import { before, comparePositions, type Position, start } from "../../../core/position.ts";
 import { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
 import { headerBytes, type Keyed, keyedBit, kvService, readKey, requestOf } from "../command.ts";
@@ -20,6 +20,7 @@ import { Chunker, type Items } from "../snapshot.ts";
 import { type Claim, ClaimTable } from "./claims.ts";
 import { readResolve } from "./command.ts";
 import { Commits } from "./commits.ts";
+import { KeyInUse, lostVote, tooMany } from "./errors.ts";
 import { LateWrites } from "./late_writes.ts";
 import { Speculation, willCommit } from "./speculation.ts";
 import {
@@ -66,13 +67,6 @@ export interface ParkingEvents {
 }
 
 export type MultiGroupId = CommandId & Pick<Parked, "name" | "service" | "participants">;
-
-/** Fails an attempt whose idempotency key is held by a parked command. The caller retries after its release. */
-export class KeyInUse extends CarillonError {
-  constructor() {
-    super("in-progress", "Cannot repeat a request: its first attempt is not complete", { retryable: true });
-  }
-}
 
 /** A reader asks about its lock within a round trip, and takes another if it has been forgotten. */
 const readLocksKept = 4_096;
@@ -588,19 +582,4 @@ export class Parking implements Machine {
       }
     }
   }
-}
-
-function tooMany(count: number): CarillonError {
-  return new CarillonError(
-    "overloaded",
-    `Cannot accept this command: ${count} others are waiting for the votes of other groups; nothing was written`,
-    { retryable: true, retryAfterMs: 1_000 },
-  );
-}
-
-function lostVote(position: Position): Error {
-  return new Error(
-    `Cannot apply the command at ${formatPosition(position)}, which other groups have committed: ` +
-      "this group has lost writes that it depends on",
-  );
 }

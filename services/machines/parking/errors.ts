@@ -1,0 +1,25 @@
+/** Why a replica refuses to park a command, or cannot apply one. */
+import { CarillonError } from "../../../core/errors.ts";
+import { formatPosition, type Position } from "../../../core/position.ts";
+
+/** Fails an attempt whose idempotency key is held by a parked command. The caller retries after its release. */
+export class KeyInUse extends CarillonError {
+  constructor() {
+    super("in-progress", "Cannot repeat a request: its first attempt is not complete", { retryable: true });
+  }
+}
+
+export function tooMany(count: number): CarillonError {
+  return new CarillonError(
+    "overloaded",
+    `Cannot accept this command: ${count} others are waiting for the votes of other groups; nothing was written`,
+    { retryable: true, retryAfterMs: 1_000 },
+  );
+}
+
+export function lostVote(position: Position): Error {
+  return new Error(
+    `Cannot apply the command at ${formatPosition(position)}, which other groups have committed: ` +
+      "this group has lost writes that it depends on",
+  );
+}
