@@ -1,25 +1,14 @@
 /**
  * Runs a few seeds of the aims for the catalog, log moves, backups and restores, and checks that they reach their target cases.
  */
-import { expect, test } from "bun:test";
-import { type Aim, aims } from "./aims.ts";
-import { runSeed } from "./run.ts";
+import { test } from "bun:test";
+import { expectCovered } from "./expectations.ts";
 
-const cases: readonly (readonly [Aim, seeds: readonly number[], reached: readonly string[]])[] = [
-  ["catalog", [1, 2, 6], ["logsCreated", "deletionsRepeated", "callsInOutage"]],
-  ["backups", [1, 2, 3, 5], ["backups", "partialBackups", "backupsWithUndecided"]],
-  ["log-moves", [1, 2, 3], ["logMoves", "backups"]],
-  ["restores", [1, 3], ["restoresBegun"]],
-];
-
-for (const [aim, seeds, reached] of cases) {
-  test(`the aim ${aim} violates nothing`, async () => {
-    const found = new Set<string>();
-    for (const seed of seeds) {
-      const { failure, counts } = await runSeed(seed, { aim: aims[aim] });
-      expect(failure, `bun tests/world/cli.ts --aim ${aim} --seed ${seed} --trace`).toBeNull();
-      for (const name of reached) if (counts[name]! > 0) found.add(name);
-    }
-    expect(found).toEqual(new Set(reached));
-  }, 240_000);
-}
+test.each(
+  [
+    ["catalog", 3, { logsCreated: 1, deletionsRepeated: 1, callsInOutage: 1 }],
+    ["backups", 4, { backups: 1, partialBackups: 1, backupsWithUndecided: 1 }],
+    ["log-moves", 3, { logMoves: 1, backups: 1 }],
+    ["restores", 2, { restoresBegun: 1 }],
+  ] as const,
+)("the aim %s violates nothing", (aim, seeds, least) => expectCovered([aim], seeds, least), 240_000);

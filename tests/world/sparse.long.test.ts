@@ -1,59 +1,48 @@
 /** Runs a few seeds in which no node has all groups, checks that they reach their target cases, and keeps regressions. */
 import { expect, test } from "bun:test";
 import { aims } from "./aims.ts";
+import { expectClean, expectCovered } from "./expectations.ts";
 import { drawPlan, type Plan } from "./plan.ts";
-import { replay, runSeed } from "./run.ts";
+import { runSeed } from "./run.ts";
 import { World } from "./world.ts";
 
 const options = { aim: aims.sparse, link: "h2" } as const;
 
-async function expectClean(seed: number): Promise<Readonly<Record<string, number>>> {
-  const { failure, counts } = await runSeed(seed, options);
-  expect(failure, `bun tests/world/cli.ts --aim sparse --link h2 --seed ${seed} --trace`).toBeNull();
-  return counts;
-}
-
 test("keys, logs and members move and backups are right, although no node has all groups", async () => {
-  const found = new Set<string>();
-  for (let seed = 1; seed <= 8; seed++) {
-    for (const [name, count] of Object.entries(await expectClean(seed))) if (count > 0) found.add(name);
-  }
-  expect([...found]).toEqual(expect.arrayContaining([
-    "keyMovesCompleted",
-    "logMovesCompleted",
-    "backups",
-    "joined",
-    "replaced",
-    "peerRequests",
-    "crossGroupCommits",
-    "residentValues",
-    "restrictedValues",
-  ]));
+  await expectCovered(["sparse"], 8, {
+    keyMovesCompleted: 1,
+    logMovesCompleted: 1,
+    backups: 1,
+    joined: 1,
+    replaced: 1,
+    peerRequests: 1,
+    crossGroupCommits: 1,
+    residentValues: 1,
+    restrictedValues: 1,
+  });
+}, 240_000);
+
+test("writes through every front are applied once, although replicas lose their replies", async () => {
+  await expectCovered(["sparse-calls"], 3, {
+    "calls by front: embedded": 1,
+    "calls by front: client": 1,
+    "calls by front: etcd": 1,
+    "calls by front: deno": 1,
+    "HTTP requests: POST /v1/batch": 1,
+    "failed calls: forbidden": 1,
+    "failed calls: unauthenticated": 1,
+    peerRequests: 1,
+  });
 }, 240_000);
 
 test("durations are right although the clocks of a node or region are wrong", async () => {
-  let leases = 0;
-  for (let seed = 1; seed <= 4; seed++) {
-    const { failure, counts } = await runSeed(seed, { aim: aims["sparse-clocks"] });
-    expect(failure, `bun tests/world/cli.ts --aim sparse-clocks --seed ${seed} --trace`).toBeNull();
-    leases += counts["longLeases"]!;
-  }
-  expect(leases).toBeGreaterThan(0);
+  await expectCovered(["sparse-clocks"], 4, { longLeases: 1 });
 }, 240_000);
 
-test(
-  "a region that loses disks rejoins, is recovered from a copy, or waits until it is given up",
-  async () => {
-    const owed = new Set(["policyChanges", "rejoinedUnaided", "forcedAfterWipe", "givenUpAfterWipe"]);
-    for (let seed = 1; seed <= 20 && owed.size > 0; seed++) {
-      const outcome = await runSeed(seed, { aim: aims["sparse-wipes"] });
-      expect(outcome.failure, replay(outcome)).toBeNull();
-      for (const name of owed) if (outcome.counts[name]! > 0) owed.delete(name);
-    }
-    expect([...owed]).toEqual([]);
-  },
-  240_000,
-);
+test("a region that loses disks rejoins, is recovered from a copy, or waits until it is given up", async () => {
+  const least = { policyChanges: 1, rejoinedUnaided: 1, forcedAfterWipe: 1, givenUpAfterWipe: 1 };
+  await expectCovered(["sparse-wipes"], 1, least);
+}, 240_000);
 
 test("a value on the disk of a node outside its group is a violation", () => {
   const { residency, plan } = new World(drawPlan(1, options));
@@ -66,25 +55,15 @@ test("a value on the disk of a node outside its group is a violation", () => {
   expect(() => residency!.check()).toThrow("never had a role in g1");
 });
 
-test(
-  "a gathered stream outlasts a refusal to record the command level",
-  async () => void await expectClean(57),
-  120_000,
-);
-
-test(
-  "a node does not stop because a replica that it has given up is behind",
-  async () => void await expectClean(327),
-  120_000,
-);
-
-test("a gathered stream that begins now has no gap", async () => void await expectClean(701), 120_000);
-
-test(
-  "a backup has the keys of a cancelled move, although the target's clock is behind",
-  async () => void await expectClean(1973),
-  120_000,
-);
+// These seeds once found a bug, but their timing has changed since, so they may miss it now.
+test.each(
+  [
+    ["a gathered stream outlasts a refusal to record the command level", 57],
+    ["a node does not stop because a replica that it has given up is behind", 327],
+    ["a gathered stream that begins now has no gap", 701],
+    ["a backup has the keys of a cancelled move, although the target's clock is behind", 1973],
+  ] as const,
+)("%s", async (_, seed) => expectClean(await runSeed(seed, options)), 120_000);
 
 test("a group's only acceptor stays a member until its successor knows that it has taken over", async () => {
   // The node that leaves has no other group, and does not coordinate the configuration group.
@@ -126,6 +105,5 @@ test.each(
     ["a node that diverged before it learned of a recovery rolls back after a trim", "quorum-loss", 7194],
   ] as const,
 )("%s", async (_, aim, seed) => {
-  const outcome = await runSeed(seed, { aim: aims[aim] });
-  expect(outcome.failure, replay(outcome)).toBeNull();
+  expectClean(await runSeed(seed, { aim: aims[aim] }));
 }, 120_000);

@@ -7,9 +7,10 @@ import { defaultLimits } from "../../core/limits.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { type Aim, aims } from "./aims.ts";
 import { digestLines } from "./digest.ts";
+import { expectClean, expectCovered } from "./expectations.ts";
 import type { Fault } from "./fault.ts";
 import { drawPlan, type Plan } from "./plan.ts";
-import { type Outcome, replay, runPlan, runSeed } from "./run.ts";
+import { type Outcome, runPlan, runSeed } from "./run.ts";
 import { shrink } from "./shrink.ts";
 import { runSeeds } from "./workers.ts";
 
@@ -29,7 +30,7 @@ const roomy = (plan: Plan): Plan => {
   };
 };
 
-/** Seeds that once found a bug. If the way plans are drawn changes, they become ordinary seeds. */
+/** Seeds that once found a bug. Their clusters and faults are as then, but their timing is not, so they may miss it now. */
 const regressions: readonly (readonly [
   aim: Aim | "roomy" | null,
   seed: number,
@@ -102,16 +103,6 @@ const regressions: readonly (readonly [
   ],
 ];
 
-function expectClean(outcome: Outcome): void {
-  const { failure } = outcome;
-  if (failure === null) return;
-  throw new Error(
-    `seed ${outcome.seed} violates "${failure.check}": ${failure.message}\nreplay: ${
-      replay(outcome)
-    }\n${failure.stack}`,
-  );
-}
-
 suite("fresh seeds", () => {
   const base = Math.floor(Math.random() * 1_000_000_000);
   console.log(`world: seeds from ${base}; bun tests/world/cli.ts --seeds ${freshSeeds} --from ${base}`);
@@ -158,33 +149,15 @@ test("workers finish every job, and deleted or expired data never reappears, des
 }, 240_000);
 
 test("a write with the outcome `none` has no effect, wherever it is interrupted", async () => {
-  let refused = 0;
-  for (let seed = 1; seed <= 4; seed++) {
-    const outcome = await runSeed(seed, { aim: aims["write-outcomes"] });
-    expectClean(outcome);
-    refused += outcome.counts["toldNone"] ?? 0;
-  }
-  expect(refused).toBeGreaterThan(10);
+  await expectCovered(["write-outcomes"], 4, { toldNone: 11 });
 }, 240_000);
 
 test("a recovery leaves intact groups consistent, and unavoidable divergence is repaired", async () => {
-  const totals = { recoveries: 0, rejectedReturns: 0, stateChecks: 0 };
-  for (const seed of [4, 34, 37, 44, 55, 91, 107]) {
-    const outcome = await runSeed(seed, { aim: aims["quorum-loss"] });
-    expectClean(outcome);
-    for (const name of Object.keys(totals) as (keyof typeof totals)[]) totals[name] += outcome.counts[name]!;
-  }
-  expect(Object.values(totals).every((count) => count > 0)).toBe(true);
+  await expectCovered(["quorum-loss"], 7, { recoveries: 1, rejectedReturns: 1, stateChecks: 1 });
 }, 240_000);
 
 test("cancelled and concurrent moves lose nothing, and leave no copies", async () => {
-  let cancels = 0;
-  for (let seed = 1; seed <= 2; seed++) {
-    const outcome = await runSeed(seed, { aim: aims["cancelled-moves"] });
-    expectClean(outcome);
-    cancels += outcome.counts["cancels"]!;
-  }
-  expect(cancels).toBeGreaterThan(1);
+  await expectCovered(["cancelled-moves"], 2, { cancels: 2 });
 }, 240_000);
 
 test("scans of several groups see all of a transfer or nothing", async () => {
@@ -208,17 +181,8 @@ test(
 );
 
 test("members, votes, groups and keys change together, and every change completes", async () => {
-  const made = new Set<string>();
-  for (const aim of [aims.membership, aims["group-removal"], aims["membership-disk-loss"]]) {
-    for (let seed = 1; seed <= 4; seed++) {
-      const outcome = await runSeed(seed, { aim });
-      expectClean(outcome);
-      for (const [what, count] of Object.entries(outcome.counts)) if (count > 0) made.add(what);
-    }
-  }
-  expect([...made]).toEqual(
-    expect.arrayContaining(["joined", "votesMoved", "groupsRemoved", "lost", "faults: wipe"]),
-  );
+  const least = { joined: 1, votesMoved: 1, groupsRemoved: 1, lost: 1, "faults: wipe": 1 };
+  await expectCovered(["membership", "group-removal", "membership-disk-loss"], 4, least);
 }, 240_000);
 
 suite("journals lose their tails", () => {
@@ -229,16 +193,7 @@ suite("journals lose their tails", () => {
 
   test(
     "several at once, and the others continue without the entries that only one node still has",
-    async () => {
-      // About one seed in four gets there, and any change of timing shifts which ones.
-      let abandoned = 0;
-      for (let seed = 3; seed < 33 && abandoned === 0; seed++) {
-        const outcome = await runSeed(seed, { aim: aims["async-write-loss"] });
-        expectClean(outcome);
-        abandoned = outcome.counts["abandoned"] ?? 0;
-      }
-      expect(abandoned).toBeGreaterThan(0);
-    },
+    () => expectCovered(["async-write-loss"], 1, { abandoned: 1 }),
     240_000,
   );
 });
