@@ -179,16 +179,22 @@ export class Outcomes implements Users {
   async finish(client: Client): Promise<void> {
     await Promise.all(this.#made.map(async ({ kind, names, outcome, told }) => {
       const { effects, isAtomic = true } = writes[kind]!;
-      for (;;) {
+      for (let hasBegun = false;;) {
         const reply = await client.ask((api) => effects(api, names, { timeoutMs: client.timeoutMs }));
         if (!reply.ok) {
           await client.pause(20);
           continue;
         }
         const shown = reply.value;
-        const isRight = outcome === "unknown"
+        // A write that is still in flight may be applied between two of these reads. All later ones must show it.
+        const first = shown.indexOf(true);
+        if (outcome === "unknown" && isAtomic && !hasBegun && first > 0 && !shown.includes(false, first)) {
+          hasBegun = true;
+          continue;
+        }
+        const isRight = outcome === "unknown" && !hasBegun
           ? !isAtomic || new Set(shown).size === 1
-          : shown.every((shows) => shows === (outcome === "applied"));
+          : shown.every((shows) => shows === (outcome !== "none"));
         return demand(
           isRight,
           "outcome",
