@@ -8,7 +8,9 @@ export function expectClean(outcome: Outcome): void {
   const { failure } = outcome;
   if (failure === null) return;
   throw new Error(
-    `seed ${outcome.seed} violates "${failure.check}": ${failure.message}\nreplay: ${replay(outcome)}\n${failure.stack}`,
+    `seed ${outcome.seed} violates "${failure.check}": ${failure.message}\nreplay: ${
+      replay(outcome)
+    }\n${failure.stack}`,
   );
 }
 
@@ -23,7 +25,9 @@ export async function expectCovered(
 ): Promise<void> {
   const owed = new Map(Object.entries(least));
   for (let seed = 1; seed <= seedsMin || owed.size > 0; seed++) {
-    if (seed > seedsMax) throw new Error(`${seedsMax} seeds of ${some} have too few of ${[...owed.keys()].join(", ")}`);
+    if (seed > seedsMax) {
+      throw new Error(`${seedsMax} seeds of ${some} have too few of ${[...owed.keys()].join(", ")}`);
+    }
     for (const aim of some) {
       const outcome = await runSeed(seed, { aim: aims[aim] });
       expectClean(outcome);

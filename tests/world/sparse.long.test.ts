@@ -39,10 +39,14 @@ test("durations are right although the clocks of a node or region are wrong", as
   await expectCovered(["sparse-clocks"], 4, { longLeases: 1 });
 }, 240_000);
 
-test("a region that loses disks rejoins, is recovered from a copy, or waits until it is given up", async () => {
-  const least = { policyChanges: 1, rejoinedUnaided: 1, forcedAfterWipe: 1, givenUpAfterWipe: 1 };
-  await expectCovered(["sparse-wipes"], 1, least);
-}, 240_000);
+test(
+  "a region that loses disks rejoins, is recovered from a copy, or waits until it is given up",
+  async () => {
+    const least = { policyChanges: 1, rejoinedUnaided: 1, forcedAfterWipe: 1, givenUpAfterWipe: 1 };
+    await expectCovered(["sparse-wipes"], 1, least);
+  },
+  240_000,
+);
 
 test("a value on the disk of a node outside its group is a violation", () => {
   const { residency, plan } = new World(drawPlan(1, options));
