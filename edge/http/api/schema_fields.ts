@@ -1,4 +1,4 @@
-/** The building blocks of the JSON Schemas. */
+/** Builds the JSON Schemas of the data routes, which only describe. Schemas that validate are in edge/schema.ts. */
 import { positionPattern } from "../../schema.ts";
 import type { Schema } from "./operation.ts";
 
