@@ -22,6 +22,7 @@ import {
   type Table,
 } from "./config/read.ts";
 import { settings } from "./config/settings.ts";
+import type { ConfigSources, Origin } from "./config/sources.ts";
 import type { StoreSettings } from "./config/store.ts";
 import {
   checkDelays,
@@ -34,11 +35,11 @@ import {
 import { checkRootToken, readTokens, rootTokens } from "./config/tokens.ts";
 import { parseToml } from "./config/toml.ts";
 import { unusedSettings } from "./config/unused.ts";
-import { type ConfigSources, type Origin, unknownVariables, Values } from "./config/values.ts";
+import { unknownVariables, Values } from "./config/values.ts";
 import type { TokenCredential } from "./credentials/record.ts";
 import { didYouMean } from "./suggest.ts";
 
-export type { ConfigSources, Origin } from "./config/values.ts";
+export type { ConfigSources, Origin };
 
 /** Link settings, which apply to all peers. */
 export interface LinkSettings {

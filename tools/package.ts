@@ -111,7 +111,7 @@ function takeTypes(all: ReadonlyMap<string, string>, path: string, texts: Map<st
   const text = all.get(path)!
     // The source names its files with .ts, which not every compiler takes in types.
     .replace(/(from |import\()"(\.[^"]*)\.ts"/g, '$1"$2.js"');
-  if (text.includes('"valibot"')) throw new Error(`Cannot publish the types: ${path} needs valibot`);
+  if (/"valibot"|\bSchema</.test(text)) throw new Error(`Cannot publish the types: ${path} needs valibot`);
   // `await using` needs a type that a program's own settings may lack.
   texts.set(path, `${text.includes("AsyncDisposable") ? disposable : ""}${text}`);
   for (const [, target] of text.matchAll(/(?:from |import\()"(\.[^"]*)\.js"/g)) {

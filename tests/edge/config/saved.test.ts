@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from "bun:test";
 import { type Config, loadConfig, loadOwn } from "../../../edge/config.ts";
-import type { ConfigSources } from "../../../edge/config/values.ts";
+import type { ConfigSources } from "../../../edge/config/sources.ts";
 
 function sources(text: string | null, flags: Record<string, string> = {}, home?: string): ConfigSources {
   return {
