@@ -57,10 +57,21 @@ function digit(value: number, shift: number): number {
 
 /** The inverse of `formatPosition`; `null` for anything it did not print. */
 export function parsePosition(text: string): Position | null {
-  if (!/^[0-9a-f]{20}$/.test(text)) return null;
-  const major = parseInt(text.slice(0, 6), 16) * 2 ** 32 + parseInt(text.slice(6, 14), 16);
-  if (!Number.isSafeInteger(major)) return null;
-  return { major, group: parseInt(text.slice(14, 18), 16), minor: parseInt(text.slice(18), 16) };
+  if (text.length !== 20) return null;
+  const major = hexadecimal(text, 0, 14),
+    group = hexadecimal(text, 14, 18),
+    minor = hexadecimal(text, 18, 20);
+  return Number.isSafeInteger(major) && group + minor >= 0 ? { major, group, minor } : null;
+}
+
+/** NaN unless all are lower-case digits. Each forwarded event has a position, and `parseInt` would need substrings. */
+function hexadecimal(text: string, from: number, to: number): number {
+  let value = 0;
+  for (let at = from; at < to; at++) {
+    const code = text.charCodeAt(at);
+    value = value * 16 + (code >= 48 && code <= 57 ? code - 48 : code >= 97 && code <= 102 ? code - 87 : NaN);
+  }
+  return value;
 }
 
 /**

@@ -14,9 +14,14 @@ function payload(format: Format, bytes: Uint8Array): Record<string, unknown> {
   return text === null ? { base64: toBase64(bytes) } : { text };
 }
 
-export function entryData(format: Format, entry: Entry, keysOnly: boolean): Record<string, unknown> {
+export function entryData(
+  format: Format,
+  entry: Entry,
+  keysOnly: boolean,
+  into?: Record<string, unknown>,
+): Record<string, unknown> {
   // Filled in place: a scan does this for each entry, and copies of objects cost more than their fields.
-  const data = keyData(entry);
+  const data = keyData(entry, into);
   data["version"] = entry.version;
   if (entry.expiresAtMs !== undefined) data["expiresAtMs"] = entry.expiresAtMs;
   if (keysOnly) return data;
@@ -25,17 +30,22 @@ export function entryData(format: Format, entry: Entry, keysOnly: boolean): Reco
 }
 
 /** A key that is not UTF-8 has replacement characters in `key`, so its exact bytes are added as `key64`. */
-export function keyData(named: Pick<Entry, "key" | "keyBytes">): Record<string, unknown> {
-  const { key } = named;
-  return key.includes("\ufffd") ? { key, key64: toBase64Url(named.keyBytes) } : { key };
+export function keyData(
+  named: Pick<Entry, "key" | "keyBytes">,
+  into: Record<string, unknown> = {},
+): Record<string, unknown> {
+  const key = into["key"] = named.key;
+  if (key.includes("\ufffd")) into["key64"] = toBase64Url(named.keyBytes);
+  return into;
 }
 
 export function changeData(format: Format, change: Change): Record<string, unknown> {
   const { kind } = change;
   if (kind === "caught-up") return { kind, position: change.position };
-  const more = change.more === undefined ? {} : { more: true };
-  if (kind === "put") return { kind, ...entryData(format, change.entry, false), ...more };
-  return { kind, ...keyData(change), position: change.position, ...more };
+  const data = kind === "put"
+    ? entryData(format, change.entry, false, { kind })
+    : { kind, ...keyData(change), position: change.position };
+  return change.more === undefined ? data : { ...data, more: true };
 }
 
 /** Omits `kind`, since the client knows which operations it sent. */
