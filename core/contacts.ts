@@ -4,15 +4,12 @@
  * - its *neighbours*: the nodes that share a data group with it, and those next to it in the relay tree;
  * - nodes that it *watches* for a while, because a request needs them;
  * - nodes that ask for heartbeats, for as long as they do.
- *
- * Earlier releases expect heartbeats and entries from all members of a group. A node that meets one becomes *dense*: it
- * treats all members as neighbours, and so does every node that meets it, until the cluster has been upgraded.
  */
 import type { Context } from "./context.ts";
 import type { Group } from "./group/group.ts";
 import type { GroupId, Millis, NodeId } from "./ids.ts";
 import type { Heartbeat, HeartbeatMode } from "./message.ts";
-import { isPartial, metaId } from "./topology.ts";
+import { metaId } from "./topology.ts";
 import { Tree } from "./tree.ts";
 
 /** How long a node is watched after its last use. */
@@ -27,7 +24,6 @@ export class Contacts {
   readonly fresh = new Set<NodeId>();
   readonly #context: Context;
   readonly #groups: ReadonlyMap<GroupId, Group>;
-  #release: "unknown" | "older" | "current" = "unknown";
   #neighbours: ReadonlySet<NodeId> = new Set();
   /** The nodes that share a data group with this one. */
   #mates: ReadonlySet<NodeId> = new Set();
@@ -51,21 +47,7 @@ export class Contacts {
     this.#groups = groups;
   }
 
-  /** Whether some node lacks some group, and no node of an earlier release has been met. */
-  get isSparse(): boolean {
-    return this.#release !== "older" && isPartial(this.#context.topology);
-  }
-
-  get isUpgraded(): boolean {
-    return this.#release === "current";
-  }
-
-  /** Some node runs an earlier release, or all run the current one. The latter is final. */
-  learn(release: "older" | "current"): void {
-    if (this.#release !== "current") this.#release = release;
-  }
-
-  /** Call when the topology, the hosted groups or `isSparse` have changed. */
+  /** Call when the topology or the hosted groups have changed. */
   configure(): void {
     const { topology, self, isSparse } = this.#context;
     const tree = isSparse ? new Tree(topology) : null;
@@ -139,19 +121,13 @@ export class Contacts {
 
   /** Call first for each heartbeat. Its sender becomes a contact if it asks for that. */
   onHeartbeat(from: NodeId, { mode = "dense" }: Heartbeat): void {
-    if (mode === "dense") this.learn("older");
     const isChanged = mode === "reply" ? this.#asking.delete(from) : !this.#context.peers.has(from);
     if (mode !== "reply") this.#asking.set(from, mode);
     if (isChanged) this.#apply();
   }
 
   modeFor(node: NodeId): HeartbeatMode {
-    if (this.#release === "older") return this.#wants(node) ? "dense" : "reply";
     return this.#hasChosen(node) ? "neighbour" : this.#watchedUntil.has(node) ? "watch" : "reply";
-  }
-
-  #wants(node: NodeId): boolean {
-    return this.#neighbours.has(node) || this.#watchedUntil.has(node);
   }
 
   /** Whether either node has chosen the other as a neighbour. */
@@ -181,11 +157,11 @@ export class Contacts {
 
   /** Call before each drain. Heartbeats wake the node often enough for these timers. */
   review(): void {
-    const { peers, now, topology } = this.#context;
+    const { peers, now, isSparse } = this.#context;
     this.#hasStarted = true;
     if (this.#candidates.length > 0) this.#findParent();
     if (this.#isStale) this.#adopt();
-    if (!isPartial(topology)) return;
+    if (!isSparse) return;
     let isChanged = false;
     for (const [node, until] of this.#watchedUntil) {
       if (now >= until) isChanged = this.#watchedUntil.delete(node);

@@ -34,7 +34,7 @@ export interface Context {
   /** Replaced when the cluster changes. */
   topology: Topology;
   limits: Limits;
-  /** Nodes hear only of their own groups, and exchange heartbeats only with their contacts: see contacts.ts. */
+  /** Some node lacks some group. Nodes then hear only of their own groups, and only from their contacts (contacts.ts). */
   isSparse: boolean;
   /** The number of this incarnation's last batch in each group. It outlasts the node's membership. */
   readonly sequences: Map<GroupId, number>;

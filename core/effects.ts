@@ -155,8 +155,6 @@ export type Input =
   | { readonly kind: "unreachable"; readonly node: NodeId }
   /** The host uses these nodes, so their liveness and round-trip time are measured for a while. */
   | { readonly kind: "watch"; readonly nodes: readonly NodeId[] }
-  /** Some node may run an earlier release, or all run the current one: see contacts.ts. */
-  | { readonly kind: "release"; readonly release: "older" | "current" }
   | { readonly kind: "wake" };
 
 /** How far a checkpoint goes in one group. */

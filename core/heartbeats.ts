@@ -143,14 +143,13 @@ export class Heartbeats {
     const isNewIncarnation = peers.incarnationOf(from) !== message.incarnation;
     if (!peers.onHeartbeat(from, message, now)) return;
     if (isNewIncarnation) { for (const group of this.#groups.values()) group.onNewIncarnation(from); }
-    // A node that has yet to learn of the upgrade hosts groups whose data it must not get.
+    // A node of 3731bca9 that has yet to learn of level 2 hosts groups whose data it must not get.
     const isLate = this.#context.isSparse && (message.mode ?? "dense") === "dense";
     for (const beat of message.beats) {
       const group = this.#groups.get(beat.group);
       if (!isLate || beat.group === metaId || group?.shape.others.includes(from)) group?.onBeat(from, beat);
     }
     this.#context.timekeeper.onHeartbeat(from, message);
-    if (!message.beats.some(({ group }) => group === metaId)) this.#groups.get(metaId)?.onAbsence(from);
     if (this.#context.isSparse) {
       const hosted = new Set(message.beats.map(({ group }) => group));
       for (const group of this.#groups.values()) if (!hosted.has(group.id)) group.onParted(from);

@@ -235,7 +235,7 @@ export const heldUnknown: Millis = -1;
 
 /**
  * Why the sender sends heartbeats (see contacts.ts): the receiver is its `neighbour`, it has to `watch` the receiver for a
- * while, it only `reply`s, or it is `dense`.
+ * while, or it only `reply`s. `dense`: it runs 3731bca9, and hosts every group until it has learned of level 2.
  */
 export type HeartbeatMode = "dense" | "neighbour" | "watch" | "reply";
 
@@ -276,7 +276,7 @@ export interface Heartbeat {
   /** The sender is waiting for the receiver, which must respond immediately. */
   readonly hurry: boolean;
   readonly beats: readonly Beat[];
-  /** Sent periodically. Nodes of earlier versions ignore them. */
+  /** Sent periodically. */
   readonly probes: readonly ConsistencyProbe[];
   /** Likewise. */
   readonly reading?: ClockReading;

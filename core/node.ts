@@ -143,19 +143,15 @@ export class CoreNode {
     this.#host();
   }
 
-  /** Applies the topology, and what is known about the releases of the other nodes. */
+  /** Applies the topology. */
   #host(): void {
     const { topology: { groups }, self } = this.#context;
-    this.#context.isSparse = this.#contacts.isSparse;
+    this.#context.isSparse = isPartial(this.#context.topology);
     const hosted = this.#context.isSparse ? groups.filter((group) => hasRole(group, self)) : groups;
     this.#context.limits = sharedLimits(this.#limits, hosted.length);
     this.#timersAt = -Infinity;
     this.#hosting.configure(this.#started);
     this.#contacts.configure();
-  }
-
-  #learnRelease(): void {
-    if (this.#contacts.isSparse !== this.#context.isSparse) this.#host();
   }
 
   #groupNode(): GroupNode {
@@ -167,10 +163,6 @@ export class CoreNode {
           if (group.id !== metaId) slots = Math.max(slots, group.slotsSeen());
         }
         return slots;
-      },
-      readsAfter: (node) => {
-        const meta = this.#groups.get(metaId);
-        return meta === undefined || this.#contacts.isUpgraded || meta.beatOf(node) !== null;
       },
       beatNow: () => {
         this.#heartbeats.beatNow();
@@ -299,9 +291,6 @@ export class CoreNode {
         this.#directory.configure(before);
         return this.#host();
       }
-      case "release":
-        this.#contacts.learn(input.release);
-        return this.#learnRelease();
       case "watch":
         return this.#contacts.watch(input.nodes);
       case "force":
@@ -439,7 +428,7 @@ export class CoreNode {
 
   view(): NodeView {
     const { topology, isSparse } = this.#context;
-    const outside = isPartial(topology) ? topology.groups.filter(({ id }) => !this.#groups.has(id)) : null;
+    const outside = isSparse ? topology.groups.filter(({ id }) => !this.#groups.has(id)) : null;
     return {
       ...outside !== null && {
         outside: outside.map((spec) => ({
@@ -447,7 +436,6 @@ export class CoreNode {
           pendingCommands: this.#outside.pendingCommands(spec.id),
         })),
       },
-      ...isSparse && { isSparse },
       groups: [...this.#groups.values()].map((group) => group.view()),
       subscriptions: [...this.#merges].map((merge) => merge.view()),
       peers: this.#directory.peers(),
@@ -504,7 +492,6 @@ export class CoreNode {
       this.#directory.refreshNow();
     }
     this.#contacts.onHeartbeat(from, message);
-    this.#learnRelease();
     this.#heartbeats.onHeartbeat(from, message);
   }
 

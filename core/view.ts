@@ -172,8 +172,6 @@ export interface NodeView {
   readonly groups: readonly GroupView[];
   /** The others. Absent if every node hosts every group. */
   readonly outside?: readonly OutsideView[];
-  /** Some node lacks some group, and all nodes that are up run the current release. */
-  readonly isSparse?: true;
   readonly subscriptions: readonly SubscriptionView[];
   readonly peers: readonly PeerView[];
   /** Identifies this run of the node. */

@@ -40,10 +40,6 @@ export interface GroupNode {
    * groups that this node is not a member of.
    */
   fastestSlots(): number;
-  /**
-   * Whether the node can decode `after` in proposals. Nodes without the configuration group cannot.
-   */
-  readsAfter(node: NodeId): boolean;
   /** Sends heartbeats to all peers with the next drain, for news that should not wait. */
   beatNow(): void;
   /** Called before a group discards its metadata about old entries. */
@@ -232,7 +228,7 @@ export class Group {
       // The proposer does not know the new coordinator yet. Forward only once: the proposer will
       // learn of the coordinator itself.
       if (message.batches.every((batch) => originNode(batch.origin) === from)) {
-        this.shape.pass([this.lease.holder], message);
+        this.context.out.send([this.lease.holder], message);
       }
     }
   }
@@ -281,15 +277,6 @@ export class Group {
     this.lag.onBeat(from, beat.decided);
     this.catchUp.compare(from, beat);
     this.trimmer.trimAgreed();
-  }
-
-  /**
-   * A member's heartbeat lacks this group: it runs a release without it, and has promised nothing
-   * in it. Otherwise a new node would wait for that member's beat before voting in any group.
-   */
-  onAbsence(from: NodeId): void {
-    if (this.voting || !this.isAcceptor || this.epochs.number !== 0 || this.#beats.has(from)) return;
-    this.rejoining.onBeat(from, { voting: false, promised: 0, last: 0, decided: 0, coordinates: 0 });
   }
 
   /** The node no longer sends beats of this group, so what it last reported becomes stale. */

@@ -59,7 +59,7 @@ export class Shape {
     }
     const message = { kind: "propose", group: id, batches } as const;
     const to = spec.shape === "ring" ? this.successors() : [lease.holder];
-    this.pass(to, after === undefined ? message : { ...message, after });
+    this.#group.context.out.send(to, after === undefined ? message : { ...message, after });
   }
 
   /**
@@ -161,16 +161,8 @@ export class Shape {
     // once it knows one.
     const batches = message.batches.filter((batch) => this.#withinRound(originNode(batch.origin), to[0]!));
     if (batches.length > 0) {
-      this.pass(to, batches.length === message.batches.length ? message : { ...message, batches });
+      this.#group.context.out.send(to, batches.length === message.batches.length ? message : { ...message, batches });
     }
-  }
-
-  /** Sends a proposal to its next hop. */
-  pass(to: readonly NodeId[], message: Propose): void {
-    const { context: { out }, node } = this.#group;
-    if (message.after === undefined || to.every((one) => node.readsAfter(one))) return out.send(to, message);
-    const { after: _, ...rest } = message;
-    out.send(to, rest);
   }
 
   /** The entry with all its payloads, or null if one of them never reached this node. */

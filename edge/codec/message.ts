@@ -40,12 +40,11 @@ const kind = {
   offer: 14,
   pull: 15,
   piece: 16,
-  /** A `prepare` that names its epoch. Earlier versions cannot decode it and never receive one. */
+  /** A `prepare` that names its epoch. */
   prepareEpoch: 17,
   trace: 18,
-  /** A `propose` with `after`. Earlier versions cannot decode it and never receive one. */
+  /** A `propose` with `after`. */
   proposeAfter: 19,
-  /** Earlier versions cannot decode it and never receive one. */
   note: 20,
   /** These go only to nodes whose heartbeats have a mode, or that have sent a report. */
   submit: 21,

@@ -254,7 +254,6 @@ export class RunningNode {
     const host = this.#host;
     events.passTo(this.#journalEvents());
     this.#link = await connectPeers(this.#options, this.#linkEvents());
-    host.submit({ kind: "release", release: "current" });
     // The first tick also starts the core's timers.
     host.submit({ kind: "wake" });
     const parts = { clock: this.#options.runtime.clock, core, host };

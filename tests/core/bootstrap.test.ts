@@ -9,7 +9,6 @@ import { defaultLimits } from "../../core/limits.ts";
 import type { Beat } from "../../core/message.ts";
 import { CoreNode, type CoreOptions } from "../../core/node.ts";
 import { parseTopology } from "../../core/topology.ts";
-import { withMeta } from "../../edge/cluster/document.ts";
 
 const topology = parseTopology({ nodes: ["n1", "n2", "n3"].map((name) => ({ name })) });
 
@@ -87,17 +86,6 @@ test("a new acceptor votes and campaigns once its journal records that its next 
   expect(founder.voting).toBe(true);
   for (let round = 0; round < 20; round++) founder.hears(2 + round % 2, { voting: true });
   expect(founder.prepares).toBeGreaterThan(0);
-});
-
-test("a release without the cluster's own group does not keep a new node from voting, and a silent node does", () => {
-  const founder = new Founder({ topology: withMeta(topology) });
-  founder.core.forget(false);
-  founder.step({ kind: "wake" });
-  // These heartbeats have no beat of that group.
-  founder.hears(2, {});
-  expect(founder.core.rejoined).toBe(false);
-  founder.hears(3, {});
-  expect(founder.core.rejoined).toBe(true);
 });
 
 test("an empty directory in a group with a history votes when it has the coordinator's log, and not because of a journal record", () => {

@@ -1,5 +1,6 @@
 /** A node leaves a group once the others no longer need it, and forgets nothing that it has promised there. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
+import { Contacts } from "../../core/contacts.ts";
 import type { NodeId } from "../../core/ids.ts";
 import { type GroupSpec, parseTopology, type Topology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
@@ -72,10 +73,11 @@ test("a former acceptor votes until its epoch ends, also after a restart, and th
   expect(env.view(1, 1)!.promised).toBeGreaterThanOrEqual(promised);
 });
 
-test("a node that does not know of the upgrade yet gets no data from those that do", () => {
+test("a node of 3731bca9 that still hosts every group gets no data of those in which it has no role", () => {
   const env = started();
-  for (const id of [1, 2, 3]) env.input(id, { kind: "release", release: "current" });
-  env.input(4, { kind: "release", release: "older" });
+  // Such a node sends dense heartbeats, with a beat for every group.
+  using _ = spyOn(Contacts.prototype, "modeFor").mockReturnValue("dense");
+  env.input(4, { kind: "configure", topology: { ...first, groups: [{ ...first.groups[0]!, learners: [2, 3, 4] }] } });
   env.propose(2, 1, "private");
   env.tick(1_000);
   expect(env.take()).toContain('n3 delivers g1 "private"');

@@ -4,7 +4,7 @@
  */
 import { defaultLimits } from "../../core/limits.ts";
 import { parseTopology } from "../../core/topology.ts";
-import { drawDenseMs, type Plan } from "./plan.ts";
+import type { Plan } from "./plan.ts";
 import type { Prng } from "./prng.ts";
 
 export type Aim = keyof typeof aims;
@@ -111,8 +111,6 @@ function multiGroup(plan: Plan, prng: Prng): Plan {
         leadMs: prng.pick([0, 0, 5]),
       })),
     }),
-    // These commands are not voted, as in a cluster with an earlier release.
-    denseMs: Infinity,
     work: { ...plan.work, multiGroupShare: prng.pick([0.05, 0.3, 0.9]) },
   };
 }
@@ -338,15 +336,12 @@ function sparse(plan: Plan, prng: Prng): Plan {
       return { name: `g${index + 1}`, acceptors, learners, shape: prng.pick(["star", "ring"] as const) };
     }),
   });
-  return { ...plan, topology, denseMs: drawDenseMs(prng), work: { ...plan.work, proposeEveryMs: 40 } };
+  return { ...plan, topology, work: { ...plan.work, proposeEveryMs: 40 } };
 }
 
 /** Nodes join and leave groups, as acceptors and learners change. */
 function sparseReconfiguration(plan: Plan, prng: Prng): Plan {
-  return {
-    ...prng.pick([reconfiguration, reconfiguration, disklessReconfiguration])(plan, prng),
-    denseMs: drawDenseMs(prng),
-  };
+  return prng.pick([reconfiguration, reconfiguration, disklessReconfiguration])(plan, prng);
 }
 
 export const aims = {

@@ -64,8 +64,6 @@ export interface Plan {
   readonly tickMs: Millis;
   readonly safetyMs: Millis;
   readonly permanentFault: PermanentFault;
-  /** Until then, the nodes behave as beside an earlier release: every member follows the log (see core/contacts.ts). */
-  readonly denseMs: Millis;
   /** Freezes messages and records, to detect a node that mutates shared values. */
   readonly freeze: boolean;
 }
@@ -98,14 +96,8 @@ export function drawPlan(seed: number, options: PlanOptions = {}): Plan {
     safetyMs: prng.range(1_000, 3_500),
     permanentFault: prng.chance(0.6) ? "none" : prng.pick(["dead", "deaf", "mute"]),
     freeze: prng.chance(0.25),
-    // Not in all plans, so that the regression seeds keep their runs.
-    denseMs: seed % 7 === 0 ? drawDenseMs(prng.split("dense")) : Infinity,
   };
   return options.aim === undefined ? plan : options.aim(plan, prng.split("aim"));
-}
-
-export function drawDenseMs(prng: Prng): Millis {
-  return prng.pick([0, 0, 0, 500]);
 }
 
 /** `calm` half of the time. */

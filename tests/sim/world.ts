@@ -108,10 +108,6 @@ export class World implements Environment {
   run(): void {
     const begin = new Prng(this.plan.seed).split("begin");
     for (const host of this.hosts.values()) this.queue.after(begin.range(0, 30), () => this.#start(host));
-    for (const host of this.plan.denseMs > 0 && this.plan.denseMs < Infinity ? this.hosts.values() : []) {
-      const upgrade = (): void => host.submit({ kind: "release", release: "current" });
-      this.queue.after(this.plan.denseMs + begin.range(0, 300), upgrade);
-    }
     this.workload.begin();
     this.replicas.begin();
     this.faults.begin();
@@ -163,7 +159,7 @@ export class World implements Environment {
 
   /** The oracle `genuine`: a node hears and stores nothing of a group in which it has never had a role. */
   #checkConcerned(node: NodeId, group: GroupId, what: () => string): void {
-    if (this.plan.denseMs > 0 || this.changes.hasHadRole(node, group)) return;
+    if (this.changes.hasHadRole(node, group)) return;
     throw new Violation("genuine", `n${node} has no role in g${group}, but ${what()}`);
   }
 
@@ -221,9 +217,6 @@ export class World implements Environment {
 
   #start(host: Host): void {
     host.start();
-    if (this.plan.denseMs > 0) {
-      host.submit({ kind: "release", release: this.queue.now < this.plan.denseMs ? "older" : "current" });
-    }
     this.replicas.started(host);
     this.workload.started(host);
   }
@@ -260,7 +253,7 @@ export class World implements Environment {
       for (const view of host.view?.groups ?? []) {
         const { voters } = this.oracles.groups.get(view.group)!;
         if (!voters.acceptors.includes(host.id) && !this.changes.replicates(host.id, view.group)) {
-          const isDue = permanentFault === "none" && host.view!.isSparse &&
+          const isDue = permanentFault === "none" && host.view!.outside !== undefined &&
             this.changes.after(view.group, voters.number).length === 0;
           if (isDue) result.push(`n${host.id} has not left g${view.group}`);
           continue;

@@ -1,6 +1,9 @@
 /**
- * Tracks the outcomes of multi-group commands (see multi_group.ts) from the logs that this node
- * replicates. Any node that sees such commands forwards them to the groups that lack them, so that
+ * Tracks the outcomes of unvoted multi-group commands (see multi_group.ts), which only releases
+ * before 3731bca9 proposed, from the logs that this node replicates. Of voted commands, it only
+ * tells this node's proposer that they have missed their timestamp.
+ *
+ * Any node that sees unvoted commands forwards them to the groups that lack them, so that
  * they complete even if their proposer has crashed. A node that skipped part of a log by installing
  * a checkpoint queries its peers.
  *

@@ -82,8 +82,7 @@ export class Residency {
 
   /** Checks what a running node really has, whatever its configuration says. */
   sample({ machine: { id }, node, services }: Incarnation): void {
-    const { groups, isSparse = false } = node!.view();
-    demand(isSparse, "sparse", () => `n${id} behaves as if some node ran an earlier release`);
+    const { groups } = node!.view();
     // Until its first tick, a node has an empty log of every group.
     const hosted = [
       ...groups.filter(({ last }) => last > 0).map(({ group }) => group),
