@@ -161,7 +161,10 @@ export class Shape {
     // once it knows one.
     const batches = message.batches.filter((batch) => this.#withinRound(originNode(batch.origin), to[0]!));
     if (batches.length > 0) {
-      this.#group.context.out.send(to, batches.length === message.batches.length ? message : { ...message, batches });
+      this.#group.context.out.send(
+        to,
+        batches.length === message.batches.length ? message : { ...message, batches },
+      );
     }
   }
 

@@ -72,7 +72,7 @@ export interface AdminChanges {
   undrainNode(name: string, options?: ChangeOptions): Promise<ClusterConfig>;
   /**
    * Gives a region, whose nodes have joined, a group and a key prefix. From then on the cluster chooses the group's acceptors
-   * and learners. Needs all nodes upgraded.
+   * and learners.
    */
   addRegion(name: string, region: NewRegion, options?: ChangeOptions): Promise<ClusterConfig>;
   setRegion(name: string, update: RegionUpdate, options?: ChangeOptions): Promise<ClusterConfig>;
@@ -107,7 +107,7 @@ export interface AdminChanges {
   finishRecovery(lost: readonly string[], options?: RecoveryOptions): Promise<ClusterConfig>;
 }
 
-/** The methods that change credentials. Adding one needs a root token at the node, and all nodes upgraded. */
+/** The methods that change credentials. Adding one needs a root token at the node. */
 export interface CredentialChanges {
   /** The token works at every node immediately. Throws `exists-differently` if the name is taken. */
   createToken(name: string, terms: TokenTerms, options?: ChangeOptions): Promise<CreatedToken>;

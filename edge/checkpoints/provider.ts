@@ -10,14 +10,11 @@ import type { CheckpointStore, Stored } from "./store.ts";
 
 /** Maximum size of a piece of a file. */
 export const pieceBytes: number = 256 << 10;
-/**
- * Appended to a replica's name to request a checkpoint in the current format. Nodes of d04397d know only the plain
- * name, and offer their own format under it.
- */
+/** Appended to a replica's name to request a checkpoint in the current format. */
 export const formatSuffix = "@2";
 /**
  * Appended after `formatSuffix`. With the first, the peer reads only the head, so nothing is pinned. With the
- * second, it reports that it has installed a checkpoint. Earlier releases offer nothing under these names.
+ * second, it reports that it has installed a checkpoint.
  */
 export const peekSuffix = "@peek";
 export const doneSuffix = "@done";

@@ -97,7 +97,7 @@ export const problems: Readonly<Record<ErrorCode, Problem>> = {
   "no-spanning-group": problem(
     422,
     "No group spans these",
-    "These groups cannot be addressed atomically. With the merge `rr` a group has to span them; during an upgrade, one node must replicate all groups of a transaction.",
+    "These groups cannot be addressed atomically. With the merge `rr` a group has to span them.",
   ),
   "no-partition": problem(422, "No partition", "No group orders this key."),
   "key-reused": problem(

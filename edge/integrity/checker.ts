@@ -302,8 +302,8 @@ export class Checker {
   }
 
   /**
-   * Returns the members whose hashes are compared. Nodes of d04397d are not in the configuration group and cannot
-   * read notes. Members with a diverged log are left to the core, because a majority of replicas need not be a
+   * Returns the members whose hashes are compared. A node that this one has never heard is down or refused, and
+   * cannot respond. Members with a diverged log are left to the core, because a majority of replicas need not be a
    * quorum of acceptors.
    */
   #peers(): NodeId[] {

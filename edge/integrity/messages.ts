@@ -1,7 +1,4 @@
-/**
- * The messages of state checks. They are sent as notes: a unique type byte followed by JSON. Nodes of c2bd5cb
- * ignore them.
- */
+/** The messages of state checks. They are sent as notes: a unique type byte followed by JSON. */
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { formatPosition, parsePosition, type Position } from "../../core/position.ts";
 import type { StateHash } from "../../services/integrity/state_hash.ts";

@@ -4,7 +4,7 @@
  */
 import { metaId } from "../../core/topology.ts";
 
-/** The lane that the configuration group would have if it did not share lane 0. Older releases reject it. */
+/** The lane that the configuration group would have if it did not share lane 0. */
 export const channelLane: number = metaId * 2;
 
 export interface Channel {

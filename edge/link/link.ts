@@ -30,7 +30,7 @@ export interface Link {
   carries(peer: NodeId): boolean;
   /** An open channel to the peer, over a driver that works; null if there is none. */
   channelTo(peer: NodeId): Channel | null;
-  /** Null if no driver works. Call only for a peer that supports channels: an older one may close the connection. */
+  /** Null if no driver works. */
   openChannel(peer: NodeId): Promise<Channel | null>;
   stats(): readonly PeerStats[];
   counts(): LinkCounts;

@@ -77,7 +77,10 @@ test("a node of 3731bca9 that still hosts every group gets no data of those in w
   const env = started();
   // Such a node sends dense heartbeats, with a beat for every group.
   using _ = spyOn(Contacts.prototype, "modeFor").mockReturnValue("dense");
-  env.input(4, { kind: "configure", topology: { ...first, groups: [{ ...first.groups[0]!, learners: [2, 3, 4] }] } });
+  env.input(4, {
+    kind: "configure",
+    topology: { ...first, groups: [{ ...first.groups[0]!, learners: [2, 3, 4] }] },
+  });
   env.propose(2, 1, "private");
   env.tick(1_000);
   expect(env.take()).toContain('n3 delivers g1 "private"');
