@@ -48,8 +48,15 @@ export interface AppEnv {
 /** A `Response` is sent as it is. */
 export type Result = Reply | Response | Promise<Reply | Response>;
 
-/** `query` has been checked against the route's description in `api/`. */
-type Handler = (request: Request, query: Query, service: Service) => Result;
+/** What a guarded route is given. */
+export interface RouteCall {
+  readonly server: ServerContext;
+  readonly limits: HttpLimits;
+  readonly request: Request;
+  /** It has been checked against the route's description in `api/`. */
+  readonly query: Query;
+  readonly service: Service;
+}
 
 interface RouteOptions {
   /** Exempt from admission control, so that operators can inspect an overloaded node. */
@@ -109,10 +116,11 @@ export class ServerContext {
   }
 
   /** A guarded route. Calls for data that this node lacks are served by another node, through the `Service`. */
-  add(method: Method, path: string, handler: Handler, options: RouteOptions = {}): void {
+  add(method: Method, path: string, handler: (call: RouteCall) => Result, options: RouteOptions = {}): void {
     this.#register(method, path, {
       ...options,
-      handle: (request, query, session) => handler(request, query, session!.service),
+      handle: (request, query, session) =>
+        handler({ server: this, limits: this.limits, request, query, service: session!.service }),
     });
   }
 

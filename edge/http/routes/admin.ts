@@ -35,7 +35,7 @@ export function addAdminRoutes(server: ServerContext): void {
     const method = methodOf(route);
     const { parameters, hasBody } = adminCalls[method];
     const status = Number(Object.keys(operation.answers)[0]);
-    server.add(verb, path.replace(/\{(\w+)\}/, ":$1"), async (request, query, { admin }) => {
+    server.add(verb, path.replace(/\{(\w+)\}/, ":$1"), async ({ request, query, service: { admin } }) => {
       const given: unknown[] = Object.values(parameters).map((schema) => entriesOf(schema) && {});
       for (const field of fieldsOf(method)) {
         const value = field.parameter === null

@@ -1,23 +1,17 @@
 /** /v1/backup: all keys and logs as they are at one position. */
 import { toBackUp } from "../../access/intents.ts";
-import type { Service } from "../../access/service.ts";
 import { backupType } from "../../backup/blocks.ts";
-import type { ServerContext } from "../context.ts";
-import { flagParameter, type Query, readOptions } from "../params.ts";
+import type { RouteCall, ServerContext } from "../context.ts";
+import { flagParameter, readOptions } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import { authorize } from "../sessions.ts";
 import { streamFor, streamReply } from "../streams/streams.ts";
 
 export function addBackupRoutes(server: ServerContext): void {
-  server.add("GET", "/v1/backup", (request, query, service) => backup(server, request, query, service));
+  server.add("GET", "/v1/backup", backup);
 }
 
-async function backup(
-  server: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function backup({ server, request, query, service }: RouteCall): Promise<Reply> {
   const options = readOptions(request, query, server.limits);
   const partial = flagParameter(query, "partial");
   authorize(request, toBackUp.needs);

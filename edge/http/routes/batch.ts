@@ -10,10 +10,10 @@ import { mediaType } from "../../formats/content_type.ts";
 import { entryData, keyData } from "../../formats/documents.ts";
 import { asCarillonError, problemDocument, problems, quote } from "../../formats/problems.ts";
 import { contentType, readBody } from "../body.ts";
-import type { Method, ServerContext } from "../context.ts";
+import type { Method, RouteCall, ServerContext } from "../context.ts";
 import { leftMs } from "../deadline.ts";
 import { accepted, type Format } from "../negotiate.ts";
-import { type Query, writeOptions } from "../params.ts";
+import { writeOptions } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import { sessionOf } from "../sessions.ts";
 import { BatchResults } from "../streams/batch_results.ts";
@@ -41,11 +41,10 @@ const replaced: Readonly<Record<string, Counted>> = {
 type Data = Record<string, unknown>;
 
 export function addBatchRoutes(server: ServerContext): void {
-  server.add("POST", "/v1/batch", (request, query) => serve(server, request, query), { isBatch: true });
+  server.add("POST", "/v1/batch", serve, { isBatch: true });
 }
 
-async function serve(server: ServerContext, request: Request, query: Query): Promise<Reply> {
-  const { limits } = server;
+async function serve({ server, limits, request, query }: RouteCall): Promise<Reply> {
   const { timeoutMs = limits.timeoutMs, strict = false } = writeOptions(request, query, limits);
   const type = contentType(request);
   const isCbor = mediaType(type) === "application/cbor";

@@ -5,7 +5,7 @@ import { accepted, envelope } from "../negotiate.ts";
 
 export function addClusterRoutes(server: ServerContext): void {
   const add = (path: string, read: (service: Service) => Promise<object>): void =>
-    server.add("GET", path, async (request, _, service) => {
+    server.add("GET", path, async ({ request, service }) => {
       const format = accepted(request.headers.get("accept"), ["json", "cbor"]);
       return envelope(format, 200, { ...await read(service) });
     }, { exempt: true });

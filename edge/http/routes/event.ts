@@ -1,27 +1,19 @@
 /** /v1/events: this node's events, as a page or a stream. */
-import type { AdminService } from "../../admin/api.ts";
 import { EventsOptions } from "../../admin/arguments.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
 import { problemOf } from "../../schema.ts";
-import type { ServerContext } from "../context.ts";
+import type { RouteCall, ServerContext } from "../context.ts";
 import { accepted, envelope, lastEventId, streamItem } from "../negotiate.ts";
-import { flagParameter, numberParameter, type Query } from "../params.ts";
+import { flagParameter, numberParameter } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import { streamFor, streamReply } from "../streams/streams.ts";
 
 export function addEventRoutes(server: ServerContext): void {
-  server.add("GET", "/v1/events", (request, query, { admin }) => events(server, request, query, admin), {
-    exempt: true,
-  });
+  server.add("GET", "/v1/events", events, { exempt: true });
 }
 
 /** The retained events. With `follow` or as server-sent events, new ones follow as they happen. */
-async function events(
-  server: ServerContext,
-  request: Request,
-  query: Query,
-  admin: AdminService,
-): Promise<Reply> {
+async function events({ server, request, query, service: { admin } }: RouteCall): Promise<Reply> {
   const format = accepted(request.headers.get("accept"), ["json", "cbor", "ndjson", "cbor-seq", "sse"]);
   const seen = lastEventId(request, format);
   const after = seen ?? query.get("after");

@@ -41,7 +41,7 @@ export function addHealthRoutes(server: ServerContext): void {
     const { version, nodeName: node, runtime } = access;
     return envelope("json", 200, { name: "carillon", version, api: "v1", node, runtime });
   });
-  server.add("GET", "/metrics", async (_request, _query, service) => ({
+  server.add("GET", "/metrics", async ({ service }) => ({
     status: 200,
     headers: { "content-type": "text/plain; version=0.0.4; charset=utf-8" },
     body: metricsText(await service.telemetry(), server.series()),

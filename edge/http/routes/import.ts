@@ -5,7 +5,6 @@ import type { Kv, WriteResult } from "../../../services/api.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
 import { needsOf } from "../../access/intents.ts";
-import type { Service } from "../../access/service.ts";
 import { cborItems } from "../../formats/cbor_items.ts";
 import { mediaType } from "../../formats/content_type.ts";
 import {
@@ -21,24 +20,21 @@ import { asCarillonError, badRequest, quote } from "../../formats/problems.ts";
 import { linesOf } from "../../formats/records.ts";
 import { unixMillis } from "../../runtime.ts";
 import { contentType, readBody } from "../body.ts";
-import type { ServerContext } from "../context.ts";
+import type { RouteCall, ServerContext } from "../context.ts";
 import { withinDeadline } from "../deadline.ts";
 import type { HttpLimits } from "../limits.ts";
 import { envelope } from "../negotiate.ts";
-import { type Query, writeOptions } from "../params.ts";
+import { writeOptions } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import { authorize } from "../sessions.ts";
 import { writeCondition } from "./conditions.ts";
 
 export function addImportRoutes(server: ServerContext): void {
-  server.add("POST", "/v1/kv", (request, query, service) => writeEntries(server, request, query, service));
+  server.add("POST", "/v1/kv", writeEntries);
 }
 
 async function writeEntries(
-  { limits, access }: ServerContext,
-  request: Request,
-  query: Query,
-  { kv }: Service,
+  { server: { access }, limits, request, query, service: { kv } }: RouteCall,
 ): Promise<Reply> {
   const condition = writeCondition(request.headers);
   const options = writeOptions(request, query, limits);

@@ -14,11 +14,10 @@ import { OverwrittenEntry } from "../../../services/kv/overwritten.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
 import { needsOf } from "../../access/intents.ts";
-import type { Service } from "../../access/service.ts";
 import { entryData, keyData } from "../../formats/documents.ts";
 import { badRequest } from "../../formats/problems.ts";
 import { contentType, readBody } from "../body.ts";
-import type { ServerContext } from "../context.ts";
+import type { RouteCall, ServerContext } from "../context.ts";
 import { withinDeadline } from "../deadline.ts";
 import { accepted, envelope, type Format, mediaTypeOf, streamItems } from "../negotiate.ts";
 import {
@@ -62,31 +61,15 @@ export const keyPath = "/v1/kv/:key{.+}";
 
 export function addKvRoutes(server: ServerContext): void {
   for (const [method, serve] of [["GET", getEntry], ["PUT", putEntry], ["DELETE", deleteEntry]] as const) {
-    server.add(
-      method,
-      keyPath,
-      (request, query, service) => serve(server, request, keyOfPath(request.url), query, service),
-    );
+    server.add(method, keyPath, (call) => serve(call, keyOfPath(call.request.url)));
   }
-  server.add("GET", "/v1/kv", (request, query, service) => getEntryOrScan(server, request, query, service));
-  server.add(
-    "PUT",
-    "/v1/kv",
-    (request, query, service) => putEntry(server, request, keyInQuery(query), query, service),
-  );
-  server.add(
-    "DELETE",
-    "/v1/kv",
-    (request, query, service) => deleteEntryOrRange(server, request, query, service),
-  );
-  server.add("GET", "/v1/count", (request, query, service) => countEntries(server, request, query, service));
-  server.add("POST", "/v1/add", (request, query, service) => addEntry(server, request, query, service));
-  server.add(
-    "POST",
-    "/v1/increment",
-    (request, query, service) => incrementEntry(server, request, query, service),
-  );
-  server.add("POST", "/v1/renew", (request, query, service) => renewEntry(server, request, query, service));
+  server.add("GET", "/v1/kv", getEntryOrScan);
+  server.add("PUT", "/v1/kv", (call) => putEntry(call, keyInQuery(call.query)));
+  server.add("DELETE", "/v1/kv", deleteEntryOrRange);
+  server.add("GET", "/v1/count", countEntries);
+  server.add("POST", "/v1/add", addEntry);
+  server.add("POST", "/v1/increment", incrementEntry);
+  server.add("POST", "/v1/renew", renewEntry);
   // So that an empty key gets an error of its own, not that of an unknown path.
   for (const method of ["GET", "PUT", "DELETE"] as const) {
     server.add(method, "/v1/kv/", () => {
@@ -109,25 +92,17 @@ function keyInQuery(query: Query): Key {
 }
 
 /** DELETE /v1/kv is for one entry with `?key64=`, otherwise for a range. */
-function deleteEntryOrRange(
-  server: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+function deleteEntryOrRange(call: RouteCall): Promise<Reply> {
+  const { query } = call;
   const key = bytesParameter(query, "key");
-  if (key === undefined) return deleteRange(server, request, query, service);
+  if (key === undefined) return deleteRange(call);
   refuseRange(query);
-  return deleteEntry(server, request, key, query, service);
+  return deleteEntry(call, key);
 }
 
 /** GET /v1/kv is one entry with `?key64=`, otherwise a scan. */
-function getEntryOrScan(
-  server: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+function getEntryOrScan(call: RouteCall): Promise<Reply> {
+  const { query } = call;
   const key = bytesParameter(query, "key");
   if (key === undefined) {
     if (query.has("wait")) {
@@ -135,10 +110,10 @@ function getEntryOrScan(
         parameter: "wait",
       });
     }
-    return scan(server, request, query, service);
+    return scan(call);
   }
   refuseRange(query);
-  return getEntry(server, request, key, query, service);
+  return getEntry(call, key);
 }
 
 function refuseRange(query: Query): void {
@@ -153,11 +128,8 @@ const nameOfKey = (key: Key): string =>
   typeof key === "string" ? JSON.stringify(key) : `of ${key.byteLength} bytes`;
 
 async function getEntry(
-  { limits, access: { clock } }: ServerContext,
-  request: Request,
+  { server: { access: { clock } }, limits, request, query, service: { kv } }: RouteCall,
   key: Key,
-  query: Query,
-  { kv }: Service,
 ): Promise<Reply> {
   const options = kvReadOptions(request, query, limits);
   const wait = query.get("wait");
@@ -211,13 +183,7 @@ function entryHeaders(entry: Entry): Record<string, string> {
   return headers;
 }
 
-async function putEntry(
-  { limits }: ServerContext,
-  request: Request,
-  key: Key,
-  query: Query,
-  { kv }: Service,
-): Promise<Reply> {
+async function putEntry({ limits, request, query, service: { kv } }: RouteCall, key: Key): Promise<Reply> {
   const condition = writeCondition(request.headers);
   const options = { ...writeOptions(request, query, limits), ...ttlOf(request.headers) };
   const type = contentType(request);
@@ -263,13 +229,7 @@ async function overAny<T extends { readonly ok: true }>(
   }
 }
 
-async function deleteEntry(
-  { limits }: ServerContext,
-  request: Request,
-  key: Key,
-  query: Query,
-  { kv }: Service,
-): Promise<Reply> {
+async function deleteEntry({ limits, request, query, service: { kv } }: RouteCall, key: Key): Promise<Reply> {
   const condition = writeCondition(request.headers);
   const options = writeOptions(request, query, limits);
   const result = condition.kind === "version"
@@ -324,18 +284,12 @@ function boundsIn(query: Query): KeyBounds {
   return bounds;
 }
 
-async function countEntries(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  { kv }: Service,
-): Promise<Reply> {
+async function countEntries({ limits, request, query, service: { kv } }: RouteCall): Promise<Reply> {
   const options = Object.assign(kvReadOptions(request, query, limits), boundsIn(query));
   return envelope("json", 200, { ...await kv.count(options) });
 }
 
-async function scan(server: ServerContext, request: Request, query: Query, { kv }: Service): Promise<Reply> {
-  const { limits } = server;
+async function scan({ server, limits, request, query, service: { kv } }: RouteCall): Promise<Reply> {
   const format = accepted(request.headers.get("accept"), ["json", "cbor", "ndjson", "cbor-seq"]);
   const options: Mutable<ScanOptions> = Object.assign(kvReadOptions(request, query, limits), boundsIn(query));
   const cursor = query.get("cursor");
@@ -407,12 +361,7 @@ async function streamScan(
   });
 }
 
-async function addEntry(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  { kv }: Service,
-): Promise<Reply> {
+async function addEntry({ limits, request, query, service: { kv } }: RouteCall): Promise<Reply> {
   const prefix = bytesParameter(query, "prefix");
   if (prefix === undefined) {
     throw badRequest("Cannot add an entry: specify the key's prefix with ?prefix=", { parameter: "prefix" });
@@ -431,12 +380,7 @@ async function addEntry(
   return { ...envelope("json", 201, data, headers), position: version };
 }
 
-async function incrementEntry(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  { kv }: Service,
-): Promise<Reply> {
+async function incrementEntry({ limits, request, query, service: { kv } }: RouteCall): Promise<Reply> {
   const key = bytesParameter(query, "key");
   if (key === undefined) {
     throw badRequest("Cannot increment an entry: specify the key with ?key=", { parameter: "key" });
@@ -453,12 +397,7 @@ async function incrementEntry(
   return { ...envelope("json", 200, data, headers), position: data.version };
 }
 
-async function renewEntry(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  { kv }: Service,
-): Promise<Reply> {
+async function renewEntry({ limits, request, query, service: { kv } }: RouteCall): Promise<Reply> {
   const key = bytesParameter(query, "key");
   if (key === undefined) {
     throw badRequest("Cannot renew an entry: specify the key with ?key=", { parameter: "key" });
@@ -494,12 +433,7 @@ async function renewEntry(
 }
 
 /** DELETE /v1/kv without `key64`. */
-async function deleteRange(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  { kv }: Service,
-): Promise<Reply> {
+async function deleteRange({ limits, request, query, service: { kv } }: RouteCall): Promise<Reply> {
   if (writeCondition(request.headers).kind !== "always") {
     throw badRequest("Cannot delete a range under a condition: If-Match is for one entry");
   }

@@ -16,13 +16,12 @@ import type { Access } from "../../access/access.ts";
 import { carillonOperations } from "../../../services/operations/carillon.ts";
 import { logOperations } from "../../../services/operations/log.ts";
 import { needsOf } from "../../access/intents.ts";
-import type { Service } from "../../access/service.ts";
 import { mediaType } from "../../formats/content_type.ts";
 import { objectOf } from "../../formats/json_object.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
 import { recordsField, recordsType, type Typed } from "../../formats/records.ts";
 import { contentType, readBody, readObject, readRecords } from "../body.ts";
-import type { Method, ServerContext } from "../context.ts";
+import type { Method, RouteCall, ServerContext } from "../context.ts";
 import { withinDeadline } from "../deadline.ts";
 import { accepted, envelope } from "../negotiate.ts";
 import {
@@ -49,38 +48,21 @@ import { valueHeaders } from "./value_headers.ts";
 
 export function addLogRoutes(server: ServerContext): void {
   const ofLog = (method: Method, rest: string, serve: typeof append): void =>
-    server.add(
-      method,
-      `/v1/logs/:log${rest}`,
-      (request, query, service) => serve(server, request, nameOfPath(request.url), query, service),
-    );
-  server.add("GET", "/v1/logs", (request, query, service) => listLogs(server, request, query, service));
+    server.add(method, `/v1/logs/:log${rest}`, (call) => serve(call, nameOfPath(call.request.url)));
+  server.add("GET", "/v1/logs", listLogs);
   ofLog("PUT", "", createLog);
   ofLog("GET", "", logInfo);
   ofLog("DELETE", "", deleteLog);
   ofLog("POST", "/records", append);
   ofLog("GET", "/records", readLog);
-  ofLog(
-    "GET",
-    "/records/:offset",
-    oneRecord,
-  );
+  ofLog("GET", "/records/:offset", oneRecord);
   ofLog("POST", "/trim", trim);
   addRetentionRoutes(server);
-  server.add(
-    "POST",
-    "/v1/append",
-    (request, query, service) => appendToSeveral(server, request, query, service),
-  );
+  server.add("POST", "/v1/append", appendToSeveral);
 }
 
 /** All logs. A page of them if the client asks for one, or if CBOR could not hold all. */
-async function listLogs(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function listLogs({ limits, request, query, service }: RouteCall): Promise<Reply> {
   const options: Mutable<LogsOptions> = readOptions(request, query, limits);
   const format = accepted(request.headers.get("accept"), ["json", "cbor"]);
   const asked = numberParameter(query, "limit", 1, limits.pageItemsMax);
@@ -100,13 +82,7 @@ async function listLogs(
   });
 }
 
-async function createLog(
-  { limits }: ServerContext,
-  request: Request,
-  name: string,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function createLog({ limits, request, query, service }: RouteCall, name: string): Promise<Reply> {
   const condition = writeCondition(request.headers);
   const options = writeOptions(request, query, limits);
   const retention = retentionIn(query);
@@ -142,26 +118,14 @@ async function createLog(
   return envelope("json", created ? 201 : 200, { ...info, created }, headers);
 }
 
-async function logInfo(
-  { limits }: ServerContext,
-  request: Request,
-  name: string,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function logInfo({ limits, request, query, service }: RouteCall, name: string): Promise<Reply> {
   const options = readOptions(request, query, limits);
   const info = await service.log(name).info(options);
   const format = accepted(request.headers.get("accept"), ["json", "cbor"]);
   return envelope(format, 200, { ...info }, infoHeaders(info));
 }
 
-async function deleteLog(
-  { limits }: ServerContext,
-  request: Request,
-  name: string,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function deleteLog({ limits, request, query, service }: RouteCall, name: string): Promise<Reply> {
   const options = writeOptions(request, query, limits);
   const { replayed, ...deleted } = await service.log(name).delete(options);
   return envelope("json", 200, deleted, replayedHeaders(replayed ? { replayed } : {}));
@@ -171,13 +135,7 @@ function infoHeaders(info: Pick<LogInfo, "first" | "next">): Record<string, stri
   return { "carillon-first": String(info.first), "carillon-tail": String(info.next) };
 }
 
-async function append(
-  { limits }: ServerContext,
-  request: Request,
-  name: string,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function append({ limits, request, query, service }: RouteCall, name: string): Promise<Reply> {
   const options = writeOptions(request, query, limits);
   const generation = generationIn(request);
   const delay = query.get("delay");
@@ -226,12 +184,7 @@ function unexpected(name: string, result: Extract<AppendResult, { ok: false }>, 
 }
 
 /** The body is `{ "logs": […], "records": […] }`; with `?logs=a,b` it is the same as for one log. */
-async function appendToSeveral(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function appendToSeveral({ limits, request, query, service }: RouteCall): Promise<Reply> {
   const options = writeOptions(request, query, limits);
   const append = async (logs: readonly string[], records: readonly Typed[]): Promise<Reply> =>
     severalAppended(await service.append(logs, records, withinDeadline(request, options, limits)));
@@ -260,13 +213,9 @@ function severalAppended(results: readonly Appended[]): Reply {
 
 /** The value of one record as the body, without its offset and position. */
 async function oneRecord(
-  server: ServerContext,
-  request: Request,
+  { server, limits, request, query, service }: RouteCall,
   name: string,
-  query: Query,
-  service: Service,
 ): Promise<Reply> {
-  const { access, limits } = server;
   const offset = wholeNumber(partOf(request.url, 4), "offset", 0, Number.MAX_SAFE_INTEGER);
   const options = { ...readOptions(request, query, limits), ...generationIn(request) };
   const page = await service.log(name).read({ ...options, from: offset, limit: 1 });
@@ -276,7 +225,7 @@ async function oneRecord(
   }
   const headers = valueHeaders(record.type);
   headers["etag"] = `"${record.position}"`;
-  headers["cache-control"] = cachingOf(access);
+  headers["cache-control"] = cachingOf(server.access);
   headers["carillon-record-position"] = record.position;
   headers[generationHeader] = String(page.generation);
   if (record.appendedAtMs !== undefined) {
@@ -298,13 +247,7 @@ function cachingOf({ requiresToken }: Access): string {
 }
 
 /** `?before=7`, or `{ "before": 7 }` in the body. */
-async function trim(
-  { limits }: ServerContext,
-  request: Request,
-  name: string,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function trim({ limits, request, query, service }: RouteCall, name: string): Promise<Reply> {
   const options = writeOptions(request, query, limits);
   const generation = generationIn(request);
   const inUrl = numberParameter(query, "before", 0, Number.MAX_SAFE_INTEGER);
@@ -331,23 +274,20 @@ async function trim(
 
 function addRetentionRoutes(server: ServerContext): void {
   const path = "/v1/logs/:log/retention";
-  server.add("PUT", path, (request, query, service) => {
-    const retention = retentionIn(query);
-    if (retention !== undefined) return retain(server, request, query, service, retention);
+  server.add("PUT", path, (call) => {
+    const retention = retentionIn(call.query);
+    if (retention !== undefined) return retain(call, retention);
     throw badRequest(
       `Cannot change the log's retention: specify ${
         limitNames.join(", ")
       } or several of them; DELETE keeps everything`,
     );
   });
-  server.add("DELETE", path, (request, query, service) => retain(server, request, query, service, null));
+  server.add("DELETE", path, (call) => retain(call, null));
 }
 
 async function retain(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
+  { limits, request, query, service }: RouteCall,
   retention: Retention | null,
 ): Promise<Reply> {
   const name = nameOfPath(request.url);

@@ -1,10 +1,9 @@
 /** GET /v1/logs/{log}/records: a page, a stream up to the tail, or a stream that follows the tail. */
 import type { Log, LogPage, LogReadOptions, LogRecord } from "../../../services/api.ts";
-import type { Service } from "../../access/service.ts";
 import { recordData } from "../../formats/documents.ts";
 import { badRequest } from "../../formats/problems.ts";
 import { joined } from "../../text.ts";
-import type { ServerContext } from "../context.ts";
+import type { RouteCall, ServerContext } from "../context.ts";
 import { accepted, type Format, lastEventId, streamItem } from "../negotiate.ts";
 import {
   duration,
@@ -12,7 +11,6 @@ import {
   fromParameter,
   type Mutable,
   numberParameter,
-  type Query,
   readOptions,
 } from "../params.ts";
 import type { Reply } from "../reply.ts";
@@ -33,13 +31,9 @@ const streamPageBytes = 64 << 10;
 const utf8 = new TextEncoder();
 
 export async function readLog(
-  server: ServerContext,
-  request: Request,
+  { server, limits, request, query, service }: RouteCall,
   name: string,
-  query: Query,
-  service: Service,
 ): Promise<Reply> {
-  const { limits } = server;
   const format = accepted(request.headers.get("accept"), ["json", "cbor", "ndjson", "cbor-seq", "sse"]);
   const streams = format === "sse" || format === "ndjson" || format === "cbor-seq";
   const follows = format === "sse" || flagParameter(query, "follow");

@@ -2,36 +2,22 @@
 import type { DeliveryEvent } from "../../../services/api.ts";
 import { carillonOperations } from "../../../services/operations/carillon.ts";
 import { needsOf } from "../../access/intents.ts";
-import type { Service } from "../../access/service.ts";
 import { eventData } from "../../formats/documents.ts";
 import { contentType, readBody } from "../body.ts";
-import type { ServerContext } from "../context.ts";
+import type { RouteCall, ServerContext } from "../context.ts";
 import { withinDeadline } from "../deadline.ts";
 import { envelope } from "../negotiate.ts";
-import { namesParameter, type Query, writeOptions } from "../params.ts";
+import { namesParameter, writeOptions } from "../params.ts";
 import { replayedHeaders, type Reply } from "../reply.ts";
 import { authorize } from "../sessions.ts";
 import { orderedStream } from "../streams/ordered_streams.ts";
 
 export function addMulticastRoutes(server: ServerContext): void {
-  server.add(
-    "POST",
-    "/v1/multicast",
-    (request, query, service) => multicast(server, request, query, service),
-  );
-  server.add(
-    "GET",
-    "/v1/deliveries",
-    (request, query, service) => deliveries(server, request, query, service),
-  );
+  server.add("POST", "/v1/multicast", multicast);
+  server.add("GET", "/v1/deliveries", deliveries);
 }
 
-async function multicast(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function multicast({ limits, request, query, service }: RouteCall): Promise<Reply> {
   const groups = namesParameter(query, "groups", "group");
   const options = writeOptions(request, query, limits);
   const type = contentType(request);
@@ -41,7 +27,7 @@ async function multicast(
   return envelope("json", 201, { position: sent.position }, replayedHeaders(sent));
 }
 
-function deliveries(server: ServerContext, request: Request, query: Query, service: Service): Promise<Reply> {
+function deliveries({ server, request, query, service }: RouteCall): Promise<Reply> {
   const groups = namesParameter(query, "groups", "group");
   authorize(request, needsOf(carillonOperations.deliveries, [groups]));
   return orderedStream<DeliveryEvent>(server, request, query, {

@@ -1,9 +1,8 @@
 /** /v1/order: every command, in the order in which this node delivers them. */
 import type { CommandEvent } from "../../../services/stream/commands.ts";
 import { toReadCommands } from "../../access/intents.ts";
-import type { Service } from "../../access/service.ts";
-import type { ServerContext } from "../context.ts";
-import { duration, namesParameter, type Query } from "../params.ts";
+import type { RouteCall, ServerContext } from "../context.ts";
+import { duration, namesParameter } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import { authorize } from "../sessions.ts";
 import { orderedStream } from "../streams/ordered_streams.ts";
@@ -12,10 +11,10 @@ import { orderedStream } from "../streams/ordered_streams.ts";
 const everyMsMax = 60_000;
 
 export function addOrderRoutes(server: ServerContext): void {
-  server.add("GET", "/v1/order", (request, query, service) => order(server, request, query, service));
+  server.add("GET", "/v1/order", order);
 }
 
-function order(server: ServerContext, request: Request, query: Query, service: Service): Promise<Reply> {
+function order({ server, request, query, service }: RouteCall): Promise<Reply> {
   const groups = query.has("groups") ? namesParameter(query, "groups", "group") : [];
   const every = query.get("every");
   const period = every === undefined ? {} : { everyMs: duration(every, "every", 1, everyMsMax) };

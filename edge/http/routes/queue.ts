@@ -4,13 +4,12 @@ import type { Delay, Job, Settlement, TakeOptions } from "../../../services/api.
 import { msMax, whyLost } from "../../../services/queue/times.ts";
 import { consumerOperations, logOperations } from "../../../services/operations/log.ts";
 import { needsOf } from "../../access/intents.ts";
-import type { Service } from "../../access/service.ts";
 import { recordData } from "../../formats/documents.ts";
 import { isArray, spansOf } from "../../formats/json.ts";
 import { JsonObject, refuseField } from "../../formats/json_object.ts";
 import { badRequest } from "../../formats/problems.ts";
 import { readObject } from "../body.ts";
-import type { ServerContext } from "../context.ts";
+import type { RouteCall, ServerContext } from "../context.ts";
 import { accepted, envelope } from "../negotiate.ts";
 import {
   duration,
@@ -34,68 +33,38 @@ const offsetsBytesMax = 4 << 20;
 export function addQueueRoutes(server: ServerContext): void {
   const consumers = "/v1/logs/:log/consumers";
   const consumer = `${consumers}/:consumer`;
-  server.add("GET", consumers, (request, query, service) => listConsumers(server, request, query, service));
-  server.add("GET", consumer, (request, query, service) => consumerInfo(server, request, query, service));
-  server.add("DELETE", consumer, (request, query, service) => forget(server, request, query, service));
-  server.add("POST", `${consumer}/take`, (request, query, service) => take(server, request, query, service), {
-    returnsData: true,
-  });
-  server.add(
-    "POST",
-    `${consumer}/settle`,
-    (request, query, service) => settle(server, request, query, service),
-  );
-  server.add("POST", `${consumer}/seek`, (request, query, service) => seek(server, request, query, service));
-  server.add(
-    "POST",
-    "/v1/logs/:log/delays",
-    (request, query, service) => delay(server, request, query, service),
-  );
+  server.add("GET", consumers, listConsumers);
+  server.add("GET", consumer, consumerInfo);
+  server.add("DELETE", consumer, forget);
+  server.add("POST", `${consumer}/take`, take, { returnsData: true });
+  server.add("POST", `${consumer}/settle`, settle);
+  server.add("POST", `${consumer}/seek`, seek);
+  server.add("POST", "/v1/logs/:log/delays", delay);
 }
 
 function namesIn(request: Request): { readonly log: string; readonly name: string } {
   return { log: nameOfPath(request.url), name: partOf(request.url, 4) };
 }
 
-async function listConsumers(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function listConsumers({ limits, request, query, service }: RouteCall): Promise<Reply> {
   const { log } = namesIn(request);
   const options = readOptions(request, query, limits);
   return envelope("json", 200, { consumers: await service.log(log).consumers(options) });
 }
 
-async function consumerInfo(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function consumerInfo({ limits, request, query, service }: RouteCall): Promise<Reply> {
   const { log, name } = namesIn(request);
   const options = readOptions(request, query, limits);
   return envelope("json", 200, { ...await service.log(log).consumer(name).info(options) });
 }
 
-async function forget(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function forget({ limits, request, query, service }: RouteCall): Promise<Reply> {
   const { log, name } = namesIn(request);
   const options = writeOptions(request, query, limits);
   return envelope("json", 200, { ...await service.log(log).consumer(name).forget(options) });
 }
 
-async function take(
-  { limits, slices }: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function take({ server: { slices }, limits, request, query, service }: RouteCall): Promise<Reply> {
   const { log, name } = namesIn(request);
   const options: Mutable<TakeOptions> = writeOptions(request, query, limits);
   Object.assign(options, generationIn(request));
@@ -126,12 +95,7 @@ const jobsMax = 1_000;
 /** Enough for `jobsMax` ids, or for a long reason. */
 const settlementBytesMax = 256 << 10;
 
-async function settle(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function settle({ limits, request, query, service }: RouteCall): Promise<Reply> {
   const { log, name } = namesIn(request);
   const settlement: Mutable<Settlement> = writeOptions(request, query, limits);
   for (const verb of verbs) {
@@ -174,12 +138,7 @@ async function settlementIn(request: Request): Promise<Settlement> {
   return settlement;
 }
 
-async function seek(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function seek({ limits, request, query, service }: RouteCall): Promise<Reply> {
   const { log, name } = namesIn(request);
   const options = writeOptions(request, query, limits);
   const from = fromParameter(query);
@@ -197,12 +156,7 @@ async function seek(
   });
 }
 
-async function delay(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function delay({ limits, request, query, service }: RouteCall): Promise<Reply> {
   const log = nameOfPath(request.url);
   const options = writeOptions(request, query, limits);
   authorize(request, needsOf(logOperations.delay, [], log));

@@ -1,35 +1,22 @@
 /** POST /v1/txn commits a transaction. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { TxnResult } from "../../../services/api.ts";
-import type { Service } from "../../access/service.ts";
 import { mediaType } from "../../formats/content_type.ts";
 import { outcomeData } from "../../formats/documents.ts";
 import { quote } from "../../formats/problems.ts";
 import { txnOfCbor, txnOfJson, type TxnSteps } from "../../formats/txn_body.ts";
 import { contentType, readBody } from "../body.ts";
-import type { ServerContext } from "../context.ts";
+import type { RouteCall, ServerContext } from "../context.ts";
 import { withinDeadline } from "../deadline.ts";
 import { accepted, envelope } from "../negotiate.ts";
-import { type Query, writeOptions } from "../params.ts";
+import { writeOptions } from "../params.ts";
 import { problemReply, replayedHeaders, type Reply } from "../reply.ts";
 
 export function addTxnRoutes(server: ServerContext): void {
-  server.add(
-    "POST",
-    "/v1/txn",
-    (request, query, service) => commit(server, request, query, service),
-    {
-      returnsData: true,
-    },
-  );
+  server.add("POST", "/v1/txn", commit, { returnsData: true });
 }
 
-async function commit(
-  { limits }: ServerContext,
-  request: Request,
-  query: Query,
-  service: Service,
-): Promise<Reply> {
+async function commit({ limits, request, query, service }: RouteCall): Promise<Reply> {
   const options = writeOptions(request, query, limits);
   const read = readerFor(contentType(request));
   const body = await readBody(request, limits.batchBodyBytesMax);

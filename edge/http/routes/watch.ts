@@ -4,11 +4,10 @@ import type { Change, Kv, Watch, WatchRange } from "../../../services/api.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
 import { Feed } from "../../../services/stream/feed.ts";
 import { needsOf } from "../../access/intents.ts";
-import type { Service } from "../../access/service.ts";
 import { changeData } from "../../formats/documents.ts";
 import { joined } from "../../text.ts";
 import { every, type Timers } from "../../timer.ts";
-import type { ServerContext } from "../context.ts";
+import type { RouteCall, ServerContext } from "../context.ts";
 import { accepted, lastEventId, streamItem } from "../negotiate.ts";
 import {
   bytesParameter,
@@ -28,11 +27,11 @@ const progressMsMin = 100;
 const pieceBytesMax = 4 << 10;
 
 export function addWatchRoutes(server: ServerContext): void {
-  server.add("GET", "/v1/watch", (request, query, service) => watch(server, request, query, service));
+  server.add("GET", "/v1/watch", watch);
 }
 
 /** Endless, unless `limit` specifies the number of changes. */
-function watch(server: ServerContext, request: Request, query: Query, { kv }: Service): Promise<Reply> {
+function watch({ server, request, query, service: { kv } }: RouteCall): Promise<Reply> {
   const range = rangeOf(query);
   const format = accepted(request.headers.get("accept"), ["ndjson", "sse", "cbor-seq"]);
   const seen = lastEventId(request, format);
