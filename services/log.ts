@@ -19,7 +19,7 @@ import type {
   Retention,
   Value,
 } from "./api.ts";
-import { refuseIdempotencyKey, replayed, whyIdempotent } from "./call/idempotency.ts";
+import { replayed } from "./call/idempotency.ts";
 import { logClaim } from "./machines/parking/claims.ts";
 import { parseCount } from "./call/parse.ts";
 import { appendDelayed, delayRecords } from "./queue/delays.ts";
@@ -50,7 +50,6 @@ export class OneLog implements Omit<Log, "tail" | "consume" | "consumer"> {
   }
 
   async retain(retention: Retention | null, options?: CallOptions): Promise<LogInfo> {
-    refuseIdempotencyKey(options, "change the retention of a log", whyIdempotent);
     const parsed = retention === null ? null : this.#logs.parseRetention(retention);
     const { context } = this.#logs;
     const rest = withoutConsistency(options);

@@ -37,12 +37,7 @@ import { getMany } from "../../services/kv/get_many.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { takeLock } from "../../services/kv/lock.ts";
 import { binaryText, toBase64Url } from "../../services/memory/text.ts";
-import {
-  refuseIdempotencyKey,
-  whyIdempotent,
-  whyNotDeleteNothing,
-  whyNotDeleteRange,
-} from "../../services/call/idempotency.ts";
+import { refuseIdempotencyKey, whyNotDeleteNothing } from "../../services/call/idempotency.ts";
 import { InvokedKv } from "../../services/operations/kv.ts";
 import { Runner } from "../../services/operations/operation.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
@@ -207,7 +202,6 @@ class RemoteKv implements Kv {
   }
 
   async renew(key: Key, version: Version, ttlMs: number, options: CallOptions = {}): Promise<RenewResult> {
-    refuseIdempotencyKey(options, "renew", whyIdempotent);
     const binary = parseKey(key, keyBytesMax);
     // Without this, an undefined version would renew whatever entry the key has.
     parseAfter(version);
@@ -239,7 +233,6 @@ class RemoteKv implements Kv {
   }
 
   async deleteRange(range: DeletedRange, options: CallOptions = {}): Promise<RangeDeleted> {
-    refuseIdempotencyKey(options, "delete a range of keys", whyNotDeleteRange);
     const { from, to } = parseErased(range, { keyBytesMax });
     const query = new URLSearchParams();
     if (from !== "") query.set("start64", toBase64Url(binaryBytes(from)));

@@ -25,7 +25,6 @@ import type {
   TailOptions,
   Value,
 } from "../../services/api.ts";
-import { refuseIdempotencyKey, whyIdempotent, whyNotCreate } from "../../services/call/idempotency.ts";
 import { parseOffset } from "../../services/log/offsets.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { consume } from "../../services/queue/consume.ts";
@@ -95,7 +94,6 @@ class RemoteLog implements Log {
   }
 
   async create(settings: LogSettings & CallOptions = {}): Promise<LogInfo & { readonly created: boolean }> {
-    refuseIdempotencyKey(settings, "create a log", whyNotCreate);
     const body = JSON.stringify(settings.group === undefined ? {} : { group: settings.group });
     const query = new URLSearchParams(settings.retention === undefined ? "" : queryOf(settings.retention));
     if (settings.first !== undefined) query.set("first", String(parseOffset(settings.first, "first")));
@@ -112,7 +110,6 @@ class RemoteLog implements Log {
   }
 
   async retain(retention: Retention | null, options: CallOptions = {}): Promise<LogInfo> {
-    refuseIdempotencyKey(options, "change what a log keeps", whyIdempotent);
     const reply = await this.#transport.call({
       method: retention === null ? "DELETE" : "PUT",
       path: `${this.#path}/retention${retention === null ? "" : queryOf(retention)}`,

@@ -16,7 +16,6 @@ import type {
   TakeOptions,
   Version,
 } from "../../services/api.ts";
-import { refuseIdempotencyKey } from "../../services/call/idempotency.ts";
 import { parseConsumer } from "../../services/log/names.ts";
 import { type Document, documentsOf, numberOf, recordOf, textOf, textsOf } from "./items.ts";
 import { callOf, documentIn, readRequest } from "./kv.ts";
@@ -46,7 +45,6 @@ export class RemoteConsumer implements Consumer {
    * would lose an attempt. They are released instead.
    */
   async take(options: TakeOptions = {}): Promise<Taken> {
-    refuseIdempotencyKey(options, "take records", "those that do not arrive are handed out again");
     const { signal, timeoutMs } = options;
     if (signal === undefined || signal.aborted) return await this.#take(options);
     const request = new AbortController();
@@ -109,7 +107,6 @@ export class RemoteConsumer implements Consumer {
   }
 
   async settle(settlement: Settlement): Promise<Settled> {
-    refuseIdempotencyKey(settlement, "settle records", "the operation is already idempotent");
     const { done, retry, afterMs, release, extend, leaseMs, fail, reason, failures } = settlement;
     const jobs = { done, retry, release, extend, fail, reason };
     const options = { delay: milliseconds(afterMs), lease: milliseconds(leaseMs), failures };
@@ -134,7 +131,6 @@ export class RemoteConsumer implements Consumer {
   }
 
   async seek(from: From, options: SeekOptions = {}): Promise<Sought> {
-    refuseIdempotencyKey(options, "move a consumer", "with an offset, the operation is already idempotent");
     const { unfinished = [], delays = [] } = options;
     const body = { ...unfinished.length > 0 && { unfinished }, ...delays.length > 0 && { delays } };
     const reply = await this.#transport.call({
@@ -150,7 +146,6 @@ export class RemoteConsumer implements Consumer {
   }
 
   async forget(options: CallOptions = {}): Promise<{ readonly existed: boolean; readonly position: string }> {
-    refuseIdempotencyKey(options, "forget a consumer", "the operation is already idempotent");
     const reply = await this.#transport.call({ method: "DELETE", path: this.#path, ...callOf(options) });
     const document = documentIn(reply);
     return { existed: document.existed === true, position: textOf(document, "position") };
@@ -175,7 +170,6 @@ export async function delayRecords(
   delays: readonly Delay[],
   options: CallOptions,
 ): Promise<{ readonly position: Version }> {
-  refuseIdempotencyKey(options, "delay records", "the operation is already idempotent");
   const body = new TextEncoder().encode(JSON.stringify({ delays }));
   const reply = await transport.call({ method: "POST", path: `${log}/delays`, body, ...callOf(options) });
   return { position: textOf(documentIn(reply), "position") };

@@ -19,7 +19,11 @@ export function parseIdempotencyKey(key: unknown): string {
 /** For operations that cannot honour a key and must not ignore it. Throws `bad-request` if there is one. */
 export function refuseIdempotencyKey(options: CallOptions | undefined, what: string, why: string): void {
   if (options === undefined || (options as { idempotencyKey?: string }).idempotencyKey === undefined) return;
-  throw new CarillonError("bad-request", `Cannot ${what} with an idempotency key: ${why}`);
+  throw unusableKey(what, why);
+}
+
+export function unusableKey(what: string, why: string): CarillonError {
+  return new CarillonError("bad-request", `Cannot ${what} with an idempotency key: ${why}`);
 }
 
 /** The `replayed` field of a result, present only if the command had already been applied. */
@@ -27,10 +31,7 @@ export function replayed(reply: { readonly replayed?: true }): { readonly replay
   return reply.replayed ? { replayed: true } : {};
 }
 
-// Reasons for `refuseIdempotencyKey`, shared with the client.
-export const whyNotDeleteRange = "a retry would also delete keys written since";
-export const whyNotCreate = "creating a log is already idempotent";
-export const whyIdempotent = "the operation is already idempotent";
+/** A reason for `refuseIdempotencyKey`, shared with the client. */
 export const whyNotDeleteNothing = "deleting a key that must not exist changes nothing";
 
 /** The outcome is `unknown`, because the first request may still succeed. */

@@ -5,7 +5,6 @@
 import { formatPosition } from "../../core/position.ts";
 import type * as api from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { tracked } from "../call/effects.ts";
 import { Partitions, partitionsOf } from "../call/partitions.ts";
 import { passedByAll } from "../call/strict.ts";
 import { deleteRange } from "../kv/delete_range.ts";
@@ -18,9 +17,9 @@ import { parseScan } from "../kv/scan.ts";
 import { parseConsumer, parseLogName } from "../log/names.ts";
 import { parseBounds } from "../machines/keys.ts";
 import { type CarillonCalls, carillonOperations, InvokedTxn } from "../operations/carillon.ts";
-import { InvokedKv } from "../operations/kv.ts";
+import { InvokedKv, kvOperations } from "../operations/kv.ts";
 import { InvokedConsumer, InvokedLog } from "../operations/log.ts";
-import { type Invoker, Runner } from "../operations/operation.ts";
+import { type Invoker, Runner, runOn } from "../operations/operation.ts";
 import { consume } from "../queue/consume.ts";
 import { tail } from "./gather/tail.ts";
 import { Dispatcher } from "./dispatcher.ts";
@@ -66,7 +65,10 @@ class DispatchedKv extends InvokedKv {
   }
 
   override deleteRange(range: api.DeletedRange, options?: api.CallOptions): Promise<api.RangeDeleted> {
-    return tracked(options, (options) => deleteRange(this.#context, this.#partitions, range, options));
+    const gathered: Pick<api.Kv, "deleteRange"> = {
+      deleteRange: (range, options) => deleteRange(this.#context, this.#partitions, range, options),
+    };
+    return runOn(gathered, kvOperations.deleteRange, [range, options]);
   }
 
   override async lock(name: string, options?: api.LockOptions): Promise<api.Lock> {

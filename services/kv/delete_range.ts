@@ -5,7 +5,6 @@ import { comparePositions, formatPosition, type Position, start } from "../../co
 import { metaId } from "../../core/topology.ts";
 import type { CallOptions, DeletedRange, RangeDeleted } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { refuseIdempotencyKey, whyNotDeleteRange } from "../call/idempotency.ts";
 import { order } from "../call/order.ts";
 import { type Partitions, partitionsOf } from "../call/partitions.ts";
 import { peerCall } from "../call/peers/operations.ts";
@@ -28,7 +27,6 @@ export async function deleteRange(
   options: CallOptions | undefined,
 ): Promise<RangeDeleted> {
   const keys = parseErased(range, context.limits);
-  refuseIdempotencyKey(options, "delete a range of keys", whyNotDeleteRange);
   const done = { deleted: 0, position: start };
   try {
     await followingRedirects(context, what, options, async () => {

@@ -21,7 +21,7 @@ import type {
   WriteResult,
 } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { refuseIdempotencyKey, replayed, whyIdempotent, whyNotDeleteNothing } from "../call/idempotency.ts";
+import { refuseIdempotencyKey, replayed, whyNotDeleteNothing } from "../call/idempotency.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import { binaryText } from "../memory/text.ts";
 import { refuseNewKey } from "../call/new_keys.ts";
@@ -150,7 +150,6 @@ export class KvStore implements OnOneKey {
 
   async renew(key: Key, version: Version, ttlMs: number, options?: CallOptions): Promise<RenewResult> {
     const binary = this.#key(key);
-    refuseIdempotencyKey(options, "renew", whyIdempotent);
     const at = parseAfter(version);
     const ttl = parseTtl(this.#context, ttlMs);
     const reply = await this.#order(binary, "renew", encodeRenew(binary, at, ttl!), options);

@@ -16,7 +16,7 @@ import type {
 } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { carrying, Effects } from "../call/effects.ts";
-import { refuseIdempotencyKey, replayed, whyNotCreate } from "../call/idempotency.ts";
+import { replayed } from "../call/idempotency.ts";
 import type { Content } from "../memory/content.ts";
 import { routeTo } from "../call/route.ts";
 import { orderParts } from "../call/order.ts";
@@ -83,7 +83,6 @@ export class Logs {
     options: (LogSettings & CallOptions) | undefined,
   ): Promise<LogInfo & { created: boolean }> {
     const { context } = this;
-    refuseIdempotencyKey(options, "create a log", whyNotCreate);
     const retention = options?.retention === undefined ? null : this.parseRetention(options.retention);
     const first = parseOffset(options?.first ?? 0, "first");
     if (first >= tombstoneOffset) {

@@ -3,7 +3,7 @@ import type * as api from "../api.ts";
 import type { Kv } from "../api.ts";
 import { lockPrefix } from "../kv/lock.ts";
 import { type ArgsOf, type Invoker, type Operations, operationsOf, type ResultOf } from "./operation.ts";
-import { call, defined, idempotent, type Known, read } from "./options.ts";
+import { call, defined, idempotent, isIdempotent, type Known, read } from "./options.ts";
 
 export const bounds: Known<api.KeyBounds> = { prefix: true, start: true, end: true };
 const range: Known<api.WatchRange> = { ...bounds, key: true };
@@ -57,12 +57,20 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     scope: "key",
     parameters: ["key", "version", "ttlMs"],
     options: call,
+    refusesKey: ["renew", isIdempotent],
     warning: (result) =>
       result.ok && !result.renewed
         ? "kv.renew did nothing, because the key has no TTL; to give it one, put it again with { ttlMs }"
         : null,
   },
-  deleteRange: { ...writes, deletes: true, scope: erased, parameters: [deletedRange], options: call },
+  deleteRange: {
+    ...writes,
+    deletes: true,
+    scope: erased,
+    parameters: [deletedRange],
+    options: call,
+    refusesKey: ["delete a range of keys", "a retry would also delete keys written since"],
+  },
   lock: {
     right: "write",
     effect: "ongoing",

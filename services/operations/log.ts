@@ -2,7 +2,7 @@
 import type * as api from "../api.ts";
 import type { Consumer, Log } from "../api.ts";
 import { type ArgsOf, type Invoker, type Operations, operationsOf, type ResultOf } from "./operation.ts";
-import { call, defined, idempotent, type Known, read } from "./options.ts";
+import { call, defined, idempotent, isIdempotent, type Known, read } from "./options.ts";
 
 const append: Known<api.AppendOptions> = {
   ...idempotent,
@@ -29,8 +29,15 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     ...manages,
     parameters: [],
     options: { ...call, group: true, retention: true, consumers: true, first: true },
+    refusesKey: ["create a log", "creating a log is already idempotent"],
   },
-  retain: { ...manages, deletes: true, parameters: ["other"], options: call },
+  retain: {
+    ...manages,
+    deletes: true,
+    parameters: ["other"],
+    options: call,
+    refusesKey: ["change the retention of a log", isIdempotent],
+  },
   delete: { ...manages, deletes: true, parameters: [], options: idempotent },
   info: { ...reads, parameters: [], options: read },
   append: { ...appends, verb: "append", parameters: ["value"], options: append },
@@ -42,7 +49,7 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
   },
   tail: { ...reads, isStream: true, parameters: [], options: { from: true, generation: true, signal: true } },
   trim: { ...manages, deletes: true, parameters: ["other"], options: { ...idempotent, generation: true } },
-  delay: { ...manages, parameters: ["other"], options: call },
+  delay: { ...manages, parameters: ["other"], options: call, refusesKey: ["delay records", isIdempotent] },
   consume: {
     ...consumes,
     effect: "ongoing",
@@ -56,10 +63,10 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
 export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("consumer.", {
   take: {
     ...consumes,
-    // Jobs whose response is lost are redelivered.
     effect: "repeatable",
     parameters: [],
     options: { ...call, ...leasing, limit: true, waitMs: true, generation: true },
+    refusesKey: ["take records", "records are redelivered if the response is lost"],
   },
   settle: {
     ...consumes,
@@ -77,6 +84,7 @@ export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("
       reason: true,
       failures: true,
     },
+    refusesKey: ["settle records", isIdempotent],
   },
   info: { ...reads, parameters: [], options: read },
   seek: {
@@ -85,8 +93,16 @@ export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("
     deletes: true,
     parameters: ["other"],
     options: { ...call, unfinished: true, delays: true },
+    refusesKey: ["move a consumer", `with an offset, ${isIdempotent}`],
   },
-  forget: { ...consumes, effect: "write", deletes: true, parameters: [], options: call },
+  forget: {
+    ...consumes,
+    effect: "write",
+    deletes: true,
+    parameters: [],
+    options: call,
+    refusesKey: ["forget a consumer", isIdempotent],
+  },
 });
 
 /** A `Log` whose calls go to an invoker. */

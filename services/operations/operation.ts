@@ -2,8 +2,9 @@
  * Each data operation is described by one record. The library's option checks, authorization, batches and the dispatcher
  * work from it, and name no operation themselves. The client imports these files, so they must not import the services.
  */
-import type { WatchRange } from "../api.ts";
+import type { IdempotentOptions, WatchRange } from "../api.ts";
 import { tracked } from "../call/effects.ts";
+import { unusableKey } from "../call/idempotency.ts";
 import type { Known, Names } from "./options.ts";
 
 /** An argument before the options. One that is an object with known fields is given by their names. */
@@ -39,6 +40,8 @@ export interface Operation<Args extends unknown[] = unknown[], Result = unknown>
   readonly isStream?: boolean;
   /** A write that is one command, after which nothing can throw. Its errors need no correction. */
   readonly isOneCommand?: boolean;
+  /** For a write that cannot honour an idempotency key, and must not ignore one. `what` completes "Cannot …". */
+  readonly refusesKey?: readonly [what: string, why: string];
   /** Its name in a batch, if a batch may hold it. */
   readonly verb?: string;
   /** What the library prints about a result that is easily overlooked. */
@@ -89,6 +92,7 @@ export function operationsOf<T>(
     deletes: false,
     isStream: false,
     isOneCommand: false,
+    refusesKey: undefined,
     verb: undefined,
     warning: undefined,
   };
@@ -118,9 +122,13 @@ export function runOn<Result>(
   operation: Operation<never, Result>,
   args: readonly unknown[],
 ): Result {
-  const { effect, isOneCommand, parameters } = operation;
+  const { effect, isOneCommand, parameters, refusesKey } = operation;
   if (effect === "read" || effect === "ongoing" || isOneCommand) return callOn(target, operation, args);
-  return tracked(optionsIn<object>(operation, args), (options) => {
+  const given = optionsIn<IdempotentOptions>(operation, args);
+  if (refusesKey !== undefined && given?.idempotencyKey !== undefined) {
+    return Promise.reject(unusableKey(...refusesKey)) as Result;
+  }
+  return tracked(given, (options) => {
     const own = [...args];
     own[parameters.length] = options;
     return callOn<Promise<unknown>>(target, operation, own);

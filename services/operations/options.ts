@@ -13,6 +13,9 @@ export const call: Known<CallOptions> = { signal: true, timeoutMs: true, strict:
 export const idempotent: Known<IdempotentOptions> = { ...call, idempotencyKey: true };
 export const read: Known<ReadOptions> = { ...call, consistency: true, after: true };
 
+/** The usual reason in `Operation.refusesKey`. */
+export const isIdempotent = "the operation is already idempotent";
+
 /** For an option whose absence changes what the call means, and which is easily undefined by accident. */
 export function defined(consequence: string): Rule {
   return (value, call) => value === undefined ? `${call} got ${consequence}` : null;

@@ -5,7 +5,6 @@ import { formatPosition } from "../../core/position.ts";
 import type { CallOptions, Delay, IdempotentOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { durationMsMax } from "../call/duration.ts";
-import { refuseIdempotencyKey, whyIdempotent } from "../call/idempotency.ts";
 import type { Homed } from "../machines/log/command.ts";
 import { type Found, orderFor, withoutConsistency } from "../log/find.ts";
 import { parseOffset, pastTail } from "../log/offsets.ts";
@@ -50,7 +49,6 @@ export async function delayRecords(
   delays: readonly Delay[],
   options: CallOptions | undefined,
 ): Promise<{ readonly position: Version }> {
-  refuseIdempotencyKey(options, "delay records", whyIdempotent);
   checkTimed(context, "delay records");
   const dues = parseDelays(delays, delayedMax, context.times());
   const what = (): string => `delay records of log "${name}"`;

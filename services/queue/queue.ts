@@ -16,7 +16,6 @@ import type {
   TakeOptions,
 } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { refuseIdempotencyKey, whyIdempotent } from "../call/idempotency.ts";
 import { isRedirect } from "../call/peers/redirects.ts";
 import { generationOf, type Homed } from "../machines/log/command.ts";
 import { findToRead, type Found, orderFor, withoutConsistency } from "../log/find.ts";
@@ -58,7 +57,6 @@ export class OneConsumer implements Consumer {
   }
 
   async take(options: TakeOptions = {}): Promise<Taken> {
-    refuseIdempotencyKey(options, "take records", "records are redelivered if the response is lost");
     const { logs: { context }, log: name } = this.#ref;
     const taking = parseTake(name, options, context);
     const what = () => `take records of log "${name}"`;
@@ -88,7 +86,6 @@ export class OneConsumer implements Consumer {
   }
 
   async settle(settlement: Settlement): Promise<Settled> {
-    refuseIdempotencyKey(settlement, "settle records", whyIdempotent);
     const { logs: { context }, log: name } = this.#ref;
     const { dispositions, fail, reason, failures } = parseSettlement(name, settlement);
     const what = () => `settle records of log "${name}"`;
@@ -128,7 +125,6 @@ export class OneConsumer implements Consumer {
   async seek(from: From, options: SeekOptions = {}): Promise<Sought> {
     const what = () => `move consumer "${this.name}" of log "${name}"`;
     const { logs: { context }, log: name } = this.#ref;
-    refuseIdempotencyKey(options, what(), "with an offset, the operation is already idempotent");
     const wanted = parseFrom(from);
     const unfinished = parseUnfinished(options.unfinished);
     const delays = parseDelays(options.delays ?? [], openMax + delayedMax, context.times());
@@ -145,7 +141,6 @@ export class OneConsumer implements Consumer {
   }
 
   async forget(options?: CallOptions): Promise<{ readonly existed: boolean; readonly position: string }> {
-    refuseIdempotencyKey(options, "forget a consumer", whyIdempotent);
     const { logs: { context }, log: name } = this.#ref;
     const what = () => `forget consumer "${this.name}" of log "${name}"`;
     const { reply: { result, position } } = await orderFor<QueueResult>(context, name, {
