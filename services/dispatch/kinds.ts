@@ -10,6 +10,7 @@ import type { StoredRecord } from "../machines/log/tail_run.ts";
 import { binaryString } from "../memory/bytes.ts";
 import { Arrived } from "../multicast/deliveries.ts";
 import { OneJob, parseJobId } from "../queue/job.ts";
+import { ChangeList, packChanges, unpackChanges } from "./gather/change_list.ts";
 
 export function kindsOf(cbor: Cbor, times: () => Times = () => noTimes): readonly Kind[] {
   return [
@@ -34,6 +35,12 @@ export function kindsOf(cbor: Cbor, times: () => Times = () => noTimes): readonl
       OverwrittenEntry,
       ({ key, keyBytes, version }) => [key, keyBytes, version] as const,
       (fields) => new OverwrittenEntry(...fields),
+    ),
+    kind<object, unknown[]>(
+      "changes",
+      ChangeList,
+      (list) => packChanges(list as ChangeList),
+      (fields) => unpackChanges(fields, { cbor, times }),
     ),
     kind("record", OneRecord, packRecord, (packed) => new OneRecord(unpackRecord(packed), cbor)),
     kind(

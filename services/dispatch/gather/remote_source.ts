@@ -202,12 +202,13 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
 
 /**
  * The serving side. A reply costs far more than an event, so it has all events that are ready. `itemOf` returns null for an
- * event that is not sent, or not yet.
+ * event that is not sent, or not yet. `listOf` may wrap a list in a `Kind` that arrives as that list.
  */
 export async function* repliesOf<T, E>(
   { takesLists = false }: GroupRequest,
   feed: Feed<T>,
   itemOf: (event: T) => GroupItem<E> | null,
+  listOf: (items: GroupItem<E>[]) => object = (items) => items,
 ): AsyncGenerator<GroupReply<E>> {
   for await (const first of feed) {
     const items: GroupItem<E>[] = [];
@@ -218,6 +219,6 @@ export async function* repliesOf<T, E>(
       if (item?.kind === "events") bytes += item.bytes + itemBytes;
       event = takesLists && bytes < replyBytesMax ? feed.poll() : null;
     }
-    if (items.length > 0) yield takesLists ? items : items[0]!;
+    if (items.length > 0) yield takesLists ? listOf(items) as GroupItem<E>[] : items[0]!;
   }
 }

@@ -21,16 +21,10 @@ import { type KeyRange, parseRange } from "../../machines/keys.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
 import { groupedBy } from "../../memory/grouped.ts";
 import { Feed } from "../../stream/feed.ts";
+import { byPosition, ChangeList } from "./change_list.ts";
 import { persistently } from "./persistently.ts";
 import { positionOf, readParts } from "./reads.ts";
-import {
-  type GroupItem,
-  type GroupReply,
-  type GroupRequest,
-  isReadHere,
-  RemoteSource,
-  repliesOf,
-} from "./remote_source.ts";
+import { type GroupReply, type GroupRequest, isReadHere, RemoteSource, repliesOf } from "./remote_source.ts";
 
 /** A page of existing entries is held until the reader has taken it. One from another node costs a round trip. */
 const localPage = { limit: 256, bytes: 64 << 10 };
@@ -226,24 +220,8 @@ const changesStream = peerStream(
     checkOwner(context, group, owned, what());
     const feed = watchGroup(context, group, keys, { after: parseAfter(after!), signal, owned });
     return {
-      items: repliesOf(request, feed, byPosition()),
+      items: repliesOf(request, feed, byPosition(), (items) => new ChangeList(items)),
       receive: (position) => feed.catchUp(parseAfter(position)),
     };
   },
 );
-
-/** Returns a function that collects changes, and returns an item at the last one of each position. */
-function byPosition(): (change: Change) => GroupItem<KeyChange> | null {
-  let [events, bytes]: [KeyChange[], number] = [[], 0];
-  return (change) => {
-    if (change.kind === "caught-up") return change;
-    events.push(change);
-    bytes += change.kind === "put" ? change.entry.bytes().byteLength : change.keyBytes.byteLength;
-    if (change.more) return null;
-    const position = change.kind === "put" ? change.entry.version : change.position;
-    const item = { kind: "events", position, events, bytes } as const;
-    events = [];
-    bytes = 0;
-    return item;
-  };
-}
