@@ -3,6 +3,9 @@ import { expect, test } from "bun:test";
 import { readBackup, writeBackup } from "../../edge/backup/content.ts";
 import { startNodes, type TestNode } from "../edge/http/nodes.ts";
 import { laggingServices } from "./lagging.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+
+onVirtualTime({ stepMs: 2 });
 
 interface Read {
   readonly keys: ReadonlyMap<string, string>;

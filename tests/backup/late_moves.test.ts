@@ -63,7 +63,7 @@ async function inCluster(act: (cluster: Cluster) => Promise<void>): Promise<void
     })),
   }));
   await using cluster = await Cluster.start(topology, { delayMs: () => 1 });
-  await cluster.sleep(4_000);
+  await cluster.settled();
   await act(cluster);
 }
 

@@ -5,7 +5,7 @@ import { onVirtualTime } from "../harness/virtual_time.ts";
 import { checkNotes } from "./check.ts";
 import { killAll, killAndRestart, startLoad } from "./scenarios.ts";
 
-onVirtualTime();
+onVirtualTime({ stepMs: 2 });
 
 test("kill -9 of the coordinator, and then of all nodes, loses no acknowledged write", async () => {
   await using cluster = await RealCluster.start();

@@ -22,6 +22,7 @@ import { newKeyRing, type NodeKeyRing } from "./node_keys.ts";
 import { freePorts } from "./ports.ts";
 import { type Ended, type RunOptions, runProgram } from "./program.ts";
 import { Simulation, type SimulationOptions } from "./simulation/simulation.ts";
+import { until } from "./until.ts";
 
 export type Node = NodeId | string;
 type Send = PeerTransport["send"];
@@ -140,6 +141,13 @@ export class Cluster implements AsyncDisposable {
   /** Resolves when each of the nodes has a coordinator for all its groups. Default: all nodes. */
   async ready(...nodes: readonly Node[]): Promise<void> {
     await Promise.all((nodes.length > 0 ? nodes : this.ids).map((node) => this.node(node).ready(45_000)));
+  }
+
+  /** Resolves when all nodes are ready, and know that all run this release. */
+  async settled(): Promise<void> {
+    await this.ready();
+    await until("all nodes have the latest command level", () =>
+      this.ids.every((node) => this.at(node).commandLevel() === 3));
   }
 
   /** Stops nodes in an orderly way. */

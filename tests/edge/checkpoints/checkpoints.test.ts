@@ -19,7 +19,7 @@ import {
   write,
 } from "./kit.ts";
 
-onVirtualTime();
+onVirtualTime({ stepMs: 2 });
 
 test("a standalone node trims its log after checkpoints, and restarts from them", async () => {
   await inDirectory(async (directory) => {

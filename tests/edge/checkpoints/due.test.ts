@@ -7,7 +7,7 @@ import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { inDirectory, Node, topologyOf } from "./kit.ts";
 
-onVirtualTime();
+onVirtualTime({ stepMs: 2 });
 
 const mebibyte = 1 << 20;
 const value = new Uint8Array(mebibyte / 8);

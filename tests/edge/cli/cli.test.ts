@@ -452,7 +452,7 @@ describe("shutdown", () => {
     inRealTime(async () => {
       const data = join(directory, "kept");
       const first = await Running.start(["dev", "--port", "0", "--data", data]);
-      await runProgram(["kv", "put", "kept", "yes", "--url", first.url]);
+      await fetch(`${first.url}/v1/kv/kept`, { method: "PUT", body: "yes" });
       expect(await first.stop("SIGTERM")).toBe(0);
       const second = await Running.start(["dev", "--port", "0", "--data", data]);
       expect((await runProgram(["kv", "get", "kept", "--url", second.url])).stdout).toBe("yes");
@@ -465,10 +465,10 @@ describe("shutdown", () => {
     inRealTime(async () => {
       const data = join(directory, "killed");
       const first = await Running.start(["dev", "--port", "0", "--data", data]);
-      await runProgram(["kv", "put", "kept", "yes", "--url", first.url]);
+      await fetch(`${first.url}/v1/kv/kept`, { method: "PUT", body: "yes" });
       await first.stop("SIGKILL");
       await using second = await Running.start(["dev", "--port", "0", "--data", data]);
-      expect((await runProgram(["kv", "get", "kept", "--url", second.url])).stdout).toBe("yes");
+      expect(await (await fetch(`${second.url}/v1/kv/kept`)).text()).toBe("yes");
     }),
   );
 });

@@ -10,7 +10,7 @@ import { Simulation } from "../../harness/simulation/simulation.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
-onVirtualTime();
+onVirtualTime({ stepMs: 2 });
 
 const good: LinkSeen = {
   peer: "sin-1",

@@ -14,7 +14,7 @@ import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { again, digests, inDirectory, Node, topologyOf, write } from "../checkpoints/kit.ts";
 
-onVirtualTime();
+onVirtualTime({ stepMs: 2 });
 
 const often = { stateCheckMs: 100 };
 /** Checkpoints are written only when the test requests one. */
