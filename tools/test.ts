@@ -1,6 +1,6 @@
 /**
- * `bun test` for whole suites, with the same arguments. Where the binary is compiled ahead of time, so are the tests,
- * which spares every file the loading and JIT compilation of the source. The slowest files start first.
+ * `bun test` for whole suites, with the same arguments. The slowest files start first. Files that run in isolation are
+ * compiled ahead of time where the binary is, which spares each the loading and JIT compilation of the source.
  */
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -17,9 +17,9 @@ const slowSeconds: Readonly<Record<string, number>> = {
   "tests/release/installed.long.test.ts": 150,
   "tests/planted/search.long.test.ts": 150,
   "tests/upgrade/older_programs.long.test.ts": 90,
-  "tests/edge/cli/cli.test.ts": 80,
-  "tests/edge/checkpoints/checkpoints.test.ts": 40,
-  "tests/backup/cli.test.ts": 40,
+  "tests/edge/node/sparse.test.ts": 15,
+  "tests/gathering/real_time.test.ts": 15,
+  "tests/readme/readme.test.ts": 15,
 };
 
 /** Every file is listed, because Bun starts with those whose duration it does not know. */
@@ -32,7 +32,8 @@ function timings(): string {
 const folder = mkdtempSync(join(tmpdir(), "carillon-timings-"));
 const file = join(folder, "timings.json");
 writeFileSync(file, timings());
-const flags = ["--timeout=60000", `--timings=${file}`, ...isAheadOfTime() ? ["--aot"] : []];
+const isCompiled = isAheadOfTime() && !commandArguments().includes("--no-isolate");
+const flags = ["--timeout=60000", `--timings=${file}`, ...isCompiled ? ["--aot"] : []];
 const { status } = spawnSync(process.execPath, ["test", ...flags, ...commandArguments()], {
   stdio: "inherit",
 });

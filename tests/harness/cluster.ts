@@ -146,8 +146,10 @@ export class Cluster implements AsyncDisposable {
   /** Resolves when all nodes are ready, and know that all run this release. */
   async settled(): Promise<void> {
     await this.ready();
-    await until("all nodes have the latest command level", () =>
-      this.ids.every((node) => this.at(node).commandLevel() === 3));
+    await until(
+      "all nodes have the latest command level",
+      () => this.ids.every((node) => this.at(node).commandLevel() === 3),
+    );
   }
 
   /** Stops nodes in an orderly way. */

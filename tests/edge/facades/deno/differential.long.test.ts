@@ -33,4 +33,3 @@ test("random calls give the same results, errors and events as Deno's local KV, 
   }
   expect((await node.kv.count({ start: from, end: to })).count).toBeGreaterThan(0);
 });
-
