@@ -104,9 +104,14 @@ test("a write is validated before it is routed, and runs here if this node has g
 test("a write that began at a node with all groups follows its key when the node loses the group", async () => {
   const { peers, sequencer: { topology }, full } = cluster();
   await full.kv.put("zoe", "1");
-  const put = full.kv.put("zoe", "2", { ttlMs: 60_000 });
   const groups = topology.groups.map((group) => ({ ...group, learners: group.learners.slice(0, 2) }));
-  replaceTopology(topology, { ...topology, groups });
+  // The put reads its TTL after the dispatcher has chosen this node, and before it proposes.
+  const put = full.kv.put("zoe", "2", {
+    get ttlMs() {
+      replaceTopology(topology, { ...topology, groups });
+      return 60_000;
+    },
+  });
   expect([await put, peers.requests]).toMatchObject([{ ok: true }, ["6>3 method"]]);
 });
 
