@@ -9,6 +9,7 @@ import type { Ballot, Instance, NodeId } from "../ids.ts";
 import { reachedByQuorum } from "../quorum.ts";
 import type { AcceptorVote, Acknowledged, Vote } from "../message.ts";
 import type { Group } from "./group.ts";
+import { reportMiss } from "./parts.ts";
 
 /**
  * A merge that takes each decided entry as soon as it can. Entries it has not taken yet stay in memory if
@@ -126,7 +127,10 @@ export class Learner {
       assert(entry !== undefined, `Cannot learn entry ${this.learned}: it has left memory before its turn`);
       if (entry.kind === "batch") repeats.learn(entry);
       const isMultiGroup = multiGroupBatch(entry) !== null;
-      if (isMultiGroup && !repeats.at(entry.instance)?.has(0)) node.multiGroup.learned(this.#group, entry);
+      if (isMultiGroup && !repeats.at(entry.instance)?.has(0)) {
+        reportMiss(this.#group, entry);
+        node.multiGroup.learned(this.#group, entry);
+      }
       frontier.learn(entry);
       coordinator.learned(entry);
       proposer.learned(entry);

@@ -3,8 +3,15 @@
  * attempt, and makes another one after a miss.
  */
 import type { Refusal } from "../effects.ts";
-import type { NodeId, Stamp } from "../ids.ts";
-import { type Attempt, headerBytesMax, packMultiGroup } from "../multi_group.ts";
+import type { Entry } from "../entry.ts";
+import { type NodeId, origin, type Stamp } from "../ids.ts";
+import {
+  type Attempt,
+  headerBytesMax,
+  multiGroupBatch,
+  packMultiGroup,
+  readMultiGroup,
+} from "../multi_group.ts";
 import type { Group } from "./group.ts";
 
 /** What a proposer needs to choose a timestamp for a group. */
@@ -40,4 +47,13 @@ export function proposeParts(groups: readonly Group[], attempt: Attempt): Omit<R
     context.activeUntil = Math.max(context.activeUntil, context.now + context.limits.activeMs);
   }
   return null;
+}
+
+/** Call this only for the first copy of a batch in the log. A duplicate is late although the group may have kept the timestamp. */
+export function reportMiss({ id, context: { self, incarnation, out } }: Group, entry: Entry): void {
+  const batch = multiGroupBatch(entry)!;
+  if (batch.origin !== origin(self, incarnation)) return;
+  const { at, delegatedBy } = readMultiGroup(batch.bytes)!;
+  if (entry.stamp === at || delegatedBy !== undefined) return;
+  out.miss({ group: id, at, count: batch.count, late: entry.stamp - at });
 }

@@ -16,15 +16,7 @@ import type { Context } from "../../context.ts";
 import type { JournalRecord } from "../../effects.ts";
 import type { Batch, Entry } from "../../entry.ts";
 import type { Group } from "../group.ts";
-import {
-  type GroupId,
-  type Instance,
-  type Lsn,
-  type Millis,
-  type NodeId,
-  type Origin,
-  origin,
-} from "../../ids.ts";
+import type { GroupId, Instance, Lsn, Millis, NodeId } from "../../ids.ts";
 import {
   multiGroupBatch,
   type MultiGroupHeader,
@@ -54,7 +46,6 @@ const copiesMs = 60_000;
 export class MultiGroupTracker {
   readonly #context: Context;
   readonly #groups: ReadonlyMap<GroupId, Group>;
-  readonly #origin: Origin;
   /** Commands that this node has not found in all the logs that it learns, or whose outcome is not known. */
   readonly #open = new Map<string, Open>();
   /** Caches the key of an entry in `#open`, because waiting merges ask on every tick. */
@@ -66,7 +57,6 @@ export class MultiGroupTracker {
   constructor(context: Context, groups: ReadonlyMap<GroupId, Group>, isDurable: boolean) {
     this.#context = context;
     this.#groups = groups;
-    this.#origin = origin(context.self, context.incarnation);
     this.#outcomes = new Outcomes(context, isDurable);
   }
 
@@ -75,12 +65,8 @@ export class MultiGroupTracker {
     const { id, repeats } = group;
     const batch = multiGroupBatch(entry)!;
     const header = readMultiGroup(batch.bytes)!;
-    if (header.delegatedBy !== undefined) return;
-    const late = entry.stamp - header.at;
-    if (late !== 0 && batch.origin === this.#origin) {
-      this.#context.out.miss({ group: id, at: header.at, count: batch.count, late });
-    }
     if (header.hasCommitVotes) return;
+    const late = entry.stamp - header.at;
     const name = nameOf(batch, header);
     const open = this.#open.get(name) ?? this.#begin(name, header, batch);
     open.locations.set(id, entry.instance);
