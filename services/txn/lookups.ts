@@ -13,7 +13,6 @@ import type { Stored } from "../machines/kv/outcome.ts";
 import { keyClaim } from "../machines/parking/claims.ts";
 import type { Operation } from "../machines/txn/command.ts";
 import { addedRange, movedKey } from "../machines/txn/ranges.ts";
-import { learns } from "../replica/replicas.ts";
 import { what as committing } from "./steps.ts";
 
 /** The most that a content type adds to a stored value. */
@@ -88,7 +87,7 @@ export async function firstMoved(
   for (const operation of operations) {
     const { kind, group } = operation;
     if (kind === "append") continue;
-    if (learns(context.orderer, group)) {
+    if (context.peers.serves(group)) {
       const key = movedKey(context.replicas.kv(group).machine, operation);
       if (key !== null) return { group, key };
     } else if (!remote.get(group)?.push(keysOf(operation))) remote.set(group, [keysOf(operation)]);
@@ -107,7 +106,7 @@ export async function awaitMove(
   move: Parameters<typeof remapped>[2],
 ): Promise<void> {
   const { group, key, what, options, isDone = false } = move;
-  if (learns(context.orderer, group)) return await remapped(context, partitions, move);
+  if (context.peers.serves(group)) return await remapped(context, partitions, move);
   const { requests, after } = context;
   const ranges = [{ from: key, to: `${key}\0` }];
   await requests.ask<void>({ what, options, write: isDone }, (request) => {
@@ -133,7 +132,7 @@ function askMoved(
   what: () => string,
   options: CallOptions | undefined,
 ): Promise<string | null> {
-  return context.peers.call(movedCall, [asked.group], asked, { what, options: withoutConsistency(options) });
+  return context.peers.call(movedCall, [asked.group], asked, { what, options: withoutConsistency(options), avoidsLag: true });
 }
 
 const movedCall = peerCall("txn.moved", async (context, { group, ranges }: Ranges, options) => {

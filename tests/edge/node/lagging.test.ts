@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import type { GroupId } from "../../../core/ids.ts";
 import { metaId, parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
+import { startMove } from "../../../edge/cluster/keys.ts";
 import { startLogMoves } from "../../../edge/cluster/log_moves.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
@@ -58,9 +59,10 @@ test("calls avoid lagging replicas, however near they are, until these have caug
   expect([behind(), cluster.running(2).orderer.laggingGroups()!.size]).toEqual([{ entries: 0, ms: 0 }, 0]);
 });
 
-test("a transaction over several groups does not take its numbers from a lagging replica", async () => {
+/** n1 orders both groups, and n2 replicates them. */
+function startMirrored(): Promise<Cluster> {
   const group = { acceptors: ["n1"], learners: ["n1", "n2"] };
-  await using cluster = await Cluster.start(
+  return Cluster.start(
     withMeta(parseTopology({
       nodes: [{ name: "n1" }, { name: "n2" }],
       groups: [
@@ -70,6 +72,10 @@ test("a transaction over several groups does not take its numbers from a lagging
     })),
     { delayMs: () => 40 },
   );
+}
+
+test("a transaction over several groups does not take its numbers from a lagging replica", async () => {
+  await using cluster = await startMirrored();
   await cluster.sleep(4_000);
   withhold(cluster, 1);
   await cluster.at(1).kv.put("a", "5");
@@ -82,6 +88,18 @@ test("a transaction over several groups does not take its numbers from a lagging
   await cluster.at(1).kv.put("a", "8");
   expect(await Promise.race([cluster.at(2).txn().sum("a", 1).sum("z", 1).commit(), cluster.sleep(5_000)]))
     .toMatchObject({ ok: true, results: [{ value: 9 }, { value: 2 }] });
+});
+
+test("a transaction whose key has moved waits for the move, although a lagging replica still has the key", async () => {
+  await using cluster = await startMirrored();
+  await cluster.sleep(4_000);
+  withhold(cluster, 1);
+  withhold(cluster, metaId);
+  await cluster.control(1).change(startMove("a", "b", "high"), false);
+  await cluster.sleep(4_000);
+  const commit = cluster.at(2).txn().put("a", "").put("z", "").commit({ timeoutMs: 1_000 });
+  expect(await Promise.race([commit.catch((error) => error), cluster.sleep(5_000)]))
+    .toMatchObject({ code: "timeout", outcome: "none" });
 });
 
 /** Only n2 replicates both groups, so it drives moves. */
