@@ -132,7 +132,11 @@ function askMoved(
   what: () => string,
   options: CallOptions | undefined,
 ): Promise<string | null> {
-  return context.peers.call(movedCall, [asked.group], asked, { what, options: withoutConsistency(options), avoidsLag: true });
+  return context.peers.call(movedCall, [asked.group], asked, {
+    what,
+    options: withoutConsistency(options),
+    avoidsLag: true,
+  });
 }
 
 const movedCall = peerCall("txn.moved", async (context, { group, ranges }: Ranges, options) => {
