@@ -161,7 +161,13 @@ function nodeOf(
     refused: () => 0,
   }, (event) => events.tell(event));
   // Records stay in memory, so that tests can check that a refused request changes no replica.
-  const audit = new AuditTrail({ platform: runtime, kv: null, nodeName: name });
+  const refuse = (): Promise<never> => Promise.reject(new Error("Cannot store an audit record in this test"));
+  const kv = services.cluster && new Proxy(services.cluster, {
+    get: (kv, method) => method === "scan" ? kv.scan.bind(kv) : refuse,
+  });
+  const audit = new AuditTrail({ platform: runtime, kv, nodeName: name });
+  // No retries.
+  audit.close();
   const context: AppContext = {
     platform: runtime,
     carillon: { ...services, status: () => Promise.resolve({ ...status(), blocked: services.blocked() }) },
