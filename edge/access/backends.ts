@@ -1,7 +1,7 @@
 /** This node's services as one caller gets them: administration is audited under its name, and results are filtered. */
 import { audited, auditedRequest } from "../admin/audited.ts";
 import type { AdminService, DescribedEvent } from "../admin/api.ts";
-import { type AdminSources, LocalAdmin } from "../admin/local.ts";
+import { type AdminSources, localAdmin } from "../admin/local.ts";
 import { type Caller, identityOf } from "./caller.ts";
 import { type Allows, visibleBlocked, visibleEvent, visibleLogs } from "./filters.ts";
 import type { Policy } from "./policy.ts";
@@ -28,7 +28,7 @@ export function callerBackends(
         ),
       // Most callers never use it.
       get admin(): AdminService {
-        admin ??= audited(new LocalAdmin(sources, identity), sources.audit, identity);
+        admin ??= audited(localAdmin(sources, identity), sources.audit, identity);
         return isAdmin ? admin : withVisibleEvents(admin, allows);
       },
       ...!isAdmin && {

@@ -62,14 +62,9 @@ export function auditedRequest(
 
 type Method = (...args: unknown[]) => Promise<unknown>;
 
-/** `admin` is an instance of a class. The result has its methods as own properties. */
 export function audited(admin: AdminService, trail: AuditTrail, caller: Identity): AdminService {
   const descriptions = descriptionsAt(() => trail.nowMs());
-  const names = Object.getOwnPropertyNames(Object.getPrototypeOf(admin)).filter((name) =>
-    name !== "constructor"
-  );
-  const methods = names.map((name): [string, Method] => {
-    const method = (Reflect.get(admin, name) as Method).bind(admin);
+  const methods = Object.entries(admin).map(([name, method]: [string, Method]): [string, Method] => {
     const change = name as keyof Changes;
     if (!/^(POST|PUT|DELETE) /.test(adminCalls[change]?.route ?? "")) return [name, method];
     const describe = descriptions[change] as ((...args: unknown[]) => Description) | undefined;

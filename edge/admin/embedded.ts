@@ -8,7 +8,7 @@ import { adminCalls, type AdminMethod, optionsAt } from "./calls.ts";
 import { createIssuer } from "./issuers.ts";
 import { validated } from "./validate.ts";
 
-/** `service` has its methods as own properties. `monitoring` supplies the results that only the node's HTTP API produces. */
+/** `monitoring` supplies the results that only the node's HTTP API produces. */
 export function embeddedAdmin(
   service: AdminService,
   monitoring: Omit<Admin, keyof AdminService>,

@@ -18,36 +18,14 @@ import type { Events } from "../health/events.ts";
 import type {
   AdminOptions,
   AdminService,
-  AuditOptions,
-  AuditPage,
   ChangeOptions,
   ClusterConfig,
-  CreatedToken,
-  Credential,
-  CredentialList,
   DescribedEvent,
-  EventPage,
-  EventsOptions,
-  GroupRoles,
-  GroupUpdate,
   Identity,
-  ImportOptions,
-  ImportResult,
-  InviteOptions,
-  InviteResult,
   LinkReport,
   LinkStatus,
-  ListOptions,
   MovedLogs,
   MoveRange,
-  NewRegion,
-  RecoveryOptions,
-  RecoveryStatus,
-  RegionRemoval,
-  RegionUpdate,
-  RevokeOptions,
-  TokenTerms,
-  WriteReport,
 } from "./api.ts";
 import { createToken, type CredentialSources, importCredentials, revokeCredential } from "./credentials.ts";
 import { byPrefix, type WriteSample } from "./writes.ts";
@@ -75,220 +53,141 @@ export interface AdminSources extends CredentialSources {
  * Changes are recorded in the `Effects` that their options carry, and stop when `signal` aborts. Each step of a change has
  * the store's default timeout; `timeoutMs` is left to the caller.
  */
-export class LocalAdmin implements AdminService {
-  readonly #sources: AdminSources;
-  readonly #caller: Identity;
-
-  constructor(sources: AdminSources, caller: Identity) {
-    this.#sources = sources;
-    this.#caller = caller;
-  }
-
-  whoami(): Promise<Identity> {
-    return Promise.resolve(this.#caller);
-  }
-
-  async credentials({ local = false, signal }: ListOptions = {}): Promise<CredentialList> {
-    const { credentials } = this.#sources;
-    return { credentials: await credentials.list(local, signal), configured: credentials.configured };
-  }
-
-  async audit({ limit = 100, before, local = false, signal }: AuditOptions = {}): Promise<AuditPage> {
-    return { records: await this.#sources.audit.list(limit, before, local, signal) };
-  }
-
-  createToken(name: string, terms: TokenTerms, options?: ChangeOptions): Promise<CreatedToken> {
-    return createToken(this.#sources, name, terms, options);
-  }
-
-  importCredentials(credentials: readonly Credential[], options?: ImportOptions): Promise<ImportResult> {
-    return importCredentials(this.#sources, credentials, options);
-  }
-
-  revokeCredential(name: string, options?: RevokeOptions): Promise<{ readonly existed: boolean }> {
-    return revokeCredential(this.#sources, name, options);
-  }
-
-  config(): Promise<ClusterConfig> {
-    return new Promise((resolve) => resolve(this.#control().config()));
-  }
-
-  async inviteNode(name: string, options: InviteOptions = {}): Promise<InviteResult> {
-    const { region, link, http, dryRun = false } = options;
-    const { config, invitation } = await this.#control(options).invite({ name, region, link, http }, dryRun);
-    return { ...config, invitation };
-  }
-
-  removeNode(name: string, options?: ChangeOptions): Promise<ClusterConfig> {
-    return this.#change(removeNode(name), options);
-  }
-
-  replaceNode(name: string, by: string, options?: ChangeOptions): Promise<ClusterConfig> {
-    return this.#change(replaceNode(name, by), options);
-  }
-
-  drainNode(name: string, options?: ChangeOptions): Promise<ClusterConfig> {
-    return this.#change(drainNode(name, true), options);
-  }
-
-  undrainNode(name: string, options?: ChangeOptions): Promise<ClusterConfig> {
-    return this.#change(drainNode(name, false), options);
-  }
-
-  async addRegion(name: string, region: NewRegion, options: ChangeOptions = {}): Promise<ClusterConfig> {
-    return await this.#control(options).addRegion(name, region, options.dryRun ?? false);
-  }
-
-  setRegion(name: string, update: RegionUpdate, options?: ChangeOptions): Promise<ClusterConfig> {
-    return this.#change(setRegion(name, update), options);
-  }
-
-  async removeRegion(
-    name: string,
-    removal: RegionRemoval,
-    options: ChangeOptions = {},
-  ): Promise<ClusterConfig> {
-    return await this.#control(options).removeRegion(name, removal, options.dryRun ?? false);
-  }
-
-  async addGroup(name: string, roles: GroupRoles, options: ChangeOptions = {}): Promise<ClusterConfig> {
-    return await this.#control(options).addGroup(name, roles, options.dryRun ?? false);
-  }
-
-  setGroup(name: string, update: GroupUpdate, options?: ChangeOptions): Promise<ClusterConfig> {
-    return this.#change(setGroup(name, update), options);
-  }
-
-  async removeGroup(name: string, options: ChangeOptions = {}): Promise<ClusterConfig> {
-    return await this.#control(options).removeGroup(name, options.dryRun ?? false);
-  }
-
-  async moveKeys(group: string, range: MoveRange, options?: ChangeOptions): Promise<ClusterConfig> {
-    const { from, to } = boundsOf(range);
-    if (range.prefix !== undefined) {
-      return await this.#control(options ?? {}).movePrefix(range.prefix, group, options?.dryRun ?? false);
-    }
-    return await this.#change(startMove(from, to, group), options);
-  }
-
-  async cancelMoves(group: string, range: MoveRange, options?: ChangeOptions): Promise<ClusterConfig> {
-    const { from, to } = boundsOf(range);
-    return await this.#change(cancelMoves(from, to, group), options);
-  }
-
-  async moveLogs(group: string, logs: MovedLogs, options: ChangeOptions = {}): Promise<ClusterConfig> {
-    return await this.#control(options).moveLogs(
-      selectionOf(logs),
-      logs.source,
-      group,
-      options.dryRun ?? false,
-    );
-  }
-
-  async cancelLogMoves(group: string, logs: MovedLogs, options?: ChangeOptions): Promise<ClusterConfig> {
-    return await this.#change(cancelLogMoves(selectionOf(logs), group, logs.source), options);
-  }
-
-  splitKeys(key: string, group: string, options?: ChangeOptions): Promise<ClusterConfig> {
-    return this.#change(splitKeys(key, group), options);
-  }
-
-  mergeKeys(key: string, options?: ChangeOptions): Promise<ClusterConfig> {
-    return this.#change(mergeKeys(key), options);
-  }
-
-  async recoveryStatus(): Promise<RecoveryStatus> {
-    const control = this.#control();
-    await control.surveyLosses();
-    const emptied = control.emptied();
-    return {
-      losses: control.losses(),
-      silent: control.silent(),
-      ...(emptied.nodes.length > 0 || emptied.changing !== undefined) && { emptied },
-    };
-  }
-
-  async forceRecovery(
-    lost: readonly string[],
-    options?: RecoveryOptions,
-  ): Promise<{ readonly groups: readonly string[] }> {
-    return { groups: await this.#control(options).recover(lost, options?.giveUp) };
-  }
-
-  async finishRecovery(lost: readonly string[], options?: RecoveryOptions): Promise<ClusterConfig> {
-    const control = this.#control(options);
-    return await (options?.giveUp === undefined
-      ? control.removeLost(lost)
-      : control.giveUp(lost, options.giveUp));
-  }
-
-  async links(): Promise<LinkReport> {
-    const { carillon, view, now, metrics, cluster } = this.#sources;
-    await cluster?.surveyRegions();
-    const { node, nodes, position } = await carillon.status();
-    const peers = new Map(view().peers.map((peer) => [peer.node, peer]));
-    const drivers = new Map((metrics?.links?.() ?? []).map((link) => [link.peer, link]));
-    const links = nodes.filter(({ name }) => name !== node).map(({ id, name, region, connected, rttMs }) => {
-      const peer = peers.get(id);
-      const link = drivers.get(name);
-      const wasSeen = peer !== undefined && Number.isFinite(peer.lastSeenAt);
-      return {
-        ...link,
-        peer: name,
-        region,
-        connected: link === undefined ? connected : link.connectedMs !== null,
-        // The driver's value is more accurate: heartbeats also wait for the event loops of both nodes.
-        rttMs: link?.rttMs ?? rttMs,
-        suspected: peer?.suspected ?? false,
-        learnedKey: metrics?.learnedKey?.(name) ?? null,
-        heardMsAgo: wasSeen ? Math.max(0, Math.round(now().mono - peer.lastSeenAt)) : null,
-      };
-    });
-    return {
-      node,
-      at: new Date(this.#sources.platform.clock.unixMs()).toISOString(),
-      links,
-      counts: metrics?.linkCounts?.() ?? null,
-      position,
-    };
-  }
-
-  async writes(): Promise<WriteReport> {
-    const { carillon, cluster, writes } = this.#sources;
-    const { node } = await carillon.status();
-    return { node, prefixes: cluster && writes ? byPrefix(writes.recent(), cluster.groupsOfKeys()) : [] };
-  }
-
-  events({ after, limit }: EventsOptions = {}): Promise<EventPage> {
-    const { events } = this.#sources;
-    const page = events.after(after ?? null).slice(0, limit);
-    return Promise.resolve({ events: page.map(described), next: page.at(-1)?.id ?? events.last });
-  }
-
-  /** Throws `overloaded` when it is called, so that an adapter can refuse before it starts a stream. */
-  followEvents(
-    { after, signal }: Pick<EventsOptions, "after" | "signal"> = {},
-  ): AsyncIterable<DescribedEvent> {
-    const { events } = this.#sources;
-    if (events.listeners >= followersMax) {
-      throw new CarillonError(
-        "overloaded",
-        `Cannot follow the events: ${followersMax} clients already do`,
-        { retryable: true },
-      );
-    }
-    return follow(events, after ?? null, signal ?? new AbortController().signal);
-  }
-
-  async #change(change: Change, options: ChangeOptions = {}): Promise<ClusterConfig> {
-    return await this.#control(options).change(change, options.dryRun ?? false);
-  }
-
-  #control(options?: AdminOptions): ClusterControl {
-    const { cluster } = this.#sources;
-    if (cluster !== undefined) return cluster.recording(effectsOf(options), options?.signal);
+export function localAdmin(sources: AdminSources, caller: Identity): AdminService {
+  const control = (options?: AdminOptions): ClusterControl => {
+    if (sources.cluster !== undefined) return sources.cluster.recording(effectsOf(options), options?.signal);
     throw new CarillonError("config", "Cannot change the cluster: this node is not part of one");
-  }
+  };
+  const change = async (wanted: Change, options?: ChangeOptions): Promise<ClusterConfig> =>
+    await control(options).change(wanted, isDry(options));
+  return {
+    whoami: () => Promise.resolve(caller),
+    async credentials({ local = false, signal } = {}) {
+      const { credentials } = sources;
+      return { credentials: await credentials.list(local, signal), configured: credentials.configured };
+    },
+    async audit({ limit = 100, before, local = false, signal } = {}) {
+      return { records: await sources.audit.list(limit, before, local, signal) };
+    },
+    createToken: (name, terms, options) => createToken(sources, name, terms, options),
+    importCredentials: (credentials, options) => importCredentials(sources, credentials, options),
+    revokeCredential: (name, options) => revokeCredential(sources, name, options),
+
+    config: () => new Promise((resolve) => resolve(control().config())),
+    async inviteNode(name, options = {}) {
+      const { region, link, http } = options;
+      const { config, invitation } = await control(options).invite(
+        { name, region, link, http },
+        isDry(options),
+      );
+      return { ...config, invitation };
+    },
+    removeNode: (name, options) => change(removeNode(name), options),
+    replaceNode: (name, by, options) => change(replaceNode(name, by), options),
+    drainNode: (name, options) => change(drainNode(name, true), options),
+    undrainNode: (name, options) => change(drainNode(name, false), options),
+    addRegion: async (name, region, options) =>
+      await control(options).addRegion(name, region, isDry(options)),
+    setRegion: (name, update, options) => change(setRegion(name, update), options),
+    removeRegion: async (name, removal, options) =>
+      await control(options).removeRegion(name, removal, isDry(options)),
+    addGroup: async (name, roles, options) => await control(options).addGroup(name, roles, isDry(options)),
+    setGroup: (name, update, options) => change(setGroup(name, update), options),
+    removeGroup: async (name, options) => await control(options).removeGroup(name, isDry(options)),
+
+    async moveKeys(group, range, options) {
+      const { from, to } = boundsOf(range);
+      if (range.prefix === undefined) return await change(startMove(from, to, group), options);
+      return await control(options).movePrefix(range.prefix, group, isDry(options));
+    },
+    async cancelMoves(group, range, options) {
+      const { from, to } = boundsOf(range);
+      return await change(cancelMoves(from, to, group), options);
+    },
+    moveLogs: async (group, logs, options) =>
+      await control(options).moveLogs(selectionOf(logs), logs.source, group, isDry(options)),
+    cancelLogMoves: async (group, logs, options) =>
+      await change(cancelLogMoves(selectionOf(logs), group, logs.source), options),
+    splitKeys: (key, group, options) => change(splitKeys(key, group), options),
+    mergeKeys: (key, options) => change(mergeKeys(key), options),
+
+    async recoveryStatus() {
+      const cluster = control();
+      await cluster.surveyLosses();
+      const emptied = cluster.emptied();
+      return {
+        losses: cluster.losses(),
+        silent: cluster.silent(),
+        ...(emptied.nodes.length > 0 || emptied.changing !== undefined) && { emptied },
+      };
+    },
+    forceRecovery: async (lost, options) => ({
+      groups: await control(options).recover(lost, options?.giveUp),
+    }),
+    async finishRecovery(lost, options) {
+      const cluster = control(options);
+      return await (options?.giveUp === undefined
+        ? cluster.removeLost(lost)
+        : cluster.giveUp(lost, options.giveUp));
+    },
+
+    links: () => linkReport(sources),
+    async writes() {
+      const { carillon, cluster, writes } = sources;
+      const { node } = await carillon.status();
+      return { node, prefixes: cluster && writes ? byPrefix(writes.recent(), cluster.groupsOfKeys()) : [] };
+    },
+    events({ after, limit } = {}) {
+      const page = sources.events.after(after ?? null).slice(0, limit);
+      return Promise.resolve({ events: page.map(described), next: page.at(-1)?.id ?? sources.events.last });
+    },
+    // Throws `overloaded` when it is called, so that an adapter can refuse before it starts a stream.
+    followEvents({ after, signal } = {}) {
+      if (sources.events.listeners >= followersMax) {
+        throw new CarillonError(
+          "overloaded",
+          `Cannot follow the events: ${followersMax} clients already do`,
+          { retryable: true },
+        );
+      }
+      return follow(sources.events, after ?? null, signal ?? new AbortController().signal);
+    },
+  };
+}
+
+function isDry(options: ChangeOptions | undefined): boolean {
+  return options?.dryRun ?? false;
+}
+
+async function linkReport(sources: AdminSources): Promise<LinkReport> {
+  const { carillon, view, now, metrics, cluster } = sources;
+  await cluster?.surveyRegions();
+  const { node, nodes, position } = await carillon.status();
+  const peers = new Map(view().peers.map((peer) => [peer.node, peer]));
+  const drivers = new Map((metrics?.links?.() ?? []).map((link) => [link.peer, link]));
+  const links = nodes.filter(({ name }) => name !== node).map(({ id, name, region, connected, rttMs }) => {
+    const peer = peers.get(id);
+    const link = drivers.get(name);
+    const wasSeen = peer !== undefined && Number.isFinite(peer.lastSeenAt);
+    return {
+      ...link,
+      peer: name,
+      region,
+      connected: link === undefined ? connected : link.connectedMs !== null,
+      // The driver's value is more accurate: heartbeats also wait for the event loops of both nodes.
+      rttMs: link?.rttMs ?? rttMs,
+      suspected: peer?.suspected ?? false,
+      learnedKey: metrics?.learnedKey?.(name) ?? null,
+      heardMsAgo: wasSeen ? Math.max(0, Math.round(now().mono - peer.lastSeenAt)) : null,
+    };
+  });
+  return {
+    node,
+    at: new Date(sources.platform.clock.unixMs()).toISOString(),
+    links,
+    counts: metrics?.linkCounts?.() ?? null,
+    position,
+  };
 }
 
 function boundsOf({ from, to, prefix }: MoveRange): KeyRange {

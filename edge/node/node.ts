@@ -17,7 +17,7 @@ import { checkDuration } from "../../services/call/duration.ts";
 import type { Admin } from "../admin/api.ts";
 import { audited } from "../admin/audited.ts";
 import { embeddedAdmin } from "../admin/embedded.ts";
-import { LocalAdmin } from "../admin/local.ts";
+import { localAdmin } from "../admin/local.ts";
 import { inProcessAdmin } from "../client/admin.ts";
 import { Checkpoints } from "../checkpoints/checkpoints.ts";
 import type { ClusterDocument } from "../cluster/document.ts";
@@ -250,7 +250,7 @@ export class LocalNode implements LocalCarillon {
     const root = { name: rootName, grants: adminGrants };
     const access = { tokens: this.#tokens, credentials: this.#credentials, audit: this.#audit };
     return this.#admin = embeddedAdmin(
-      audited(new LocalAdmin({ ...this.#parts(), ...access, events: this.#events }, root), this.#audit, root),
+      audited(localAdmin({ ...this.#parts(), ...access, events: this.#events }, root), this.#audit, root),
       inProcessAdmin(
         this.#resolved.runtime,
         (request) => (this.#listener ?? this).fetch(request),

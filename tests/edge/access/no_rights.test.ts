@@ -5,7 +5,7 @@ import { Admission } from "../../../edge/access/admission.ts";
 import type { Service } from "../../../edge/access/service.ts";
 import type { Session } from "../../../edge/access/session.ts";
 import { Tokens } from "../../../edge/access/tokens.ts";
-import { LocalAdmin } from "../../../edge/admin/local.ts";
+import { localAdmin } from "../../../edge/admin/local.ts";
 import { createApp } from "../../../edge/http/app.ts";
 import { unbatched } from "../http/batches.ts";
 import { startNodes, type TestCluster, type TestNode } from "../http/nodes.ts";
@@ -145,7 +145,8 @@ test("every method of Service refuses a caller without rights", async () => {
   await walk(serviceOf("powerless"), "");
   // The walk has met every method of the implementations behind the boundary.
   const log = node.services.log("audit");
-  const parts = { kv: node.services.kv, log, "log.consumer": log.consumer("c"), admin: LocalAdmin.prototype };
+  const admin = localAdmin({} as never, { name: "unused", grants: [] });
+  const parts = { kv: node.services.kv, log, "log.consumer": log.consumer("c"), admin };
   const expected = Object.entries(parts).flatMap(([path, part]) =>
     membersOf(part).filter((name) => !["name", "consumer", "whoami"].includes(name)).map((name) =>
       `${path}.${name}`
