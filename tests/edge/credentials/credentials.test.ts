@@ -13,6 +13,7 @@ import { AuditTrail } from "../../../edge/credentials/audit.ts";
 import { hashOf, newToken } from "../../../edge/credentials/secret.ts";
 import { credentialsKey } from "../../../edge/credentials/store.ts";
 import { grantsOfSubject } from "../../../edge/credentials/subjects.ts";
+import { openNode } from "../../../edge/node/open.ts";
 import { type CarillonWithAdmin, type LocalCarillon, open, type TokenTerms } from "../../../mod.ts";
 import { failure } from "../../harness/failure.ts";
 import { until } from "../../harness/until.ts";
@@ -162,11 +163,8 @@ describe("administration", () => {
     const fixture = JSON.parse(
       await readFile(join(import.meta.dir, "../../data/credentials_1.json"), "utf8"),
     );
-    await using cluster = await startNodes(
-      { nodes: [{ name: "n1" }] },
-      () => ({ tokens: new Tokens([root]) }),
-    );
-    const { services, app } = cluster.nodes[0]!;
+    await using app = await openNode({ token: root }, runtime);
+    const { services } = app.components;
     for (const [key, json] of Object.entries(fixture)) await services.cluster!.put(key, { json });
     const send = sender(app, `ct1_${"A".repeat(43)}`);
     expect(await (await send("GET /v1/whoami")).json()).toMatchObject({ name: "shop", rate: 100 });
