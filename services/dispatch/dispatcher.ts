@@ -20,6 +20,8 @@ export class Dispatcher implements Invoker {
   }
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
+    // Without peers no redirect can be followed, so the call needs no further promise.
+    if (!this.#context.peers.isReady) return runOn(this.#here, operation, args);
     return this.#attempt(operation, args, null).catch((error: unknown) => {
       if (!isRedirect(error)) throw error;
       // The data has moved since it was located, or a topology was stale. Nothing has been written.
