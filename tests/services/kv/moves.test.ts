@@ -355,6 +355,19 @@ test("a watch of keys that have moved ends, and can begin again after them", asy
   await staying.return!();
 });
 
+test("a watch emits nothing between the hand-over of some of its keys and the topology that shows it", async () => {
+  const all = cluster({ topology: twoGroups, nodes: 1 });
+  const [a] = all.services as [Services];
+  const watching = a.kv.watch({ start: "f", end: "h" })[Symbol.asyncIterator]();
+  expect(await watching.next()).toMatchObject({ value: { kind: "caught-up" } });
+  await within(all, a.moveKeys(journey(eu, us), never));
+  const next = failure(watching.next());
+  // A client that resumed after this change would miss earlier ones in the new group.
+  await a.kv.put("f1", "stays");
+  switchKeys(all, us);
+  expect(await next).toMatchObject({ code: "compacted" });
+});
+
 test("a watch ends if its keys were elsewhere for a while, even if its node never saw that topology", async () => {
   const all = cluster({ topology: twoGroups, nodes: 1 });
   const [a] = all.services as [Services];
