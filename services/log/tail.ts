@@ -42,12 +42,14 @@ export class LocalTail {
     return formatPosition(this.#log.replica.applied);
   }
 
-  /** The next page, which may be empty. Null if the log has moved, or the replica has begun to lag. */
+  /** The next page, which may be empty. Null if the log has moved, or the replica lags or is behind the reader. */
   read(from: number): LogRecord[] | Promise<LogRecord[]> | null {
     const { name, home, machine } = this.#log;
     if (machine.isDeleted(name)) throw deleted(plainName(name));
     if (machine.isElsewhere(name) || this.#context.peers.lags(home)) return null;
-    const { first } = machine.extent(name);
+    const { first, next } = machine.extent(name);
+    // Another replica has served the last page.
+    if (from > next) return null;
     if (from < first) throw trimmed(plainName(name), from, first);
     const stored = machine.read(name, from, tailPage.limit, tailPage.bytes);
     return stored instanceof Promise ? stored.then(this.#toRecords) : this.#toRecords(stored);

@@ -6,26 +6,20 @@ import { PeerCodec } from "../../services/call/peers/codec.ts";
 import type { Services } from "../../services/services.ts";
 import { failure } from "../harness/failure.ts";
 import { PeerNetwork } from "../harness/peer_network.ts";
-import { type Sequencer, settled, type Timers } from "../harness/sequencer.ts";
-import { closedAfterEach } from "../harness/services_cluster.ts";
+import { settled } from "../harness/sequencer.ts";
+import { closedAfterEach, type ServicesCluster } from "../harness/services_cluster.ts";
 
 const start = closedAfterEach(afterEach);
 
 /** n1 and n2 have eu, n3 and n4 have us, n5 has nothing, and n6 has both. Replicas are tried in this order. */
-function cluster(): {
-  peers: PeerNetwork;
-  timers: Timers;
-  bare: Services;
-  full: Services;
-  sequencer: Sequencer;
-} {
+function cluster(): ServicesCluster & { peers: PeerNetwork; bare: Services; full: Services } {
   const peers = new PeerNetwork();
   const groups = [
     { name: "eu", acceptors: ["n1"], learners: ["n1", "n2", "n6"], keys: [{ to: "m" }] },
     { name: "us", acceptors: ["n3"], learners: ["n3", "n4", "n6"], keys: [{ from: "m" }] },
   ];
-  const { services, timers, sequencer } = start({ nodes: 6, topology: { groups }, peers });
-  return { peers, timers, sequencer, bare: services[4]!, full: services[5]! };
+  const made = start({ nodes: 6, topology: { groups }, peers });
+  return { ...made, peers, bare: made.services[4]!, full: made.services[5]! };
 }
 
 function collect<T>(
@@ -225,6 +219,28 @@ test("a tail continues at another replica", async () => {
   await full.log("audit").append("2");
   await timers.advance(3_000);
   expect(items.map((record) => [record.offset, record.text()])).toEqual([[1, "1"], [2, "2"]]);
+  await stop();
+});
+
+test("a tail that has read ahead at another replica waits for this node's own", async () => {
+  const { orderers, full, services } = cluster();
+  const [other, own] = [services[0]!.log("audit"), orderers[5]!];
+  await other.create({ group: "eu" });
+  await other.append("0");
+  await settled();
+  own.pause();
+  own.laggingGroups = () => new Set([1]);
+  const { items, stop } = collect(full.log("audit").tail({ from: 0 }));
+  await other.append("1");
+  await settled();
+  // The replica no longer counts as lagging, but still lacks the last records.
+  own.laggingGroups = () => undefined;
+  await other.append("2");
+  await settled();
+  own.resume();
+  await other.append("3");
+  await settled();
+  expect(items.map((record) => record.text())).toEqual(["0", "1", "2", "3"]);
   await stop();
 });
 
