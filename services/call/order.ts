@@ -165,11 +165,12 @@ function send<T>(context: Context, command: Command, parts: number): Promise<T> 
     if (service < keyedBit && commit.isParking) {
       refuseBlocked(context, groups ?? [group], service, bytes, what);
     }
+    const timeoutMs = options?.timeoutMs ?? limits.timeoutMs;
     if (isMultiGroup(command)) {
-      end = commit.propose({ request, what, service, groups: groups!, bytes, partOf });
+      end = commit.propose({ request, what, service, timeoutMs, groups: groups!, bytes, partOf });
     } else {
       const refused = (error: CarillonError): void => requests.fail(request, error);
-      orderer.propose(group, stamp(bytes, service, request), refused, options?.timeoutMs ?? limits.timeoutMs);
+      orderer.propose(group, stamp(bytes, service, request), refused, timeoutMs);
     }
   });
   if (isMultiGroup(command)) replies.then(() => end?.(), () => end?.());

@@ -40,6 +40,7 @@ export interface MultiGroupCommand {
   readonly request: number;
   readonly what: () => string;
   readonly service: number;
+  readonly timeoutMs: number;
   /** In ascending order. */
   readonly groups: readonly GroupId[];
   /** Includes room for the header. */
@@ -91,7 +92,7 @@ export class AtomicCommit {
   }
 
   /** Settles the command's request with one reply for each group, or fails it. Call the result when it has ended. */
-  propose({ request, what, service, groups, bytes, partOf }: MultiGroupCommand): () => void {
+  propose({ request, what, service, timeoutMs, groups, bytes, partOf }: MultiGroupCommand): () => void {
     // The last group is part of the command's position.
     assert(
       groups.every((group, index) => group > (groups[index - 1] ?? 0)),
@@ -99,7 +100,7 @@ export class AtomicCommit {
     );
     const parts = new Map(groups.map((group) => [group, stamp(partOf?.(group) ?? bytes, service, request)]));
     const forget = this.#tally.expect(request, groups);
-    const cancel = this.#proposer.propose({ request, what, service: service % keyedBit, parts });
+    const cancel = this.#proposer.propose({ request, what, service: service % keyedBit, timeoutMs, parts });
     return () => {
       forget();
       cancel();

@@ -29,6 +29,8 @@ export interface Proposal {
   readonly what: () => string;
   /** Without the bit for an idempotency key. */
   readonly service: number;
+  /** No attempt begins later than this. */
+  readonly timeoutMs: Millis;
   /** In ascending order of groups. */
   readonly parts: ReadonlyMap<GroupId, Uint8Array>;
 }
@@ -288,10 +290,19 @@ export class Proposer {
     }
   }
 
+  /** Fails a command that is overdue. After a pause of the process, its timer may not have fired yet. */
+  #isInTime(command: Command): boolean {
+    if (this.#now() <= command.sinceMs + command.timeoutMs) return true;
+    const message = `Cannot ${command.what()}: its deadline passed before this node could propose it`;
+    this.#fail(command, new CarillonError("timeout", message, { retryable: true }));
+    return false;
+  }
+
   #send(route: Route, contacts: readonly Contact[]): void {
     const { orderer, courier } = this.#options;
     const { groups, service } = route;
-    const commands = take(route);
+    const commands = take(route).filter((command) => this.#isInTime(command));
+    if (commands.length === 0) return;
     // The header of a direct batch needs two groups.
     const isDirect = groups.length > 1 && contacts.every(({ delegate }) => delegate === orderer.origin);
     const { mono: sentMs, stamp: clock } = orderer.multiGroup.clock();

@@ -50,11 +50,12 @@ function setUp() {
     proposer,
     timers,
     tick,
-    propose: (groups: readonly GroupId[], bytes = 1) =>
+    propose: (groups: readonly GroupId[], bytes = 1, timeoutMs = Infinity) =>
       proposer.propose({
         request: ++requests,
         what: () => "test",
         service: 1,
+        timeoutMs,
         parts: new Map(groups.map((group) => [group, new Uint8Array(bytes)])),
       }),
     missAll() {
@@ -134,6 +135,15 @@ test("a refusal fails all commands of its batch", () => {
   node.tick();
   node.refuse(new CarillonError("overloaded", "Cannot order a command"));
   expect(node.failed).toEqual([[1, "overloaded"], [2, "overloaded"]]);
+});
+
+test("a command whose deadline passes before its tick is rejected, not ordered", () => {
+  const node = setUp();
+  for (const timeoutMs of [60_000, 5, 60_000]) node.propose([1, 2], 1, timeoutMs);
+  node.propose([1, 3], 1, 5);
+  node.nowMs = 10;
+  node.tick();
+  expect([node.failed, sizes(node.attempts)]).toEqual([[[2, "timeout"], [4, "timeout"]], [2]]);
 });
 
 test("a node that knows of a group's removal refuses commands for it", () => {
