@@ -67,7 +67,7 @@ export function readsFit(all: readonly (Reads | undefined)[]): boolean {
 }
 
 /**
- * One reply for each group, the decisive ones first. If the command aborts, yes participants get another group's rejection.
+ * One reply for each group, the decisive ones first. If the command aborts, groups that voted yes get another's rejection.
  */
 function repliesOf(votes: readonly GroupVote[], first: Position): (readonly [GroupId, Reply<object>])[] {
   const isRefusal = ({ reply }: GroupVote): boolean => (reply!.result as { kind: string }).kind === "refused";

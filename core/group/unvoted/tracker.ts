@@ -1,7 +1,6 @@
 /**
  * Tracks the outcomes of unvoted multi-group commands (see multi_group.ts), which only releases
- * before 3731bca9 proposed, from the logs that this node replicates. Of voted commands, it only
- * tells this node's proposer that they have missed their timestamp.
+ * before 3731bca9 proposed, from the logs that this node replicates.
  *
  * Any node that sees unvoted commands forwards them to the groups that lack them, so that
  * they complete even if their proposer has crashed. A node that skipped part of a log by installing

@@ -37,7 +37,7 @@ export interface SnapshotRead<T> {
 
 type Ranges = ReadonlyMap<GroupId, readonly KeyRange[]>;
 
-/** Returns the plain snapshot for other consistencies, and without read locks: under `rr`, and beside earlier releases. */
+/** Returns the plain snapshot for other consistencies, and under `rr`, which has no read locks. */
 export async function linearizable<T extends Snapshot>(
   context: Context,
   { what, options, ranges, read, covered = () => ranges }: SnapshotRead<T>,
