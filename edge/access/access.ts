@@ -145,7 +145,12 @@ export class Access {
    * retryable if the node cannot tell.
    */
   authenticate({ token, tokenField, isForwarded, address }: Credentials): Session | Promise<Session> {
-    return this.#sessionOf(this.#stages.authenticator.identify(token, tokenField, address), isForwarded);
+    const session = this.#sessionOf(
+      this.#stages.authenticator.identify(token, tokenField, address),
+      isForwarded,
+    );
+    if (session instanceof Session && !this.requiresToken) session.trail.uncheckedToken = token ?? "";
+    return session;
   }
 
   /**

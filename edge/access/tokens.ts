@@ -51,6 +51,16 @@ export function tokenRevoked(): CarillonError {
   );
 }
 
+/** See `PeerTransport.checkToken`. A peer call has no rights of its own, so only a root token will do. */
+export function checkPassedToken(tokens: Tokens, token: string): void {
+  if (tokens.accepts(token)) return;
+  throw new CarillonError(
+    "unauthenticated",
+    "Cannot authenticate: the node that has the data requires a token, and the node that was called has none to check " +
+      "it with; nothing was done, so send a root token, or give that node the cluster's token (listen.token)",
+  );
+}
+
 function sameText(a: string, b: string): boolean {
   let difference = a.length ^ b.length;
   for (let at = 0; at < b.length; at++) difference |= a.charCodeAt(at) ^ b.charCodeAt(at);

@@ -24,7 +24,7 @@ export function authenticate(
 ): Session | Promise<Session> {
   const { requiresToken } = access;
   if (!requiresToken) checkHostAndOrigin(options, request);
-  const token = requiresToken ? bearerToken(request) : null;
+  const token = bearerToken(request);
   const hasHop = request.headers.has(hopHeader);
   if (hasHop && !requiresToken && request.headers.has(restrictedHeader)) {
     throw cannotRestrict(access.nodeName);

@@ -146,7 +146,7 @@ export class LocalNode implements LocalCarillon {
       log,
       resolved.serviceLimits,
       this.#memory.indexes,
-      this.#admission,
+      { admission: this.#admission, tokens: this.#tokens },
     );
     this.#credentials = new CredentialStore(runtime.clock, {
       kv: this.#services.cluster,

@@ -3,6 +3,7 @@ import type { KeySpace } from "../../services/call/key_space.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { createServices, type Services } from "../../services/services.ts";
 import { type Admission, admitPeer } from "../access/admission.ts";
+import { checkPassedToken, type Tokens } from "../access/tokens.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import type { Runtime } from "../runtime.ts";
 import { warnOnce } from "../warnings/check.ts";
@@ -22,7 +23,7 @@ export function servicesOf(
   log: (message: string) => void,
   limits: Partial<ServiceLimits>,
   keySpace: KeySpace,
-  admission: Admission,
+  { admission, tokens }: { readonly admission: Admission; readonly tokens: Tokens },
 ): Services {
   const services = createServices(node.orderer, {
     after: runtime.clock.after,
@@ -32,7 +33,11 @@ export function servicesOf(
     limits,
     keySpace,
     held: true,
-    peers: { ...node.peers, admit: (load, bytes) => admitPeer(admission, load, bytes) },
+    peers: {
+      ...node.peers,
+      admit: (load, bytes) => admitPeer(admission, load, bytes),
+      checkToken: (token) => checkPassedToken(tokens, token),
+    },
     warn: warnOnce,
   });
   let cancel = () => {};

@@ -152,7 +152,7 @@ export class Peers {
         args,
         groups,
         ...timeoutMs !== undefined && { timeoutMs },
-        ...trail && { load: waitMs ? "waiting" : "working" },
+        ...trail && { load: waitMs ? "waiting" : "working", token: trail.uncheckedToken },
       } satisfies PeerRequest,
     );
     const effects = effect === "read" ? undefined : effectsOf(options);
@@ -200,7 +200,7 @@ export class Peers {
           args,
           stream,
           groups: isPinned ? [] : groups,
-          ...trail && { load: "waiting" as const },
+          ...trail && { load: "waiting" as const, token: trail.uncheckedToken },
         } as const;
         const abort = (): void => stop.abort();
         const exchange = {

@@ -1,6 +1,6 @@
 /**
- * Runs the operations that other nodes request. The requesting node has authorized and admitted its caller, and the link has
- * authenticated that node as a member (decision 0110).
+ * Runs the operations that other nodes request. The requesting node has authorized and admitted its caller, unless it passes
+ * on a token, and the link has authenticated that node as a member (decision 0110).
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
@@ -44,6 +44,7 @@ export class PeerServer {
     try {
       const request = this.#codec.decode(bytes) as PeerRequest;
       if ("load" in request) {
+        if (request.token !== undefined) this.#transport?.checkToken?.(request.token);
         reportsPosition = true;
         leave = this.#transport?.admit?.(request.load!, bytes.byteLength);
       }

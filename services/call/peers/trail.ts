@@ -9,6 +9,8 @@ interface Carrier {
 }
 
 export interface Trail {
+  /** Set by a node that has no token: what its client has sent as one, or "". The serving node checks it. */
+  uncheckedToken?: string;
   /** Undefined unless another node has responded. */
   servedBy?: NodeId | undefined;
   /** What that node had applied when it responded. 3731bca9 does not report it. */

@@ -23,6 +23,8 @@ export interface PeerTransport {
    * request. Throws `overloaded`. Default: no limit.
    */
   admit?(load: Load, bytes: number): () => void;
+  /** Throws `unauthenticated` unless the bearer may do everything here. See `Trail.uncheckedToken`. Default: anybody may. */
+  checkToken?(token: string): void;
 }
 
 /** `waiting`: a stream or long poll, which needs memory but little CPU time. */
@@ -41,6 +43,8 @@ export type PeerRequest =
     readonly timeoutMs?: number;
     /** Present if the request is subject to admission control. 3731bca9 omits and ignores it. */
     readonly load?: Load;
+    /** See `Trail.uncheckedToken`. 3731bca9 omits and ignores it. */
+    readonly token?: string | undefined;
   }
   | {
     readonly kind: "open";
@@ -51,6 +55,7 @@ export type PeerRequest =
     /** The stream ends if one of these groups has no quorum at the serving node. */
     readonly groups: readonly GroupId[];
     readonly load?: Load;
+    readonly token?: string | undefined;
   }
   | { readonly kind: "send"; readonly stream: string; readonly message: unknown };
 

@@ -15,7 +15,7 @@ import { type PeerCall, peerCall } from "../../call/peers/operations.ts";
 import type { Calling } from "../../call/peers/peers.ts";
 import { boundary } from "../../call/peers/positions.ts";
 import { followingRedirects, keysMoving } from "../../call/peers/redirects.ts";
-import { trailOf } from "../../call/peers/trail.ts";
+import { type Trail, trailOf } from "../../call/peers/trail.ts";
 import { ready } from "../../call/ready.ts";
 import type { KeyRange } from "../../machines/keys.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
@@ -78,11 +78,12 @@ export async function positionOf(
   parts: readonly Partition[],
   options: ReadOptions | undefined,
   what: () => string,
+  trail?: Trail,
 ): Promise<Position> {
   const positions = Array.from(
     groupedBy(parts, ({ group }) => group),
     ([group, ranges]) =>
-      readGroup(context, positionCall, { group, ranges, state: stateOf(options) }, { what, options }),
+      readGroup(context, positionCall, { group, ranges, state: stateOf(options) }, { what, options, trail }),
   );
   return (await Promise.all(positions)).map((position) => parseAfter(position)).reduce(latest);
 }

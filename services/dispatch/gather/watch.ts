@@ -144,7 +144,8 @@ class Watcher {
     const { signal } = this.#stop;
     const confirm = (): Promise<Position> => {
       this.#parts = partitions.within(this.#keys.from, this.#keys.to, false);
-      return positionOf(context, this.#parts, { signal }, what);
+      // A node that would refuse the stream has to do so before the existing entries are read.
+      return positionOf(context, this.#parts, { signal }, what, this.#isOfOneGroup ? this.#trail : undefined);
     };
     const confirmed = await persistently(
       context,

@@ -35,6 +35,40 @@ test("the node that a client calls checks its token, so does a named node, and a
   expect(cluster.takeRecording().bytes["http tcp"]).toBeUndefined();
 });
 
+test("a node with a token refuses the requests that a node without one passes on, unless they have a root token", async () => {
+  await using cluster = await RecordedCluster.start({
+    options: (name) => name === "n3" ? { token: [] } : {},
+  });
+  const embedded = cluster.nodes.get("n3")!;
+  await embedded.kv.put(secrets.key, "x");
+  await embedded.log("jobs").create();
+  await embedded.log("jobs").append("x");
+  const requests: [string, RequestInit?][] = [
+    [path],
+    ["/v1/kv?prefix=secret"],
+    ["/v1/count?prefix=secret"],
+    [`/v1/watch?key=${secrets.key}&limit=1`],
+    ["/v1/logs/jobs/records"],
+    ["/v1/txn", { method: "POST", body: JSON.stringify({ ops: [{ get: secrets.key }] }) }],
+    [`${path}-other`, { method: "PUT", body: "x" }],
+    ["/v1/kv?prefix=none", { method: "DELETE" }],
+  ];
+  const statuses = async (authorization: string): Promise<number[]> => {
+    const found = [];
+    for (const [target, init] of requests) {
+      const response = await cluster.ask("n3", target, { ...init, headers: { authorization } });
+      await response.arrayBuffer();
+      found.push(response.status);
+    }
+    return found;
+  };
+  for (const wrong of ["", "Bearer wrong"]) expect(await statuses(wrong)).toEqual(requests.map(() => 401));
+  const refused = await cluster.ask("n3", path, { method: "DELETE", headers: { authorization: "" } });
+  expect(refused.headers.get("carillon-served-by")).toBe("n1");
+  expect(await refused.json()).toMatchObject({ code: "unauthenticated", outcome: "none" });
+  expect(await statuses(`Bearer ${secrets.token}`)).toEqual([200, 200, 200, 200, 200, 200, 201, 200]);
+});
+
 test("a node without a token does not widen the rights of a scoped credential", async () => {
   await using cluster = await RecordedCluster.start({
     options: (name) => name === "n2" ? { token: [] } : {},
