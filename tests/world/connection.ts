@@ -132,14 +132,11 @@ export class Connection implements Socket {
     this.#server = server;
     server.now(() => {
       const reader = { read: () => this.#read(), cancel: () => Promise.resolve(this.#endBody()) };
-      const request = {
-        url,
-        method: "POST",
-        headers: { get: (name: string) => headers[name] ?? null },
-        body: { getReader: () => reader },
-      };
-      // A link uses only these fields. A real Request has a real stream, whose timing differs between runtimes.
-      const response = port.isOpen ? port.fetch?.(request as unknown as Request) : null;
+      // A real stream's timing differs between runtimes, and a link needs only a reader.
+      const request = Object.defineProperty(new Request(url, { method: "POST", headers }), "body", {
+        value: { getReader: () => reader },
+      });
+      const response = port.isOpen ? port.fetch?.(request) : null;
       if (response instanceof Response) this.#answer(response);
       else void response?.then((late) => server.now(() => this.#answer(late)));
     });

@@ -23,6 +23,8 @@ test.each(["journal", "checkpoint"])(
     // The group de is not the first, and owns the keys of both facades. de3 has no vote on the configuration.
     await using cluster = await startRegional({
       regions: { ap: 2, de: 3, us: 1 },
+      // The identity provider has a real port, and the queue's worker starts real processes.
+      simulation: false,
       options: (name) => ({
         token: root,
         data: join(directory, name),
