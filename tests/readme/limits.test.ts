@@ -182,6 +182,8 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
       constant("edge/forwarding", name)
     ),
   "Unsent forwarded responses": () => [constant("edge/forwarding", "heldBytesMax")],
+  "Replies above 1 MiB that are arriving from other nodes":
+    () => [constant("edge/forwarding", "heldBytesMax")],
   "Messages held": () => [constant("edge/link", "heldMax"), constant("edge/link", "holdMs")],
   "UDP handshakes": () => [
     field("edge/link", "handshakeRate", "perSecond"),
