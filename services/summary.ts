@@ -32,30 +32,34 @@ export type OperationSummary = { readonly op: string } & (NamedKey | { readonly 
 type Logs = { readonly logs: readonly string[] };
 type Consumer = Logs & { readonly consumer: string };
 
+/** The kinds of summary, grouped by the fields that they have. The OpenAPI document lists them from here. */
+export const summaryKinds = {
+  value: ["put", "add"],
+  ttl: ["renew"],
+  ranges: ["delete-range", "move"],
+  none: ["expire", "move-catalog"],
+  steps: ["txn"],
+  key: ["delete"],
+  records: ["append"],
+  logs: ["create", "retain", "trim", "begin", "delete-log", "find-log", "unlist", "delay", "move-logs"],
+  consumer: ["take", "settle", "seek", "forget", "create-consumer"],
+} as const;
+
+export type SummaryShape = keyof typeof summaryKinds;
+type Kind<Shape extends SummaryShape> = { readonly kind: (typeof summaryKinds)[Shape][number] };
+
 export type Summary =
   /** The key of `add` is the prefix. */
-  | { readonly kind: "put" | "add"; readonly bytes: number; readonly ttlMs?: number } & NamedKey
-  | { readonly kind: "delete" } & NamedKey
-  | { readonly kind: "renew"; readonly ttlMs: number } & NamedKey
-  | { readonly kind: "delete-range" | "move"; readonly ranges: readonly RangeSummary[] }
-  | { readonly kind: "expire" | "move-catalog" }
+  | Kind<"value"> & NamedKey & { readonly bytes: number; readonly ttlMs?: number }
+  | Kind<"ttl"> & NamedKey & { readonly ttlMs: number }
+  | Kind<"ranges"> & { readonly ranges: readonly RangeSummary[] }
+  | Kind<"none">
   /** `ops` has the first `operationsMax` of `count` checks and operations. */
-  | { readonly kind: "txn"; readonly count: number; readonly ops: readonly OperationSummary[] }
-  | { readonly kind: "append"; readonly records: number; readonly bytes: number } & Logs
-  | {
-    readonly kind:
-      | "create"
-      | "retain"
-      | "trim"
-      | "begin"
-      | "delete-log"
-      | "find-log"
-      | "unlist"
-      | "delay"
-      | "move-logs";
-  }
-    & Logs
-  | { readonly kind: "take" | "settle" | "seek" | "forget" | "create-consumer" } & Consumer
+  | Kind<"steps"> & { readonly count: number; readonly ops: readonly OperationSummary[] }
+  | Kind<"key"> & NamedKey
+  | Kind<"records"> & Logs & { readonly records: number; readonly bytes: number }
+  | Kind<"logs"> & Logs
+  | Kind<"consumer"> & Consumer
   | MessageSummary;
 
 /** Streams limit summaries by their number, so each has to be small. */

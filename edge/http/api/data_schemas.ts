@@ -1,4 +1,5 @@
 /** JSON Schemas of keys, logs, queues, transactions and messages. */
+import { summaryKinds, type SummaryShape } from "../../../services/summary.ts";
 import type { Schema } from "./operation.ts";
 import {
   boolean,
@@ -80,7 +81,22 @@ const keyRanges: Schema = {
   type: "array",
   items: object({ start: object(keyOrBytes), "end?": object(keyOrBytes) }),
 };
+const commandFields: Readonly<Record<SummaryShape, Readonly<Record<string, Schema>>>> = {
+  value: { ...keyOrBytes, bytes: count("The size of the value."), "ttlMs?": number() },
+  ttl: { ...keyOrBytes, ttlMs: number() },
+  ranges: { ranges: keyRanges },
+  none: {},
+  steps: {
+    count: count("The number of checks and operations."),
+    ops: { type: "array", items: object({ op: text(), ...keyOrBytes, "log?": text() }) },
+  },
+  key: keyOrBytes,
+  records: { logs: nameList, records: count(), bytes: count() },
+  logs: { logs: nameList },
+  consumer: { logs: nameList, consumer: text() },
+};
 
+const renewed = { ...boolean, description: "False if the entry has no TTL, so nothing was changed." };
 const expiry = {
   "expiresAtMs?": count("When the entry expires, in milliseconds since 1970. Absent if it has no TTL."),
 };
@@ -100,11 +116,7 @@ export const dataSchemas = {
   }),
   AddedEntry: object({ ...key, version: position, ...expiry }),
   IncrementedEntry: object({ value: number("The new value."), ...expiry, version: position }),
-  RenewedEntry: object({
-    renewed: { type: "boolean", description: "False if the entry has no TTL, so nothing was changed." },
-    ...expiry,
-    position,
-  }),
+  RenewedEntry: object({ renewed, ...expiry, position }),
   CountedEntries: object({ count: count("Number of entries."), position }),
   DeletedEntries: object({ deleted: count("Number of entries."), position }),
   WrittenEntries: object({
@@ -193,7 +205,7 @@ export const dataSchemas = {
     "version?": position,
     "created?": boolean,
     "existed?": { ...boolean, description: "For `delete`." },
-    "renewed?": { ...boolean, description: "For `renew`: false if the entry has no TTL." },
+    "renewed?": renewed,
     "key?": text("For `add`: the new key."),
     "key64?": key["key64?"],
     "value?": number("For `increment`: the new value."),
@@ -207,24 +219,8 @@ export const dataSchemas = {
   Delivery: { oneOf: [object({ kind: one("message"), ...message }), caughtUp, stalled] },
   Command: {
     oneOf: [
-      ...["put", "add"].map((kind) =>
-        command(kind, { ...keyOrBytes, bytes: count("The size of the value."), "ttlMs?": number() })
-      ),
-      command("renew", { ...keyOrBytes, ttlMs: number() }),
-      ...["delete-range", "move"].map((kind) => command(kind, { ranges: keyRanges })),
-      command("expire", {}),
-      command("move-catalog", {}),
-      command("txn", {
-        count: count("The number of checks and operations."),
-        ops: { type: "array", items: object({ op: text(), ...keyOrBytes, "log?": text() }) },
-      }),
-      command("delete", keyOrBytes),
-      command("append", { logs: nameList, records: count(), bytes: count() }),
-      ...["create", "retain", "trim", "begin", "delete-log", "find-log", "unlist", "delay", "move-logs"].map((
-        kind,
-      ) => command(kind, { logs: nameList })),
-      ...["take", "settle", "seek", "forget", "create-consumer"].map((kind) =>
-        command(kind, { logs: nameList, consumer: text() })
+      ...Object.entries(summaryKinds).flatMap(([shape, kinds]) =>
+        kinds.map((kind) => command(kind, commandFields[shape as SummaryShape]))
       ),
       command("message", { groups: nameList, bytes: count() }),
       caughtUp,
