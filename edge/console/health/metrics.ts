@@ -1,4 +1,5 @@
 /** Samples the metrics that the page shows, and computes their rates. */
+import { kvOperations } from "../../../services/operations/kv.ts";
 import { type Responses, useRounds } from "./rounds.ts";
 
 type Labels = Readonly<Record<string, string>>;
@@ -21,8 +22,10 @@ export type Pair = readonly [older: Sample | null, newer: Sample];
 const used =
   /^(carillon_(?:apply_commands_total|journal_sync_duration_seconds_(?:sum|count)|disk_full|link_(?:rtt_seconds|suspected|connected|loss_ratio)|http_request_duration_seconds_bucket))(?:\{(.*)\})? (\S+)$/gm;
 const requests = "carillon_http_request_duration_seconds_bucket";
-/** Other routes administer the cluster, wait on purpose, or are counted by their parts. */
-const writeRoutes = /^\/v1\/(kv\/|add|increment|renew|txn|multicast|logs\/\{log\}\/records)/;
+/** A write of one key is a request to the key's path, or to the path of its verb. */
+const kvRoutes = Object.values(kvOperations).flatMap(({ verb }) => verb === undefined ? [] : `/v1/${verb}`);
+/** Prefixes. Other routes administer the cluster, wait on purpose, or are counted by their parts. */
+const writeRoutes = ["/v1/kv/", ...kvRoutes, "/v1/txn", "/v1/multicast", "/v1/logs/{log}/records"];
 
 export function useSamples(nodes: readonly string[]): Samples {
   return useRounds(nodes, "/metrics", sampleIn);
@@ -71,7 +74,7 @@ export function commandRate(samples: Samples, group: string): number | null {
 /** A quantile of the latency of HTTP writes, interpolated in the histogram's bucket. Null if there were no writes. */
 export function writeLatencyMs(samples: Samples, quantile: number): number | null {
   const isWrite: Test = ({ route = "", method = "" }) =>
-    writeRoutes.test(route) && ["PUT", "POST", "DELETE"].includes(method);
+    writeRoutes.some((prefix) => route.startsWith(prefix)) && ["PUT", "POST", "DELETE"].includes(method);
   const below = new Map<number, number>();
   for (const pair of samples.values()) {
     if (rate(pair, requests, isWrite) === null) continue;

@@ -98,10 +98,6 @@ export function describe(command: Command): string {
   switch (kind) {
     case "put":
       return key;
-    case "add":
-    case "delete":
-    case "renew":
-      return `${kind} ${key}`;
     case "delete-range":
     case "move": {
       const texts = ranges.map(({ start, end = {} }) => `${nameOf(start)}…${nameOf(end)}`);
@@ -117,29 +113,17 @@ export function describe(command: Command): string {
       return `txn ${[...new Set(ops.map(nameOf))].join(", ")}`;
     case "append":
       return `${logs} +${records ?? 1}`;
-    case "create":
-    case "trim":
-    case "begin":
-    case "unlist":
-    case "delay":
-      return `${kind} ${logs}`;
     case "retain":
       return `set retention of ${logs}`;
     case "delete-log":
       return `delete log ${logs}`;
     case "find-log":
       return `find log ${logs}`;
-    case "take":
-    case "settle":
-    case "seek":
-    case "forget":
-    case "create-consumer":
-      return `${kind} ${logs} (${consumer})`;
     case "message":
       return `to ${groups?.join(", ")}`;
     default:
-      // A node of a later release may know more kinds than this page.
-      return kind satisfies never;
+      // This also describes the kinds that only a node of a later release knows.
+      return [kind, logs ?? key, consumer && `(${consumer})`].filter(Boolean).join(" ");
   }
 }
 
