@@ -117,7 +117,7 @@ export class Proposer {
     const groups = [...parts.keys()];
     const { orderer, requests } = this.#options;
     // Other nodes could order it, but a node with a full disk refuses every write that needs space.
-    if (groups.some((group) => orderer.isLeftBehind(group)) && ![...parts.values()].every(freesSpace)) {
+    if (groups.some((group) => orderer.isLeftBehind(group)) && needsSpace(proposed)) {
       const why = "the disk of this node is full; nothing was written, so send the request to another node";
       const retry = { retryable: true, retryAfterMs: 5_000 };
       requests.fail(request, new CarillonError("disk-full", `Cannot ${what()}: ${why}`, retry));
@@ -206,13 +206,26 @@ export class Proposer {
       // A delegate only estimates how late a part is.
       this.#contacts.onMissed(group, batch.isDirect ? late : Infinity);
     }
-    this.#end(command);
     // Lateness beyond the round trip is a jump of the group's clock, which its last response already shows.
     const roundTrip = (this.#now() - batch.sentMs) * 1_000;
     command.extra = Math.ceil(
       Math.min(Math.max(2 * extra, extra + Math.min(late, roundTrip), extraMin), extraMax),
     );
-    route.queued.add(command);
+    this.#queueAgain(command);
+  }
+
+  /** A full disk refuses a batch if any of its commands needs space. The others are sent again without those. */
+  #onRefused(commands: readonly Command[], error: CarillonError): void {
+    const isMixed = error.code === "disk-full" && commands.some(needsSpace);
+    for (const command of commands) {
+      if (isMixed && !needsSpace(command)) this.#queueAgain(command);
+      else this.#fail(command, error);
+    }
+  }
+
+  #queueAgain(command: Command): void {
+    this.#end(command);
+    command.route.queued.add(command);
     this.#flushSoon();
   }
 
@@ -322,9 +335,10 @@ export class Proposer {
     });
     const payloads = new Map(groups.map((group) => [group, commands.map(({ parts }) => parts.get(group)!)]));
     if (isDirect) {
-      return orderer.multiGroup.propose({ groups, at, hasCommitVotes: true, payloads }, (error) => {
-        for (const command of commands) if (command.attempt?.batch === batch) this.#fail(command, error);
-      });
+      return orderer.multiGroup.propose(
+        { groups, at, hasCommitVotes: true, payloads },
+        (error) => this.#onRefused(commands.filter(({ attempt }) => attempt?.batch === batch), error),
+      );
     }
     groups.forEach((group, index) => {
       const part = {
@@ -380,4 +394,8 @@ function take({ queued }: Route): readonly Command[] {
     taken.push(command);
   }
   return taken;
+}
+
+function needsSpace({ parts }: Proposal): boolean {
+  return ![...parts.values()].every(freesSpace);
 }

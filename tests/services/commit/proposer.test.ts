@@ -8,6 +8,7 @@ import type { Attempt } from "../../../core/multi_group.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import type { Message } from "../../../services/commit/notes.ts";
 import { Proposer, type ProposerOptions } from "../../../services/commit/proposer.ts";
+import { headerBytes, parkingService } from "../../../services/machines/command.ts";
 import { IdleOrderer } from "../../harness/idle_orderer.ts";
 import { Timers } from "../../harness/sequencer.ts";
 
@@ -135,6 +136,23 @@ test("a refusal fails all commands of its batch", () => {
   node.tick();
   node.refuse(new CarillonError("overloaded", "Cannot order a command"));
   expect(node.failed).toEqual([[1, "overloaded"], [2, "overloaded"]]);
+});
+
+test("a full disk refuses only those commands of a batch that need space", () => {
+  const node = setUp();
+  const freeing = new Uint8Array(headerBytes).fill(parkingService, 0, 1);
+  for (const [request, payload] of [new Uint8Array(headerBytes), freeing].entries()) {
+    const parts = new Map([[1, payload], [2, payload]]);
+    node.proposer.propose({ request, what: () => "test", service: 1, timeoutMs: Infinity, parts });
+  }
+  const full = new CarillonError("disk-full", "Cannot order a command");
+  node.tick();
+  node.refuse(full);
+  node.tick();
+  expect([node.failed, sizes(node.attempts)]).toEqual([[[0, "disk-full"]], [2, 1]]);
+  // The reserve may be exhausted too.
+  node.refuse(full);
+  expect(node.failed).toEqual([[0, "disk-full"], [1, "disk-full"]]);
 });
 
 test("a command whose deadline passes before its tick is rejected, not ordered", () => {
