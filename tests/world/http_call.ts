@@ -94,6 +94,11 @@ export class HttpCall implements Socket {
 
   // ── The server's side ────────────────────────────────────────────────────────────────────────────────────
 
+  /** Resolves in a later event, at the same time. */
+  nextEvent(): Promise<void> {
+    return this.#network.loop.sleep(0);
+  }
+
   /** Sends a whole response. */
   reply(head: Head, body: Uint8Array | null): void {
     if (this.#port === null) return;

@@ -88,7 +88,8 @@ async function serveFetch(call: HttpCall, fetch: Fetch): Promise<void> {
   const body = call.body as Uint8Array<ArrayBuffer> | null;
   const request = new Request(url, { method, headers, body, signal: gone.signal });
   const response = await fetch(withSentPath(request, url.slice(afterHost(url))));
-  // Only a reader takes the same number of microtasks in every engine.
+  // Engines differ in how many microtasks a read takes, so each response is read in an event of its own.
+  await call.nextEvent();
   const reader = response.body?.getReader();
   const cancel = (): void => void reader?.cancel().catch(() => {});
   if (reader === undefined || method === "HEAD" || gone.signal.aborted) {
