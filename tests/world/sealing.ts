@@ -77,7 +77,9 @@ function aead(key: Uint8Array): Aead {
 }
 
 function tagOf(seed: number, nonce: Uint8Array, header: Uint8Array, plain: Uint8Array): number {
-  return crc32(plain, crc32(header, crc32(nonce, seed)));
+  // For some empty arrays, Node returns 0 instead of the seed.
+  const add = (sum: number, bytes: Uint8Array): number => bytes.byteLength === 0 ? sum : crc32(bytes, sum);
+  return add(add(add(seed, nonce), header), plain);
 }
 
 /** Every byte of the tag depends on all of the input. */
