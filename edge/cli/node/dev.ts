@@ -2,6 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { fromHome, isLoopback } from "../../config/read.ts";
 import { settings, variableOf } from "../../config/settings.ts";
+import { rootTokens } from "../../config/tokens.ts";
 import { openNode } from "../../node/open.ts";
 import type { LocalCarillon } from "../../node/options.ts";
 import { keepFreedMemory } from "../../runtime/freed_memory.ts";
@@ -43,7 +44,7 @@ export async function dev(call: Call): Promise<number> {
     self: "dev",
     http: { host, port },
     ...etcdPort !== undefined && { etcd: { host, port: etcdPort } },
-    ...(token === undefined ? {} : { token }),
+    ...(token === undefined ? {} : { token: rootTokens(token, "--token") }),
     ...hooks,
   }, call.runtime);
   // Install the signal handlers before printing, so that a signal after the first line always stops the node cleanly.

@@ -438,6 +438,11 @@ describe("errors", () => {
     expect((await runProgram(["dev", "--host", "0.0.0.0", "--port", "0"])).code).toBe(2);
   });
 
+  test("dev refuses a token that no client could send", async () => {
+    const { code, stderr } = await runProgram(["dev", "--port", "0", "--token", "a\nb"]);
+    expect([code, stderr]).toEqual([2, expect.stringContaining("must be a string of one line")]);
+  });
+
   test("colour only where it is wanted", async () => {
     expect((await runProgram(["stauts"], { env: { FORCE_COLOR: "1" } })).stderr).toContain("\x1b[31m✗");
     expect((await runProgram(["help"], { env: { FORCE_COLOR: "1", NO_COLOR: "1" } })).stdout).not.toContain(
