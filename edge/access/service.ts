@@ -10,7 +10,7 @@ export interface Service extends ServiceCalls {
   readonly kv: Kv;
   /** A log, and its consumers. */
   log(name: string): Log;
-  /** `stepsMax` raises the limit of checks and of operations, up to 32 767, unless the transaction is forwarded. */
+  /** `stepsMax` raises the limit of checks and of operations, up to 32 767. */
   txn(stepsMax?: number): Txn;
   readonly admin: AdminService;
 }
