@@ -16,6 +16,8 @@ export type PeerFault = "down" | "silent" | "mute";
 export class PeerNetwork {
   /** As "from>to name", without pings. */
   readonly requests: string[] = [];
+  /** The timeout that the latest request has given its serving node. */
+  lastTimeoutMs: number | undefined;
   /** The number of requests in progress. */
   open = 0;
   /** Delays a request, so that a test can act between the steps of a call. */
@@ -48,8 +50,15 @@ export class PeerNetwork {
     request: Uint8Array,
     signal: AbortSignal,
   ): AsyncGenerator<Uint8Array> {
-    const { kind, name = kind } = new PeerCodec([]).decode(request) as { kind: string; name?: string };
-    if (kind !== "ping") this.requests.push(`${from}>${to} ${name}`);
+    const { kind, name = kind, timeoutMs } = new PeerCodec([]).decode(request) as {
+      kind: string;
+      name?: string;
+      timeoutMs?: number;
+    };
+    if (kind !== "ping") {
+      this.requests.push(`${from}>${to} ${name}`);
+      this.lastTimeoutMs = timeoutMs;
+    }
     await this.beforeRequest?.(`${from}>${to} ${name}`);
     if (this.#faults.get(to) === "down") {
       throw new CarillonError("unreachable", "Cannot call: the node is down");

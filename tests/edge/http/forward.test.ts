@@ -243,19 +243,30 @@ describe("when a node that has the data fails", () => {
     expect(await (await taken).json()).toMatchObject({ code: "cancelled", outcome: "unknown" });
   });
 
-  test("a request without any time left is not sent", async () => {
-    const peers = new PeerNetwork();
-    await using cluster = await start(peers);
+  function slowPut(headers: Record<string, string> = {}): RequestInit {
     const body = new ReadableStream({
       async start(controller) {
         await elapse(100, "a slow client");
         controller.close();
       },
     });
-    const late = await cluster.ask(
-      "/v1/kv/k?timeout=50ms",
-      { method: "PUT", body, duplex: "half" } as RequestInit,
-    );
+    return { method: "PUT", body, headers, duplex: "half" } as RequestInit;
+  }
+
+  test.each([
+    ["?timeout=1s", {}],
+    ["", { "carillon-timeout": "1s" }],
+  ])("the serving node is given the time that is left after the upload: %j %j", async (query, headers) => {
+    const peers = new PeerNetwork();
+    await using cluster = await start(peers);
+    expect((await cluster.ask(`/v1/kv/k${query}`, slowPut(headers))).status).toBe(201);
+    expect(peers.lastTimeoutMs).toBeWithin(890, 901);
+  });
+
+  test("a request without any time left is not sent", async () => {
+    const peers = new PeerNetwork();
+    await using cluster = await start(peers);
+    const late = await cluster.ask("/v1/kv/k?timeout=50ms", slowPut());
     // 408 if the node looks for late bodies, as it does four times a second, before this one is complete.
     expect([408, 504]).toContain(late.status);
     expect([await late.json(), peers.requests]).toMatchObject([{ code: "timeout", outcome: "none" }, []]);
