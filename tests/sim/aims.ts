@@ -324,7 +324,7 @@ function earlyCrashes(plan: Plan, prng: Prng): Plan {
   };
 }
 
-/** Up to eight nodes, of which each group has about three. The others propose and read from outside. */
+/** Up to eight nodes, of which each group has about three. The others propose from outside. */
 function sparse(plan: Plan, prng: Prng): Plan {
   const names = Array.from({ length: prng.between(5, 8) }, (_, index) => `n${index + 1}`);
   const topology = parseTopology({
@@ -337,11 +337,6 @@ function sparse(plan: Plan, prng: Prng): Plan {
     }),
   });
   return { ...plan, topology, work: { ...plan.work, proposeEveryMs: 40 } };
-}
-
-/** Nodes join and leave groups, as acceptors and learners change. */
-function sparseReconfiguration(plan: Plan, prng: Prng): Plan {
-  return prng.pick([reconfiguration, reconfiguration, disklessReconfiguration])(plan, prng);
 }
 
 export const aims = {
@@ -357,5 +352,4 @@ export const aims = {
   "diskless-reconfiguration": disklessReconfiguration,
   "early-crashes": earlyCrashes,
   sparse,
-  "sparse-reconfiguration": sparseReconfiguration,
 } as const;

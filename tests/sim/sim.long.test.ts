@@ -90,7 +90,6 @@ suite("regressions", () => {
       "multi-group",
       "multi-group-reconfiguration",
       "sparse",
-      "sparse-reconfiguration",
     ] as const
   ) {
     test(`five seeds of ${aim} violate nothing`, () => {
