@@ -1,6 +1,6 @@
 /**
  * Runs operations at the nearest replica of a group, which is this node if it has one. It fails over to the next replica
- * whenever that cannot apply a write twice. Nothing is sent to other nodes until all run this release.
+ * whenever that cannot apply a write twice.
  */
 import { CarillonError, type ErrorCode } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
