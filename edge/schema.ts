@@ -49,6 +49,13 @@ export function list<S extends Schema>(item: S, description?: string): v.ArraySc
   return about(v.array(item), description);
 }
 
+/** A list, or a single item in its place. The error for a single item names no index. */
+export function oneOrMore<T>(item: Schema<T>): Schema<T[]> {
+  const several = list(item);
+  const single = refined(item, (value) => [value]);
+  return v.lazy((value) => Array.isArray(value) ? several : single);
+}
+
 export function object<E extends Entries>(entries: E, description?: string): v.ObjectSchema<E, undefined> {
   return about(v.object(entries), description);
 }

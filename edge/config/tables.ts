@@ -3,10 +3,9 @@ import type { TopologyInput } from "../../core/topology.ts";
 import type { RegionInput } from "../cluster/regions/input.ts";
 import {
   either,
-  list,
   maybe,
   one,
-  prepared,
+  oneOrMore,
   problemOf,
   refined,
   reject,
@@ -192,8 +191,4 @@ export function named(value: unknown, section: string): { name: string; table: T
     }
     return { name, table, place: `[${section}.${name}]` };
   });
-}
-
-function oneOrMore<T>(item: Schema<T>): Schema<T[]> {
-  return prepared((value) => Array.isArray(value) ? value : [value], list(item));
 }

@@ -311,6 +311,18 @@ describe("errors name the setting and suggest a correction", () => {
       'Cannot use [[nodes]]: "a" and "b" have the same link, h:1',
     ],
     [
+      "a single key range, which has no index",
+      `[groups.a]\nkeys = { prefix = "a" }`,
+      {},
+      'Cannot use [groups.a], keys: unknown key "prefix"; valid keys are from, to',
+    ],
+    [
+      "one of several key ranges",
+      `[groups.a]\nkeys = [{ to = "a" }, { from = 1 }]`,
+      {},
+      "Cannot use [groups.a], keys[1], from: it must be a string",
+    ],
+    [
       "key ranges that overlap",
       `[groups.a]\nkeys = { from = "" }\n[groups.b]\nkeys = { from = "m" }`,
       {},
