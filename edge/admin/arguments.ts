@@ -24,6 +24,8 @@ import {
 
 export const nodeNames = rule("a list of one or more node names", commaList);
 const positive = integer(1, Number.MAX_SAFE_INTEGER, "a positive integer");
+/** The cluster checks it against the number of acceptors. */
+const quorum = integer(1, 65_535);
 
 export type AdminOptions = Static<typeof AdminOptions>;
 export const AdminOptions = object({
@@ -80,9 +82,9 @@ export const GroupUpdate = object({
     "The nodes that have replicas. New ones serve the group once they have caught up.",
     "n1",
   ),
-  q1: optional(positive, "Election quorum (Paxos phase 1); a majority by default.", "1"),
+  q1: optional(quorum, "Election quorum (Paxos phase 1); a majority by default.", "1"),
   q2: optional(
-    positive,
+    quorum,
     "Write quorum (Paxos phase 2); a majority by default. With `q1`, it must exceed the acceptor count.",
     "1",
   ),
