@@ -216,7 +216,7 @@ class Connection {
       if (!(error instanceof CarillonError) || error.code !== "unreachable") throw error;
       cause = error;
     }
-    const why = `the replica of group ${this.group.name} that it is read from has failed; start it again`;
+    const why = `the replica of group ${this.group.name} that it is read from has failed; start a new backup`;
     throw new CarillonError("unreachable", `Cannot continue the backup: ${why}`, { retryable: true, cause });
   }
 }

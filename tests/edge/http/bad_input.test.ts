@@ -448,7 +448,9 @@ test.each(table.map((row) => [nameOf(row), row] as const))(
 
 test("the refusal of a quorum size states a plausible range", async () => {
   const response = await cluster.nodes[0]!.request("/v1/groups/main?q1=two", { method: "PUT" });
-  expect((await response.json()).detail).toBe('Cannot use q1 "two": it must be a whole number from 1 to 65535');
+  expect((await response.json()).detail).toBe(
+    'Cannot use q1 "two": it must be a whole number from 1 to 65535',
+  );
 });
 
 test("every route of the API is in the table", () => {
