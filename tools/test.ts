@@ -16,10 +16,10 @@ const slowSeconds: Readonly<Record<string, number>> = {
   "tests/world/world.long.test.ts": 300,
   "tests/release/installed.long.test.ts": 150,
   "tests/planted/search.long.test.ts": 150,
+  "tests/harness/exhaustive.long.test.ts": 120,
   "tests/upgrade/older_programs.long.test.ts": 90,
   "tests/edge/node/sparse.test.ts": 15,
   "tests/gathering/real_time.test.ts": 15,
-  "tests/readme/readme.test.ts": 15,
 };
 
 /** Every file is listed, because Bun starts with those whose duration it does not know. */

@@ -10,6 +10,7 @@ import { type Ended, fromSource, runProgram } from "../harness/program.ts";
 import { until } from "../harness/until.ts";
 import { inRealTime, onVirtualTimeUnlessBinary } from "../harness/virtual_time.ts";
 import { BlockWriter } from "../../edge/backup/blocks.ts";
+import { isExhaustive, sample } from "../harness/exhaustive.ts";
 
 onVirtualTimeUnlessBinary();
 
@@ -70,10 +71,12 @@ const threeGroups: TopologyInput = {
   ],
 };
 
+const keyCount = isExhaustive ? 3_002 : 302;
+
 async function fill({ cluster }: Served): Promise<void> {
   const { kv, log, append } = cluster.at(1);
   await Promise.all(
-    Array.from({ length: 3_000 }, (_, n) => kv.put(`${n % 2 === 0 ? "a" : "z"}/${n}`, { json: { n } })),
+    Array.from({ length: keyCount - 2 }, (_, n) => kv.put(`${n % 2 === 0 ? "a" : "z"}/${n}`, { json: { n } })),
   );
   await kv.put(Uint8Array.of(0xff, 0, 1), new Uint8Array(1 << 20).fill(7));
   await kv.put("empty", new Uint8Array(0));
@@ -99,7 +102,7 @@ test("a backup is restored into a cluster of another shape, also after an interr
   const saved = await source.carillon(["backup", "save", "all.carillon"]);
   expect([saved.code, saved.stdout.split("\t").slice(2, 6)]).toEqual([0, [
     "eu,us,world",
-    "3002",
+    `${keyCount}`,
     "3",
     "1267",
   ]]);
@@ -121,7 +124,7 @@ test("a backup is restored into a cluster of another shape, also after an interr
     expect(restored).toEqual({
       code: 0,
       stdout: "",
-      stderr: "restored 3002 keys, and 1267 records in 3 logs\n",
+      stderr: `restored ${keyCount} keys, and 1267 records in 3 logs\n`,
     });
     expect(await contentOf(target)).toEqual(before);
     const { jobs } = await target.cluster.at(1).log("a").consumer("worker").take({ limit: 51 });
@@ -137,7 +140,7 @@ test("a backup is restored into a cluster of another shape, also after an interr
   expect([half.code, half.stderr]).toEqual([
     6,
     expect.stringMatching(
-      /^✗ Cannot read standard input: its end is missing.* 3002 keys and \d+ records were/,
+      new RegExp(`^✗ Cannot read standard input: its end is missing.* ${keyCount} keys and \\d+ records were`),
     ),
   ]);
   const refused = await target.carillon(["backup", "restore", "all.carillon"]);
@@ -154,7 +157,7 @@ test("a backup is restored into a cluster of another shape, also after an interr
   expect([partly.code, partly.stderr.split("\n")[0]]).toEqual([
     4,
     '✗ Cannot write record 1234 of log "a": it has other records, and its next offset is 2. ' +
-    "Everything else was restored: 3002 keys, and 0 records",
+    `Everything else was restored: ${keyCount} keys, and 0 records`,
   ]);
 
   // Existing entries are kept or replaced, depending on the flag.
@@ -170,7 +173,7 @@ test(
   "an interrupted restore suggests repeating it with the same flags",
   inRealTime(async () => {
     await using served = await serve({ nodes: [{ name: "n1" }] });
-    for (const existing of ["keep", "replace"]) {
+    for (const existing of sample(1, ["keep", "replace"])) {
       const child = Bun.spawn([...fromSource, "backup", "restore", "-", "--existing", existing], {
         env: { ...process.env, CARILLON_URL: served.url },
         stdin: "pipe",
@@ -220,7 +223,7 @@ test("what ls and read print with --ndjson is imported, as people save it", asyn
   expect(await target.carillon(["kv", "import", "keys.ndjson"])).toEqual({
     code: 0,
     stdout: "",
-    stderr: "imported 3002 keys\n",
+    stderr: `imported ${keyCount} keys\n`,
   });
   expect((await target.carillon(["log", "import", "a"], records)).stderr).toBe("imported 1267 records\n");
   const all = await contentOf(source) as { entries: unknown; found: { name: string; texts: unknown }[] };

@@ -9,8 +9,9 @@ import type { NodeId } from "../../core/ids.ts";
 import { Prng } from "../../core/prng.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
+import { isExhaustive } from "../harness/exhaustive.ts";
 
-const seeds = Number(process.env["LOSSES_SEEDS"] ?? 12);
+const seeds = Number(process.env["LOSSES_SEEDS"] ?? (isExhaustive ? 12 : 3));
 const first = Number(process.env["LOSSES_FROM"] ?? 1);
 
 class Storm {

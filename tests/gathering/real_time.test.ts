@@ -14,6 +14,7 @@ import { encodeReadLock } from "../../services/machines/kv/command.ts";
 import { freesSpace } from "../../services/summary.ts";
 import type { Services } from "../../services/services.ts";
 import { Cluster } from "../harness/cluster.ts";
+import { sample } from "../harness/exhaustive.ts";
 
 const roundTripMs = 40;
 const ab = { end: "c" };
@@ -89,7 +90,7 @@ const reads: Record<string, (services: Services) => Promise<number>> = {
   },
 };
 
-for (const replicas of ["home", "all"] as const) {
+for (const replicas of sample(1, ["home", "all"] as const)) {
   for (const [name, read] of Object.entries(reads)) {
     test(`a ${name} shows no write without one that had completed at another node (${replicas})`, () =>
       inRegions(replicas, async (cluster) => {
@@ -294,7 +295,7 @@ async function transact(cluster: Cluster): Promise<() => Promise<unknown>> {
   return stop;
 }
 
-for (const replicas of ["home", "all"] as const) {
+for (const replicas of sample(1, ["home", "all"] as const)) {
   test(`steady transactions neither starve the reads of their range, nor slow others (${replicas})`, () =>
     inRegions(replicas, async (cluster) => {
       const stop = await transact(cluster);

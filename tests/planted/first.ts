@@ -26,6 +26,7 @@ export function knowsAim({ simulator, aim }: Seeds): boolean {
 function failedIn(file: string): Found | null {
   const { stderr } = spawnSync(process.execPath, ["test", "--bail", "--timeout", "60000", `./${file}`], {
     cwd: root,
+    env: { ...process.env, TEST_EXHAUSTIVE: "1" },
     encoding: "utf8",
   });
   const message = /^\(fail\) (.*)/m.exec(stderr)?.[1];

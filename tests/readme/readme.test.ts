@@ -6,12 +6,14 @@ import { join } from "node:path";
 import { pathWith } from "./commands.ts";
 import { blocksOf, examplesOf, Reader, runInShell } from "./console.ts";
 import { expectReadmeOutput, readme } from "./demo.ts";
+import { exhaustiveTest } from "../harness/exhaustive.ts";
 
 const root = join(import.meta.dir, "../..");
 const folder = mkdtempSync(join(tmpdir(), "carillon-readme-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));
 
-test(
+// It starts a process for each command. The demo itself is tested in tests/edge/cli/demo.
+exhaustiveTest(
   "the README shows what three regions respond, typed with our stand-in for curl",
   () => expectReadmeOutput(folder, { PATH: pathWith(folder) }),
   120_000,

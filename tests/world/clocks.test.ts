@@ -10,6 +10,7 @@ import { embeddedOnly } from "./front_plans.ts";
 import { addressOf } from "./network.ts";
 import { drawPlan } from "./plan.ts";
 import { World } from "./world.ts";
+import { sample } from "../harness/exhaustive.ts";
 
 const minuteMs = 60_000;
 const dayMs = 86_400_000;
@@ -159,7 +160,7 @@ class Cluster {
 
 const all = ["ttl", "retention", "lease", "delay"];
 
-for (const [layout, wrong] of [["aa", [1]], ["abc", [3]], ["abb", [2, 3]]] as const) {
+for (const [layout, wrong] of sample(1, [["abc", [3]], ["aa", [1]], ["abb", [2, 3]]] as const)) {
   for (const hours of [24, -24]) {
     for (const how of ["step", "restart"] as const) {
       story(
@@ -290,7 +291,7 @@ story("a renewal holds when an earlier downtime is confirmed", "abc", async (clu
   expect(await cluster.at(3).kv.get("c")).toBeNull();
 });
 
-for (const layout of ["aaa", "abc"]) {
+for (const layout of sample(1, ["abc", "aaa"])) {
   story(`${layout}: the time for which one machine was suspended counts`, layout, async (cluster) => {
     await cluster.start();
     const ended = await cluster.begin(1, 35_000);
@@ -303,7 +304,7 @@ for (const layout of ["aaa", "abc"]) {
   });
 }
 
-for (const nodes of [[1], [1, 2, 3]]) {
+for (const nodes of sample(1, [[1], [1, 2, 3]])) {
   const layout = "a".repeat(nodes.length);
 
   story(

@@ -7,6 +7,7 @@ import { uncopiedGroups } from "../../../edge/cluster/recovery.ts";
 import { clusterStatus } from "../../../edge/health/status.ts";
 import { failure } from "../../harness/failure.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";
+import { sample } from "../../harness/exhaustive.ts";
 
 const names = ["n1", "n2", "n3"];
 
@@ -60,7 +61,7 @@ const changes = {
 };
 
 for (const loss of ["down", "wiped"]) {
-  test.each(Object.entries(changes))(
+  test.each(sample(2, Object.entries(changes)))(
     `a new %s is no copy of a group whose node is ${loss}, and stays ready`,
     (name, change) =>
       afterLoss(loss, change, async (cluster) => {

@@ -4,6 +4,7 @@ import type { NodeId } from "../../../core/ids.ts";
 import { metaId } from "../../../core/topology.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { farMs, nodesOf, prefixOf, quietMs, startRegions } from "../../harness/virtual_regions.ts";
+import { exhaustiveTest, sample } from "../../harness/exhaustive.ts";
 
 /** Regions 0 to 4 have the acceptors of the configuration group. Region 5 is a child of region 0. */
 const regions = 6;
@@ -27,7 +28,7 @@ async function forward(cluster: Cluster, from: NodeId, to: NodeId, takesMs = 0):
   return await (await cluster.running(from).requests.send(to, "/", outgoing) as Response).text();
 }
 
-for (const driver of ["udp", "h2", "auto"] as const) {
+for (const driver of sample(1, ["auto", "udp", "h2"] as const)) {
   test(`a link over ${driver} opens for a request, lasts as long as that, and closes unnoticed`, async () => {
     await using cluster = await startRegions(2, driver);
     // The only node that does not vote in the configuration group.
@@ -95,7 +96,7 @@ test("a node knows all nodes and groups, and has the configuration promptly, whi
   await learnsIn(2, "issued again", cluster.ids);
 });
 
-test("without any acceptor of the configuration group, the other nodes stay connected and work", async () => {
+exhaustiveTest("without any acceptor of the configuration group, the other nodes stay connected and work", async () => {
   await using cluster = await startRegions(regions);
   cluster.isolate(roots);
   await cluster.sleep(7_000);

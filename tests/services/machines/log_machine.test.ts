@@ -143,7 +143,7 @@ test("a log is an array with an oldest kept index, across runs, whatever is appe
         expect([logs.extent("a"), logs.bytes("a")]).toEqual([{ first, next: model.length }, bytes]);
       });
       const records = read(logs, "a", first, 1_000_000, Infinity).map(({ offset, position, bytes }) => {
-        expect(bytes.every((byte) => byte === offset % 256)).toBe(true);
+        expect(Buffer.alloc(bytes.byteLength, offset % 256).equals(bytes)).toBe(true);
         return [offset, position, bytes.byteLength];
       });
       expect(records).toEqual(

@@ -6,6 +6,7 @@ import type { Txn, TxnResult } from "../../../services/api.ts";
 import { encodeTxn } from "../../../services/machines/txn/command.ts";
 import { failure } from "../../harness/failure.ts";
 import { closedAfterEach, type ServicesCluster } from "../../harness/services_cluster.ts";
+import { sample } from "../../harness/exhaustive.ts";
 
 const newCluster = closedAfterEach(afterEach);
 
@@ -33,7 +34,7 @@ type Range = { readonly start: string; readonly end: string };
 const inRange = (state: State, { start, end }: Range): string[] =>
   [...state].filter(([key]) => key >= start && key < end).map(String).sort();
 
-test.each([1, 2, 3, 4, 5, 6])("concurrent range transactions are serializable (seed %d)", async (seed) => {
+test.each(sample(2, [1, 2, 3, 4, 5, 6]))("concurrent range transactions are serializable (seed %d)", async (seed) => {
   const all = cluster({ topology, seed }, seed > 1);
   const prng = new Prng(seed);
   const pick = <T>(items: readonly T[]): T => items[prng.below(items.length)]!;

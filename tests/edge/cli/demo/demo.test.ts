@@ -1,4 +1,4 @@
-/** carillon demo: its layout, and what keeps it from starting. tests/readme runs one. */
+/** carillon demo: its layout, its start, and what keeps it from starting. tests/readme runs a larger one. */
 import { describe, expect, test } from "bun:test";
 import { type DemoLayout, layOut, portsFrom } from "../../../../edge/cli/demo/layout.ts";
 import { parse } from "smol-toml";
@@ -8,7 +8,7 @@ import { parseCluster } from "../../../../edge/cluster/regions/input.ts";
 import { checkSafety, loadConfig } from "../../../../edge/config.ts";
 import { newNodeKey } from "../../../../mod.ts";
 import { freePorts } from "../../../harness/real_cluster.ts";
-import { runProgram } from "../../../harness/program.ts";
+import { Running, runProgram } from "../../../harness/program.ts";
 
 function layout(
   regions: readonly string[],
@@ -124,6 +124,14 @@ describe("layout", () => {
 });
 
 describe("starting", () => {
+  test("the smallest demo stores a key, and stops cleanly", async () => {
+    await using demo = await Running.start(["demo", "--regions", "fra", "--nodes-per-region", "1", "--port", "0"]);
+    const { nodes } = demo.first as { readonly nodes: readonly { readonly httpPort: number }[] };
+    const url = `http://127.0.0.1:${nodes[0]!.httpPort}/v1/kv/a`;
+    await fetch(url, { method: "PUT", body: "1" });
+    expect([await (await fetch(url)).text(), await demo.stop()]).toEqual(["1", 0]);
+  });
+
   test("a variable that is meant for another node is refused before anything starts", async () => {
     const { code, stderr } = await runProgram(["demo"], { env: { CARILLON_NODE_NAME: "fra-2" } });
     expect([code, stderr.split("\n")[0]]).toEqual([
