@@ -7,6 +7,9 @@ import type { Session } from "../../../edge/access/session.ts";
 import { Tokens } from "../../../edge/access/tokens.ts";
 import { PeerNetwork } from "../../harness/peer_network.ts";
 import { startNodes, type TestCluster, type TestNode } from "../http/nodes.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 function serviceAt({ access }: TestNode, token: string | null = null): Service {
   return (access.authenticate({ token, tokenField: "token" }) as Session).service;

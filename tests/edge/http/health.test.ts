@@ -4,6 +4,9 @@ import { Histogram } from "../../../edge/http/metrics/histogram.ts";
 import { problems } from "../../../edge/formats/problems.ts";
 import { Tokens } from "../../../edge/access/tokens.ts";
 import { startNodes, type TestCluster, type TestNode, udpLink } from "./nodes.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 const syncs = new Histogram();
 syncs.observe(0.0002);

@@ -2,6 +2,9 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { failure } from "../../harness/failure.ts";
 import { startNodes, type TestCluster, type TestNode } from "./nodes.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 let cluster: TestCluster;
 let a: TestNode;

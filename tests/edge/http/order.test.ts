@@ -5,6 +5,9 @@ import { open } from "../../../edge/open.ts";
 import { catalogMoved } from "../../harness/catalog.ts";
 import { startNodes, type TestCluster } from "./nodes.ts";
 import { elapse } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 let cluster: TestCluster;
 beforeAll(async () => {

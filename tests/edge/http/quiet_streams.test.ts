@@ -4,6 +4,9 @@
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { startNodes, type TestCluster } from "./nodes.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 let cluster: TestCluster;
 beforeAll(async () => {

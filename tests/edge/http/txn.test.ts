@@ -2,6 +2,9 @@
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
 import { startNodes, type TestCluster } from "./nodes.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 let cluster: TestCluster;
 beforeAll(async () => {

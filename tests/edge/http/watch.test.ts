@@ -5,6 +5,9 @@
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { startNodes, type TestCluster } from "./nodes.ts";
 import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
 
 let cluster: TestCluster;
 beforeAll(async () => {
