@@ -5,6 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseTopology, type TopologyInput } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
+import { ResponseCheck } from "../edge/http/described.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { type Ended, fromSource, runProgram } from "../harness/program.ts";
 import { until } from "../harness/until.ts";
@@ -27,7 +28,14 @@ beforeAll(async () => {
 afterAll(() => rm(directory, { recursive: true, force: true }));
 
 async function serve(topology: TopologyInput): Promise<Served> {
-  const cluster = await Cluster.start(withMeta(parseTopology(topology)), { simulation: false });
+  const responses = new ResponseCheck();
+  const cluster = await Cluster.start(withMeta(parseTopology(topology)), {
+    simulation: false,
+    runtime: (runtime) => ({
+      ...runtime,
+      serveHttp: (address, fetch, events) => runtime.serveHttp(address, responses.around(fetch), events),
+    }),
+  });
   await cluster.ready();
   const last = cluster.ids.at(-1)!;
   return {
@@ -35,7 +43,10 @@ async function serve(topology: TopologyInput): Promise<Served> {
     url: cluster.url(last),
     carillon: (args, input) =>
       cluster.carillon(last, args, { cwd: directory, ...(input === undefined ? {} : { input }) }),
-    [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose](),
+    async [Symbol.asyncDispose]() {
+ await cluster[Symbol.asyncDispose]();
+ responses[Symbol.dispose]();
+ },
   };
 }
 

@@ -1,6 +1,6 @@
 /**
  * A cluster behind a proxy to its first node, and the program pointed at that in a directory of its own. It runs in real
- * time unless the test is in a simulation.
+ * time unless the test is in a simulation. The node's responses are checked against the description of the API.
  */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { parseTopology, type TopologyInput } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 import type { Services } from "../../services/services.ts";
+import { ResponseCheck } from "../edge/http/described.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { type Ended, fromSource, runProgram } from "../harness/program.ts";
 import { testedBinary } from "../harness/tested_binary.ts";
@@ -29,8 +30,10 @@ export async function serve(topology: TopologyInput = { nodes: [{ name: "n1" }] 
   const cluster = await Cluster.start(withMeta(parseTopology(topology)), { simulation: false });
   await cluster.ready();
   const directory = await mkdtemp(join(tmpdir(), "carillon-served-"));
+  const responses = new ResponseCheck();
+  const answer = responses.around((request) => cluster.node(1).fetch(request));
   const server = await startServer(
-    (request) => served.intercept(request, async (other = request) => await cluster.node(1).fetch(other)),
+    (request) => served.intercept(request, (other = request) => answer(other)),
   );
   const { url } = server;
   const options = { cwd: directory, env: { CARILLON_URL: url } };
@@ -51,6 +54,7 @@ export async function serve(topology: TopologyInput = { nodes: [{ name: "n1" }] 
       await server[Symbol.asyncDispose]();
       await cluster[Symbol.asyncDispose]();
       await rm(directory, { recursive: true, force: true });
+      responses[Symbol.dispose]();
     },
   };
   return served;

@@ -13,6 +13,7 @@ import type { LocalNode } from "../../edge/node/node.ts";
 import { type Internals, openNode } from "../../edge/node/open.ts";
 import { isRemoval } from "../../edge/node/resolve.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
+import type { Runtime } from "../../edge/runtime.ts";
 import { sleep } from "../../edge/timer.ts";
 import { type CarillonWithAdmin, type NodeOptions, open } from "../../mod.ts";
 import type { PeerTransport } from "../../services/call/peers/transport.ts";
@@ -33,6 +34,8 @@ export interface ClusterOptions extends Pick<Internals, "limits" | "serviceLimit
   /** Default `memory`. Otherwise each node has a `directory`. */
   readonly durability?: NodeOptions["durability"];
   readonly options?: (name: string) => Partial<NodeOptions>;
+  /** Wraps each node's runtime, to observe what passes through it. */
+  readonly runtime?: (runtime: Runtime) => Runtime;
   /** For the cluster's own simulation. With false, nodes use real time and real sockets, and there are no faults. */
   readonly simulation?: SimulationOptions | false;
 }
@@ -246,7 +249,7 @@ export class Cluster implements AsyncDisposable {
   }
 
   async #open({ id, name, http }: NodeSpec): Promise<void> {
-    const { delayMs: _, durability = "memory", options, simulation: __, ...internals } = this.#options;
+    const { delayMs: _, durability = "memory", options, runtime: wrap, simulation: __, ...internals } = this.#options;
     const given: NodeOptions = {
       self: name,
       keys: this.#ring.keys,
@@ -265,7 +268,7 @@ export class Cluster implements AsyncDisposable {
       this.#senders.set(id, peers.send);
       peers.send = (...request) => this.#senders.get(id)!(...request);
     };
-    this.#nodes.set(id, await openNode(given, on, { ...internals, topology: this.topology, onRecovered }));
+    this.#nodes.set(id, await openNode(given, wrap?.(on) ?? on, { ...internals, topology: this.topology, onRecovered }));
   }
 
   #spec(node: Node): NodeSpec {

@@ -11,6 +11,7 @@ import { isEventSource } from "../../../edge/http/streams/event_source.ts";
 import { mediaTypeOf } from "../../../edge/http/negotiate.ts";
 import { isAmbiguous, pathOf } from "../../../edge/formats/path.ts";
 import { problems } from "../../../edge/formats/problems.ts";
+import type { Fetch } from "../../../edge/runtime.ts";
 
 /** Headers that HTTP has for every response, and that no client of this API needs to know. */
 const ordinary: readonly string[] = [
@@ -79,6 +80,25 @@ export async function undescribed(request: Request, response: Response): Promise
   const strange = code === "" ? null : strangeHeader(operation, response, code as ErrorCode | undefined) ??
     (code === undefined ? strangeType(operation, request, response) : null);
   return strange === null ? null : `${operation.id} ${answer} with ${strange}`;
+}
+
+/** Checks the responses of servers. Its disposal throws if any was not described. */
+export class ResponseCheck implements Disposable {
+  readonly #lacking: string[] = [];
+
+  around(fetch: Fetch): (request: Request) => Promise<Response> {
+    return async (request) => {
+      const response = await fetch(request);
+      const missing = await undescribed(request, response);
+      if (missing !== null) this.#lacking.push(missing);
+      return response;
+    };
+  }
+
+  [Symbol.dispose](): void {
+    const lacking = this.#lacking.splice(0);
+    if (lacking.length > 0) throw new Error(`edge/http/api does not describe ${lacking.join("; ")}`);
+  }
 }
 
 function strangeHeader(

@@ -26,7 +26,7 @@ import { forUsers } from "../../../edge/node/start_node.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { ClusterStatus } from "../../../services/api.ts";
 import { createServices, type Services } from "../../../services/services.ts";
-import { undescribed } from "./described.ts";
+import { ResponseCheck } from "./described.ts";
 import type { LinkStats } from "../../../edge/access/telemetry.ts";
 import { Access, type AccessOptions } from "../../../edge/access/access.ts";
 import type { HttpOptions } from "../../../edge/http/context.ts";
@@ -81,8 +81,7 @@ export const udpLink: LinkStats = {
   udp: { state: "open", failure: null, failingMs: null, passedBytes: 1_232, stuckBytes: 1_452 },
 };
 
-/** Responses that the tests have seen and that the API's description lacks. */
-const undescribedResponses: string[] = [];
+const responses = new ResponseCheck();
 
 /** Resolves once every node knows a coordinator of each of its groups. Without `peers`, services call no other nodes. */
 export async function startNodes(
@@ -112,8 +111,7 @@ export async function startNodes(
       for (const { audit } of nodes) audit.close();
       for (const { services } of nodes) await services.close();
       for (const member of members.values()) await member.stop();
-      const lacking = undescribedResponses.splice(0);
-      if (lacking.length > 0) throw new Error(`edge/http/api does not describe ${lacking.join("; ")}`);
+      responses[Symbol.dispose]();
     },
   };
 }
@@ -192,12 +190,7 @@ function nodeOf(
   const app: App = {
     routes,
     hono,
-    async fetch(request) {
-      const response = await fetch(request);
-      const missing = await undescribed(request, response);
-      if (missing !== null) undescribedResponses.push(missing);
-      return response;
-    },
+    fetch: responses.around(fetch),
   };
   return {
     name,
