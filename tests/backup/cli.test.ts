@@ -44,9 +44,9 @@ async function serve(topology: TopologyInput): Promise<Served> {
     carillon: (args, input) =>
       cluster.carillon(last, args, { cwd: directory, ...(input === undefined ? {} : { input }) }),
     async [Symbol.asyncDispose]() {
- await cluster[Symbol.asyncDispose]();
- responses[Symbol.dispose]();
- },
+      await cluster[Symbol.asyncDispose]();
+      responses[Symbol.dispose]();
+    },
   };
 }
 
@@ -87,7 +87,10 @@ const keyCount = isExhaustive ? 3_002 : 302;
 async function fill({ cluster }: Served): Promise<void> {
   const { kv, log, append } = cluster.at(1);
   await Promise.all(
-    Array.from({ length: keyCount - 2 }, (_, n) => kv.put(`${n % 2 === 0 ? "a" : "z"}/${n}`, { json: { n } })),
+    Array.from(
+      { length: keyCount - 2 },
+      (_, n) => kv.put(`${n % 2 === 0 ? "a" : "z"}/${n}`, { json: { n } }),
+    ),
   );
   await kv.put(Uint8Array.of(0xff, 0, 1), new Uint8Array(1 << 20).fill(7));
   await kv.put("empty", new Uint8Array(0));
@@ -151,7 +154,9 @@ test("a backup is restored into a cluster of another shape, also after an interr
   expect([half.code, half.stderr]).toEqual([
     6,
     expect.stringMatching(
-      new RegExp(`^✗ Cannot read standard input: its end is missing.* ${keyCount} keys and \\d+ records were`),
+      new RegExp(
+        `^✗ Cannot read standard input: its end is missing.* ${keyCount} keys and \\d+ records were`,
+      ),
     ),
   ]);
   const refused = await target.carillon(["backup", "restore", "all.carillon"]);

@@ -249,7 +249,8 @@ export class Cluster implements AsyncDisposable {
   }
 
   async #open({ id, name, http }: NodeSpec): Promise<void> {
-    const { delayMs: _, durability = "memory", options, runtime: wrap, simulation: __, ...internals } = this.#options;
+    const { delayMs: _, durability = "memory", options, runtime: wrap, simulation: __, ...internals } =
+      this.#options;
     const given: NodeOptions = {
       self: name,
       keys: this.#ring.keys,
@@ -268,7 +269,10 @@ export class Cluster implements AsyncDisposable {
       this.#senders.set(id, peers.send);
       peers.send = (...request) => this.#senders.get(id)!(...request);
     };
-    this.#nodes.set(id, await openNode(given, wrap?.(on) ?? on, { ...internals, topology: this.topology, onRecovered }));
+    this.#nodes.set(
+      id,
+      await openNode(given, wrap?.(on) ?? on, { ...internals, topology: this.topology, onRecovered }),
+    );
   }
 
   #spec(node: Node): NodeSpec {

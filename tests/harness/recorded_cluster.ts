@@ -1,25 +1,16 @@
 /**
- * Three nodes in this process, with recording middleboxes on every port between them: TCP and UDP of the link, and HTTP. Only
- * n1 replicates the data. Clients call the nodes directly.
+ * The nodes of forwarding.ts in real time, for tests with nodes of an older release, which cannot be simulated. Recording
+ * middleboxes are on every port between them: TCP and UDP of the link, and HTTP. Clients call the nodes directly.
  */
 import { Buffer } from "node:buffer";
 import type { GroupInput } from "../../edge/config/tables.ts";
 import type { NodeOptions } from "../../edge/node/options.ts";
 import { type LocalCarillon, open } from "../../mod.ts";
+import { type Name, names, onlyAtN1, secrets, secretsIn } from "./forwarding.ts";
 import { newKeyRing } from "./node_keys.ts";
 import { freePorts } from "./ports.ts";
 import { Middlebox } from "./middlebox.ts";
 import { until } from "./until.ts";
-
-export const names = ["n1", "n2", "n3"] as const;
-export type Name = (typeof names)[number];
-
-/** What must not be visible between nodes. */
-export const secrets = {
-  token: "secret-token-4f1c",
-  key: "secret-key-9a2e",
-  value: "secret-value-77d0",
-} as const;
 
 type Open = (options: NodeOptions) => Promise<LocalCarillon>;
 type Wire = "link tcp" | "link udp" | "http tcp" | "http udp";
@@ -85,8 +76,7 @@ export class RecordedCluster implements AsyncDisposable {
       link: `127.0.0.1:${name === self ? this.#ports[at] : this.links.port(self, name)}`,
       http: name === self ? this.url(self) : `http://127.0.0.1:${this.http.port(self, name)}`,
     }));
-    const groups = this.#options.groups ??
-      [{ name: "main", acceptors: ["n1"], learners: ["n1"], keys: [{ from: "" }] }];
+    const groups = this.#options.groups ?? [onlyAtN1];
     const node = await release({
       topology: { nodes, groups },
       self,
@@ -111,11 +101,6 @@ export class RecordedCluster implements AsyncDisposable {
     return `http://127.0.0.1:${this.#ports[3 + names.indexOf(name)]}`;
   }
 
-  ask(at: Name, path: string, init: RequestInit = {}): Promise<Response> {
-    const headers = { authorization: `Bearer ${secrets.token}`, ...init.headers as Record<string, string> };
-    return fetch(this.url(at) + path, { ...init, headers });
-  }
-
   /** Which secrets were visible since the last call, and how many bytes each wire carried. */
   takeRecording(): { readonly visible: string[]; readonly bytes: Partial<Record<Wire, number>> } {
     const recorded = this.#recorded.splice(0);
@@ -123,8 +108,7 @@ export class RecordedCluster implements AsyncDisposable {
       .map((pieces) => Buffer.concat(pieces.map(({ bytes }) => bytes)));
     const bytes: Partial<Record<Wire, number>> = {};
     for (const piece of recorded) bytes[piece.wire] = (bytes[piece.wire] ?? 0) + piece.bytes.byteLength;
-    const visible = Object.entries(secrets).filter(([, text]) => flows.some((flow) => flow.includes(text)));
-    return { visible: visible.map(([name]) => name), bytes };
+    return { visible: secretsIn(flows), bytes };
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -132,21 +116,4 @@ export class RecordedCluster implements AsyncDisposable {
     await this.links[Symbol.asyncDispose]();
     await this.http[Symbol.asyncDispose]();
   }
-}
-
-/** Every kind of forwarded request, sent to `at`. Each returns a response that must contain the given text. */
-export function forwardedRequests(
-  cluster: RecordedCluster,
-  at: Name,
-): readonly (readonly [what: string, send: () => Promise<Response>, contains: string])[] {
-  const { key, value } = secrets;
-  const txn = JSON.stringify({ ops: [{ put: key, text: value }] });
-  return [
-    ["put", () => cluster.ask(at, `/v1/kv/${key}`, { method: "PUT", body: value }), ""],
-    ["get", () => cluster.ask(at, `/v1/kv/${key}`), value],
-    ["watch", () => cluster.ask(at, `/v1/watch?key=${key}&limit=1`), value],
-    ["transaction", () => cluster.ask(at, "/v1/txn", { method: "POST", body: txn }), "results"],
-    ["named node", () => cluster.ask(at, `/v1/kv/${key}?node=n1`), value],
-    ["backup", () => cluster.ask(at, "/v1/backup?node=n1"), value],
-  ];
 }

@@ -1,15 +1,16 @@
 /** JWTs in a cluster whose nodes have to forward requests. */
 import { expect, test } from "bun:test";
 import { newSigner, ownKeys, serveKeys } from "../harness/provider.ts";
-import { RecordedCluster } from "../harness/recorded_cluster.ts";
-import { until } from "../harness/until.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+import { startForwarding } from "../harness/forwarding.ts";
+
+onVirtualTime();
 
 test("a new issuer works at every node, and a JWT in a URL survives forwarding", async () => {
   const signer = await newSigner("one");
   await using provider = await serveKeys(signer);
-  await using cluster = await RecordedCluster.start();
-  const [n1, n2] = [cluster.nodes.get("n1")!, cluster.nodes.get("n2")!];
-  await until("all run this release", async () => (await n2.status()).commandLevel === 3);
+  await using cluster = await startForwarding();
+  const [n1, n2] = [cluster.node("n1"), cluster.node("n2")];
   await n1.kv.put("user/ada/name", "Ada");
   await n2.admin.createIssuer("web", { ...ownKeys, jwks: provider.url });
   const token = await signer.sign();

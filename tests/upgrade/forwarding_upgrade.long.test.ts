@@ -1,7 +1,8 @@
 /** Forwarding in a cluster with nodes of 3731bca9, and when ports are blocked. */
 import { expect, test } from "bun:test";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
-import { forwardedRequests, type Name, RecordedCluster, secrets } from "../harness/recorded_cluster.ts";
+import { ask, forwardedRequests, type Name, secrets } from "../harness/forwarding.ts";
+import { RecordedCluster } from "../harness/recorded_cluster.ts";
 import { until } from "../harness/until.ts";
 
 const path = `/v1/kv/${secrets.key}`;
@@ -44,7 +45,7 @@ test("a node whose link is blocked is not reached over its HTTP port instead", a
   cluster.links.hangUp("n1", "n3");
   cluster.takeRecording();
   await until("a write is refused without having been sent", async () => {
-    const answer = await (await cluster.ask("n3", `${path}?timeout=500ms`, { method: "PUT", body: "x" }))
+    const answer = await (await ask(cluster, "n3", `${path}?timeout=500ms`, { method: "PUT", body: "x" }))
       .json();
     expect(answer.status).toBeGreaterThanOrEqual(500);
     return answer.outcome === "none";
@@ -54,11 +55,11 @@ test("a node whose link is blocked is not reached over its HTTP port instead", a
 
 test("while TCP is blocked, requests use UDP", async () => {
   await using cluster = await RecordedCluster.start();
-  expect((await cluster.ask("n3", path, { method: "PUT", body: secrets.value })).status).toBe(201);
+  expect((await ask(cluster, "n3", path, { method: "PUT", body: secrets.value })).status).toBe(201);
   for (const [from, to] of [["n1", "n3"], ["n3", "n1"]] as const) {
     cluster.links.set(from, to, { refusesTcp: true });
   }
   cluster.links.hangUp("n1", "n3");
-  await until("a read works", async () => await (await cluster.ask("n3", path)).text() === secrets.value);
+  await until("a read works", async () => await (await ask(cluster, "n3", path)).text() === secrets.value);
   expect(await visibleThrough(cluster, "n3")).toEqual(all(""));
 });

@@ -5,7 +5,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type CarillonWithAdmin, open } from "../../mod.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
-import { type Name, names, RecordedCluster, secrets } from "../harness/recorded_cluster.ts";
+import { ask, type Name, names, secrets } from "../harness/forwarding.ts";
+import { RecordedCluster } from "../harness/recorded_cluster.ts";
 import { until } from "../harness/until.ts";
 import { protocols } from "../world/work/adapters.ts";
 
@@ -95,19 +96,19 @@ async function useEverything(db: CarillonWithAdmin, id: string): Promise<void> {
 async function useHttp(cluster: RecordedCluster, at: Name): Promise<void> {
   for (const [group, home] of Object.entries(homes)) {
     const key = `/v1/kv/${group}/http`;
-    const { headers } = await cluster.ask(at, key, { method: "PUT", body: at });
+    const { headers } = await ask(cluster, at, key, { method: "PUT", body: at });
     expect([headers.get("carillon-served-by"), headers.get("carillon-via")])
       .toEqual([home, at === home ? null : at]);
     for (const named of names) {
-      expect(await (await cluster.ask(at, `${key}?node=${named}`)).text()).toBe(at);
-      const watch = await cluster.ask(at, `/v1/watch?key=${group}/http&limit=1&node=${named}`);
+      expect(await (await ask(cluster, at, `${key}?node=${named}`)).text()).toBe(at);
+      const watch = await ask(cluster, at, `/v1/watch?key=${group}/http&limit=1&node=${named}`);
       expect(await watch.text()).toContain(`"${at}"`);
-      expect((await (await cluster.ask(at, `/v1/cluster?node=${named}`)).json()).node).toBe(named);
+      expect((await (await ask(cluster, at, `/v1/cluster?node=${named}`)).json()).node).toBe(named);
     }
-    const order = await cluster.ask(at, `/v1/order?groups=${group}&limit=1`);
-    const deletions = setInterval(() => void cluster.ask(at, key, { method: "DELETE" }), 200);
+    const order = await ask(cluster, at, `/v1/order?groups=${group}&limit=1`);
+    const deletions = setInterval(() => void ask(cluster, at, key, { method: "DELETE" }), 200);
     expect(await order.text().finally(() => clearInterval(deletions))).toContain("position");
-    await cluster.ask(at, key, { method: "DELETE" });
+    await ask(cluster, at, key, { method: "DELETE" });
   }
 }
 

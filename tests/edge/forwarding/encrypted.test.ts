@@ -3,33 +3,38 @@ import { expect, test } from "bun:test";
 import { createServer } from "node:net";
 import { newNodeKey, open } from "../../../mod.ts";
 import { freePorts } from "../../harness/ports.ts";
-import { forwardedRequests, RecordedCluster, secrets } from "../../harness/recorded_cluster.ts";
+import { ask, forwardedRequests, secrets, secretsIn, startForwarding } from "../../harness/forwarding.ts";
 import { until } from "../../harness/until.ts";
+import { Wiretap } from "./wiretap.ts";
 
 const path = `/v1/kv/${secrets.key}`;
 
-for (const driver of ["auto", "udp"] as const) {
-  test(`with the driver ${driver}, no token, key or value is visible between nodes`, async () => {
-    await using cluster = await RecordedCluster.start({ options: () => ({ links: { driver } }) });
-    for (const [what, send, contains] of forwardedRequests(cluster, "n3")) {
-      const response = await send();
-      expect([what, response.ok, response.headers.get("carillon-via")]).toEqual([what, true, "n3"]);
-      expect(await response.text()).toContain(contains);
-    }
-    // Two hops, and a call that n3 makes as a client of n1.
-    const twice = await cluster.ask("n3", `${path}?node=n2`);
-    expect([await twice.text(), twice.headers.get("carillon-via")]).toEqual([secrets.value, "n3, n2"]);
-    expect(await (await cluster.ask("n3", "/v1/backup")).text()).toContain(secrets.value);
-    const { visible, bytes } = cluster.takeRecording();
-    expect([visible, Object.keys(bytes).sort()]).toEqual([
-      [],
-      driver === "udp" ? ["link udp"] : ["link tcp", "link udp"],
-    ]);
+/** Forwards every kind of request, and returns what the nodes have sent to each other. */
+async function record(driver: "auto" | "udp", isEncrypted: boolean): Promise<Wiretap> {
+  const tap = new Wiretap();
+  await using cluster = await startForwarding({
+    simulation: { isEncrypted },
+    runtime: tap.attach,
+    options: () => ({ links: { driver } }),
+  });
+  for (const [what, send, contains] of forwardedRequests(cluster, "n3")) {
+    const response = await send();
+    expect([what, response.ok, response.headers.get("carillon-via")]).toEqual([what, true, "n3"]);
+    expect(await response.text()).toContain(contains);
+  }
+  // Two hops, and a call that n3 makes as a client of n1.
+  const twice = await ask(cluster, "n3", `${path}?node=n2`);
+  expect([await twice.text(), twice.headers.get("carillon-via")]).toEqual([secrets.value, "n3, n2"]);
+  expect(await (await ask(cluster, "n3", "/v1/backup")).text()).toContain(secrets.value);
+  return tap;
+}
 
-    // The recorder does see a request in clear.
-    const headers = { authorization: `Bearer ${secrets.token}` };
-    await (await fetch(`http://127.0.0.1:${cluster.http.port("n3", "n1")}${path}`, { headers })).text();
-    expect(cluster.takeRecording().visible).toEqual(["token", "key", "value"]);
+for (const [driver, wires] of [["auto", ["link tcp", "link udp"]], ["udp", ["link udp"]]] as const) {
+  test(`with the driver ${driver}, no token, key or value is visible between nodes`, async () => {
+    const tap = await record(driver, true);
+    expect([secretsIn(tap.flows), tap.wires]).toEqual([[], [...wires]]);
+    // The tap does see them if the simulation leaves out the encryption.
+    expect(secretsIn((await record(driver, false)).flows)).toEqual(["token", "key", "value"]);
   });
 }
 

@@ -1,17 +1,19 @@
 /** Whole nodes serve the requests that others forward: who authorizes them, and nodes without a token or an HTTP port. */
 import { expect, test } from "bun:test";
 import { fetchHandler } from "../../../edge/mount.ts";
-import { RecordedCluster, secrets } from "../../harness/recorded_cluster.ts";
-import { until } from "../../harness/until.ts";
+import { ask, secrets, startForwarding } from "../../harness/forwarding.ts";
+import { Wiretap } from "./wiretap.ts";
 
 const path = `/v1/kv/${secrets.key}`;
 
 test("the node that a client calls checks its token, so does a named node, and a stopped one gets no write", async () => {
-  await using cluster = await RecordedCluster.start({
+  const tap = new Wiretap();
+  await using cluster = await startForwarding({
+    runtime: tap.attach,
     options: (name) => ({ token: [secrets.token, `known-only-at-${name}`] }),
   });
   const put = (path: string, headers: Record<string, string>): Promise<Response> =>
-    cluster.ask("n3", path, { method: "PUT", body: "x", headers });
+    ask(cluster, "n3", path, { method: "PUT", body: "x", headers });
   const foreign = { authorization: "Bearer known-only-at-n3" };
   const resultOf = async (target: string, headers: Record<string, string>): Promise<unknown[]> => {
     const response = await put(target, headers);
@@ -21,25 +23,25 @@ test("the node that a client calls checks its token, so does a named node, and a
   expect(await resultOf(path, { authorization: "Bearer known-only-at-n1" })).toEqual([401, "n3"]);
   expect(await resultOf(`${path}?node=n1`, foreign)).toEqual([401, "n1"]);
   const hop = { method: "PUT", body: "x", headers: { authorization: "", "carillon-hop": "n3" } };
-  expect((await cluster.ask("n1", path, hop)).status).toBe(401);
-  expect((await cluster.ask("n3", path)).status).toBe(404);
+  expect((await ask(cluster, "n1", path, hop)).status).toBe(401);
+  expect((await ask(cluster, "n3", path)).status).toBe(404);
 
-  const watch = await cluster.ask("n3", `/v1/watch?key=${secrets.key}&node=n1`);
-  await cluster.nodes.get("n1")!.close();
+  const watch = await ask(cluster, "n3", `/v1/watch?key=${secrets.key}&node=n1`);
+  await cluster.node("n1").close();
   // The last event of a stream arrives before the link closes.
   expect(await watch.text()).toMatch(/"code":"(closed|draining)"/);
   expect(await (await put(`${path}?node=n1`, {})).json()).toMatchObject({
     code: "unreachable",
     outcome: "none",
   });
-  expect(cluster.takeRecording().bytes["http tcp"]).toBeUndefined();
+  expect(tap.wires).not.toContain("http");
 });
 
 test("a node with a token refuses the requests that a node without one passes on, unless they have a root token", async () => {
-  await using cluster = await RecordedCluster.start({
+  await using cluster = await startForwarding({
     options: (name) => name === "n3" ? { token: [] } : {},
   });
-  const embedded = cluster.nodes.get("n3")!;
+  const embedded = cluster.node("n3");
   await embedded.kv.put(secrets.key, "x");
   await embedded.log("jobs").create();
   await embedded.log("jobs").append("x");
@@ -56,45 +58,42 @@ test("a node with a token refuses the requests that a node without one passes on
   const statuses = async (authorization: string): Promise<number[]> => {
     const found = [];
     for (const [target, init] of requests) {
-      const response = await cluster.ask("n3", target, { ...init, headers: { authorization } });
+      const response = await ask(cluster, "n3", target, { ...init, headers: { authorization } });
       await response.arrayBuffer();
       found.push(response.status);
     }
     return found;
   };
   for (const wrong of ["", "Bearer wrong"]) expect(await statuses(wrong)).toEqual(requests.map(() => 401));
-  const refused = await cluster.ask("n3", path, { method: "DELETE", headers: { authorization: "" } });
+  const refused = await ask(cluster, "n3", path, { method: "DELETE", headers: { authorization: "" } });
   expect(refused.headers.get("carillon-served-by")).toBe("n1");
   expect(await refused.json()).toMatchObject({ code: "unauthenticated", outcome: "none" });
   expect(await statuses(`Bearer ${secrets.token}`)).toEqual([200, 200, 200, 200, 200, 200, 201, 200]);
 });
 
 test("a node without a token does not widen the rights of a scoped credential", async () => {
-  await using cluster = await RecordedCluster.start({
+  await using cluster = await startForwarding({
     options: (name) => name === "n2" ? { token: [] } : {},
   });
-  await until(
-    "all run this release",
-    async () => (await cluster.nodes.get("n3")!.status()).commandLevel === 3,
-  );
   const grants = [{ kind: "keys", prefix: "shop/", rights: ["write"] }];
-  const created = await cluster.ask("n3", "/v1/credentials", {
+  const created = await ask(cluster, "n3", "/v1/credentials", {
     method: "POST",
     body: JSON.stringify({ name: "shop", grants }),
   });
   const headers = { authorization: `Bearer ${(await created.json()).token}` };
-  const status = async (path: string): Promise<number> => (await cluster.ask("n3", path, { headers })).status;
+  const status = async (path: string): Promise<number> =>
+    (await ask(cluster, "n3", path, { headers })).status;
   expect([
     await status("/v1/kv/shop/a"),
     await status("/v1/kv/other?node=n1"),
     await status("/v1/nodes?node=n2"),
-    (await cluster.ask("n3", "/v1/nodes?node=n2")).status,
+    (await ask(cluster, "n3", "/v1/nodes?node=n2")).status,
   ]).toEqual([404, 403, 500, 200]);
 });
 
 test("a mounted API reaches a node that has no HTTP port", async () => {
-  await using cluster = await RecordedCluster.start({ options: () => ({ http: false }) });
-  const handle = fetchHandler(cluster.nodes.get("n3")!, { path: "/db", hosts: ["app.example"] });
+  await using cluster = await startForwarding({ options: () => ({ http: false }) });
+  const handle = fetchHandler(cluster.node("n3"), { path: "/db", hosts: ["app.example"] });
   const headers = { authorization: `Bearer ${secrets.token}`, origin: "http://app.example" };
   const created = await handle(new Request("http://app.example/db/v1/logs/jobs", { method: "PUT", headers }));
   expect([created.status, created.headers.get("carillon-served-by")]).toEqual([201, "n1"]);

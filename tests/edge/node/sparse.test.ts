@@ -96,15 +96,18 @@ test("a node knows all nodes and groups, and has the configuration promptly, whi
   await learnsIn(2, "issued again", cluster.ids);
 });
 
-exhaustiveTest("without any acceptor of the configuration group, the other nodes stay connected and work", async () => {
-  await using cluster = await startRegions(regions);
-  cluster.isolate(roots);
-  await cluster.sleep(7_000);
-  const rest = cluster.ids.filter((node) => !roots.includes(node));
-  expect(rest.map((node) => suspectedBy(cluster, node))).toEqual(rest.map(() => roots));
-  expect(cluster.running(18).orderer.coordinatorOf(3)).toBe(8);
-  expect(await cluster.at(9).kv.put(`${prefixOf(2)}key`, "value")).toMatchObject({ ok: true });
-  expect(await forward(cluster, 18, 9)).toBe("from n9");
-  const refusal = await cluster.at(18).cluster!.put("cluster", "changed").catch((error) => error);
-  expect(refusal).toMatchObject({ code: "no-quorum", outcome: "none" });
-});
+exhaustiveTest(
+  "without any acceptor of the configuration group, the other nodes stay connected and work",
+  async () => {
+    await using cluster = await startRegions(regions);
+    cluster.isolate(roots);
+    await cluster.sleep(7_000);
+    const rest = cluster.ids.filter((node) => !roots.includes(node));
+    expect(rest.map((node) => suspectedBy(cluster, node))).toEqual(rest.map(() => roots));
+    expect(cluster.running(18).orderer.coordinatorOf(3)).toBe(8);
+    expect(await cluster.at(9).kv.put(`${prefixOf(2)}key`, "value")).toMatchObject({ ok: true });
+    expect(await forward(cluster, 18, 9)).toBe("from n9");
+    const refusal = await cluster.at(18).cluster!.put("cluster", "changed").catch((error) => error);
+    expect(refusal).toMatchObject({ code: "no-quorum", outcome: "none" });
+  },
+);

@@ -34,71 +34,74 @@ type Range = { readonly start: string; readonly end: string };
 const inRange = (state: State, { start, end }: Range): string[] =>
   [...state].filter(([key]) => key >= start && key < end).map(String).sort();
 
-test.each(sample(2, [1, 2, 3, 4, 5, 6]))("concurrent range transactions are serializable (seed %d)", async (seed) => {
-  const all = cluster({ topology, seed }, seed > 1);
-  const prng = new Prng(seed);
-  const pick = <T>(items: readonly T[]): T => items[prng.below(items.length)]!;
-  const letter = (): string => pick([..."abclmnyz"]);
-  const range = (): Range => ({ start: letter(), end: `${letter()}~` });
-  const snapshots = [{
-    position: (await all.services[0]!.txn().delete("a").commit()).position,
-    state: new Map<string, string>(),
-  }];
-  const seen = new Set<boolean>();
-  for (let round = 0; round < 40; round++) {
-    const plans = Array.from({ length: 3 }, () => ({
-      checked: pick([null, range()]),
-      since: pick(snapshots.slice(-4)),
-      erased: pick([null, null, range()]),
-      key: letter(),
-      verb: pick(["put", "put", "add", "delete"] as const),
-      absent: pick([null, letter()]),
-    }));
-    const results = await within(
-      all,
-      Promise.all(plans.map(({ checked, since, erased, key, verb, absent }) => {
-        const txn: Txn = pick(all.services).txn();
-        if (checked !== null) txn.checkRange(checked, since.position);
-        if (absent !== null) txn.check(absent, null);
-        if (erased !== null) txn.deleteRange(erased);
-        return (verb === "delete" ? txn.delete(key) : txn[verb](key, "x")).commit();
-      })),
-    );
-    const ordered = plans.map((plan, at) => ({ ...plan, result: results[at] as TxnResult }))
-      .sort((a, b) => a.result.position < b.result.position ? -1 : 1);
-    for (const { checked, since, erased, key, verb, absent, result } of ordered) {
-      const state = new Map(snapshots.at(-1)!.state);
-      const isSame = checked === null ||
-        inRange(state, checked).join() === inRange(since.state, checked).join();
-      expect(result.ok).toBe(isSame && !state.has(absent ?? ""));
-      if (checked !== null) seen.add(isSame);
-      if (!result.ok) continue;
-      if (erased !== null) {
-        expect(result.results[0]).toEqual({ kind: "deleteRange", deleted: inRange(state, erased).length });
-        for (const one of [...state.keys()]) if (one >= erased.start && one < erased.end) state.delete(one);
-      }
-      const written = verb === "add" ? key + result.position : key;
-      expect(result.results.at(-1)).toMatchObject(
-        verb === "delete"
-          ? { existed: state.delete(key) }
-          : verb === "add"
-          ? { key: written }
-          : { kind: "put" },
+test.each(sample(2, [1, 2, 3, 4, 5, 6]))(
+  "concurrent range transactions are serializable (seed %d)",
+  async (seed) => {
+    const all = cluster({ topology, seed }, seed > 1);
+    const prng = new Prng(seed);
+    const pick = <T>(items: readonly T[]): T => items[prng.below(items.length)]!;
+    const letter = (): string => pick([..."abclmnyz"]);
+    const range = (): Range => ({ start: letter(), end: `${letter()}~` });
+    const snapshots = [{
+      position: (await all.services[0]!.txn().delete("a").commit()).position,
+      state: new Map<string, string>(),
+    }];
+    const seen = new Set<boolean>();
+    for (let round = 0; round < 40; round++) {
+      const plans = Array.from({ length: 3 }, () => ({
+        checked: pick([null, range()]),
+        since: pick(snapshots.slice(-4)),
+        erased: pick([null, null, range()]),
+        key: letter(),
+        verb: pick(["put", "put", "add", "delete"] as const),
+        absent: pick([null, letter()]),
+      }));
+      const results = await within(
+        all,
+        Promise.all(plans.map(({ checked, since, erased, key, verb, absent }) => {
+          const txn: Txn = pick(all.services).txn();
+          if (checked !== null) txn.checkRange(checked, since.position);
+          if (absent !== null) txn.check(absent, null);
+          if (erased !== null) txn.deleteRange(erased);
+          return (verb === "delete" ? txn.delete(key) : txn[verb](key, "x")).commit();
+        })),
       );
-      if (verb !== "delete") state.set(written, result.position);
-      snapshots.push({ position: result.position, state });
+      const ordered = plans.map((plan, at) => ({ ...plan, result: results[at] as TxnResult }))
+        .sort((a, b) => a.result.position < b.result.position ? -1 : 1);
+      for (const { checked, since, erased, key, verb, absent, result } of ordered) {
+        const state = new Map(snapshots.at(-1)!.state);
+        const isSame = checked === null ||
+          inRange(state, checked).join() === inRange(since.state, checked).join();
+        expect(result.ok).toBe(isSame && !state.has(absent ?? ""));
+        if (checked !== null) seen.add(isSame);
+        if (!result.ok) continue;
+        if (erased !== null) {
+          expect(result.results[0]).toEqual({ kind: "deleteRange", deleted: inRange(state, erased).length });
+          for (const one of [...state.keys()]) if (one >= erased.start && one < erased.end) state.delete(one);
+        }
+        const written = verb === "add" ? key + result.position : key;
+        expect(result.results.at(-1)).toMatchObject(
+          verb === "delete"
+            ? { existed: state.delete(key) }
+            : verb === "add"
+            ? { key: written }
+            : { kind: "put" },
+        );
+        if (verb !== "delete") state.set(written, result.position);
+        snapshots.push({ position: result.position, state });
+      }
+      const [counted, past, { kv }] = [range(), pick(snapshots), pick(all.services)];
+      expect((await within(all, kv.count(counted))).count).toBe(
+        inRange(snapshots.at(-1)!.state, counted).length,
+      );
+      expect(await within(all, kv.count({ ...counted, at: past.position })))
+        .toEqual({ count: inRange(past.state, counted).length, position: past.position });
     }
-    const [counted, past, { kv }] = [range(), pick(snapshots), pick(all.services)];
-    expect((await within(all, kv.count(counted))).count).toBe(
-      inRange(snapshots.at(-1)!.state, counted).length,
-    );
-    expect(await within(all, kv.count({ ...counted, at: past.position })))
-      .toEqual({ count: inRange(past.state, counted).length, position: past.position });
-  }
-  expect(seen.size).toBe(2);
-  await within(all, Promise.all(all.services.map((one) => one.barrier())));
-  expect(all.services[0]!.digest()).toEqual(all.services[1]!.digest());
-});
+    expect(seen.size).toBe(2);
+    await within(all, Promise.all(all.services.map((one) => one.barrier())));
+    expect(all.services[0]!.digest()).toEqual(all.services[1]!.digest());
+  },
+);
 
 test.each(["l", "m"])(
   "a watch sees every key of a deletion that exceeds the history (keys from %s)",

@@ -125,7 +125,15 @@ describe("layout", () => {
 
 describe("starting", () => {
   test("the smallest demo stores a key, and stops cleanly", async () => {
-    await using demo = await Running.start(["demo", "--regions", "fra", "--nodes-per-region", "1", "--port", "0"]);
+    await using demo = await Running.start([
+      "demo",
+      "--regions",
+      "fra",
+      "--nodes-per-region",
+      "1",
+      "--port",
+      "0",
+    ]);
     const { nodes } = demo.first as { readonly nodes: readonly { readonly httpPort: number }[] };
     const url = `http://127.0.0.1:${nodes[0]!.httpPort}/v1/kv/a`;
     await fetch(url, { method: "PUT", body: "1" });
