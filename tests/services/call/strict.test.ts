@@ -1,4 +1,4 @@
-/** Two groups, each with a node of its own that votes. The second node's clock is two seconds behind. */
+/** Two groups, each with a node of its own that votes. The second node's clock is 200 ms behind. */
 import { expect, spyOn, test } from "bun:test";
 import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
 import type { WriteResult } from "../../../services/api.ts";
@@ -16,8 +16,9 @@ async function withNodes(
   more: readonly NonNullable<TopologyInput["groups"]>[number][] = [],
 ): Promise<void> {
   const topology = parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }], groups: [...groups, ...more] });
-  await using cluster = await Cluster.start(topology, { limits: { stallMs: 5_000 } });
-  cluster.machine(2).clock.step(-2_000);
+  await using cluster = await Cluster.start(topology, { limits: { stallMs: 5_000 }, delayMs: () => 20 });
+  // A node would notice an error of more than a second, and correct it.
+  cluster.machine(2).clock.step(-200);
   await cluster.ready();
   await use(cluster.at(1), cluster.at(2), cluster);
 }
@@ -26,12 +27,17 @@ const versionOf = (result: WriteResult): string => result.ok ? result.version : 
 
 test("a write that starts after a strict write has a later position, in any group", async () => {
   await withNodes(async (one, two) => {
-    for (let n = 0; n < 50; n++) {
-      const first = versionOf(await one.kv.put("a", `${n}`, { strict: true }));
-      const second = versionOf(await two.kv.put("z", `${n}`));
-      expect([first, second].toSorted()).toEqual([first, second]);
-      await elapse(n % 5 * 10, "idle groups exchange their clocks, so the pace varies");
-    }
+    const inversions = async (strict: boolean): Promise<number> => {
+      let count = 0;
+      for (let n = 0; n < 50; n++) {
+        const first = versionOf(await one.kv.put("a", `${n}`, { strict }));
+        if (versionOf(await two.kv.put("z", `${n}`)) <= first) count++;
+        await elapse(n % 5 * 10, "idle groups exchange their clocks, so the pace varies");
+      }
+      return count;
+    };
+    expect(await inversions(true)).toBe(0);
+    expect(await inversions(false), "the skew reorders ordinary writes").toBeGreaterThan(0);
   });
 });
 
