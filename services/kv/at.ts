@@ -45,7 +45,7 @@ export function readAt(
   at: Position | null,
   key: string,
 ): Stored | Promise<Stored> | null {
-  const past = pastOf(hosted, at, { from: key, to: `${key}\0` });
+  const past = at === null ? null : pastOf(hosted, at, { from: key, to: `${key}\0` });
   return past === null ? hosted.machine.read(key) : past.get(key);
 }
 

@@ -22,8 +22,12 @@ export class Confirmations {
   }
 
   /** `subscription` is null if the replica currently has none. Returns a cancel function. */
-  add(confirmation: Omit<Confirmation, "cancel">, subscription: Subscription | null): () => void {
-    const added = { ...confirmation, cancel: () => {} };
+  add(
+    { groups, confirmed, atLeast }: Omit<Confirmation, "cancel">,
+    subscription: Subscription | null,
+  ): () => void {
+    // Every linearizable read passes here, and a spread is several times slower.
+    const added = { groups, confirmed, atLeast, cancel: () => {} };
     this.#open.add(added);
     if (subscription !== null) this.#ask(added, subscription);
     return () => {
