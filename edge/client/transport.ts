@@ -1,6 +1,6 @@
 /** Sends requests to one of several nodes, and fails over to the next when `attempts.ts` allows a retry. */
 import { CarillonError } from "../../core/errors.ts";
-import type { Activities } from "../../services/call/activities.ts";
+import { type Activities, sleep } from "../../services/call/activities.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import { isAmbiguous, pathOf } from "../formats/path.ts";
@@ -35,7 +35,6 @@ import { Nearest } from "./nearest.ts";
 import { forNode } from "./next_hop.ts";
 import { type Node, Nodes } from "./nodes.ts";
 import { passUntil } from "./passing.ts";
-import { pause } from "./pause.ts";
 import { inWorkerd } from "./platform.ts";
 import { Scheduler } from "./scheduler.ts";
 import type { Answer, Pass, Send } from "./send.ts";
@@ -292,7 +291,7 @@ export class Transport {
   /** Resolves after `ms`, or as soon as the signal aborts or this client is closed. */
   async pause(ms: number, signal: AbortSignal | undefined): Promise<void> {
     const deadline = new Deadline(this.clock, signal, this.#closing, Infinity);
-    await pause(this.clock, ms, deadline.signal);
+    await sleep(this.clock.after, ms, deadline.signal);
     deadline.clear();
   }
 
@@ -370,7 +369,7 @@ export class Transport {
           ? attempts.failed(error, source, sentAt)
           : attempts.failed(unreachable(node.url, error, unknown), "connection", sentAt);
         if (next instanceof CarillonError) throw next;
-        if (next > 0) await pause(this.clock, next, deadline.signal);
+        if (next > 0) await sleep(this.clock.after, next, deadline.signal);
       }
     }
   }

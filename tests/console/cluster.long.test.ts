@@ -1,8 +1,5 @@
 /** What the page makes of large, slow and broken clusters. */
-import { expect, test } from "bun:test";
-import { readFileSync } from "node:fs";
-import { troubleKinds } from "../../edge/console/health/events.tsx";
-import { isTroubleKind } from "../../edge/health/event.ts";
+import { expect } from "bun:test";
 import { open } from "../../mod.ts";
 import { inChromium } from "../proxy/browser.ts";
 import { Browser, eventually } from "./browser.ts";
@@ -89,9 +86,3 @@ inChromium("regions may have any name, and with the merge rr the curl command is
   expect(await new Response(shell.stdout).text()).toBe("200");
   expect(page.errors).toEqual([]);
 }, 120_000);
-
-test("the page marks the same events as the terminal", () => {
-  const source = readFileSync(new URL("../../edge/health/event.ts", import.meta.url), "utf8");
-  const words = new Set(Array.from(source.matchAll(/"([a-z-]+)"/g), ([, word]) => word!));
-  expect([...words].filter(isTroubleKind).sort()).toEqual([...troubleKinds].sort());
-});

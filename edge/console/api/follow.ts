@@ -1,4 +1,6 @@
 /** Follows several streams with few connections. */
+import { sleep } from "../../../services/call/activities.ts";
+import { later } from "../../timer.ts";
 import { asProblem, type Problem } from "./request.ts";
 import { type Reading, readLines } from "./lines.ts";
 
@@ -94,15 +96,6 @@ async function read<Line>(
   }
 }
 
-export async function pause(ms: number, signal: AbortSignal): Promise<void> {
-  if (signal.aborted) return;
-  await new Promise<void>((resolve) => {
-    const timer = setTimeout(done, ms);
-    signal.addEventListener("abort", done);
-    function done(): void {
-      clearTimeout(timer);
-      signal.removeEventListener("abort", done);
-      resolve();
-    }
-  });
+export function pause(ms: number, signal: AbortSignal): Promise<void> {
+  return sleep(later, ms, signal);
 }

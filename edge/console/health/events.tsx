@@ -1,6 +1,7 @@
 /** The events of some nodes, newest first. */
 import type { JSX } from "preact";
 import { useMemo } from "preact/hooks";
+import { isTroubleKind } from "../../health/event.ts";
 import { follow, streamsMax } from "../api/follow.ts";
 import { useDraw } from "../parts/draw.ts";
 import { useLive } from "../api/live.ts";
@@ -15,29 +16,6 @@ interface NodeEvent {
 }
 
 const eventsMax = 100;
-/** Events that may require an operator's attention. The CLI highlights the same ones. */
-export const troubleKinds: readonly string[] = [
-  "leaderless",
-  "suspected",
-  "unready",
-  "stalled",
-  "blocked",
-  "overloaded",
-  "join-refused",
-  "join-expired",
-  "join-used-twice",
-  "certificate-refused",
-  "clock-shifted",
-  "clock-wrong",
-  "config-refused",
-  "slow-reader",
-  "damage-found",
-  "differs",
-  "gave-up",
-  "state-differs",
-  "doubled",
-  "disk-full",
-];
 
 /** `nodes`: the reachable ones of `scope`. The last events of the others stay. */
 export function Events(
@@ -72,7 +50,7 @@ export function Events(
       {shown.length === 0 && <Empty>No events yet.</Empty>}
       <ol>
         {shown.map(({ id, at, node, kind, text }) => (
-          <li key={`${node} ${id}`} class={troubleKinds.includes(kind) ? "grave" : ""}>
+          <li key={`${node} ${id}`} class={isTroubleKind(kind) ? "grave" : ""}>
             <time dateTime={at}>{new Date(at).toTimeString().slice(0, 8)}</time>
             <b>{node}</b> <span>{text}</span>
           </li>
