@@ -5,6 +5,7 @@ import type { CarillonWithAdmin } from "../admin/api.ts";
 import { isLoopback } from "../config/read.ts";
 import { connectFromHere } from "../open.ts";
 import { type Call, UsageError } from "./command.ts";
+import { bytesOf } from "./io/input.ts";
 import { authoritiesOf, prefersTls } from "./trust.ts";
 
 const defaultUrl = "localhost:4100";
@@ -156,17 +157,5 @@ export async function valueOf(call: Call, operand: string): Promise<Value> {
   if (operand !== "-") {
     return type === undefined ? operand : { bytes: new TextEncoder().encode(operand), type };
   }
-  return { bytes: await allInput(call), type: type ?? "" };
-}
-
-async function allInput({ system }: Call): Promise<Uint8Array> {
-  const chunks: Uint8Array[] = [];
-  for await (const chunk of system.inputChunks()) chunks.push(chunk);
-  const bytes = new Uint8Array(chunks.reduce((sum, chunk) => sum + chunk.byteLength, 0));
-  let at = 0;
-  for (const chunk of chunks) {
-    bytes.set(chunk, at);
-    at += chunk.byteLength;
-  }
-  return bytes;
+  return { bytes: await bytesOf(call, "-"), type: type ?? "" };
 }

@@ -4,10 +4,10 @@ import { grantsText } from "../../credentials/grants.ts";
 import { discoveryUrl, jwtLifetimeMsMax } from "../../credentials/issuer.ts";
 import { readPublicKeys } from "../../credentials/key_files.ts";
 import type { PublicKey } from "../../credentials/public_key.ts";
-import { decodeText, joined } from "../../text.ts";
+import { decodeText } from "../../text.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
-import { chunksOf, nameOf } from "../io/input.ts";
+import { bytesOf, nameOf } from "../io/input.ts";
 import { count, span } from "../io/units.ts";
 import { expiryText, termsOf } from "./terms.ts";
 
@@ -84,14 +84,7 @@ async function keysIn(call: Call, path: string): Promise<readonly PublicKey[]> {
   const refuse = (why: string): never => {
     throw new CarillonError("bad-request", `Cannot use ${nameOf(path)}: ${why}`);
   };
-  const chunks: Uint8Array[] = [];
-  let bytes = 0;
-  for await (const chunk of chunksOf(call, path)) {
-    chunks.push(chunk);
-    bytes += chunk.length;
-    if (bytes > keyFileBytesMax) refuse(`it is larger than ${keyFileBytesMax} bytes`);
-  }
-  const content = joined(chunks);
+  const content = await bytesOf(call, path, { bytesMax: keyFileBytesMax, refuse });
   // DER: a sequence that begins with a sequence, and is not text.
   if (content[0] === 0x30 && content.subarray(1, 5).includes(0x30) && content.includes(0)) {
     refuse("it is in DER form; convert it with: openssl pkey -pubin -inform der -in FILE");

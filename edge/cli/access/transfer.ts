@@ -2,10 +2,10 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Credential } from "../../admin/api.ts";
 import { credentialsBodyBytesMax, parseCredentials } from "../../credentials/parse.ts";
-import { decodeText, joined } from "../../text.ts";
+import { decodeText } from "../../text.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
-import { chunksOf, nameOf } from "../io/input.ts";
+import { bytesOf, nameOf } from "../io/input.ts";
 import { count } from "../io/units.ts";
 
 export function exportCredentials(call: Call): Promise<number> {
@@ -48,15 +48,7 @@ async function credentialsIn(call: Call, path: string): Promise<readonly Credent
   const refuse = (why: string): never => {
     throw new CarillonError("bad-request", `Cannot import ${nameOf(path)}: ${why}. Nothing was changed`);
   };
-  const chunks: Uint8Array[] = [];
-  let bytes = 0;
-  for await (const chunk of chunksOf(call, path)) {
-    chunks.push(chunk);
-    if ((bytes += chunk.length) > credentialsBodyBytesMax) {
-      refuse(`it is larger than ${credentialsBodyBytesMax} bytes`);
-    }
-  }
-  const decoded = decodeText(joined(chunks));
+  const decoded = decodeText(await bytesOf(call, path, { bytesMax: credentialsBodyBytesMax, refuse }));
   if ("problem" in decoded) return refuse(decoded.problem);
   let document: { readonly credentials?: unknown } | null;
   try {

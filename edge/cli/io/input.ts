@@ -22,6 +22,24 @@ export async function* chunksOf({ command, system }: Call, path: string): AsyncG
   }
 }
 
+/** Reads all of a file or of standard input. Calls `refuse` as soon as it exceeds `bytesMax`. */
+export async function bytesOf(
+  call: Call,
+  path: string,
+  limit?: { readonly bytesMax: number; refuse(why: string): never },
+): Promise<Uint8Array> {
+  const chunks: Uint8Array[] = [];
+  let bytes = 0;
+  for await (const chunk of chunksOf(call, path)) {
+    chunks.push(chunk);
+    bytes += chunk.byteLength;
+    if (limit !== undefined && bytes > limit.bytesMax) {
+      limit.refuse(`it is larger than ${limit.bytesMax} bytes`);
+    }
+  }
+  return joined(chunks);
+}
+
 export function nameOf(path: string): string {
   return path === "-" ? "standard input" : `"${path}"`;
 }
