@@ -292,16 +292,7 @@ class RemoteKv implements Kv {
     if (options.cursor !== undefined) query.set("cursor", options.cursor);
     if (options.reverse) query.set("reverse", "1");
     if (options.keysOnly) query.set("keys-only", "1");
-    const { path, headers } = readRequest(`/v1/kv?${query}`, options);
-    const document = documentIn(
-      await this.#transport.call({
-        method: "GET",
-        path,
-        headers,
-        lane: laneOfRange(options),
-        ...callOf(options),
-      }),
-    );
+    const document = await this.#readRange(`/v1/kv?${query}`, options);
     return {
       entries: documentsOf(document, "entries").map(entryOfDocument),
       cursor: document.cursor === null ? null : textOf(document, "cursor"),
@@ -323,20 +314,14 @@ class RemoteKv implements Kv {
   }
 
   async count(options: CountOptions = {}): Promise<Counted> {
-    const { path, headers } = readRequest(
-      `/v1/count?${rangeQuery(options, ["prefix", "start", "end"])}`,
-      options,
-    );
-    const document = documentIn(
-      await this.#transport.call({
-        method: "GET",
-        path,
-        headers,
-        lane: laneOfRange(options),
-        ...callOf(options),
-      }),
-    );
+    const query = rangeQuery(options, ["prefix", "start", "end"]);
+    const document = await this.#readRange(`/v1/count?${query}`, options);
     return { count: numberOf(document, "count"), position: textOf(document, "position") };
+  }
+
+  async #readRange(path: string, options: CountOptions): Promise<Document> {
+    const request = { ...readRequest(path, options), lane: laneOfRange(options), ...callOf(options) };
+    return documentIn(await this.#transport.call({ method: "GET", ...request }));
   }
 
   watch(range: WatchRange, options: WatchOptions = {}): Watch {
