@@ -99,7 +99,7 @@ export type Input =
     readonly request: number;
     readonly subscription: number;
     readonly groups: readonly GroupId[];
-    readonly atLeast?: Position;
+    readonly atLeast?: Position | undefined;
   }
   /** The caller no longer waits for this confirmation. */
   | { readonly kind: "cancel"; readonly request: number }

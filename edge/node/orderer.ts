@@ -259,13 +259,7 @@ export class HostOrderer implements Orderer {
     if (!this.#subscriptions.has(number)) return () => {};
     const request = ++this.#lastRequest;
     this.#requests.set(request, { subscription: number, confirmed });
-    this.#host?.submit({
-      kind: "confirm",
-      request,
-      subscription: number,
-      groups,
-      ...(atLeast === undefined ? {} : { atLeast }),
-    });
+    this.#host?.submit({ kind: "confirm", request, subscription: number, groups, atLeast });
     return () => this.#cancel(request);
   }
 

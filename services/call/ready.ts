@@ -68,8 +68,9 @@ async function confirmed(
         cancel = replica.confirm(replica.groups, () => context.requests.settle(request, undefined));
       },
     );
-  } finally {
+  } catch (error) {
     cancel();
+    throw error;
   }
 }
 

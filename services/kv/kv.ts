@@ -205,13 +205,11 @@ export class KvStore implements OnOneKey {
     if (result.kind === "refused" || result.kind === "lost") {
       return await this.#refused(binary, reply, result);
     }
-    return {
-      ok: true,
-      version: formatPosition(position),
-      created: result.kind === "written" && result.created,
-      ...expiryOf(this.#context, position, ttl),
-      ...replayed(reply),
-    };
+    const created = result.kind === "written" && result.created;
+    const written = { ok: true, version: formatPosition(position), created } as const;
+    // Even empty spreads are a measurable part of a plain put.
+    if (ttl === null && !reply.replayed) return written;
+    return { ...written, ...expiryOf(this.#context, position, ttl), ...replayed(reply) };
   }
 
   #key(key: Key): string {
