@@ -61,6 +61,18 @@ const state = (node: Node): StateHealth => node.checkpoints.states()[0]!;
 const local = async (node: Node): Promise<string | undefined> =>
   (await node.services.kv.get("key", { consistency: "local" }))?.text();
 
+const checks = (nodes: readonly Node[]): number => nodes.reduce((sum, node) => sum + state(node).checks, 0);
+
+/** Resolves to the number of checks, once they have stopped. */
+async function whenIdle(nodes: readonly Node[]): Promise<number> {
+  let [seen, since] = [0, performance.now()];
+  await until("ten intervals pass without a check", () => {
+    if (checks(nodes) !== seen) [seen, since] = [checks(nodes), performance.now()];
+    return seen > 0 && performance.now() - since > 10 * often.stateCheckMs;
+  });
+  return seen;
+}
+
 /** Changes a value at this node alone, as a command would that the others ignore. */
 function spoil(node: Node, value: string): void {
   const replica = node.services.replicas[0]!;
@@ -142,6 +154,8 @@ test("a diverged replica serves no requests and offers no checkpoints, also afte
 for (const count of [2, 3]) {
   test(`${count} replicas that all differ report it once, and keep serving`, () =>
     withCluster(count, often, async ({ nodes }) => {
+      // In a round that is under way, two hashes of the earlier state would be a majority.
+      await whenIdle(nodes);
       nodes.forEach((node, index) => spoil(node, `value ${index}`));
       await until("all have noticed", () => nodes.every((node) => state(node).differs));
       const before = nodes.map(state);
@@ -168,14 +182,9 @@ for (const merge of ["ts", "rr"] as const) {
 
 test("an idle cluster stops checking, until something is written", () =>
   withCluster(3, often, async ({ nodes }) => {
-    const checks = (): number => nodes.reduce((sum, node) => sum + state(node).checks, 0);
-    let [seen, since] = [0, performance.now()];
-    await until("ten intervals pass without a check", () => {
-      if (checks() !== seen) [seen, since] = [checks(), performance.now()];
-      return seen > 0 && performance.now() - since > 10 * often.stateCheckMs;
-    });
+    const seen = await whenIdle(nodes);
     await again(() => nodes[0]!.services.kv.put("key", "new"));
-    await until("the new state is checked", () => checks() > seen);
+    await until("the new state is checked", () => checks(nodes) > seen);
   }));
 
 test("a majority is counted among all replicas, not among those that responded", () => {
