@@ -117,7 +117,7 @@ for (const durability of ["sync", "memory"] as const) {
         );
         await until("it votes again", () => back.running.view().groups[0]!.voting);
         for (const node of [one!, two!, back]) await node.stop();
-        expect(back.notices.filter((sentence) => sentence.startsWith("fatal"))).toEqual([]);
+        expect(back.notices.filter((sentence) => sentence.startsWith("Cannot continue"))).toEqual([]);
       });
     },
     120_000,

@@ -1,4 +1,4 @@
-/** In-process nodes with small checkpoints and short logs. */
+/** Single whole nodes with small checkpoints and short logs, in directories that the test manages. */
 import { spyOn } from "bun:test";
 import { mkdtemp, readdir, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -8,14 +8,15 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { NodeId } from "../../../core/ids.ts";
 import type { Durability } from "../../../core/node.ts";
 import { parseTopology, type Topology, type TopologyInput } from "../../../core/topology.ts";
-import { Checkpoints } from "../../../edge/checkpoints/checkpoints.ts";
+import type { Checkpoints } from "../../../edge/checkpoints/checkpoints.ts";
 import type { CheckpointLimits } from "../../../edge/checkpoints/limits.ts";
 import type { Runtime } from "../../../edge/runtime.ts";
-import { later } from "../../../edge/timer.ts";
-import { decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
+import type { LocalNode } from "../../../edge/node/node.ts";
+import { openNode } from "../../../edge/node/open.ts";
+import type { NodeOptions } from "../../../edge/node/options.ts";
 import { freePorts } from "../../harness/ports.ts";
-import { type RunningNode, startNode } from "../../../edge/node/start_node.ts";
-import { createServices, type Services } from "../../../services/services.ts";
+import type { RunningNode } from "../../../edge/node/start_node.ts";
+import type { Services } from "../../../services/services.ts";
 import { testIdentity } from "../../harness/identity.ts";
 import { elapse, until } from "../../harness/until.ts";
 
@@ -35,15 +36,17 @@ const limits = { sparseIndexEvery: 16, retainBytes: 10_000, suffixBytes: 10_000 
 const waitMs = 50_000;
 
 export class Node {
-  readonly notices: string[] = [];
+  readonly notices: string[];
   readonly running: RunningNode;
   readonly services: Services;
   readonly checkpoints: Checkpoints;
+  readonly #whole: LocalNode;
 
-  private constructor(running: RunningNode, services: Services, checkpoints: Checkpoints, notices: string[]) {
-    this.running = running;
-    this.services = services;
-    this.checkpoints = checkpoints;
+  private constructor(whole: LocalNode, notices: string[]) {
+    this.#whole = whole;
+    this.running = whole.components.node;
+    this.services = whole.components.services;
+    this.checkpoints = whole.components.checkpoints;
     this.notices = notices;
   }
 
@@ -58,54 +61,28 @@ export class Node {
     // A checkpoint follows each full data file, unless a test is about when else one is due.
     dataFileBytes = more.everyBytes === undefined ? 5_000 : 1 << 20,
   ): Promise<Node> {
-    const [host, port] = topology.nodes[self - 1]!.link.split(":");
     const notices: string[] = [];
-    const log = (message: string) => void notices.push(message);
-    const running = await startNode({
-      runtime: machine,
-      topology,
-      self,
-      ...(durability === "memory" ? {} : { data: join(directory, `n${self}`) }),
+    const options: NodeOptions = {
+      self: topology.nodes[self - 1]!.name,
       durability,
-      limits,
-      ...(segmentBytes === undefined ? {} : { segmentBytes }),
-      link: topology.nodes.length === 1 ? null : { host: host!, port: Number(port) },
-      identity: testIdentity(runtime.cryptography, topology, self),
-      log,
-      onFatal: (error) => log(`fatal: ${error.message}`),
-    });
-    const services = createServices(running.orderer, {
-      after: later,
-      encodeCbor,
-      decodeCbor,
-      checksum: runtime.crc32,
-      limits: { dataFileBytes },
-      held: true,
-    });
-    const checkpoints = new Checkpoints({
-      node: running.checkpointing,
-      replicas: services.replicas,
+      ...durability !== "memory" && { data: join(directory, `n${self}`) },
+      http: false,
+      readyWithinMs: 0,
+      checkpoints: { ...small, ...more },
+      onNotice: (message) => void notices.push(message),
+    };
+    const whole = await openNode(options, machine, {
       topology,
-      self,
-      clock: runtime.clock,
-      hash: (key, data) => runtime.cryptography.hmacSha256(key, data),
-      crc32: runtime.crc32,
-      limits: { ...small, ...more },
-      log,
+      identity: () => testIdentity(runtime.cryptography, topology, self),
+      limits,
+      serviceLimits: { dataFileBytes },
+      ...segmentBytes !== undefined && { segmentBytes },
     });
-    await checkpoints.restore().catch(async (error) => {
-      await running.close();
-      throw error;
-    });
-    services.start();
-    checkpoints.start();
-    return new Node(running, services, checkpoints, notices);
+    return new Node(whole, notices);
   }
 
-  async stop(): Promise<void> {
-    await this.checkpoints.close();
-    await this.running.close();
-    await this.services.close();
+  stop(): Promise<void> {
+    return this.#whole.close();
   }
 
   /** The trim point of group 1 on this node. */

@@ -143,6 +143,7 @@ test(
       // The journal alone would take many more.
       expect(key).toBeLessThan(60);
       expect((await node.services.kv.get("1"))!.bytes()).toEqual(value);
+      await until("the node names the cause", () => node.running.orderer.throttled !== null);
       machine.full = false;
       await until("the values are on the disk", () => node.running.orderer.throttled === null);
       await node.services.kv.put("1", "new");

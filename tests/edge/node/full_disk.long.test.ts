@@ -1,5 +1,5 @@
 /** Recovery from a full disk: commands that free space are ordered, and the nodes accept writes again automatically. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../core/errors.ts";
 import type { Topology } from "../../../core/topology.ts";
@@ -43,7 +43,7 @@ async function recovered(nodes: readonly Node[]): Promise<void> {
   for (const node of nodes) await again(() => node.services.kv.put("after", value));
   for (const node of nodes) await node.services.kv.get("after");
   for (const node of nodes) expect(digests(node)).toEqual(digests(nodes[0]!));
-  expect(nodes.flatMap(({ notices }) => notices.filter((notice) => notice.startsWith("fatal")))).toEqual([]);
+  expect(nodes.flatMap(({ notices }) => notices.filter((notice) => notice.startsWith("Cannot continue")))).toEqual([]);
 }
 
 test(
@@ -152,7 +152,7 @@ test(
       await expect(kv.put("a", "b")).rejects.toThrow(
         'group "main" has no quorum with free space: the disk is full at n2, n3',
       );
-      await kv.deleteRange({ prefix: "key/" });
+      await again(() => kv.deleteRange({ prefix: "key/" }));
       await recovered(nodes);
       for (const node of nodes) await node.stop();
     });
@@ -172,15 +172,19 @@ test(
       const { kv } = nodes[0]!.services;
       const small = nodes[2]!;
       for (let n = 0; n < 1.5 * room / value.length; n++) await again(() => kv.put(`old/${n}`, value));
-      await until("the small node has stopped", () => small.running.disks.isLeftBehind(1));
+      await until("the small node has stopped", () => small.running.disks.leftBehind.has(1));
+      // A peer answers for it. A read that does reach its own replica is refused.
+      expect((await again(() => small.services.kv.get("old/0")))!.text()).toBe(value);
+      const lagging = spyOn(small.running.orderer, "laggingGroups").mockReturnValue(undefined);
       await expect(small.services.kv.get("old/0")).rejects.toMatchObject({
         code: "disk-full",
         retryable: true,
       });
+      lagging.mockRestore();
       expect((await small.services.kv.get("old/0", { consistency: "local" }))!.text()).toBe(value);
       // More than its reserve, so that it cannot hold both states.
       for (let n = 0; n < 9 * unit / value.length; n++) await again(() => kv.put(`new/${n}`, value));
-      await kv.deleteRange({ prefix: "old/" });
+      await again(() => kv.deleteRange({ prefix: "old/" }));
       await recovered(nodes);
       expect((await small.services.kv.get("new/0"))!.text()).toBe(value);
       for (const node of nodes) await node.stop();
