@@ -43,7 +43,8 @@ async function recovered(nodes: readonly Node[]): Promise<void> {
   for (const node of nodes) await again(() => node.services.kv.put("after", value));
   for (const node of nodes) await node.services.kv.get("after");
   for (const node of nodes) expect(digests(node)).toEqual(digests(nodes[0]!));
-  expect(nodes.flatMap(({ notices }) => notices.filter((notice) => notice.startsWith("Cannot continue")))).toEqual([]);
+  expect(nodes.flatMap(({ notices }) => notices.filter((notice) => notice.startsWith("Cannot continue"))))
+    .toEqual([]);
 }
 
 test(
