@@ -36,7 +36,7 @@ import { checkRootToken, readTokens, rootTokens } from "./config/tokens.ts";
 import { parseToml } from "./config/toml.ts";
 import { unusedSettings } from "./config/unused.ts";
 import { unknownVariables, Values } from "./config/values.ts";
-import type { TokenCredential } from "./credentials/record.ts";
+import type { TokenCredential } from "./security/credentials/record.ts";
 import { didYouMean } from "./suggest.ts";
 
 export type { ConfigSources, Origin };

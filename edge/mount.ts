@@ -2,10 +2,10 @@
 import { CarillonError } from "../core/errors.ts";
 import type { Carillon } from "../services/api.ts";
 import type { Known } from "../services/operations/options.ts";
-import { asCarillonError } from "./formats/problems.ts";
-import { hostOf, isAddress, nameOf } from "./http/guard.ts";
-import { mountable } from "./http/mountable.ts";
-import { problemReply } from "./http/reply.ts";
+import { asCarillonError } from "./protocols/formats/problems.ts";
+import { hostOf, isAddress, nameOf } from "./protocols/http/guard.ts";
+import { mountable } from "./protocols/http/mountable.ts";
+import { problemReply } from "./protocols/http/reply.ts";
 import { answerWith } from "./runtime/fetch_adapter.ts";
 import { afterHost, malformed, smugglesPath, withSentPath } from "./runtime/sent_path.ts";
 import { checkOptions, warnOnce } from "./warnings/check.ts";

@@ -1,7 +1,7 @@
 /** Node keys and join tokens for programs that embed several nodes. */
-import { newToken } from "./link/join/token.ts";
-import { keyText } from "./link/keys/key.ts";
-import { keyFileText, newKeyPair } from "./link/keys/node_key.ts";
+import { newToken } from "./network/link/join/token.ts";
+import { keyText } from "./network/link/keys/key.ts";
+import { keyFileText, newKeyPair } from "./network/link/keys/node_key.ts";
 import { runtime } from "#runtime";
 
 /**

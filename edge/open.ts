@@ -72,7 +72,7 @@ export async function connectFromHere(
   if (ca !== undefined && options.send !== undefined) return connect(urls, given);
   const pem = ca === undefined
     ? ca
-    : await (await import("./tls/load.ts")).loadAuthorities(ca, "the option ca");
+    : await (await import("./security/tls/load.ts")).loadAuthorities(ca, "the option ca");
   const { send, pass, close } = await newHttpClient((url) => !here.test(url), pem, on);
   const onClose = async (): Promise<void> => {
     await close();

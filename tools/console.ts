@@ -1,11 +1,11 @@
 /**
- * `npm run console`: makes one HTML document of edge/console, and writes it into edge/http/routes/console_page.ts. That
+ * `npm run console`: makes one HTML document of edge/console, and writes it into edge/protocols/http/routes/console_page.ts. That
  * file is committed, so that the executable, Deno and a bundle for Node carry the page alike.
  */
 import { createHash } from "node:crypto";
 
 const root: string = decodeURIComponent(new URL("..", import.meta.url).pathname);
-const target = `${root}edge/http/routes/console_page.ts`;
+const target = `${root}edge/protocols/http/routes/console_page.ts`;
 
 export interface ConsolePage {
   readonly html: string;
@@ -108,6 +108,8 @@ if (import.meta.main) {
   await Bun.write(target, source);
   const kilobytes = (bytes: number): string => `${(bytes / 1_000).toFixed(0)} kB`;
   console.log(
-    `${kilobytes(page.html.length)}, ${kilobytes(source.length)} in edge/http/routes/console_page.ts`,
+    `${kilobytes(page.html.length)}, ${
+      kilobytes(source.length)
+    } in edge/protocols/http/routes/console_page.ts`,
   );
 }

@@ -1,7 +1,7 @@
 /** Throughput and latency of valid callers while a node is flooded with unknown tokens or forged JWTs. */
 import { connect } from "node:net";
 import { exportJWK, generateKeyPair, SignJWT } from "jose";
-import { dataGrants } from "../../edge/credentials/record.ts";
+import { dataGrants } from "../../edge/security/credentials/record.ts";
 import { open } from "../../mod.ts";
 import { fastestCommand } from "../../tests/harness/real_cluster.ts";
 import { freePorts } from "../../tests/harness/ports.ts";

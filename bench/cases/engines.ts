@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import type { Position } from "../../core/position.ts";
-import { DataStore } from "../../edge/data/store.ts";
+import { DataStore } from "../../edge/storage/data/store.ts";
 import {
   CheckpointItems,
   CheckpointLoader,

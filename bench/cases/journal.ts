@@ -5,8 +5,8 @@ import type { JournalRecord } from "../../core/effects.ts";
 import { packCommands } from "../../core/entry.ts";
 import { ballot, origin } from "../../core/ids.ts";
 import { noSnapshotMetadata } from "../../core/snapshot_metadata.ts";
-import type { Journal } from "../../edge/journal/journal.ts";
-import type { JournalOptions } from "../../edge/journal/open.ts";
+import type { Journal } from "../../edge/storage/journal/journal.ts";
+import type { JournalOptions } from "../../edge/storage/journal/open.ts";
 import { flag, parseFlags } from "../command/flags.ts";
 import { printTable, progress } from "../report/results.ts";
 import { median } from "../report/statistics.ts";
@@ -34,10 +34,10 @@ const versions = new Map<string, Open>([["this", await openOf(resolve(import.met
 if (options.against !== undefined) versions.set("other", await openOf(options.against));
 
 async function openOf(root: string): Promise<Open> {
-  // Earlier versions have it in journal.ts.
-  const file = await import(`${root}/edge/journal/open.ts`).catch(() =>
-    import(`${root}/edge/journal/journal.ts`)
-  );
+  // Earlier versions have it elsewhere.
+  const file = await import(`${root}/edge/storage/journal/open.ts`)
+    .catch(() => import(`${root}/edge/journal/open.ts`))
+    .catch(() => import(`${root}/edge/journal/journal.ts`));
   return (file as { openJournal: Open }).openJournal;
 }
 

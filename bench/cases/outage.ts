@@ -1,5 +1,5 @@
 /** A long outage of one region; the scenario is in tests/harness/outage. */
-import { defaultCheckpointLimits, journalBytesMax } from "../../edge/checkpoints/limits.ts";
+import { defaultCheckpointLimits, journalBytesMax } from "../../edge/storage/checkpoints/limits.ts";
 import {
   type Mode,
   modes,

@@ -1,7 +1,7 @@
 /** The cost of one replica state check. */
 import { runtime } from "#runtime";
 import { parseTopology } from "../../core/topology.ts";
-import { Checkpoints } from "../../edge/checkpoints/checkpoints.ts";
+import { Checkpoints } from "../../edge/storage/checkpoints/checkpoints.ts";
 import { decodeCbor, encodeCbor } from "../../edge/codec/cbor.ts";
 import { startNode } from "../../edge/node/start_node.ts";
 import { StateHasher } from "../../services/integrity/state_hash.ts";

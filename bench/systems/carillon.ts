@@ -1,7 +1,7 @@
 /** A Carillon cluster as a system under test. */
 import { rmSync } from "node:fs";
 import { dirname } from "node:path";
-import type { LinkDriver } from "../../edge/link/open.ts";
+import type { LinkDriver } from "../../edge/network/link/open.ts";
 import { open } from "../../edge/open.ts";
 import { testAuthority } from "../../tests/harness/certificates.ts";
 import { fastestCommand, RealCluster } from "../../tests/harness/real_cluster.ts";

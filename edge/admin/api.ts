@@ -5,7 +5,7 @@
 import type { Carillon } from "../../services/api.ts";
 import type { ClusterConfig } from "../cluster/config_view.ts";
 import type { NewRegion, RegionRemoval, RegionUpdate } from "../cluster/regions/arguments.ts";
-import type { Credential, Identity, IssuerCredential } from "../credentials/record.ts";
+import type { Credential, Identity, IssuerCredential } from "../security/credentials/record.ts";
 import type {
   AdminOptions,
   AuditOptions,
@@ -43,9 +43,9 @@ export type * from "../cluster/config_view.ts";
 export type * from "./arguments.ts";
 export type * from "./results.ts";
 export type { NewRegion, RegionRemoval, RegionUpdate };
-export type { AuditRecord } from "../credentials/audit_record.ts";
-export type { Issuer } from "../credentials/issuer.ts";
-export type { PublicKey } from "../credentials/public_key.ts";
+export type { AuditRecord } from "../security/credentials/audit_record.ts";
+export type { Issuer } from "../security/credentials/issuer.ts";
+export type { PublicKey } from "../security/credentials/public_key.ts";
 export type {
   Credential,
   CredentialTerms,
@@ -53,7 +53,7 @@ export type {
   Identity,
   IssuerCredential,
   TokenCredential,
-} from "../credentials/record.ts";
+} from "../security/credentials/record.ts";
 
 /**
  * The methods that change the cluster. Except for `forceRecovery`, each resolves once the change is committed; the cluster

@@ -1,9 +1,9 @@
 /** The objects that administration calls take. */
 import { durationMsMax } from "../../services/call/duration.ts";
-import { auditIdPattern, auditPageMax } from "../credentials/audit_record.ts";
-import { fields, listUpTo } from "../credentials/fields.ts";
-import { issuerKeysMax } from "../credentials/issuer.ts";
-import { CredentialTerms } from "../credentials/record.ts";
+import { auditIdPattern, auditPageMax } from "../security/credentials/audit_record.ts";
+import { fields, listUpTo } from "../security/credentials/fields.ts";
+import { issuerKeysMax } from "../security/credentials/issuer.ts";
+import { CredentialTerms } from "../security/credentials/record.ts";
 import {
   about,
   commaList,

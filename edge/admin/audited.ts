@@ -1,8 +1,8 @@
 /** Records the changes that a caller makes through `AdminService` in the audit trail. Dry runs are not recorded. */
-import type { AuditedRequest, AuditTrail } from "../credentials/audit.ts";
-import { grantsText } from "../credentials/grants.ts";
-import { parseCredentials, parseName } from "../credentials/parse.ts";
-import type { Identity } from "../credentials/record.ts";
+import type { AuditedRequest, AuditTrail } from "../security/credentials/audit.ts";
+import { grantsText } from "../security/credentials/grants.ts";
+import { parseCredentials, parseName } from "../security/credentials/parse.ts";
+import type { Identity } from "../security/credentials/record.ts";
 import type { AdminChanges, AdminService, CredentialChanges } from "./api.ts";
 import { adminCalls, fieldsOf, valueIn } from "./calls.ts";
 import { tokenTerms } from "./credentials.ts";

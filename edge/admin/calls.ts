@@ -3,7 +3,7 @@
  * /openapi.json and the audit record all follow from it.
  */
 import { NewRegion, RegionRemoval, RegionUpdate } from "../cluster/regions/arguments.ts";
-import { parseName } from "../credentials/parse.ts";
+import { parseName } from "../security/credentials/parse.ts";
 import {
   about,
   type Entries,

@@ -2,11 +2,11 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Now } from "../../core/ids.ts";
 import { effectsOf } from "../../services/call/effects.ts";
-import { add, type CredentialChange, remove, revokeSubject } from "../credentials/changes.ts";
-import { parseCredential, parseCredentials, parseName } from "../credentials/parse.ts";
-import { type Credential, type CredentialTerms, subjectName } from "../credentials/record.ts";
-import { hashOf, newToken } from "../credentials/secret.ts";
-import type { CredentialStore } from "../credentials/store.ts";
+import { add, type CredentialChange, remove, revokeSubject } from "../security/credentials/changes.ts";
+import { parseCredential, parseCredentials, parseName } from "../security/credentials/parse.ts";
+import { type Credential, type CredentialTerms, subjectName } from "../security/credentials/record.ts";
+import { hashOf, newToken } from "../security/credentials/secret.ts";
+import type { CredentialStore } from "../security/credentials/store.ts";
 import { clusterMs, type NodeHealth, timeAt } from "../health/health.ts";
 import { unixMillis } from "../runtime.ts";
 import { parse } from "../schema.ts";

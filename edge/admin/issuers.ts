@@ -1,10 +1,10 @@
 /** `createIssuer`: builds an issuer's credential in the caller's process, so that a private key never leaves it. */
-import { invalid } from "../credentials/fields.ts";
-import { discoveryUrl } from "../credentials/issuer.ts";
-import { readPublicKeys } from "../credentials/key_files.ts";
-import { parseCredential, parseName } from "../credentials/parse.ts";
-import { asymmetricAlgorithms } from "../credentials/public_key.ts";
-import type { CredentialTerms, IssuerCredential } from "../credentials/record.ts";
+import { invalid } from "../security/credentials/fields.ts";
+import { discoveryUrl } from "../security/credentials/issuer.ts";
+import { readPublicKeys } from "../security/credentials/key_files.ts";
+import { parseCredential, parseName } from "../security/credentials/parse.ts";
+import { asymmetricAlgorithms } from "../security/credentials/public_key.ts";
+import type { CredentialTerms, IssuerCredential } from "../security/credentials/record.ts";
 import { parse } from "../schema.ts";
 import type { CredentialChanges } from "./api.ts";
 import { type IssuerOptions, IssuerTerms, type TokenTerms } from "./arguments.ts";

@@ -12,7 +12,7 @@ import { cancelMoves, mergeKeys, splitKeys, startMove } from "../cluster/keys.ts
 import { cancelLogMoves } from "../cluster/log_moves.ts";
 import { prefixRange } from "../cluster/prefixes.ts";
 import { setRegion } from "../cluster/regions/changes.ts";
-import type { AuditTrail } from "../credentials/audit.ts";
+import type { AuditTrail } from "../security/credentials/audit.ts";
 import { describe, type NodeEvent } from "../health/event.ts";
 import type { Events } from "../health/events.ts";
 import type {

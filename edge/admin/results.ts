@@ -1,7 +1,7 @@
 /** What administration calls return, besides the configuration. */
 import { ClusterConfig, Emptied, QuorumLoss } from "../cluster/config_view.ts";
-import { AuditRecord } from "../credentials/audit_record.ts";
-import { type Credential, Identity, type TokenCredential } from "../credentials/record.ts";
+import { AuditRecord } from "../security/credentials/audit_record.ts";
+import { type Credential, Identity, type TokenCredential } from "../security/credentials/record.ts";
 import type { NodeEvent } from "../health/event.ts";
 import {
   about,

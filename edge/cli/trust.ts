@@ -16,7 +16,7 @@ export async function authoritiesOf(call: Call, urls: readonly string[]): Promis
   const source = flag ?? variable ?? await configured(call);
   return source === undefined
     ? undefined
-    : await (await import("../tls/load.ts")).loadAuthorities(source, name);
+    : await (await import("../security/tls/load.ts")).loadAuthorities(source, name);
 }
 
 async function configured(call: Call): Promise<string | undefined> {

@@ -3,7 +3,14 @@ import { CarillonError } from "../../core/errors.ts";
 import { checkDuration } from "../../services/call/duration.ts";
 import { readU32 } from "../../services/memory/bytes.ts";
 import { type BackupOptions, readTimeoutMs } from "../admin/api.ts";
-import { backupType, brace, firstLine, headBytes, lineFeed, sumBytes } from "../formats/backup_frame.ts";
+import {
+  backupType,
+  brace,
+  firstLine,
+  headBytes,
+  lineFeed,
+  sumBytes,
+} from "../protocols/formats/backup_frame.ts";
 import { failureOf, problemOf, reasonOf } from "./failure.ts";
 import type { Transport } from "./transport.ts";
 

@@ -5,7 +5,7 @@ import { widestServiceLimits } from "../../services/limits.ts";
 import { parseValue, Reading } from "../../services/call/values.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
-import { mediaType } from "../formats/content_type.ts";
+import { mediaType } from "../protocols/formats/content_type.ts";
 import { fromBase64, toBase64, utf8OrNull } from "../../services/memory/text.ts";
 
 /** A JSON object from a node. Its fields have to be checked before they are used. */

@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { type Activities, sleep } from "../../services/call/activities.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { checkDuration } from "../../services/call/duration.ts";
-import { isAmbiguous, pathOf } from "../formats/path.ts";
+import { isAmbiguous, pathOf } from "../protocols/formats/path.ts";
 import type { Platform, Timers } from "../timer.ts";
 import { warnOnce } from "../warnings/check.ts";
 import { Attempts, type Source } from "./attempts.ts";

@@ -3,8 +3,8 @@
  * group holds the original.
  */
 import { CarillonError } from "../../core/errors.ts";
-import { checkedText, readCheckedText } from "../journal/checked_text.ts";
-import type { Crc32 } from "../journal/frame.ts";
+import { checkedText, readCheckedText } from "../storage/journal/checked_text.ts";
+import type { Crc32 } from "../storage/journal/frame.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { Disk } from "../runtime.ts";
 import { type ClusterDocument, readDocument } from "./document.ts";

@@ -12,7 +12,7 @@ import {
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import type { Effects } from "../../services/call/effects.ts";
 import { Partitions } from "../../services/call/partitions.ts";
-import { etcdKeys } from "../facades/etcd/prefix.ts";
+import { etcdKeys } from "../protocols/facades/etcd/prefix.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { type Change, invite, type Invited } from "./changes.ts";
 import type { ClusterConfig, Emptied, GroupConfig, QuorumLoss } from "./config_view.ts";

@@ -1,7 +1,7 @@
 /** The public node keys that the configuration file lists. They determine which peers may connect. */
-import { keyText, parseKey } from "../link/keys/key.ts";
-import { parseJoin } from "../link/join/token.ts";
-import type { JoinListing } from "../link/keys/joins.ts";
+import { keyText, parseKey } from "../network/link/keys/key.ts";
+import { parseJoin } from "../network/link/join/token.ts";
+import type { JoinListing } from "../network/link/keys/joins.ts";
 import { name, names, read, refuse, type Table } from "./read.ts";
 import { named } from "./tables.ts";
 

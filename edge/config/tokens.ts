@@ -1,8 +1,8 @@
 /** `[[tokens]]`: credentials that a configuration file lists by their hashes. They need no quorum. */
 import { CarillonError } from "../../core/errors.ts";
-import { grantKinds, grantOfText, grantText } from "../credentials/grants.ts";
-import { parseCredentials } from "../credentials/parse.ts";
-import type { TokenCredential } from "../credentials/record.ts";
+import { grantKinds, grantOfText, grantText } from "../security/credentials/grants.ts";
+import { parseCredentials } from "../security/credentials/parse.ts";
+import type { TokenCredential } from "../security/credentials/record.ts";
 import { asTable, onlyKeys, refuse } from "./read.ts";
 import { stringLiteral } from "../escape.ts";
 

@@ -1,7 +1,7 @@
 /** The single-valued settings of one configuration, each looked up as flag, variable, file entry, default. */
 import { describeSystemError } from "../runtime/system_errors.ts";
 import { didYouMean, suggest } from "../suggest.ts";
-import { isPemText } from "../tls/pem.ts";
+import { isPemText } from "../security/tls/pem.ts";
 import { fromHome, read, refuse, type Table } from "./read.ts";
 import {
   clientVariables,

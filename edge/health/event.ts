@@ -1,10 +1,10 @@
 /** The operator-facing events of a node, as data and as text. */
 import { unreachable } from "../../core/assert.ts";
-import type { JoinEvent } from "../link/keys/joins.ts";
-import type { DriverName } from "../link/link.ts";
+import type { JoinEvent } from "../network/link/keys/joins.ts";
+import type { DriverName } from "../network/link/link.ts";
 import type { RoleReason } from "../../core/view.ts";
 import type { Blocked } from "../../services/api.ts";
-import type { AuditRecord } from "../credentials/audit_record.ts";
+import type { AuditRecord } from "../security/credentials/audit_record.ts";
 import { describeBlocked } from "./blocked_text.ts";
 
 /** The payload of an event. Nodes and groups are identified by name. */

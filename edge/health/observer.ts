@@ -6,7 +6,7 @@ import type { GroupId, NodeId } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
 import type { GroupView, NodeView } from "../../core/view.ts";
 import type { NodeHealth } from "./health.ts";
-import type { DriverName, PeerStats } from "../link/link.ts";
+import type { DriverName, PeerStats } from "../network/link/link.ts";
 import type { Happening } from "./event.ts";
 
 /** A merge that waits for less than this is not reported. */

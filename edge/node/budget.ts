@@ -4,17 +4,20 @@
  */
 import { defaultLimits as core, type Limits } from "../../core/limits.ts";
 import { defaultServiceLimits as services, type ServiceLimits } from "../../services/limits.ts";
-import { type AdmissionLimits, defaultAdmissionLimits as admission } from "../access/admission.ts";
-import { type CheckpointLimits, defaultCheckpointLimits as checkpoints } from "../checkpoints/limits.ts";
+import { type AdmissionLimits, defaultAdmissionLimits as admission } from "../security/access/admission.ts";
+import {
+  type CheckpointLimits,
+  defaultCheckpointLimits as checkpoints,
+} from "../storage/checkpoints/limits.ts";
 import { read } from "../config/read.ts";
 import * as setting from "../config/settings.ts";
-import { growthBytesMax } from "../forwarding/caller.ts";
-import type { ForwardingLimits } from "../forwarding/peer_requests.ts";
-import { heldBytesMax } from "../forwarding/responder.ts";
-import { responseBytesMax } from "../http/large_responses.ts";
-import { queuedBytesMax } from "../http/streams/readers.ts";
-import { delayedBytesMax } from "../http/token_refusals.ts";
-import { payloadBytesMax } from "../link/queue.ts";
+import { growthBytesMax } from "../network/forwarding/caller.ts";
+import type { ForwardingLimits } from "../network/forwarding/peer_requests.ts";
+import { heldBytesMax } from "../network/forwarding/responder.ts";
+import { responseBytesMax } from "../protocols/http/large_responses.ts";
+import { queuedBytesMax } from "../protocols/http/streams/readers.ts";
+import { delayedBytesMax } from "../protocols/http/token_refusals.ts";
+import { payloadBytesMax } from "../network/link/queue.ts";
 import type { Resources } from "../runtime.ts";
 
 export interface Budget {

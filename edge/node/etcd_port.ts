@@ -1,8 +1,8 @@
 /** Opens a node's etcd port. The code that serves it is loaded only then. */
-import type { Access } from "../access/access.ts";
-import type { EtcdServer } from "../facades/etcd/server.ts";
+import type { Access } from "../security/access/access.ts";
+import type { EtcdServer } from "../protocols/facades/etcd/server.ts";
 import type { Runtime } from "../runtime.ts";
-import type { ServedCertificate } from "../tls/served.ts";
+import type { ServedCertificate } from "../security/tls/served.ts";
 import type { NodeOptions } from "./options.ts";
 import type { ResolvedOptions } from "./resolve.ts";
 
@@ -19,7 +19,7 @@ export async function openEtcdPort(
   ownToken: () => string | null,
 ): Promise<EtcdServer | null> {
   if (!etcd) return null;
-  const { EtcdServer } = await import("../facades/etcd/server.ts");
+  const { EtcdServer } = await import("../protocols/facades/etcd/server.ts");
   return await EtcdServer.start(
     runtime,
     { ...etcd, ...certificate && { tls: certificate.current.pair }, clientCa: certificate?.clientCa },

@@ -5,7 +5,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Message } from "../../core/message.ts";
-import { superblockFile } from "../journal/superblock.ts";
+import { superblockFile } from "../storage/journal/superblock.ts";
 import type { Disk } from "../runtime.ts";
 import { connectPeers, type PeerOptions } from "./peers.ts";
 

@@ -21,7 +21,7 @@ import {
 } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import { nameOf } from "../health/status.ts";
-import type { Journal } from "../journal/journal.ts";
+import type { Journal } from "../storage/journal/journal.ts";
 import type { Clock } from "../runtime.ts";
 import { freesSpace } from "../../services/summary.ts";
 

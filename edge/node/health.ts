@@ -2,7 +2,7 @@
 import { groupById } from "../../core/topology.ts";
 import { learns } from "../../services/replica/replicas.ts";
 import type { Services } from "../../services/services.ts";
-import type { Checkpoints } from "../checkpoints/checkpoints.ts";
+import type { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
 import type { NodeHealth } from "../health/health.ts";
 import { nameOf } from "../health/status.ts";
 import type { ResolvedOptions } from "./resolve.ts";

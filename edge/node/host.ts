@@ -20,7 +20,7 @@ import type { CoreNode } from "../../core/node.ts";
 import type { Outage } from "../../core/outage.ts";
 import type { Leap, Times } from "../../core/timekeeper.ts";
 import type { NodeView } from "../../core/view.ts";
-import type { Journal } from "../journal/journal.ts";
+import type { Journal } from "../storage/journal/journal.ts";
 import type { Clock } from "../runtime.ts";
 
 /** The consumers of effects. They are called from a tick, never inside `submit`. */

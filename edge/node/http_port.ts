@@ -1,13 +1,13 @@
 /** Opens a node's HTTP port, and decides which host names it accepts. */
 import { isLoopback } from "../config/read.ts";
-import type { App } from "../http/app.ts";
-import type { HttpOptions } from "../http/context.ts";
-import { hostNames, hostOf, nameOf } from "../http/guard.ts";
-import { LargeResponses } from "../http/large_responses.ts";
-import { Readers } from "../http/streams/readers.ts";
-import { TimeSlices } from "../http/streams/time_slices.ts";
+import type { App } from "../protocols/http/app.ts";
+import type { HttpOptions } from "../protocols/http/context.ts";
+import { hostNames, hostOf, nameOf } from "../protocols/http/guard.ts";
+import { LargeResponses } from "../protocols/http/large_responses.ts";
+import { Readers } from "../protocols/http/streams/readers.ts";
+import { TimeSlices } from "../protocols/http/streams/time_slices.ts";
 import type { HttpServer, Runtime } from "../runtime.ts";
-import type { ServedCertificate } from "../tls/served.ts";
+import type { ServedCertificate } from "../security/tls/served.ts";
 import type { Budget } from "./budget.ts";
 import type { NodeOptions } from "./options.ts";
 import type { ResolvedOptions } from "./resolve.ts";

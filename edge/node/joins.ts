@@ -3,9 +3,9 @@ import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import { joinOf, type NodeKeys } from "../config/keys.ts";
-import { type KeyPair, keyText, parseKey } from "../link/keys/key.ts";
-import type { JoinEvent, JoinListing, Joins, LearnResult } from "../link/keys/joins.ts";
-import { keepLearned, type LearnedKey, readLearned } from "../link/join/learned.ts";
+import { type KeyPair, keyText, parseKey } from "../network/link/keys/key.ts";
+import type { JoinEvent, JoinListing, Joins, LearnResult } from "../network/link/keys/joins.ts";
+import { keepLearned, type LearnedKey, readLearned } from "../network/link/join/learned.ts";
 import type { Disk } from "../runtime.ts";
 
 /** The current contents of the key lists and key files. */

@@ -15,13 +15,13 @@ import { LocalNode } from "./node.ts";
 import type { NodeOptions } from "./options.ts";
 import { distances, linkAddress, resolveOptions } from "./resolve.ts";
 import { nameOf } from "../health/status.ts";
-import type { ServedCertificate } from "../tls/served.ts";
+import type { ServedCertificate } from "../security/tls/served.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import type { Services } from "../../services/services.ts";
-import type { Checkpoints } from "../checkpoints/checkpoints.ts";
+import type { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
 import type { ClusterAgent } from "./cluster_agent.ts";
 import type { NodeInfo } from "../cluster/changes.ts";
-import type { Identity } from "../link/keys/identity.ts";
+import type { Identity } from "../network/link/keys/identity.ts";
 import type { Runtime } from "../runtime.ts";
 import { Traces } from "./traces.ts";
 
@@ -144,8 +144,8 @@ export async function openNode(
 async function tlsOf({ tls }: NodeOptions): Promise<{ certificate: ServedCertificate | null; ca?: string }> {
   if (!tls) return { certificate: null };
   const [{ ServedCertificate }, { loadAuthorities }] = await Promise.all([
-    import("../tls/served.ts"),
-    import("../tls/load.ts"),
+    import("../security/tls/served.ts"),
+    import("../security/tls/load.ts"),
   ]);
   const certificate = await ServedCertificate.load(tls);
   if (certificate === null && (tls.ca === undefined || Object.keys(tls).length > 1)) {

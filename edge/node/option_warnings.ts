@@ -1,6 +1,6 @@
 /** Checks the arguments with which `open` starts an embedded node: refuses invalid values, and warns about likely mistakes. */
 import type { TopologyInput } from "../../core/topology.ts";
-import { defaultCheckpointLimits } from "../checkpoints/limits.ts";
+import { defaultCheckpointLimits } from "../storage/checkpoints/limits.ts";
 import type { ClusterInput, RegionInput } from "../cluster/regions/input.ts";
 import { type Address, read, refuse } from "../config/read.ts";
 import { mtuBytes, settingsByKey } from "../config/settings.ts";

@@ -1,13 +1,13 @@
 /** The options of a node in this process, and its interface. */
 import type { Durability } from "../../core/node.ts";
 import type { CarillonWithAdmin } from "../admin/api.ts";
-import type { CheckpointLimits } from "../checkpoints/limits.ts";
+import type { CheckpointLimits } from "../storage/checkpoints/limits.ts";
 import type { PublicKeys } from "../cluster/document.ts";
 import type { ClusterInput } from "../cluster/regions/input.ts";
 import type { Address } from "../config/read.ts";
 import type { StoreSettings } from "../config/store.ts";
 import type { LinkSettings, TlsSettings } from "../config.ts";
-import type { TokenCredential } from "../credentials/record.ts";
+import type { TokenCredential } from "../security/credentials/record.ts";
 import type { Happening, NodeEvent } from "../health/event.ts";
 
 export interface NodeOptions {
@@ -61,7 +61,7 @@ export interface NodeOptions {
   readonly readyWithinMs?: number;
   /**
    * When checkpoints are written, and how fast they are fetched from peers. Defaults are in
-   * edge/checkpoints/limits.ts.
+   * edge/storage/checkpoints/limits.ts.
    */
   readonly checkpoints?: Partial<CheckpointLimits>;
   /**

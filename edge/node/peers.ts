@@ -3,10 +3,10 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
 import { peersOf } from "../cluster/document.ts";
-import type { Identity } from "../link/keys/identity.ts";
-import type { LinkOptions } from "../link/link.ts";
-import { type OnDemandEvents, OnDemandLink } from "../link/on_demand.ts";
-import { type LinkDriver, openLink } from "../link/open.ts";
+import type { Identity } from "../network/link/keys/identity.ts";
+import type { LinkOptions } from "../network/link/link.ts";
+import { type OnDemandEvents, OnDemandLink } from "../network/link/on_demand.ts";
+import { type LinkDriver, openLink } from "../network/link/open.ts";
 import type { Runtime } from "../runtime.ts";
 
 export interface PeerOptions {

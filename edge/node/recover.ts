@@ -4,9 +4,9 @@ import type { NodeId } from "../../core/ids.ts";
 import { defaultLimits, type Limits } from "../../core/limits.ts";
 import { CoreNode, type Durability } from "../../core/node.ts";
 import { allGroups, type Topology } from "../../core/topology.ts";
-import type { Journal, JournalEvents, Recovery } from "../journal/journal.ts";
-import { checkMembers, membersFile, type Membership } from "../journal/members.ts";
-import { openJournal } from "../journal/open.ts";
+import type { Journal, JournalEvents, Recovery } from "../storage/journal/journal.ts";
+import { checkMembers, membersFile, type Membership } from "../storage/journal/members.ts";
+import { openJournal } from "../storage/journal/open.ts";
 import type { Disk, Runtime } from "../runtime.ts";
 
 export interface RecoverOptions {

@@ -2,8 +2,8 @@
 import type { KeySpace } from "../../services/call/key_space.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { createServices, type Services } from "../../services/services.ts";
-import { type Admission, admitPeer } from "../access/admission.ts";
-import { checkPassedToken, type Tokens } from "../access/tokens.ts";
+import { type Admission, admitPeer } from "../security/access/admission.ts";
+import { checkPassedToken, type Tokens } from "../security/access/tokens.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import type { Runtime } from "../runtime.ts";
 import { warnOnce } from "../warnings/check.ts";

@@ -3,7 +3,7 @@
  * and a trace stops at its size limit.
  */
 import type { NodeId } from "../../core/ids.ts";
-import { qlogHead, qlogRecord, type TraceEvent } from "../link/udp/trace.ts";
+import { qlogHead, qlogRecord, type TraceEvent } from "../network/link/udp/trace.ts";
 import { appendText, joinPath, makeDirectory } from "../runtime/system.ts";
 import { describeSystemError } from "../runtime/system_errors.ts";
 import type { Timers } from "../timer.ts";

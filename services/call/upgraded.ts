@@ -2,7 +2,7 @@
  * The command level of the cluster: the newest commands that every node can apply. A replica that skips a
  * command diverges permanently, so `order.ts` proposes nothing above this level.
  *
- * It starts at level 2, because the link admits no node below that (edge/link/release_gate.ts). Nodes poll each other until
+ * It starts at level 2, because the link admits no node below that (edge/network/link/release_gate.ts). Nodes poll each other until
  * all have the current level. The configuration group then records it, so it remains known while nodes are down. Where
  * not all nodes are linked, only the coordinator of that group polls.
  *

@@ -5,12 +5,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseTopology, type TopologyInput } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
-import { ResponseCheck } from "../edge/http/described.ts";
+import { ResponseCheck } from "../edge/protocols/http/described.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { type Ended, fromSource, runProgram } from "../harness/program.ts";
 import { until } from "../harness/until.ts";
 import { inRealTime, onVirtualTimeUnlessBinary } from "../harness/virtual_time.ts";
-import { BlockWriter } from "../../edge/backup/blocks.ts";
+import { BlockWriter } from "../../edge/storage/backup/blocks.ts";
 import { isExhaustive, sample } from "../harness/exhaustive.ts";
 
 onVirtualTimeUnlessBinary();

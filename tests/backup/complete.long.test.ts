@@ -1,7 +1,7 @@
 /** A restore that reports success has restored everything, whatever retention does meanwhile. */
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
-import { BlockWriter, readBlocks } from "../../edge/backup/blocks.ts";
+import { BlockWriter, readBlocks } from "../../edge/storage/backup/blocks.ts";
 import { joined } from "../../edge/text.ts";
 import type { Services } from "../../services/services.ts";
 import { serve, type Served } from "./served.ts";

@@ -1,7 +1,7 @@
 /** A backup is a consistent snapshot, even while others write to several groups. */
 import { expect, test } from "bun:test";
-import { readBackup, writeBackup } from "../../edge/backup/content.ts";
-import { startNodes, type TestNode } from "../edge/http/nodes.ts";
+import { readBackup, writeBackup } from "../../edge/storage/backup/content.ts";
+import { startNodes, type TestNode } from "../edge/protocols/http/nodes.ts";
 import { laggingServices } from "./lagging.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 

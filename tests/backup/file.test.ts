@@ -1,9 +1,9 @@
 /** Backups as files: any truncation or corruption is detected. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { type BackupSection, readBackup, writeBackup } from "../../edge/backup/content.ts";
+import { type BackupSection, readBackup, writeBackup } from "../../edge/storage/backup/content.ts";
 import type { Backup } from "../../services/backup/backup.ts";
-import { startNodes } from "../edge/http/nodes.ts";
+import { startNodes } from "../edge/protocols/http/nodes.ts";
 import { servicesCluster, twoGroups } from "../harness/services_cluster.ts";
 import { until } from "../harness/until.ts";
 import { joined } from "../services/machines/store/kit.ts";

@@ -2,9 +2,9 @@
 import { expect, test } from "bun:test";
 import type { TopologyInput } from "../../core/topology.ts";
 import { connect } from "../../edge/client.ts";
-import { readBackup } from "../../edge/backup/content.ts";
-import { writeEntries } from "../../edge/backup/write_entries.ts";
-import { startNodes, type TestCluster } from "../edge/http/nodes.ts";
+import { readBackup } from "../../edge/storage/backup/content.ts";
+import { writeEntries } from "../../edge/storage/backup/write_entries.ts";
+import { startNodes, type TestCluster } from "../edge/protocols/http/nodes.ts";
 import { PeerNetwork } from "../harness/peer_network.ts";
 
 interface Served extends AsyncDisposable {

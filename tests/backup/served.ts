@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { parseTopology, type TopologyInput } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 import type { Services } from "../../services/services.ts";
-import { ResponseCheck } from "../edge/http/described.ts";
+import { ResponseCheck } from "../edge/protocols/http/described.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { type Ended, fromSource, runProgram } from "../harness/program.ts";
 import { testedBinary } from "../harness/tested_binary.ts";

@@ -1,6 +1,6 @@
 /** Clusters over each link driver and on each runtime survive crashes, partitions and resets under load. */
 import { expect, test } from "bun:test";
-import type { LinkDriver } from "../../edge/link/open.ts";
+import type { LinkDriver } from "../../edge/network/link/open.ts";
 import {
   builtCommand,
   type ClusterOptions,

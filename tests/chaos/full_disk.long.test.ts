@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { openNode } from "../../edge/node/open.ts";
 import { freePorts } from "../harness/ports.ts";
-import { again } from "../edge/checkpoints/kit.ts";
+import { again } from "../edge/storage/checkpoints/kit.ts";
 import { newKeyRing } from "../harness/node_keys.ts";
 import { RealCluster, type RealNode, sourceCommand } from "../harness/real_cluster.ts";
 import { testedBinary } from "../harness/tested_binary.ts";

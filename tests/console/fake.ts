@@ -1,5 +1,5 @@
 /** A mock cluster for the page. It produces on demand what real nodes rarely do. */
-import { consoleResponse } from "../../edge/http/routes/console.ts";
+import { consoleResponse } from "../../edge/protocols/http/routes/console.ts";
 import type { ClusterStatus } from "../../services/api.ts";
 
 type Answer = (query: URLSearchParams) => Response | Promise<Response>;

@@ -1,6 +1,6 @@
 /** The document at `/`: what a browser gets, and that it matches its sources. */
 import { afterAll, expect, test } from "bun:test";
-import { policy, tag } from "../../edge/http/routes/console_page.ts";
+import { policy, tag } from "../../edge/protocols/http/routes/console_page.ts";
 import { open } from "../../mod.ts";
 import { bundleConsole } from "../../tools/console.ts";
 

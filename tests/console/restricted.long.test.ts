@@ -1,7 +1,7 @@
 /** The console with restricted tokens, in a real browser: it offers only what they may do. */
 import { expect } from "bun:test";
-import type { Grant } from "../../edge/credentials/record.ts";
-import { readOnlyGrants } from "../../edge/credentials/record.ts";
+import type { Grant } from "../../edge/security/credentials/record.ts";
+import { readOnlyGrants } from "../../edge/security/credentials/record.ts";
 import { open } from "../../mod.ts";
 import { newSigner, ownKeys } from "../harness/provider.ts";
 import { until } from "../harness/until.ts";

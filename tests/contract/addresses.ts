@@ -2,8 +2,8 @@
 import type { NodeId } from "../../core/ids.ts";
 import type { Message } from "../../core/message.ts";
 import { parseTopology } from "../../core/topology.ts";
-import type { Link } from "../../edge/link/link.ts";
-import { type LinkDriver, openLink } from "../../edge/link/open.ts";
+import type { Link } from "../../edge/network/link/link.ts";
+import { type LinkDriver, openLink } from "../../edge/network/link/open.ts";
 import { type RunningNode, startNode } from "../../edge/node/start_node.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { freePorts } from "../harness/ports.ts";

@@ -3,7 +3,7 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { CarillonError } from "../../core/errors.ts";
-import { keyText } from "../../edge/link/keys/key.ts";
+import { keyText } from "../../edge/network/link/keys/key.ts";
 import {
   keepLearned,
   learnedFile,
@@ -11,8 +11,8 @@ import {
   learnedText,
   parseLearned,
   readLearned,
-} from "../../edge/link/join/learned.ts";
-import { isExpired, newToken, parseJoin, parseToken } from "../../edge/link/join/token.ts";
+} from "../../edge/network/link/join/learned.ts";
+import { isExpired, newToken, parseJoin, parseToken } from "../../edge/network/link/join/token.ts";
 import { type Runtime, wallMicros } from "../../edge/runtime.ts";
 import { equal, ok, rejects, test } from "./check.ts";
 

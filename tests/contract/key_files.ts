@@ -2,8 +2,8 @@
 import { chmod, mkdtemp, readFile, rm, stat } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { addKey, dropKeys, makeKeyFile, readKeyFile } from "../../edge/link/keys/key_file.ts";
-import { keyText } from "../../edge/link/keys/key.ts";
+import { addKey, dropKeys, makeKeyFile, readKeyFile } from "../../edge/network/link/keys/key_file.ts";
+import { keyText } from "../../edge/network/link/keys/key.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { equal, ok, rejects, test } from "./check.ts";
 

@@ -2,14 +2,14 @@
 import { connect } from "node:net";
 import { runtime, wholeBodies } from "#runtime";
 import { type Outgoing, passByFetch } from "../../edge/client/send.ts";
-import { createApp } from "../../edge/http/app.ts";
+import { createApp } from "../../edge/protocols/http/app.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { open } from "../../mod.ts";
 import { until } from "../harness/until.ts";
 import { equal, ok, test } from "./check.ts";
 import { Connection } from "./connection.ts";
-import { Access, type AccessOptions } from "../../edge/access/access.ts";
-import { LargeResponses } from "../../edge/http/large_responses.ts";
+import { Access, type AccessOptions } from "../../edge/security/access/access.ts";
+import { LargeResponses } from "../../edge/protocols/http/large_responses.ts";
 
 const http = { host: "127.0.0.1", port: 0 } as const;
 

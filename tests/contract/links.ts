@@ -1,9 +1,9 @@
 /** What a link between nodes promises, on this runtime's own server and client. */
 import type { Message } from "../../core/message.ts";
 import { parseTopology } from "../../core/topology.ts";
-import { keyText } from "../../edge/link/keys/key.ts";
-import type { Link } from "../../edge/link/link.ts";
-import { type LinkDriver, openLink } from "../../edge/link/open.ts";
+import { keyText } from "../../edge/network/link/keys/key.ts";
+import type { Link } from "../../edge/network/link/link.ts";
+import { type LinkDriver, openLink } from "../../edge/network/link/open.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import { testIdentity, testKey } from "../harness/identity.ts";
 import { until } from "../harness/until.ts";

@@ -1,6 +1,6 @@
 /** That this runtime's cryptography makes the official Noise handshake, byte for byte. */
-import { Cipher } from "../../edge/link/noise/cipher.ts";
-import { Handshake } from "../../edge/link/noise/handshake.ts";
+import { Cipher } from "../../edge/network/link/noise/cipher.ts";
+import { Handshake } from "../../edge/network/link/noise/handshake.ts";
 import type { Runtime } from "../../edge/runtime.ts";
 import vectors from "../data/noise_vectors.json" with { type: "json" };
 import { equal, test } from "./check.ts";

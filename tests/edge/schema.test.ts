@@ -1,7 +1,7 @@
 /** How schemas report the first invalid part of a value, and what they return for a valid one. */
 import { expect, test } from "bun:test";
 import type { CarillonError } from "../../core/errors.ts";
-import { fields, listUpTo } from "../../edge/credentials/fields.ts";
+import { fields, listUpTo } from "../../edge/security/credentials/fields.ts";
 import { integer, maybe, parse, refined, reject, text } from "../../edge/schema.ts";
 
 const order = fields({

@@ -1,14 +1,14 @@
 /** Corrupted gRPC and JSON requests: the parsers refuse them, and a node responds to each with a status of its own. */
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../core/errors.ts";
-import { RpcError } from "../../edge/facades/etcd/errors.ts";
-import { documentsIn, fromJson } from "../../edge/facades/etcd/gateway.ts";
-import { Deframer, frame, timeoutMsOf } from "../../edge/facades/etcd/grpc.ts";
-import * as m from "../../edge/facades/etcd/messages.ts";
-import { methods } from "../../edge/facades/etcd/methods.ts";
-import { decode } from "../../edge/facades/protobuf.ts";
+import { RpcError } from "../../edge/protocols/facades/etcd/errors.ts";
+import { documentsIn, fromJson } from "../../edge/protocols/facades/etcd/gateway.ts";
+import { Deframer, frame, timeoutMsOf } from "../../edge/protocols/facades/etcd/grpc.ts";
+import * as m from "../../edge/protocols/facades/etcd/messages.ts";
+import { methods } from "../../edge/protocols/facades/etcd/methods.ts";
+import { decode } from "../../edge/protocols/facades/protobuf.ts";
 import { joined } from "../../edge/text.ts";
-import { bytes, Client, openWithEtcd, span } from "../edge/facades/etcd/kit.ts";
+import { bytes, Client, openWithEtcd, span } from "../edge/protocols/facades/etcd/kit.ts";
 import { mutate } from "./mutate.ts";
 import { Random } from "./random.ts";
 

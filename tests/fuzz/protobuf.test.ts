@@ -1,7 +1,7 @@
 /** The protobuf codec: known encodings, round trips, limits, and corrupted input. */
 import { expect, test } from "bun:test";
 import { CarillonError } from "../../core/errors.ts";
-import * as pb from "../../edge/facades/protobuf.ts";
+import * as pb from "../../edge/protocols/facades/protobuf.ts";
 import { mutate } from "./mutate.ts";
 import { Random } from "./random.ts";
 

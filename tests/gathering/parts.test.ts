@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { parseTopology } from "../../core/topology.ts";
 import { decodeCbor, encodeCbor } from "../../edge/codec/cbor.ts";
-import { proximity } from "../../edge/forwarding/proximity.ts";
+import { proximity } from "../../edge/network/forwarding/proximity.ts";
 import type { Delivered, Entry, Job, LogRecord } from "../../services/api.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";
 import { kindsOf } from "../../services/dispatch/kinds.ts";

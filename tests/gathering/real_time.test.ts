@@ -2,11 +2,11 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
-import { readKey, snapshot } from "../../edge/facades/deno/read.ts";
-import { TxnRequest } from "../../edge/facades/etcd/messages.ts";
-import { transact as etcdTxn } from "../../edge/facades/etcd/txn.ts";
-import { decode, encode } from "../../edge/facades/protobuf.ts";
-import { readFrame, readStamp, stampFrame } from "../../edge/forwarding/frames.ts";
+import { readKey, snapshot } from "../../edge/protocols/facades/deno/read.ts";
+import { TxnRequest } from "../../edge/protocols/facades/etcd/messages.ts";
+import { transact as etcdTxn } from "../../edge/protocols/facades/etcd/txn.ts";
+import { decode, encode } from "../../edge/protocols/facades/protobuf.ts";
+import { readFrame, readStamp, stampFrame } from "../../edge/network/forwarding/frames.ts";
 import type { Entry } from "../../services/api.ts";
 import { formatCursor } from "../../services/kv/cursor.ts";
 import { headerBytes, kvService, stamp } from "../../services/machines/command.ts";

@@ -1,13 +1,13 @@
 /** Every method of `Service`, through a node that lacks the data, in a cluster in which no node has all groups. */
 import { afterAll, beforeAll, expect, test } from "bun:test";
-import type { Service } from "../../edge/access/service.ts";
-import type { Session } from "../../edge/access/session.ts";
-import { Tokens } from "../../edge/access/tokens.ts";
-import { readBackup } from "../../edge/backup/content.ts";
+import type { Service } from "../../edge/security/access/service.ts";
+import type { Session } from "../../edge/security/access/session.ts";
+import { Tokens } from "../../edge/security/access/tokens.ts";
+import { readBackup } from "../../edge/storage/backup/content.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
 import { kvOperations } from "../../services/operations/kv.ts";
 import { consumerOperations, logOperations } from "../../services/operations/log.ts";
-import { startNodes, type TestCluster } from "../edge/http/nodes.ts";
+import { startNodes, type TestCluster } from "../edge/protocols/http/nodes.ts";
 import { PeerNetwork } from "../harness/peer_network.ts";
 import { until } from "../harness/until.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";

@@ -6,7 +6,7 @@ import {
   issueCertificate,
   newAuthority,
   type PemPair,
-} from "../../edge/tls/issue.ts";
+} from "../../edge/security/tls/issue.ts";
 
 export interface TestAuthority {
   readonly ca: string;

@@ -385,7 +385,7 @@ export class CoreEnv {
     for (const { subscription } of effects.lost) {
       this.#tell(`n${id} has lost its place: what comes next for ${subscription} is forgotten`);
     }
-    // As edge/checkpoints does.
+    // As edge/storage/checkpoints does.
     if (effects.diverged.length > 0) node.checkpoint = null;
     for (const group of effects.diverged) {
       this.#tell(`n${id} is astray in g${group}: a quorum has decided something else`);

@@ -4,8 +4,8 @@
  */
 import type { NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
-import { type Identity, Roster } from "../../edge/link/keys/identity.ts";
-import type { KeyPair } from "../../edge/link/keys/key.ts";
+import { type Identity, Roster } from "../../edge/network/link/keys/identity.ts";
+import type { KeyPair } from "../../edge/network/link/keys/key.ts";
 import type { Cryptography } from "../../edge/runtime.ts";
 
 export function testKey(cryptography: Cryptography, number: number): KeyPair {

@@ -15,7 +15,7 @@ import {
 import { mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, dirname, join } from "node:path";
-import type { LinkDriver } from "../../edge/link/open.ts";
+import type { LinkDriver } from "../../edge/network/link/open.ts";
 import type { TestAuthority } from "./certificates.ts";
 import { freePorts } from "./ports.ts";
 import { newNodeKey } from "../../mod.ts";

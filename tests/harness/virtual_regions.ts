@@ -2,7 +2,7 @@
 import type { NodeId } from "../../core/ids.ts";
 import { parseTopology, type Topology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
-import type { LinkDriver } from "../../edge/link/open.ts";
+import type { LinkDriver } from "../../edge/network/link/open.ts";
 import { Cluster } from "./cluster.ts";
 
 /** One way. */

@@ -1,7 +1,7 @@
 /** carillon issuer, as users run it. */
 import { expect, test } from "bun:test";
 import { exportPKCS8, exportSPKI } from "jose";
-import { newAuthority } from "../../edge/tls/issue.ts";
+import { newAuthority } from "../../edge/security/tls/issue.ts";
 import { open } from "../../mod.ts";
 import { type Ended, runProgram } from "../harness/program.ts";
 import { claims, jwksOf, newSigner, ownKeys, serveKeys } from "../harness/provider.ts";

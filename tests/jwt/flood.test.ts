@@ -1,8 +1,12 @@
 /** Invalid JWTs, at ten times the rate that a node verifies, do not starve valid callers. */
 import { expect, test } from "bun:test";
 import { runtime } from "#runtime";
-import { delayedBytesMax, promptRefusalsPerSecond, TokenRefusals } from "../../edge/http/token_refusals.ts";
-import { signaturesPerSecond, suspectSignaturesPerSecond } from "../../edge/jwt/budget.ts";
+import {
+  delayedBytesMax,
+  promptRefusalsPerSecond,
+  TokenRefusals,
+} from "../../edge/protocols/http/token_refusals.ts";
+import { signaturesPerSecond, suspectSignaturesPerSecond } from "../../edge/security/jwt/budget.ts";
 import { forged, newSigner, serveKeys } from "../harness/provider.ts";
 import { tally, verifierOf } from "./verifier.ts";
 

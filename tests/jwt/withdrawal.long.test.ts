@@ -1,8 +1,8 @@
 /** Every way to withdraw a JWT ends every kind of open request, at the node that has the data and at one that forwards. */
 import { afterAll, expect, test } from "bun:test";
-import { Watch } from "../../edge/facades/deno/messages.ts";
-import * as pb from "../../edge/facades/protobuf.ts";
-import { grants, root, sender, statusOf } from "../edge/credentials/callers.ts";
+import { Watch } from "../../edge/protocols/facades/deno/messages.ts";
+import * as pb from "../../edge/protocols/facades/protobuf.ts";
+import { grants, root, sender, statusOf } from "../edge/security/credentials/callers.ts";
 import { failure } from "../harness/failure.ts";
 import { claims, jwksOf, newSigner, serveKeys } from "../harness/provider.ts";
 import { startRegional } from "../harness/regional_cluster.ts";

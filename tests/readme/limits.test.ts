@@ -41,7 +41,7 @@ function field(folder: string, name: string, key: string): number {
 }
 
 const idempotencyMs = (): number => constant("services/", "ageMicrosMax") / 1_000;
-const ofEtcd = (name: string): number => constant("edge/facades/etcd", name);
+const ofEtcd = (name: string): number => constant("edge/protocols/facades/etcd", name);
 const history = (): number[] => [services.historyBytes, services.historiesBytes];
 
 /** The numbers of each row, in bytes and milliseconds, by the start of its first cell. */
@@ -57,7 +57,10 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Timeout": () => [services.timeoutMsMax, services.timeoutMs],
   "Long poll": () => [field("edge/", "defaultHttpLimits", "waitMsMax")],
   "HTTP body": () => [constant("edge/", "batchBodyBytesMax")],
-  "Nesting": () => [constant("edge/formats/json", "depthMax"), constant("edge/formats/cbor", "depthMax")],
+  "Nesting": () => [
+    constant("edge/protocols/formats/json", "depthMax"),
+    constant("edge/protocols/formats/cbor", "depthMax"),
+  ],
   "Decoded CBOR": () => [constant("edge/", "cborDepthMax"), constant("edge/", "cborItemsMax")],
   "Append": () => [services.batchRecordsMax, services.batchBytesMax],
   "Logs per append": () => [services.logsMax],
@@ -103,7 +106,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
     constant("edge/", "(?:answer|response)BytesMax"),
     find("edge/", /export const largeBytes: number = ([\d <]+)/),
   ],
-  "Unread stream data": () => [constant("edge/http", "queuedBytesMax")],
+  "Unread stream data": () => [constant("edge/protocols/http", "queuedBytesMax")],
   "Undecided commands": () => [core.pendingCommands, core.pendingBytes],
   "Concurrent backups": () => [constant("edge/", "backupsMax")],
   "Backups read from one replica": () => [constant("services/backup", "sourcesMax")],
@@ -127,20 +130,22 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Unfinished key moves": () => [constant("edge/", "openMovesMax")],
   "Unfinished log moves": () => [constant("edge/", "logMovesMax"), constant("services/log", "logsPerBatch")],
   "Writes that a node samples": () =>
-    ["writeSamplesMax", "writeSampleMs", "sampledKeyBytesMax"].map((name) => constant("edge/access", name)),
+    ["writeSamplesMax", "writeSampleMs", "sampledKeyBytesMax"].map((name) =>
+      constant("edge/security/access", name)
+    ),
   "Access tokens": () => [constant("edge/config", "secretsMax")],
   "Certificate, key or CA file": () => [constant("edge/runtime", "pemBytesMax")],
   "Certificate lifetime": () => [
     ...["minMs", "maxMs"].map((key) => field("edge/cli/node/cert", "validRange", key)),
-    constant("edge/tls", "certificateValidMs"),
+    constant("edge/security/tls", "certificateValidMs"),
   ],
-  "Node keys": () => [constant("edge/config", "keysMax"), constant("edge/link", "heldKeysMax")],
+  "Node keys": () => [constant("edge/config", "keysMax"), constant("edge/network/link", "heldKeysMax")],
   "Invitation lifetime": () => [constant("edge/", "inviteMs")],
   "Join token lifetime": () => ["min", "max", "usual"].map((key) => field("edge/cli", "validMs", key)),
 
-  "Credential name": () => [1 + find("edge/credentials/record", /\]\{0,(\d+)\}/)],
+  "Credential name": () => [1 + find("edge/security/credentials/record", /\]\{0,(\d+)\}/)],
   "Stored credentials": () => ["credentialsMax", "credentialBytesMax"].map((name) => constant("edge/", name)),
-  "Grants per credential": () => [constant("edge/credentials", "grantsMax")],
+  "Grants per credential": () => [constant("edge/security/credentials", "grantsMax")],
   "Revoked subjects": () => [constant("edge/", "revokedSubjectsMax")],
   "Import of credentials": () => [constant("edge/", "credentialsBodyBytesMax")],
   "Requests with unknown tokens": () => [constant("edge/", "unverifiedRequestsMax")],
@@ -150,24 +155,27 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
 
   "JWT length": () => [constant("edge/", "jwtLengthMax"), constant("edge/", "subjectLengthMax")],
   "JWT lifetime": () => [constant("edge/", "jwtLifetimeMsMax"), constant("edge/admin", "defaultLifetimeMs")],
-  "Issuer's clock": () => [constant("edge/credentials", "clockToleranceMs")],
+  "Issuer's clock": () => [constant("edge/security/credentials", "clockToleranceMs")],
   "Public keys per issuer": () => [constant("edge/", "issuerKeysMax"), constant("edge/", "keysTriedMax")],
   "JWKS response": () =>
     ["jwksBytesMax", "jwksKeysMax", "jwksTimeoutMs"].map((name) => constant("edge/", name)),
   "JWKS age": () => [constant("edge/", "jwksRefreshMs"), constant("edge/", "jwksPauseMs")],
   "Requests waiting for a JWKS": () => [constant("edge/", "waitingJwtsMax")],
   "Signature checks": () =>
-    ["signatures", "suspectSignatures", "renewals"].map((name) => constant("edge/jwt", `${name}PerSecond`)),
+    ["signatures", "suspectSignatures", "renewals"].map((name) =>
+      constant("edge/security/jwt", `${name}PerSecond`)
+    ),
   "Cached JWTs": () => [constant("edge/", "verifiedJwtsMax")],
   "Refused tokens":
     () => [constant("edge/", "promptRefusalsPerSecond"), constant("edge/", "delayedBytesMax")],
 
-  "Deno key": () => [constant("edge/facades", "denoKeyBytesMax")],
+  "Deno key": () => [constant("edge/protocols/facades", "denoKeyBytesMax")],
   "Deno read": () =>
-    ["Ranges", "Entries", "ReadBytes"].map((name) => constant("edge/facades", `deno${name}Max`)),
-  "Deno write": () => ["Checks", "Mutations"].map((name) => constant("edge/facades", `deno${name}Max`)),
-  "Deno watch": () => [constant("edge/facades", "denoWatchedMax")],
-  "Retries of a Deno write": () => [constant("edge/facades", "denoRetryMs")],
+    ["Ranges", "Entries", "ReadBytes"].map((name) => constant("edge/protocols/facades", `deno${name}Max`)),
+  "Deno write": () =>
+    ["Checks", "Mutations"].map((name) => constant("edge/protocols/facades", `deno${name}Max`)),
+  "Deno watch": () => [constant("edge/protocols/facades", "denoWatchedMax")],
+  "Retries of a Deno write": () => [constant("edge/protocols/facades", "denoRetryMs")],
 
   "gRPC message": () => ["messageBytesMax", "smallMessageBytesMax"].map(ofEtcd),
   "Operations per Txn": () => ["opsMax", "itemsMax"].map(ofEtcd),
@@ -176,24 +184,29 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Leased keys deleted atomically": () =>
     ["atomicKeysMax", "atomicKeyBytesMax", "forwardedKeysMax"].map(ofEtcd),
   "Datagram size": () => [constant("edge/config", "mtuBytesMin"), constant("edge/config", "mtuBytesLimit")],
-  "Send queue": () => [constant("edge/link", "controlBytesMax"), constant("edge/link", "payloadBytesMax")],
+  "Send queue": () => [
+    constant("edge/network/link", "controlBytesMax"),
+    constant("edge/network/link", "payloadBytesMax"),
+  ],
   "Unread data of a forwarded": () =>
     ["streamWindowBytes", "windowBytesMax", "growthBytesMax"].map((name) =>
-      constant("edge/forwarding", name)
+      constant("edge/network/forwarding", name)
     ),
-  "Unsent forwarded responses": () => [constant("edge/forwarding", "heldBytesMax")],
+  "Unsent forwarded responses": () => [constant("edge/network/forwarding", "heldBytesMax")],
   "Replies above 1 MiB that are arriving from other nodes":
-    () => [constant("edge/forwarding", "heldBytesMax")],
-  "Messages held": () => [constant("edge/link", "heldMax"), constant("edge/link", "holdMs")],
+    () => [constant("edge/network/forwarding", "heldBytesMax")],
+  "Messages held": () => [constant("edge/network/link", "heldMax"), constant("edge/network/link", "holdMs")],
   "UDP handshakes": () => [
-    field("edge/link", "handshakeRate", "perSecond"),
-    field("edge/link", "handshakeRate", "burst"),
-    field("edge/link", "unprovedRate", "perSecond"),
-    field("edge/link", "handshakeRatePerPeer", "perSecond"),
+    field("edge/network/link", "handshakeRate", "perSecond"),
+    field("edge/network/link", "handshakeRate", "burst"),
+    field("edge/network/link", "unprovedRate", "perSecond"),
+    field("edge/network/link", "handshakeRatePerPeer", "perSecond"),
   ],
-  "UDP replies": () => ["replyRate", "replyRateEach"].map((name) => field("edge/link", name, "perSecond")),
-  "HTTP/2 handshakes": () => ["perSecond", "burst"].map((key) => field("edge/link/http2", "\\w+", key)),
-  "Join handshakes": () => ["perSecond", "burst"].map((key) => field("edge/link/join", "\\w+", key)),
+  "UDP replies": () =>
+    ["replyRate", "replyRateEach"].map((name) => field("edge/network/link", name, "perSecond")),
+  "HTTP/2 handshakes": () =>
+    ["perSecond", "burst"].map((key) => field("edge/network/link/http2", "\\w+", key)),
+  "Join handshakes": () => ["perSecond", "burst"].map((key) => field("edge/network/link/join", "\\w+", key)),
 };
 
 const units: Readonly<Record<string, number>> = {

@@ -15,7 +15,7 @@ test("docs/cli-reference.md is what `npm run reference` writes, and has every co
 });
 
 test("docs/metrics.md names every metric in full, and no others", () => {
-  const folder = join(root, "edge/http/metrics");
+  const folder = join(root, "edge/protocols/http/metrics");
   const source = readdirSync(folder).map((file) => readFileSync(join(folder, file), "utf8")).join("");
   const namesIn = (text: string, pattern: RegExp) => Array.from(text.matchAll(pattern), ([, name]) => name!);
   // These four are put together in a loop.

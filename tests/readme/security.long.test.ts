@@ -3,7 +3,7 @@ import { afterAll, expect, test } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { rightsByKind } from "../../edge/credentials/grants.ts";
+import { rightsByKind } from "../../edge/security/credentials/grants.ts";
 import { needs } from "../harness/prerequisite.ts";
 import { freePorts } from "../harness/real_cluster.ts";
 import { pathWith } from "./commands.ts";

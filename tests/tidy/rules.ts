@@ -29,12 +29,12 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
   ["edge/console/", [
     "edge/console/",
     "edge/client",
-    "edge/access/needs.ts",
-    "edge/access/rights.ts",
+    "edge/security/access/needs.ts",
+    "edge/security/access/rights.ts",
     "edge/cluster/config_view.ts",
     "edge/cluster/prefixes.ts",
     "edge/cluster/regions/text.ts",
-    "edge/credentials/record.ts",
+    "edge/security/credentials/record.ts",
     "edge/health/blocked_text.ts",
     "edge/health/event.ts",
     "edge/places.ts",
@@ -53,13 +53,13 @@ const layers: readonly (readonly [from: string, to: readonly string[]])[] = [
 
 /** Each third party in one place, so that replacing it affects one folder. */
 const homes: readonly (readonly [name: string, homes: readonly string[]])[] = [
-  ["hono", ["edge/http/", "examples/"]],
+  ["hono", ["edge/protocols/http/", "examples/"]],
   ["@carillon/carillon", ["examples/"]],
   ["cbor-x", ["edge/codec/"]],
   ["undici", ["edge/client"]],
   ["@std/cli", ["edge/cli/"]],
   ["smol-toml", ["edge/config"]],
-  ["jose", ["edge/jwt/", "edge/credentials/key_files.ts"]],
+  ["jose", ["edge/security/jwt/", "edge/security/credentials/key_files.ts"]],
   ["valibot", ["edge/schema.ts"]],
   ["@valibot/to-json-schema", ["edge/schema.ts"]],
   ["preact", ["edge/console/"]],
@@ -195,8 +195,8 @@ const ambientAllowed: Readonly<Record<string, string>> = {
   "edge/client/platform.ts": "is the default of a client",
   "edge/client/http_client.ts": "chooses among the platform's HTTP clients, which `Runtime.request` replaces",
   "edge/client/http2.ts": "pools the connections of those clients",
-  "edge/tls/": "issues and checks certificates for real TLS libraries, which use the system's clock",
-  "edge/backup/blocks.ts": "takes only a checksum function from the runtime",
+  "edge/security/tls/": "issues and checks certificates for real TLS libraries, which use the system's clock",
+  "edge/storage/backup/blocks.ts": "takes only a checksum function from the runtime",
 };
 
 /** A node and a client run on virtual time, and a seed determines all that they do. */
@@ -277,13 +277,13 @@ export function reachable({ sources }: Tree): Violation[] {
 /** Every code a user can be given has its status and sentence. */
 export function problems({ sources }: Tree): Violation[] {
   const errors = sources.find(({ path }) => path === "core/errors.ts");
-  const table = sources.find(({ path }) => path === "edge/formats/problems.ts");
+  const table = sources.find(({ path }) => path === "edge/protocols/formats/problems.ts");
   if (errors === undefined) {
     return [{ path: "core/errors.ts", line: 1, sentence: "Cannot check error codes: the file is gone" }];
   }
   if (table === undefined) {
     return [{
-      path: "edge/formats/problems.ts",
+      path: "edge/protocols/formats/problems.ts",
       line: 1,
       sentence: "Cannot check error codes: there is no table",
     }];

@@ -125,13 +125,13 @@ describe("tidy finds", () => {
         "edge/a.ts": '/** A. */\nimport { Hono } from "hono/tiny";\nimport "left-pad";\nimport "bun:test";\n',
       }),
     ).toEqual([
-      'edge/a.ts:2: Cannot import "hono/tiny" here: its one place is edge/http/, examples/',
+      'edge/a.ts:2: Cannot import "hono/tiny" here: its one place is edge/protocols/http/, examples/',
       'edge/a.ts:3: Cannot import "left-pad": a third party without a place in tests/tidy/rules.ts',
       'edge/a.ts:4: Cannot import "bun:test" here: its one place is tests/',
     ]);
     expect(
       found({
-        "edge/http/a.ts": '/** A. */\nimport { Hono } from "hono";\n',
+        "edge/protocols/http/a.ts": '/** A. */\nimport { Hono } from "hono";\n',
         "tests/a.ts": '// A.\nimport "bun:test";\nimport "hono";\n',
       }),
     ).toEqual([]);
@@ -249,11 +249,11 @@ describe("tidy finds", () => {
     const tree = plant({
       "core/errors.ts":
         '/** A. */\nexport type ErrorCode =\n  | "closed"\n  | "not-found"\n  | "past-tail";\n',
-      "edge/formats/problems.ts":
+      "edge/protocols/formats/problems.ts":
         '/** A. */\nconst table = {\n  closed: [503],\n  "not-found": [404], // past-tail\n};\n',
     });
     expect(sentences(rules["every error code has a status"]!(tree))).toEqual([
-      'edge/formats/problems.ts:5: Cannot turn error code "past-tail" of core/errors.ts into a status: it has no row',
+      'edge/protocols/formats/problems.ts:5: Cannot turn error code "past-tail" of core/errors.ts into a status: it has no row',
     ]);
   });
 

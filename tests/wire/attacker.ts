@@ -2,8 +2,8 @@
  * A peer that has the keys and breaks the rules: it opens the packets it gets, and sends whatever it likes.
  */
 import type { Millis } from "../../core/ids.ts";
-import { type FrameSink, FrameWriter, readFrames } from "../../edge/link/udp/frames.ts";
-import type { Packets } from "../../edge/link/udp/packet.ts";
+import { type FrameSink, FrameWriter, readFrames } from "../../edge/network/link/udp/frames.ts";
+import type { Packets } from "../../edge/network/link/udp/packet.ts";
 import type { Datagram } from "../../edge/runtime.ts";
 import type { Address, Party } from "./net.ts";
 

@@ -3,10 +3,10 @@
  */
 import { runtime } from "#runtime";
 import type { Millis, NodeId } from "../../core/ids.ts";
-import { Roster } from "../../edge/link/keys/identity.ts";
-import type { KeyPair } from "../../edge/link/keys/key.ts";
-import type { Connection } from "../../edge/link/udp/connection.ts";
-import { Endpoint } from "../../edge/link/udp/endpoint.ts";
+import { Roster } from "../../edge/network/link/keys/identity.ts";
+import type { KeyPair } from "../../edge/network/link/keys/key.ts";
+import type { Connection } from "../../edge/network/link/udp/connection.ts";
+import { Endpoint } from "../../edge/network/link/udp/endpoint.ts";
 import type { Datagram } from "../../edge/runtime.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Address, Host, Net, Party } from "./net.ts";

@@ -2,9 +2,9 @@
 import { runtime } from "#runtime";
 import type { Millis } from "../../core/ids.ts";
 import type { Datagram } from "../../edge/runtime.ts";
-import type { Congestion } from "../../edge/link/udp/congestion.ts";
-import { Connection } from "../../edge/link/udp/connection.ts";
-import { Packets } from "../../edge/link/udp/packet.ts";
+import type { Congestion } from "../../edge/network/link/udp/congestion.ts";
+import { Connection } from "../../edge/network/link/udp/connection.ts";
+import { Packets } from "../../edge/network/link/udp/packet.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Address, Host, Net, Party } from "./net.ts";
 import type { Conditions, Path } from "./path.ts";

@@ -4,7 +4,7 @@
  * group stalls while a message is overdue.
  */
 import type { Millis } from "../../core/ids.ts";
-import type { Congestion } from "../../edge/link/udp/congestion.ts";
+import type { Congestion } from "../../edge/network/link/udp/congestion.ts";
 import type { Size } from "./case.ts";
 import { Net } from "./net.ts";
 import { pair } from "./pair.ts";

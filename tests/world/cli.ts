@@ -19,7 +19,7 @@
  *
  * Exit code: 0 if no seed failed, 1 if one did, 2 for a usage error.
  */
-import type { LinkDriver } from "../../edge/link/open.ts";
+import type { LinkDriver } from "../../edge/network/link/open.ts";
 import { anySeed, CommandLine, exit } from "../harness/arguments.ts";
 import { allRules } from "../planted/bugs.ts";
 import { rerunPlanted } from "../planted/copy.ts";

@@ -1,7 +1,10 @@
 /** When the simulator considers a node recovered after its journal has lost its tail. */
 import { expect, test } from "bun:test";
 import { crc32 } from "node:zlib";
-import { encodeCopy, type SuperblockState as Superblock } from "../../edge/journal/superblock_codec.ts";
+import {
+  encodeCopy,
+  type SuperblockState as Superblock,
+} from "../../edge/storage/journal/superblock_codec.ts";
 import type { GroupView } from "../../core/view.ts";
 import { Prng } from "../sim/prng.ts";
 import type { FaultEnvironment } from "./faults.ts";

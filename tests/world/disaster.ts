@@ -9,7 +9,7 @@ import type { Millis, NodeId } from "../../core/ids.ts";
 import { metaId, parseTopology, type Topology } from "../../core/topology.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
-import type { Identity } from "../../edge/link/keys/identity.ts";
+import type { Identity } from "../../edge/network/link/keys/identity.ts";
 import { demand } from "../sim/oracle/violation.ts";
 import type { Prng } from "../sim/prng.ts";
 import { drawFaults } from "./fault.ts";

@@ -2,11 +2,11 @@
 import type { Millis, NodeId } from "../../core/ids.ts";
 import { connect } from "../../edge/client.ts";
 import type { Pass } from "../../edge/client/send.ts";
-import { dataGrants, type TokenCredential } from "../../edge/credentials/record.ts";
-import { hashOf } from "../../edge/credentials/secret.ts";
+import { dataGrants, type TokenCredential } from "../../edge/security/credentials/record.ts";
+import { hashOf } from "../../edge/security/credentials/secret.ts";
 // Nodes load the adapters on first use, and a module that is not loaded yet takes real time.
-import "../../edge/facades/deno/connect.ts";
-import "../../edge/facades/etcd/server.ts";
+import "../../edge/protocols/facades/deno/connect.ts";
+import "../../edge/protocols/facades/etcd/server.ts";
 import type { LocalNode } from "../../edge/node/node.ts";
 import type { NodeOptions } from "../../edge/node/options.ts";
 import type { Carillon } from "../../services/api.ts";

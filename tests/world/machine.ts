@@ -3,7 +3,7 @@
  * incarnation has scheduled ends with it. While the machine is paused, its events are deferred.
  */
 import type { Millis, NodeId } from "../../core/ids.ts";
-import type { Checkpoints } from "../../edge/checkpoints/checkpoints.ts";
+import type { Checkpoints } from "../../edge/storage/checkpoints/checkpoints.ts";
 import type { ClusterAgent } from "../../edge/node/cluster_agent.ts";
 import type { LocalNode } from "../../edge/node/node.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";

@@ -1,5 +1,5 @@
 /** Options for drawing plans, as plain data that can be sent to worker processes. */
-import type { LinkDriver } from "../../edge/link/open.ts";
+import type { LinkDriver } from "../../edge/network/link/open.ts";
 import { type Aim, aims } from "./aims.ts";
 import type { PlanOptions } from "./plan.ts";
 

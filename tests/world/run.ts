@@ -1,6 +1,6 @@
 /** Runs one seed and reports its outcome. */
 import { AssertionError } from "../../core/assert.ts";
-import type { LinkDriver } from "../../edge/link/open.ts";
+import type { LinkDriver } from "../../edge/network/link/open.ts";
 import { Violation } from "../sim/oracle/violation.ts";
 import { aims } from "./aims.ts";
 import { drawPlan, type Plan, type PlanOptions } from "./plan.ts";

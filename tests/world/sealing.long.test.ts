@@ -1,6 +1,6 @@
 /** The stand-in cipher rejects what the real one rejects, and gives identical runs. Long plans are mostly idle. */
 import { describe as suite, expect, test } from "bun:test";
-import { Cipher } from "../../edge/link/noise/cipher.ts";
+import { Cipher } from "../../edge/network/link/noise/cipher.ts";
 import { cryptography } from "../../edge/runtime/cryptography.ts";
 import { drawPlan } from "./plan.ts";
 import { runPlan } from "./run.ts";

@@ -1,7 +1,7 @@
 /** Reads a simulated disk's durable superblock, to tell whether the node could vote immediately after a power loss. */
 import { crc32 } from "node:zlib";
-import { decodeCopy, type SuperblockState } from "../../edge/journal/superblock_codec.ts";
-import { superblockFile } from "../../edge/journal/superblock.ts";
+import { decodeCopy, type SuperblockState } from "../../edge/storage/journal/superblock_codec.ts";
+import { superblockFile } from "../../edge/storage/journal/superblock.ts";
 import type { SimDisk } from "./disk.ts";
 
 const copies = [0, 1, 2, 3] as const;

@@ -1,5 +1,5 @@
 /** carillon audit: prints the newest records of the audit trail, oldest first. */
-import { auditPageMax, type AuditRecord } from "../../credentials/audit_record.ts";
+import { auditPageMax, type AuditRecord } from "../../security/credentials/audit_record.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 

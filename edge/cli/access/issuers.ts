@@ -1,9 +1,9 @@
 /** carillon issuer create and ls. */
 import { CarillonError } from "../../../core/errors.ts";
-import { grantsText } from "../../credentials/grants.ts";
-import { discoveryUrl, jwtLifetimeMsMax } from "../../credentials/issuer.ts";
-import { readPublicKeys } from "../../credentials/key_files.ts";
-import type { PublicKey } from "../../credentials/public_key.ts";
+import { grantsText } from "../../security/credentials/grants.ts";
+import { discoveryUrl, jwtLifetimeMsMax } from "../../security/credentials/issuer.ts";
+import { readPublicKeys } from "../../security/credentials/key_files.ts";
+import type { PublicKey } from "../../security/credentials/public_key.ts";
 import { decodeText } from "../../text.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";

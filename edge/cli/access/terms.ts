@@ -1,7 +1,7 @@
 /** The terms of a credential, from flags and as text. */
 import { CarillonError } from "../../../core/errors.ts";
-import { grantOfText } from "../../credentials/grants.ts";
-import { type CredentialTerms, type Grant, readOnlyGrants } from "../../credentials/record.ts";
+import { grantOfText } from "../../security/credentials/grants.ts";
+import { type CredentialTerms, type Grant, readOnlyGrants } from "../../security/credentials/record.ts";
 import type { Call } from "../command.ts";
 
 /** The values of `termFlags`. `validMs` is relative, so that the node's clock decides when it ends. */

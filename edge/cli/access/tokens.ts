@@ -1,8 +1,8 @@
 /** carillon token create, ls, show and revoke. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Credential, CredentialList, Identity } from "../../admin/api.ts";
-import { grantsText, grantText } from "../../credentials/grants.ts";
-import { parseName } from "../../credentials/parse.ts";
+import { grantsText, grantText } from "../../security/credentials/grants.ts";
+import { parseName } from "../../security/credentials/parse.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { expiryText, termsOf } from "./terms.ts";

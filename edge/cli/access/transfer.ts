@@ -1,7 +1,7 @@
 /** carillon token export and import. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Credential } from "../../admin/api.ts";
-import { credentialsBodyBytesMax, parseCredentials } from "../../credentials/parse.ts";
+import { credentialsBodyBytesMax, parseCredentials } from "../../security/credentials/parse.ts";
 import { decodeText } from "../../text.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";

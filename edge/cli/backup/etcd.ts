@@ -1,7 +1,7 @@
 /** carillon etcd import: copies a running etcd into the cluster. */
-import { importEtcd } from "../../facades/etcd/import.ts";
-import { EtcdSource, type SourceOptions } from "../../facades/etcd/source.ts";
-import { loadAuthorities, loadCertificate } from "../../tls/load.ts";
+import { importEtcd } from "../../protocols/facades/etcd/import.ts";
+import { EtcdSource, type SourceOptions } from "../../protocols/facades/etcd/source.ts";
+import { loadAuthorities, loadCertificate } from "../../security/tls/load.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { Progress } from "../io/progress.ts";

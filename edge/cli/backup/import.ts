@@ -2,9 +2,9 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Log, LogInfo } from "../../../services/api.ts";
 import { widestServiceLimits } from "../../../services/limits.ts";
-import { withRetries } from "../../backup/retry.ts";
-import { isOverfull, writeEntries } from "../../backup/write_entries.ts";
-import { LogWriter, noRecords } from "../../backup/write_log.ts";
+import { withRetries } from "../../storage/backup/retry.ts";
+import { isOverfull, writeEntries } from "../../storage/backup/write_entries.ts";
+import { LogWriter, noRecords } from "../../storage/backup/write_log.ts";
 import {
   causedBy,
   checkItem,
@@ -12,7 +12,7 @@ import {
   type NewEntry,
   type NumberedRecord,
   recordOfLine,
-} from "../../formats/entries.ts";
+} from "../../protocols/formats/entries.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";

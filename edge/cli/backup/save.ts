@@ -6,8 +6,8 @@ import {
   readBackup,
   type SavedLog,
   type Totals,
-} from "../../backup/content.ts";
-import { describeMissing } from "../../backup/missing.ts";
+} from "../../storage/backup/content.ts";
+import { describeMissing } from "../../storage/backup/missing.ts";
 import { isStandardOutput, newFile } from "../../runtime/large_files.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { type Call, exits, UsageError } from "../command.ts";

@@ -4,7 +4,7 @@ import type { Admin } from "../../admin/api.ts";
 import { quoted } from "../../cluster/refusals.ts";
 import { isLoopback } from "../../config/read.ts";
 import { invitationVariable, variableOf } from "../../config/settings.ts";
-import { anonymousName, rootName } from "../../credentials/record.ts";
+import { anonymousName, rootName } from "../../security/credentials/record.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, tokenOf, urlsOf, withNode } from "../connect.ts";
 import { certificateExpiryIn } from "../doctor/samples.ts";

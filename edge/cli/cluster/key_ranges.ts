@@ -2,7 +2,7 @@
 import type { KeyRange } from "../../../core/topology.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import { overlap } from "../../cluster/ranges.ts";
-import { storedRange } from "../../facades/deno/keys.ts";
+import { storedRange } from "../../protocols/facades/deno/keys.ts";
 import type { ClusterConfig, LogMoveStatus, MoveRange, MoveStatus } from "../../admin/api.ts";
 import { isPending } from "../../cluster/move_status.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";

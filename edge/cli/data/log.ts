@@ -11,7 +11,7 @@ import type {
 } from "../../../services/api.ts";
 import { limitNames, limits, retentionText } from "../../../services/log/amounts.ts";
 import { msMax } from "../../../services/queue/times.ts";
-import { causedBy } from "../../formats/entries.ts";
+import { causedBy } from "../../protocols/formats/entries.ts";
 import { type Call, exits } from "../command.ts";
 import { readingOf, timeoutOf, valueOf, withNode, writingOf } from "../connect.ts";
 import { payload, preview, size } from "../io/content.ts";

@@ -2,14 +2,14 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Txn, TxnOutcome, TxnResult } from "../../../services/api.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
-import { txnOfJson, type TxnSteps } from "../../formats/txn_body.ts";
-import { linesOf } from "../../formats/records.ts";
+import { txnOfJson, type TxnSteps } from "../../protocols/formats/txn_body.ts";
+import { linesOf } from "../../protocols/formats/records.ts";
 import { joined, utf8Chunks } from "../../text.ts";
 import { chunksOf, nameOf } from "../io/input.ts";
 import { type Call, exits } from "../command.ts";
 import { withNode, writingOf } from "../connect.ts";
 import { preview } from "../io/content.ts";
-import { outcomeData } from "../../formats/documents.ts";
+import { outcomeData } from "../../protocols/formats/documents.ts";
 
 export async function commit(call: Call): Promise<number> {
   const [path] = call.operands;

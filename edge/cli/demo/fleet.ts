@@ -1,7 +1,7 @@
 /** Runs the demo's nodes as processes of this program. It can kill, freeze and repair them. */
 import { CarillonError } from "../../../core/errors.ts";
-import { keyText } from "../../link/keys/key.ts";
-import { makeKeyFile } from "../../link/keys/key_file.ts";
+import { keyText } from "../../network/link/keys/key.ts";
+import { makeKeyFile } from "../../network/link/keys/key_file.ts";
 import {
   type Child,
   joinPath,

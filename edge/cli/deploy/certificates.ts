@@ -8,8 +8,8 @@ import {
   newAuthority,
   normalHost,
   type PemPair,
-} from "../../tls/issue.ts";
-import { loadAuthorities } from "../../tls/load.ts";
+} from "../../security/tls/issue.ts";
+import { loadAuthorities } from "../../security/tls/load.ts";
 import type { Cluster, Member } from "./cluster.ts";
 import { type Secret, secretPaths } from "./files.ts";
 import { hostOf, machineOf, type Platform } from "./platform.ts";

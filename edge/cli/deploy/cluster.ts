@@ -8,7 +8,7 @@ import { type Config, loadConfig } from "../../config.ts";
 import { type Address, refuse } from "../../config/read.ts";
 import { readNodes } from "../../config/tables.ts";
 import { parseToml } from "../../config/toml.ts";
-import type { TokenCredential } from "../../credentials/record.ts";
+import type { TokenCredential } from "../../security/credentials/record.ts";
 import { fileMark, hostName, isThere, joinPath, readTextIfThere } from "../../runtime/system.ts";
 import type { Call } from "../command.ts";
 import { sourcesOf } from "../node/settings.ts";

@@ -2,9 +2,9 @@
  * The files that must not be committed: private keys, tokens and certificates. They are stored in a separate
  * directory, readable only by their owner. Existing secrets are reused; only `--renew` replaces certificates.
  */
-import { readKeyFile } from "../../link/keys/key_file.ts";
-import { keyText } from "../../link/keys/key.ts";
-import { keyFileText, newKeyPair } from "../../link/keys/node_key.ts";
+import { readKeyFile } from "../../network/link/keys/key_file.ts";
+import { keyText } from "../../network/link/keys/key.ts";
+import { keyFileText, newKeyPair } from "../../network/link/keys/node_key.ts";
 import { makeDirectoryDurably } from "../../runtime/directories.ts";
 import {
   createPrivateText,

@@ -1,9 +1,9 @@
 /** Turns the nodes' reports into findings: problems and their remedies. */
-import type { IssuerStatus, Listener } from "../../access/telemetry.ts";
+import type { IssuerStatus, Listener } from "../../security/access/telemetry.ts";
 import type { WriteReport } from "../../admin/api.ts";
 import type { LinkSeen, LinksSeen } from "../../client/links.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
-import { exactBytes } from "../../link/udp/mtu.ts";
+import { exactBytes } from "../../network/link/udp/mtu.ts";
 import { span } from "../io/units.ts";
 import type { Quantiles } from "./samples.ts";
 import { ofStates, type States } from "./states.ts";

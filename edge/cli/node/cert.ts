@@ -14,9 +14,9 @@ import {
 } from "../../runtime/system.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { factsOf } from "../../runtime/x509.ts";
-import { certificateValidMs, issueCertificate, newAuthority, normalHost } from "../../tls/issue.ts";
-import { loadAuthorities, readSource } from "../../tls/load.ts";
-import { unusable } from "../../tls/pem.ts";
+import { certificateValidMs, issueCertificate, newAuthority, normalHost } from "../../security/tls/issue.ts";
+import { loadAuthorities, readSource } from "../../security/tls/load.ts";
+import { unusable } from "../../security/tls/pem.ts";
 import { type Call, exits } from "../command.ts";
 import { word } from "../failure.ts";
 import { homeOf, sourcesOf } from "./settings.ts";

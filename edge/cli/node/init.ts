@@ -7,9 +7,9 @@
 import type { ClusterNode } from "../../cluster/document.ts";
 import { readSaved } from "../../cluster/config_file.ts";
 import { loadOwn, type OwnSettings } from "../../config.ts";
-import { addKey, dropKeys, makeKeyFile } from "../../link/keys/key_file.ts";
-import { type KeyPair, keyText } from "../../link/keys/key.ts";
-import { newToken } from "../../link/join/token.ts";
+import { addKey, dropKeys, makeKeyFile } from "../../network/link/keys/key_file.ts";
+import { type KeyPair, keyText } from "../../network/link/keys/key.ts";
+import { newToken } from "../../network/link/join/token.ts";
 import { unixMillis } from "../../runtime.ts";
 import { isDirectory } from "../../runtime/system.ts";
 import { type Call, exits } from "../command.ts";

@@ -1,8 +1,8 @@
 /** carillon journal …: inspects, verifies and adopts the data directory of a stopped node. */
 import { ballotNode, ballotRound } from "../../../core/ids.ts";
 import { CarillonError } from "../../../core/errors.ts";
-import { inspect as look, type Inspection } from "../../journal/inspect.ts";
-import { adoptDirectory } from "../../journal/superblock.ts";
+import { inspect as look, type Inspection } from "../../storage/journal/inspect.ts";
+import { adoptDirectory } from "../../storage/journal/superblock.ts";
 import type { Disk } from "../../runtime.ts";
 import { isDirectory } from "../../runtime/system.ts";
 import { type Call, exits } from "../command.ts";

@@ -9,7 +9,7 @@ import { checkSafety, type Config, type ConfigSources, loadConfig } from "../../
 import { changesNeedingRestart, checkStillExpiring, checkStillProtected } from "../../config/changes.ts";
 import type { LocalCarillon } from "../../open.ts";
 import { fileMark, readTextIfThere, readTextNow } from "../../runtime/system.ts";
-import { isPemText } from "../../tls/pem.ts";
+import { isPemText } from "../../security/tls/pem.ts";
 import type { Call } from "../command.ts";
 import { sourcesOf } from "./settings.ts";
 

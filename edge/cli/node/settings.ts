@@ -6,7 +6,7 @@ import { isInvited } from "../../cluster/refusals.ts";
 import { readSaved, type Saved } from "../../cluster/config_file.ts";
 import { type Config, type ConfigSources, loadConfig, loadOwn } from "../../config.ts";
 import { settings } from "../../config/settings.ts";
-import { readJoinFile } from "../../link/join/token_file.ts";
+import { readJoinFile } from "../../network/link/join/token_file.ts";
 import { removed } from "../../node/resolve.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { hostName, isDirectory, readTextIfThere, readTextNow } from "../../runtime/system.ts";

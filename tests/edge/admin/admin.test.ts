@@ -2,7 +2,7 @@
 import { describe, expect, test } from "bun:test";
 import { type Admin, CarillonError, type LocalCarillon, open } from "../../../mod.ts";
 import type { AdminChanges } from "../../../edge/admin/api.ts";
-import { readBackup } from "../../../edge/backup/content.ts";
+import { readBackup } from "../../../edge/storage/backup/content.ts";
 import { until } from "../../harness/until.ts";
 import { startServer } from "../../harness/server.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";

@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { type Finding, findingsOf, type Report } from "../../../edge/cli/doctor/findings.ts";
 import { isDiskFullIn, syncsIn } from "../../../edge/cli/doctor/samples.ts";
 import type { LinkSeen } from "../../../edge/client/links.ts";
-import { Mtu } from "../../../edge/link/udp/mtu.ts";
+import { Mtu } from "../../../edge/network/link/udp/mtu.ts";
 import { RealCluster } from "../../harness/real_cluster.ts";
 import { runProgram } from "../../harness/program.ts";
 import { Simulation } from "../../harness/simulation/simulation.ts";

@@ -1,8 +1,8 @@
 /** What `doctor` and `regions ls` make of layouts, and of where writes enter. */
 import { expect, test } from "bun:test";
-import { needsOf } from "../../../edge/access/intents.ts";
+import { needsOf } from "../../../edge/security/access/intents.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
-import { WriteSamples } from "../../../edge/access/write_samples.ts";
+import { WriteSamples } from "../../../edge/security/access/write_samples.ts";
 import type { ClusterConfig, WriteReport } from "../../../edge/admin/api.ts";
 import { byPrefix } from "../../../edge/admin/writes.ts";
 import { warnOfPolicies } from "../../../edge/cli/cluster/cluster.ts";

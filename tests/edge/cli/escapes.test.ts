@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { tokenEntry } from "../../../edge/config/tokens.ts";
 import { printable, shellWord } from "../../../edge/escape.ts";
-import { valueHeaders } from "../../../edge/http/routes/value_headers.ts";
+import { valueHeaders } from "../../../edge/protocols/http/routes/value_headers.ts";
 import { open } from "../../../mod.ts";
 
 const main = join(import.meta.dirname, "../../../edge/main.ts");

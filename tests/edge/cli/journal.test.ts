@@ -4,9 +4,9 @@ import { cp, mkdtemp, open as openFile, readdir, readFile, rm, writeFile } from 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runtime } from "#runtime";
-import type { Journal } from "../../../edge/journal/journal.ts";
-import { read } from "../../../edge/journal/superblock.ts";
-import { accept, append, base, open, rebase } from "../journal/kit.ts";
+import type { Journal } from "../../../edge/storage/journal/journal.ts";
+import { read } from "../../../edge/storage/journal/superblock.ts";
+import { accept, append, base, open, rebase } from "../storage/journal/kit.ts";
 import { runProgram } from "../../harness/program.ts";
 import { onVirtualTimeUnlessBinary } from "../../harness/virtual_time.ts";
 

@@ -6,13 +6,13 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { changesNeedingRestart, checkStillProtected } from "../../../edge/config/changes.ts";
 import { type Config, loadConfig } from "../../../edge/config.ts";
-import { hashOf } from "../../../edge/credentials/secret.ts";
+import { hashOf } from "../../../edge/security/credentials/secret.ts";
 import { newNodeKey, open } from "../../../mod.ts";
 import { Running, runProgram } from "../../harness/program.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
-import { sender, statusOf } from "../credentials/callers.ts";
+import { sender, statusOf } from "../security/credentials/callers.ts";
 
 onVirtualTime();
 

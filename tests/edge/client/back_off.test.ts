@@ -9,7 +9,7 @@ import { Nearest } from "../../../edge/client/nearest.ts";
 import { Nodes } from "../../../edge/client/nodes.ts";
 import { sendBy } from "../../../edge/client/send.ts";
 import { Throttle } from "../../../edge/client/throttle.ts";
-import { problemReply } from "../../../edge/http/reply.ts";
+import { problemReply } from "../../../edge/protocols/http/reply.ts";
 import { elapse, until } from "../../harness/until.ts";
 
 const position = "0".repeat(20);

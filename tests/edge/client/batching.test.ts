@@ -6,7 +6,7 @@ import { encodeResponse } from "../../../edge/codec/cbor_response.ts";
 import { type Carillon, type CarillonError, type Entry, open } from "../../../mod.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
-import { startNodes, type TestCluster, type TestNode } from "../http/nodes.ts";
+import { startNodes, type TestCluster, type TestNode } from "../protocols/http/nodes.ts";
 
 onVirtualTime();
 

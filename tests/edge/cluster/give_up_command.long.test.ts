@@ -5,7 +5,7 @@ import { open } from "../../../mod.ts";
 import { carillon, put, succeed } from "../../harness/operator.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
 import { until } from "../../harness/until.ts";
-import { again } from "../checkpoints/kit.ts";
+import { again } from "../storage/checkpoints/kit.ts";
 
 const regions = ["fra", "iad", "sin"];
 

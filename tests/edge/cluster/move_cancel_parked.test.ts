@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { HostOrderer } from "../../../edge/node/orderer.ts";
 import { parkingService } from "../../../services/machines/command.ts";
 import { until } from "../../harness/until.ts";
-import { again, inDirectory, Node, topologyOf } from "../checkpoints/kit.ts";
+import { again, inDirectory, Node, topologyOf } from "../storage/checkpoints/kit.ts";
 
 test("the cancel waits for no parked command, and blocks no other key of the range", async () => {
   await inDirectory(async (directory) => {

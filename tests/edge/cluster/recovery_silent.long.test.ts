@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { open } from "../../../mod.ts";
 import { carillon, ownCopy, succeed } from "../../harness/operator.ts";
 import { RealCluster, type RealNode } from "../../harness/real_cluster.ts";
-import { again } from "../checkpoints/kit.ts";
+import { again } from "../storage/checkpoints/kit.ts";
 import { until } from "../../harness/until.ts";
 
 const groups = [

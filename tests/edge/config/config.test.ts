@@ -9,7 +9,7 @@ import {
   riskWarnings,
 } from "../../../edge/config.ts";
 import { settings, variableOf } from "../../../edge/config/settings.ts";
-import { keyText } from "../../../edge/link/keys/key.ts";
+import { keyText } from "../../../edge/network/link/keys/key.ts";
 import { version } from "../../../edge/version.ts";
 
 interface Given {

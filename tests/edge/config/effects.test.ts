@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import { type Config, type ConfigSources, loadConfig } from "../../../edge/config.ts";
 import { type NodeOptions, open } from "../../../mod.ts";
 import { runProgram } from "../../harness/program.ts";
-import { sender, statusOf } from "../credentials/callers.ts";
+import { sender, statusOf } from "../security/credentials/callers.ts";
 import { startServer } from "../../harness/server.ts";
 import { inRealTime, onVirtualTime } from "../../harness/virtual_time.ts";
 

@@ -7,7 +7,7 @@ import type { Abandoned, RoleChange, RoleReason } from "../../../core/view.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { NodeHealth } from "../../../edge/health/health.ts";
 import { describe, type Happening } from "../../../edge/health/event.ts";
-import type { DriverName } from "../../../edge/link/link.ts";
+import type { DriverName } from "../../../edge/network/link/link.ts";
 import { Observer } from "../../../edge/health/observer.ts";
 
 /** A fake node whose state the test changes between polls. */

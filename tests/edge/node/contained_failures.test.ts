@@ -1,14 +1,14 @@
 /** A failure in a request's own callback fails that request. A failure in a state machine stops the node. */
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
-import { streamFor } from "../../../edge/http/streams/streams.ts";
+import { streamFor } from "../../../edge/protocols/http/streams/streams.ts";
 import { open } from "../../../edge/open.ts";
 import { History } from "../../../services/machines/kv/history.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import { Replica } from "../../../services/replica/replica.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
-import type { ServerContext } from "../../../edge/http/context.ts";
+import type { ServerContext } from "../../../edge/protocols/http/context.ts";
 
 const spies: { mockRestore(): void }[] = [];
 const restore = (): void => spies.splice(0).forEach((spy) => spy.mockRestore());

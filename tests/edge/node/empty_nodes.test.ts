@@ -4,7 +4,7 @@ import { runtime } from "#runtime";
 import { parseTopology, type Topology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { clusterStatus } from "../../../edge/health/status.ts";
-import { adoptDirectory } from "../../../edge/journal/superblock.ts";
+import { adoptDirectory } from "../../../edge/storage/journal/superblock.ts";
 import { Decider } from "../../../services/replica/unvoted/decider.ts";
 import { failure } from "../../harness/failure.ts";
 import { Cluster, wipe } from "../../harness/cluster.ts";

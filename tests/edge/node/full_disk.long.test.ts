@@ -5,7 +5,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Topology } from "../../../core/topology.ts";
 import type { Runtime } from "../../../edge/runtime.ts";
 import { elapse, until } from "../../harness/until.ts";
-import { again, digests, inDirectory, Node, topologyOf } from "../checkpoints/kit.ts";
+import { again, digests, inDirectory, Node, topologyOf } from "../storage/checkpoints/kit.ts";
 import { smallDisk } from "../../harness/small_disk.ts";
 
 /** A segment, a data file and what makes a checkpoint due have the same size, as by default. */

@@ -4,7 +4,7 @@ import { cp, readdir, rm } from "node:fs/promises";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { until } from "../../harness/until.ts";
-import { again, digests, inDirectory, Node, topologyOf, write } from "../checkpoints/kit.ts";
+import { again, digests, inDirectory, Node, topologyOf, write } from "../storage/checkpoints/kit.ts";
 
 const group = (node: Node) => node.running.view().groups[0]!;
 

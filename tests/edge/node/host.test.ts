@@ -11,7 +11,7 @@ import { CoreNode } from "../../../core/node.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { Host } from "../../../edge/node/host.ts";
 import { FaultyDisk } from "../../harness/faulty_disk.ts";
-import { HandClock, open } from "../journal/kit.ts";
+import { HandClock, open } from "../storage/journal/kit.ts";
 
 const three = parseTopology({ cluster: "test", nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] });
 const one = parseTopology({ cluster: "test", nodes: [{ name: "n1" }] });

@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import type { Seek } from "../../../core/message.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import { Admission } from "../../../edge/access/admission.ts";
-import { defaultCheckpointLimits } from "../../../edge/checkpoints/limits.ts";
+import { Admission } from "../../../edge/security/access/admission.ts";
+import { defaultCheckpointLimits } from "../../../edge/storage/checkpoints/limits.ts";
 import { memoryFindings } from "../../../edge/cli/doctor/memory.ts";
 import { budgetOf } from "../../../edge/node/budget.ts";
 import { FullIndexes } from "../../../edge/node/full_indexes.ts";

@@ -4,7 +4,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { type RegionalOptions, startRegional } from "../../harness/regional_cluster.ts";
 import { until } from "../../harness/until.ts";
-import { inDirectory } from "../checkpoints/kit.ts";
+import { inDirectory } from "../storage/checkpoints/kit.ts";
 
 const regions = ["ap", "eu", "us"];
 const secret = (region: string): string => `SECRET-OF-${region}`;

@@ -4,7 +4,7 @@ import type { Topology } from "../../../core/topology.ts";
 import { withoutVotes } from "../../harness/unvoted.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
-import { again, digests, forget, inDirectory, Node, topologyOf } from "../checkpoints/kit.ts";
+import { again, digests, forget, inDirectory, Node, topologyOf } from "../storage/checkpoints/kit.ts";
 
 onVirtualTime();
 

@@ -3,13 +3,13 @@ import { expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
 import { timeIn } from "../../../edge/cli/doctor/samples.ts";
 import { timeFindings } from "../../../edge/cli/doctor/time.ts";
-import { AtomicWrite, mutationTypes } from "../../../edge/facades/deno/messages.ts";
-import * as pb from "../../../edge/facades/protobuf.ts";
+import { AtomicWrite, mutationTypes } from "../../../edge/protocols/facades/deno/messages.ts";
+import * as pb from "../../../edge/protocols/facades/protobuf.ts";
 import { open } from "../../../mod.ts";
 import { newSigner, ownKeys } from "../../harness/provider.ts";
 import { until } from "../../harness/until.ts";
-import { grants, root, sender, statusOf } from "../credentials/callers.ts";
-import { packed } from "../facades/deno/kit.ts";
+import { grants, root, sender, statusOf } from "../security/credentials/callers.ts";
+import { packed } from "../protocols/facades/deno/kit.ts";
 
 const hourMs = 3_600_000;
 

@@ -22,8 +22,8 @@ import * as ports from "../ports.ts";
 import { Directories } from "./disk.ts";
 import { replace, VirtualTime } from "./time.ts";
 // Nodes import these on first use, which would take real time.
-import "../../../edge/facades/deno/connect.ts";
-import "../../../edge/facades/etcd/server.ts";
+import "../../../edge/protocols/facades/deno/connect.ts";
+import "../../../edge/protocols/facades/etcd/server.ts";
 import "../../../edge/node/open.ts";
 import "../../../edge/node/option_warnings.ts";
 

@@ -2,7 +2,7 @@
  * What an attacker on the path, or a malicious peer, can try against a connection. Each attempt has no
  * effect, or ends the connection.
  */
-import { Ranges } from "../../../edge/link/udp/ranges.ts";
+import { Ranges } from "../../../edge/network/link/udp/ranges.ts";
 import { mutate } from "../../fuzz/mutate.ts";
 import { Random } from "../../fuzz/random.ts";
 import { Attacker } from "../attacker.ts";

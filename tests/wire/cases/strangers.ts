@@ -1,9 +1,9 @@
 /** Strangers: a sender without a key of the cluster gets no response or a small one, and costs little. */
 import { runtime } from "#runtime";
-import { Cookies } from "../../../edge/link/udp/cookies.ts";
-import { Roster } from "../../../edge/link/keys/identity.ts";
-import { Endpoint } from "../../../edge/link/udp/endpoint.ts";
-import { macBytes, withCookie } from "../../../edge/link/udp/messages.ts";
+import { Cookies } from "../../../edge/network/link/udp/cookies.ts";
+import { Roster } from "../../../edge/network/link/keys/identity.ts";
+import { Endpoint } from "../../../edge/network/link/udp/endpoint.ts";
+import { macBytes, withCookie } from "../../../edge/network/link/udp/messages.ts";
 import { mutate } from "../../fuzz/mutate.ts";
 import { Random } from "../../fuzz/random.ts";
 import type { Prng } from "../../sim/prng.ts";

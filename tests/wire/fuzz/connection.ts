@@ -4,12 +4,12 @@
  * three times what came from there, until the address has responded to a challenge. It keeps no more of a peer's
  * data than the credit that it gave.
  */
-import type { Address } from "../../../edge/link/udp/address.ts";
-import { Connection } from "../../../edge/link/udp/connection.ts";
-import { FrameWriter, readFrames } from "../../../edge/link/udp/frames.ts";
-import { Ranges } from "../../../edge/link/udp/ranges.ts";
-import type { PacketProtection } from "../../../edge/link/udp/protection.ts";
-import type { PathToken } from "../../../edge/link/udp/frames.ts";
+import type { Address } from "../../../edge/network/link/udp/address.ts";
+import { Connection } from "../../../edge/network/link/udp/connection.ts";
+import { FrameWriter, readFrames } from "../../../edge/network/link/udp/frames.ts";
+import { Ranges } from "../../../edge/network/link/udp/ranges.ts";
+import type { PacketProtection } from "../../../edge/network/link/udp/protection.ts";
+import type { PathToken } from "../../../edge/network/link/udp/frames.ts";
 import { Random } from "../../fuzz/random.ts";
 import { deaf } from "../attacker.ts";
 import { framesTarget } from "./frames.ts";

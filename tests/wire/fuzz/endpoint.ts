@@ -8,10 +8,10 @@
  * - A peer has a bounded number of connections, and none that it did not make.
  */
 import type { Millis, NodeId } from "../../../core/ids.ts";
-import { Roster } from "../../../edge/link/keys/identity.ts";
-import { Endpoint } from "../../../edge/link/udp/endpoint.ts";
-import { hasFirstMac, initBytes, macBytes, macKey } from "../../../edge/link/udp/messages.ts";
-import type { Address } from "../../../edge/link/udp/address.ts";
+import { Roster } from "../../../edge/network/link/keys/identity.ts";
+import { Endpoint } from "../../../edge/network/link/udp/endpoint.ts";
+import { hasFirstMac, initBytes, macBytes, macKey } from "../../../edge/network/link/udp/messages.ts";
+import type { Address } from "../../../edge/network/link/udp/address.ts";
 import type { Datagram } from "../../../edge/runtime.ts";
 import { cryptography } from "./cryptography.ts";
 import { chance, cluster, keyOf } from "./members.ts";

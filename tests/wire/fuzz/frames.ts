@@ -1,6 +1,6 @@
 /** Decrypted frames: any peer may send any of them. A frame that is accepted has only one encoding. */
-import { type FrameSink, FrameWriter, readFrames } from "../../../edge/link/udp/frames.ts";
-import { Ranges } from "../../../edge/link/udp/ranges.ts";
+import { type FrameSink, FrameWriter, readFrames } from "../../../edge/network/link/udp/frames.ts";
+import { Ranges } from "../../../edge/network/link/udp/ranges.ts";
 import type { Random } from "../../fuzz/random.ts";
 import { accepts, type Target } from "./target.ts";
 

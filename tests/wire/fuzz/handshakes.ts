@@ -6,10 +6,10 @@
  * - The number of waiting handshakes is bounded.
  */
 import type { Millis } from "../../../core/ids.ts";
-import { Handshake } from "../../../edge/link/noise/handshake.ts";
-import { Attempt } from "../../../edge/link/udp/attempt.ts";
-import { decodeInit, decodeResponse, prologue } from "../../../edge/link/udp/handshake.ts";
-import { Limits } from "../../../edge/link/udp/limits.ts";
+import { Handshake } from "../../../edge/network/link/noise/handshake.ts";
+import { Attempt } from "../../../edge/network/link/udp/attempt.ts";
+import { decodeInit, decodeResponse, prologue } from "../../../edge/network/link/udp/handshake.ts";
+import { Limits } from "../../../edge/network/link/udp/limits.ts";
 import {
   hasFirstMac,
   initBytes,
@@ -19,9 +19,9 @@ import {
   writeCookie,
   writeInit,
   writeResponse,
-} from "../../../edge/link/udp/messages.ts";
-import type { Address } from "../../../edge/link/udp/address.ts";
-import { Responder } from "../../../edge/link/udp/responder.ts";
+} from "../../../edge/network/link/udp/messages.ts";
+import type { Address } from "../../../edge/network/link/udp/address.ts";
+import { Responder } from "../../../edge/network/link/udp/responder.ts";
 import { cryptography } from "./cryptography.ts";
 import { chance, cluster, keyOf, roster } from "./members.ts";
 import { joined, sameBytes, Tape } from "./tape.ts";

@@ -3,8 +3,8 @@
  * so that secrets that keys agree on can be remembered.
  */
 import type { NodeId } from "../../../core/ids.ts";
-import { Roster } from "../../../edge/link/keys/identity.ts";
-import type { KeyPair } from "../../../edge/link/keys/key.ts";
+import { Roster } from "../../../edge/network/link/keys/identity.ts";
+import type { KeyPair } from "../../../edge/network/link/keys/key.ts";
 import { Random } from "../../fuzz/random.ts";
 import { cryptography } from "./cryptography.ts";
 

@@ -4,8 +4,8 @@
  * the same content, and is opened only once. Some packets are sealed with the right keys by a peer that
  * breaks the rules for headers.
  */
-import { headerMask, PhaseKey } from "../../../edge/link/udp/keys.ts";
-import { packetHeaderBytes, Packets } from "../../../edge/link/udp/packet.ts";
+import { headerMask, PhaseKey } from "../../../edge/network/link/udp/keys.ts";
+import { packetHeaderBytes, Packets } from "../../../edge/network/link/udp/packet.ts";
 import { cryptography } from "./cryptography.ts";
 import { sameBytes, Tape } from "./tape.ts";
 import type { Target } from "./target.ts";

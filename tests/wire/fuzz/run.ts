@@ -17,7 +17,7 @@ import type { Target } from "./target.ts";
 const [parsers = "", root = "", reads = "", seed = "", wanted = "all", keep = ""] = process.argv.slice(2);
 const tellEveryMs = 5_000;
 const growthBytesMax = 32 << 20;
-const folder = "edge/link/udp/";
+const folder = "edge/network/link/udp/";
 const { targets } = await import(parsers) as { readonly targets: readonly Target[] };
 
 /** Fuzzes a target and prints the result. Returns whether the target held. */

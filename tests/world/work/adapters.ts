@@ -4,8 +4,8 @@
  */
 import { neverSent } from "../../../edge/client/failure.ts";
 import type { Pass } from "../../../edge/client/send.ts";
-import * as deno from "../../../edge/facades/deno/messages.ts";
-import * as pb from "../../../edge/facades/protobuf.ts";
+import * as deno from "../../../edge/protocols/facades/deno/messages.ts";
+import * as pb from "../../../edge/protocols/facades/protobuf.ts";
 import {
   findRegisterViolation,
   type RegisterOperation,

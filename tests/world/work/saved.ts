@@ -7,7 +7,7 @@ import {
   type SavedLog,
   type SavedRecord,
   writeBackup,
-} from "../../../edge/backup/content.ts";
+} from "../../../edge/storage/backup/content.ts";
 import type { BackupOptions } from "../../../services/backup/backup.ts";
 import type { Services } from "../../../services/services.ts";
 

@@ -2,8 +2,8 @@
  * A client whose token has few rights, and tries everything. It must be refused exactly what its grants do not cover, at
  * every node, wherever the data is. An operator keeps replacing its token, and one that was revoked must stop working.
  */
-import type { Grant } from "../../../edge/credentials/record.ts";
-import { hashOf } from "../../../edge/credentials/secret.ts";
+import type { Grant } from "../../../edge/security/credentials/record.ts";
+import { hashOf } from "../../../edge/security/credentials/secret.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Versions } from "../check/versions.ts";

@@ -4,8 +4,8 @@ import { X509Certificate } from "node:crypto";
 import { appendFileSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { parse } from "smol-toml";
-import { hashOf } from "../../../../edge/credentials/secret.ts";
-import { newAuthority } from "../../../../edge/tls/issue.ts";
+import { hashOf } from "../../../../edge/security/credentials/secret.ts";
+import { newAuthority } from "../../../../edge/security/tls/issue.ts";
 import { runProgram } from "../../../harness/program.ts";
 import { deployment, filesIn, newFolder } from "./kit.ts";
 

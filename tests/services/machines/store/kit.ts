@@ -1,7 +1,7 @@
 /** A machine with its data files but no replica, and an in-memory storage for the full files. */
 import { runtime } from "#runtime";
 import type { Position } from "../../../../core/position.ts";
-import { readTable, TableWriter } from "../../../../edge/data/table.ts";
+import { readTable, TableWriter } from "../../../../edge/storage/data/table.ts";
 import { Reader } from "../../../../services/memory/bytes.ts";
 import {
   CheckpointItems,

@@ -1,0 +1,116 @@
+/** Combines the mutations of an atomic write into one step for each key, since a transaction writes a key once. */
+import type { Entry, Txn } from "../../../../services/api.ts";
+import { durationMsMax } from "../../../../services/call/duration.ts";
+import { binaryString } from "../../../../services/memory/bytes.ts";
+import type { Content } from "../../../../services/memory/content.ts";
+import { badRequest } from "../../formats/problems.ts";
+import { joined } from "../../../text.ts";
+import type * as pb from "../protobuf.ts";
+import { storedKey, stringTag } from "./keys.ts";
+import { type Mutation, mutationTypes } from "./messages.ts";
+import { contentOf, u64Content, u64Of } from "./values.ts";
+
+/** Null deletes the entry. */
+type Written = (Content & { readonly ttlMs?: number }) | null;
+
+interface Arithmetic {
+  readonly how: "sum" | "min" | "max";
+  readonly operand: Content;
+}
+
+/** What a write does to one key. */
+export interface KeyChange {
+  readonly key: Uint8Array;
+  /** The versionstamp is appended to the key as a string part. */
+  readonly hasSuffix: boolean;
+  readonly steps: (Written | Arithmetic)[];
+}
+
+/** Throws `bad-request` or `too-large`. */
+export function changesOf(
+  prefix: Uint8Array,
+  mutations: readonly pb.Decoded<typeof Mutation>[],
+  nowMs: number,
+): readonly KeyChange[] {
+  const changes = new Map<string, KeyChange>();
+  for (const mutation of mutations) {
+    const hasSuffix = mutation.type === mutationTypes.setWithSuffix;
+    if (mutation.key.length === 0 && !hasSuffix) throw badRequest("Cannot write an empty key");
+    const name = `${hasSuffix} ${binaryString(mutation.key)}`;
+    const change = changes.get(name) ?? { key: storedKey(prefix, mutation.key), hasSuffix, steps: [] };
+    changes.set(name, change);
+    change.steps.push(stepOf(mutation, nowMs));
+  }
+  return [...changes.values()];
+}
+
+function stepOf(
+  { type, value, expireAtMs, sumMin, sumMax }: pb.Decoded<typeof Mutation>,
+  nowMs: number,
+): Written | Arithmetic {
+  if (type === mutationTypes.delete) return null;
+  const how = (["sum", "min", "max"] as const).find((how) => mutationTypes[how] === type);
+  if (how === undefined && type !== mutationTypes.set && type !== mutationTypes.setWithSuffix) {
+    throw badRequest(`Cannot apply a mutation of type ${type}: it is not supported`);
+  }
+  if (value === undefined) throw badRequest("Cannot apply a mutation without a value");
+  if (sumMin.length + sumMax.length > 0) {
+    throw badRequest("Cannot apply a sum with bounds: they are not supported");
+  }
+  if (how !== undefined) return { how, operand: contentOf(value) };
+  const ttlMs = Math.min(Math.max(Math.ceil(expireAtMs - nowMs), 1), durationMsMax);
+  return { ...contentOf(value), ...expireAtMs > 0 && { ttlMs } };
+}
+
+/** Whether the result depends on the stored entry. */
+export function readsEntry({ steps: [first] }: KeyChange): boolean {
+  return first !== null && "how" in first!;
+}
+
+/** The operand, if the store's own sum gives the right result. It keeps a TTL, which a sum of Deno removes. */
+export function plainSum({ steps }: KeyChange, entry: Entry | null): number | null {
+  const [step] = steps;
+  if (steps.length > 1 || !step || !("how" in step) || step.how !== "sum") return null;
+  if (entry?.expiresAtMs !== undefined) return null;
+  const numbers = [u64Of(step.operand), entry === null ? 0n : u64Of(contentIn(entry))];
+  const [operand, stored] = numbers.map((number) =>
+    number === null ? NaN : Number(BigInt.asIntN(64, number))
+  );
+  return [operand!, stored!, operand! + stored!].every(Number.isSafeInteger) ? operand! : null;
+}
+
+/** The entry after all steps, or why one of them cannot be applied, in the words of Deno. */
+export function resultOf({ steps }: KeyChange, entry: Entry | null): Written | string {
+  let current: Written = entry && contentIn(entry);
+  for (const step of steps) {
+    if (step === null || !("how" in step)) {
+      current = step;
+      continue;
+    }
+    const { how } = step;
+    const operand = u64Of(step.operand);
+    if (operand === null) return `Failed to perform '${how}' mutation on a non-U64 operand`;
+    if (current === null) {
+      current = step.operand;
+      continue;
+    }
+    const before = u64Of(current);
+    if (before === null) return `Failed to perform '${how}' mutation on a non-U64 value in the database`;
+    current = u64Content(
+      how === "sum" ? before + operand : before < operand === (how === "min") ? before : operand,
+    );
+  }
+  return current;
+}
+
+export function addStep(txn: Txn, { key, hasSuffix }: KeyChange, written: Written): void {
+  if (written === null) return void txn.delete(key);
+  const { ttlMs, ...content } = written;
+  const expiry = ttlMs === undefined ? {} : { ttlMs };
+  if (!hasSuffix) txn.put(key, content, expiry);
+  else txn.add(joined([key, Uint8Array.of(stringTag)]), content, { ...expiry, suffix: Uint8Array.of(0) });
+}
+
+function contentIn(entry: Entry): Content {
+  return { type: entry.type, bytes: entry.bytes() };
+}

@@ -1,0 +1,75 @@
+/**
+ * Converts values and versionstamps. V8 values stay opaque. A `KvU64` is stored as a JSON integer in two's complement,
+ * so that most sums, decrements included, are the store's own and do not conflict.
+ */
+import { formatPosition, parsePosition, start } from "../../../../core/position.ts";
+import type { Entry, Version } from "../../../../services/api.ts";
+import type { Content } from "../../../../services/memory/content.ts";
+import { badRequest } from "../../formats/problems.ts";
+import { joined } from "../../../text.ts";
+import type * as pb from "../protobuf.ts";
+import { encodings, type KvEntry, type KvValue } from "./messages.ts";
+
+const v8Type = "application/x-v8-serialized";
+const numberType = "application/json";
+/** Bytes that the store could mistake for a number. A zero byte is appended to them. */
+const paddedType = "application/x-padded-bytes";
+const paddedBytesMax = 2_048;
+const [encoder, decoder] = [new TextEncoder(), new TextDecoder()];
+
+/** Throws `bad-request`. */
+export function contentOf({ data, encoding }: pb.Decoded<typeof KvValue>): Content {
+  if (encoding === encodings.v8) return { type: v8Type, bytes: data };
+  if (encoding === encodings.u64 && data.length === 8) {
+    return u64Content(new DataView(data.buffer, data.byteOffset).getBigUint64(0, true));
+  }
+  if (encoding !== encodings.bytes) {
+    throw badRequest(`Cannot read a value of ${data.length} bytes in encoding ${encoding}`);
+  }
+  const isNumeric = data.length <= paddedBytesMax && /^\s*-?\d[\d.eE+-]*\s*$/.test(decoder.decode(data));
+  return isNumeric
+    ? { type: paddedType, bytes: joined([data, Uint8Array.of(0)]) }
+    : { type: "", bytes: data };
+}
+
+export function u64Content(value: bigint): Content {
+  return { type: numberType, bytes: encoder.encode(String(BigInt.asIntN(64, value))) };
+}
+
+/** Null unless the value is a `KvU64`. */
+export function u64Of({ type, bytes }: Content): bigint | null {
+  const text = type === numberType && bytes.length <= 20 ? decoder.decode(bytes) : "";
+  if (!/^-?\d+$/.test(text)) return null;
+  const value = BigInt(text);
+  return value === BigInt.asIntN(64, value) ? BigInt.asUintN(64, value) : null;
+}
+
+/** What another API has written appears as bytes, except for integers. */
+export function entryMessage(prefix: Uint8Array, entry: Entry): pb.Decoded<typeof KvEntry> {
+  const [{ type }, bytes] = [entry, entry.bytes()];
+  const common = { key: entry.keyBytes.subarray(prefix.length), versionstamp: stampOf(entry.version) };
+  const number = u64Of({ type, bytes });
+  if (number === null) {
+    const value = type === paddedType ? bytes.subarray(0, -1) : bytes;
+    return { ...common, value, encoding: type === v8Type ? encodings.v8 : encodings.bytes };
+  }
+  const value = new Uint8Array(8);
+  new DataView(value.buffer).setBigUint64(0, number, true);
+  return { ...common, value, encoding: encodings.u64 };
+}
+
+/** A versionstamp is the ten bytes of a position. */
+export function stampOf(version: Version): Uint8Array {
+  return Uint8Array.from({ length: 10 }, (_, at) => parseInt(version.slice(2 * at, 2 * at + 2), 16));
+}
+
+/** Null for an absent entry. Throws `bad-request`. */
+export function versionOf(stamp: Uint8Array): Version | null {
+  if (stamp.length === 0) return null;
+  if (stamp.length !== 10) {
+    throw badRequest(`Cannot check a versionstamp of ${stamp.length} bytes: it must have 10`);
+  }
+  const text = Array.from(stamp, (byte) => byte.toString(16).padStart(2, "0")).join("");
+  // No entry has a version that is no position, and none has the first position.
+  return parsePosition(text) === null ? formatPosition(start) : text;
+}

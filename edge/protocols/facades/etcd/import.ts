@@ -1,0 +1,200 @@
+/**
+ * Copies the keys and leases of a running etcd at one revision, and verifies the copy by reading both sides again. It
+ * writes through Carillon's own API, because etcd's cannot set the version and creation revision of a key.
+ */
+import { CarillonError } from "../../../../core/errors.ts";
+import type { Carillon } from "../../../../services/api.ts";
+import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts";
+import { binaryText } from "../../../../services/memory/text.ts";
+import { withRetries } from "../../../storage/backup/retry.ts";
+import { isOverfull, writeEntries } from "../../../storage/backup/write_entries.ts";
+import type { NewEntry } from "../../formats/entries.ts";
+import {
+  attachedKey,
+  compactedKey,
+  contentOf,
+  grantedPrefix,
+  keysPrefix,
+  keyValueOf,
+  leaseName,
+  noBytes,
+  revisionOf,
+  storedKey,
+} from "./layout.ts";
+import { ttlMin } from "./leases.ts";
+import * as m from "./messages.ts";
+import { etcdKeys } from "./prefix.ts";
+import { compareValues } from "./range.ts";
+import type { EtcdSource } from "./source.ts";
+
+export interface ImportOptions {
+  /** Deletes what the cluster has below etcd's prefix. Otherwise, such data is refused. */
+  readonly replace: boolean;
+  readonly onProgress: (what: string, bytes: number) => Promise<void>;
+}
+
+export interface Imported {
+  readonly keys: number;
+  readonly leases: number;
+  readonly bytes: number;
+  /** The revision of etcd that was copied, and its revision afterwards. */
+  readonly revision: number;
+  readonly latestRevision: number;
+}
+
+/** Pages are sized by the values seen so far, because etcd limits them only by the number of keys. */
+const pageKeys = { first: 64, max: 2_000 };
+const pageBytes = 8 << 20;
+const concurrentLeases = 32;
+const everything = { key: Uint8Array.of(0), range_end: Uint8Array.of(0) };
+
+export async function importEtcd(
+  source: EtcdSource,
+  carillon: Carillon,
+  options: ImportOptions,
+): Promise<Imported> {
+  const revision = await currentRevision(source);
+  const { entries: [existing] } = await carillon.kv.scan({ prefix: etcdKeys.from, limit: 1, keysOnly: true });
+  if (existing !== undefined && !options.replace) {
+    const why = `the cluster has data below "${etcdKeys.from}", such as ${JSON.stringify(existing.key)}`;
+    const advice = "nothing was written. To delete that data first, add --replace";
+    throw new CarillonError("check-failed", `Cannot import: ${why}; ${advice}`);
+  }
+  try {
+    if (existing !== undefined) await withRetries(() => carillon.kv.deleteRange({ prefix: etcdKeys.from }));
+    const { keys, bytes, leases } = await copyKeys(source, carillon, revision, options);
+    const position = await verify(source, carillon, revision, options);
+    // The leases come last, so that none expires during the copy.
+    const writer = new BatchWriter(carillon);
+    for (const [id, ttl] of await ttlsOf(source, leases)) {
+      await writer.add(json(grantedPrefix + leaseName(id), { ttl }));
+    }
+    // A client that asks for one of etcd's revisions must start over, instead of seeing an empty store.
+    await writer.add(json(compactedKey, revisionOf(position)));
+    await writer.flush();
+    return { keys, leases: leases.size, bytes, revision, latestRevision: await currentRevision(source) };
+  } catch (cause) {
+    if (!(cause instanceof CarillonError)) throw cause;
+    const remedy = cause.code === "too-large" ? " (a value needs store.valueKb = 1536 on every node)" : "";
+    const message = `${
+      cause.message.replace(/; try: .*$/, "")
+    }${remedy}. The copy is incomplete; repeat it with --replace`;
+    throw new CarillonError(cause.code, `${message}; try: carillon etcd import --help`, {
+      outcome: "applied",
+      cause,
+    });
+  }
+}
+
+async function currentRevision(source: EtcdSource): Promise<number> {
+  const request = { ...everything, count_only: true };
+  return (await source.call("KV/Range", [m.RangeRequest, m.RangeResponse], request)).header!.revision;
+}
+
+async function* keysAt(source: EtcdSource, revision: number): AsyncGenerator<m.KeyValue> {
+  for (let key: Uint8Array = everything.key, limit = pageKeys.first;;) {
+    const request = { ...everything, key, limit, revision };
+    const { kvs, more } = await source.call("KV/Range", [m.RangeRequest, m.RangeResponse], request);
+    yield* kvs;
+    if (!more) return;
+    key = binaryBytes(`${binaryString(kvs.at(-1)!.key)}\0`);
+    const average = kvs.reduce((sum, { value }) => sum + value.length, 1) / kvs.length;
+    limit = Math.ceil(Math.min(pageKeys.max, 2 * limit, pageBytes / average));
+  }
+}
+
+async function copyKeys(
+  source: EtcdSource,
+  carillon: Carillon,
+  revision: number,
+  { onProgress }: ImportOptions,
+): Promise<{ readonly keys: number; readonly bytes: number; readonly leases: Set<bigint> }> {
+  const writer = new BatchWriter(carillon);
+  const leases = new Set<bigint>();
+  let [keys, bytes] = [0, 0];
+  for await (const kv of keysAt(source, revision)) {
+    await writer.add({ key: binaryBytes(storedKey(kv.key)), ...contentOf(kv) });
+    if (kv.lease !== 0n) {
+      leases.add(kv.lease);
+      await writer.add({ key: attachedKey(kv.lease, kv.key), type: "", bytes: noBytes });
+    }
+    await onProgress(`${++keys} keys copied`, bytes += kv.value.length);
+  }
+  await writer.flush();
+  return { keys, bytes, leases };
+}
+
+/** Compares everything but `mod_revision`. Returns a position that is after the copy. */
+async function verify(
+  source: EtcdSource,
+  carillon: Carillon,
+  revision: number,
+  { onProgress }: ImportOptions,
+): Promise<string> {
+  const { position } = await carillon.kv.read(compactedKey);
+  const copies = carillon.kv.list({ prefix: keysPrefix })[Symbol.asyncIterator]();
+  const differs = ({ key }: m.KeyValue): CarillonError => {
+    const name = JSON.stringify(binaryText(binaryString(key)));
+    return new CarillonError(
+      "corrupt",
+      `Cannot verify the copy: key ${name} differs; is a client writing to Carillon?`,
+    );
+  };
+  let [keys, bytes] = [0, 0];
+  for await (const kv of keysAt(source, revision)) {
+    const { done, value: entry } = await copies.next();
+    const copy = done ? null : keyValueOf(entry);
+    const fields = ["key", "value", "version", "create_revision", "lease"] as const;
+    if (copy === null || fields.some((field) => compareValues(kv[field], copy[field]) !== 0)) {
+      throw differs(kv);
+    }
+    await onProgress(`${++keys} keys verified`, bytes += kv.value.length);
+  }
+  const extra = await copies.next();
+  if (!extra.done) throw differs(keyValueOf(extra.value));
+  return position;
+}
+
+/** Adds the leases without keys to `leases`. One that has ended since the revision gets the shortest TTL. */
+async function ttlsOf(source: EtcdSource, leases: Set<bigint>): Promise<Map<bigint, number>> {
+  for (const { ID } of (await source.call("Lease/LeaseLeases", [m.Empty, m.LeasesResponse], {})).leases) {
+    leases.add(ID);
+  }
+  const ttls = new Map<bigint, number>();
+  const waiting = [...leases];
+  await Promise.all(Array.from({ length: concurrentLeases }, async () => {
+    for (let ID; (ID = waiting.pop()) !== undefined;) {
+      const lease = await source.call("Lease/LeaseTimeToLive", [m.TimeToLiveRequest, m.TimeToLiveResponse], {
+        ID,
+      });
+      ttls.set(ID, Math.max(lease.grantedTTL, ttlMin));
+    }
+  }));
+  return ttls;
+}
+
+function json(key: string, value: unknown): NewEntry {
+  return { key: binaryBytes(key), type: "application/json", bytes: binaryBytes(JSON.stringify(value)) };
+}
+
+class BatchWriter {
+  readonly #carillon: Carillon;
+  #entries: NewEntry[] = [];
+  #bytes = 0;
+
+  constructor(carillon: Carillon) {
+    this.#carillon = carillon;
+  }
+
+  async add(entry: NewEntry): Promise<void> {
+    const size = entry.key.length + entry.type.length + entry.bytes.length;
+    if (isOverfull(this.#bytes + size, this.#entries.length + 1)) await this.flush();
+    this.#entries.push(entry);
+    this.#bytes += size;
+  }
+
+  async flush(): Promise<void> {
+    if (this.#entries.length > 0) await writeEntries(this.#carillon, this.#entries, { keep: false });
+    [this.#entries, this.#bytes] = [[], 0];
+  }
+}

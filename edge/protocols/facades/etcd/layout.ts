@@ -1,0 +1,141 @@
+/**
+ * How etcd's data is stored in ordinary entries, all in one group (decision 0081). Keys here are binary strings.
+ *
+ *   etcd/keys/KEY                  the value; the content type has the version, creation revision and lease
+ *   etcd/compacted                 the revision of the last Compact, as JSON
+ *   etcd/leases/granted/ID         {"ttl": seconds}; 0 while the lease is being revoked in steps
+ *   etcd/leases/renewed/ID         empty; rewritten by each keep-alive
+ *   etcd/leases/attached/ID/KEY    empty; KEY has the lease, or had it until a range deletion
+ *   etcd/leases/extended           empty; rewritten when all leases get their full TTL again
+ *   etcd/leases/expired            empty; rewritten by each expiry
+ */
+import { formatPosition } from "../../../../core/position.ts";
+import type { Entry, Key, Version } from "../../../../services/api.ts";
+import { type KeyRange, prefixEnd } from "../../../../services/machines/keys.ts";
+import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts";
+import type { KeyValue } from "./messages.ts";
+
+export const keysPrefix = "etcd/keys/";
+export const compactedKey = "etcd/compacted";
+export const grantedPrefix = "etcd/leases/granted/";
+export const renewedPrefix = "etcd/leases/renewed/";
+export const extendedKey = "etcd/leases/extended";
+export const expiredKey = "etcd/leases/expired";
+
+export const noBytes: Uint8Array = new Uint8Array(0);
+
+export function leaseName(id: bigint): string {
+  return BigInt.asUintN(64, id).toString(16).padStart(16, "0");
+}
+
+export function leaseId(name: string): bigint {
+  return BigInt.asIntN(64, BigInt(`0x${name}`));
+}
+
+export function attachedPrefix(id: bigint): string {
+  return `etcd/leases/attached/${leaseName(id)}/`;
+}
+
+export function attachedKey(id: bigint, key: Uint8Array): Uint8Array {
+  return binaryBytes(attachedPrefix(id) + binaryString(key));
+}
+
+/** 0 if the lease does not exist, is being revoked, or has an invalid record. */
+export function ttlOf(granted: Entry | null): number {
+  return granted === null ? 0 : recordedTtl(granted) ?? 0;
+}
+
+/** Null if the key or the value is not that of a lease: an administrator or a restore can store anything. */
+export function recordedTtl(granted: Entry): number | null {
+  if (!/^[0-9a-f]{16}$/.test(granted.key.slice(grantedPrefix.length))) return null;
+  return countIn(granted, (json) => (json as { readonly ttl: unknown }).ttl);
+}
+
+/** Null unless the entry has a non-negative integer at the selected place. */
+export function countIn(entry: Entry, select = (json: unknown): unknown => json): number | null {
+  try {
+    const value = select(entry.json());
+    return typeof value === "number" && Number.isSafeInteger(value) && value >= 0 ? value : null;
+  } catch {
+    return null;
+  }
+}
+
+export function storedKey(key: Uint8Array): string {
+  return keysPrefix + binaryString(key);
+}
+
+/** For a call to the services. ASCII needs no conversion. */
+export function asKey(binary: string): Key {
+  return /[\x80-\xff]/.test(binary) ? binaryBytes(binary) : binary;
+}
+
+export interface Span {
+  readonly key: Uint8Array;
+  readonly range_end: Uint8Array;
+}
+
+export interface StoredRange extends KeyRange {
+  readonly to: string;
+}
+
+export function withPrefix(prefix: string): StoredRange {
+  return { from: prefix, to: prefixEnd(prefix)! };
+}
+
+/** An empty `range_end` means one key, and a single zero byte means no end. */
+export function storedRange({ key, range_end: end }: Span): StoredRange {
+  const from = storedKey(key);
+  if (end.length === 0) return { from, to: `${from}\0` };
+  const to = end.length === 1 && end[0] === 0 ? prefixEnd(keysPrefix)! : storedKey(end);
+  return { from, to: to < from ? from : to };
+}
+
+export function boundsOf(
+  { from, to }: StoredRange,
+): { readonly start: Uint8Array; readonly end: Uint8Array } {
+  return { start: binaryBytes(from), end: binaryBytes(to) };
+}
+
+/**
+ * The timestamp of a position, which is unique within a group and below 2^53. An empty store has revision 1, as in
+ * etcd. A position with a last byte other than 0 lies just before the command with its timestamp.
+ */
+export function revisionOf(position: Version): number {
+  return Math.max(1, parseInt(position.slice(0, 14), 16) - (position.endsWith("00") ? 0 : 1));
+}
+
+/** No group has the number 0, so this is never mistaken for a position of a lost history. */
+export function justBefore(revision: number): Version {
+  return formatPosition({ major: revision, group: 0, minor: 0 });
+}
+
+const typePattern =
+  /^application\/x-etcd;v=1;version=(\d{1,15})(?:;create=(\d{1,16}))?(?:;lease=([0-9a-f]{16}))?$/;
+
+/** A new key cannot know its revision, so a `create_revision` of 0 stands for that of the entry. */
+export function contentOf(
+  { value, version, create_revision: create, lease }: Omit<KeyValue, "key" | "mod_revision">,
+): { readonly bytes: Uint8Array; readonly type: string } {
+  const rest = (create === 0 ? "" : `;create=${create}`) + (lease === 0n ? "" : `;lease=${leaseName(lease)}`);
+  return { bytes: value, type: `application/x-etcd;v=1;version=${version}${rest}` };
+}
+
+/** An entry that was written through Carillon's own API looks like a new key. */
+export function keyValueOf(entry: Entry, key = entry.keyBytes.subarray(keysPrefix.length)): KeyValue {
+  const [, version = "1", create, lease] = typePattern.exec(entry.type) ?? [];
+  const revision = revisionOf(entry.version);
+  return {
+    key,
+    create_revision: create === undefined ? revision : Number(create),
+    mod_revision: revision,
+    version: Number(version),
+    value: entry.bytes(),
+    lease: lease === undefined ? 0n : leaseId(lease),
+  };
+}
+
+/** Whether the entry is known to have created its key. */
+export function isCreation({ type }: Entry): boolean {
+  return typePattern.exec(type)?.[1] === "1";
+}

@@ -1,0 +1,244 @@
+/** The calls on leases. When a lease expires is decided in `expiry.ts`. */
+import { CarillonError } from "../../../../core/errors.ts";
+import type { Entry, Txn, Version } from "../../../../services/api.ts";
+import { withOutcome } from "../../../../services/call/effects.ts";
+import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts";
+import type { Decoded, Encodable } from "../protobuf.ts";
+import { Call, type Duplex, latch } from "./call.ts";
+import { etcdError, hasCode } from "./errors.ts";
+import {
+  attachedPrefix,
+  boundsOf,
+  expiredKey,
+  extendedKey,
+  grantedPrefix,
+  keysPrefix,
+  keyValueOf,
+  leaseId,
+  leaseName,
+  noBytes,
+  renewedPrefix,
+  revisionOf,
+  type StoredRange,
+  ttlOf,
+  withPrefix,
+} from "./layout.ts";
+import type * as m from "./messages.ts";
+import { type Freshness, linearizable, local, Snapshot } from "./snapshot.ts";
+
+/** In seconds, as in etcd with its default election timeout. */
+export const ttlMin = 2;
+const ttlMax = 9_000_000_000;
+/** The keys that are deleted atomically with their lease: as many as one command can check and delete. */
+export const atomicKeysMax = 5_000;
+export const atomicKeyBytesMax: number = 512 << 10;
+/** A transaction that is forwarded to another node has the limit of the HTTP API. */
+export const forwardedKeysMax = 990;
+const forwardedReadsMax = 32;
+const conflictsMax = 3;
+/** The keep-alives of one stream that are ordered concurrently. */
+const renewalsMax = 64;
+
+export async function grant(call: Call, request: Decoded<typeof m.GrantRequest>): Promise<m.LeaseResponse> {
+  if (request.TTL > ttlMax) throw etcdError("ttlTooLarge");
+  const ttl = Math.max(request.TTL, ttlMin);
+  const { entropy } = call.facade.options.access;
+  const id = request.ID || (BigInt(entropy() >>> 1) << 32n | BigInt(entropy()) | 1n);
+  const result = await call.kv.insert(grantedPrefix + leaseName(id), { json: { ttl } }, call.options());
+  if (!result.ok) throw etcdError("leaseExists");
+  return { header: call.facade.header(result.version), ID: id, TTL: ttl };
+}
+
+/** Responds in the order of the requests, and ends when the client does. */
+export async function keepAlive(
+  { facade, session }: Call,
+  stream: Duplex<Decoded<typeof m.LeaseId>, m.LeaseResponse>,
+): Promise<void> {
+  const failure = latch();
+  const serve = async (): Promise<void> => {
+    const responses: Promise<void>[] = [];
+    for (let request; (request = await stream.next()) !== null;) {
+      const responded = Promise.all([renew(new Call(facade, session), request.ID), responses.at(-1)])
+        .then(([response]) => stream.send(response));
+      responded.catch(failure.reject);
+      if (responses.push(responded) > renewalsMax) await responses.shift();
+    }
+    await responses.at(-1);
+  };
+  await Promise.race([failure.promise, serve()]);
+}
+
+async function renew(call: Call, id: bigint): Promise<m.LeaseResponse> {
+  const name = leaseName(id);
+  for (let freshness = local;; freshness = linearizable) {
+    const { entry, position } = await call.kv.read(grantedPrefix + name, { ...freshness, ...call.options() });
+    const ttl = ttlOf(entry);
+    if (ttl > 0) {
+      const result = await call.txn().check(grantedPrefix + name, entry).put(renewedPrefix + name, noBytes)
+        .commit(call.options());
+      if (result.ok) return { header: call.facade.header(result.position), ID: id, TTL: ttl };
+    } else if (freshness === linearizable) return { header: call.facade.header(position), ID: id, TTL: 0 };
+  }
+}
+
+/** The entries whose latest write starts the TTL. */
+async function timersOf(snapshot: Snapshot, id: bigint): Promise<[key: string, entry: Entry | null][]> {
+  const timers: [string, Entry | null][] = [];
+  for (const key of [grantedPrefix + leaseName(id), renewedPrefix + leaseName(id), extendedKey]) {
+    timers.push([key, await snapshot.get(key)]);
+  }
+  return timers;
+}
+
+export async function timeToLive(
+  call: Call,
+  { ID, keys: wantsKeys }: Decoded<typeof m.TimeToLiveRequest>,
+): Promise<Encodable<Decoded<typeof m.TimeToLiveResponse>>> {
+  const snapshot = new Snapshot(call, linearizable);
+  const timers = await timersOf(snapshot, ID);
+  const [header, ttl] = [await snapshot.header(), ttlOf(timers[0]![1])];
+  if (ttl === 0) return { header, ID, TTL: -1 };
+  const startedAt = Math.max(...timers.map(([, entry]) => entry === null ? 0 : revisionOf(entry.version)));
+  const elapsed = Math.max(0, call.facade.options.access.time().steady - startedAt) / 1e6;
+  const keys: Uint8Array[] = [];
+  const noted = wantsKeys ? await notedKeys(snapshot, ID) : [];
+  for await (const { key, isAttached } of attachments(call, snapshot, ID, noted)) {
+    if (isAttached) keys.push(binaryBytes(key));
+  }
+  return { header, ID, TTL: Math.max(0, Math.floor(ttl - elapsed)), grantedTTL: ttl, keys };
+}
+
+export async function listLeases(call: Call): Promise<Decoded<typeof m.LeasesResponse>> {
+  const snapshot = new Snapshot(call, linearizable);
+  const leases: { readonly ID: bigint }[] = [];
+  for await (const entry of snapshot.list(withPrefix(grantedPrefix))) {
+    if (ttlOf(entry) > 0) leases.push({ ID: leaseId(entry.key.slice(grantedPrefix.length)) });
+  }
+  return { header: await snapshot.header(), leases };
+}
+
+/** The keys that have the lease, or have had it. */
+async function notedKeys(snapshot: Snapshot, id: bigint, limit = Infinity): Promise<string[]> {
+  const prefix = attachedPrefix(id);
+  const keys: string[] = [];
+  for await (const note of snapshot.list(withPrefix(prefix), { limit })) {
+    keys.push(binaryString(note.keyBytes, prefix.length));
+  }
+  return keys;
+}
+
+async function* attachments(
+  { facade }: Call,
+  snapshot: Snapshot,
+  id: bigint,
+  keys: readonly string[],
+): AsyncGenerator<{ readonly key: string; readonly version: Version | null; readonly isAttached: boolean }> {
+  const width = facade.hasReplica ? 1 : forwardedReadsMax;
+  for (let at = 0; at < keys.length; at += width) {
+    yield* await Promise.all(
+      keys.slice(at, at + width).map(async (key) => {
+        const entry = await snapshot.get(keysPrefix + key).catch((error: unknown) => {
+          throw hasCode(error, "forbidden") ? foreignKeys() : error;
+        });
+        return {
+          key,
+          version: entry?.version ?? null,
+          isAttached: entry !== null && keyValueOf(entry).lease === id,
+        };
+      }),
+    );
+  }
+}
+
+/**
+ * Deletes a lease and its keys in one transaction. If they are too many for that, or keep changing, the lease ends
+ * first, so that it gets no more. Any node's expiry then completes the deletion, should this call fail.
+ *
+ * `unrenewedSince`: for an expiry, which does nothing if the lease was renewed after this position. Returns null then,
+ * or if there is no such lease.
+ */
+export async function revoke(call: Call, id: bigint, unrenewedSince?: Version): Promise<Version | null> {
+  const progress = { hasEnded: false };
+  try {
+    return await revokeInSteps(call, id, unrenewedSince, progress);
+  } catch (error) {
+    throw progress.hasEnded && error instanceof CarillonError ? withOutcome(error, "applied") : error;
+  }
+}
+
+async function revokeInSteps(
+  call: Call,
+  id: bigint,
+  unrenewedSince: Version | undefined,
+  progress: { hasEnded: boolean },
+): Promise<Version | null> {
+  const [grantedKey, notes] = [grantedPrefix + leaseName(id), withPrefix(attachedPrefix(id))];
+  const keysMax = call.facade.hasReplica ? atomicKeysMax : forwardedKeysMax;
+  let freshness: Freshness = linearizable;
+  for (let conflicts = 0;;) {
+    const { hasEnded } = progress;
+    const snapshot = new Snapshot(call, freshness);
+    const granted = await snapshot.get(grantedKey);
+    const isLive = ttlOf(granted) > 0;
+    // A lease that is live again is a new one with the same id.
+    if (granted === null || hasEnded && isLive) return hasEnded ? snapshot.position : null;
+    const txn = call.txn().check(grantedKey, granted);
+    if (unrenewedSince !== undefined && isLive) {
+      for (const [key, entry] of await timersOf(snapshot, id)) {
+        if (entry !== null && entry.version > unrenewedSince) return null;
+        txn.check(key, entry);
+      }
+      // A full disk refuses keep-alives, but not deletions. This put makes it refuse expiry too.
+      txn.put(expiredKey, noBytes);
+    }
+    const batch = await notedKeys(snapshot, id, keysMax + 1);
+    let bytes = 0;
+    const excess = batch.findIndex((key, at) => at === keysMax || (bytes += key.length) > atomicKeyBytesMax);
+    const end = excess === -1 ? notes.to : notes.from + batch.splice(excess)[0];
+    const endsFirst = isLive && (end !== notes.to || conflicts >= conflictsMax);
+    const isLast = !endsFirst && end === notes.to;
+    if (endsFirst) {
+      await authorizeEnd(call, snapshot, id, txn);
+      txn.put(grantedKey, { json: { ttl: 0 } });
+    } else {
+      for await (const { key, version, isAttached } of attachments(call, snapshot, id, batch)) {
+        txn.check(binaryBytes(keysPrefix + key), version);
+        if (isAttached) txn.delete(binaryBytes(keysPrefix + key));
+      }
+      const covered = boundsOf({ from: notes.from, to: end });
+      txn.checkRange(covered, snapshot.position).deleteRange(covered);
+    }
+    if (isLast) txn.delete(grantedKey).delete(renewedPrefix + leaseName(id));
+    const { ok, position } = await txn.commit(call.options());
+    if (ok && isLast) return position;
+    if (ok) progress.hasEnded = true;
+    else conflicts++;
+    freshness = { consistency: "session", after: position };
+  }
+}
+
+/** Expiry deletes the keys of an ended lease with the node's rights, so the caller must be allowed to delete them all. */
+async function authorizeEnd(call: Call, snapshot: Snapshot, id: bigint, txn: Txn): Promise<void> {
+  if (mayWrite(call, [withPrefix(keysPrefix)])) return;
+  const keys = (await notedKeys(snapshot, id)).map((key) => keysPrefix + key);
+  if (!mayWrite(call, keys.map((from) => ({ from, to: `${from}\0` })))) throw foreignKeys();
+  txn.checkRange(boundsOf(withPrefix(attachedPrefix(id))), snapshot.position);
+}
+
+function mayWrite(call: Call, ranges: readonly StoredRange[]): boolean {
+  try {
+    call.authorize(ranges.map((range) => ({ resource: "keys", right: "write", ...range })));
+    return true;
+  } catch (error) {
+    if (hasCode(error, "forbidden")) return false;
+    throw error;
+  }
+}
+
+/** Unlike the usual error, it does not name the key, which the caller has not sent. */
+function foreignKeys(): CarillonError {
+  return new CarillonError(
+    "forbidden",
+    "Cannot use this lease: some of its keys are outside the caller's grants",
+  );
+}

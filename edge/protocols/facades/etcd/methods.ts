@@ -1,0 +1,143 @@
+/** The supported methods, with their gRPC paths and those of the JSON gateway. */
+import { isLoopback } from "../../../config/read.ts";
+import type { Encodable, Type } from "../protobuf.ts";
+import type { Call, Duplex } from "./call.ts";
+import { codes, etcdError, hasCode, RpcError } from "./errors.ts";
+import { grant, keepAlive, listLeases, revoke, timeToLive } from "./leases.ts";
+import * as m from "./messages.ts";
+import { deleteRange, put, range } from "./single.ts";
+import { local, Snapshot } from "./snapshot.ts";
+import { compact, transact } from "./txn.ts";
+import { WatchStream } from "./watch.ts";
+
+/** Kubernetes sends progress requests only to this version or a later one. */
+export const etcdVersion = "3.5.13";
+
+/** What a method may know about the connection. */
+export interface Peer {
+  /** The URL at which the client has reached this node. */
+  readonly url: string;
+  header(name: string): string | undefined;
+  address(): string | null;
+}
+
+export type Method<Request = unknown, Response = unknown> =
+  & {
+    /** After `/etcdserverpb.`. */
+    readonly name: string;
+    /** After `/v3/`. */
+    readonly paths: readonly string[];
+    readonly request: Type<Request>;
+    readonly response: Type<Response>;
+  }
+  & (
+    | {
+      /** `public`: needs no token. `write`: refused while the node is stopping. */
+      readonly kind: "public" | "read" | "write";
+      run(call: Call, request: Request, peer: Peer): Promise<Encodable<Response>>;
+    }
+    | {
+      readonly kind: "stream";
+      run(call: Call, stream: Duplex<Request, Encodable<Response>>, peer: Peer): Promise<void>;
+    }
+  );
+
+function unary<Request, Response>(
+  [name, ...paths]: readonly [string, ...string[]],
+  kind: "public" | "read" | "write",
+  [request, response]: readonly [Type<Request>, Type<Response>],
+  run: (call: Call, request: Request, peer: Peer) => Promise<Encodable<Response>>,
+): Method {
+  return { name, paths, kind, request, response, run } as Method;
+}
+
+function streaming<Request, Response>(
+  [name, ...paths]: readonly [string, ...string[]],
+  [request, response]: readonly [Type<Request>, Type<Response>],
+  run: (call: Call, stream: Duplex<Request, Encodable<Response>>, peer: Peer) => Promise<void>,
+): Method {
+  return { name, paths, kind: "stream", request, response, run } as Method;
+}
+
+// deno-fmt-ignore
+export const methods: readonly Method[] = [
+  unary(["KV/Range", "kv/range"], "read", [m.RangeRequest, m.RangeResponse], range),
+  unary(["KV/Put", "kv/put"], "write", [m.PutRequest, m.PutResponse], put),
+  unary(["KV/DeleteRange", "kv/deleterange"], "write", [m.DeleteRequest, m.DeleteResponse], deleteRange),
+  unary(["KV/Txn", "kv/txn"], "write", [m.TxnRequest, m.TxnResponse], transact),
+  unary(["KV/Compact", "kv/compaction"], "write", [m.CompactRequest, m.HeaderResponse],
+    async (call, { revision }) => ({ header: await compact(call, revision) })),
+  streaming(["Watch/Watch", "watch"], [m.WatchRequest, m.WatchResponse],
+    (call, stream, peer) => new WatchStream(call, stream).run(peer.header("hasleader") === "true")),
+  unary(["Lease/LeaseGrant", "lease/grant"], "write", [m.GrantRequest, m.LeaseResponse], grant),
+  unary(["Lease/LeaseRevoke", "lease/revoke", "kv/lease/revoke"], "write", [m.LeaseId, m.HeaderResponse], revokeLease),
+  streaming(["Lease/LeaseKeepAlive", "lease/keepalive"], [m.LeaseId, m.LeaseResponse], keepAlive),
+  unary(["Lease/LeaseTimeToLive", "lease/timetolive", "kv/lease/timetolive"], "read",
+    [m.TimeToLiveRequest, m.TimeToLiveResponse], timeToLive),
+  unary(["Lease/LeaseLeases", "lease/leases", "kv/lease/leases"], "read", [m.Empty, m.LeasesResponse], listLeases),
+  unary(["Maintenance/Status", "maintenance/status"], "read", [m.Empty, m.StatusResponse], status),
+  unary(["Maintenance/Alarm", "maintenance/alarm"], "read", [m.AlarmRequest, m.HeaderResponse], alarms),
+  unary(["Cluster/MemberList", "cluster/member/list"], "read", [m.Empty, m.MembersResponse], members),
+  unary(["Auth/Authenticate", "auth/authenticate"], "public", [m.AuthenticateRequest, m.AuthenticateResponse], logIn),
+];
+
+export function unsupported(what: string): RpcError {
+  return new RpcError(codes.unimplemented, `Cannot serve ${what}: Carillon's etcd port does not support it`);
+}
+
+function localHeader(call: Call): Promise<m.Header> {
+  return new Snapshot(call, local).header();
+}
+
+async function revokeLease(call: Call, { ID }: { readonly ID: bigint }): Promise<{ header: m.Header }> {
+  const position = await revoke(call, ID);
+  if (position === null) throw etcdError("leaseNotFound");
+  return { header: call.facade.header(position) };
+}
+
+async function status(call: Call) {
+  const { nodes, groups, journalBytes } = await call.facade.own.service.status();
+  const group = groups.find(({ id }) => id === call.facade.home());
+  return {
+    header: await localHeader(call),
+    version: etcdVersion,
+    dbSize: journalBytes,
+    leader: nodes.find(({ name }) => name === group?.coordinator)?.id,
+    raftIndex: group?.decided,
+    raftTerm: 1,
+  };
+}
+
+async function alarms(call: Call, { action }: { readonly action: number }): Promise<{ header: m.Header }> {
+  if (action !== 0) throw unsupported("changes of alarms");
+  return { header: await localHeader(call) };
+}
+
+/** Nodes do not publish their etcd ports. Those on other machines are assumed to use the same one as this node. */
+async function members(call: Call, _: unknown, { url }: Peer) {
+  const { topology, self } = call.facade.options;
+  const own = URL.canParse(url) ? new URL(url) : null;
+  const urlsOf = (id: number, http: string): string[] => {
+    if (own === null || id === self) return own === null ? [] : [url];
+    const host = URL.canParse(http) ? new URL(http).hostname : "localhost";
+    return isLoopback(host.replace(/^\[|\]$/g, ""))
+      ? []
+      : [`${own.protocol}//${host}${own.port && ":"}${own.port}`];
+  };
+  return {
+    header: await localHeader(call),
+    members: topology.nodes.map(({ id, name, http }) => ({ ID: id, name, clientURLs: urlsOf(id, http) })),
+  };
+}
+
+/** The password is an access token, and is returned as the session's token. The user name is ignored. */
+async function logIn(call: Call, { password }: { readonly password: string }, peer: Peer) {
+  const { access } = call.facade.options;
+  if (!access.requiresToken) throw etcdError("authNotEnabled");
+  try {
+    await access.authenticate({ token: password, tokenField: "password", address: () => peer.address() });
+  } catch (error) {
+    throw hasCode(error, "unauthenticated") ? etcdError("authFailed", error.message) : error;
+  }
+  return { header: await localHeader(call), token: password };
+}

@@ -1,0 +1,223 @@
+/** The etcd port: finds the method of a request, authenticates and admits it, and runs it. */
+import { CarillonError } from "../../../../core/errors.ts";
+import type { Session } from "../../../security/access/session.ts";
+import { formatAddress } from "../../../config/read.ts";
+import type { PemPair, Runtime } from "../../../runtime.ts";
+import { ClientGone, type Exchange, type RpcAddress, type RpcServer } from "../../../runtime/serve_rpc.ts";
+import { sleep } from "../../../timer.ts";
+import { Call, Facade, type FacadeOptions } from "./call.ts";
+import { codes, etcdError, RpcError, toRpcError } from "./errors.ts";
+import { LeaseExpiry, outageMs } from "./expiry.ts";
+import { GatewayWire, respondJson } from "./gateway.ts";
+import { GrpcWire, timeoutMsOf, type Wire } from "./grpc.ts";
+import { etcdVersion, type Method, methods, type Peer, unsupported } from "./methods.ts";
+import { linearizable, Snapshot } from "./snapshot.ts";
+
+/** As in etcd: requests of 1.5 MiB, and room for their encoding. */
+export const messageBytesMax: number = 2 << 20;
+/** For the messages that admission control does not count, or that anyone may send. */
+export const smallMessageBytesMax: number = 64 << 10;
+const closePollMs = 5;
+
+const grpcMethods = new Map(methods.map((method) => [`/etcdserverpb.${method.name}`, method]));
+const gatewayMethods = new Map(
+  methods.flatMap((method) =>
+    method.paths.flatMap((path) => [[`/v3/${path}`, method], [`/v3beta/${path}`, method]])
+  ),
+);
+
+export class EtcdServer {
+  readonly #facade: Facade;
+  readonly #scheme: string;
+  readonly #stopping = new AbortController();
+  readonly #streams = new Set<AbortController>();
+  #server!: RpcServer;
+  #calls = 0;
+
+  private constructor(options: FacadeOptions, isSecure: boolean) {
+    this.#facade = new Facade(options);
+    this.#scheme = isSecure ? "https" : "http";
+  }
+
+  /**
+   * Throws `config`. Keys that are split over groups are only logged, because it takes
+   * a running cluster to repair that.
+   */
+  static async start(runtime: Runtime, address: RpcAddress, options: FacadeOptions): Promise<EtcdServer> {
+    if (options.topology.order.merge !== "ts") {
+      const why = 'its revisions are timestamps, which need cluster.merge = "ts"; remove listen.etcd';
+      throw new CarillonError("config", `Cannot serve etcd clients: ${why}`);
+    }
+    const etcd = new EtcdServer(options, address.tls !== undefined);
+    etcd.#server = await runtime.serveRpc(address, (exchange) => void etcd.#serve(exchange));
+    new LeaseExpiry(etcd.#facade, etcd.#stopping.signal);
+    return etcd;
+  }
+
+  get url(): string {
+    return `${this.#scheme}://${formatAddress(this.#server)}`;
+  }
+
+  async changeCertificate(pair: PemPair): Promise<void> {
+    await this.#server.changeCertificate?.(pair);
+  }
+
+  changeClientCa(pem: string): void {
+    this.#server.changeClientCa(pem);
+  }
+
+  /** Sends the clients to other nodes. Calls in progress continue. */
+  drain(): void {
+    this.#stopping.abort();
+    this.#server.drain();
+    for (const stream of this.#streams) stream.abort(etcdError("stopped"));
+  }
+
+  async close(withinMs: number): Promise<void> {
+    this.drain();
+    const { clock } = this.#facade;
+    const deadline = clock.mono() + withinMs;
+    // The last pause lets the last response reach the socket.
+    do await sleep(clock, closePollMs); while (
+      this.#calls > 0 && clock.mono() < deadline
+    );
+    await this.#server.close();
+  }
+
+  async #serve(exchange: Exchange): Promise<void> {
+    const isGrpc = exchange.header("content-type")?.startsWith("application/grpc") === true;
+    const wire: Wire = isGrpc ? new GrpcWire(exchange) : new GatewayWire(exchange);
+    const path = isGrpc ? exchange.path : exchange.path.split("?")[0]!;
+    this.#calls++;
+    try {
+      if (!isGrpc && exchange.method !== "POST") return await this.#probe(exchange, path);
+      const method = (isGrpc ? grpcMethods : gatewayMethods).get(path);
+      if (method === undefined) throw unsupported(JSON.stringify(path));
+      const session = (await this.#authenticate(exchange, method)).atAdapter();
+      const peer: Peer = {
+        url: `${this.#scheme}://${exchange.authority}`,
+        header: (name) => exchange.header(name),
+        address: () => exchange.address(),
+      };
+      const timeoutMs = timeoutMsOf(exchange.header("grpc-timeout"));
+      if (method.kind !== "stream") await this.#unary(method, session, wire, peer, timeoutMs);
+      else await this.#stream(method, session, wire, peer, timeoutMs, exchange);
+    } catch (error) {
+      if (error instanceof ClientGone) return;
+      const failure = toRpcError(error);
+      if (failure.code === codes.internal) {
+        this.#facade.options.log(`Cannot serve the etcd call ${path}: ${(error as Error).stack ?? error}`);
+      }
+      wire.end(failure);
+    } finally {
+      this.#calls--;
+    }
+  }
+
+  /** A token takes precedence over a client certificate. */
+  #authenticate(exchange: Exchange, { kind }: Method): Session | Promise<Session> {
+    const { access, ownToken } = this.#facade.options;
+    const token = exchange.header("token") || exchange.header("authorization")?.replace(/^bearer +/i, "") ||
+      null;
+    // A browser sends any page's requests from inside the network, and with the user's certificate.
+    if (exchange.header("origin") !== undefined && (token === null || !access.requiresToken)) {
+      throw etcdError("permissionDenied", "Requests from web pages need a node with a token, and that token");
+    }
+    if (kind === "public") return this.#facade.own.fresh();
+    if (token !== null || !access.requiresToken) {
+      return access.authenticate({ token, tokenField: "token", address: () => exchange.address() });
+    }
+    if (exchange.commonName !== null) return access.authenticateCertified(exchange.commonName, ownToken()!);
+    throw etcdError(
+      "noUser",
+      "Send an access token as the password of any user, or use a client certificate",
+    );
+  }
+
+  async #unary(
+    method: Method & { readonly kind: "public" | "read" | "write" },
+    session: Session,
+    wire: Wire,
+    peer: Peer,
+    timeoutMs: number,
+  ): Promise<void> {
+    const call = new Call(this.#facade, session, timeoutMs);
+    const admitted = session.admit(method.kind === "write", 0);
+    const read = async (): Promise<unknown> => {
+      const bytesMax = method.kind === "public" ? smallMessageBytesMax : messageBytesMax;
+      const hold = (bytes: number): void => admitted.hold(bytes);
+      const request = await wire.next(method.request, bytesMax, hold);
+      if (request !== null && await wire.next(method.request, bytesMax, hold) === null) return request;
+      throw new RpcError(codes.invalidArgument, `Cannot serve ${method.name}: it takes exactly one message`);
+    };
+    try {
+      await wire.reply(method.response, await method.run(call, await admitted.body(read()), peer));
+    } finally {
+      admitted.leave();
+    }
+  }
+
+  /** The stream counts towards the limit of streams. Each of its watches and keep-alives is admitted separately. */
+  async #stream(
+    method: Method & { readonly kind: "stream" },
+    session: Session,
+    wire: Wire,
+    peer: Peer,
+    timeoutMs: number,
+    exchange: Exchange,
+  ): Promise<void> {
+    if (this.#stopping.signal.aborted) throw etcdError("stopped");
+    const call = new Call(this.#facade, session);
+    const admitted = session.fresh().admit(false, 0);
+    const stop = new AbortController();
+    const { signal } = stop;
+    const interrupted = new Promise<never>((_, reject) => {
+      signal.addEventListener("abort", () => reject(signal.reason));
+    });
+    interrupted.catch(() => {});
+    try {
+      admitted.linger();
+      this.#streams.add(stop);
+      exchange.whenClosed(() => stop.abort(new ClientGone()));
+      admitted.onLeave(session.onRevoked((reason) => stop.abort(reason)));
+      admitted.onLeave(
+        this.#facade.clock.after(
+          timeoutMs,
+          () => stop.abort(new RpcError(codes.deadlineExceeded, "deadline exceeded")),
+        ),
+      );
+      signal.throwIfAborted();
+      const next = async (): Promise<unknown> =>
+        signal.aborted ? null : await wire.next(method.request, smallMessageBytesMax);
+      const send = (message: unknown): Promise<void> =>
+        signal.aborted ? Promise.resolve() : wire.send(method.response, message as never);
+      await Promise.race([interrupted, method.run(call, { next, send, signal }, peer)]);
+      wire.end(null);
+    } finally {
+      this.#streams.delete(stop);
+      stop.abort();
+      admitted.leave();
+    }
+  }
+
+  /** These need no token, as in etcd. */
+  async #probe(exchange: Exchange, path: string): Promise<void> {
+    if (path === "/version") {
+      return respondJson(exchange, 200, {
+        etcdserver: etcdVersion,
+        etcdcluster: etcdVersion.replace(/\d+$/, "0"),
+      });
+    }
+    if (path !== "/health") {
+      const error = "This is Carillon's etcd port. It serves gRPC, POST /v3/…, GET /version and GET /health";
+      return respondJson(exchange, gatewayMethods.has(path) ? 405 : 404, { error, code: codes.notFound });
+    }
+    try {
+      await new Snapshot(new Call(this.#facade, this.#facade.own, outageMs), linearizable).header();
+      respondJson(exchange, 200, { health: "true" });
+    } catch (error) {
+      if (!(error instanceof CarillonError)) throw error;
+      respondJson(exchange, 503, { health: "false", reason: error.code });
+    }
+  }
+}

@@ -1,0 +1,117 @@
+/** Reads at one position, and the revisions that can be read. */
+import { formatPosition } from "../../../../core/position.ts";
+import type { Entry, KvReadOptions, Version } from "../../../../services/api.ts";
+import type { Call } from "./call.ts";
+import { etcdError, hasCode } from "./errors.ts";
+import { asKey, boundsOf, compactedKey, justBefore, revisionOf, type StoredRange } from "./layout.ts";
+import type { Header } from "./messages.ts";
+
+export type Freshness = Pick<KvReadOptions, "consistency" | "after" | "at">;
+
+export const linearizable: Freshness = {};
+export const local: Freshness = { consistency: "local" };
+
+/** The first read chooses the position, so no other may overlap it. A later one may throw `compacted`. */
+export class Snapshot {
+  readonly #call: Call;
+  #freshness: Freshness;
+  #reads = 0;
+
+  constructor(call: Call, freshness: Freshness) {
+    this.#call = call;
+    this.#freshness = freshness;
+  }
+
+  /** Known after the first read. */
+  get position(): Version {
+    return this.#freshness.at!;
+  }
+
+  /** The store validates only the read that chooses the position. */
+  get isOneRead(): boolean {
+    return this.#reads === 1;
+  }
+
+  async header(): Promise<Header> {
+    if (this.#freshness.at === undefined) await this.compacted();
+    return this.#call.facade.header(this.position);
+  }
+
+  async get(key: string, kv = this.#call.kv): Promise<Entry | null> {
+    const { entry, position } = await kv.read(asKey(key), this.#nextRead());
+    this.#freshness = { at: position };
+    return entry;
+  }
+
+  async *list(
+    range: StoredRange,
+    { limit = Infinity, reverse = false }: { readonly limit?: number; readonly reverse?: boolean } = {},
+  ): AsyncGenerator<Entry> {
+    // An empty range is in no group, so reading it would yield no position.
+    if (range.from === range.to) return;
+    const { pageItems } = this.#call.facade.options.access.limits;
+    for (let cursor: string | null = null; limit > 0;) {
+      const scan = { ...boundsOf(range), reverse, limit: Math.min(limit, pageItems), ...this.#nextRead() };
+      const page = await this.#call.kv.scan(cursor === null ? scan : { ...scan, cursor });
+      this.#freshness = { at: page.position };
+      yield* page.entries;
+      limit -= page.entries.length;
+      if ((cursor = page.cursor as string | null) === null) return;
+    }
+  }
+
+  async count(range: StoredRange): Promise<number> {
+    if (range.from === range.to) return 0;
+    const { count, position } = await this.#call.kv.count({ ...boundsOf(range), ...this.#nextRead() });
+    this.#freshness = { at: position };
+    return count;
+  }
+
+  /** The revision of the last Compact; -1 if there was none. */
+  async compacted(): Promise<number> {
+    const { facade } = this.#call;
+    return facade.compactedIn(await this.get(compactedKey, facade.own.service.kv));
+  }
+
+  /** The position of an earlier revision, after the first read. */
+  positionOf(revision: number): Version {
+    // A position beyond this one would have to wait for the group.
+    return revision >= revisionOf(this.position) ? this.position : justBefore(revision + 1);
+  }
+
+  /** Throws etcd's errors for a revision that cannot be read. */
+  async rewind(revision: number): Promise<Snapshot> {
+    const compacted = await this.compacted();
+    if (revision > revisionOf(this.position)) throw etcdError("futureRevision");
+    if (revision < compacted || await this.isForeign(revision)) throw etcdError("compacted");
+    return new Snapshot(this.#call, { at: this.positionOf(revision) });
+  }
+
+  /**
+   * Whether a revision is from another history, such as a restored cluster's predecessor. Clients also count back from
+   * revisions that they have seen, so one just before a command is accepted.
+   */
+  async isForeign(revision: number): Promise<boolean> {
+    if (revision <= 1 || revision >= revisionOf(this.position)) return false;
+    const { facade } = this.#call;
+    for (const major of [revision, revision + 1]) {
+      const after = formatPosition({ major, group: facade.home(), minor: 0 });
+      try {
+        await facade.own.service.kv.get(compactedKey, {
+          consistency: "session",
+          after,
+          ...this.#call.options(),
+        });
+        return false;
+      } catch (error) {
+        if (!hasCode(error, "compacted")) throw error;
+      }
+    }
+    return true;
+  }
+
+  #nextRead(): KvReadOptions {
+    this.#reads++;
+    return { ...this.#freshness, ...this.#call.options() };
+  }
+}

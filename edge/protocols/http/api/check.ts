@@ -1,0 +1,83 @@
+/** Checks requests against the description of their route. */
+import type { CarillonError } from "../../../../core/errors.ts";
+import { missingLimit, unclearArgument } from "../../../../services/machines/destructive.ts";
+import { badRequest } from "../../formats/problems.ts";
+import { readBody } from "../body.ts";
+import { type Query, queryOf, refuseUnsupportedHeaders } from "../params.ts";
+import { isGuarded, operations } from "./operations.ts";
+
+/**
+ * Returns the query of a request, or throws `bad-request` if it has a parameter or header that the route does not
+ * support.
+ */
+export type Check = (request: Request) => Query;
+
+/** Null for a route that is not part of the API, such as a page. */
+export function checkOf(method: string, path: string): Check | null {
+  const operation = operations[`${method} ${path}`];
+  if (operation === undefined) return null;
+  const known = [...Object.keys(operation.query ?? {}), ...(isGuarded(path) ? ["node"] : [])];
+  if (method === "GET") return ({ url }) => queryOf(url, known);
+  const refused = Object.entries(operation.refuses ?? {});
+  const supported = Object.keys(operation.headers ?? {});
+  const isStrict = isDestructive(method, path);
+  const ignored = conditions.filter((header) => !supported.includes(header) && !operation.refuses?.[header]);
+  return ({ url, headers }) => {
+    refuseUnsupportedHeaders(headers, supported);
+    for (const [header, why] of refused) {
+      if (headers.has(header)) {
+        throw badRequest(`Cannot use the header "${header}" here: ${why}`, { header });
+      }
+    }
+    const query = queryOf(url, known);
+    if (isStrict) refuseIgnored(headers, query, ignored, operation.body !== undefined);
+    return query;
+  };
+}
+
+/** Headers and parameters that limit what a request changes. */
+const conditions = [
+  "if-match",
+  "if-none-match",
+  "if-unmodified-since",
+  "carillon-generation",
+  "carillon-expect-offset",
+];
+const limits = ["prefix", "prefix64", "start", "start64"];
+/** Some clients send `{}` or `null` with every request. */
+const blankBytesMax = 4;
+
+function refuseIgnored(headers: Headers, query: Query, ignored: readonly string[], readsBody: boolean): void {
+  const header = ignored.find((name) => headers.has(name));
+  if (header !== undefined) {
+    throw unclearArgument(header, "this route cannot check that header; leave it out");
+  }
+  const empty = limits.find((name) => query.get(name) === "");
+  if (empty !== undefined) throw missingLimit(empty, "empty");
+  if (!readsBody && Number(headers.get("content-length")) > blankBytesMax) throw unreadBody();
+}
+
+function isDestructive(method: string, path: string): boolean {
+  return method === "DELETE" || "dry-run" in (operations[`${method} ${path}`]?.query ?? {}) ||
+    method !== "GET" && /\/(trim|retention|seek|recovery)$/.test(path);
+}
+
+/** Whether the route needs `refuseBody`: arguments in a body would not limit what it changes. */
+export function ignoresBody(method: string, path: string): boolean {
+  return isDestructive(method, path) && operations[`${method} ${path}`]?.body === undefined;
+}
+
+/** Reads a body of unknown length, which `Check` cannot judge, and rejects unless it is blank. */
+export function refuseBody(request: Request): Promise<unknown> | undefined {
+  const { headers } = request;
+  if (headers.has("content-length") || !headers.has("content-type") && !headers.has("transfer-encoding")) {
+    return;
+  }
+  return readBody(request, blankBytesMax).catch((error: CarillonError) => {
+    throw error.code === "too-large" ? unreadBody() : error;
+  });
+}
+
+function unreadBody(): CarillonError {
+  return unclearArgument("body", "this route does not read one; pass its arguments in the URL");
+}

@@ -1,0 +1,123 @@
+/** Schemas of the status, configuration and events of a cluster. */
+import {
+  DescribedEvent,
+  EventPage,
+  InviteResult,
+  LinkReport,
+  LinkStatus,
+  Readiness,
+  RecoveryStatus,
+  WriteReport,
+} from "../../../admin/results.ts";
+import { ClusterConfig, keyRange } from "../../../cluster/config_view.ts";
+import {
+  about,
+  count,
+  extensible,
+  flag,
+  list,
+  maybe,
+  number,
+  object,
+  one,
+  orNull,
+  position,
+  text,
+  texts,
+} from "../../../schema.ts";
+
+const Group = object({
+  id: count,
+  name: text,
+  shape: one("star", "ring"),
+  acceptors: texts,
+  coordinator: orNull(text),
+  ballot: text,
+  decided: count,
+  spans: texts,
+  keys: list(keyRange),
+  roles: texts,
+  lag: about(count, "Entries that this node has not delivered yet."),
+  lagMs: orNull(number),
+});
+const Node = object({
+  id: count,
+  name: text,
+  region: text,
+  http: about(text, "The advertised URL of its HTTP API; empty if it has none."),
+  connected: flag,
+  rttMs: orNull(number),
+  refusal: maybe(
+    text,
+    "Present if its release cannot run beside that of the responding node: why, and what to do.",
+  ),
+});
+const waits = list(
+  object({ groups: texts, on: text, forMs: number }),
+  "Merges of this node that wait for a group.",
+);
+const blocked = maybe(
+  list(
+    object({
+      group: text,
+      by: texts,
+      sinceMs: number,
+      commands: count,
+      keys: texts,
+      logs: texts,
+      messages: flag,
+    }),
+  ),
+  "For each group, the commands that wait for the groups `by`, and the first 20 keys and logs that they block.",
+);
+const checks = maybe(Readiness.entries.checks);
+
+export const clusterSchemas = {
+  Group,
+  Groups: object({ groups: list(Group), position }),
+  Node,
+  Nodes: object({ nodes: list(Node), position }),
+  Config: ClusterConfig,
+  Writes: WriteReport,
+  Losses: RecoveryStatus,
+  Recovered: object({ groups: texts }),
+  Invitation: InviteResult,
+  Cluster: object({
+    cluster: text,
+    node: about(text, "The responding node."),
+    version: text,
+    merge: one("ts", "rr"),
+    durability: one("sync", "async", "memory"),
+    position,
+    nodes: list(Node),
+    groups: list(Group),
+    configurationGroup: maybe(Group),
+    waits,
+    blocked,
+    journalBytes: count,
+    memory: maybe(
+      object({
+        budgetBytes: count,
+        source: one("setting", "container", "machine"),
+        residentBytes: count,
+        isUnderPressure: flag,
+        keyBytes: count,
+        keyBytesMax: count,
+        refusesKeys: flag,
+      }),
+      "The memory budget of the responding node, and its use.",
+    ),
+    upMs: number,
+    commandLevel: maybe(
+      count,
+      "The newest command level that all nodes support. It rises when the last node is upgraded.",
+    ),
+    notReady: texts,
+  }),
+  Link: LinkStatus,
+  Links: LinkReport,
+  Event: DescribedEvent,
+  EventPage,
+  Live: object({ status: one("live"), checks }),
+  Ready: extensible(object({ status: one("ready"), checks, waits: maybe(waits), blocked })),
+};

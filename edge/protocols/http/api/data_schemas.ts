@@ -1,0 +1,230 @@
+/** JSON Schemas of keys, logs, queues, transactions and messages. */
+import { summaryKinds, type SummaryShape } from "../../../../services/summary.ts";
+import type { Schema } from "./operation.ts";
+import {
+  boolean,
+  count,
+  list,
+  nameList,
+  number,
+  object,
+  one,
+  orNull,
+  position,
+  ref,
+  text,
+} from "./schema_fields.ts";
+
+/** A value in JSON has one of these two fields. In CBOR it is a byte string, `bytes`. */
+const payload = {
+  "type?": text("The content type; empty if none was given."),
+  "text?": text("The value, if it is UTF-8."),
+  "base64?": { type: "string", contentEncoding: "base64", description: "The value, if it is not UTF-8." },
+  "bytes?": { description: "The value in CBOR, as a byte string." },
+};
+const key = {
+  key: text("The key. Bytes that are not UTF-8 are shown as replacement characters."),
+  "key64?": {
+    type: "string",
+    contentEncoding: "base64url",
+    description: "The exact key, if it is not UTF-8.",
+  },
+};
+const generation = {
+  "generation?": count("The number of times that a log with this name has been deleted."),
+};
+const appendedAt = { "appendedAtMs?": count("When the record was appended, in milliseconds since 1970.") };
+const logInfo = {
+  name: text(),
+  ...generation,
+  group: text("The group that orders the log."),
+  first: count("The offset of the oldest record that is kept."),
+  next: count("The offset that the next new record will get."),
+  bytes: count(),
+  "retention?": object(
+    { "ageMs?": count(), "bytes?": count(), "records?": count() },
+    "The limits beyond which records are deleted. Absent if everything is kept.",
+  ),
+  "firstAtMs?": count("When the oldest kept record was appended or restored, in milliseconds since 1970."),
+  position,
+};
+const consumer = {
+  log: text(),
+  name: text(),
+  waiting: count("Records waiting for delivery."),
+  delayed: count("Waiting records whose delay has not elapsed."),
+  leased: count("Records currently leased to workers."),
+  done: count(),
+  retried: count("The number of redeliveries."),
+  failed: count("Records moved to the dead-letter log."),
+  needed: count("The offset of the oldest unfinished record."),
+  position,
+};
+const extent = { log: text(), first: count("The first new offset."), next: count("The offset after them.") };
+const message = { position, groups: nameList, ...payload };
+const caughtUp = object(
+  { kind: one("caught-up"), position },
+  "Everything up to this position has been sent.",
+);
+const stalled = object(
+  { kind: one("stalled"), group: text(), forMs: number() },
+  "Deliveries are waiting for this group.",
+);
+
+/** A command of /v1/order, without its data. */
+function command(kind: string, fields: Readonly<Record<string, Schema>>): Schema {
+  const skipped = count("With `every`: the number of commands omitted before this one.");
+  return object({ kind: one(kind), position, group: text(), ...fields, "skipped?": skipped });
+}
+const keyOrBytes = { "key?": text(), "key64?": text("The key in base64url, if it is not UTF-8.") };
+const keyRanges: Schema = {
+  type: "array",
+  items: object({ start: object(keyOrBytes), "end?": object(keyOrBytes) }),
+};
+const commandFields: Readonly<Record<SummaryShape, Readonly<Record<string, Schema>>>> = {
+  value: { ...keyOrBytes, bytes: count("The size of the value."), "ttlMs?": number() },
+  ttl: { ...keyOrBytes, ttlMs: number() },
+  ranges: { ranges: keyRanges },
+  none: {},
+  steps: {
+    count: count("The number of checks and operations."),
+    ops: { type: "array", items: object({ op: text(), ...keyOrBytes, "log?": text() }) },
+  },
+  key: keyOrBytes,
+  records: { logs: nameList, records: count(), bytes: count() },
+  logs: { logs: nameList },
+  consumer: { logs: nameList, consumer: text() },
+};
+
+const renewed = { ...boolean, description: "False if the entry has no TTL, so nothing was changed." };
+const expiry = {
+  "expiresAtMs?": count("When the entry expires, in milliseconds since 1970. Absent if it has no TTL."),
+};
+const more = {
+  "more?": {
+    ...boolean,
+    description: "More changes at this position follow, so do not resume from it yet.",
+  },
+};
+
+export const dataSchemas = {
+  Entry: object({ ...key, version: position, ...expiry, ...payload }),
+  EntryPage: object({
+    entries: list("Entry"),
+    cursor: orNull(text("Send it to get the next page; null on the last one.")),
+    position,
+  }),
+  AddedEntry: object({ ...key, version: position, ...expiry }),
+  IncrementedEntry: object({ value: number("The new value."), ...expiry, version: position }),
+  RenewedEntry: object({ renewed, ...expiry, position }),
+  CountedEntries: object({ count: count("Number of entries."), position }),
+  DeletedEntries: object({ deleted: count("Number of entries."), position }),
+  WrittenEntries: object({
+    written: count(),
+    existing: count("Entries skipped because their keys existed."),
+    "ended?": count("Entries skipped because they had expired."),
+    position,
+  }),
+  Change: {
+    oneOf: [
+      object({ kind: one("put"), ...key, version: position, ...expiry, ...payload, ...more }),
+      object({ kind: one("delete"), ...key, position, ...more }),
+      caughtUp,
+    ],
+  },
+  Log: object(logInfo),
+  CreatedLog: object({ ...logInfo, created: boolean }),
+  LogList: object({ logs: list("Log"), "cursor?": orNull(text("Present if the response is a page.")) }),
+  Record: object({ offset: count(), position, ...appendedAt, ...payload }),
+  NewRecord: object({
+    "text?": text(),
+    "json?": { description: "Any JSON. It is stored as it was sent." },
+    "base64?": { type: "string", contentEncoding: "base64" },
+    "type?": text("A content type."),
+    "appendedAtMs?": count("The original time of a copied record. Only in an append to one log."),
+  }, "A record to append. It has one of `text`, `json` and `base64`."),
+  RecordPage: object({
+    records: list("Record"),
+    next: count("The offset from which to continue."),
+    tail: count("The offset that the next new record will get."),
+    ...generation,
+    position,
+  }),
+  Appended: object({ ...extent, position }),
+  Deleted: object({ existed: boolean, position }),
+  Consumer: object(consumer),
+  ConsumerList: object({ consumers: list("Consumer") }),
+  Job: object({
+    id: text("Identifies this delivery of the record (a receipt handle)."),
+    tries: count("Delivery attempts, including this one."),
+    offset: count(),
+    position,
+    ...appendedAt,
+    ...payload,
+  }),
+  Jobs: object({
+    jobs: list("Job"),
+    "isolated?": {
+      ...boolean,
+      description: "The job is delivered alone, because its lease keeps expiring.",
+    },
+    generation: count("The number of times that a log with this name has been deleted."),
+    position,
+  }),
+  Delayed: object({ position }),
+  Settled: object({ lost: nameList, position }, "`lost`: the jobs that were not settled."),
+  Sought: object({ next: count("The first offset not yet delivered to the consumer."), position }),
+  AppendedToLogs: object({ results: { type: "array", items: object(extent) }, position }),
+  Committed: object({
+    position,
+    results: {
+      type: "array",
+      items: object({
+        "existed?": { ...boolean, description: "For `delete`." },
+        "value?": number("For `sum`, `min` and `max`: the new value."),
+        ...expiry,
+        "deleted?": count("For `deleteRange`."),
+        "key?": text("For `add`."),
+        "key64?": text("For `add`, if the key is not UTF-8: its bytes in base64url."),
+        "offset?": count("For `append`."),
+        "entry?": { anyOf: [ref("Entry"), { type: "null" }], description: "For `get`." },
+        "entries?": { ...list("Entry"), description: "For `list`." },
+      }),
+    },
+  }),
+  BatchResult: object({
+    index: count("The index of the call in the batch."),
+    "error?": {
+      ...ref("Problem"),
+      description: "Why the call failed. Its `outcome` applies to this call only.",
+    },
+    "ok?": { ...boolean, description: "False if the condition of a write failed." },
+    "entry?": { anyOf: [ref("Entry"), { type: "null" }], description: "For `get`." },
+    "current?": { anyOf: [ref("Entry"), { type: "null" }], description: "What a failed condition found." },
+    "position?": position,
+    "version?": position,
+    "created?": boolean,
+    "existed?": { ...boolean, description: "For `delete`." },
+    "renewed?": renewed,
+    "key?": text("For `add`: the new key."),
+    "key64?": key["key64?"],
+    "value?": number("For `increment`: the new value."),
+    ...expiry,
+    "log?": text(),
+    "first?": count("For `append`: the offset of the record."),
+    "next?": count("For `append`: the offset of the next record."),
+    "replayed?": { ...boolean, description: "The write had been applied under the same idempotency key." },
+  }),
+  Multicasted: object({ position }),
+  Delivery: { oneOf: [object({ kind: one("message"), ...message }), caughtUp, stalled] },
+  Command: {
+    oneOf: [
+      ...Object.entries(summaryKinds).flatMap(([shape, kinds]) =>
+        kinds.map((kind) => command(kind, commandFields[shape as SummaryShape]))
+      ),
+      command("message", { groups: nameList, bytes: count() }),
+      caughtUp,
+      stalled,
+    ],
+  },
+} as const satisfies Record<string, Schema>;

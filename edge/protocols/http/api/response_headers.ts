@@ -1,0 +1,59 @@
+/** The response headers. All of them are exposed to allowed CORS origins. */
+import { positionPattern } from "../../../schema.ts";
+import type { ErrorCode } from "../../../../core/errors.ts";
+import type { Schema } from "./operation.ts";
+
+interface Header {
+  readonly description: string;
+  readonly schema: Schema;
+}
+
+const text = (description: string, schema: Schema = {}): Header => ({
+  description,
+  schema: { type: "string", ...schema },
+});
+const offset = (description: string): Header => ({ description, schema: { type: "integer", minimum: 0 } });
+
+/** The headers of every response. */
+export const commonHeaders = {
+  "Carillon-Position": text("The position in the total order that the response reflects.", {
+    pattern: positionPattern,
+  }),
+  "Carillon-Served-By": text("The name of the node that served the request."),
+  "Carillon-Via": text("The nodes that forwarded the request, in order. Absent if none did."),
+  "Carillon-Draining": text("`true` while the node is stopping. Send writes to another one."),
+  "Server-Timing": text("`total;dur=`: the node's processing time in milliseconds."),
+} as const satisfies Record<string, Header>;
+
+export const responseHeaders = {
+  ETag: text("The version of the entry, or the position of the record, in double quotes."),
+  "Carillon-Expires-At": text("When the entry expires, such as 2026-01-31T12:00:00.000Z.", {
+    format: "date-time",
+  }),
+  Location: text("The path of what was created."),
+  "Carillon-First": offset("The offset of the oldest record that is kept."),
+  "Carillon-Tail": offset("The offset that the next new record will get."),
+  "Carillon-Next": offset("The offset at which the stream begins."),
+  "Carillon-Partial": text("`true` if the backup is partial. Its first block lists what is missing."),
+  "Carillon-Generation": offset("The number of times that a log with this name has been deleted."),
+  "Carillon-Appended-At": text("When the record was appended, such as 2026-01-31T12:00:00.000Z.", {
+    format: "date-time",
+  }),
+  "Carillon-Record-Position": text("The position of the record.", { pattern: positionPattern }),
+  "Idempotent-Replayed": text("`true` if the write was already applied under the same `Idempotency-Key`."),
+  "Preference-Applied": text("`return=representation` if `Prefer` asked for the current entry."),
+  "Retry-After": offset("Seconds to wait before retrying."),
+} as const satisfies Record<string, Header>;
+
+export type ResponseHeader = keyof typeof responseHeaders;
+
+const ofFailures: Readonly<Partial<Record<ErrorCode, readonly ResponseHeader[]>>> = {
+  "check-failed": ["ETag", "Preference-Applied", "Idempotent-Replayed"],
+  "unexpected-offset": ["Carillon-Tail", "Idempotent-Replayed"],
+  "past-tail": ["Idempotent-Replayed"],
+};
+
+/** The headers that an error may have, in addition to those of all responses. */
+export function failureHeaders(status: number, code: ErrorCode): readonly ResponseHeader[] {
+  return [...ofFailures[code] ?? [], ...status === 429 || status === 503 ? ["Retry-After" as const] : []];
+}

@@ -1,0 +1,190 @@
+/**
+ * The HTTP adapter: a Hono app over `Access`. The server, the embedded node and the tests all use it, on any runtime that
+ * has the types of `fetch`. docs/http.md describes the API.
+ */
+import type { Context, Hono, MiddlewareHandler } from "hono";
+import { matchedRoutes } from "hono/route";
+import { CarillonError } from "../../../core/errors.ts";
+import type { Access } from "../../security/access/access.ts";
+import { isAmbiguous, pathOf } from "../formats/path.ts";
+import { quote } from "../formats/problems.ts";
+import { type AppEnv, type HttpOptions, type Route, ServerContext } from "./context.ts";
+import { Exchange } from "./exchange.ts";
+import { cors, withCorsHeaders } from "./origins.ts";
+import { problemReply, type Reply } from "./reply.ts";
+import { addAdminRoutes } from "./routes/admin.ts";
+import { addBackupRoutes } from "./routes/backup.ts";
+import { addBatchRoutes } from "./routes/batch.ts";
+import { addClusterRoutes } from "./routes/cluster.ts";
+import { addConsoleRoutes } from "./routes/console.ts";
+import { addDenoRoutes, withDenoStatus } from "./routes/deno.ts";
+import { addDocsRoutes } from "./routes/docs.ts";
+import { addEventRoutes } from "./routes/event.ts";
+import { addHealthRoutes } from "./routes/health.ts";
+import { addImportRoutes } from "./routes/import.ts";
+import { addKvRoutes, keyPath } from "./routes/kv.ts";
+import { addLogRoutes } from "./routes/log.ts";
+import { addMulticastRoutes } from "./routes/multicast.ts";
+import { addOrderRoutes } from "./routes/order.ts";
+import { addQueueRoutes } from "./routes/queue.ts";
+import { addTxnRoutes } from "./routes/txn.ts";
+import { addWatchRoutes } from "./routes/watch.ts";
+import { loadShedder } from "./shedding.ts";
+
+export interface App {
+  /** Never rejects. */
+  readonly fetch: (request: Request) => Response | Promise<Response>;
+  /** The same app without the shortcut. A route that is added to it before the first request is guarded. */
+  readonly hono: Hono<AppEnv>;
+  /** In Hono's notation. */
+  readonly routes: readonly { readonly method: string; readonly path: string }[];
+}
+
+export function createApp(access: Access, options: HttpOptions = {}): App {
+  const server = new ServerContext(access, options);
+  const { hono } = server;
+  useMiddleware(server);
+  const middlewareCount = hono.routes.length;
+  addKvRoutes(server);
+  addImportRoutes(server);
+  addWatchRoutes(server);
+  addLogRoutes(server);
+  addQueueRoutes(server);
+  addTxnRoutes(server);
+  if (options.denoKv) addDenoRoutes(server);
+  addBatchRoutes(server);
+  addMulticastRoutes(server);
+  addOrderRoutes(server);
+  addBackupRoutes(server);
+  addClusterRoutes(server);
+  addAdminRoutes(server);
+  addEventRoutes(server);
+  addHealthRoutes(server);
+  addDocsRoutes(server);
+  addConsoleRoutes(server);
+  return {
+    fetch: withShortcut(server),
+    hono,
+    get routes() {
+      return hono.routes.slice(middlewareCount);
+    },
+  };
+}
+
+/** Every request passes all of these, in this order. */
+function useMiddleware(server: ServerContext): void {
+  const { hono, access: { admission }, options: { origins = [] } } = server;
+  const shed = loadShedder(server);
+  // Public, because it reveals only which routes exist.
+  const noRoute: Route = {
+    name: "unmatched",
+    isPublic: true,
+    check: null,
+    handle: (request) => unmatched(hono, request),
+  };
+  const routeOf = (c: Context): Route => {
+    const matched = matchedRoutes(c)[middleware.length];
+    return matched === undefined ? noRoute : server.route(matched.method, matched.path);
+  };
+  const respond: MiddlewareHandler<AppEnv> = async (c, next) => {
+    const route = routeOf(c);
+    const mayShed = route === noRoute ? c.req.path.startsWith("/v1/") : route.exempt !== true;
+    if (mayShed && admission.full) return shed(route, c.req.raw);
+    const exchange = new Exchange(server, route, c.req.raw);
+    c.set("exchange", exchange);
+    let reply: Reply | Response;
+    try {
+      await (route === noRoute ? exchange.run() : next());
+      reply = exchange.complete(exchange.reply ?? c.res);
+    } catch (thrown) {
+      reply = await exchange.fail(thrown);
+    }
+    // Hono would otherwise merge the new response with one that a handler has returned.
+    c.res = undefined;
+    c.res = exchange.finish(reply);
+  };
+  const step = (run: (exchange: Exchange) => void): MiddlewareHandler<AppEnv> => (c, next) => {
+    run(c.var.exchange);
+    return next();
+  };
+  const authenticate: MiddlewareHandler<AppEnv> = (c, next) =>
+    c.var.exchange.authenticate()?.then(next) ?? next();
+  const middleware = [
+    ...origins.length > 0 ? [cors(origins)] : [],
+    respond,
+    authenticate,
+    step((exchange) => exchange.validate()),
+    step((exchange) => exchange.admit()),
+  ];
+  for (const handler of middleware) hono.use(handler);
+  // `respond` turns errors into problem documents.
+  hono.onError((error) => {
+    throw error;
+  });
+}
+
+/** Serves the get and put of one key without Hono's context and promise chain (decision 0061). */
+function withShortcut(server: ServerContext): App["fetch"] {
+  const { hono, access: { admission }, options: { origins = [] } } = server;
+  const [get, put] = [server.route("GET", keyPath), server.route("PUT", keyPath)];
+  const shed = loadShedder(server);
+  const serve = async (route: Route, request: Request): Promise<Response> => {
+    const exchange = new Exchange(server, route, request);
+    let reply: Reply | Response;
+    try {
+      const authenticated = exchange.authenticate();
+      if (authenticated !== undefined) await authenticated;
+      exchange.validate();
+      exchange.admit();
+      reply = exchange.complete(await exchange.handle());
+    } catch (thrown) {
+      reply = await exchange.fail(thrown);
+    }
+    return exchange.finish(reply);
+  };
+  return (request) => {
+    const { method } = request;
+    const route = method === "GET" ? get : method === "PUT" ? put : null;
+    if (route === null || !isKeyPath(pathOf(request.url))) {
+      return withDenoStatus(request, hono.fetch(request));
+    }
+    const response = admission.full ? shed(route, request) : serve(route, request);
+    if (origins.length === 0) return response;
+    return Promise.resolve(response).then((response) => withCorsHeaders(origins, request, response));
+  };
+}
+
+function isKeyPath(path: string): boolean {
+  return path.length > "/v1/kv/".length && path.startsWith("/v1/kv/") && !isAmbiguous(path);
+}
+
+/** The reply when no route matches: the path is ambiguous or unknown, or does not support the method. */
+function unmatched(hono: Hono<AppEnv>, request: Request): Reply {
+  const path = pathOf(request.url);
+  if (isAmbiguous(path)) {
+    throw new CarillonError(
+      "bad-key",
+      `Cannot use the path ${
+        quote(path)
+      }: a proxy's URL parser may rewrite it; send the key as ?key64= on /v1/kv, or a "\\" as %5C`,
+    );
+  }
+  const known = hono.routes.filter((route) =>
+    route.method !== "ALL" && hono.router.match(route.method, path)[0].some(([[, found]]) => found === route)
+  ).map(({ method }) => method);
+  if (known.length === 0) {
+    const hint = path.startsWith("/v1/logs/") ? `; a "/" in the name of a log is written %2F` : "";
+    return problemReply(
+      new CarillonError("not-found", `Cannot serve ${quote(path)}: there is no such path${hint}`),
+    );
+  }
+  const methods = [...known.flatMap((method) => method === "GET" ? ["GET", "HEAD"] : [method]), "OPTIONS"];
+  const allow = { allow: methods.join(", ") };
+  if (request.method === "OPTIONS") return { status: 204, headers: allow };
+  const error = new CarillonError(
+    "bad-request",
+    `Cannot ${quote(request.method)} here: this path supports ${methods.join(", ")}`,
+    { facts: { allowed: methods } },
+  );
+  return problemReply(error, allow, { status: 405, title: "Method not allowed" });
+}

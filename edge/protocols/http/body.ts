@@ -1,0 +1,136 @@
+/** Reads request bodies up to a limit, and their content types. */
+import { CarillonError } from "../../../core/errors.ts";
+import type { Admitted } from "../../security/access/admission.ts";
+import { checkedType, mediaType } from "../formats/content_type.ts";
+import { type JsonObject, objectOf } from "../formats/json_object.ts";
+import { quote } from "../formats/problems.ts";
+import { batchParsers, type NewRecord } from "../formats/records.ts";
+import { joined } from "../../text.ts";
+import type { HttpLimits } from "./limits.ts";
+import { admittedOf, sessionOf } from "./sessions.ts";
+
+const empty: Uint8Array = new Uint8Array(0);
+
+function tooLarge(bytes: string, limit: number): CarillonError {
+  return new CarillonError("too-large", `Cannot accept a body of ${bytes} bytes: at most ${limit}`, {
+    facts: { limit },
+  });
+}
+
+/**
+ * The whole body. Throws `too-large` with the limit; if the length is announced, without reading anything.
+ */
+export async function readBody(request: Request, limit: number): Promise<Uint8Array> {
+  const announced = request.headers.get("content-length");
+  if (announced !== null) {
+    const length = Number(announced);
+    if (!(length <= limit)) throw tooLarge(announced, limit);
+    // A body of known length is read in one piece, which is the cheapest way on every runtime.
+    const bytes = new Uint8Array(await arriving(request, request.arrayBuffer()));
+    if (bytes.byteLength > limit) throw tooLarge(String(bytes.byteLength), limit);
+    return bytes;
+  }
+  if (request.body === null) return empty;
+  const bytes = await arriving(request, gather(request.body, limit, admittedOf(request)));
+  // Bun before 1.5 mistakes trailer fields for a malformed next request, and responds with 400. The client takes that
+  // for the response to its request, so the request must not be executed.
+  const clock = sessionOf(request)?.clock;
+  if (clock !== undefined) await new Promise<void>((resolve) => clock.soon(resolve));
+  if (request.signal.aborted) {
+    throw new CarillonError(
+      "cancelled",
+      "Cannot execute this request: its client has closed the connection",
+    );
+  }
+  return bytes;
+}
+
+/**
+ * The announced length of the body, but at most `limit`, because no route reads more than that. 0 if unknown.
+ */
+export function announcedBytes(request: Request, limit: number): number {
+  const length = Number(request.headers.get("content-length") ?? 0);
+  return length > 0 ? Math.min(length, limit) : 0;
+}
+
+/** Waits for the body, but for an admitted request no longer than its timeout. */
+function arriving<T>(request: Request, read: Promise<T>): Promise<T> {
+  return (admittedOf(request)?.body(read) ?? read).catch(broken);
+}
+
+function broken(cause: unknown): never {
+  if (cause instanceof CarillonError) throw cause;
+  throw new CarillonError("cancelled", "Cannot read the body: the connection broke before its end", {
+    cause,
+  });
+}
+
+async function gather(
+  body: ReadableStream<Uint8Array>,
+  limit: number,
+  admitted: Admitted | undefined,
+): Promise<Uint8Array> {
+  const reader = body.getReader();
+  const chunks: Uint8Array[] = [];
+  let length = 0;
+  for (;;) {
+    const { done, value } = await reader.read();
+    if (done) break;
+    length += value.byteLength;
+    try {
+      if (length > limit) throw tooLarge(`${length} or more`, limit);
+      admitted?.hold(value.byteLength);
+    } catch (error) {
+      // Not awaited, because a client that keeps sending would delay the response.
+      reader.cancel().catch(() => {});
+      throw error;
+    }
+    chunks.push(value);
+  }
+  return joined(chunks);
+}
+
+/** The body's content type. "" if there is none, or if it is the default of `curl -d`. */
+export function contentType(request: Request): string {
+  const type = request.headers.get("content-type");
+  if (type === null || mediaType(type) === "application/x-www-form-urlencoded") return "";
+  return checkedType(type);
+}
+
+/** Enough for any name or number. */
+const smallBytesMax = 64 << 10;
+
+/** The object in a small body. An empty body counts as an object without fields. */
+export async function readObject(
+  request: Request,
+  known: readonly string[],
+  bytesMax: number = smallBytesMax,
+): Promise<JsonObject> {
+  const type = mediaType(contentType(request));
+  if (type !== "" && type !== "application/json" && !type.endsWith("+json")) {
+    throw new CarillonError(
+      "unsupported-type",
+      `Cannot read a body of type ${quote(type)}: this route reads application/json`,
+    );
+  }
+  const body = await readBody(request, bytesMax);
+  return objectOf(body.byteLength === 0 ? emptyObject : body, known);
+}
+
+const emptyObject: Uint8Array = new TextEncoder().encode("{}");
+
+/**
+ * The records of an append. `single`: the body is one record, not a batch. `isDated`: records may have `appendedAtMs`.
+ * Throws `too-large`, or `bad-request` with the line or byte.
+ */
+export async function readRecords(
+  request: Request,
+  limits: HttpLimits,
+  isDated: boolean = false,
+): Promise<{ readonly records: readonly NewRecord[]; readonly single: boolean }> {
+  const type = contentType(request);
+  const parse = batchParsers.get(mediaType(type));
+  return parse === undefined
+    ? { records: [{ bytes: await readBody(request, limits.valueBytesMax), type }], single: true }
+    : { records: parse(await readBody(request, limits.batchBodyBytesMax), limits, isDated), single: false };
+}

@@ -1,0 +1,29 @@
+/**
+ * The remainder of a request's timeout. The timeout starts when the request arrives, so it includes receiving the body.
+ * Once it has expired, no work is started, because the client no longer waits.
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import type { CallOptions } from "../../../services/api.ts";
+import type { HttpLimits } from "./limits.ts";
+import { admittedOf } from "./sessions.ts";
+
+/**
+ * If less than this fraction of the timeout has passed, the full one is used. Timers may be late by as much, and calls
+ * with the same timeout share a timer.
+ */
+const negligible = 1 / 16;
+
+/** The options with the remaining time. Throws `timeout` with outcome `none` if there is none. */
+export function withinDeadline<T extends CallOptions>(request: Request, options: T, limits: HttpLimits): T {
+  const timeoutMs = options.timeoutMs ?? limits.timeoutMs;
+  const left = leftMs(request, timeoutMs);
+  return timeoutMs - left < timeoutMs * negligible ? options : { ...options, timeoutMs: left };
+}
+
+/** At least one millisecond. Throws `timeout` if none is left. */
+export function leftMs(request: Request, timeoutMs: number): number {
+  const left = Math.floor(timeoutMs - (admittedOf(request)?.ageMs() ?? 0));
+  if (left >= 1) return left;
+  const message = `Cannot begin this request: its timeout of ${timeoutMs} ms has expired`;
+  throw new CarillonError("timeout", message, { retryable: true });
+}

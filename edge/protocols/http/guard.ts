@@ -1,0 +1,122 @@
+/**
+ * Extracts the credentials of a request, and protects a node without tokens from web pages: a browser sends their requests
+ * from inside the user's network. Browsers send no `Origin` when a page loads an image or a script; `value_headers.ts`
+ * covers that case.
+ */
+import { clientAddress } from "#runtime";
+import { CarillonError } from "../../../core/errors.ts";
+import type { NodeSpec } from "../../../core/topology.ts";
+import type { Session } from "../../security/access/session.ts";
+import type { HttpOptions, ServerContext } from "./context.ts";
+
+/** Names the node that has forwarded a request: one with `?node=`, or any for whose data 3731bca9 has no replica. */
+export const hopHeader = "carillon-hop";
+/** Marks a forwarded request whose caller may lack rights. It can only make the receiver refuse the request. */
+export const restrictedHeader = "carillon-restricted";
+
+const tokenField = "header `Authorization: Bearer …`";
+
+/** `received`: the server's own object, if `request` is a copy. Throws `unauthenticated` or `forbidden`. */
+export function authenticate(
+  { access, options }: Pick<ServerContext, "access" | "options">,
+  request: Request,
+  received: Request = request,
+): Session | Promise<Session> {
+  const { requiresToken } = access;
+  if (!requiresToken) checkHostAndOrigin(options, request);
+  const token = bearerToken(request);
+  const hasHop = request.headers.has(hopHeader);
+  if (hasHop && !requiresToken && request.headers.has(restrictedHeader)) {
+    throw cannotRestrict(access.nodeName);
+  }
+  // At the node that `?node=` names, a request is an ordinary one.
+  const isForwarded = hasHop && !new URL(request.url).searchParams.has("node");
+  return access.authenticate({ token, tokenField, isForwarded, address: () => clientAddress(received) });
+}
+
+/** A node without a token lets every caller do everything, which would widen the rights of a scoped credential. */
+function cannotRestrict(node: string): CarillonError {
+  return new CarillonError(
+    "config",
+    `Cannot serve this request at node ${node}: it has no token, so it cannot check the caller's rights; ` +
+      "nothing was done, so give that node the cluster's token (listen.token, or the option token)",
+    { facts: { node } },
+  );
+}
+
+export function bearerToken({ headers }: Request): string | null {
+  return tokenIn(headers.get("authorization") ?? "");
+}
+
+/** Null for other schemes. The name of the scheme is case-insensitive (RFC 9110, 11.1). */
+export function tokenIn(value: string): string | null {
+  // The usual spelling needs no regular expression.
+  if (value.startsWith("Bearer ") && value[7] !== " ") return value.slice(7);
+  return /^bearer +(.*)$/i.exec(value)?.[1] ?? null;
+}
+
+/** Throws `forbidden`. */
+export function checkHostAndOrigin(
+  { hosts, origins }: Pick<HttpOptions, "hosts" | "origins">,
+  request: Request,
+): void {
+  const host = hostOf(request.url);
+  const name = nameOf(host);
+  if (hosts !== undefined && !isAddress(name) && !hosts.includes(name)) {
+    throw new CarillonError(
+      "forbidden",
+      `Cannot serve this request: the Host header is ${
+        JSON.stringify(name)
+      }, and a node without a token accepts only its own host names; ` +
+        `add the name to listen.hosts, let the proxy send another Host, or set listen.token`,
+      { facts: { header: "host" } },
+    );
+  }
+  const origin = request.headers.get("origin");
+  if (origin !== null && hostOf(origin) !== host && !origins?.includes(origin)) {
+    throw new CarillonError(
+      "forbidden",
+      `Cannot serve this request: this node has no token, so pages of ${
+        JSON.stringify(origin)
+      } may not use it; the request was sent to ${JSON.stringify(host)}; ` +
+        `to allow them, add their origin to listen.origins`,
+      { facts: { header: "origin" } },
+    );
+  }
+}
+
+/** The names of a node that listens on `host`. `more`: names that its proxies send. */
+export function hostNames(
+  host: string,
+  node: Pick<NodeSpec, "name" | "http">,
+  more: readonly string[] = [],
+): string[] {
+  const names = [
+    "localhost",
+    host,
+    node.name,
+    ...(node.http === "" ? [] : [nameOf(hostOf(node.http))]),
+    ...more,
+  ];
+  return names.map((name) => name.toLowerCase());
+}
+
+/**
+ * DNS rebinding: the owner of a web page points its host name at this machine, so that the page and this node appear to
+ * be one origin. That is not possible with an IP address.
+ */
+export function isAddress(name: string): boolean {
+  return name.startsWith("[") || /^\d+\.\d+\.\d+\.\d+$/.test(name);
+}
+
+/** `host:port` of a URL, in lower case. */
+export function hostOf(url: string): string {
+  const from = url.indexOf("://") + 3;
+  const to = url.indexOf("/", from);
+  return (to === -1 ? url.slice(from) : url.slice(from, to)).toLowerCase();
+}
+
+export function nameOf(host: string): string {
+  const colon = host.lastIndexOf(":");
+  return colon > host.lastIndexOf("]") ? host.slice(0, colon) : host;
+}

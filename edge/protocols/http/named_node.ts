@@ -1,0 +1,228 @@
+/**
+ * `?node=NAME` addresses one node, so a client that reaches one node can query all of them. The request is forwarded once,
+ * over the link, and never to another node. At the named node it is an ordinary request, whose token is checked again.
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import { neverSent, reasonOf } from "../../client/failure.ts";
+import { forNextHop } from "../../client/next_hop.ts";
+import type { Outgoing } from "../../client/send.ts";
+import { badRequest, quote } from "../formats/problems.ts";
+import { didYouMean } from "../../suggest.ts";
+import type { Timers } from "../../timer.ts";
+import { readBody } from "./body.ts";
+import type { ServerContext } from "./context.ts";
+import { leftMs } from "./deadline.ts";
+import { bearerToken, hopHeader, restrictedHeader } from "./guard.ts";
+import { largeBytes, noRoomFor } from "./large_responses.ts";
+import type { HttpLimits } from "./limits.ts";
+import { duration, without } from "./params.ts";
+import { problemReply, type Reply } from "./reply.ts";
+import { admittedOf, waitSignal } from "./sessions.ts";
+import { streamFor, streamReply } from "./streams/streams.ts";
+
+const timeoutHeader = "carillon-timeout";
+/** How long the named node gets to report a timeout or a revocation itself, with an error that the client can read. */
+const graceMs = 1_000;
+/** The named node also detects a stalled client, and tells it where to resume. So this node waits longer, by this factor. */
+const stallFactor = 2;
+/** These are about the named node's own connection. */
+const ownHeaders = ["connection", "keep-alive", "transfer-encoding", "content-encoding", "carillon-draining"];
+
+/** The response of the node `name`. Throws `unreachable` if there is none. */
+export async function forwardToNode(
+  server: ServerContext,
+  request: Request,
+  name: string,
+): Promise<Reply> {
+  const { access, access: { nodeName, nodes }, limits } = server;
+  const node = nodes.find((node) => node.name === name);
+  if (node === undefined) {
+    throw unknownNode(
+      name,
+      nodes.length === 0 ? [nodeName] : nodes.map(({ name }) => name),
+    );
+  }
+  const from = request.headers.get(hopHeader);
+  if (from !== null) return loop(from, nodeName, name);
+  const writes = request.method !== "GET" && request.method !== "HEAD";
+  const lost = (cause: unknown): never => {
+    throw noResponse(node, writes && !neverSent(cause), cause);
+  };
+  const marks = {
+    [hopHeader]: nodeName,
+    ...!access.isRoot(bearerToken(request)) && { [restrictedHeader]: "true" },
+  };
+  const response = await sendOnce(
+    access.clock,
+    limits,
+    request,
+    (path, outgoing) =>
+      access.sendToNode(node.id, path, { ...outgoing, headers: { ...outgoing.headers, ...marks } }).catch(
+        lost,
+      ),
+  );
+  if (writes && response.ok) admittedOf(request)!.effects.add();
+  return await forwarded(server, request, response, lost);
+}
+
+/** Passes a request on, with what is left of its timeout. That lasts until the headers arrive: a stream has no time limit. */
+export async function sendOnce(
+  clock: Timers,
+  limits: HttpLimits,
+  request: Request,
+  send: (path: string, outgoing: Outgoing) => Promise<Response>,
+): Promise<Response> {
+  const { method, url } = request;
+  const { timeoutMs, waitMs } = timeOf(limits, request);
+  const admitted = admittedOf(request);
+  // The body has to arrive within this time too.
+  if (admitted !== undefined) admitted.timeoutMs = timeoutMs;
+  const content = method !== "GET" && method !== "HEAD" &&
+    { body: await readBody(request, limits.batchBodyBytesMax) as Uint8Array<ArrayBuffer> };
+  const forMs = leftMs(request, timeoutMs);
+  const headers = forNextHop(request.headers);
+  // `Origin` is compared with `Host`, which differs at the next node, so only the first node can check it.
+  headers.delete("origin");
+  headers.set("accept-encoding", "identity");
+  headers.set(timeoutHeader, `${forMs}ms`);
+  // `timeout=` would take precedence over the header.
+  const path = without("timeout", url.slice(url.indexOf("/", url.indexOf("://") + 3)));
+  if (waitMs > 0) admitted?.linger();
+  const signal = waitMs > 0 ? waitSignal(request) : request.signal;
+  const stop = new AbortController();
+  if (signal.aborted) stop.abort();
+  signal.addEventListener("abort", () => stop.abort(), { once: true });
+  const withinMs = forMs + waitMs + graceMs;
+  const cancel = clock.after(
+    withinMs,
+    () => stop.abort(new Error(`it has not responded within ${withinMs} ms`)),
+  );
+  try {
+    return await send(path, {
+      method,
+      headers: Object.fromEntries(headers),
+      ...content,
+      signal: stop.signal,
+    });
+  } finally {
+    cancel();
+  }
+}
+
+/** Throws `bad-request`: the next node does not receive the parameter `timeout`, so it cannot validate it. */
+function timeOf(limits: HttpLimits, { url, headers }: Request): { timeoutMs: number; waitMs: number } {
+  const { searchParams } = new URL(url);
+  const [timeout, wait] = [searchParams.get("timeout"), searchParams.get("wait")];
+  return {
+    timeoutMs: timeout === null
+      ? timeoutIn(headers, limits)
+      : duration(timeout, "timeout", 1, limits.timeoutMsMax),
+    waitMs: wait === null ? 0 : duration(wait, "wait", 0, limits.waitMsMax),
+  };
+}
+
+/** Not every route uses this header, so an invalid value is not an error here. */
+function timeoutIn(headers: Headers, limits: HttpLimits): number {
+  const text = headers.get(timeoutHeader);
+  try {
+    return text === null ? limits.timeoutMs : duration(text, timeoutHeader, 1, limits.timeoutMsMax);
+  } catch {
+    return limits.timeoutMs;
+  }
+}
+
+/** The response as one of this node, so that its limits for large responses and for streams apply. */
+async function forwarded(
+  server: ServerContext,
+  request: Request,
+  response: Response,
+  lost: (cause: unknown) => never,
+): Promise<Reply> {
+  const { access, responses } = server;
+  const { status, body } = response;
+  const headers = Object.fromEntries([...response.headers].filter(([name]) => !ownHeaders.includes(name)));
+  const { "carillon-via": via, "carillon-position": position, "content-length": length } = headers;
+  headers["carillon-via"] = via === undefined ? access.nodeName : `${access.nodeName}, ${via}`;
+  const head = { status, headers, ...position !== undefined && { position } };
+  if (body === null || request.method === "HEAD") return head;
+  if (length === undefined && status === 200) {
+    return { ...await forwardedStream(server, request, body, headers, lost), ...head };
+  }
+  const bytes = Number(length ?? 0);
+  if (bytes >= largeBytes && request.method === "GET" && !responses.hasRoom(bytes)) {
+    body.cancel().catch(() => {});
+    throw access.admission.refuse(noRoomFor(bytes));
+  }
+  const read = response.arrayBuffer().catch(lost);
+  return {
+    ...head,
+    body: new Uint8Array(await (bytes >= largeBytes ? responses.receive(bytes, read) : read)),
+  };
+}
+
+async function forwardedStream(
+  server: ServerContext,
+  request: Request,
+  body: ReadableStream<Uint8Array>,
+  headers: Record<string, string>,
+  lost: (cause: unknown) => never,
+): Promise<Reply> {
+  const { clock, stallMs, admitted, onRevoked, ...options } = streamFor(server, request);
+  const reader = body.getReader();
+  const read = (): ReturnType<typeof reader.read> => reader.read().catch(lost);
+  let cancelCut = (): void => {};
+  admitted!.onLeave(() => {
+    reader.cancel().catch(() => {});
+    cancelCut();
+  });
+  return await streamReply({
+    ...options,
+    clock,
+    headers,
+    format: { type: headers["content-type"]!, heartbeat: null },
+    stallMs: stallMs * stallFactor,
+    // The results of a batch are not refused: its writes have been sent.
+    admitted: request.method === "GET" ? admitted : undefined,
+    onRevoked: (end) => onRevoked!((reason) => cancelCut = clock.after(graceMs, () => end(reason))),
+    async *open() {
+      for (let next = await read(); !next.done; next = await read()) yield next.value;
+    },
+  });
+}
+
+function unknownNode(name: string, names: readonly string[]): CarillonError {
+  const hint = didYouMean(name.slice(0, 64), names);
+  return badRequest(`Cannot forward to node ${quote(name)}: this cluster has ${names.join(", ")}${hint}`, {
+    parameter: "node",
+    nodes: names,
+  });
+}
+
+function loop(from: string, self: string, name: string): Reply {
+  const error = new CarillonError(
+    "unreachable",
+    `Cannot serve this request: node ${from} sent this to node ${self}, but it is for node ${name}; ` +
+      "compare their configurations",
+  );
+  return problemReply(error, {}, { status: 508, title: "Loop between nodes" });
+}
+
+function noResponse(
+  { name, http }: { readonly name: string; readonly http: string },
+  mayBeApplied: boolean,
+  cause: unknown,
+): CarillonError {
+  const advice = mayBeApplied
+    ? "the write may have been applied, so read before you repeat it, or repeat it with the same Idempotency-Key"
+    : "nothing was done, so retry later, or use another node";
+  return new CarillonError(
+    "unreachable",
+    `Cannot get a response from node ${name}: ${reasonOf(cause)}; ${advice}`,
+    {
+      outcome: mayBeApplied ? "unknown" : "none",
+      retryable: true,
+      facts: { node: name, url: http },
+      cause,
+    },
+  );
+}

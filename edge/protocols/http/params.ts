@@ -1,0 +1,329 @@
+/**
+ * Parses and validates URLs and headers: keys, names, offsets, positions, durations, flags. Unknown query parameters
+ * are refused, because a misspelt `limt=` would otherwise give a wrong result.
+ */
+import { tryDecodeURIComponent } from "hono/utils/url";
+import { CarillonError } from "../../../core/errors.ts";
+import { parsePosition } from "../../../core/position.ts";
+import type {
+  CallOptions,
+  Consistency,
+  From,
+  IdempotentOptions,
+  Key,
+  KvReadOptions,
+  ReadOptions,
+} from "../../../services/api.ts";
+import { readDuration } from "../../../services/call/duration.ts";
+import { carrying } from "../../../services/call/effects.ts";
+import { whyNoPosition } from "../../../services/call/parse.ts";
+import { fromBase64 } from "../../../services/memory/text.ts";
+import { pathOf } from "../formats/path.ts";
+import { badRequest, quote } from "../formats/problems.ts";
+import { didYouMean } from "../../suggest.ts";
+import type { HttpLimits } from "./limits.ts";
+import { admittedOf, traced } from "./sessions.ts";
+
+export type Query = ReadonlyMap<string, string>;
+export type Mutable<T> = { -readonly [K in keyof T]: T[K] };
+
+/** The query of a URL without one. */
+export const none: Query = new Map();
+
+/** The query of a URL. Throws `bad-request` for an unknown, repeated or undecodable parameter. */
+export function queryOf(url: string, known: readonly string[]): Query {
+  const from = url.indexOf("?");
+  if (from === -1) return none;
+  const hash = url.indexOf("#");
+  if (hash !== -1 && hash < from) return none;
+  const query = new Map<string, string>();
+  for (const pair of url.slice(from + 1, hash === -1 ? undefined : hash).split("&")) {
+    if (pair === "") continue;
+    const equals = pair.indexOf("=");
+    const name = decodeQuery(equals === -1 ? pair : pair.slice(0, equals));
+    if (!known.includes(name)) {
+      throw badRequest(
+        `Cannot use query parameter ${quote(name)}: this route accepts ${
+          known.length === 0 ? "none" : known.join(", ")
+        }${didYouMean(name.slice(0, 64), known)}`,
+        { parameter: name },
+      );
+    }
+    if (query.has(name)) {
+      throw badRequest(`Cannot use query parameter "${name}": it is given twice`, { parameter: name });
+    }
+    query.set(name, equals === -1 ? "" : decodeQuery(pair.slice(equals + 1)));
+  }
+  return query;
+}
+
+/** `+` is a space, as browsers and URLSearchParams write it. */
+function decodeQuery(text: string): string {
+  if (!text.includes("%") && !text.includes("+")) return text;
+  try {
+    return decodeURIComponent(text.replaceAll("+", " "));
+  } catch {
+    throw badRequest(`Cannot decode ${quote(text)}: not percent-encoded UTF-8`);
+  }
+}
+
+/** The rest of the path after /v1/kv/, decoded, so `a/b` and `a%2Fb` are the same key. */
+export function keyOfPath(url: string): string {
+  const raw = pathOf(url).slice("/v1/kv/".length);
+  if (!raw.includes("%")) return raw;
+  try {
+    return decodeURIComponent(raw);
+  } catch {
+    throw new CarillonError(
+      "bad-key",
+      `Cannot use key ${quote(raw)}: not percent-encoded UTF-8; send other bytes as ?key64= on /v1/kv`,
+    );
+  }
+}
+
+/** Bytes given as text in the parameter `name`, or as base64url in `name64`; undefined if both are absent. */
+export function bytesParameter(query: Query, name: string): Key | undefined {
+  const text = query.get(name);
+  const encoded = query.get(`${name}64`);
+  if (text !== undefined && encoded !== undefined) {
+    throw badRequest(`Cannot use "${name}" and "${name}64" together: give one of them`);
+  }
+  if (encoded === undefined) return text;
+  const bytes = fromBase64(encoded);
+  if (bytes === null) {
+    throw new CarillonError("bad-key", `Cannot decode "${name}64": not base64url`, {
+      facts: { parameter: `${name}64` },
+    });
+  }
+  return bytes;
+}
+
+/**
+ * The log's name in /v1/logs/{log}…, decoded. The services have stricter rules for names; here only what
+ * could never be a name is refused.
+ */
+export function nameOfPath(url: string): string {
+  const raw = /^[^/]*/.exec(pathOf(url).slice("/v1/logs/".length))![0];
+  let name: string;
+  try {
+    name = decodeURIComponent(raw);
+  } catch {
+    throw badRequest(`Cannot use log name ${quote(raw)}: not percent-encoded UTF-8`);
+  }
+  return checkedName(name, "log");
+}
+
+function checkedName(name: string, what: string): string {
+  // deno-lint-ignore no-control-regex
+  if (name === "" || name.length > 255 || /[\u0000-\u001f\u007f,]/.test(name)) {
+    throw badRequest(
+      `Cannot use ${what} name ${quote(name)}: 1 to 255 characters, no commas or control characters`,
+    );
+  }
+  return name;
+}
+
+/** Comma-separated names. Throws `bad-request` if there is none, or one is empty or repeated. */
+export function namesParameter(query: Query, parameter: string, what: string): string[] {
+  const text = query.get(parameter);
+  if (text === undefined || text === "") {
+    throw badRequest(`Cannot tell which ${what}s are meant: give ?${parameter}=a,b`, { parameter });
+  }
+  return checkedNames(text.split(","), what);
+}
+
+/** The maximum number of logs or groups in one request. */
+export const namesMax = 1_024;
+
+/** Throws `bad-request` if there is no name, if there are too many, or if one is repeated. */
+export function checkedNames(names: readonly string[], what: string): string[] {
+  if (names.length === 0) throw badRequest(`Cannot tell which ${what}s are meant: none is named`);
+  if (names.length > namesMax) throw badRequest(`Cannot use more than ${namesMax} ${what}s at once`);
+  const checked = names.map((name) => checkedName(name, what));
+  if (new Set(checked).size !== checked.length) throw badRequest(`Cannot use the same ${what} twice`);
+  return checked;
+}
+
+/** A whole number; `least` and `most` inclusive. */
+export function wholeNumber(text: string, name: string, least: number, most: number): number {
+  const value = /^\d{1,16}$/.test(text) ? Number(text) : NaN;
+  if (!Number.isSafeInteger(value) || value < least || value > most) {
+    throw badRequest(
+      `Cannot use ${name} ${quote(text)}: it must be a whole number from ${least} to ${most}`,
+      { parameter: name },
+    );
+  }
+  return value;
+}
+
+export function numberParameter(query: Query, name: string, least: number, most: number): number | undefined {
+  const text = query.get(name);
+  return text === undefined ? undefined : wholeNumber(text, name, least, most);
+}
+
+/** On for `?flag`, `?flag=1` and `?flag=true`; off for `0` and `false`, and when absent. */
+export function flagParameter(query: Query, name: string): boolean {
+  const text = query.get(name);
+  if (text === undefined || text === "0" || text === "false") return false;
+  if (text === "" || text === "1" || text === "true") return true;
+  throw badRequest(`Cannot use ${name} ${quote(text)}: it must be 1 or 0`, { parameter: name });
+}
+
+export function fromParameter(query: Query): From | undefined {
+  const text = query.get("from");
+  if (text === undefined) return undefined;
+  const back = /^tail-(.*)$/s.exec(text);
+  if (back !== null) return `tail-${wholeNumber(back[1]!, "from", 0, Number.MAX_SAFE_INTEGER)}`;
+  if (!/^\d+$/.test(text)) {
+    throw badRequest(
+      `Cannot use from ${quote(text)}: it must be an offset, or tail-N for the last N records`,
+      {
+        parameter: "from",
+      },
+    );
+  }
+  return wholeNumber(text, "from", 0, Number.MAX_SAFE_INTEGER);
+}
+
+export function checkedPosition(text: string, name: string): string {
+  if (parsePosition(text) === null) {
+    throw new CarillonError(
+      "bad-position",
+      `Cannot use ${name} ${quote(text)} as a position: ${whyNoPosition(text)}`,
+      {
+        facts: { parameter: name },
+      },
+    );
+  }
+  return text;
+}
+
+/** Whole milliseconds; a number without a unit is in seconds. */
+export function duration(text: string, name: string, minMs: number, maxMs: number): number {
+  const ms = readDuration(text, { minMs, maxMs });
+  if (typeof ms === "number") return ms;
+  throw badRequest(`Cannot use ${name} ${quote(text)}: it ${ms.trouble}`, { parameter: name });
+}
+
+/** The timeout of the request, from `?timeout=` or else the header `Carillon-Timeout`, and `Carillon-Strict`. */
+function callOptions(request: Request, query: Query, limits: HttpLimits): Mutable<CallOptions> {
+  const fromUrl = query.get("timeout");
+  const text = fromUrl ?? request.headers.get("carillon-timeout");
+  const options = traced(request, strictOptions(request.headers.get("carillon-strict")));
+  if (text === null) return options;
+  const timeoutMs = duration(
+    text,
+    fromUrl === undefined ? "Carillon-Timeout" : "timeout",
+    1,
+    limits.timeoutMsMax,
+  );
+  // The body has to arrive within this time too.
+  const admitted = admittedOf(request);
+  if (admitted !== undefined) admitted.timeoutMs = timeoutMs;
+  return { ...options, timeoutMs };
+}
+
+function strictOptions(text: string | null): { readonly strict?: true } {
+  if (text === null || text === "false") return {};
+  if (text === "true") return { strict: true };
+  throw badRequest(`Cannot use the header "carillon-strict" ${quote(text)}: it is true or false`, {
+    header: "carillon-strict",
+  });
+}
+
+/**
+ * The timeout and the `Idempotency-Key`. The draft of that header requires double quotes, but many clients omit them,
+ * so both forms are accepted.
+ */
+export function writeOptions(request: Request, query: Query, limits: HttpLimits): Mutable<IdempotentOptions> {
+  const options: Mutable<IdempotentOptions> = carrying(
+    callOptions(request, query, limits),
+    admittedOf(request)?.effects,
+  );
+  const text = request.headers.get("idempotency-key");
+  if (text === null) return options;
+  const quoted = /^"((?:[^"\\]|\\["\\])*)"$/.exec(text);
+  if (quoted === null && text.startsWith('"')) {
+    throw badRequest(
+      `Cannot use the header "idempotency-key" ${
+        quote(text)
+      }: it begins with a double quote and must end with one`,
+      { header: "idempotency-key" },
+    );
+  }
+  options.idempotencyKey = quoted === null ? text : quoted[1]!.replace(/\\(["\\])/g, "$1");
+  return options;
+}
+
+const levels: readonly string[] = ["linearizable", "session", "local"];
+
+/** The timeout, `?consistency=`, and for `session` the position in the header `Carillon-Position`. */
+export function readOptions(request: Request, query: Query, limits: HttpLimits): Mutable<ReadOptions> {
+  const options: Mutable<ReadOptions> = callOptions(request, query, limits);
+  const level = query.get("consistency");
+  if (level === undefined) return options;
+  if (!levels.includes(level)) {
+    throw badRequest(
+      `Cannot use consistency ${quote(level)}: it must be one of ${levels.join(", ")}${
+        didYouMean(level.slice(0, 64), levels)
+      }`,
+      { parameter: "consistency" },
+    );
+  }
+  options.consistency = level as Consistency;
+  const after = request.headers.get("carillon-position");
+  if (level === "session" && after !== null) options.after = checkedPosition(after, "Carillon-Position");
+  return options;
+}
+
+/** As `readOptions`, with `?at=` for reading entries at a position. */
+export function kvReadOptions(request: Request, query: Query, limits: HttpLimits): Mutable<KvReadOptions> {
+  const options: Mutable<KvReadOptions> = readOptions(request, query, limits);
+  const at = query.get("at");
+  if (at !== undefined) options.at = checkedPosition(at, "at");
+  return options;
+}
+
+/**
+ * Refuses headers of a write that this version or this route does not support. Ignoring them would store something
+ * else. `supported`: those that the route supports.
+ */
+export function refuseUnsupportedHeaders(headers: Headers, supported: readonly string[]): void {
+  for (const name of ["carillon-ttl", "producer-id"]) {
+    if (headers.has(name) && !supported.includes(name)) {
+      const who = name === "producer-id" ? "this version" : "this route";
+      throw badRequest(`Cannot use the header "${name}": ${who} does not support it`, { header: name });
+    }
+  }
+  if (headers.has("content-range")) {
+    throw badRequest(
+      'Cannot use the header "content-range": a body is stored as the whole value, so send all of it',
+      { header: "content-range" },
+    );
+  }
+  const coding = headers.get("content-encoding");
+  if (coding !== null && !/^(identity)?$/i.test(coding)) {
+    throw new CarillonError(
+      "unsupported-type",
+      `Cannot store a body with the content coding ${
+        quote(coding)
+      }: send it without, or give it a content type of its own, such as application/gzip`,
+      { facts: { header: "content-encoding" } },
+    );
+  }
+}
+
+/** A segment of the path, counted from 0, and decoded as far as possible. */
+export function partOf(url: string, index: number): string {
+  return tryDecodeURIComponent(pathOf(url).split("/")[index + 1] ?? "");
+}
+
+/** The URL or path without this query parameter. The rest stays exactly as it was sent. */
+export function without(parameter: string, url: string): string {
+  const from = url.indexOf("?");
+  if (from === -1) return url;
+  const kept = url.slice(from + 1).split("&").filter((pair) =>
+    pair !== parameter && !pair.startsWith(`${parameter}=`)
+  );
+  return kept.length === 0 ? url.slice(0, from) : `${url.slice(0, from)}?${kept.join("&")}`;
+}

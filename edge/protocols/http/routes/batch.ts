@@ -1,0 +1,182 @@
+/** POST /v1/batch runs independent calls concurrently, and streams each result as soon as it is ready. */
+import { CarillonError } from "../../../../core/errors.ts";
+import type { DeleteResult, Entry, Kv, WriteResult } from "../../../../services/api.ts";
+import { OverwrittenEntry } from "../../../../services/kv/overwritten.ts";
+import { callOn } from "../../../../services/operations/operation.ts";
+import { needsOf } from "../../../security/access/intents.ts";
+import type { Session } from "../../../security/access/session.ts";
+import { type BatchCall, callsOfCbor, callsOfJson, parseCall } from "../../formats/batch_body.ts";
+import { mediaType } from "../../formats/content_type.ts";
+import { entryData, keyData } from "../../formats/documents.ts";
+import { asCarillonError, problemDocument, problems, quote } from "../../formats/problems.ts";
+import { contentType, readBody } from "../body.ts";
+import type { Method, RouteCall, ServerContext } from "../context.ts";
+import { leftMs } from "../deadline.ts";
+import { accepted, type Format } from "../negotiate.ts";
+import { writeOptions } from "../params.ts";
+import type { Reply } from "../reply.ts";
+import { sessionOf } from "../sessions.ts";
+import { BatchResults } from "../streams/batch_results.ts";
+
+/** A response stays small enough for the operating system's buffers, whether its client reads or not. */
+const batchValueBytesMax = 1 << 20;
+
+type Counted = readonly [method: Method, route: string, status: number];
+
+/**
+ * The metrics count a call as the request that it replaces, with this status unless the result implies another. A verb
+ * that is not listed replaces `POST /v1/VERB`, with 200.
+ */
+const replaced: Readonly<Record<string, Counted>> = {
+  get: ["GET", "/v1/kv/{key}", 200],
+  put: ["PUT", "/v1/kv/{key}", 204],
+  insert: ["PUT", "/v1/kv/{key}", 204],
+  update: ["PUT", "/v1/kv/{key}", 204],
+  delete: ["DELETE", "/v1/kv/{key}", 204],
+  add: ["POST", "/v1/add", 201],
+  append: ["POST", "/v1/logs/{log}/records", 201],
+  multicast: ["POST", "/v1/multicast", 201],
+};
+
+type Data = Record<string, unknown>;
+
+export function addBatchRoutes(server: ServerContext): void {
+  server.add("POST", "/v1/batch", serve, { isBatch: true });
+}
+
+async function serve({ server, limits, request, query }: RouteCall): Promise<Reply> {
+  const { timeoutMs = limits.timeoutMs, strict = false } = writeOptions(request, query, limits);
+  const type = contentType(request);
+  const isCbor = mediaType(type) === "application/cbor";
+  if (!isCbor && type !== "" && mediaType(type) !== "application/json") {
+    throw new CarillonError(
+      "unsupported-type",
+      `Cannot read a body of type ${quote(type)}: this route reads application/json and application/cbor`,
+    );
+  }
+  const body = await readBody(request, limits.batchBodyBytesMax);
+  const calls = isCbor ? callsOfCbor(body) : callsOfJson(body);
+  const formats: readonly Format[] = isCbor ? ["cbor-seq", "ndjson"] : ["ndjson", "cbor-seq"];
+  const format = accepted(request.headers.get("accept"), formats);
+  const results = new BatchResults(server.access.clock, format, calls.length);
+  const batch = new Batch(server, request, format, { timeoutMs, strict });
+  batch.start(calls, results);
+  return await results.reply;
+}
+
+class Batch {
+  readonly #server: ServerContext;
+  readonly #request: Request;
+  readonly #format: Format;
+  readonly #defaults: { readonly timeoutMs: number; readonly strict: boolean };
+  /** It authorizes and admits each call separately. */
+  readonly #session: Session;
+  readonly #kv: Kv;
+  readonly #since: number;
+  #waitedMs = 0;
+  #started = 0;
+  #running = 0;
+  #valueBytes = 0;
+
+  constructor(
+    server: ServerContext,
+    request: Request,
+    format: Format,
+    defaults: { readonly timeoutMs: number; readonly strict: boolean },
+  ) {
+    const session = sessionOf(request)!;
+    this.#server = server;
+    this.#request = request;
+    this.#format = format;
+    this.#defaults = defaults;
+    this.#session = session.forCalls();
+    this.#kv = this.#session.service.kv;
+    this.#since = session.admitted!.since;
+  }
+
+  /** Starts the next calls, in order, as far as the batch's share of the node allows. */
+  start(calls: readonly unknown[], results: BatchResults): void {
+    const { callsPerBatch } = this.#server.access.admission;
+    this.#waitedMs = this.#server.access.clock.mono() - this.#since;
+    while (this.#started < calls.length && this.#running < callsPerBatch) {
+      void this.#run(calls, this.#started++, results);
+    }
+  }
+
+  /** Never rejects. */
+  async #run(calls: readonly unknown[], index: number, results: BatchResults): Promise<void> {
+    let call: BatchCall | undefined;
+    let data: Data;
+    let status: number;
+    this.#running++;
+    try {
+      call = parseCall(calls[index], this.#server.limits.timeoutMsMax);
+      data = this.#dataOf(call, index, await this.#start(call));
+      status = data["ok"] === false ? 412 : data["entry"] === null ? 404 : data["created"] ? 201 : 0;
+    } catch (thrown) {
+      const error = asCarillonError(thrown, call !== undefined && call.verb.operation.effect !== "read");
+      if (error.code === "internal" || error.code === "corrupt") {
+        this.#server.options.report?.(thrown, "POST /v1/batch");
+      }
+      data = { index, error: problemDocument(error) };
+      status = problems[error.code].status;
+    }
+    results.add(data);
+    this.#running--;
+    // Not directly, because an invalid call ends inside `start`.
+    if (this.#started < calls.length) queueMicrotask(() => this.start(calls, results));
+    if (call === undefined) return;
+    const [method, route, usual] = replaced[call.verb.name] ?? ["POST", `/v1/${call.verb.name}`, 200];
+    this.#server.observe(
+      method,
+      route,
+      status || usual,
+      (this.#server.access.clock.mono() - this.#since) / 1_000,
+    );
+  }
+
+  #start({ verb: { operation, hasKey }, log, args, options }: BatchCall): Promise<unknown> {
+    const { service } = this.#session;
+    const timeoutMs = options.timeoutMs ?? this.#defaults.timeoutMs;
+    // Calls with the same timeout share a timer, so a negligible wait is not subtracted.
+    options.timeoutMs = this.#waitedMs * 16 < timeoutMs ? timeoutMs : leftMs(this.#request, timeoutMs);
+    if (this.#defaults.strict) options.strict ??= true;
+    const target = hasKey ? this.#kv : operation.scope === "log" ? service.log(log) : service;
+    return callOn(target, operation, args);
+  }
+
+  /** The fields are those of the library's result. */
+  #dataOf({ verb: { operation }, log, args }: BatchCall, index: number, result: unknown): Data {
+    if (operation.effect === "read") {
+      // The read may have waited while its token was revoked.
+      this.#session.recheck(() => needsOf(operation, args, log));
+      const { entry, position } = result as { readonly entry: Entry | null; readonly position: string };
+      return { index, entry: this.#entryData(entry), position };
+    }
+    if (operation.scope === "prefix") {
+      const { keyBytes: _, ...added } = result as Entry;
+      return { index, ...added, ...keyData(result as Entry) };
+    }
+    const written = result as WriteResult | DeleteResult;
+    return written.ok === false && "current" in written
+      ? { index, ...written, current: this.#entryData(written.current) }
+      : { index, ...written };
+  }
+
+  /** Throws `too-large`. Only reads and failed conditions return entries, so nothing has been written. */
+  #entryData(entry: Entry | null): Data | null {
+    if (entry === null) return null;
+    if (entry instanceof OverwrittenEntry) return entryData(this.#format, entry, true);
+    const bytes = entry.bytes().byteLength;
+    if (this.#valueBytes > 0 && this.#valueBytes + bytes > batchValueBytesMax) {
+      throw new CarillonError(
+        "too-large",
+        `Cannot return a value of ${bytes} bytes: the results of a batch hold at most ${batchValueBytesMax}; ` +
+          "nothing was written, so send this call again",
+        { retryable: true, facts: { limit: batchValueBytesMax, valueBytes: bytes } },
+      );
+    }
+    this.#valueBytes += bytes;
+    return entryData(this.#format, entry, false);
+  }
+}

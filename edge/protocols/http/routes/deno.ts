@@ -1,0 +1,60 @@
+/** /v1/deno/{database}: carries Deno KV Connect. The adapter is loaded with the first request. */
+import { AbandonedBody } from "../../../security/access/admission.ts";
+import { pathOf } from "../../formats/path.ts";
+import { asCarillonError } from "../../formats/problems.ts";
+import { unixMillis } from "../../../runtime.ts";
+import { readBody } from "../body.ts";
+import type { RouteCall, ServerContext } from "../context.ts";
+import { bearerToken } from "../guard.ts";
+import type { Reply } from "../reply.ts";
+import { streamFor, streamReply } from "../streams/streams.ts";
+
+let adapter: typeof import("../../facades/deno/connect.ts") | undefined;
+
+export function addDenoRoutes(server: ServerContext): void {
+  for (const path of ["/v1/deno/:database", "/v1/deno/:database/:method"]) {
+    server.add("POST", path, serve, { returnsData: true });
+  }
+}
+
+/** Clients of KV Connect give up at any 4xx, so a request that admission control has refused gets 503 instead of 429. */
+export function withDenoStatus(
+  request: Request,
+  response: Response | Promise<Response>,
+): Response | Promise<Response> {
+  if (request.method !== "POST" || !pathOf(request.url).startsWith("/v1/deno/")) return response;
+  return Promise.resolve(response).then((sent) =>
+    sent.status === 429 ? new Response(sent.body, { status: 503, headers: sent.headers }) : sent
+  );
+}
+
+async function serve({ server, request, service }: RouteCall): Promise<Reply> {
+  const { answer, statusOf } = adapter ??= await import("../../facades/deno/connect.ts");
+  const [database, method] = pathOf(request.url).split("/").slice(3) as [string, string?];
+  try {
+    const body = await readBody(request, server.limits.batchBodyBytesMax);
+    const nowMs = unixMillis(server.access.time().time);
+    const answered = await answer(server.access, service, {
+      database,
+      method,
+      body,
+      nowMs,
+      token: bearerToken(request),
+    });
+    if ("body" in answered) {
+      return { status: 200, headers: { "content-type": answered.type }, body: answered.body };
+    }
+    return await streamReply({ ...streamFor(server, request), format: answered, open: answered.open });
+  } catch (thrown) {
+    if (thrown instanceof AbandonedBody) throw thrown;
+    const error = asCarillonError(thrown, method === "atomic_write");
+    if (error.code === "internal" || error.code === "corrupt") {
+      server.options.report?.(thrown, "POST /v1/deno");
+    }
+    return {
+      status: statusOf(error),
+      headers: { "content-type": "text/plain; charset=utf-8" },
+      body: error.message,
+    };
+  }
+}

@@ -1,0 +1,145 @@
+/** POST /v1/kv imports entries in the format that a streaming scan returns. */
+import { CarillonError } from "../../../../core/errors.ts";
+import { formatPosition, start } from "../../../../core/position.ts";
+import type { Kv, WriteResult } from "../../../../services/api.ts";
+import { binaryString } from "../../../../services/memory/bytes.ts";
+import { kvOperations } from "../../../../services/operations/kv.ts";
+import { needsOf } from "../../../security/access/intents.ts";
+import { cborItems } from "../../formats/cbor_items.ts";
+import { mediaType } from "../../formats/content_type.ts";
+import {
+  causedBy,
+  checkItem,
+  entryOfItem,
+  entryOfLine,
+  type NewEntry,
+  remainingTtl,
+} from "../../formats/entries.ts";
+import { jsonOf } from "../../formats/json_object.ts";
+import { asCarillonError, badRequest, quote } from "../../formats/problems.ts";
+import { linesOf } from "../../formats/records.ts";
+import { unixMillis } from "../../../runtime.ts";
+import { contentType, readBody } from "../body.ts";
+import type { RouteCall, ServerContext } from "../context.ts";
+import { withinDeadline } from "../deadline.ts";
+import type { HttpLimits } from "../limits.ts";
+import { envelope } from "../negotiate.ts";
+import { writeOptions } from "../params.ts";
+import type { Reply } from "../reply.ts";
+import { authorize } from "../sessions.ts";
+import { writeCondition } from "./conditions.ts";
+
+export function addImportRoutes(server: ServerContext): void {
+  server.add("POST", "/v1/kv", writeEntries);
+}
+
+async function writeEntries(
+  { server: { access }, limits, request, query, service: { kv } }: RouteCall,
+): Promise<Reply> {
+  const condition = writeCondition(request.headers);
+  const options = writeOptions(request, query, limits);
+  const body = await readBody(request, limits.batchBodyBytesMax);
+  const entries = entriesIn(body, contentType(request), limits, unixMillis(access.time().time));
+  authorize(request, entries.flatMap(({ key }) => needsOf(kvOperations.put, [key])));
+  const left = withinDeadline(request, options, limits);
+  const nowMs = unixMillis(access.time().time);
+  const write = (entry: NewEntry) => {
+    const ending = remainingTtl(entry, nowMs);
+    if (ending === null) return null;
+    const options = { ...left, ...ending };
+    return condition.kind === "absent"
+      ? kv.insert(entry.key, entry, options)
+      : kv.put(entry.key, entry, options);
+  };
+  return envelope("json", 200, await written(entries, write));
+}
+
+interface Listed extends NewEntry {
+  /** Its line, for errors. Null for a CBOR item: the CLI sends those, and tracks the lines itself. */
+  readonly line: string | null;
+}
+
+/** Throws `bad-request` or `too-large` with the line or item, before anything is written. */
+function entriesIn(body: Uint8Array, type: string, limits: HttpLimits, nowMs: number): readonly Listed[] {
+  const entries: Listed[] = [];
+  const add = (read: typeof entryOfLine, bytes: Uint8Array, line: string | null): void => {
+    const what = line ?? `item ${entries.length}`;
+    const entry = read(bytes, what);
+    checkItem(entry, what, limits, nowMs);
+    entries.push({ ...entry, line });
+    if (entries.length <= limits.pageItemsMax) return;
+    throw new CarillonError(
+      "too-large",
+      `Cannot accept more than ${limits.pageItemsMax} entries at once: nothing was written; send them in parts`,
+      { facts: { limit: limits.pageItemsMax } },
+    );
+  };
+  switch (mediaType(type)) {
+    case "application/x-ndjson":
+      for (const { number, bytes } of linesOf(jsonOf(body))) add(entryOfLine, bytes, `line ${number}`);
+      break;
+    case "application/cbor-seq":
+      for (const item of cborItems(body)) add(entryOfItem, item, null);
+      break;
+    default:
+      throw new CarillonError(
+        "unsupported-type",
+        `Cannot read a body of type ${
+          quote(type)
+        }: this route reads application/x-ndjson and application/cbor-seq`,
+      );
+  }
+  if (entries.length === 0) throw badRequest("Cannot write entries: the body has none");
+  return entries;
+}
+
+/**
+ * Writes all entries concurrently. Of several entries with one key, only the last is written. `write` returns null for
+ * an entry that has expired.
+ */
+async function written(
+  entries: readonly Listed[],
+  write: (entry: NewEntry) => ReturnType<Kv["put"]> | null,
+): Promise<Record<string, unknown>> {
+  const latest = new Map(entries.map((entry) => [binaryString(entry.key), entry]));
+  const writes = [...latest.values()].flatMap((entry) => {
+    const result = write(entry);
+    return result === null ? [] : [{ line: entry.line, result }];
+  });
+  const ended = latest.size - writes.length;
+  const results = await Promise.allSettled(writes.map(({ result }) => result));
+  const done = results.flatMap((result) => result.status === "fulfilled" ? [result.value] : []);
+  const failed = results.findIndex(({ status }) => status === "rejected");
+  const changed = done.filter(({ ok }) => ok).length;
+  if (failed === -1) {
+    const left = ended === 0 ? {} : { ended };
+    return { written: changed, existing: done.length - changed, ...left, position: newest(done) };
+  }
+  const { reason } = results[failed] as PromiseRejectedResult;
+  const { line } = writes[failed]!;
+  const cause = asCarillonError(reason, true);
+  const error = line === null ? cause : causedBy(line, cause);
+  const isUntouched = changed === 0 &&
+    results.every((result) =>
+      result.status === "fulfilled" || asCarillonError(result.reason, true).outcome === "none"
+    );
+  const remedy = isUntouched
+    ? "nothing was written"
+    : `${changed} of ${latest.size} entries were written; it is safe to send all of them again`;
+  throw new CarillonError(error.code, `${error.message}; ${remedy}`, {
+    outcome: isUntouched ? "none" : "unknown",
+    retryable: error.retryable,
+    ...(error.retryAfterMs === undefined ? {} : { retryAfterMs: error.retryAfterMs }),
+    facts: { ...error.facts, written: changed },
+    cause: reason,
+  });
+}
+
+function newest(results: readonly WriteResult[]): string {
+  let newest = formatPosition(start);
+  for (const result of results) {
+    const position = result.ok ? result.version : result.position;
+    if (position > newest) newest = position;
+  }
+  return newest;
+}

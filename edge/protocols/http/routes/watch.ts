@@ -1,0 +1,142 @@
+/** /v1/watch: the changes of keys as a stream. Waiting for one change of one key uses the same watch. */
+import { CarillonError } from "../../../../core/errors.ts";
+import type { Change, Kv, Watch, WatchRange } from "../../../../services/api.ts";
+import { kvOperations } from "../../../../services/operations/kv.ts";
+import { Feed } from "../../../../services/stream/feed.ts";
+import { needsOf } from "../../../security/access/intents.ts";
+import { changeData } from "../../formats/documents.ts";
+import { joined } from "../../../text.ts";
+import { every, type Timers } from "../../../timer.ts";
+import type { RouteCall, ServerContext } from "../context.ts";
+import { accepted, lastEventId, streamItem } from "../negotiate.ts";
+import {
+  bytesParameter,
+  checkedPosition,
+  duration,
+  type Mutable,
+  numberParameter,
+  type Query,
+} from "../params.ts";
+import type { Reply } from "../reply.ts";
+import { authorize, traced } from "../sessions.ts";
+import { streamFor, streamReply } from "../streams/streams.ts";
+
+/** Each report of progress needs a quorum. */
+const progressMsMin = 100;
+/** The smallest queue of a stream (readers.ts), so a slow client holds little more than that. */
+const pieceBytesMax = 4 << 10;
+
+export function addWatchRoutes(server: ServerContext): void {
+  server.add("GET", "/v1/watch", watch);
+}
+
+/** Endless, unless `limit` specifies the number of changes. */
+function watch({ server, request, query, service: { kv } }: RouteCall): Promise<Reply> {
+  const range = rangeOf(query);
+  const format = accepted(request.headers.get("accept"), ["ndjson", "sse", "cbor-seq"]);
+  const seen = lastEventId(request, format);
+  const after = seen ?? query.get("after");
+  if (after !== undefined) checkedPosition(after, seen === null ? "after" : "Last-Event-ID");
+  const limit = numberParameter(query, "limit", 1, Number.MAX_SAFE_INTEGER) ?? Infinity;
+  const progress = query.get("progress");
+  const progressMs = progress === undefined
+    ? null
+    : duration(progress, "progress", progressMsMin, server.limits.timeoutMsMax);
+  // The initial entries arrive in no order. A client that resumed after one of them would miss others, so it gets no
+  // position to resume from until it has caught up.
+  let isResumable = after !== undefined;
+  let last = after;
+  let left = limit;
+  let isDone = false;
+  const encode = (change: Change): Uint8Array => {
+    if (change.kind === "caught-up") isResumable = true;
+    else left--;
+    // A client that resumed after the first of several changes at one position would miss the others.
+    const isLast = change.kind === "caught-up" || change.more === undefined;
+    const id = isResumable && isLast ? positionOf(change) : null;
+    last = id ?? last;
+    isDone = left <= 0 && isLast;
+    return streamItem(format, changeData(format, change), change.kind, id);
+  };
+  // A piece costs more than a small change does, so it has all changes that are ready.
+  const pieceOf = (first: Change, changes: Watch): Uint8Array => {
+    const items = [encode(first)];
+    let bytes = items[0]!.byteLength;
+    while (changes instanceof Feed && !isDone && bytes < pieceBytesMax) {
+      const change: Change | null = changes.poll();
+      if (change === null) break;
+      items.push(encode(change));
+      bytes += items.at(-1)!.byteLength;
+    }
+    return items.length === 1 ? items[0]! : joined(items);
+  };
+  authorize(request, needsOf(kvOperations.watch, [range]));
+  return streamReply({
+    ...streamFor(server, request),
+    format,
+    resume: () => last === undefined ? undefined : { after: last },
+    open: async function* (signal) {
+      const changes = kv.watch(range, traced(request, after === undefined ? { signal } : { after, signal }));
+      for await (
+        const change of progressMs === null ? changes : withProgress(server.access.clock, changes, progressMs)
+      ) {
+        yield pieceOf(change, changes);
+        if (isDone) return;
+      }
+    },
+  });
+}
+
+async function* withProgress(clock: Timers, changes: Watch, everyMs: number): AsyncGenerator<Change> {
+  const stop = every(clock, everyMs, () => changes.requestProgress());
+  try {
+    yield* changes;
+  } finally {
+    stop();
+  }
+}
+
+function rangeOf(query: Query): WatchRange {
+  const range: Mutable<WatchRange> = {};
+  for (const name of ["key", "prefix", "start", "end"] as const) {
+    const value = bytesParameter(query, name);
+    if (value !== undefined) range[name] = value;
+  }
+  return range;
+}
+
+function positionOf(change: Change): string {
+  return change.kind === "put" ? change.entry.version : change.position;
+}
+
+/**
+ * Returns true when the key changes after the position `after`; false if it does not within `ms`, or the client
+ * disconnects.
+ */
+export async function changed(
+  clock: Timers,
+  kv: Kv,
+  key: NonNullable<WatchRange["key"]>,
+  after: string,
+  ms: number,
+  leaving: AbortSignal,
+): Promise<boolean> {
+  const ending = new AbortController();
+  const end = (): void => ending.abort();
+  const cancelTimer = clock.after(ms, end);
+  leaving.addEventListener("abort", end, { once: true });
+  if (leaving.aborted) end();
+  try {
+    for await (const { kind } of kv.watch({ key }, { after, signal: ending.signal })) {
+      if (kind !== "caught-up") return true;
+    }
+  } catch (error) {
+    if (ending.signal.aborted) return false;
+    // The history does not go back that far, so the key may have changed. The caller reads it again.
+    if (!(error instanceof CarillonError) || error.code !== "compacted") throw error;
+  } finally {
+    cancelTimer();
+    leaving.removeEventListener("abort", end);
+  }
+  return true;
+}

@@ -1,0 +1,72 @@
+/**
+ * The common part of /v1/deliveries and /v1/order: a resumable stream of the events of some groups, in merged order.
+ */
+import type { DeliveryEvent } from "../../../../services/api.ts";
+import type { CommandEvent } from "../../../../services/stream/commands.ts";
+import type { MergedOptions } from "../../../../services/stream/merged.ts";
+import type { ServerContext } from "../context.ts";
+import { accepted, type Format, lastEventId, streamItem } from "../negotiate.ts";
+import { checkedPosition, numberParameter, type Query } from "../params.ts";
+import type { Reply } from "../reply.ts";
+import { traced } from "../sessions.ts";
+import { streamFor, streamReply } from "./streams.ts";
+
+type Ordered = DeliveryEvent | CommandEvent;
+
+interface Source<E extends Ordered> {
+  readonly open: (options: MergedOptions) => AsyncIterable<E>;
+  readonly encode: (format: Format, event: E) => Record<string, unknown>;
+  /** Whether the event counts towards `limit`. */
+  readonly counts: (event: E) => boolean;
+}
+
+/** Endless, unless `limit` specifies the number of events. */
+export function orderedStream<E extends Ordered>(
+  server: ServerContext,
+  request: Request,
+  query: Query,
+  { open, encode, counts }: Source<E>,
+): Promise<Reply> {
+  const format = accepted(request.headers.get("accept"), ["ndjson", "sse", "cbor-seq"]);
+  const seen = lastEventId(request, format);
+  const after = seen ?? query.get("after");
+  if (after !== undefined && after !== "start") {
+    checkedPosition(after, seen === null ? "after" : "Last-Event-ID");
+  }
+  const limit = numberParameter(query, "limit", 1, Number.MAX_SAFE_INTEGER) ?? Infinity;
+  let last = after;
+  let begun: string | undefined;
+  let onOpened = (): void => {};
+  // Where "now" is may have to be asked of other nodes, and a client resumes from there.
+  const opened = new Promise<void>((resolve) => onOpened = resolve);
+  const onBegin = (position: string): void => {
+    last = begun = position;
+    onOpened();
+  };
+  return streamReply({
+    ...streamFor(server, request),
+    format,
+    ...after === undefined && { opened },
+    get position() {
+      return begun;
+    },
+    initialId: () => begun ?? null,
+    resume: () => last === undefined ? undefined : { after: last },
+    open: async function* (signal) {
+      let left = limit;
+      for await (
+        const event of open(traced(request, after === undefined ? { signal, onBegin } : { after, signal }))
+      ) {
+        const id = idOf(event);
+        last = id ?? last;
+        yield streamItem(format, encode(format, event), event.kind, id);
+        if (counts(event) && --left <= 0) return;
+      }
+    },
+  });
+}
+
+/** `stalled` has no position. A client continues after the event before it. */
+function idOf(event: Ordered): string | null {
+  return event.kind === "stalled" ? null : event.position;
+}

@@ -1,0 +1,255 @@
+/**
+ * The boundary between protocol adapters and a node. An adapter is given an `Access` and nothing else of the node:
+ * `authenticate` is its only way to data, and the other members are public information, or serve `?node=`.
+ */
+import type { NodeId, Now } from "../../../core/ids.ts";
+import type { NodeSpec } from "../../../core/topology.ts";
+import type { Carillon, Version } from "../../../services/api.ts";
+import { defaultServiceLimits, type ServiceLimits } from "../../../services/limits.ts";
+import type { Services } from "../../../services/services.ts";
+import { notSent } from "../../client/failure.ts";
+import type { Outgoing } from "../../client/send.ts";
+import type { ClusterControl } from "../../cluster/control.ts";
+import { AuditTrail } from "../credentials/audit.ts";
+import { CredentialStore } from "../credentials/store.ts";
+import { Events } from "../../health/events.ts";
+import { unixMillis } from "../../runtime.ts";
+import { Admission } from "./admission.ts";
+import { Authenticator, type Verifier } from "./authenticator.ts";
+import { callerBackends } from "./backends.ts";
+import { backupFiles } from "./backups.ts";
+import { atAdapter, type Caller } from "./caller.ts";
+import { visibleBlocked } from "./filters.ts";
+import type { Need } from "./needs.ts";
+import type { Stages } from "./pipeline.ts";
+import { byGrants, type Policy } from "./policy.ts";
+import { type Check, liveness, type Readiness, readiness } from "./probes.ts";
+import { Quotas } from "./quotas.ts";
+import { Session } from "./session.ts";
+import type { NodeFigures, Telemetry } from "./telemetry.ts";
+import { Tokens } from "./tokens.ts";
+import { WriteSamples } from "./write_samples.ts";
+import { clusterMs, timeAt } from "../../health/health.ts";
+import type { Platform, Timers } from "../../timer.ts";
+
+/** The node behind the boundary. `edge/node` provides it, and so do tests. */
+export interface AccessOptions extends NodeFigures {
+  readonly platform: Platform;
+  readonly carillon:
+    & Pick<Carillon, "kv" | "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
+    & Pick<Services, "commit" | "commands" | "linearizablePosition" | "backup">
+    & Partial<Pick<Services, "commandLevel">>;
+  /** The furthest position that any replica of this node has applied. */
+  readonly position: () => Version;
+  /** Absent if the node is not part of a cluster. */
+  readonly cluster?: ClusterControl;
+  readonly events?: Events;
+  readonly limits?: Partial<ServiceLimits>;
+  /** Default: none, so callers need no token. */
+  readonly tokens?: Tokens;
+  /** Default: none, and none can be stored. */
+  readonly credentials?: CredentialStore;
+  /** Default: JWTs are refused. */
+  readonly verifier?: Verifier;
+  /** Default: records are not stored. */
+  readonly audit?: AuditTrail;
+  /** Default: a caller may do what its grants cover. */
+  readonly policy?: Policy;
+  /** Shared by everything that serves this node. */
+  readonly admission?: Admission;
+  /** Default: writes are not sampled. */
+  readonly writes?: WriteSamples;
+  /** True once the node is shutting down. */
+  readonly draining?: () => boolean;
+  /** The members of the cluster. Default: only this node. */
+  readonly nodes?: readonly Peer[];
+  /** See `PeerRequests.send`. Default: this node has no links. */
+  readonly sendToNode?: SendToNode;
+}
+
+type Peer = Pick<NodeSpec, "id" | "name" | "http">;
+
+export type SendToNode = (node: NodeId, path: string, outgoing: Outgoing) => Promise<Response>;
+
+export interface Credentials {
+  /** Null if none was sent. */
+  readonly token: string | null;
+  /** Where the protocol carries the token, for the error about a missing token. */
+  readonly tokenField: string;
+  /** A node of 3731bca9 has forwarded the request, because it lacks the data. Any client can claim this, so it must never grant anything. */
+  readonly isForwarded?: boolean;
+  /** Returns the client's IP address, if that is known. It grants nothing, and only keeps floods from other callers. */
+  readonly address?: () => string | null;
+}
+
+/** It never takes a sample, so all nodes of a process can share it. */
+const unsampled = new WriteSamples(() => 0, () => false);
+
+export class Access {
+  readonly nodeName: string;
+  readonly version: string;
+  readonly runtime: string;
+  readonly limits: ServiceLimits;
+  /** For shedding load before authentication. Requests are admitted through their session. */
+  readonly admission: Pick<Admission, "callsPerBatch" | "full" | "count" | "refusal" | "refuse">;
+  readonly position: () => Version;
+  readonly now: () => Now;
+  readonly clock: Timers;
+  readonly entropy: () => number;
+  /** Unlike `now`, right even if this node's wall clock is not. */
+  readonly time = (): ReturnType<typeof timeAt> => timeAt(this.now().wall, this.#node.health);
+  readonly isDraining: () => boolean;
+  readonly sendToNode: SendToNode;
+  readonly #node: AccessOptions;
+  readonly #stages: Stages;
+
+  constructor(node: AccessOptions) {
+    const { clock, entropy } = node.platform;
+    const { nodeName, tokens = new Tokens(), policy = byGrants, admission = new Admission(clock) } = node;
+    const { credentials = new CredentialStore(clock), verifier } = node;
+    this.#node = node;
+    this.nodeName = nodeName;
+    this.version = node.version;
+    this.runtime = node.runtime ?? "";
+    this.limits = { ...defaultServiceLimits, ...node.limits };
+    this.admission = admission;
+    this.position = node.position;
+    this.now = node.now;
+    this.clock = clock;
+    this.entropy = entropy;
+    this.isDraining = node.draining ?? (() => false);
+    this.sendToNode = node.sendToNode ?? (() => Promise.reject(notSent("this node has no links")));
+    const quotas = new Quotas(clock, credentials);
+    const { writes = unsampled } = node;
+    this.#stages = {
+      nodeName,
+      limits: this.limits,
+      authenticator: new Authenticator({
+        clock,
+        tokens,
+        credentials,
+        verifier,
+        nowMs: () => unixMillis(this.time().time),
+      }),
+      quotas,
+      policy,
+      admission,
+      isDraining: this.isDraining,
+      writes,
+      backendOf: backends(node, { admission, quotas, tokens, credentials, policy, writes }),
+    };
+  }
+
+  /**
+   * Returns a promise only for a token that this node has not verified yet. Throws `unauthenticated`, or an error that is
+   * retryable if the node cannot tell.
+   */
+  authenticate({ token, tokenField, isForwarded, address }: Credentials): Session | Promise<Session> {
+    const session = this.#sessionOf(
+      this.#stages.authenticator.identify(token, tokenField, address),
+      isForwarded,
+    );
+    if (session instanceof Session && !this.requiresToken) session.trail.uncheckedToken = token ?? "";
+    return session;
+  }
+
+  /**
+   * Like `authenticate`, for a client whose verified certificate names a credential, or `root`. `rootToken` stands
+   * in for the token that it does not have.
+   */
+  authenticateCertified(name: string, rootToken: string): Session | Promise<Session> {
+    return this.#sessionOf(this.#stages.authenticator.certify(name, rootToken));
+  }
+
+  #sessionOf(caller: Caller | Promise<Caller>, isForwarded = false): Session | Promise<Session> {
+    if (caller instanceof Promise) return caller.then((caller) => this.#sessionOf(caller, isForwarded));
+    if (!isForwarded) return new Session(this.#stages, caller);
+    // The etcd adapter of 3731bca9 forwards with the client's token. A false claim to be forwarded gains nothing while such a node
+    // runs, since it serves the internal entries on its own HTTP port.
+    const mayBeAdapter = this.#node.carillon.commandLevel?.() === 2;
+    // That node has sampled the request's writes itself.
+    return new Session({ ...this.#stages, writes: unsampled }, mayBeAdapter ? atAdapter(caller) : caller);
+  }
+
+  get requiresToken(): boolean {
+    return this.#stages.authenticator.requiresToken;
+  }
+
+  /** Whether the bearer of this token has all rights here. */
+  isRoot(token: string | null): boolean {
+    const { tokens } = this.#node;
+    return tokens === undefined || tokens.none || tokens.accepts(token);
+  }
+
+  nameOf(node: NodeId): string {
+    return this.#node.names.node(node);
+  }
+
+  /** Names and addresses, for requests that name their node. */
+  get nodes(): readonly Peer[] {
+    return this.#node.nodes ?? [];
+  }
+
+  liveness(): readonly Check[] {
+    return liveness(this.#node);
+  }
+
+  /** Needs no token. The names of blocked keys and logs are user data, so only an observer that may read them sees them. */
+  async readiness(token: string | null): Promise<Readiness> {
+    const status = await this.#node.carillon.status();
+    const { authenticator, policy } = this.#stages;
+    const caller = authenticator.peek(token);
+    const observes = caller !== null && policy.allows(caller, { resource: "cluster", right: "observe" });
+    const allows = (need: Need): boolean => observes && policy.allows(caller, need);
+    return readiness(this.#node, status, {
+      isDraining: this.isDraining(),
+      filter: (blocked) => visibleBlocked(allows, blocked),
+    });
+  }
+
+  /** The name of a group, for the examples in an API description. */
+  async exampleGroup(): Promise<string> {
+    const { groups } = await this.#node.carillon.status();
+    return groups.find(({ spans }) => spans.length === 0)?.name ?? "main";
+  }
+}
+
+type Shared =
+  & Pick<Stages, "admission" | "quotas" | "policy" | "writes">
+  & Required<Pick<AccessOptions, "tokens" | "credentials">>;
+
+function backends(
+  node: AccessOptions,
+  { admission, quotas, policy, tokens, credentials, writes }: Shared,
+): Stages["backendOf"] {
+  const { carillon, nodeName, version, runtime = "", view, now, names, metrics = {}, health = {} } = node;
+  const { platform, cluster, events = new Events(platform.clock, nodeName) } = node;
+  const { audit = new AuditTrail({ platform, kv: null, nodeName }) } = node;
+  const telemetry = (): Telemetry => ({
+    ...{ nodeName, version, runtime, view, now, names, metrics, health },
+    invited: cluster?.invited ?? [],
+    admission: admission.stats(),
+    credentials: quotas.usage,
+    eventCounts: events.counts,
+  });
+  const data: Parameters<typeof callerBackends>[0] = {
+    ...carillon,
+    backup: backupFiles((options) => carillon.backup(options), () => clusterMs(now().wall, health)),
+    telemetry: () => Promise.resolve(telemetry()),
+  };
+  const sources = {
+    platform,
+    carillon,
+    view,
+    now,
+    health,
+    events,
+    metrics,
+    tokens,
+    credentials,
+    audit,
+    writes,
+    ...cluster && { cluster },
+  };
+  return callerBackends(data, sources, policy);
+}

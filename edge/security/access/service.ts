@@ -1,0 +1,39 @@
+/** The one interface that protocol adapters call. Every method is authorized and admitted before it runs. */
+import type { Carillon, Kv, Log, Txn, Version } from "../../../services/api.ts";
+import type { BackupOptions } from "../../../services/backup/backup.ts";
+import type { Services } from "../../../services/services.ts";
+import type { AdminService } from "../../admin/api.ts";
+import type { Telemetry } from "./telemetry.ts";
+
+/** Streams start when they are created: iterate them to the end, or call `return()`. */
+export interface Service extends ServiceCalls {
+  readonly kv: Kv;
+  /** A log, and its consumers. */
+  log(name: string): Log;
+  /** `stepsMax` raises the limit of checks and of operations, up to 32 767. */
+  txn(stepsMax?: number): Txn;
+  readonly admin: AdminService;
+}
+
+/** The methods that belong to no sub-interface. */
+export interface ServiceCalls
+  extends
+    Pick<Carillon, "logs" | "append" | "multicast" | "deliveries" | "status">,
+    Pick<Services, "commands" | "linearizablePosition"> {
+  backup(options?: BackupOptions): Promise<BackupFile>;
+  /** This node's figures, for metrics. */
+  telemetry(): Promise<Telemetry>;
+}
+
+export interface BackupFile {
+  readonly position: Version;
+  /** True if groups without a quorum were omitted. */
+  readonly isPartial: boolean;
+  /** The bytes of the file. May be called once. */
+  chunks(): AsyncIterable<Uint8Array>;
+  /** Releases the snapshot. Needed only if `chunks` is not iterated. */
+  close(): void;
+}
+
+/** What runs a call once it has passed the boundary. */
+export type Backend = Omit<Service, "txn"> & Pick<Services, "commit">;

@@ -1,0 +1,311 @@
+/**
+ * Transfers checkpoints and data files between nodes. A node that needs a checkpoint queries all nodes with the
+ * same replica. The log is trimmed only as far as a majority has durable checkpoints, so the newest checkpoint in
+ * any majority is recent enough, unless nodes were unreachable in the meantime. If the best offer is too old, the
+ * node queries again. Files are fetched in concurrent, rate-limited pieces from every peer that has the same file.
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import type { NodeId } from "../../../core/ids.ts";
+import type { Offer } from "../../../core/message.ts";
+import { comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
+import { majority } from "../../../core/quorum.ts";
+import { type Copy, salvage } from "../data/salvage.ts";
+import { blockHeaderBytes, contentBytes, type Head } from "./blocks.ts";
+import type { CheckpointMessage } from "./checkpointing.ts";
+import {
+  anyPosition,
+  doneSuffix,
+  FileProvider,
+  type FileProviderOptions,
+  formatSuffix,
+  peekSuffix,
+  pieceBytes,
+} from "./provider.ts";
+import { type Files, PartialFile } from "../data/partial_file.ts";
+import { type Found, Puller, type PullerOptions } from "./puller.ts";
+
+/** Number of damaged peer files that are remembered. The set is cleared when it is full. */
+const distrustedMax = 64;
+export interface ExchangeOptions extends FileProviderOptions, PullerOptions {
+  readonly self: NodeId;
+  readonly files: Files;
+}
+
+export class Exchange {
+  readonly #options: ExchangeOptions;
+  readonly #provider: FileProvider;
+  readonly #puller: Puller;
+  /** Data files that are being fetched. */
+  readonly #fetching = new Map<string, Promise<boolean>>();
+  readonly #distrusted = new Set<string>();
+  /** Checkpoints that were damaged when assembled from several nodes. */
+  readonly #mixed = new Set<string>();
+  #closed = false;
+
+  constructor(options: ExchangeOptions) {
+    this.#options = options;
+    this.#provider = new FileProvider(options);
+    this.#puller = new Puller(options);
+  }
+
+  /** Bytes sent to peers. */
+  get served(): number {
+    return this.#provider.served;
+  }
+
+  onMessage(from: NodeId, message: CheckpointMessage): void {
+    if (this.#closed) return;
+    switch (message.kind) {
+      case "seek":
+        return this.#provider.onSeek(from, message);
+      case "pull":
+        void this.#provider.onPull(from, message);
+        return;
+      case "offer":
+      case "piece":
+        this.#puller.onReply(from, message);
+    }
+  }
+
+  /** Resolves when all writes to partial files have ended. */
+  async close(): Promise<void> {
+    this.#closed = true;
+    this.#provider.close();
+    await this.#puller.close();
+  }
+
+  /**
+   * Finds the newest checkpoint after `above` that the members offer. Returns null if there is none and fewer than
+   * a majority, including this node, responded.
+   */
+  async find(
+    replica: string,
+    members: readonly NodeId[],
+    above: Position,
+  ): Promise<{ readonly best: Found | null } | null> {
+    const isNewer = ({ bytes, position }: Offer): boolean =>
+      bytes > 0 && comparePositions(position, above) > 0;
+    const responses = await this.#offers(members, async (node) => {
+      const offer = await this.#puller.seek(node, replica + formatSuffix);
+      return offer?.bytes === 0 ? await this.#puller.seek(node, replica) : offer;
+    }, isNewer);
+    const offers = responses.filter(isNewer);
+    const trusted = offers.filter(({ node, position }) =>
+      !this.#distrusted.has(fileOf(node, replica, position))
+    );
+    const newest = await this.#furthestOf(trusted) ?? await this.#furthestOf(offers);
+    const best = newest !== null && this.#mixed.has(`${replica} ${formatPosition(newest.position)}`)
+      ? { ...newest, sources: newest.sources.slice(0, 1) }
+      : newest;
+    const enough = responses.length + 1 >= majority(members.length);
+    return best !== null || enough ? { best } : null;
+  }
+
+  /** Records that the fetched file was damaged. It is fetched from these nodes again only if no other is offered. */
+  distrust(replica: string, { position, sources }: Found): void {
+    // Equal states may have different data files, and therefore different checkpoints, each of which may be intact.
+    if (sources.length > 1) {
+      if (this.#mixed.size >= distrustedMax) this.#mixed.clear();
+      this.#mixed.add(`${replica} ${formatPosition(position)}`);
+      return;
+    }
+    if (this.#distrusted.size >= distrustedMax) this.#distrusted.clear();
+    for (const node of sources) this.#distrusted.add(fileOf(node, replica, position));
+  }
+
+  /**
+   * Fetches the whole file without verifying it. Returns null on a transient failure. The bytes received are kept
+   * for the next attempt, even across a restart.
+   */
+  async download(replica: string, found: Found): Promise<PartialFile | null> {
+    const part = await this.#options.store.receive(replica, found.position, found.bytes);
+    const whole = this.#puller.fill(part, found).catch(async (error) => {
+      await this.#options.store.discard(part);
+      throw error;
+    });
+    return await whole ? await part.finish() : null;
+  }
+
+  /**
+   * Fetches a data file from the members that have it. Returns false if nothing was recovered. A newer checkpoint
+   * may help then, because nodes delete files that their checkpoints no longer reference.
+   */
+  obtain(id: string, members: readonly NodeId[]): Promise<boolean> {
+    let fetching = this.#fetching.get(id);
+    if (fetching === undefined) {
+      fetching = this.#obtain(id, members).finally(() => this.#fetching.delete(id));
+      this.#fetching.set(id, fetching);
+    }
+    return fetching;
+  }
+
+  async #obtain(id: string, members: readonly NodeId[]): Promise<boolean> {
+    const name = `data-${id}`;
+    const offers = (await this.#offers(members, (node) => this.#puller.seek(node, name))).filter((
+      { bytes },
+    ) => bytes > 0);
+    // If the file assembled from all peers is damaged, one of them may still have an intact copy. Differing sizes
+    // mean that some copy is damaged.
+    const together = [...new Set(offers.map(({ bytes }) => bytes))].map((bytes) => ({
+      bytes,
+      from: offers.filter((offer) => offer.bytes === bytes).map(({ node }) => node),
+    }));
+    const alone = together.flatMap(({ bytes, from }) =>
+      from.length > 1 ? from.map((node) => ({ bytes, from: [node] })) : []
+    );
+    for (const { bytes, from } of [...together, ...alone]) {
+      const part = await PartialFile.create(this.#options.files, `${name}.part`);
+      try {
+        if (!await this.#puller.fill(part, { name, position: anyPosition, bytes, sources: from })) {
+          if (this.#closed) return false;
+          // One of the peers may have deleted the file since its offer.
+          await part.discard();
+          continue;
+        }
+        await part.finish();
+        await this.#options.data.adopt(part.name, id, bytes);
+        return true;
+      } catch (error) {
+        await part.discard();
+        if (!(error instanceof CarillonError) || error.code !== "corrupt") throw error;
+      }
+    }
+    return await this.#salvage(id, members);
+  }
+
+  /** No node has an intact copy, so this takes each item from a node on which it is intact. */
+  async #salvage(id: string, members: readonly NodeId[]): Promise<boolean> {
+    const { self, data, files } = this.#options;
+    if (this.#closed || members.every((node) => node === self)) return false;
+    const bytes = data.sizeOf(id);
+    const read = (offset: number, length: number) => data.bytesOf(id, offset, length).catch(() => null);
+    const own = bytes === 0 ? null : { bytes, read };
+    const others = await this.#copies(`data-${id}`, members);
+    if (own === null && others.length === 0) return false;
+    const items = (sum: number, size: number) => this.#copies(`item:${sum}:${size}`, members);
+    const part = await PartialFile.create(files, `data-${id}.part`);
+    try {
+      const lost = await salvage(data.tools, id, { own, others, items }, part);
+      if (lost === null || this.#closed) return await part.discard().then(() => false);
+      await part.finish();
+      await (lost === 0 ? data.adopt(part.name, id, part.bytes) : data.replace(part.name, id, part.bytes));
+      return true;
+    } catch (error) {
+      await part.discard();
+      throw error;
+    }
+  }
+
+  /** Returns each reachable member's copy. Waits for all of them, because any may have the only intact part. */
+  async #copies(name: string, members: readonly NodeId[]): Promise<Copy[]> {
+    const { self, node } = this.#options;
+    const copies = members.filter((peer) => peer !== self && node.isReachable(peer)).map(async (peer) => {
+      const bytes = (await this.#puller.seek(peer, name))?.bytes ?? 0;
+      const found = { name, position: anyPosition, bytes, sources: [peer] };
+      return { bytes, read: (offset: number, length: number) => this.#puller.piece(found, offset, length) };
+    });
+    return (await Promise.all(copies)).filter(({ bytes }) => bytes > 0);
+  }
+
+  /** Fetches only the head of the newest checkpoint that these nodes have. Returns null on failure. */
+  async head(replica: string, members: readonly NodeId[]): Promise<Head | null> {
+    const best = (await this.find(replica, members, start))?.best ?? null;
+    return best === null ? null : await this.#headOf(best);
+  }
+
+  /** Like `head`, but the peer pins neither the checkpoint's files nor the log after it. */
+  async peek(replica: string, members: readonly NodeId[]): Promise<Head | null> {
+    const offers = await this.#offers(
+      members,
+      (node) => this.#puller.seek(node, replica + formatSuffix + peekSuffix),
+    );
+    const best = newestOf(offers.filter(({ bytes }) => bytes > 0));
+    return best === null ? null : await this.#headOf({ ...best, sources: best.sources.slice(0, 1) });
+  }
+
+  /** Tells the members to release the data files that they pinned for this node. */
+  done(replica: string, members: readonly NodeId[]): void {
+    void this.#offers(members, (node) => this.#puller.seek(node, replica + formatSuffix + doneSuffix));
+  }
+
+  /**
+   * Returns the newest of these checkpoints. Entries without commands have no position of their own, so one of two
+   * checkpoints at the same position may lack trailing entries that have been trimmed. Only the heads show which.
+   */
+  async #furthestOf(offers: readonly (Offer & { readonly node: NodeId })[]): Promise<Found | null> {
+    const newest = newestOf(offers);
+    const level = offers.filter(({ replica, position }) =>
+      replica === newest?.name && comparePositions(position, newest.position) === 0
+    );
+    if (level.length < 2 || !newest!.name.endsWith(formatSuffix)) return newest;
+    const reaches = await Promise.all(level.map(async ({ node, bytes }) => {
+      const head = await this.#headOf({ ...newest!, bytes, sources: [node] }).catch(() => null);
+      return head === null
+        ? -1
+        : head.groups.reduce((sum, { snapshotMetadata }) => sum + snapshotMetadata.instance, 0);
+    }));
+    const furthest = Math.max(...reaches);
+    return newestOf(level.filter((_, index) => reaches[index] === furthest));
+  }
+
+  async #headOf(found: Found): Promise<Head | null> {
+    const header = await this.#puller.piece(found, 0, blockHeaderBytes);
+    if (header === null) return null;
+    const block = new Uint8Array(blockHeaderBytes + contentBytes(header));
+    block.set(header);
+    for (let at = blockHeaderBytes; at < block.byteLength;) {
+      const bytes = await this.#puller.piece(found, at, Math.min(pieceBytes, block.byteLength - at));
+      if (bytes === null) return null;
+      block.set(bytes, at);
+      at += bytes.byteLength;
+    }
+    return this.#options.store.headOf(block);
+  }
+
+  /**
+   * Collects the peers' offers. Once a majority has responded and one offer is useful, this waits only briefly for
+   * the rest, because nodes keep writing newer checkpoints and deleting those they offered. Until then it waits for
+   * all, because after a partition only the most distant nodes may have a newer one.
+   */
+  async #offers(
+    members: readonly NodeId[],
+    seek: (node: NodeId) => Promise<Offer | null>,
+    isUseful: (offer: Offer) => boolean = ({ bytes }) => bytes > 0,
+  ): Promise<(Offer & { readonly node: NodeId })[]> {
+    const { self, clock, limits } = this.#options;
+    const peers = members.filter((node) => node !== self);
+    const found: (Offer & { readonly node: NodeId })[] = [];
+    await new Promise<void>((resolve) => {
+      let waiting = peers.length;
+      if (waiting === 0) resolve();
+      for (const node of peers) {
+        void seek(node).then((offer) => {
+          if (offer !== null) found.push({ ...offer, node });
+          if (--waiting === 0) resolve();
+          else if (found.length + 1 >= majority(members.length) && found.some(isUseful)) {
+            clock.wakeAt(clock.now().mono + limits.answerMs / 40, resolve);
+          }
+        });
+      }
+    });
+    return [...found];
+  }
+}
+
+function newestOf(offers: readonly (Offer & { readonly node: NodeId })[]): Found | null {
+  let best: Found | null = null;
+  for (const { node, replica, position, bytes } of offers) {
+    const order = best === null ? 1 : comparePositions(position, best.position);
+    if (order > 0) best = { name: replica, position, bytes, sources: [node] };
+    // The same position implies the same state, and the same size almost always the same file. The checksums catch
+    // exceptions.
+    else if (order === 0 && bytes === best!.bytes && replica === best!.name) {
+      best = { ...best!, sources: [...best!.sources, node] };
+    }
+  }
+  return best;
+}
+
+function fileOf(node: NodeId, replica: string, position: Position): string {
+  return `${node} ${replica} ${formatPosition(position)}`;
+}

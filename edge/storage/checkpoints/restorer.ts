@@ -1,0 +1,420 @@
+/**
+ * Restores replicas from checkpoints, at startup and when the log that a replica needs next has been trimmed. It
+ * uses a local checkpoint unless a peer has a newer one.
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
+import { comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
+import { groupById, hasGroup, type Topology } from "../../../core/topology.ts";
+import type { ReplicaRestore, Table } from "../../../services/machines/checkpoint.ts";
+import type { Needed } from "../../../services/machines/store/snapshot.ts";
+import type { Replica } from "../../../services/replica/replica.ts";
+import type { DataStore } from "../data/store.ts";
+import type { Divergence, Quarantine } from "../integrity/quarantine.ts";
+import type { Clock } from "../../runtime.ts";
+import { describeSystemError } from "../../runtime/system_errors.ts";
+import type { Head } from "./blocks.ts";
+import type { Checkpointing } from "./checkpointing.ts";
+import type { Exchange } from "./exchange.ts";
+import { leastEnds, safeEnds, type TrackedReplica } from "./tracked.ts";
+import type { CheckpointLimits } from "./limits.ts";
+import type { Found } from "./puller.ts";
+import { type CheckpointStore, resumeOf, type Stored } from "./store.ts";
+
+export interface RestorerOptions {
+  readonly node: Checkpointing;
+  readonly topology: Topology;
+  readonly self: NodeId;
+  readonly clock: Clock;
+  readonly limits: CheckpointLimits;
+  readonly store: CheckpointStore;
+  readonly data: DataStore;
+  readonly exchange: Exchange;
+  readonly quarantine: Quarantine;
+  readonly tracked: readonly TrackedReplica[];
+  /** The node's current replicas. */
+  readonly replicas: readonly Replica[];
+  readonly log: (message: string) => void;
+}
+
+const progressMs: Millis = 1_000;
+const tablesPerBatch = 16;
+
+export class Restorer {
+  readonly #options: RestorerOptions;
+  /** Groups without a local replica whose decided position is being requested from peers. */
+  readonly #asking = new Set<GroupId>();
+  readonly #taking = new Set<Promise<unknown>>();
+  #started = false;
+  #closed = false;
+
+  constructor(options: RestorerOptions) {
+    this.#options = options;
+  }
+
+  /** Restores every replica from its newest readable checkpoint, before the replicas are started. */
+  async start(): Promise<void> {
+    const { store, data, tracked: all, node, log } = this.#options;
+    for (const tracked of all) {
+      const lacking = new Map<Stored, unknown>();
+      for (const stored of store.of(tracked.replica.name)) {
+        // It may have been invalidated while the directory or the previous checkpoint was being read.
+        if (tracked.isInvalid) {
+          await store.tryToForget(stored);
+          continue;
+        }
+        // It was being installed from a peer. The installation resumes once this node is running.
+        const isPartial = tracked.members.length > 1 && stored.files.some((id) => data.sizeOf(id) === 0);
+        if (tracked.head !== null) tracked.before ??= await store.head(stored).catch(() => null);
+        else if (!isPartial) {
+          await this.#restore(tracked, stored).catch((error) => lacking.set(stored, error));
+        }
+      }
+      for (const [stored, error] of tracked.isInvalid ? [] : lacking) {
+        if (tracked.head === null) throw error;
+        await store.dropDamaged(stored, error).catch(() =>
+          log(`Cannot use checkpoint "${stored.file}": ${describeSystemError(error)}`)
+        );
+      }
+    }
+    this.#resume();
+    node.submit({ kind: "checkpointed", groups: safeEnds(all) });
+    this.#started = true;
+  }
+
+  /** Resolves when no installation is in progress. */
+  async close(): Promise<void> {
+    this.#closed = true;
+    await Promise.allSettled(this.#taking);
+  }
+
+  /** `isInvalid`: this node's checkpoints have diverged from what the quorum decided. */
+  onBehind(group: GroupId, isInvalid: boolean): void {
+    const affected = this.#options.tracked.filter(({ replica }) => replica.groups.includes(group));
+    // Invalidate only once, because a peer's checkpoint may already be in transit and must not be deleted.
+    if (isInvalid) { for (const tracked of affected) if (!tracked.isInvalid) this.#invalidate(tracked); }
+    // The checkpoints are unknown before startup completes. The core repeats this event.
+    if (!this.#started) return;
+    for (const tracked of affected) this.take(tracked);
+    if (affected.length === 0) this.#takeSnapshotMetadata(group);
+  }
+
+  /**
+   * Handles a damaged data file that no peer has, perhaps because they compacted it. If a peer has a checkpoint,
+   * the replica waits until it can resume from one.
+   */
+  async renew(tracked: TrackedReplica): Promise<void> {
+    const { exchange, log } = this.#options;
+    const { replica, members } = tracked;
+    if (tracked.isDamaged || members.length === 1 || this.#closed) return;
+    tracked.isDamaged = true;
+    const found = await exchange.find(replica.name, members, start).catch(() => null);
+    if (found === null || found.best === null) {
+      tracked.isDamaged = false;
+      return;
+    }
+    log(`Replica "${replica.name}" is damaged, and will be restored from another node`);
+    replica.lose();
+  }
+
+  /** Obtains a checkpoint from which the replica can resume, retrying indefinitely. */
+  take(tracked: TrackedReplica): void {
+    if (tracked.busy || this.#isOver(tracked)) return;
+    tracked.busy = true;
+    const { clock, limits, log, node } = this.#options;
+    const { replica, members } = tracked;
+    const taking = this.#tryToTake(tracked);
+    this.#taking.add(taking);
+    void taking.finally(() => this.#taking.delete(taking)).catch((error) => {
+      log(
+        `Cannot install a checkpoint of replica "${replica.name}": ${describeSystemError(error)}; retrying`,
+      );
+      return false;
+    }).then((taken) => {
+      if (taken || this.#isOver(tracked)) tracked.busy = false;
+      else if (members.length === 1 && !node.mayBeWiped?.()) this.#crash(tracked);
+      else {
+        clock.wakeAt(clock.now().mono + limits.retryMs, () => {
+          tracked.busy = false;
+          if (replica.isLost) this.take(tracked);
+        });
+      }
+    });
+  }
+
+  #isOver(tracked: TrackedReplica): boolean {
+    return this.#closed || this.#isGivenUp(tracked);
+  }
+
+  /** The node may have dropped the replica in the meantime or be about to, and its group may have been removed. */
+  #isGivenUp(tracked: TrackedReplica): boolean {
+    const { replicas, self } = this.#options;
+    return !replicas.includes(tracked.replica) || !tracked.members.includes(self);
+  }
+
+  async #tryToTake(tracked: TrackedReplica): Promise<boolean> {
+    const { store, exchange } = this.#options;
+    const { replica, members } = tracked;
+    const divergence = this.#options.quarantine.of(replica);
+    if (divergence !== null) return await this.#repair(tracked, divergence);
+    const own = store.of(replica.name).find(({ position }) =>
+      comparePositions(position, replica.reached) > 0
+    );
+    // If only the state is damaged, a peer's checkpoint at the same position is enough.
+    const above = tracked.isDamaged ? justBefore(replica.reached) : replica.reached;
+    const found = await exchange.find(replica.name, members, above);
+    if (found === null) return false;
+    if (
+      own !== undefined &&
+      (found.best === null || comparePositions(own.position, found.best.position) >= 0) &&
+      await this.#restore(tracked, own)
+    ) return this.#onInstalled(tracked);
+    return found.best !== null && await this.#install(tracked, found.best, false);
+  }
+
+  /** Replaces a diverged state with a checkpoint of the majority, at or after the compared position. */
+  async #repair(tracked: TrackedReplica, { position, sources }: Divergence): Promise<boolean> {
+    const { exchange, quarantine, log } = this.#options;
+    const { replica, members } = tracked;
+    const left = sources.filter((node) => members.includes(node));
+    if (left.length === 0) {
+      log(
+        `Replica "${replica.name}" resumes with its own state: the nodes that it diverged from no longer have a replica`,
+      );
+      await quarantine.leave(replica, false);
+      return true;
+    }
+    const from = comparePositions(position, replica.reached) > 0 ? position : replica.reached;
+    const best = (await exchange.find(replica.name, left, justBefore(from)))?.best ?? null;
+    if (best === null || !await this.#install(tracked, best, true)) return false;
+    await quarantine.leave(replica, true);
+    return true;
+  }
+
+  /** `replacesOwn`: the local checkpoints have diverged. They are kept until now, in case the other nodes are lost. */
+  async #install(tracked: TrackedReplica, found: Found, replacesOwn: boolean): Promise<boolean> {
+    const { store, exchange, log } = this.#options;
+    const { replica } = tracked;
+    const part = await exchange.download(replica.name, found);
+    if (part === null || this.#isOver(tracked)) return false;
+    const head = await store.headOfFile(part.name);
+    // The peer has another group of this name: one of the two nodes has not learned of a removal.
+    if (resumeOf(head.groups, replica.home) === undefined) {
+      exchange.distrust(replica.name, found);
+      await store.discard(part);
+      return false;
+    }
+    if (replacesOwn) {
+      Object.assign(tracked, { head: null, before: null });
+      for (const own of store.of(replica.name)) await store.forget(own);
+    }
+    const stored = await store.adopt(part, head);
+    if (!await this.#restore(tracked, stored, false)) {
+      if (!store.of(replica.name).includes(stored)) exchange.distrust(replica.name, found);
+      return false;
+    }
+    tracked.installed++;
+    log(
+      `Replica "${replica.name}" resumes from a checkpoint of another node, at ${
+        formatPosition(stored.position)
+      }`,
+    );
+    return this.#onInstalled(tracked);
+  }
+
+  #onInstalled(tracked: TrackedReplica): boolean {
+    const { clock, node } = this.#options;
+    tracked.madeAt = clock.now().mono;
+    this.#options.exchange.done(tracked.replica.name, tracked.members);
+    node.submit({ kind: "checkpointed", groups: safeEnds(this.#options.tracked) });
+    return true;
+  }
+
+  /**
+   * Returns false if the replica cannot resume from this checkpoint. A damaged checkpoint is deleted. One that only
+   * lacks a data file is kept, because a peer or an operator may still have that file; on a standalone node, this
+   * case throws.
+   */
+  async #restore(tracked: TrackedReplica, stored: Stored, own = true): Promise<boolean> {
+    const { node, store, data, limits } = this.#options;
+    const { replica, invalidations } = tracked;
+    const release = data.hold(stored.files);
+    const progress = this.#progress(stored);
+    const read: { head: Head | null; restore: ReplicaRestore | null } = { head: null, restore: null };
+    let lacksFile = false;
+    let unpinState = (): void => {};
+    try {
+      await store.check(stored.file, (head) => {
+        if (head.replica !== replica.name) {
+          throw new CarillonError("corrupt", `Cannot read a checkpoint: it is for replica "${head.replica}"`);
+        }
+        if (comparePositions(head.position, replica.reached) < 0) return;
+        read.head = head;
+        const places = head.groups.map(({ group, snapshotMetadata }) => ({
+          group,
+          instance: snapshotMetadata.instance,
+        }));
+        read.restore = replica.restore(head.position, places);
+        unpinState = data.pinState(read.restore.files);
+      }, async (content) => {
+        read.restore?.add(content);
+        progress(content.byteLength);
+        // The contents of an old-format checkpoint are migrated to data files as fast as the disk allows.
+        while (data.unwrittenBytes > limits.unwrittenBytes && !this.#closed) await this.#pause();
+      });
+      if (read.restore === null) return false;
+      const { needed } = read.restore;
+      let next = this.#tables(tracked, needed, 0);
+      for (let at = 0; at < needed.length; at += tablesPerBatch) {
+        lacksFile = true;
+        const tables = await next;
+        lacksFile = false;
+        // Prefetch the next tables.
+        next = this.#tables(tracked, needed, at + tablesPerBatch);
+        for (const _ of read.restore.take(tables)) await this.#pause();
+      }
+      for (const _ of read.restore.takeOwn()) await this.#pause();
+      if (own && tracked.invalidations !== invalidations || this.#isGivenUp(tracked)) {
+        return false;
+      }
+      // Update the core first: everything in the checkpoint is decided, and the core's log must resume after it.
+      const { head, before } = tracked;
+      Object.assign(tracked, { head: read.head, before: head });
+      this.#resume();
+      const replaced = replica.files;
+      if (!read.restore.finish()) {
+        Object.assign(tracked, { head, before });
+        return false;
+      }
+      replaced.abandon();
+    } catch (error) {
+      if (this.#isOver(tracked)) return false;
+      if (lacksFile && tracked.members.length === 1) throw error;
+      if (lacksFile) this.#options.log(describeSystemError(error));
+      else await store.dropDamaged(stored, error);
+      return false;
+    } finally {
+      unpinState();
+      release();
+    }
+    const { bytes, bytesWritten } = node.journalStats();
+    Object.assign(tracked, {
+      fileBytes: stored.bytes,
+      bytesBefore: bytesWritten,
+      spanBytes: bytes,
+      filled: 0,
+    });
+    tracked.isStale = stored.isOld;
+    tracked.isDamaged = false;
+    if (!own) tracked.isInvalid = false;
+    return true;
+  }
+
+  /** Logs progress, because migrating an old-format checkpoint rewrites all of it and can take a while. */
+  #progress({ replica, bytes, isOld }: Stored): (read: number) => void {
+    const { clock, log } = this.#options;
+    let done = 0;
+    let logAt = clock.now().mono + progressMs;
+    return (read) => {
+      done += read;
+      if (!isOld || clock.now().mono < logAt) return;
+      logAt += progressMs;
+      log(
+        `Migrating the data of an older version for replica "${replica}": ${
+          Math.floor(done / bytes * 100)
+        } %`,
+      );
+    };
+  }
+
+  /** Reads the tables of the next few data files. Failures are ignored if the restore ends before it needs them. */
+  #tables(
+    tracked: TrackedReplica,
+    needed: readonly Needed[],
+    from: number,
+  ): Promise<ReadonlyMap<Needed, Table>> {
+    const some = needed.slice(from, from + tablesPerBatch);
+    const tables = Promise.all(some.map((one) => this.#table(tracked, one.id)));
+    const read = tables.then((all) => new Map(all.map((table, index) => [some[index]!, table])));
+    read.catch(() => {});
+    return read;
+  }
+
+  /** The table of a data file, which is fetched from other nodes if it is missing or damaged here. */
+  async #table({ members }: TrackedReplica, id: string): Promise<Table> {
+    const { data, exchange } = this.#options;
+    for (let tries = 0;; tries++) {
+      try {
+        return await data.table(id);
+      } catch (error) {
+        if (tries > 0 || !await exchange.obtain(id, members)) {
+          throw new CarillonError(
+            "corrupt",
+            `Cannot read a checkpoint: its data file "data-${id}" is missing or damaged, and no other node has it`,
+            {
+              cause: error,
+            },
+          );
+        }
+      }
+    }
+  }
+
+  #pause(): Promise<void> {
+    return new Promise((resolve) => this.#options.clock.soon(resolve));
+  }
+
+  /** Makes the core resume where the replicas do. */
+  #resume(): void {
+    const from = leastEnds(this.#options.tracked);
+    if (from.length > 0) this.#options.node.submit({ kind: "resume", from });
+  }
+
+  /** Deletes checkpoints from which neither this node nor a peer may resume. */
+  #invalidate(tracked: TrackedReplica): void {
+    const { store } = this.#options;
+    Object.assign(tracked, {
+      head: null,
+      before: null,
+      fileBytes: 0,
+      invalidations: tracked.invalidations + 1,
+      isInvalid: true,
+    });
+    for (const stored of store.of(tracked.replica.name)) void store.tryToForget(stored);
+  }
+
+  /**
+   * Fetches only the snapshot metadata of a group in which this node votes without a replica, and so has no state
+   * to restore.
+   */
+  #takeSnapshotMetadata(group: GroupId): void {
+    const { topology, node, exchange, log } = this.#options;
+    // The core repeats that it is behind, so make only one attempt at a time.
+    if (this.#closed || this.#asking.has(group) || !hasGroup(topology, group)) return;
+    this.#asking.add(group);
+    const { name, learners } = groupById(topology, group);
+    void exchange.head(name, learners).then((head) => {
+      const resume = head === null ? undefined : resumeOf(head.groups, group);
+      if (resume !== undefined && !this.#closed) node.submit({ kind: "resume", from: [resume] });
+    }).catch((error) =>
+      log(`Cannot determine how far group "${name}" is decided: ${describeSystemError(error)}; retrying`)
+    ).finally(() => this.#asking.delete(group));
+  }
+
+  #crash({ replica }: TrackedReplica): void {
+    this.#options.node.crash(
+      new CarillonError(
+        "corrupt",
+        `Cannot continue: the log that replica "${replica.name}" needs has been trimmed, and no checkpoint of it can be read`,
+      ),
+    );
+  }
+}
+
+/** The last position before this one. */
+function justBefore({ major, group, minor }: Position): Position {
+  if (minor > 0) return { major, group, minor: minor - 1 };
+  return group > 0
+    ? { major, group: group - 1, minor: 255 }
+    : { major: major - 1, group: 65_535, minor: 255 };
+}

@@ -1,0 +1,121 @@
+/**
+ * The local replicas that have diverged from the majority. They serve no requests, apply no commands and offer no
+ * checkpoints until the restorer has replaced their state. The file "diverged" preserves this across restarts.
+ */
+import type { GroupId, NodeId } from "../../../core/ids.ts";
+import { formatPosition, parsePosition, type Position } from "../../../core/position.ts";
+import type { Replica } from "../../../services/replica/replica.ts";
+import { checkedText, readCheckedText } from "../journal/checked_text.ts";
+import type { Crc32 } from "../journal/frame.ts";
+import type { Disk } from "../../runtime.ts";
+import { describeSystemError } from "../../runtime/system_errors.ts";
+
+export interface Divergence {
+  /** The position at which the states were compared. */
+  readonly position: Position;
+  /** The majority. */
+  readonly sources: readonly NodeId[];
+}
+
+export interface QuarantineOptions {
+  readonly disk: Disk | null;
+  readonly crc32: Crc32;
+  /** The node's current replicas. */
+  readonly replicas: readonly Replica[];
+  readonly log: (message: string) => void;
+}
+
+interface Saved {
+  readonly replica: string;
+  /** Distinguishes a later group of the same name. Optional in format 1. */
+  readonly home?: GroupId;
+  readonly position: string;
+  readonly sources: readonly NodeId[];
+}
+
+const file = "diverged";
+const version = 1;
+
+export class Quarantine {
+  /** Called when a replica has the state of the majority and serves again. */
+  onRepaired: (replica: Replica) => void = () => {};
+  readonly #options: QuarantineOptions;
+  readonly #held = new Map<Replica, Divergence & { readonly release: () => void }>();
+  #saving: Promise<void> = Promise.resolve();
+
+  constructor(options: QuarantineOptions) {
+    this.#options = options;
+  }
+
+  /** Call this before any checkpoint is opened. */
+  async open(): Promise<void> {
+    const { disk, crc32, replicas, log } = this.#options;
+    if (disk === null || !(await disk.list()).includes(file)) return;
+    const facts = readCheckedText(await disk.read(file, 0, await disk.size(file)), crc32);
+    const isReadable = facts?.["version"] === version;
+    if (!isReadable) {
+      log(`Cannot read the file "${file}"; the next state check will detect any divergence again`);
+    }
+    for (const { replica: name, home, position, sources } of isReadable ? facts["replicas"] as Saved[] : []) {
+      const replica = replicas.find((one) => one.name === name && (home === undefined || one.home === home));
+      if (replica !== undefined) this.#hold(replica, { position: parsePosition(position)!, sources });
+    }
+    await this.#save();
+  }
+
+  /** Resolves when pending writes have finished. */
+  close(): Promise<void> {
+    return this.#saving;
+  }
+
+  of(replica: Replica): Divergence | null {
+    return this.#held.get(replica) ?? null;
+  }
+
+  has(name: string): boolean {
+    return this.#options.replicas.some((replica) => replica.name === name && this.#held.has(replica));
+  }
+
+  enter(replica: Replica, divergence: Divergence): void {
+    if (this.#held.has(replica)) return;
+    this.#hold(replica, divergence);
+    void this.#save();
+  }
+
+  /** `isRepaired` is false if the replica resumes with its current state, or if the node has dropped it. */
+  async leave(replica: Replica, isRepaired: boolean): Promise<void> {
+    const held = this.#held.get(replica);
+    if (held === undefined) return;
+    this.#held.delete(replica);
+    replica.resume();
+    held.release();
+    if (isRepaired) this.onRepaired(replica);
+    await this.#save();
+  }
+
+  #hold(replica: Replica, divergence: Divergence): void {
+    const release = replica.withhold(
+      `replica ${replica.name} has diverged from the majority, and is being restored from it`,
+    );
+    this.#held.set(replica, { ...divergence, release });
+    replica.suspend();
+  }
+
+  /** A failure is only logged: after a restart, the first check finds the difference again. */
+  #save(): Promise<void> {
+    const { disk, crc32, log } = this.#options;
+    return this.#saving = this.#saving.then(async () => {
+      const replicas = Array.from(
+        this.#held,
+        ([{ name, home }, { position, sources }]): Saved => ({
+          replica: name,
+          home,
+          position: formatPosition(position),
+          sources,
+        }),
+      );
+      if (replicas.length > 0) await disk?.replace(file, checkedText({ version, replicas }, crc32));
+      else if ((await disk?.list())?.includes(file)) await disk!.remove(file);
+    }).catch((error) => log(`Cannot update the file "${file}": ${describeSystemError(error)}`));
+  }
+}

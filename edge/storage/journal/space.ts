@@ -1,0 +1,247 @@
+/**
+ * Creates files, and waits while the disk is full. Reserve files are deleted to make space for the next segment and
+ * for the store's files, so that commands which free space can still be ordered and applied while others are
+ * rejected. When space returns, the reserve is recreated first. If the reserve is not enough, writes block
+ * unacknowledged.
+ */
+import type { Millis } from "../../../core/ids.ts";
+import type { Clock, Disk } from "../../runtime.ts";
+import { isDiskFull } from "../../runtime/system_errors.ts";
+import { reuse, Spares } from "./spares.ts";
+
+export const reserveFile = "reserve";
+/** The store's part of the reserve is split into pieces, so that other programs cannot take what is not needed yet. */
+const piecePattern = /^reserve\.\d+$/;
+
+/** The reserve is created this long after startup, so that a short-lived node does not wait for it. */
+const reserveAfterMs: Millis = 1_000;
+const probeMs: Millis = 1_000;
+
+export interface SpaceOptions {
+  readonly disk: Disk;
+  readonly clock: Clock;
+  /** 0: no reserve. */
+  readonly reserveBytes: number;
+  /** Size of each file of the store's part. */
+  readonly pieceBytes: number;
+  readonly onSpace: (full: boolean) => void;
+  /** Called with any error other than a full disk, because waiting does not help then. */
+  readonly onFailure: (error: Error) => void;
+}
+
+export class Space {
+  /** The disk has no space for another file without using the reserve. */
+  full = false;
+  readonly #options: SpaceOptions;
+  readonly #spares: Spares;
+  #reserved = false;
+  /** The first attempt to create the reserve has not started yet. */
+  #isDelayed = false;
+  #pieces: string[] = [];
+  #wanted = 0;
+  /** Files are created one at a time, because concurrent attempts would compete for the space. */
+  #last: Promise<unknown> = Promise.resolve();
+  /** Segments are created in order, however long one of them waits, because recovery treats a gap as damage. */
+  #made: Promise<void> = Promise.resolve();
+  #isWaiting = false;
+  readonly #onWaiting: (() => void)[] = [];
+  #cancel: () => void = () => {};
+  #endPause: () => void = () => {};
+  #hasStoppedWaiting = false;
+  #closed = false;
+
+  constructor(options: SpaceOptions) {
+    this.#options = options;
+    this.#spares = new Spares(options.disk, options.clock, options.onFailure);
+  }
+
+  /** A file is waiting for space, and the reserve is exhausted. */
+  get isWaiting(): boolean {
+    return this.#isWaiting;
+  }
+
+  /** Only the journal's own part of the reserve is left. */
+  get isLastReserve(): boolean {
+    return this.#reserved && this.#pieces.length === 0;
+  }
+
+  /** Finds the reserve files in the directory. `isUsed`: the previous process may have left the disk full. */
+  async start(names: readonly string[], isUsed: boolean): Promise<void> {
+    const { disk, reserveBytes, pieceBytes } = this.#options;
+    this.#pieces = [];
+    for (const name of names.filter((name) => name === reserveFile || piecePattern.test(name))) {
+      // The process may have exited while creating the file.
+      if (await disk.size(name) < (name === reserveFile ? reserveBytes : pieceBytes)) await disk.remove(name);
+      else if (name === reserveFile) this.#reserved = true;
+      else this.#pieces.push(name);
+    }
+    this.#wanted = this.#pieces.length;
+    if (this.#reserved || reserveBytes === 0) return;
+    this.#isDelayed = true;
+    this.#probeAfter(isUsed ? 0 : reserveAfterMs);
+  }
+
+  /** Ends the delay after startup. The reserve is created before any file that is requested later. */
+  reserveNow(): void {
+    if (!this.#isDelayed) return;
+    this.#isDelayed = false;
+    this.#cancel();
+    this.#serialized(() => this.#probe()).catch(this.#options.onFailure);
+  }
+
+  /** Reserves this much additional space for the store, rounded down to whole pieces. */
+  reserve(bytes: number): void {
+    const wanted = Math.floor(bytes / this.#options.pieceBytes);
+    if (wanted === this.#wanted) return;
+    this.#wanted = wanted;
+    // Otherwise a probe is already scheduled.
+    if (this.#reserved && !this.full) this.#probeAfter(0);
+  }
+
+  /**
+   * Creates a zero-filled file, using the reserve if necessary. Waits for space, and rejects if `stopWaiting` is
+   * called.
+   */
+  make(file: string, bytes: number): Promise<void> {
+    return this.#inOrder(() => this.#make(file, bytes).finally(() => this.#isWaiting = false));
+  }
+
+  #inOrder(make: () => Promise<void>): Promise<void> {
+    const made = this.#made.then(make);
+    this.#made = made.catch(() => {});
+    return made;
+  }
+
+  async #make(file: string, bytes: number): Promise<void> {
+    for (;;) {
+      try {
+        return await this.#serialized(() => this.#preallocate(file, bytes));
+      } catch (error) {
+        if (!isDiskFull(error)) throw error;
+        if (await this.releaseReserve()) continue;
+        this.#isWaiting = true;
+        for (const notify of this.#onWaiting.splice(0)) notify();
+        if (!await this.#pause()) throw error;
+      }
+    }
+  }
+
+  /** Resolves when `made` does, or as soon as a file has to wait for space. */
+  unlessWaiting(made: Promise<void>): Promise<void> {
+    if (this.#isWaiting) return Promise.resolve();
+    return Promise.race([made, new Promise<void>((resolve) => this.#onWaiting.push(resolve))]);
+  }
+
+  /** Deletes one reserve file after a write found the disk full. Returns false if none is left. */
+  releaseReserve(): Promise<boolean> {
+    this.#setFull(true);
+    return this.#serialized(async () => {
+      // A concurrent probe may have cleared the flag.
+      this.#setFull(true);
+      this.#probeAfter(probeMs);
+      const file = this.#pieces.pop() ?? (this.#reserved ? reserveFile : null);
+      if (file === reserveFile) this.#reserved = false;
+      if (file !== null) await this.#options.disk.remove(file);
+      return file !== null;
+    });
+  }
+
+  /** Like `make`, for a standard-size segment. A recycled file holds old frames instead of zeros. */
+  makeOrReuse(file: string, bytes: number): Promise<void> {
+    const spare = this.#spares.take();
+    if (spare === null) return this.make(file, bytes);
+    return this.#inOrder(() => reuse(this.#options.disk, spare, file, bytes));
+  }
+
+  /** Releases a standard-size segment, which is kept as a spare or deleted. */
+  async recycle(file: string): Promise<void> {
+    if (this.full || this.#closed || !this.#spares.keep(file)) await this.#options.disk.remove(file);
+  }
+
+  /** Stops waiting for space. Files that do not fit now are not created. */
+  stopWaiting(): void {
+    this.#hasStoppedWaiting = true;
+    this.#endPause();
+  }
+
+  async close(): Promise<void> {
+    this.#closed = true;
+    this.stopWaiting();
+    this.#cancel();
+    await this.#made;
+    await this.#last;
+    await this.#spares.clear();
+  }
+
+  #serialized<T>(act: () => Promise<T>): Promise<T> {
+    const done = this.#last.then(act);
+    this.#last = done.catch(() => {});
+    return done;
+  }
+
+  /** Waits before the next attempt. Returns false after `stopWaiting`. */
+  #pause(): Promise<boolean> {
+    if (this.#hasStoppedWaiting) return Promise.resolve(false);
+    const { clock } = this.#options;
+    return new Promise((resolve) => {
+      const cancel = clock.wakeAt(clock.now().mono + probeMs, () => resolve(true));
+      this.#endPause = () => {
+        cancel();
+        resolve(true);
+      };
+    });
+  }
+
+  #setFull(full: boolean): void {
+    if (this.full === full) return;
+    this.full = full;
+    if (full) void this.#spares.clear();
+    this.#options.onSpace(full);
+  }
+
+  #probeAfter(ms: Millis): void {
+    const { clock, onFailure } = this.#options;
+    this.#cancel();
+    if (this.#closed) return;
+    this.#cancel = clock.wakeAt(clock.now().mono + ms, () => {
+      this.#serialized(() => this.#probe()).catch(onFailure);
+    });
+  }
+
+  /** Creates or deletes one reserve file, so that segments can be created between two steps. */
+  async #probe(): Promise<void> {
+    const { disk, reserveBytes, pieceBytes } = this.#options;
+    this.#isDelayed = false;
+    if (this.#closed || reserveBytes === 0) return;
+    if (this.#isWaiting) return this.#probeAfter(probeMs);
+    try {
+      if (this.#pieces.length > (this.#reserved ? this.#wanted : 0)) await disk.remove(this.#pieces.pop()!);
+      else if (!this.#reserved) {
+        await this.#preallocate(reserveFile, reserveBytes);
+        this.#reserved = true;
+      } else if (this.#pieces.length < this.#wanted) {
+        let number = 1;
+        while (this.#pieces.includes(`${reserveFile}.${number}`)) number++;
+        await this.#preallocate(`${reserveFile}.${number}`, pieceBytes);
+        this.#pieces.push(`${reserveFile}.${number}`);
+      }
+      if (this.#reserved && this.#pieces.length === this.#wanted) this.#setFull(false);
+      else this.#probeAfter(0);
+    } catch (error) {
+      if (!isDiskFull(error)) throw error;
+      this.#setFull(true);
+      this.#probeAfter(probeMs);
+    }
+  }
+
+  /** Creates the whole file or nothing, because a partial file would waste scarce space. */
+  async #preallocate(file: string, bytes: number): Promise<void> {
+    const { disk } = this.#options;
+    try {
+      await disk.preallocate(file, bytes);
+    } catch (error) {
+      if (isDiskFull(error) && (await disk.list()).includes(file)) await disk.remove(file);
+      throw error;
+    }
+  }
+}

@@ -1,0 +1,331 @@
+/**
+ * The superblock records the directory's owner, where recovery starts, and whether records may be missing. The file
+ * holds four identical copies, one per sector. An update writes two, syncs, writes the other two and syncs again.
+ * The newest state on which two copies agree wins. A damaged copy is therefore repaired, a stale copy is outvoted,
+ * and a power failure leaves either the old or the new state.
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import type { NodeId } from "../../../core/ids.ts";
+import type { Disk, DiskFile } from "../../runtime.ts";
+import { type Crc32, sectorBytes } from "./frame.ts";
+import { identityFile, readIdentity } from "./identity.ts";
+import {
+  clusterBytesMax,
+  decodeCopy,
+  encodeCopy,
+  format,
+  formatOf,
+  NewerFormat,
+  newestFormat,
+  type SuperblockState,
+} from "./superblock_codec.ts";
+import { shellWord } from "../../escape.ts";
+
+export const superblockFile = "superblock";
+const copies = [0, 1, 2, 3] as const;
+const identityBytesMax = 65_536;
+
+export interface Wanted {
+  readonly cluster: string;
+  readonly node: NodeId;
+  /** Other nodes hold the same records, so an empty directory may have been wiped. */
+  readonly replicated: boolean;
+}
+
+export interface Tools {
+  readonly disk: Disk;
+  readonly crc32: Crc32;
+  /** 32 random bits. */
+  readonly entropy: () => number;
+}
+
+export class Superblock {
+  state: SuperblockState;
+  /** The directory is new: it had no superblock. */
+  readonly fresh: boolean;
+  readonly #tools: Pick<Tools, "disk" | "crc32">;
+  /** The copies that were unreadable when the superblock was read. */
+  readonly damagedCopies: readonly number[];
+  /** The format found on disk. Updates write the current format. */
+  readonly format: number;
+  /** The copies that match `state`. An update overwrites these last. */
+  #good: ReadonlySet<number>;
+  #last: Promise<void> = Promise.resolve();
+
+  constructor(
+    tools: Pick<Tools, "disk" | "crc32">,
+    state: SuperblockState,
+    good: ReadonlySet<number>,
+    fresh: boolean,
+    damagedCopies: readonly number[] = [],
+    found = format,
+  ) {
+    this.#tools = tools;
+    this.damagedCopies = damagedCopies;
+    this.format = found;
+    this.state = state;
+    this.#good = good;
+    this.fresh = fresh;
+  }
+
+  /** Updates become durable in call order. After a failure, no further update is attempted. */
+  update(change: (state: SuperblockState) => Partial<SuperblockState>): Promise<void> {
+    return this.#last = this.#last.then(() =>
+      this.#write({ ...this.state, ...change(this.state), version: this.state.version + 1 })
+    );
+  }
+
+  /** Rewrites all four copies if any is damaged, stale or in an old format. */
+  async repair(): Promise<void> {
+    if (this.#good.size < copies.length || this.format < format) await this.update(() => ({}));
+  }
+
+  async flush(): Promise<void> {
+    await this.#last.catch(() => {});
+  }
+
+  async #write(state: SuperblockState): Promise<void> {
+    const { disk, crc32 } = this.#tools;
+    const file = await disk.open(superblockFile);
+    try {
+      // Overwrite damaged and stale copies first, so that two intact copies agree at all times.
+      const order = copies.toSorted((a, b) => Number(this.#good.has(a)) - Number(this.#good.has(b)));
+      for (const pair of [order.slice(0, 2), order.slice(2)]) {
+        await Promise.all(
+          pair.map((copy) => writeAll(file, copy * sectorBytes, encodeCopy(state, copy, crc32))),
+        );
+        await syncAll(file);
+      }
+      this.state = state;
+      this.#good = new Set(copies);
+    } finally {
+      await file.close();
+    }
+  }
+}
+
+/**
+ * Reads or creates the superblock. Throws CarillonError `config` if the directory belongs to another node or
+ * cluster or is a copy, and `corrupt` if the superblock is unreadable.
+ */
+export async function openSuperblock(
+  tools: Tools,
+  wanted: Wanted,
+  names: readonly string[],
+): Promise<Superblock> {
+  const superblock = await find(tools, names) ?? await create(tools, wanted, names);
+  const { state } = superblock;
+  for (const key of ["cluster", "node"] as const) {
+    if (state[key] === wanted[key]) continue;
+    const reason = `it belongs to ${key} ${JSON.stringify(state[key])}, not ${JSON.stringify(wanted[key])}`;
+    throw new CarillonError("config", `Cannot use "${tools.disk.root}": ${reason}`);
+  }
+  const place = await tools.disk.place(superblockFile);
+  if (state.place === "") await superblock.update(() => ({ place }));
+  else if (state.place !== place) throw copied(tools.disk);
+  else await superblock.repair();
+  return superblock;
+}
+
+/**
+ * Allows a node to start on a copied or restored directory. The copy may lack records that the node acknowledged,
+ * so the node rejoins. That is unnecessary if the directory was `moved`: copied after the original had stopped for
+ * good.
+ */
+export async function adoptDirectory(
+  tools: Tools,
+  names: readonly string[],
+  moved = false,
+): Promise<SuperblockState> {
+  const superblock = await find(tools, names);
+  if (superblock === null) {
+    throw new CarillonError("not-found", `Cannot find a journal in "${tools.disk.root}"`);
+  }
+  const place = await tools.disk.place(superblockFile);
+  await superblock.update((state) => ({
+    place,
+    directory: tools.entropy(),
+    ...(moved ? {} : { incarnation: state.incarnation + 1, rejoining: true }),
+  }));
+  return superblock.state;
+}
+
+/**
+ * Reads the superblock without checking its owner. Returns null if the directory holds no journal. Throws
+ * CarillonError `corrupt` or `config`.
+ */
+export async function find(tools: Tools, names: readonly string[]): Promise<Superblock | null> {
+  if (names.includes(superblockFile)) {
+    const found = await read(tools);
+    await sync(tools.disk);
+    if (names.includes(identityFile)) await tools.disk.remove(identityFile);
+    return found;
+  }
+  if (names.includes(identityFile)) return await upgrade(tools);
+  const left = names.find((name) => /^(journal|damaged|checkpoint)-/.test(name));
+  if (left === undefined) return null;
+  throw new CarillonError(
+    "corrupt",
+    `Cannot use "${tools.disk.root}": it has "${left}" and no "${superblockFile}" file`,
+  );
+}
+
+export async function read({ disk, crc32 }: Pick<Tools, "disk" | "crc32">): Promise<Superblock> {
+  const states = new Map<number, { readonly state: SuperblockState; readonly good: Set<number> }[]>();
+  const bytes = await disk.read(superblockFile, 0, copies.length * sectorBytes);
+  const damagedCopies: number[] = [];
+  let newer: number | null = null;
+  for (const copy of copies) {
+    try {
+      const state = decodeCopy(bytes.subarray(copy * sectorBytes, (copy + 1) * sectorBytes), copy, crc32);
+      if (state === null) {
+        damagedCopies.push(copy);
+        continue;
+      }
+      const same = states.get(state.version) ?? [];
+      states.set(state.version, same);
+      const agreeing = same.find((other) => JSON.stringify(other.state) === JSON.stringify(state));
+      if (agreeing === undefined) same.push({ state, good: new Set([copy]) });
+      else agreeing.good.add(copy);
+    } catch (error) {
+      if (!(error instanceof NewerFormat)) throw error;
+      newer = error.format;
+    }
+  }
+  const versions = [...states.keys()].sort((a, b) => b - a);
+  for (const version of versions) {
+    const agreed = states.get(version)!.find(({ good }) => good.size >= 2);
+    if (agreed !== undefined) {
+      const [copy] = agreed.good;
+      const found = formatOf(bytes.subarray(copy! * sectorBytes));
+      return new Superblock({ disk, crc32 }, agreed.state, agreed.good, false, damagedCopies, found);
+    }
+  }
+  if (newer !== null) {
+    throw new CarillonError(
+      "config",
+      `Cannot use "${disk.root}": its format is ${newer}, and this version reads formats 1 to ${newestFormat}`,
+    );
+  }
+  throw new CarillonError(
+    "corrupt",
+    `Cannot use "${disk.root}": its "${superblockFile}" file is damaged: no two of its four copies agree`,
+    {
+      facts: { file: superblockFile },
+    },
+  );
+}
+
+/**
+ * Syncs the superblock. A killed process may have left it only in the page cache, where a power failure would lose
+ * it.
+ */
+async function sync(disk: Disk): Promise<void> {
+  const file = await disk.open(superblockFile);
+  try {
+    await syncAll(file);
+  } finally {
+    await file.close();
+  }
+}
+
+/**
+ * Returns the superblock's contents, format and damaged copies without modifying it. A stale copy is not damaged,
+ * because a crash during an update leaves some.
+ */
+export async function peek(
+  tools: Pick<Tools, "disk" | "crc32">,
+  names: readonly string[],
+): Promise<
+  { readonly state: SuperblockState; readonly format: number; readonly damagedCopies: readonly number[] }
+> {
+  const { disk, crc32 } = tools;
+  if (names.includes(superblockFile)) {
+    const { state, damagedCopies, format } = await read(tools);
+    return { state, format, damagedCopies };
+  }
+  if (!names.includes(identityFile)) {
+    throw new CarillonError("not-found", `Cannot find a journal in "${disk.root}"`);
+  }
+  const { cluster, node, seed } = readIdentity(
+    await disk.read(identityFile, 0, identityBytesMax),
+    disk.root,
+    crc32,
+  );
+  return { state: newState(cluster, node, seed, 0), format: 1, damagedCopies: [] };
+}
+
+/** Creates the superblock of a format 1 directory. Its segments are unchanged. */
+async function upgrade(tools: Tools): Promise<Superblock> {
+  const { disk, crc32, entropy } = tools;
+  const { cluster, node, seed } = readIdentity(
+    await disk.read(identityFile, 0, identityBytesMax),
+    disk.root,
+    crc32,
+  );
+  const superblock = await write(tools, newState(cluster, node, seed, entropy()), false);
+  await disk.remove(identityFile);
+  return superblock;
+}
+
+async function create(
+  tools: Tools,
+  { cluster, node, replicated }: Wanted,
+  names: readonly string[],
+): Promise<Superblock> {
+  // A previous process may have exited while creating the superblock.
+  const half = `${superblockFile}.tmp`;
+  if (names.includes(half)) await tools.disk.remove(half);
+  const state = newState(cluster, node, tools.entropy(), tools.entropy());
+  return await write(tools, { ...state, rejoining: replicated }, true);
+}
+
+function newState(cluster: string, node: NodeId, seed: number, directory: number): SuperblockState {
+  return {
+    version: 1,
+    cluster,
+    node,
+    seed,
+    directory,
+    place: "",
+    incarnation: 1,
+    rejoining: false,
+    base: 1,
+    behind: { sequence: 0, crc: seed },
+    reached: 0,
+    retained: [],
+    aside: null,
+  };
+}
+
+async function write(tools: Tools, state: SuperblockState, fresh: boolean): Promise<Superblock> {
+  const { disk, crc32 } = tools;
+  if (new TextEncoder().encode(state.cluster).byteLength > clusterBytesMax) {
+    throw new CarillonError(
+      "config",
+      `Cannot use "${disk.root}": the cluster's name is longer than ${clusterBytesMax} bytes`,
+    );
+  }
+  const bytes = new Uint8Array(copies.length * sectorBytes);
+  for (const copy of copies) bytes.set(encodeCopy(state, copy, crc32), copy * sectorBytes);
+  await disk.replace(superblockFile, bytes);
+  return new Superblock(tools, state, new Set(copies), fresh);
+}
+
+function copied({ root }: Disk): CarillonError {
+  return new CarillonError(
+    "config",
+    `Cannot use "${root}": it was copied or restored to this place, and the node it belongs to may still run elsewhere; ` +
+      `if the original will never start again, run: carillon journal adopt ${shellWord(root)}`,
+  );
+}
+
+export function writeAll(file: DiskFile, offset: number, bytes: Uint8Array): Promise<void> {
+  return new Promise((resolve, reject) =>
+    file.write(offset, bytes, (error) => error ? reject(error) : resolve())
+  );
+}
+
+export function syncAll(file: DiskFile): Promise<void> {
+  return new Promise((resolve, reject) => file.sync((error) => error ? reject(error) : resolve()));
+}

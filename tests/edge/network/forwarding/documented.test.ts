@@ -1,0 +1,25 @@
+/** The names of peer calls are part of the protocol between nodes, so docs/wire-format.md lists them all. */
+import { expect, test } from "bun:test";
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+
+const root = join(import.meta.dir, "../../../..");
+
+test("the table of peer calls has every call and stream, and no other", () => {
+  const defined = readdirSync(join(root, "services"), { recursive: true, encoding: "utf8" })
+    .filter((file) => file.endsWith(".ts"))
+    .flatMap((file) => [
+      ...readFileSync(join(root, "services", file), "utf8").matchAll(
+        /(?:peer|write)(Call|Stream)\(\s*"(.+?)"/g,
+      ),
+    ])
+    .map(([, kind, name]) => `${kind!.toLowerCase()} ${name}`);
+  const rows = readFileSync(join(root, "docs/wire-format.md"), "utf8").matchAll(
+    /^\| (`.+`) \| (call|stream) \|/gm,
+  );
+  const listed = [...rows].flatMap(([, names, kind]) =>
+    names!.split(" ").map((name) => `${kind} ${name.slice(1, -1)}`)
+  );
+  expect(defined).toContain("call method");
+  expect(listed.sort()).toEqual(defined.sort());
+});

@@ -1,0 +1,101 @@
+/** /openapi.json is a valid document, and the bodies of responses match its schemas. */
+import { registerSchema, type SchemaObject, validate } from "@hyperjump/json-schema/openapi-3-1";
+import { expect, test } from "bun:test";
+import { examples } from "../../../../edge/protocols/http/api/examples.ts";
+import { mediaTypeOf } from "../../../../edge/protocols/http/negotiate.ts";
+import { startNodes, type TestNode, udpLink } from "./nodes.ts";
+import { described, requestFor } from "./requests.ts";
+
+const json = (text: string): unknown => JSON.parse(text);
+
+async function textOf({ request }: TestNode, path: string, init?: RequestInit): Promise<string> {
+  return await (await request(path, init)).text();
+}
+
+test("it is an OpenAPI document", async () => {
+  await using cluster = await startNodes({ nodes: [{ name: "n1" }] });
+  const document = json(await textOf(cluster.nodes[0]!, "/openapi.json")) as object;
+  const output = await validate("https://spec.openapis.org/oas/3.1/schema-base", document as never, "BASIC");
+  expect(output).toEqual({ valid: true });
+});
+
+/** The schema without room for fields that it does not name. */
+function closed(schema: unknown): unknown {
+  if (Array.isArray(schema)) return schema.map(closed);
+  if (typeof schema !== "object" || schema === null) return schema;
+  const parts = Object.fromEntries(Object.entries(schema).map(([name, part]) => [name, closed(part)]));
+  return "properties" in schema ? { additionalProperties: false, ...parts } : parts;
+}
+
+test("responses have the fields that the schemas name, and no others", async () => {
+  await using cluster = await startNodes(
+    { nodes: [{ name: "n1", link: "n1:4101" }, { name: "n2" }] },
+    () => ({
+      metrics: {
+        links: () => [udpLink],
+        linkCounts: () => ({ handshakes: 1, handshakesRefused: 0, datagramsIgnored: 0 }),
+      },
+    }),
+  );
+  const node = cluster.nodes[0]!;
+  const { kv, log, append, multicast } = node.services;
+  await kv.put(Uint8Array.of(0xff), Uint8Array.of(0xff));
+  await kv.put("user/ada", "hello");
+  await kv.delete(Uint8Array.of(0xff));
+  await log("audit").create();
+  await append(["audit"], ["one", "two"]);
+  await log("audit").trim(0);
+  const consumer = log("audit").consumer("mailer");
+  await consumer.settle({ done: [(await consumer.take()).jobs[0]!.id] });
+  await multicast(["main"], "hello");
+  const { components } = json(await textOf(node, "/openapi.json")) as { components: unknown };
+  const schemas = "http://localhost/schemas";
+  registerSchema({
+    $schema: "https://json-schema.org/draft/2020-12/schema",
+    components: closed(components) as SchemaObject,
+  }, schemas);
+
+  /** Compares each JSON value with the schema. */
+  const check = async (schema: string, where: string, values: readonly unknown[]): Promise<void> => {
+    expect(values.length, where).toBeGreaterThan(0);
+    for (const value of values) {
+      const output = await validate(`${schemas}#/components/schemas/${schema}`, value as never, "BASIC");
+      expect([where, value, output]).toEqual([where, value, { valid: true }]);
+    }
+  };
+  /** How many items each endless stream has by now. */
+  const lengths: Readonly<Record<string, string>> = {
+    watchEntries: "1",
+    followMessages: "1",
+    followOrder: "7",
+  };
+  for (const what of described) {
+    const { id, answers } = what.operation;
+    for (const { body = {} } of Object.values(answers)) {
+      // Without a range, this deletes one entry and returns no body.
+      const range = id === "deleteEntries" ? { query: { prefix: "none" } } : {};
+      if (body.json) await check(body.json, id, [json(await textOf(node, ...requestFor(what, range)))]);
+      if (!body.ndjson) continue;
+      const query = {
+        ...(id in lengths ? { limit: lengths[id]! } : {}),
+        ...(id.startsWith("follow") ? { after: "start" } : {}),
+      };
+      const accept = { accept: mediaTypeOf("ndjson") };
+      const text = await textOf(node, ...requestFor(what, { query, headers: accept }));
+      await check(body.ndjson, id, text.split("\n").filter((line) => line !== "").map(json));
+    }
+  }
+  for (const [schema, example] of Object.entries(examples)) await check(schema, "the example", [example]);
+  await check("Ready", "verbose", [json(await textOf(node, "/readyz?verbose"))]);
+  await check("Problem", "an error", [
+    json(await textOf(node, "/v1/kv/none")),
+    json(await textOf(node, "/nowhere")),
+  ]);
+});
+
+test("every kind of response has an example", () => {
+  const bodies = described.flatMap(({ operation }) => Object.values(operation.answers)).flatMap((
+    { body = {} },
+  ) => Object.values(body));
+  expect(bodies.filter((name) => name !== null && name !== "Document" && !(name in examples))).toEqual([]);
+});

@@ -1,0 +1,117 @@
+/** Makes requests from the description of the API: one that works for each operation, and variations of it. */
+import type { Operation } from "../../../../edge/protocols/http/api/operation.ts";
+import { operations } from "../../../../edge/protocols/http/api/operations.ts";
+import { paths } from "../../../../edge/protocols/http/api/parameters.ts";
+
+export interface Described {
+  readonly operation: Operation;
+  readonly method: string;
+  readonly path: string;
+}
+
+export const described: readonly Described[] = Object.entries(operations).map(([route, operation]) => {
+  const [method, path] = route.split(" ") as [string, string];
+  return { operation, method, path };
+});
+
+export const writes: readonly Described[] = described.filter(({ method }) => method !== "GET");
+
+export function called(...ids: readonly string[]): Described[] {
+  return described.filter(({ operation: { id } }) => ids.includes(id));
+}
+
+/** What a request has besides what its operation needs. */
+export interface Additions {
+  readonly path?: Readonly<Record<string, string>>;
+  readonly query?: Readonly<Record<string, string>>;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: BodyInit;
+}
+
+/** The bodies of operations that read JSON. All others take any text. */
+const bodies: Readonly<Record<string, string>> = {
+  createLog: "{}",
+  createToken: '{"name":"shop","grants":[{"kind":"keys","prefix":"shop/","rights":["write"]}]}',
+  importCredentials: '{"credentials":[]}',
+  trimLog: '{"before":0}',
+  putEntries: '{"key":"user/ada","text":"hello"}',
+  commitTransaction: '{"ops":[{"put":"user/ada","text":"hello"}]}',
+  runBatch: '{"calls":[{"put":"user/ada","text":"hello"}]}',
+  appendToLogs: '{"logs":["audit"],"records":[{"text":"a"}]}',
+  delayRecords: '{"delays":[{"offset":0,"untilMs":1769860800000}]}',
+  moveConsumer: '{"unfinished":[0]}',
+  // The record with this offset is finished, so it does not matter which job this was.
+  settleRecords: '{"done":["0-1-1"]}',
+};
+
+/** Nodes, groups and logs that are gone: to take them out once more is no error. */
+const gone: Readonly<Record<string, string>> = {
+  removeNode: "iad-4",
+  replaceNode: "gone",
+  removeGroup: "gone",
+  deleteLog: "old",
+};
+
+const wholes: Readonly<
+  Record<string, { readonly usual: Record<string, string>; readonly others: readonly string[] }>
+> = {
+  addEntry: { usual: { prefix: "jobs/" }, others: ["prefix64"] },
+  incrementEntry: { usual: { key: "hits/ada" }, others: ["key64"] },
+  renewEntry: { usual: { key: "user/ada" }, others: ["key64"] },
+  deleteEntries: {
+    usual: { key64: btoa("user/ada") },
+    others: ["key64", "prefix", "prefix64", "start", "start64", "end", "end64", "everything"],
+  },
+};
+
+export function requestFor(
+  { operation, method, path }: Described,
+  additions: Additions = {},
+): [string, RequestInit] {
+  const { id, query = {} } = operation;
+  const needed = Object.entries(query).filter(([, { required }]) => required).map(([name, { example }]) => [
+    name,
+    example,
+  ]);
+  // Streams end after their first item, and the body must not repeat the URL's parameters.
+  const ends = path === "/v1/watch" || path === "/v1/deliveries" || path === "/v1/order"
+    ? { limit: "1" }
+    : {};
+  // It needs one limit, whichever it is.
+  const limit = id === "retainLog" ? { "max-records": "1000000" } : {};
+  // Likewise, one of several parameters selects the keys.
+  const keys = wholes[id];
+  const isSpecified = keys === undefined ||
+    Object.keys(additions.query ?? {}).some((name) => keys.others.includes(name));
+  const search = new URLSearchParams({
+    ...Object.fromEntries(needed),
+    ...(isSpecified ? {} : keys.usual),
+    ...ends,
+    ...limit,
+    // Most test nodes have no root token.
+    ...id === "createToken" && { "dry-run": "" },
+    // The only region has no other to which its keys could move.
+    ...id === "removeRegion" && additions.query?.["to"] === undefined && { "keep-group": "" },
+    ...additions.query,
+  });
+  const filled = path.replace(
+    /\{(\w+)\}/g,
+    (_, name) => additions.path?.[name] ?? gone[id] ?? paths[name]!.example,
+  );
+  const repeated = search.has("before") || search.has("logs");
+  return [`${filled}${search.size === 0 ? "" : `?${search}`}`, {
+    method,
+    headers: {
+      ...(id === "putEntries" ? { "content-type": "application/x-ndjson" } : {}),
+      ...Object.fromEntries(
+        Object.entries(operation.headers ?? {}).filter(([, { required }]) => required)
+          .map(([name, { example }]) => [name, example]),
+      ),
+      ...additions.headers,
+    },
+    ...(operation.body === undefined
+      ? {}
+      : { body: additions.body ?? (repeated && id === "trimLog" ? "{}" : bodies[id] ?? "hello") }),
+    ...(additions.body instanceof ReadableStream ? { duplex: "half" } : {}),
+  }];
+}

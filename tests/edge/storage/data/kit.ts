@@ -1,0 +1,95 @@
+/** A replica with a KV machine and a log machine whose full data files go to a store in memory, without a node. */
+import { runtime } from "#runtime";
+import type { Delivery } from "../../../../core/effects.ts";
+import { packCommands } from "../../../../core/entry.ts";
+import { origin } from "../../../../core/ids.ts";
+import { parseTopology } from "../../../../core/topology.ts";
+import { memoryFiles } from "../../../../edge/storage/checkpoints/memory_files.ts";
+import type { Files } from "../../../../edge/storage/data/partial_file.ts";
+import { DataStore, type DataStoreOptions } from "../../../../edge/storage/data/store.ts";
+import { KvMachine } from "../../../../services/machines/kv/machine.ts";
+import { LogMachine } from "../../../../services/machines/log/machine.ts";
+import { stamp } from "../../../../services/machines/command.ts";
+import { Replica } from "../../../../services/replica/replica.ts";
+import { Requests } from "../../../../services/replica/requests.ts";
+import { DataFiles } from "../../../../services/machines/store/data_files.ts";
+import { IdleOrderer } from "../../../harness/idle_orderer.ts";
+
+export const pause = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
+export const all = { from: "", to: null, reverse: false, keysOnly: false, limit: Infinity, bytes: Infinity };
+export const hash = (key: Uint8Array, data: Uint8Array): Uint8Array =>
+  runtime.cryptography.hmacSha256(key, data);
+
+export function storeOn(files: Files = memoryFiles(), more: Partial<DataStoreOptions> = {}): DataStore {
+  return new DataStore({
+    files,
+    crc32: runtime.crc32,
+    hash,
+    cacheBytes: 0,
+    pause,
+    retry: pause,
+    repair: () => Promise.resolve(false),
+    onProgress: () => {},
+    log: () => {},
+    ...more,
+  });
+}
+
+export class Written {
+  readonly replica: Replica;
+  readonly kv: KvMachine;
+  readonly logs: LogMachine;
+  major = 0;
+  #deliver: (delivery: Delivery) => void = () => {};
+
+  constructor(store: DataStore, fileBytes = 4_000, historyBytes = 1) {
+    const files = new DataFiles({ fileBytes, checksum: runtime.crc32 });
+    files.storeIn(store);
+    this.kv = new KvMachine({ historyBytes }, files);
+    this.logs = new LogMachine(1, files);
+    const orderer = new IdleOrderer(1, parseTopology({ nodes: [{ name: "n1" }] }), origin(1, 1));
+    orderer.subscribe = ({ onDelivery }) => {
+      this.#deliver = onDelivery;
+      return { more() {}, close() {} };
+    };
+    this.replica = new Replica({
+      name: "main",
+      orderer,
+      requests: new Requests(() => () => {}, { timeoutMs: 1, timeoutMsMax: 1 }),
+      home: 1,
+      groups: [1],
+      machines: [this.kv, this.logs],
+      files,
+      keysMax: 1,
+    });
+    this.replica.start();
+  }
+
+  /** Applies a command of another node, so that no caller waits for a response. */
+  apply(service: number, command: Uint8Array): void {
+    const bytes = packCommands([stamp(command.slice(), service, 1)]);
+    const sequence = ++this.major;
+    this.#deliver({
+      subscription: 1,
+      group: 1,
+      entry: {
+        instance: sequence,
+        ballot: 1,
+        stamp: sequence,
+        count: 1,
+        slotBase: 0,
+        slots: 1,
+        kind: "batch",
+        batches: [{ origin: origin(2, 1), sequence, count: 1, bytes }],
+      },
+      from: 0,
+      to: 1,
+      repeated: null,
+    });
+  }
+
+  /** Names of the replica's full files. */
+  get ids(): string[] {
+    return this.replica.files.full.map(({ stored }) => stored?.id ?? "not written");
+  }
+}

@@ -1,0 +1,141 @@
+/** Recycled segments: their old contents never reappear, and hide no damage. */
+import { expect, spyOn, test } from "bun:test";
+import { runtime } from "#runtime";
+import { inspect } from "../../../../edge/storage/journal/inspect.ts";
+import { segmentName, segmentNumbers } from "../../../../edge/storage/journal/segments.ts";
+import { Space } from "../../../../edge/storage/journal/space.ts";
+import { spareMs } from "../../../../edge/storage/journal/spares.ts";
+import { FaultyDisk } from "../../../harness/faulty_disk.ts";
+import { accept, append, base, HandClock, open, rebase, settled } from "./kit.ts";
+
+const segmentBytes = 65_536;
+
+/** A journal that has filled and released some segments, and now writes to a recycled one. Its log ends at `last`. */
+async function busy(size = 2_000) {
+  const disk = new FaultyDisk();
+  const clock = new HandClock();
+  const opened = await open(disk, { segmentBytes, clock });
+  const { journal } = opened;
+  const made = spyOn(disk, "preallocate");
+  let last = 0;
+  const round = async (): Promise<void> => {
+    const until = journal.stats().bytesWritten + 2 * segmentBytes;
+    while (journal.stats().bytesWritten < until) await append(journal, accept(1, ++last, 1, size));
+    await rebase(journal, base(1, last));
+    journal.trim(1, last);
+    await settled();
+  };
+  for (let count = 0; count < 3; count++) await round();
+  made.mockClear();
+  for (let count = 0; count < 5; count++) await round();
+  const file = segmentName(journal.stats().oldestSegment);
+  return { ...opened, disk, clock, made, last, file };
+}
+
+const again = (disk: FaultyDisk) => open(disk, { segmentBytes, clock: new HandClock() });
+
+test("a busy journal makes no new files", async () => {
+  const { made } = await busy();
+  expect(made).not.toHaveBeenCalled();
+});
+
+test("spares are deleted when the journal is idle, when it is closed, and at startup", async () => {
+  const ends = {
+    rests: ({ clock, disk }) => clock.pass(spareMs).then(() => disk),
+    closed: ({ journal, disk }) => journal.close().then(() => disk),
+    started: async ({ disk }) => {
+      const next = disk.kill();
+      await again(next);
+      return next;
+    },
+  } satisfies Record<string, (running: Awaited<ReturnType<typeof busy>>) => Promise<FaultyDisk>>;
+  for (const [name, end] of Object.entries(ends)) {
+    const running = await busy();
+    const { oldestSegment } = running.journal.stats();
+    expect(segmentNumbers(await running.disk.list())[0]).toBeLessThan(oldestSegment);
+    expect([name, segmentNumbers(await (await end(running)).list())[0]]).toEqual([name, oldestSegment]);
+  }
+});
+
+test("spares are deleted when the disk is full, and none is kept while it is", async () => {
+  const disk = new FaultyDisk();
+  const clock = new HandClock();
+  const reserveBytes = 4 * segmentBytes;
+  const space = new Space({
+    disk,
+    clock,
+    reserveBytes,
+    pieceBytes: segmentBytes,
+    onSpace: () => {},
+    onFailure: expect.unreachable,
+  });
+  await space.start([], false);
+  for (const file of ["first", "second"]) await space.makeOrReuse(file, segmentBytes);
+  await space.recycle("first");
+  expect((await disk.list()).sort()).toEqual(["first", "second"]);
+  // The reserve is due before the spare expires, and finds no space.
+  disk.room = disk.used;
+  await clock.pass(spareMs / 2);
+  expect([space.full, await disk.list()]).toEqual([true, ["second"]]);
+  await space.recycle("second");
+  expect(await disk.list()).toEqual([]);
+});
+
+test("old frames are neither records nor a torn tail, even if no header of theirs is left", async () => {
+  for (const size of [2_000, 50_000]) {
+    const { journal, disk, last, file } = await busy(size);
+    await append(journal, accept(1, last + 1));
+    await journal.close();
+    expect(disk.bytes(file).subarray(16_384).some((byte) => byte !== 0)).toBe(true);
+    expect(await inspect(disk, runtime.crc32)).toMatchObject({ torn: null, damage: [] });
+    const { records, recovery } = await again(disk.kill());
+    expect(records).toEqual([base(1, last), accept(1, last + 1)]);
+    expect(recovery).toMatchObject({ torn: null, damage: [] });
+  }
+});
+
+test("a torn write among old frames is truncated, and reported with its own size", async () => {
+  const { journal, disk, last, file } = await busy();
+  await append(journal, accept(1, last + 1, 1, 6_000));
+  const next = disk.kill();
+  const intact = (await again(next.clone())).recovery;
+  expect(intact.torn).toBe(null);
+  next.flip(file, 8_192 + 5_000);
+  const { records, recovery } = await again(next);
+  expect(records).toEqual([base(1, last)]);
+  expect(recovery.torn?.bytes).toBeWithin(6_000, 6_200 + 4_096);
+});
+
+test("a durable write that the disk has lost is damage, although an old frame is in its place", async () => {
+  const { journal, disk, last, file } = await busy();
+  const before = disk.bytes(file).slice();
+  await append(journal, accept(1, last + 1));
+  await append(journal, accept(1, last + 2));
+  const next = disk.kill();
+  expect(before[8_192]).not.toBe(0);
+  next.bytes(file).set(before.subarray(8_192, 12_288), 8_192);
+  await expect(again(next)).rejects.toMatchObject({ code: "corrupt", facts: { file } });
+});
+
+test("a read that overlaps the recycling of its segment returns nothing of another group", async () => {
+  const disk = new FaultyDisk();
+  const { journal, damage } = await open(disk, { segmentBytes, clock: new HandClock() });
+  await append(journal, accept(1, 1));
+  const { promise: late, resolve: arrive } = Promise.withResolvers<void>();
+  spyOn(disk, "read").mockImplementationOnce(async (file, offset, length) => {
+    const bytes = disk.bytes(file);
+    await late;
+    return bytes.slice(offset, offset + length);
+  });
+  const first = disk.bytes(segmentName(1));
+  const read = journal.read(1, 1, 1, 1 << 20);
+  await rebase(journal, base(1, 1));
+  journal.trim(1, 1);
+  await settled();
+  // This one does not fit into the segment of the base, and so begins the next.
+  await append(journal, accept(2, 1, 2, segmentBytes - 4_096));
+  expect(disk.bytes(segmentName(3))).toBe(first);
+  arrive();
+  expect(await read).toEqual([]);
+  expect(damage).toEqual([]);
+});
