@@ -1,7 +1,7 @@
 /** An HTTP request with one of three outcomes, whatever happens. */
 export type Reply =
   | { readonly kind: "answer"; readonly status: number; readonly headers: Headers; readonly body: string }
-  /** Certainly not applied: the connection was refused, or the node reports so. */
+  /** Certainly not applied: a simulated connection was refused, or the node reports so. */
   | { readonly kind: "none"; readonly reason: string }
   /** Perhaps applied. */
   | { readonly kind: "unknown"; readonly reason: string };
@@ -22,8 +22,10 @@ export async function request(url: string, init: RequestInit = {}): Promise<Repl
       : "unknown";
     return { kind: outcome === "none" ? "none" : "unknown", reason: `${status} ${body}` };
   } catch (error) {
-    const { code = "" } = ((error as Error).cause ?? error) as { code?: string };
-    const reason = `${code} ${(error as Error).message}`;
-    return { kind: ["ConnectionRefused", "ECONNREFUSED"].includes(code) ? "none" : "unknown", reason };
+    const { code = "", cause, message } = error as Error & { code?: string; cause?: { code?: string } };
+    // Only the simulated `fetch` gives a cause. Bun's resends a PUT when a reused connection breaks, and then reports that
+    // the new one was refused.
+    const isRefused = cause?.code === "ECONNREFUSED";
+    return { kind: isRefused ? "none" : "unknown", reason: `${cause?.code ?? code} ${message}` };
   }
 }
