@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import type { Effects, Input } from "../../core/effects.ts";
 import { CoreNode } from "../../core/node.ts";
+import { groupById, hasRole } from "../../core/topology.ts";
 import type { GroupView } from "../../core/view.ts";
 import type { Host } from "../sim/host.ts";
 import { drawPlan } from "../sim/plan.ts";
@@ -27,7 +28,7 @@ class Rebuilt extends World {
       this.#compare(
         host,
         now,
-        host.view!.groups.find(({ group }) => group === now.group)!,
+        host.view!.groups.find(({ group }) => group === now.group),
       );
     }
     core.step({ kind: "wake" }, host.clock.now(this.queue.now));
@@ -43,7 +44,7 @@ class Rebuilt extends World {
     this.rebuilt++;
   }
 
-  #compare(host: Host, now: GroupView, live: GroupView): void {
+  #compare(host: Host, now: GroupView, live: GroupView | undefined): void {
     const kept = host.disk.state.group(now.group);
     expect([now.promised, now.logBallot, now.start, now.last]).toEqual([
       kept.promised,
@@ -56,6 +57,10 @@ class Rebuilt extends World {
     expect(now.suffix.slice(now.suffix.length - both)).toEqual(
       kept.entries.slice(kept.entries.length - both),
     );
+    // Until it starts, a restored node also hosts the groups in which it has no role.
+    if (live === undefined) {
+      return expect(hasRole(groupById(this.plan.topology, now.group), host.id)).toBe(false);
+    }
     expect(live.promised).toBeGreaterThanOrEqual(now.promised);
     expect(live.decided).toBeGreaterThanOrEqual(now.decided);
     // What both know decided is the same; what the node has in memory only is not on its
