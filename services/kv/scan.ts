@@ -106,6 +106,8 @@ async function readPage(
       // The current state includes later commands but lacks a parked one, which another group may already show.
       if (position !== replica.applied && options?.consistency !== "local") {
         if (comparePositions(machine.oldVersions.oldest, position) > 0) {
+          // The state before that command is gone, as after a checkpoint was loaded, so wait for the state after it.
+          await executed(context, replica, claim, replica.applied, options, what);
           return await scanGroup(context, group, scan, options);
         }
         const release = machine.oldVersions.hold(position);

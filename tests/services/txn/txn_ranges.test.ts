@@ -1,5 +1,5 @@
 /** Range checks, range deletions, generated keys and counts, compared with a model. */
-import { afterEach, expect, test } from "bun:test";
+import { afterEach, expect, spyOn, test } from "bun:test";
 import { Prng } from "../../../core/prng.ts";
 import { replaceTopology } from "../../../core/topology.ts";
 import type { Txn, TxnResult } from "../../../services/api.ts";
@@ -155,6 +155,36 @@ test("reads and checks wait for a parked range deletion", async () => {
   );
   expect([read.position > deletion.position, check.position > deletion.position]).toEqual([true, true]);
   expect([read, check]).toMatchObject([{ results: [{ entry: null }, { entry: null }] }, { ok: false }]);
+});
+
+test("a session scan waits for a parked write if its replica has no state from before it", async () => {
+  const all = cluster({ topology });
+  const { txn, kv, replicas } = all.services[0]!;
+  const replica = replicas.find(({ home }) => home === 1)!;
+  const { parking } = replica;
+  const take = parking.take.bind(parking);
+  // Keeps the decision from this node.
+  spyOn(parking, "take").mockImplementationOnce((command) => (all.orderers[0]!.pause(), take(command)));
+  const pending = txn().put("a", "").put("z", "").commit();
+  await all.timers.advance(20);
+  // A checkpoint holds the parked command, but no old versions.
+  const [snapshot, restore] = [replica.snapshot(), replica.restore(replica.applied)];
+  for (let bytes; (bytes = snapshot.next(200)) !== null;) restore.add(bytes);
+  for (const _ of restore.takeOwn());
+  restore.finish();
+  expect(parking.isEmpty).toBe(false);
+  const executedUpTo = parking.executedUpTo.bind(parking);
+  // A scan that repeats itself without waiting would never yield to the test's timeout.
+  let looks = 0;
+  spyOn(parking, "executedUpTo").mockImplementation((...args) => {
+    expect(++looks).toBeLessThan(1_000);
+    return executedUpTo(...args);
+  });
+  const scanned = kv.scan({ end: "m", consistency: "session" });
+  await all.timers.advance(20);
+  all.orderers[0]!.resume();
+  const [page] = await within(all, Promise.all([scanned, pending]));
+  expect(page.entries.map(({ key }) => key)).toEqual(["a"]);
 });
 
 test("a retry replays a transaction whose range it has changed", async () => {
