@@ -168,12 +168,15 @@ test("a scan of several groups sees what was written in a group that has just go
   await a.kv.put("g1", "old");
   await within(all, a.moveKeys({ ...journey(eu, asia) }, never));
   replaceTopology(topology, { ...topology, groups: after });
-  await within(all, a.kv.put("g1", "new"));
+  const { position } = await within(all, a.kv.put("g1", "new"));
   // A node that learns of the move only while it queries the progress of the old groups.
   replaceTopology(topology, { ...topology, groups: before });
-  const page = b.kv.scan();
+  // Only the linearizable scan is validated afterwards.
+  const pages = Promise.all([b.kv.scan(), b.kv.scan({ consistency: "session", after: position })]);
   replaceTopology(topology, { ...topology, groups: after });
-  expect((await within(all, page)).entries.map((entry) => entry.text())).toEqual(["new"]);
+  for (const { entries } of await within(all, pages)) {
+    expect(entries.map((entry) => entry.text())).toEqual(["new"]);
+  }
 });
 
 test("a local read of keys that a node has not got yet waits for them, and others do not", async () => {
