@@ -168,11 +168,11 @@ test("a scan of several groups sees what was written in a group that has just go
   await a.kv.put("g1", "old");
   await within(all, a.moveKeys({ ...journey(eu, asia) }, never));
   replaceTopology(topology, { ...topology, groups: after });
-  const { position } = await within(all, a.kv.put("g1", "new"));
+  await within(all, a.kv.put("g1", "new"));
   // A node that learns of the move only while it queries the progress of the old groups.
   replaceTopology(topology, { ...topology, groups: before });
   // Only the linearizable scan is validated afterwards.
-  const pages = Promise.all([b.kv.scan(), b.kv.scan({ consistency: "session", after: position })]);
+  const pages = Promise.all([b.kv.scan(), b.kv.scan({ consistency: "session" })]);
   replaceTopology(topology, { ...topology, groups: after });
   for (const { entries } of await within(all, pages)) {
     expect(entries.map((entry) => entry.text())).toEqual(["new"]);
