@@ -93,6 +93,7 @@ export const flag = {
   choice,
   choices,
   number: flagType("N", parseNumber),
+  numbers: flagType("N,…", listOf(parseNumber)),
   count: flagType("N", parseCount),
   counts: flagType("N,…", listOf(parseCount)),
   text: flagType("TEXT", String),
