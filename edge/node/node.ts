@@ -233,6 +233,7 @@ export class LocalNode implements LocalCarillon {
       services: this.#services,
       checkpoints: this.#checkpoints,
       agent: this.#agent,
+      access: () => this.#parts(),
     };
   }
 

@@ -15,6 +15,7 @@ import { LocalNode } from "./node.ts";
 import type { NodeOptions } from "./options.ts";
 import { distances, linkAddress, resolveOptions } from "./resolve.ts";
 import { nameOf } from "../health/status.ts";
+import type { AccessOptions } from "../security/access/access.ts";
 import type { ServedCertificate } from "../security/tls/served.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import type { Services } from "../../services/services.ts";
@@ -52,6 +53,8 @@ export interface Components {
   readonly services: Services;
   readonly checkpoints: Checkpoints;
   readonly agent: ClusterAgent;
+  /** What the service boundary gets of the node. */
+  readonly access: () => AccessOptions;
 }
 
 /** The only assembly of a node. Its time, randomness, disk and sockets are those of `runtime`. */

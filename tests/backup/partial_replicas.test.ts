@@ -1,37 +1,24 @@
 /** Clusters in which not every node replicates every group. */
 import { expect, test } from "bun:test";
-import type { TopologyInput } from "../../core/topology.ts";
+import { parseTopology, type TopologyInput } from "../../core/topology.ts";
 import { connect } from "../../edge/client.ts";
 import { readBackup } from "../../edge/storage/backup/content.ts";
 import { writeEntries } from "../../edge/storage/backup/write_entries.ts";
-import { startNodes, type TestCluster } from "../edge/protocols/http/nodes.ts";
-import { PeerNetwork } from "../harness/peer_network.ts";
+import { Cluster } from "../harness/cluster.ts";
 
 interface Served extends AsyncDisposable {
-  readonly cluster: TestCluster;
+  readonly cluster: Cluster;
   readonly urls: readonly string[];
 }
 
 async function serve(groups: NonNullable<TopologyInput["groups"]>): Promise<Served> {
   const names = ["n1", "n2", "n3"];
-  const servers = names.map((_, index) =>
-    Bun.serve({
-      port: 0,
-      hostname: "127.0.0.1",
-      idleTimeout: 0,
-      fetch: (request): Response | Promise<Response> => cluster.nodes[index]!.app.fetch(request),
-    })
-  );
-  const urls = servers.map(({ port }) => `http://127.0.0.1:${port}`);
-  const nodes = names.map((name, index) => ({ name, http: urls[index]! }));
-  const cluster = await startNodes({ nodes, groups }, undefined, new PeerNetwork());
+  const cluster = await Cluster.start(parseTopology({ nodes: names.map((name) => ({ name })), groups }));
+  await cluster.settled();
   return {
     cluster,
-    urls,
-    async [Symbol.asyncDispose]() {
-      for (const server of servers) await server.stop(true);
-      await cluster[Symbol.asyncDispose]();
-    },
+    urls: names.map((name) => cluster.url(name)),
+    [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose](),
   };
 }
 

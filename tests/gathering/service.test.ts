@@ -39,7 +39,7 @@ beforeAll(async () => {
           need.resource === "keys" && need.right === "read" && need.from >= "eu/",
       },
     }),
-    peers,
+    { peers },
   );
   await until("all are upgraded", () => cluster.nodes.every(({ services }) => services.commandLevel() >= 2));
 });
@@ -175,7 +175,7 @@ test("every method works, and stores nothing on the node that is called", async 
   expect(ownState()).toEqual(before);
   await until(
     "all streams have ended",
-    () => peers.open === 0 && cluster.nodes.every(({ services }) => services.stats().streams === 0),
+    () => peers.open === 0 && cluster.nodes.every(({ streams }) => streams() === 0),
   );
 });
 

@@ -20,6 +20,7 @@ import type { PeerTransport } from "../../services/call/peers/transport.ts";
 import type { Services } from "../../services/services.ts";
 import type { Machine } from "../world/machine.ts";
 import { newKeyRing, type NodeKeyRing } from "./node_keys.ts";
+import type { PeerNetwork } from "./peer_network.ts";
 import { freePorts } from "./ports.ts";
 import { type Ended, type RunOptions, runProgram } from "./program.ts";
 import { Simulation, type SimulationOptions } from "./simulation/simulation.ts";
@@ -36,6 +37,8 @@ export interface ClusterOptions extends Pick<Internals, "limits" | "serviceLimit
   readonly options?: (name: string) => Partial<NodeOptions>;
   /** Wraps each node's runtime, to observe what passes through it. */
   readonly runtime?: (runtime: Runtime) => Runtime;
+  /** Carries peer calls in place of the links, to record them and fail them one by one. */
+  readonly peers?: PeerNetwork | undefined;
   /** For the cluster's own simulation. With false, nodes use real time and real sockets, and there are no faults. */
   readonly simulation?: SimulationOptions | false;
 }
@@ -249,8 +252,15 @@ export class Cluster implements AsyncDisposable {
   }
 
   async #open({ id, name, http }: NodeSpec): Promise<void> {
-    const { delayMs: _, durability = "memory", options, runtime: wrap, simulation: __, ...internals } =
-      this.#options;
+    const {
+      delayMs: _,
+      durability = "memory",
+      options,
+      runtime: wrap,
+      simulation: __,
+      peers: network,
+      ...internals
+    } = this.#options;
     const given: NodeOptions = {
       self: name,
       keys: this.#ring.keys,
@@ -266,6 +276,7 @@ export class Cluster implements AsyncDisposable {
     };
     const on = this.#simulation?.runtimeOf(this.machine(id).begin()) ?? runtime;
     const onRecovered = ({ peers }: RunningNode): void => {
+      Object.assign(peers, network?.of(id));
       this.#senders.set(id, peers.send);
       peers.send = (...request) => this.#senders.get(id)!(...request);
     };

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import { PeerCodec } from "../../services/call/peers/codec.ts";
-import type { Load, PeerTransport } from "../../services/call/peers/transport.ts";
+import type { PeerTransport } from "../../services/call/peers/transport.ts";
 
 type Handler = Parameters<PeerTransport["serve"]>[0];
 
@@ -22,8 +22,6 @@ export class PeerNetwork {
   open = 0;
   /** Delays a request, so that a test can act between the steps of a call. */
   beforeRequest: ((request: string) => Promise<unknown> | undefined) | null = null;
-  /** The admission control of the serving node. */
-  admit: (node: NodeId, load: Load, bytes: number) => () => void = () => () => {};
   readonly #handlers = new Map<NodeId, Handler>();
   readonly #faults = new Map<NodeId, PeerFault>();
   readonly #breaks = new Set<{ readonly to: NodeId; readonly end: () => void }>();
@@ -33,7 +31,7 @@ export class PeerNetwork {
       serve: (handler) => void this.#handlers.set(self, handler),
       send: (to, request, signal) => this.#send(self, to, request, signal),
       nearestFirst: (nodes) => nodes,
-      admit: (load, bytes) => this.admit(self, load, bytes),
+      admit: () => () => {},
     };
   }
 

@@ -3,6 +3,7 @@ import { describe, expect, test } from "bun:test";
 import { Admission, type AdmissionLimits } from "../../../../edge/security/access/admission.ts";
 import { runtime } from "#runtime";
 import { startNodes, type TestCluster, type TestNode } from "./nodes.ts";
+import type { ClusterOptions } from "../../../harness/cluster.ts";
 import { elapse, until } from "../../../harness/until.ts";
 
 const utf8 = new TextEncoder();
@@ -17,11 +18,13 @@ class WithoutEviction extends Admission {
 
 async function withAdmission(
   limits: Partial<AdmissionLimits>,
+  options: ClusterOptions = {},
 ): Promise<{ cluster: TestCluster; node: TestNode; admission: Admission }> {
   const admission = new WithoutEviction(runtime.clock, limits);
   const cluster = await startNodes(
     { nodes: [{ name: "n1" }] },
     () => ({ admission, limits: { heartbeatMs: 20 } }),
+    options,
   );
   return { cluster, node: cluster.nodes[0]!, admission };
 }
@@ -89,7 +92,7 @@ describe("a full house", () => {
   });
 
   test("responds before the body has been sent, also to many concurrent requests", async () => {
-    const { cluster, node, admission } = await withAdmission({ requestsMax: 1 });
+    const { cluster, node, admission } = await withAdmission({ requestsMax: 1 }, { simulation: false });
     await using _ = cluster;
     const server = await runtime.serveHttp({ host: "127.0.0.1", port: 0 }, node.app.fetch);
     const inside = new Upload(node, "inside", { "carillon-timeout": "60s" });

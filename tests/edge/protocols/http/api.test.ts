@@ -5,6 +5,7 @@
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "bun:test";
 import type { Parameter } from "../../../../edge/protocols/http/api/operation.ts";
 import { startNodes, type TestCluster } from "./nodes.ts";
+import { until } from "../../../harness/until.ts";
 import { type Additions, called, type Described, described, requestFor, writes } from "./requests.ts";
 import { defaultHttpLimits } from "../../../../edge/protocols/http/limits.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
@@ -27,7 +28,8 @@ beforeAll(async () => {
   await services.multicast(["main"], "two");
   real["after"] = real["at"] = real["carillon-position"] = sent.position;
   real["cursor"] = (await (await request("/v1/kv?limit=1")).json()).cursor;
-  real["event"] = (await (await request("/v1/events")).json()).events[0].id;
+  const firstEvent = async () => (await (await request("/v1/events")).json()).events[0];
+  real["event"] = (await until("the node has reported an event", firstEvent)).id;
 });
 // One of the operations deletes it.
 beforeEach(() => cluster.nodes[0]!.services.kv.put("user/ada", "hello"));

@@ -166,7 +166,7 @@ test("calls for other nodes are served by those nodes", async () => {
     { name: "us", acceptors: ["n2"], learners: ["n2"], keys: [{ from: "m" }] },
   ];
   const peers = new PeerNetwork();
-  await using cluster: TestCluster = await startNodes({ nodes, groups }, undefined, peers);
+  await using cluster: TestCluster = await startNodes({ nodes, groups }, undefined, { peers });
   const node = cluster.nodes[0]!;
   const calls = ["a", "y", "z"].map((put) => ({ put, text: put }));
   expect([await codesOf(post(node, calls)), peers.requests]).toEqual([["ok", "ok", "ok"], [

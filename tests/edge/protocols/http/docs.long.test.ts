@@ -12,7 +12,7 @@ import { needs } from "../../../harness/prerequisite.ts";
 const page = await Bun.file(new URL("../../../../docs/http.md", import.meta.url)).text();
 
 needs("curl", Bun.which("curl") !== null)("every line prints what the page shows", async () => {
-  await using cluster = await startNodes({ nodes: [{ name: "n1" }] });
+  await using cluster = await startNodes({ nodes: [{ name: "n1" }] }, undefined, { simulation: false });
   const server = Bun.serve({
     port: 0,
     hostname: "127.0.0.1",
@@ -42,10 +42,14 @@ needs("curl", Bun.which("curl") !== null)("every line prints what the page shows
 needs("curl", Bun.which("curl") !== null)(
   "every command of /openapi.json works, from top to bottom",
   async () => {
-    await using cluster = await startNodes({
-      nodes: [{ name: "n1", link: "n1:4101" }],
-      groups: [{ name: "eu", keys: [{}] }],
-    });
+    await using cluster = await startNodes(
+      {
+        nodes: [{ name: "n1", link: "n1:4101" }],
+        groups: [{ name: "eu", keys: [{}] }],
+      },
+      undefined,
+      { simulation: false },
+    );
     const node = cluster.nodes[0]!;
     const server = Bun.serve({ port: 0, hostname: "127.0.0.1", idleTimeout: 0, fetch: node.app.fetch });
     const { paths } = await (await node.request("/openapi.json")).json();
@@ -82,7 +86,7 @@ test("the table of errors is the table in the code", () => {
 });
 
 test("every route is in the table of routes", async () => {
-  await using cluster = await startNodes({ nodes: [{ name: "n1" }] });
+  await using cluster = await startNodes({ nodes: [{ name: "n1" }] }, undefined, { simulation: false });
   const table = page.slice(page.indexOf("## Routes"), page.indexOf("## Keys"));
   for (const { path } of cluster.nodes[0]!.app.routes) {
     const written = path.replace(/:(\w+)(\{[^}]*\})?/g, "{$1}").replace(/^\/v1\/kv\/$/, "/v1/kv");

@@ -173,7 +173,7 @@ describe("the health that a node's components report", () => {
   });
 
   test("is omitted if the node has no source for it", async () => {
-    await using plain = await startNodes({ nodes: [{ name: "n1" }] });
+    await using plain = await startNodes({ nodes: [{ name: "n1" }] }, () => ({ health: {}, metrics: {} }));
     const text = await (await plain.nodes[0]!.request("/metrics")).text();
     expect(text).not.toMatch(/checkpoint|trimmed|damaged|repaired|disk_full/);
     const facts = await (await plain.nodes[0]!.request("/readyz?verbose")).json();

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../../core/errors.ts";
-import { Admission, admitPeer } from "../../../../edge/security/access/admission.ts";
+import { Admission } from "../../../../edge/security/access/admission.ts";
 import { PeerNetwork } from "../../../harness/peer_network.ts";
 import { elapse, until } from "../../../harness/until.ts";
 import { startNodes, type TestCluster } from "./nodes.ts";
@@ -28,7 +28,7 @@ describe("forwarding", () => {
       servers.set(name, await startServer(fetch));
     }
     const nodes = ["n1", "n2", "n3"].map((name) => ({ name, http: url(name) }));
-    cluster = await startNodes({ nodes, groups }, undefined, peers);
+    cluster = await startNodes({ nodes, groups }, undefined, { peers });
   });
   afterAll(async () => {
     for (const server of servers.values()) await server[Symbol.asyncDispose]();
@@ -112,8 +112,7 @@ describe("forwarding", () => {
     await readUntil("id: 2");
     await fetch(`${n3}/v1/logs/l/records`, { method: "POST", body: "4" });
     await readUntil("id: 3");
-    const held = (): number =>
-      cluster.nodes.reduce((sum, { services }) => sum + services.stats().streams, peers.open);
+    const held = (): number => cluster.nodes.reduce((sum, { streams }) => sum + streams(), peers.open);
     expect(held()).toBeGreaterThan(0);
     client.abort();
     await until("the stream ends at both nodes", () => held() === 0);
@@ -145,7 +144,7 @@ describe("when a node that has the data fails", () => {
     peers: PeerNetwork,
   ): Promise<TestCluster & { ask(path: string, init?: RequestInit): Promise<Response> }> {
     const nodes = ["n1", "n2", "n3"].map((name) => ({ name }));
-    const cluster = await startNodes({ nodes, groups }, undefined, peers);
+    const cluster = await startNodes({ nodes, groups }, undefined, { peers });
     return { ...cluster, ask: cluster.nodes[2]!.request };
   }
 
@@ -189,11 +188,10 @@ describe("when a node that has the data fails", () => {
   test("a refusal by the second node does not undo the doubt about the first", async () => {
     for (const code of ["overloaded", "bad-request"] as const) {
       const peers = new PeerNetwork();
-      peers.admit = (node) => {
-        if (node === 2) throw new CarillonError(code, "Cannot do this");
-        return () => {};
-      };
       await using cluster = await start(peers);
+      cluster.nodes[1]!.admission.enter = () => {
+        throw new CarillonError(code, "Cannot do this");
+      };
       peers.fail(1, "mute");
       expect(await (await cluster.ask("/v1/kv/k", keyed)).json()).toMatchObject({ code, outcome: "unknown" });
     }
@@ -207,10 +205,9 @@ describe("when a node that has the data fails", () => {
   });
 
   test("the serving node admits each call, a long poll as a stream, and is passed over while it is full", async () => {
-    const peers = new PeerNetwork();
+    await using cluster = await start(new PeerNetwork());
     const admissions = [1, 2].map(() => new Admission(runtime.clock, { requestsMax: 1 }));
-    peers.admit = (node, load, bytes) => admitPeer(admissions[node - 1]!, load, bytes);
-    await using cluster = await start(peers);
+    admissions.forEach((small, at) => cluster.nodes[at]!.admission.enter = small.enter.bind(small));
     await cluster.ask("/v1/logs/l", { method: "PUT", body: '{"group":"eu"}' });
     const poll = cluster.ask("/v1/logs/l/records?wait=50s");
     await until("the long poll waits", () => admissions[0]!.stats().streams === 1);

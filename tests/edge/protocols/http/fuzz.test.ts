@@ -259,6 +259,6 @@ test("every request gets a response, and none is an internal error", async () =>
   expect([...statuses.keys()].sort()).toEqual(
     expect.arrayContaining([200, 201, 204, 400, 404, 405, 412, 415]),
   );
-  await until("all streams end", () => cluster.nodes[0]!.services.stats().streams === 0);
-  expect(cluster.nodes[0]!.services.stats()).toMatchObject({ streams: 0, waiting: 0 });
+  await until("all streams end", () => cluster.nodes[0]!.streams() === 0);
+  expect(cluster.nodes[0]!.services.stats()).toMatchObject({ waiting: 0 });
 }, 60_000);

@@ -22,6 +22,7 @@ beforeAll(async () => {
     (name) =>
       name === "n2" ? { tokens } : {
         runtime: "bun 1",
+        version: "0.0.0-test",
         hosts: ["localhost", "127.0.0.1", "[::1]"],
         draining: () => draining,
         metrics: {
@@ -109,7 +110,9 @@ describe("health", () => {
     expect(await json("/livez")).toEqual({ status: "live" });
     expect(await json("/readyz")).toEqual({ status: "ready" });
     const { checks } = await json("/readyz?verbose&exclude=lag,draining");
-    expect(checks).toEqual(["joined", "quorum", "journal"].map((name) => ({ name, ok: true, reason: "" })));
+    expect(checks).toEqual(
+      ["joined", "quorum", "journal", "disk"].map((name) => ({ name, ok: true, reason: "" })),
+    );
     expect((await request("/readyz?exclude=lagg")).status).toBe(400);
   });
 

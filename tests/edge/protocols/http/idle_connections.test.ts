@@ -17,7 +17,7 @@ const requests: readonly (readonly [head: string, answer: string])[] = [
 ];
 
 test("it is closed after every kind of response, and a quiet stream stays open", async () => {
-  await using cluster = await startNodes({ nodes: [{ name: "n1" }] });
+  await using cluster = await startNodes({ nodes: [{ name: "n1" }] }, undefined, { simulation: false });
   const { app, services } = cluster.nodes[0]!;
   await services.kv.put("ada", "hello");
   await services.log("large").create();

@@ -314,6 +314,6 @@ describe("streams", () => {
     ).toBe(
       "text/event-stream",
     );
-    expect(cluster.nodes[0]!.services.stats().streams).toBe(0);
+    expect(cluster.nodes[0]!.streams()).toBe(0);
   });
 });

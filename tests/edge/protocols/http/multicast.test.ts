@@ -140,10 +140,10 @@ test("a listener that leaves is forgotten", async () => {
   );
   const reader = response.body!.getReader();
   await reader.read();
-  expect(cluster.nodes[0]!.services.stats().streams).toBe(1);
+  expect(cluster.nodes[0]!.streams()).toBe(1);
   client.abort();
-  await until("all streams end", () => cluster.nodes[0]!.services.stats().streams === 0);
-  expect(cluster.nodes[0]!.services.stats().streams).toBe(0);
+  await until("all streams end", () => cluster.nodes[0]!.streams() === 0);
+  expect(cluster.nodes[0]!.streams()).toBe(0);
   // What was queued may still be read; then it ends.
   while (!(await reader.read()).done);
 });

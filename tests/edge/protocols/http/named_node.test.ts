@@ -50,7 +50,7 @@ beforeAll(async () => {
         ? Promise.reject(notSent("there is no link to it"))
         : passByFetch()(http.replace(/\/$/, "") + path, outgoing);
     },
-  }), new PeerNetwork());
+  }), { peers: new PeerNetwork() });
 });
 afterAll(async () => {
   for (const server of servers.values()) await server[Symbol.asyncDispose]();

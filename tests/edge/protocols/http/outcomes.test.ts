@@ -5,6 +5,7 @@
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { runtime } from "#runtime";
 import { CarillonError } from "../../../../core/errors.ts";
+import { Host } from "../../../../edge/node/host.ts";
 import { connect } from "../../../../edge/client.ts";
 import { sendBy } from "../../../../edge/client/send.ts";
 import type { Carillon } from "../../../../services/api.ts";
@@ -72,12 +73,11 @@ async function failEachStep(name: string, act: (scene: Scene) => Promise<string 
       ),
     );
     // Changes of the cluster look at the core before and after their command.
-    const { core } = made.node;
-    const look = core.view.bind(core);
+    const look = Host.prototype.view;
     spies.push(
-      spyOn(core, "view").mockImplementation(() => {
+      spyOn(Host.prototype, "view").mockImplementation(function (this: Host) {
         if (/control\.ts/.test(new Error().stack!) && step++ === failing) throw refusal();
-        return look();
+        return look.call(this);
       }),
     );
     const outcome = await act(made);

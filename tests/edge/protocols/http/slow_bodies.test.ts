@@ -13,7 +13,9 @@ async function withServer(
   body: (served: Served) => Promise<void>,
 ): Promise<void> {
   const admission = new Admission(runtime.clock, limits);
-  await using cluster = await startNodes({ nodes: [{ name: "n1" }] }, () => ({ admission }));
+  await using cluster = await startNodes({ nodes: [{ name: "n1" }] }, () => ({ admission }), {
+    simulation: false,
+  });
   const server = await runtime.serveHttp({ host: "127.0.0.1", port: 0 }, cluster.nodes[0]!.app.fetch);
   const url = `http://127.0.0.1:${server.port}/v1/kv`;
   const put = async (key: string): Promise<number> =>

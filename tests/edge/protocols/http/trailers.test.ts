@@ -5,7 +5,7 @@ import { Connection } from "../../../contract/connection.ts";
 import { startNodes } from "./nodes.ts";
 
 test("trailer fields are ignored, and a request that is refused for what follows its body is not carried out", async () => {
-  await using cluster = await startNodes({ nodes: [{ name: "n1" }] });
+  await using cluster = await startNodes({ nodes: [{ name: "n1" }] }, undefined, { simulation: false });
   const server = await runtime.serveHttp({ host: "127.0.0.1", port: 0 }, cluster.nodes[0]!.app.fetch);
   const put = async (key: string, trailers: string): Promise<string> => {
     const client = await Connection.to(server.port);

@@ -104,10 +104,10 @@ test("without a position it begins with the existing entries, and is resumable o
   expect(text.slice(before.length)).toMatch(/^event: caught-up\nid: [0-9a-f]{20}\ndata: /);
   const position = await del(2, "snap/a");
   await readUntil(`event: delete\nid: ${position}`);
-  expect(cluster.nodes[1]!.services.stats().streams).toBe(1);
+  expect(cluster.nodes[1]!.streams()).toBe(1);
   await reader.cancel();
-  await until("all streams end", () => cluster.nodes[1]!.services.stats().streams === 0);
-  expect(cluster.nodes[1]!.services.stats().streams).toBe(0);
+  await until("all streams end", () => cluster.nodes[1]!.streams() === 0);
+  expect(cluster.nodes[1]!.streams()).toBe(0);
 });
 
 test("bytes that are no text, as keys and as values, come whole", async () => {
@@ -127,11 +127,11 @@ test("HEAD shows the headers without starting anything", async () => {
     "text/event-stream",
     "",
   ]);
-  expect(cluster.nodes[0]!.services.stats().streams).toBe(0);
+  expect(cluster.nodes[0]!.streams()).toBe(0);
 });
 
 function pollingAt(node: number): Promise<boolean> {
-  return until("the long poll waits", () => cluster.nodes[node]!.services.stats().streams === 1);
+  return until("the long poll waits", () => cluster.nodes[node]!.streams() === 1);
 }
 
 test("a poll waits until the entry is another one than the client's", async () => {
@@ -160,7 +160,7 @@ test("a poll waits until the entry is another one than the client's", async () =
   await pollingAt(2);
   await put(0, "poll", "again");
   expect(await (await creation).text()).toBe("again");
-  expect(cluster.nodes.map(({ services }) => services.stats().streams)).toEqual([0, 0, 0]);
+  expect(cluster.nodes.map(({ streams }) => streams())).toEqual([0, 0, 0]);
 });
 
 test("a poll that sees no change responds as if it had not waited", async () => {
@@ -180,10 +180,10 @@ test("a poll whose client leaves is forgotten", async () => {
     new Request("http://h/v1/kv/left?wait=60s", { headers: { "if-none-match": tag }, signal: client.signal }),
   );
   await pollingAt(0);
-  expect(cluster.nodes[0]!.services.stats().streams).toBe(1);
+  expect(cluster.nodes[0]!.streams()).toBe(1);
   client.abort();
   expect((await answer).status).toBe(304);
-  expect(cluster.nodes[0]!.services.stats().streams).toBe(0);
+  expect(cluster.nodes[0]!.streams()).toBe(0);
 });
 
 test(

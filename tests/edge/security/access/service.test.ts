@@ -35,7 +35,7 @@ describe("routing", () => {
     cluster = await startNodes({ nodes, groups }, (name) => ({
       tokens: new Tokens(["root", "local"]),
       policy: { allows: ({ token }) => token === "root" || name === "n3" },
-    }), peers);
+    }), { peers });
     await at(1).log("near").create({ group: "eu" });
     await at(1).log("far").create({ group: "us" });
   });
@@ -152,5 +152,5 @@ test("removing a token ends its streams, and refuses its later calls", async () 
   await expect(next).rejects.toMatchObject({ code: "unauthenticated" });
   await expect(kv.get("a")).rejects.toMatchObject({ code: "unauthenticated" });
   expect(() => serviceAt(node, "old")).toThrow("the token is not one of this node's");
-  expect([admission.stats().streams, node.services.stats().streams]).toEqual([0, 0]);
+  expect([admission.stats().streams, node.streams()]).toEqual([0, 0]);
 });
