@@ -129,6 +129,7 @@ export type {
   ScanOptions,
   Settled,
   Settlement,
+  Stall,
   Taken,
   TakeOptions,
   Txn,

@@ -1,7 +1,8 @@
 /** A watch over HTTP. It resumes when its connection breaks, and reconnects to report its progress. */
-import type { Change, Watch, WatchOptions } from "../../services/api.ts";
+import { CarillonError } from "../../core/errors.ts";
+import type { Change, Stall, Watch, WatchOptions } from "../../services/api.ts";
 import { follow } from "./follow.ts";
-import { changeOf, parseDocument } from "./items.ts";
+import { changeOf, type Document, keyIn, numberOf, parseDocument, textOf } from "./items.ts";
 import type { Transport } from "./transport.ts";
 import { WatchDeduplicator } from "./watch_dedup.ts";
 
@@ -9,7 +10,7 @@ import { WatchDeduplicator } from "./watch_dedup.ts";
 export function remoteWatch(
   transport: Transport,
   queryOf: () => URLSearchParams,
-  { after, signal }: WatchOptions,
+  { after, signal, onStalled }: WatchOptions,
 ): Watch {
   let connection = new AbortController();
   /** The first `caught-up` of a connection covers all earlier writes, so it answers the earlier requests. */
@@ -18,6 +19,7 @@ export function remoteWatch(
 
   async function* changes(): AsyncGenerator<Change> {
     const query = queryOf();
+    if (onStalled !== undefined) query.set("stalls", "1");
     // A new connection repeats a position whose changes arrived only in part.
     const once = new WatchDeduplicator();
     let told = false;
@@ -38,6 +40,7 @@ export function remoteWatch(
         if (signal?.aborted) cancel();
         try {
           for await (const { event, id, data } of follow(transport, { path, signal: connection.signal })) {
+            if (event === "stalled") onStalled?.(stallOf(parseDocument(data)));
             if (event !== "put" && event !== "delete" && event !== "caught-up") continue;
             told = true;
             if (id !== "") after = id;
@@ -47,7 +50,11 @@ export function remoteWatch(
             if (isCaughtUp && isRequested) break;
           }
         } catch (error) {
-          if (signal?.aborted || !connection.signal.aborted) throw error;
+          // Nodes of 3731bca9 refuse the parameter.
+          if (
+            error instanceof CarillonError && error.facts["parameter"] === "stalls" && query.has("stalls")
+          ) query.delete("stalls");
+          else if (signal?.aborted || !connection.signal.aborted) throw error;
         }
       }
     } finally {
@@ -61,4 +68,9 @@ export function remoteWatch(
       if (isCaughtUp) connection.abort();
     },
   });
+}
+
+function stallOf(document: Document): Stall {
+  const stall = { group: textOf(document, "group"), forMs: numberOf(document, "forMs") };
+  return "key" in document ? { ...stall, ...keyIn(document) } : stall;
 }

@@ -210,6 +210,19 @@ export interface WatchOptions {
    */
   readonly after?: Version;
   readonly signal?: AbortSignal;
+  /** Called about once a second while the next change has to wait for an unavailable group. The watch stays open. */
+  readonly onStalled?: (stall: Stall) => void;
+}
+
+/** Why a watch delivers nothing. */
+export interface Stall {
+  /** The group that does not respond. */
+  readonly group: string;
+  /** The watch has waited for at least this long. */
+  readonly forMs: number;
+  /** A watched key that an undecided command writes. Absent if the watch waits for the group's own changes. */
+  readonly key?: string;
+  readonly keyBytes?: Uint8Array;
 }
 
 /**

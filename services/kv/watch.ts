@@ -5,13 +5,23 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { before, formatPosition, latest, type Position, start } from "../../core/position.ts";
-import type { Change } from "../api.ts";
+import {
+  before,
+  comparePositions,
+  formatPosition,
+  latest,
+  type Position,
+  start,
+} from "../../core/position.ts";
+import { groupName } from "../../core/topology.ts";
+import type { Change, Stall } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { followHistory } from "../call/history_check.ts";
 import type { KeyRange } from "../machines/keys.ts";
 import { type Cursor, quietChunks } from "../machines/kv/history.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
+import { keysOf, overlaps, rangeClaim } from "../machines/parking/claims.ts";
+import type { Parked } from "../machines/parking/parked.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import { binaryText } from "../memory/text.ts";
 import type { Hosted } from "../replica/replicas.ts";
@@ -22,7 +32,13 @@ import { owns } from "./owner.ts";
 
 export type KeyChange = Exclude<Change, { kind: "caught-up" }>;
 
-export interface Watched {
+export interface StallOptions {
+  readonly onStalled?: ((stall: Stall) => void) | undefined;
+  /** The reader first gets the existing entries, so it also waits for parked commands up to `after`. */
+  readonly readsEntries?: boolean | undefined;
+}
+
+export interface Watched extends StallOptions {
   readonly keys: KeyRange;
   /** The groups, each with the ranges that must not leave it. */
   readonly owned: ReadonlyMap<GroupId, readonly KeyRange[]>;
@@ -38,18 +54,21 @@ export function watchGroup(
   context: Context,
   group: GroupId,
   keys: KeyRange,
-  { after, signal, owned = [] }: {
+  { after, signal, owned = [], ...stalls }: StallOptions & {
     readonly after: Position;
     readonly signal: AbortSignal;
     readonly owned?: readonly KeyRange[];
   },
 ): Feed<Change> & Pick<Changes, "catchUp"> {
   context.replicas.kv(group);
-  const changes = new Changes(context, { keys, owned: new Map([[group, owned]]), after });
+  const changes = new Changes(context, { keys, owned: new Map([[group, owned]]), after, ...stalls });
   const feed = new Feed(changes, context.feeds, signal);
   changes.open(feed);
   return Object.assign(feed, { catchUp: (position: Position) => changes.catchUp(position) });
 }
+
+/** A group that is late for this many polls is named. Until then, it may turn out to wait for another group itself. */
+const latePolls = 3;
 
 /** The changes of all groups of a watch, in one order. */
 export class Changes {
@@ -59,6 +78,9 @@ export class Changes {
   readonly #local: LocalChanges[] = [];
   #feed: Feed<Change> | null = null;
   #cancelHistoryCheck = (): void => {};
+  #cancelPoll = (): void => {};
+  /** The number of successive polls that have found the reader waiting for the same event; -1 if it does not wait. */
+  #polls = -1;
 
   constructor(context: Context, watched: Watched) {
     this.#context = context;
@@ -89,6 +111,7 @@ export class Changes {
         merger.sources.push(source);
       }
       context.remaps.add(this.#checkOwners);
+      if (this.#watched.onStalled !== undefined) this.#pollForStall();
       this.#checkOwners();
     })();
   }
@@ -111,6 +134,7 @@ export class Changes {
     if (isStale && merger.isIdle) merger.catchUp(merger.furthest);
     const change = merger.take();
     if (change === null) return null;
+    this.#polls = -1;
     if (merger.continues) return Object.assign(change, { more: true as const });
     for (const local of this.#local) local.markEmitted();
     return change;
@@ -119,7 +143,36 @@ export class Changes {
   stop(): void {
     this.#context.remaps.delete(this.#checkOwners);
     this.#cancelHistoryCheck();
+    this.#cancelPoll();
     this.#merger.stop();
+  }
+
+  #pollForStall(): void {
+    const feed = this.#feed!;
+    if (feed.hasEnded) return;
+    const poll = (): void => {
+      this.#pollForStall();
+      if (feed.hasPendingRead) this.#reportStall();
+    };
+    this.#cancelPoll = this.#context.after(this.#context.limits.stalledMs, feed.guard(poll));
+  }
+
+  /** A replica on another node reports its own parked commands. */
+  #reportStall(): void {
+    const { limits, orderer: { topology } } = this.#context;
+    const { keys, after, readsEntries, onStalled } = this.#watched;
+    const writers = this.#local.flatMap((local) => local.awaitedWriter(readsEntries ? after : start) ?? []);
+    const { awaited } = this.#merger;
+    this.#polls = writers.length === 0 && awaited === undefined ? -1 : this.#polls + 1;
+    const forMs = this.#polls * limits.stalledMs;
+    const blocked = writers.find(({ blockedBy }) => blockedBy !== null);
+    if (blocked !== undefined) {
+      const key = firstWritten(blocked, keys);
+      const group = groupName(topology, blocked.blockedBy![0]!);
+      onStalled!({ group, forMs, key: binaryText(key), keyBytes: binaryBytes(key) });
+    } else if (awaited?.isStalled === false && this.#polls >= latePolls) {
+      onStalled!({ group: groupName(topology, awaited.group), forMs });
+    }
   }
 
   readonly #checkOwners = (): void => {
@@ -141,6 +194,12 @@ export class Changes {
     const why = `changes up to ${oldest} have been compacted`;
     return new CarillonError("compacted", `Cannot continue this watch: ${why}`, { facts: { oldest } });
   }
+}
+
+/** The command's other keys may be ones that the reader has no right to know. */
+function firstWritten({ claims }: Parked, keys: KeyRange): string {
+  const { from } = keysOf(claims.find((claim) => claim.writes && overlaps(claim, rangeClaim(keys)))!)!;
+  return from > keys.from ? from : keys.from;
 }
 
 /** One group's changes, from the history of this node's replica. */
@@ -182,6 +241,14 @@ class LocalChanges implements GroupSource<KeyChange> {
     this.#seek();
   }
 
+  get group(): GroupId {
+    return this.#hosted.replica.home;
+  }
+
+  get isStalled(): boolean {
+    return !!this.#cursor.heldAt;
+  }
+
   get passed(): Position {
     const { heldAt } = this.#cursor;
     return heldAt ? before(heldAt) : latest(this.#passed, this.furthest);
@@ -200,6 +267,19 @@ class LocalChanges implements GroupSource<KeyChange> {
   /** Whether the last emitted position is about to become too old to resume from. */
   get isStale(): boolean {
     return this.#cursor.chunk - this.#emittedChunk >= quietChunks;
+  }
+
+  /** The parked command that writes the next change, or one of the entries up to `entriesUpTo`. */
+  awaitedWriter(entriesUpTo: Position): Parked | undefined {
+    const { parking } = this.#hosted.replica;
+    const { heldAt } = this.#cursor;
+    const claim = rangeClaim(this.#cursor);
+    const first = parking.firstWriter(claim);
+    if (first !== undefined && comparePositions(first.position, entriesUpTo) <= 0) return first;
+    if (!heldAt) return undefined;
+    return [...parking.all].find(({ position, claims }) =>
+      comparePositions(position, heldAt) === 0 && claims.some((one) => one.writes && overlaps(one, claim))
+    );
   }
 
   markEmitted(): void {

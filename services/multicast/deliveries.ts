@@ -76,6 +76,8 @@ class Messages implements Filter<Arrived> {
   /** Whether the filter is waiting for a replica to reach the first message in `#queue`. */
   #waits = false;
   #cancelWait = () => {};
+  /** The undecided message for which it waits. */
+  #parked: Parked | null = null;
 
   constructor(context: StreamContext, addressed: ReadonlySet<GroupId>) {
     this.#context = context;
@@ -100,6 +102,10 @@ class Messages implements Filter<Arrived> {
 
   get isEmpty(): boolean {
     return this.#queue.length === 0;
+  }
+
+  get blockedBy(): GroupId | undefined {
+    return this.#parked?.blockedBy?.[0];
   }
 
   sizeOf({ byteLength }: Arrived): number {
@@ -152,11 +158,13 @@ class Messages implements Filter<Arrived> {
     this.#cancelWait = replica.confirm([], reached, position);
   }
 
-  #waitUntilLeft({ waiters }: Parked, wake: () => void): void {
+  #waitUntilLeft(parked: Parked, wake: () => void): void {
     if (this.#waits) return;
     this.#waits = true;
+    const { waiters } = this.#parked = parked;
     const changed = (): void => {
       waiters.delete(changed);
+      this.#parked = null;
       this.#waits = false;
       wake();
     };

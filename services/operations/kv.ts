@@ -86,7 +86,7 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     isStream: true,
     scope: (range) => range,
     parameters: [range],
-    options: { after: true, signal: true },
+    options: { after: true, signal: true, onStalled: true },
   },
 });
 

@@ -2,11 +2,15 @@
  * Merges the events of several groups by position. An event is emitted once every other group has passed its position. A
  * group that has nothing to send is asked to report that, so idle streams cause no traffic.
  */
+import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, formatPosition, latest, type Position } from "../../core/position.ts";
 import type { Version } from "../api.ts";
 
 /** One group's events in the order of their positions, from a replica on this node or on another. */
 export interface GroupSource<E> {
+  readonly group: GroupId;
+  /** It reports why it waits. */
+  readonly isStalled: boolean;
   /** The position of the next event; null if there is none yet. All events of one position arrive together. */
   readonly head: Position | null;
   /** All events up to this position have arrived. */
@@ -47,6 +51,14 @@ export class Merger<E> {
   /** The position of the next event or `caught-up`; null if none is known. */
   get next(): Position | null {
     return this.#first()?.head ?? this.#due;
+  }
+
+  /** The first source that has not passed the next position. */
+  get awaited(): GroupSource<E> | undefined {
+    const { next } = this;
+    return this.sources.find(({ head, passed }) =>
+      next !== null && head === null && comparePositions(passed, next) < 0
+    );
   }
 
   get isIdle(): boolean {

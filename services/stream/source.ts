@@ -41,6 +41,8 @@ export interface Filter<E extends Positioned> {
   sizeOf(event: E): number;
   /** The position to resume from for a reader that has all events up to `position`. Default: the same one. */
   resumeFrom?(position: Position): Position;
+  /** The unavailable group for which the next event waits, if any. */
+  readonly blockedBy?: GroupId | undefined;
   stop?(): void;
 }
 
@@ -83,6 +85,8 @@ export class Source<E extends Positioned> {
   #position: Position | null;
   #follows = false;
   #cancelWatch = () => {};
+  /** How long the filter has been blocked, at least. */
+  #blockedMs = 0;
   #closed = false;
 
   constructor(
@@ -202,14 +206,18 @@ export class Source<E extends Positioned> {
     return this.filter.room(asked);
   }
 
-  /** Reports the group that the merge is waiting for, after `stalledMs` and then at that interval. */
+  /** Reports the group that the merge or the filter is waiting for, after `stalledMs` and then at that interval. */
   #watch(inMs: number): void {
     const { orderer, after, limits } = this.#context;
     if (this.#closed) return;
     this.#cancelWatch = after(
       inMs,
       this.#guard(() => {
-        const blocked = orderer.blocked(this.#subscription);
+        const group = this.filter.blockedBy;
+        this.#blockedMs = group === undefined ? 0 : Math.max(this.#blockedMs + inMs, limits.stalledMs);
+        const blocked = group === undefined
+          ? orderer.blocked(this.#subscription)
+          : { group, forMs: this.#blockedMs };
         if (blocked === null || !this.#sink.hasPendingRead) return this.#watch(limits.stalledMs);
         // A tiny remainder would be rounded to a zero delay.
         if (blocked.forMs < limits.stalledMs) {

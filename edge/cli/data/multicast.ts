@@ -3,7 +3,7 @@ import type { DeliveryEvent } from "../../../services/api.ts";
 import { type Call, exits } from "../command.ts";
 import { valueOf, withNode, writingOf } from "../connect.ts";
 import { payload, preview } from "../io/content.ts";
-import { printStream } from "./stream.ts";
+import { noteStall, printStream } from "./stream.ts";
 import { oneLine } from "../io/output.ts";
 
 export async function send(call: Call): Promise<number> {
@@ -33,15 +33,7 @@ async function show(call: Call, event: DeliveryEvent): Promise<void> {
   if (event.kind !== "message") {
     // Other events are printed only as JSON. Text output mentions only stalls.
     if (output.format !== "text") await output.json(event);
-    else if (event.kind === "stalled") {
-      await output.note(
-        output.paint(
-          "yellow",
-          `waiting for group ${event.group} (${(event.forMs / 1_000).toFixed(1)} s so far)`,
-          "stderr",
-        ),
-      );
-    }
+    else if (event.kind === "stalled") await noteStall(call, event);
     return;
   }
   const { kind, position, groups, type } = event;

@@ -1,5 +1,5 @@
 /** Prints a node's stream until the command is interrupted or `--count` is reached. */
-import type { Carillon } from "../../../services/api.ts";
+import type { Carillon, Stall } from "../../../services/api.ts";
 import { type Call, exits } from "../command.ts";
 import { warnOfTimeout, withNode } from "../connect.ts";
 import { sleep } from "../../timer.ts";
@@ -37,6 +37,12 @@ export function printStream<T>(call: Call, { open, show, counts }: Stream<T>): P
     }
     return code;
   });
+}
+
+export function noteStall({ output }: Call, { group, forMs, key }: Stall): Promise<void> {
+  const why = key === undefined ? "" : ` to decide a write of ${JSON.stringify(key)}`;
+  const text = `waiting for group ${group}${why} (${(forMs / 1_000).toFixed(1)} s so far)`;
+  return output.note(output.paint("yellow", text, "stderr"));
 }
 
 /** A stream waits 30 seconds for its node, which may be starting. This reports a mistyped address immediately. */

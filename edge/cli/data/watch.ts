@@ -1,8 +1,8 @@
 /** carillon kv watch: prints entries and their changes until interrupted, one per line for use in shell scripts. */
-import type { Change } from "../../../services/api.ts";
+import type { Change, Stall } from "../../../services/api.ts";
 import type { Call } from "../command.ts";
 import { payload, preview } from "../io/content.ts";
-import { printStream } from "./stream.ts";
+import { noteStall, printStream } from "./stream.ts";
 
 export function watch(call: Call): Promise<number> {
   const [prefix] = call.operands;
@@ -19,8 +19,10 @@ export function watch(call: Call): Promise<number> {
     ...(start === undefined ? {} : { start }),
     ...(end === undefined ? {} : { end }),
   };
+  const onStalled = (stall: Stall): void => void noteStall(call, stall).catch(() => {});
   return printStream(call, {
-    open: ({ kv }, signal) => kv.watch(range, { signal, ...(after === undefined ? {} : { after }) }),
+    open: ({ kv }, signal) =>
+      kv.watch(range, { signal, onStalled, ...(after === undefined ? {} : { after }) }),
     show,
     counts: ({ kind }) => kind !== "caught-up",
   });

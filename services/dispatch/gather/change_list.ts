@@ -2,6 +2,7 @@
  * How the changes of a watch travel between nodes. Several in one reply are a flat list of their fields, because nested objects
  * would cost more CPU time than the rest of an event's path.
  */
+import { assert } from "../../../core/assert.ts";
 import { parsePosition } from "../../../core/position.ts";
 import type { Change } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
@@ -34,6 +35,7 @@ const rowLength = 6;
 export function packChanges({ items }: ChangeList): unknown[] {
   const fields: Row[number][] = [];
   for (const item of items) {
+    assert(item.kind !== "stalled", "Cannot put a stall in a list of changes");
     const { position } = item;
     if (item.kind !== "events") fields.push(position, null, null, "", null, false);
     else {

@@ -6,7 +6,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, latest, start } from "../../../core/position.ts";
 import { groupName, groupsReaching } from "../../../core/topology.ts";
-import type { DeliveryEvent, Version } from "../../api.ts";
+import type { DeliveryEvent, Stall, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter, parseGroups } from "../../call/parse.ts";
 import { peerStream, type Served } from "../../call/peers/operations.ts";
@@ -18,6 +18,7 @@ import { type MergedFeed, type MergedOptions, startPointOf } from "../../stream/
 import { Merger } from "../../stream/merger.ts";
 import type { StreamContext } from "../../stream/shared.ts";
 import type { Notice, Positioned } from "../../stream/source.ts";
+import type { Stalled } from "../../stream/stalls.ts";
 import { joinSummaries } from "../../summary.ts";
 import {
   type GroupReply,
@@ -137,7 +138,8 @@ class Gathered<E extends Event, Args> {
       feed.wake();
     });
     const reader = { wake, fail: (error: unknown) => feed.fail(error) };
-    const remote = { merger, reader, after, stream, args, what, trail, repeatsCaughtUp: false };
+    const onStalled = (stall: Stall): void => this.#stall(stall);
+    const remote = { merger, reader, after, stream, args, what, trail, repeatsCaughtUp: false, onStalled };
     this.#sources = groups.map((group) => new RemoteSource(context, group, remote));
     merger.sources.push(...this.#sources);
     if (from === "now") this.#onBegin = onBegin;
@@ -199,9 +201,14 @@ class Gathered<E extends Event, Args> {
       if (this.#awaited !== source || source.passed !== passed) return this.#watchForStall();
       const forMs = waitedMs + stalledMs;
       this.#watchForStall(forMs);
-      this.#ready.push({ kind: "stalled", group: groupName(orderer.topology, source.group), forMs });
-      this.feed.wake();
+      if (!source.isStalled) this.#stall({ group: groupName(orderer.topology, source.group), forMs });
     });
+  }
+
+  #stall({ group, forMs }: Stall): void {
+    if (!this.feed.hasPendingRead) return;
+    this.#ready.push({ kind: "stalled", group, forMs });
+    this.feed.wake();
   }
 }
 
@@ -237,14 +244,13 @@ function served<E extends Event>(
   open: (options: MergedOptions) => MergedFeed<E>,
   sizeOf: (event: E) => number,
 ): Served<GroupReply<E>, Version> {
-  const { after } = request;
+  const { after, takesStalls } = request;
   let begun: Version | null = null;
   const feed = open(after === undefined ? { onBegin: (position) => begun = position } : { after });
   async function* items(): AsyncGenerator<GroupReply<E>> {
     if (begun !== null) yield { kind: "begun", position: begun };
     yield* repliesOf<E | Notice, E>(request, feed, (event) => {
-      // The reader detects stalls itself.
-      if (event.kind === "stalled") return null;
+      if (event.kind === "stalled") return takesStalls ? event as Stalled : null;
       const { position } = event as Positioned;
       if (event.kind === "caught-up") return { kind: "caught-up", position };
       return { kind: "events", position, events: [event as E], bytes: sizeOf(event as E) };

@@ -6,7 +6,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
 import { hasGroup, metaId } from "../../../core/topology.ts";
-import type { Version } from "../../api.ts";
+import type { Stall, Version } from "../../api.ts";
 import { sleep } from "../../call/activities.ts";
 import type { Context } from "../../call/context.ts";
 import { parseAfter } from "../../call/parse.ts";
@@ -15,6 +15,7 @@ import { isTransient, type Opening, type PeerConnection } from "../../call/peers
 import { boundary } from "../../call/peers/positions.ts";
 import type { Feed } from "../../stream/feed.ts";
 import type { CaughtUp, GroupSource, Merger } from "../../stream/merger.ts";
+import type { Stalled } from "../../stream/stalls.ts";
 
 /** What one group's stream consists of. Its reader sends positions, and gets `caught-up` once the group has passed them. */
 export type GroupItem<E> =
@@ -27,7 +28,8 @@ export type GroupItem<E> =
   }
   /** The first item of a stream that begins now. */
   | { readonly kind: "begun"; readonly position: Version }
-  | CaughtUp;
+  | CaughtUp
+  | Stalled;
 
 /** Where a stream begins: after a position, with the oldest event, or now. */
 export type After = Version | "start" | undefined;
@@ -37,6 +39,8 @@ export interface GroupRequest {
   readonly after: After;
   /** The reader accepts several items in one reply. 3731bca9 neither sends this nor reads it. */
   readonly takesLists?: boolean;
+  /** The reader accepts `stalled`. The same holds for 3731bca9. */
+  readonly takesStalls?: boolean;
 }
 
 export type GroupReply<E> = GroupItem<E> | GroupItem<E>[];
@@ -51,6 +55,7 @@ export interface RemoteOptions<E, Args> extends Pick<Opening, "what" | "trail"> 
   readonly args: NoInfer<Args>;
   /** A watch reports a position unasked when older ones are about to become too old to resume from. */
   readonly repeatsCaughtUp: boolean;
+  readonly onStalled: ((stall: Stall) => void) | undefined;
 }
 
 /** While the merger waits for one group, this much is read ahead from each of the others. */
@@ -72,6 +77,7 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
   passed: Position = start;
   furthest: Position = start;
   hasCaughtUp = false;
+  isStalled = false;
   /** Where a stream that begins now has begun; null until that is known. */
   begun: Position | null = null;
   readonly #context: Context;
@@ -139,14 +145,15 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
 
   async #follow(): Promise<void> {
     const { after, requests, orderer, peers } = this.#context;
-    const { stream, args, what, trail, reader } = this.#options;
+    const { stream, args, what, trail, reader, onStalled } = this.#options;
     const { signal } = this.#stop;
     for (let retryMs = 0; !signal.aborted; retryMs = Math.min(2 * retryMs + 10, retryMsMax)) {
       const attempt = new AbortController();
       const abort = (): void => attempt.abort();
       signal.addEventListener("abort", abort);
       try {
-        const request = { ...args, group: this.group, after: this.#after, takesLists: true };
+        const takesStalls = onStalled !== undefined;
+        const request = { ...args, group: this.group, after: this.#after, takesLists: true, takesStalls };
         const opening = { what, trail, signal: attempt.signal, avoidsLag: true };
         const connection = await peers.open(stream, [this.group], request, opening);
         for await (const reply of connection) {
@@ -172,14 +179,19 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
           "Cannot continue this stream: one of its groups has been removed",
         );
       }
-      [this.#connection, this.#asked] = [null, null];
+      [this.#connection, this.#asked, this.isStalled] = [null, null, false];
       reader.wake();
       await sleep(after, retryMs, signal);
     }
   }
 
   #accept(connection: Connection<E>, item: GroupItem<E>): void {
-    const { merger, after, repeatsCaughtUp } = this.#options;
+    const { merger, after, repeatsCaughtUp, onStalled } = this.#options;
+    this.isStalled = item.kind === "stalled";
+    if (item.kind === "stalled") {
+      const { kind: _, ...stall } = item;
+      return onStalled?.(stall);
+    }
     const position = parseAfter(item.position);
     const isNew = comparePositions(position, this.passed) > 0;
     if (item.kind === "events") {

@@ -21,6 +21,7 @@ import { type KeyRange, parseRange } from "../../machines/keys.ts";
 import type { Stored } from "../../machines/kv/outcome.ts";
 import { groupedBy } from "../../memory/grouped.ts";
 import { Feed } from "../../stream/feed.ts";
+import { StallRelay } from "../../stream/stalls.ts";
 import { byPosition, ChangeList } from "./change_list.ts";
 import { persistently } from "./persistently.ts";
 import { positionOf, readParts } from "./reads.ts";
@@ -59,6 +60,7 @@ class Watcher {
   readonly #context: Context;
   readonly #keys: KeyRange;
   readonly #trail: Trail;
+  readonly #onStalled: WatchOptions["onStalled"];
   readonly #stop = new AbortController();
   #parts: readonly Partition[];
   #changes: Changes | null = null;
@@ -82,6 +84,7 @@ class Watcher {
     this.#keys = keys;
     this.#parts = parts;
     this.#trail = trailOf(options);
+    this.#onStalled = options?.onStalled;
     const stop = (): void => {
       this.#stop.abort();
       this.#changes?.stop();
@@ -102,8 +105,10 @@ class Watcher {
     const [context, keys, reader] = [this.#context, this.#keys, this.feed];
     const owned = groupedBy(this.#parts, ({ group }) => group);
     const after = isCurrent ? this.#beganForReplicas : formatPosition(position);
+    const onStalled = this.#onStalled && reader.guard(this.#onStalled);
     const options = {
       reader,
+      onStalled,
       after,
       what,
       trail: owned.size === 1 ? this.#trail : undefined,
@@ -111,10 +116,18 @@ class Watcher {
     };
     const remote: Watched["remote"] = (group, merger) => {
       if (isReadHere(context, group)) return null;
-      const args = { keys, owned: owned.get(group)! };
+      const args = { keys, owned: owned.get(group)!, readsEntries: isCurrent };
       return new RemoteSource(context, group, { ...options, merger, stream: changesStream, args });
     };
-    this.#changes = new Changes(context, { keys, owned, after: position, isCurrent, remote });
+    this.#changes = new Changes(context, {
+      keys,
+      owned,
+      after: position,
+      isCurrent,
+      remote,
+      onStalled,
+      readsEntries: isCurrent,
+    });
     this.#changes.open(reader);
   }
 
@@ -212,16 +225,25 @@ interface GroupWatch {
   readonly keys: KeyRange;
   /** The stream ends if some of these leave the group. */
   readonly owned: readonly KeyRange[];
+  readonly readsEntries?: boolean;
 }
 
 const changesStream = peerStream(
   "changes",
   (context, request: GroupRequest & GroupWatch, signal): Served<GroupReply<KeyChange>, Version> => {
-    const { group, keys, owned, after } = request;
+    const { group, keys, owned, after, takesStalls, readsEntries } = request;
     checkOwner(context, group, owned, what());
-    const feed = watchGroup(context, group, keys, { after: parseAfter(after!), signal, owned });
+    const stalls = takesStalls ? new StallRelay() : undefined;
+    const feed = watchGroup(context, group, keys, {
+      after: parseAfter(after!),
+      signal,
+      owned,
+      onStalled: stalls?.onStalled,
+      readsEntries,
+    });
+    const items = repliesOf(request, feed, byPosition(), (items) => new ChangeList(items));
     return {
-      items: repliesOf(request, feed, byPosition(), (items) => new ChangeList(items)),
+      items: stalls?.between(items) ?? items,
       receive: (position) => feed.catchUp(parseAfter(position)),
     };
   },

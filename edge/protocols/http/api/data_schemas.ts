@@ -130,6 +130,10 @@ export const dataSchemas = {
       object({ kind: one("put"), ...key, version: position, ...expiry, ...payload, ...more }),
       object({ kind: one("delete"), ...key, position, ...more }),
       caughtUp,
+      object(
+        { kind: one("stalled"), group: text(), forMs: number(), ...keyOrBytes },
+        "Only with `stalls`: the watch is waiting for this group, to decide a command that writes `key`.",
+      ),
     ],
   },
   Log: object(logInfo),

@@ -300,6 +300,7 @@ export const kvOperations: Readonly<Record<string, Operation>> = {
         "5s",
         "10m",
       ),
+      stalls: parameter.flag("Send `stalled` every second while the watch waits for an unavailable group."),
     },
     headers: { "last-event-id": parameter.lastEventId("00000000000000010000") },
     answers: {

@@ -3,8 +3,9 @@ import { CarillonError } from "../../../../core/errors.ts";
 import type { Change, Kv, Watch, WatchRange } from "../../../../services/api.ts";
 import { kvOperations } from "../../../../services/operations/kv.ts";
 import { Feed } from "../../../../services/stream/feed.ts";
+import { type Stalled, StallRelay } from "../../../../services/stream/stalls.ts";
 import { needsOf } from "../../../security/access/intents.ts";
-import { changeData } from "../../formats/documents.ts";
+import { changeData, keyData } from "../../formats/documents.ts";
 import { joined } from "../../../text.ts";
 import { every, type Timers } from "../../../timer.ts";
 import type { RouteCall, ServerContext } from "../context.ts";
@@ -13,6 +14,7 @@ import {
   bytesParameter,
   checkedPosition,
   duration,
+  flagParameter,
   type Mutable,
   numberParameter,
   type Query,
@@ -42,6 +44,7 @@ function watch({ server, request, query, service: { kv } }: RouteCall): Promise<
   const progressMs = progress === undefined
     ? null
     : duration(progress, "progress", progressMsMin, server.limits.timeoutMsMax);
+  const stalls = flagParameter(query, "stalls") ? new StallRelay() : undefined;
   // The initial entries arrive in no order. A client that resumed after one of them would miss others, so it gets no
   // position to resume from until it has caught up.
   let isResumable = after !== undefined;
@@ -76,11 +79,17 @@ function watch({ server, request, query, service: { kv } }: RouteCall): Promise<
     format,
     resume: () => last === undefined ? undefined : { after: last },
     open: async function* (signal) {
-      const changes = kv.watch(range, traced(request, after === undefined ? { signal } : { after, signal }));
-      for await (
-        const change of progressMs === null ? changes : withProgress(server.access.clock, changes, progressMs)
-      ) {
-        yield pieceOf(change, changes);
+      const options = {
+        signal,
+        ...after !== undefined && { after },
+        ...stalls && { onStalled: stalls.onStalled },
+      };
+      const changes = kv.watch(range, traced(request, options));
+      const events = progressMs === null ? changes : withProgress(server.access.clock, changes, progressMs);
+      for await (const event of stalls?.between(events) ?? events) {
+        yield event.kind === "stalled"
+          ? streamItem(format, stalledData(event), event.kind, null)
+          : pieceOf(event, changes);
         if (isDone) return;
       }
     },
@@ -94,6 +103,10 @@ async function* withProgress(clock: Timers, changes: Watch, everyMs: number): As
   } finally {
     stop();
   }
+}
+
+function stalledData({ key, keyBytes, ...stalled }: Stalled): Record<string, unknown> {
+  return key === undefined ? stalled : keyData({ key, keyBytes: keyBytes! }, stalled);
 }
 
 function rangeOf(query: Query): WatchRange {
