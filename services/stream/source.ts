@@ -86,7 +86,7 @@ export class Source<E extends Positioned> {
   #follows = false;
   #cancelWatch = () => {};
   /** How long the filter has been blocked, at least. */
-  #blockedMs = 0;
+  #heldMs = 0;
   #closed = false;
 
   constructor(
@@ -214,10 +214,10 @@ export class Source<E extends Positioned> {
       inMs,
       this.#guard(() => {
         const group = this.filter.blockedBy;
-        this.#blockedMs = group === undefined ? 0 : Math.max(this.#blockedMs + inMs, limits.stalledMs);
+        this.#heldMs = group === undefined ? 0 : Math.max(this.#heldMs + inMs, limits.stalledMs);
         const blocked = group === undefined
           ? orderer.blocked(this.#subscription)
-          : { group, forMs: this.#blockedMs };
+          : { group, forMs: this.#heldMs };
         if (blocked === null || !this.#sink.hasPendingRead) return this.#watch(limits.stalledMs);
         // A tiny remainder would be rounded to a zero delay.
         if (blocked.forMs < limits.stalledMs) {
