@@ -142,6 +142,8 @@ export interface DatagramSocket {
   readonly port: number;
   /** The longest datagram that is received whole, and may be sent. */
   readonly datagramBytesMax: number;
+  /** The longest datagram that is not fragmented on its way to `host`, or null unless that is known to be on the LAN. */
+  localDatagramBytes(host: string): number | null;
   /**
    * Sends with as few system calls as the runtime allows. The caller must not modify the bytes afterwards. A
    * datagram is dropped if the socket buffer is full, it is too long or there is no route; the others are

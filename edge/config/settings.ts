@@ -188,7 +188,7 @@ export const settingsByKey = {
   "link.mtu": setting(
     numeric(mtuBytes),
     null,
-    "maximum datagram size in bytes (default: the discovered path MTU)",
+    "maximum datagram size in bytes (default: by the interface on a LAN, otherwise 1200)",
   ),
   "link.trace": setting(path, null, "directory for link traces, for debugging (default: no traces)"),
   "durability.ack": setting(

@@ -13,6 +13,7 @@ import { mappedAddress, ownAddress, plainAddress } from "./addresses.ts";
 import { type ConnectedSocket, ConnectedSockets } from "./connected.ts";
 import { deliver } from "./deliver.ts";
 import { cannotListen } from "./listen.ts";
+import { localDatagramBytes } from "./local_mtu.ts";
 
 /** The default of about 200 KiB overflows during a long tick of the event loop. */
 const bufferBytes = 4 << 20;
@@ -48,6 +49,7 @@ export async function openDatagrams(
       host,
       port: bound,
       datagramBytesMax,
+      localDatagramBytes,
       send(datagrams): void {
         if (closing === null) sendAll(datagrams);
       },

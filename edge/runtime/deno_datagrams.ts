@@ -6,6 +6,7 @@ import type { DatagramEvents, DatagramSocket } from "../runtime.ts";
 import { mappedAddress, ownAddress, plainAddress } from "./addresses.ts";
 import { deliver } from "./deliver.ts";
 import { cannotListen } from "./listen.ts";
+import { localDatagramBytes } from "./local_mtu.ts";
 
 /** Longer datagrams are truncated. A buffer of the maximum size would make each receive nine times slower. */
 const datagramBytesMax = 2_048;
@@ -35,6 +36,7 @@ export async function openDatagrams(
     host,
     port: (socket.addr as Deno.NetAddr).port,
     datagramBytesMax,
+    localDatagramBytes,
     send(datagrams): void {
       for (const { host, port, bytes } of datagrams) {
         if (!closed) socket.send(bytes, { transport: "udp", hostname: nameOf(host), port }).catch(ignore);

@@ -49,7 +49,7 @@ function machineBytes(): number {
   }
 }
 
-function readIfAllowed(path: string): string | null {
+export function readIfAllowed(path: string): string | null {
   try {
     return readFileSync(path, "latin1");
   } catch {

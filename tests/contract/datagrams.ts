@@ -13,6 +13,8 @@ export function datagrams(runtime: Runtime): void {
   test("datagrams: a dual-stack socket reports IPv4 addresses unmapped", () => bothKinds(runtime));
   test("datagrams: a port that is taken cannot be bound", () => taken(runtime));
   test("datagrams: a socket can be bound by name", () => named(runtime));
+  test("datagrams: loopback carries long datagrams, and the size for a distant host is unknown", () =>
+    local(runtime));
   test("datagrams: names resolve to addresses, or to null", () => names(runtime));
 }
 
@@ -54,6 +56,15 @@ async function crossing(runtime: Runtime): Promise<void> {
   // Sending and closing have no effect on a closed socket.
   a.socket.send([{ host, port, bytes: filled(1, 1) }]);
   await a.socket.close();
+}
+
+async function local(runtime: Runtime): Promise<void> {
+  const { socket } = await listen(runtime);
+  equal([socket.localDatagramBytes("127.0.0.1")! > 16_000, socket.localDatagramBytes("2001:db8::1")], [
+    true,
+    null,
+  ]);
+  await socket.close();
 }
 
 async function burst(runtime: Runtime): Promise<void> {

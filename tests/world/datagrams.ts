@@ -63,6 +63,8 @@ export class Datagrams {
       host,
       port,
       datagramBytesMax: 65_507,
+      // The machines share an Ethernet.
+      localDatagramBytes: (to) => to.startsWith("127.") ? 65_507 : 1_452,
       send: (datagrams) => this.#send(bound, datagrams),
       close: () => Promise.resolve(close()),
     };

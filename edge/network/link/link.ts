@@ -49,7 +49,7 @@ export interface LinkOptions {
   readonly listen: { readonly host: string; readonly port: number };
   /** Simulated one-way distance to a peer, milliseconds; default none. */
   readonly delayMs?: (peer: NodeId) => Millis;
-  /** The maximum datagram size; default the path MTU. */
+  /** The maximum datagram size; default that of the interface for a peer on the LAN, otherwise 1200. */
   readonly mtuBytesMax?: number;
   /** The send queue of each lane except the control lane. */
   readonly laneBytes?: number;

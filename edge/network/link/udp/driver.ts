@@ -28,6 +28,7 @@ import type { Connection } from "./connection.ts";
 import { Endpoint } from "./endpoint.ts";
 import type { ConnectionListener } from "./connection_table.ts";
 import { Incoming } from "./incoming.ts";
+import { basePacketBytes } from "./mtu.ts";
 import { handshakeFlag } from "./packet.ts";
 import { UdpPeer } from "./peer.ts";
 import type { PathMonitor } from "./path_monitor.ts";
@@ -35,12 +36,6 @@ import { asUnreliable, RepeatedDatagrams } from "./unreliable.ts";
 
 const checkMs = 250;
 const checkGraceMs = 250;
-/**
- * The largest UDP payload that Ethernet carries over IPv6. No runtime can set Don't Fragment, so a larger
- * probe would seem to succeed, but such packets are lost whenever one fragment is. `mtuBytesMax` overrides
- * this for networks with a larger MTU.
- */
-const unfragmentedBytesMax = 1_452;
 
 export interface UdpLinkOptions extends LinkOptions {
   /** The maximum back-off between connection attempts; default one second. */
@@ -101,8 +96,8 @@ export class UdpLink implements Driver {
       now: () => runtime.clock.now().mono,
       wall: () => runtime.clock.now().wall,
       datagramBytesMax: Math.min(socket.datagramBytesMax, options.mtuBytesMax ?? Infinity),
-      packetBytesMax: ({ host }) =>
-        options.mtuBytesMax ?? (isLoopback(host) ? Infinity : unfragmentedBytesMax),
+      // A probe that is too long for a routed path would be fragmented and arrive, so only the operator can allow more.
+      packetBytesMax: ({ host }) => socket.localDatagramBytes(host) ?? options.mtuBytesMax ?? basePacketBytes,
       ...(options.trace === undefined ? {} : { trace: options.trace }),
       events: {
         onConnected: (peer, connection) => this.#opened(peer, connection),
@@ -390,10 +385,6 @@ export class UdpLink implements Driver {
   #now(): Millis {
     return this.#options.runtime.clock.now().mono;
   }
-}
-
-function isLoopback(host: string): boolean {
-  return host === "::1" || host.startsWith("127.");
 }
 
 function nothing(): void {}
