@@ -4,6 +4,7 @@ import { CborReader } from "../codec/cbor_reader.ts";
 import { encodeResponse } from "../codec/cbor_response.ts";
 import { joined } from "../text.ts";
 import type { Source } from "./attempts.ts";
+import type { Operation } from "./call.ts";
 import type { Closing } from "./closing.ts";
 import { Deadline } from "./deadline.ts";
 import { failureOf, foreign, neverSent, unreachable } from "./failure.ts";
@@ -28,20 +29,38 @@ export type BatchFailure =
   };
 
 export interface BatchRequest {
-  readonly url: string;
+  readonly node: Node;
   readonly items: readonly Document[];
   /** For items without their own. */
   readonly timeoutMs: number;
   readonly signal: AbortSignal;
   readonly send: Send;
-  readonly onResponse: (isDraining: boolean) => void;
-  readonly onResult: (index: number, result: Document) => void;
+  readonly onResponse: (isDraining: boolean, verbs: readonly string[]) => void;
+  /** `bytes`: the size of the encoded result. */
+  readonly onResult: (index: number, result: Document, bytes: number) => void;
 }
 
 /** How long a node gets no batches after one has failed, and after it has refused the route. It may be upgraded meanwhile. */
 const failedMs = 5_000;
 const refusedMs = 60_000;
 const checkMs = 5_000;
+
+/** Moving averages of the sizes of results, which bound the calls in a batch. Each verb has its own. */
+export class ResultSizes {
+  readonly #bytes = new Map<string, number>();
+
+  expected(operation: Operation<unknown>): number {
+    const { verb, writes } = operation;
+    return verb === undefined && writes ? 0 : this.#bytes.get(verb ?? "get") ?? 0;
+  }
+
+  add(operation: Operation<unknown>, bytes: number): void {
+    const { verb, writes, item } = operation;
+    if (verb === undefined && writes || item === null) return;
+    const before = this.expected(operation);
+    this.#bytes.set(verb ?? "get", before + (bytes - before) / 16);
+  }
+}
 
 export function stopBatches(clock: Timers, node: Node, isLasting: boolean): void {
   node.hasBatches = false;
@@ -63,7 +82,7 @@ export async function checkBatches(
   const deadline = new Deadline(clock, undefined, closing, checkMs);
   let isStopping = false;
   const failure = await sendBatch({
-    url: node.url,
+    node,
     items: [],
     timeoutMs: checkMs,
     signal: deadline.signal,
@@ -84,7 +103,7 @@ export async function checkBatches(
 
 /** Resolves when the response has ended, to the failure of the calls that have no result by then. Null if all have one. */
 export async function sendBatch(request: BatchRequest): Promise<BatchFailure | null> {
-  const { url, items, timeoutMs, signal, send, onResponse, onResult } = request;
+  const { node, node: { url }, items, timeoutMs, signal, send, onResponse, onResult } = request;
   try {
     const answer = await send(`${url}/v1/batch`, {
       method: "POST",
@@ -96,10 +115,12 @@ export async function sendBatch(request: BatchRequest): Promise<BatchFailure | n
       body: encodeResponse({ calls: items }),
       signal,
     });
-    onResponse(answer.header("carillon-draining") !== null);
+    const verbs = answer.header("carillon-batch-calls")?.split(",") ?? [];
+    onResponse(answer.header("carillon-draining") !== null, verbs);
     if (answer.status !== 200 || answer.header("content-type") !== resultsType) {
       return refusalOf(url, answer, await answer.bytes());
     }
+    node.verbs = verbs;
     if (await readResults(answer, onResult) === items.length) return null;
     throw new Error("its response ended before the result");
   } catch (error) {
@@ -151,11 +172,11 @@ async function readResults(answer: Answer, onResult: BatchRequest["onResult"]): 
     const bytes = joined(pieces);
     const reader = new CborReader(bytes);
     try {
-      for (let item = reader.next(); item !== undefined; item = reader.next()) {
+      for (let from = 0, item = reader.next(); item !== undefined; from = reader.at, item = reader.next()) {
         const result = asDocument(item);
         const index = numberOf(result, "index");
         seen.add(index);
-        onResult(index, result);
+        onResult(index, result, reader.at - from);
       }
     } catch (cause) {
       // Not a CarillonError, whose outcome would be taken for that of the calls.

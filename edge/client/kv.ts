@@ -38,11 +38,12 @@ import type { Content } from "../../services/memory/content.ts";
 import { takeLock } from "../../services/kv/lock.ts";
 import { binaryText, toBase64Url } from "../../services/memory/text.ts";
 import { refuseIdempotencyKey, whyNotDeleteNothing } from "../../services/call/idempotency.ts";
-import { InvokedKv } from "../../services/operations/kv.ts";
-import { Runner } from "../../services/operations/operation.ts";
+import { InvokedKv, kvOperations } from "../../services/operations/kv.ts";
+import { type Operation, Runner } from "../../services/operations/operation.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { randomId } from "../timer.ts";
 import { parseOperand } from "../../services/machines/txn/numbers.ts";
+import { batchItem } from "./batch_item.ts";
 import { foundEntry, replayedIn, replayedOf, writeOf } from "./idempotency.ts";
 import { expiryOf, ttlHeader, withTtl } from "./ttl.ts";
 import { remoteWatch } from "./watch.ts";
@@ -292,12 +293,11 @@ class RemoteKv implements Kv {
     if (options.cursor !== undefined) query.set("cursor", options.cursor);
     if (options.reverse) query.set("reverse", "1");
     if (options.keysOnly) query.set("keys-only", "1");
-    const document = await this.#readRange(`/v1/kv?${query}`, options);
-    return {
+    return await this.#readRange(kvOperations.scan, `/v1/kv?${query}`, options, (document) => ({
       entries: documentsOf(document, "entries").map(entryOfDocument),
       cursor: document.cursor === null ? null : textOf(document, "cursor"),
       position: textOf(document, "position"),
-    };
+    }));
   }
 
   list(options: ScanOptions = {}): AsyncIterable<Entry> {
@@ -315,13 +315,30 @@ class RemoteKv implements Kv {
 
   async count(options: CountOptions = {}): Promise<Counted> {
     const query = rangeQuery(options, ["prefix", "start", "end"]);
-    const document = await this.#readRange(`/v1/count?${query}`, options);
-    return { count: numberOf(document, "count"), position: textOf(document, "position") };
+    return await this.#readRange(kvOperations.count, `/v1/count?${query}`, options, (document) => ({
+      count: numberOf(document, "count"),
+      position: textOf(document, "position"),
+    }));
   }
 
-  async #readRange(path: string, options: CountOptions): Promise<Document> {
-    const request = { ...readRequest(path, options), lane: laneOfRange(options), ...callOf(options) };
-    return documentIn(await this.#transport.call({ method: "GET", ...request }));
+  #readRange<T>(
+    operation: Pick<Operation, "verb">,
+    path: string,
+    options: CountOptions,
+    resultOf: (document: Document) => T,
+  ): Promise<T> {
+    const request = readRequest(path, options);
+    const batched = batchItem(operation, itemKey(options.prefix ?? ""), options);
+    if (options.consistency !== "session") delete batched.item?.after;
+    return this.#transport.run({
+      ...batched,
+      lane: laneOfRange(options),
+      writes: false,
+      settings: callOf(options),
+      fromResult: resultOf,
+      request: () => ({ method: "GET", ...request }),
+      fromReply: (reply) => resultOf(documentIn(reply)),
+    });
   }
 
   watch(range: WatchRange, options: WatchOptions = {}): Watch {

@@ -29,6 +29,7 @@ import { parseOffset } from "../../services/log/offsets.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { consume } from "../../services/queue/consume.ts";
 import { parseDelay } from "../../services/queue/times.ts";
+import { type Batched, batchItem } from "./batch_item.ts";
 import { currentContext } from "./context.ts";
 import { replayedIn, replayedOf, writeOf } from "./idempotency.ts";
 import { follow } from "./follow.ts";
@@ -49,7 +50,8 @@ import { laneOfAll, laneOfLog } from "./lanes.ts";
 import { delayRecords, listConsumers, RemoteConsumer } from "./queue.ts";
 import type { FullAnswer, Transport } from "./transport.ts";
 import { parseRetention, parseTimes } from "../../services/log/arguments.ts";
-import { InvokedConsumer, InvokedLog } from "../../services/operations/log.ts";
+import { carillonOperations } from "../../services/operations/carillon.ts";
+import { InvokedConsumer, InvokedLog, logOperations } from "../../services/operations/log.ts";
 import { Runner } from "../../services/operations/operation.ts";
 import { parseConsumers } from "../../services/log/names.ts";
 
@@ -62,6 +64,11 @@ const waitMsMax = 60_000;
 
 interface Start extends GenerationOptions {
   readonly offset: number;
+}
+
+interface Body {
+  readonly body: Uint8Array | string;
+  readonly headers: Record<string, string>;
 }
 
 export class ClientLog extends InvokedLog {
@@ -142,12 +149,22 @@ class RemoteLog implements Log {
     if (notAlone.test(content.type) || options.appendedAtMs !== undefined) {
       return await this.appendAll([content], options);
     }
-    const item = withContent({ append: this.name }, content);
-    return await this.#append({ body: content.bytes, headers: typeHeader(content) }, item, options);
+    const { item, bytes } = batchItem(logOperations.append, this.name, options);
+    const batched = { item: item && withContent(item, content), bytes: bytes + content.bytes.byteLength };
+    return await this.#append(
+      batched,
+      () => ({ body: content.bytes, headers: typeHeader(content) }),
+      options,
+    );
   }
 
   async appendAll(values: readonly Value[], options: AppendOptions = {}): Promise<AppendResult> {
-    return await this.#append(batchOf(values.map(contentOf), options.appendedAtMs), null, options);
+    const contents = values.map(contentOf);
+    const times = parseTimes(options.appendedAtMs, contents.length);
+    const batched = options.appendedAtMs === undefined
+      ? batchItem(logOperations.appendAll, this.name, options, contents)
+      : { item: null, bytes: 0 };
+    return await this.#append(batched, () => batchOf(contents, times), options);
   }
 
   async read(options: LogReadOptions = {}): Promise<LogPage> {
@@ -247,7 +264,10 @@ class RemoteLog implements Log {
   }
 
   consumer(name: string): Consumer {
-    return new InvokedConsumer(name, new Runner(new RemoteConsumer(this.#transport, this.#path, name)));
+    return new InvokedConsumer(
+      name,
+      new Runner(new RemoteConsumer(this.#transport, this.name, this.#path, name)),
+    );
   }
 
   consumers(options: ReadOptions = {}): Promise<readonly ConsumerInfo[]> {
@@ -263,24 +283,11 @@ class RemoteLog implements Log {
     return { offset: Math.max(first, next - Number(back[1])), generation };
   }
 
-  /** `item`: the same append in a batch, if it is one record. */
-  async #append(
-    { body, headers }: { readonly body: Uint8Array | string; readonly headers: Record<string, string> },
-    item: Record<string, unknown> | null,
-    options: AppendOptions,
-  ): Promise<AppendResult> {
+  async #append(batched: Batched, bodyOf: () => Body, options: AppendOptions): Promise<AppendResult> {
     const { expect, generation } = options;
     const delayMs = parseDelay(options.delayMs, "delayMs");
-    // A header also takes a number that JavaScript code passes as text.
-    const isTyped = [expect, generation].every((given) => given === undefined || typeof given === "number");
     return await this.#transport.run<AppendResult>({
-      item: item === null || !isTyped ? null : {
-        ...item,
-        ...expect !== undefined && { expect },
-        ...generation !== undefined && { generation },
-        ...delayMs !== 0 && { delay: `${delayMs}ms` },
-      },
-      bytes: body.length,
+      ...batched,
       lane: laneOfLog(String(this.name)),
       writes: true,
       settings: writeOf(options),
@@ -288,17 +295,20 @@ class RemoteLog implements Log {
         ...appendResult(result.ok !== false, result, textOf(result, "position")),
         ...replayedOf(result),
       }),
-      request: () => ({
-        method: "POST",
-        path: `${this.#path}/records${delayMs === 0 ? "" : `?delay=${delayMs}ms`}`,
-        headers: {
-          ...headers,
-          ...expect !== undefined && { "carillon-expect-offset": String(expect) },
-          ...generationHeaders(generation),
-        },
-        body,
-        expected: [412],
-      }),
+      request: () => {
+        const { body, headers } = bodyOf();
+        return {
+          method: "POST",
+          path: `${this.#path}/records${delayMs === 0 ? "" : `?delay=${delayMs}ms`}`,
+          headers: {
+            ...headers,
+            ...expect !== undefined && { "carillon-expect-offset": String(expect) },
+            ...generationHeaders(generation),
+          },
+          body,
+          expected: [412],
+        };
+      },
       fromReply: (reply) => ({
         ...appendResult(reply.status !== 412, documentIn(reply), positionOf(reply)),
         ...replayedIn(reply),
@@ -318,20 +328,26 @@ export async function appendToSeveral(
   values: readonly Value[],
   options: IdempotentOptions,
 ): Promise<readonly Appended[]> {
-  const body = JSON.stringify({ logs, records: values.map((value) => documentOf(contentOf(value))) });
-  const reply = await transport.call({
-    method: "POST",
-    path: "/v1/append",
+  const contents = values.map(contentOf);
+  const names = Array.isArray(logs) ? [...logs] : logs;
+  const appended = (document: Document, position: string, replayed: object): readonly Appended[] =>
+    documentsOf(document, "results").map((result) => ({ ...appendedOf(result, position), ...replayed }));
+  return await transport.run({
+    ...batchItem(carillonOperations.append, names, options, contents),
+    // The route has its own rules for repeated names.
+    ...new Set(names).size !== names.length && { item: null },
     lane: laneOfAll(String(logs).split(",").map(laneOfLog)),
-    headers: jsonHeaders,
-    body,
-    ...writeOf(options),
+    writes: true,
+    settings: writeOf(options),
+    fromResult: (result) => appended(result, textOf(result, "position"), replayedOf(result)),
+    request: () => ({
+      method: "POST",
+      path: "/v1/append",
+      headers: jsonHeaders,
+      body: JSON.stringify({ logs: names, records: contents.map(documentOf) }),
+    }),
+    fromReply: (reply) => appended(documentIn(reply), positionOf(reply), replayedIn(reply)),
   });
-  const position = positionOf(reply);
-  return documentsOf(documentIn(reply), "results").map((result) => ({
-    ...appendedOf(result, position),
-    ...replayedIn(reply),
-  }));
 }
 
 export async function listLogs(transport: Transport, options: LogsOptions): Promise<readonly LogInfo[]> {
@@ -357,9 +373,8 @@ function generationOf(document: Document): { readonly generation?: number } {
 
 function batchOf(
   contents: readonly Content[],
-  appendedAtMs: AppendOptions["appendedAtMs"],
-): { readonly body: string; readonly headers: Record<string, string> } {
-  const times = parseTimes(appendedAtMs, contents.length);
+  times: ReturnType<typeof parseTimes>,
+): Body {
   const records = contents.map((content, index) => ({
     ...documentOf(content),
     appendedAtMs: times?.[index],

@@ -18,6 +18,8 @@ export interface Node {
   /** Whether /v1/batch works; null if that is unknown. If it does not, it is checked again at `recheckAt`. */
   hasBatches: boolean | null;
   recheckAt: number;
+  /** The verbs that its last response to a batch has listed. */
+  verbs: readonly string[];
 }
 
 export class Nodes {
@@ -41,6 +43,7 @@ export class Nodes {
       failingSince: Infinity,
       hasBatches: null,
       recheckAt: 0,
+      verbs: [],
     }));
     this.current = this.all[0]!;
   }

@@ -17,9 +17,13 @@ import type {
   Version,
 } from "../../services/api.ts";
 import { parseConsumer } from "../../services/log/names.ts";
+import { consumerOperations } from "../../services/operations/log.ts";
+import type { Operation } from "../../services/operations/operation.ts";
+import { batchItem } from "./batch_item.ts";
 import { type Document, documentsOf, numberOf, recordOf, textOf, textsOf } from "./items.ts";
 import { callOf, documentIn, readRequest } from "./kv.ts";
-import type { Transport } from "./transport.ts";
+import { laneOfLog } from "./lanes.ts";
+import type { Call, Transport } from "./transport.ts";
 
 /** The longest time that a node waits in one request. */
 const waitMsMax = 60_000;
@@ -31,13 +35,14 @@ const queryLengthMax = 4_000;
 export class RemoteConsumer implements Consumer {
   readonly name: string;
   readonly #transport: Transport;
+  readonly #log: string;
   readonly #path: string;
 
-  /** `log`: the path of the log. */
-  constructor(transport: Transport, log: string, name: string) {
+  constructor(transport: Transport, log: string, logPath: string, name: string) {
     this.name = parseConsumer(name);
     this.#transport = transport;
-    this.#path = `${log}/consumers/${encodeURIComponent(name)}`;
+    this.#log = log;
+    this.#path = `${logPath}/consumers/${encodeURIComponent(name)}`;
   }
 
   /**
@@ -72,7 +77,8 @@ export class RemoteConsumer implements Consumer {
   }
 
   async #take(options: TakeOptions): Promise<Taken> {
-    const { limit, leaseMs, maxTries, failures } = options;
+    const { limit, leaseMs, failures } = options;
+    const maxTries = options.maxTries === Infinity ? 0 : options.maxTries;
     let { generation } = options;
     const until = this.#transport.clock.mono() + (options.waitMs ?? 0);
     for (;;) {
@@ -81,19 +87,20 @@ export class RemoteConsumer implements Consumer {
       const query = queryOf({
         limit,
         lease: milliseconds(leaseMs),
-        "max-tries": maxTries === Infinity ? 0 : maxTries,
+        "max-tries": maxTries,
         failures,
         wait: milliseconds(waitMs),
       });
-      const document = documentIn(
-        await this.#transport.call({
-          method: "POST",
-          path: `${this.#path}/take${query}`,
-          headers: generation === undefined ? {} : { "carillon-generation": String(generation) },
-          waitMs,
-          ...callOf(options),
-        }),
-      );
+      const request: Call = {
+        method: "POST",
+        path: `${this.#path}/take${query}`,
+        headers: generation === undefined ? {} : { "carillon-generation": String(generation) },
+      };
+      const taking = { limit, leaseMs, maxTries, failures, generation };
+      // A long poll would hold a batch open, and a node learns of a cancellation only by the end of the request.
+      const document = waitMs !== 0 || options.signal !== undefined
+        ? documentIn(await this.#transport.call({ ...request, waitMs, ...callOf(options) }))
+        : await this.#run(consumerOperations.take, taking, options, () => request);
       const jobs = documentsOf(document, "jobs").map(jobOf);
       if (document.generation !== undefined) generation = numberOf(document, "generation");
       if (jobs.length === 0 && left > waitMsMax) continue;
@@ -112,15 +119,34 @@ export class RemoteConsumer implements Consumer {
     const options = { delay: milliseconds(afterMs), lease: milliseconds(leaseMs), failures };
     const query = queryOf({ ...jobs, ...options });
     const isLong = query.length > queryLengthMax;
-    const reply = await this.#transport.call({
+    const body = isLong ? { body: new TextEncoder().encode(JSON.stringify(jobs)) } : {};
+    const document = await this.#run(consumerOperations.settle, settlement, settlement, () => ({
       method: "POST",
       path: `${this.#path}/settle${isLong ? queryOf(options) : query}`,
-      ...isLong ? { body: new TextEncoder().encode(JSON.stringify(jobs)) } : {},
-      ...callOf(settlement),
+      ...body,
       expected: [412],
-    });
-    const document = documentIn(reply);
+    }));
     return { lost: textsOf(document, "lost"), position: textOf(document, "position") };
+  }
+
+  /** A call that may share a batch. Its result has the same fields in both forms. */
+  #run(
+    operation: Pick<Operation, "verb">,
+    fields: object,
+    options: CallOptions,
+    request: () => Call,
+  ): Promise<Document> {
+    const batched = batchItem(operation, this.#log, fields);
+    if (batched.item !== null) batched.item.consumer = this.name;
+    return this.#transport.run({
+      ...batched,
+      lane: laneOfLog(String(this.#log)),
+      writes: true,
+      settings: callOf(options),
+      fromResult: (result) => result,
+      request,
+      fromReply: documentIn,
+    });
   }
 
   async info(options: ReadOptions = {}): Promise<ConsumerInfo> {

@@ -8,7 +8,7 @@ import { effectsOf, withOutcome } from "../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import type { Timers } from "../timer.ts";
 import { Attempts, type Source } from "./attempts.ts";
-import { type BatchFailure, checkBatches, failureBy, sendBatch, stopBatches } from "./batch.ts";
+import { type BatchFailure, checkBatches, failureBy, ResultSizes, sendBatch, stopBatches } from "./batch.ts";
 import { type Call, type CallSettings, type FullAnswer, type Operation, timeoutOf } from "./call.ts";
 import type { Closing } from "./closing.ts";
 import { currentContext, type InContext } from "./context.ts";
@@ -52,6 +52,8 @@ interface Batch {
   /** Some call no longer waits for its result, so the response may take long to end. */
   isAbandoned: boolean;
   isDraining: boolean;
+  /** Those that the response lists. */
+  verbs: readonly string[];
 }
 
 interface Pending {
@@ -91,8 +93,7 @@ export class Scheduler {
   #isFlushing = false;
   #timerAt = Infinity;
   #cancelTimer = (): void => {};
-  /** A moving average of the values in results, which bounds the reads in a batch. */
-  #resultBytes = 0;
+  readonly #resultSizes = new ResultSizes();
   #refusal: { readonly error: CarillonError; readonly until: number } | null = null;
 
   constructor(options: SchedulerOptions) {
@@ -229,7 +230,7 @@ export class Scheduler {
     if (held === undefined) {
       const isDue = node.hasBatches === false ? now >= node.recheckAt : node.hasBatches === null ||
         !nodes.isTrusted(node) && calls.some(({ operation }) => !canFailOver(operation));
-      if (!isDue || !calls.some((call, at) => this.#joins(call, calls[at + 1]))) return false;
+      if (!isDue || !calls.some((call, at) => this.#joins(call, calls[at + 1], null))) return false;
       const checked = checkBatches(nodes, node, sendFor(calls[0]!.operation.settings), closing);
       if (node.hasBatches === false) {
         stopBatches(this.#clock, node, false);
@@ -257,24 +258,26 @@ export class Scheduler {
   /** Only consecutive calls share a batch, so that none overtakes another. */
   #send(node: Node, calls: readonly Pending[]): void {
     for (let from = 0, to = 1; from < calls.length; from = to++) {
-      while (node.hasBatches === true && this.#joins(calls[to - 1]!, calls[to])) to++;
+      while (node.hasBatches === true && this.#joins(calls[to - 1]!, calls[to], node.verbs)) to++;
       if (to - from === 1) this.#sendAlone(calls[from]!);
       else for (const some of this.#split(calls.slice(from, to))) void this.#sendBatch(node, some);
     }
   }
 
-  #joins(call: Pending, next: Pending | undefined): boolean {
-    return next !== undefined && this.#fits(call) && this.#fits(next) &&
+  /** `verbs`: those of the node; null if they are not known yet. */
+  #joins(call: Pending, next: Pending | undefined, verbs: readonly string[] | null): boolean {
+    return next !== undefined && this.#fits(call, verbs) && this.#fits(next, verbs) &&
       call.operation.settings.token === next.operation.settings.token;
   }
 
-  #fits(call: Pending): boolean {
+  #fits(call: Pending, verbs: readonly string[] | null): boolean {
     return call.operation.item !== null && this.#bytesOf(call) <= itemBytesMax &&
+      (verbs === null || isListed(call.operation, verbs)) &&
       call.timeoutMs <= defaultServiceLimits.timeoutMsMax;
   }
 
   #bytesOf({ operation }: Pending): number {
-    return operation.writes ? operation.bytes : operation.bytes + this.#resultBytes;
+    return operation.bytes + this.#resultSizes.expected(operation);
   }
 
   /** Into batches of similar size. */
@@ -299,7 +302,7 @@ export class Scheduler {
     const send = async (): Promise<unknown> => {
       const request = { ...operation.request(), ...operation.settings, timeoutMs };
       const reply = await this.#options.request(request, this.#attemptsOf(call, this.#options.nodes.current));
-      if (operation.item !== null && !operation.writes) this.#sawValue(reply.bytes.byteLength);
+      this.#resultSizes.add(operation, reply.bytes.byteLength);
       try {
         return operation.fromReply(reply);
       } catch (error) {
@@ -323,6 +326,7 @@ export class Scheduler {
       open: calls.length,
       isAbandoned: false,
       isDraining: false,
+      verbs: [],
     };
     const shares = calls.map((call, index) => this.#enter(call, batch, index, now));
     const timeoutMs = Math.max(...shares);
@@ -330,16 +334,17 @@ export class Scheduler {
     closing.add(abort);
     const pings = [...new Set(shares)].map((shareMs) => pingBefore(node, shareMs));
     const failure = await sendBatch({
-      url: node.url,
+      node,
       items: calls.map((call, index) => itemOf(call.operation, shares[index]!, timeoutMs)),
       timeoutMs,
       signal: controller.signal,
       send: sendFor(calls[0]!.operation.settings),
-      onResponse(isDraining): void {
+      onResponse(isDraining, verbs): void {
+        batch.verbs = verbs;
         batch.isDraining = isDraining;
         nodes.responded(node);
       },
-      onResult: (index, result) => this.#onResult(batch, batch.calls[index] ?? null, result),
+      onResult: (index, result, bytes) => this.#onResult(batch, batch.calls[index] ?? null, result, bytes),
     });
     closing.delete(abort);
     for (const cancel of pings) cancel();
@@ -368,7 +373,7 @@ export class Scheduler {
     return shareMs;
   }
 
-  #onResult(batch: Batch, call: Pending | null, result: Document): void {
+  #onResult(batch: Batch, call: Pending | null, result: Document, bytes: number): void {
     if (call === null) return;
     const { operation } = call;
     this.#leaveBatch(call);
@@ -376,27 +381,26 @@ export class Scheduler {
       if (result.error !== undefined) {
         const error = errorOfProblem(asDocument(result.error), operation.writes) ??
           malformed("it has an unknown error");
+        // A load balancer has chosen a node of an earlier release.
+        if (error.code === "bad-request" && error.outcome === "none" && !isListed(operation, batch.verbs)) {
+          return this.#sendAlone(call);
+        }
         const { valueBytes } = error.facts;
         if (error.code !== "too-large" || typeof valueBytes !== "number") {
           return this.#retry(call, batch.node, error, batch.isDraining ? "node" : "cluster");
         }
         // The response had no room left for the value.
-        this.#sawValue(valueBytes);
+        this.#resultSizes.add(operation, valueBytes);
         return this.#sendAlone(call);
       }
-      if (!operation.writes) {
-        this.#sawValue((result.entry as { bytes?: Uint8Array } | null)?.bytes?.length ?? 0);
-      } else if (result.ok !== false) effectsOf(operation.settings)?.add();
+      this.#resultSizes.add(operation, bytes);
+      if (operation.writes && result.ok !== false) effectsOf(operation.settings)?.add();
       batch.node.failingSince = Infinity;
       call.attempts?.succeeded();
       this.#succeed(call, operation.fromResult(result));
     } catch (error) {
       this.#fail(call, unreadable(operation, error));
     }
-  }
-
-  #sawValue(bytes: number): void {
-    this.#resultBytes += (bytes - this.#resultBytes) / 16;
   }
 
   #lost(call: Pending, node: Node, failure: BatchFailure): void {
@@ -532,6 +536,10 @@ export class Scheduler {
     }
     return this.#refusal.error;
   }
+}
+
+function isListed({ verb }: Operation<unknown>, verbs: readonly string[]): boolean {
+  return verb === undefined || verbs.includes(verb);
 }
 
 function canFailOver({ writes, settings }: Operation<unknown>): boolean {

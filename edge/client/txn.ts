@@ -2,11 +2,13 @@
 import { formatPosition } from "../../core/position.ts";
 import type { IdempotentOptions, TxnOutcome, TxnResult } from "../../services/api.ts";
 import { widestServiceLimits } from "../../services/limits.ts";
-import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
-import { binaryText, toBase64Url } from "../../services/memory/text.ts";
-import { isCheck, reads, type Step, Steps } from "../../services/txn/steps.ts";
+import type { Content } from "../../services/memory/content.ts";
+import { namedKey } from "../../services/memory/text.ts";
+import { carillonOperations } from "../../services/operations/carillon.ts";
+import { isCheck, reads, type Step, Steps, writes } from "../../services/txn/steps.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
-import { replayedIn, writeOf } from "./idempotency.ts";
+import { batchItem } from "./batch_item.ts";
+import { replayedIn, replayedOf, writeOf } from "./idempotency.ts";
 import {
   asDocument,
   countedIn,
@@ -31,40 +33,58 @@ export class RemoteTransaction extends Steps {
     this.#transport = transport;
   }
 
-  protected async run(steps: readonly Step[], options: IdempotentOptions = {}): Promise<TxnResult> {
+  protected run(steps: readonly Step[], options: IdempotentOptions = {}): Promise<TxnResult> {
     const operations = steps.filter((step) => !isCheck(step));
-    const reply = await this.#transport.call({
-      method: "POST",
-      path: "/v1/txn",
-      lane: laneOfAll(steps.map(({ kind, key }) => kind === "append" ? laneOfLog(key) : laneOf(key))),
-      headers: { "content-type": "application/json" },
-      body: JSON.stringify({ checks: steps.filter(isCheck).map(stepData), ops: operations.map(stepData) }),
-      ...(reads(steps) ? callOf(options) : writeOf(options)),
-      onlyReads: operations.every(({ kind }) => kind === "get" || kind === "list"),
-      expected: [412],
+    const bodyOf = (contentData: ContentData): Document => ({
+      checks: steps.filter(isCheck).map((step) => stepData(step, contentData)),
+      ops: operations.map((step) => stepData(step, contentData)),
     });
-    const document = documentIn(reply);
-    const position = textOf(document, "position");
-    if (reply.status === 412) {
-      return {
-        ok: false,
-        position,
-        failed: documentsOf(document, "failed").map(failedIn),
-        ...replayedIn(reply),
-      };
-    }
-    const results = documentsOf(document, "results");
-    if (results.length !== operations.length) malformed("it does not have one result per operation");
-    return {
-      ok: true,
-      position,
-      results: results.map((result, index) => outcomeOf(operations[index]!, result)),
-      ...replayedIn(reply),
-    };
+    const [isReading, isWriting] = [reads(steps), writes(steps)];
+    const batched = batchItem(carillonOperations.commit, bodyOf(({ type, bytes }) => ({ type, bytes })), {});
+    return this.#transport.run<TxnResult>({
+      verb: batched.verb,
+      // A batch limits the size of its results, which it cannot do after a write.
+      item: isReading && isWriting ? null : batched.item,
+      bytes: batched.bytes,
+      lane: laneOfAll(steps.map(({ kind, key }) => kind === "append" ? laneOfLog(key) : laneOf(key))),
+      writes: isWriting,
+      settings: isReading ? callOf(options) : writeOf(options),
+      fromResult: (result) => resultOf(operations, result.ok !== false, result, replayedOf(result)),
+      request: () => ({
+        method: "POST",
+        path: "/v1/txn",
+        headers: { "content-type": "application/json" },
+        body: JSON.stringify(bodyOf(documentOf)),
+        onlyReads: !isWriting,
+        expected: [412],
+      }),
+      fromReply: (reply) => resultOf(operations, reply.status !== 412, documentIn(reply), replayedIn(reply)),
+    });
   }
 }
 
-function stepData(step: Step): Document {
+function resultOf(
+  operations: readonly Step[],
+  ok: boolean,
+  document: Document,
+  replayed: { readonly replayed?: true },
+): TxnResult {
+  const position = textOf(document, "position");
+  if (!ok) return { ok, position, failed: documentsOf(document, "failed").map(failedIn), ...replayed };
+  const results = documentsOf(document, "results");
+  if (results.length !== operations.length) malformed("it does not have one result per operation");
+  return {
+    ok,
+    position,
+    results: results.map((result, index) => outcomeOf(operations[index]!, result)),
+    ...replayed,
+  };
+}
+
+/** The fields of a value, in JSON or in CBOR. */
+type ContentData = (content: Content) => Document;
+
+function stepData(step: Step, contentData: ContentData): Document {
   switch (step.kind) {
     case "check":
       return {
@@ -72,11 +92,11 @@ function stepData(step: Step): Document {
         version: step.version === null ? null : formatPosition(step.version),
       };
     case "value":
-      return { ...keyed("key", step.key), ...documentOf(step.content) };
+      return { ...keyed("key", step.key), ...contentData(step.content) };
     case "put":
       return {
         ...keyed("put", step.key),
-        ...documentOf(step.content),
+        ...contentData(step.content),
         ...ttlData(step),
       };
     case "unchanged":
@@ -87,7 +107,7 @@ function stepData(step: Step): Document {
       return {
         ...keyed("add", step.key),
         ...keyed("suffix", step.suffix),
-        ...documentOf(step.content),
+        ...contentData(step.content),
         ...ttlData(step),
       };
     case "number":
@@ -97,7 +117,7 @@ function stepData(step: Step): Document {
         ...ttlData(step),
       };
     case "append":
-      return { append: step.key, ...documentOf(step.content) };
+      return { append: step.key, ...contentData(step.content) };
     case "list":
       return { ...keyed("list", step.key), limit: step.limit };
     case "get":
@@ -116,9 +136,8 @@ function ttlData({ micros }: { readonly micros: number }): Document {
 
 /** A key that is not UTF-8 is sent as base64url. */
 function keyed(name: string, binary: string): Document {
-  const text = binaryText(binary);
-  const isText = binaryString(new TextEncoder().encode(text)) === binary;
-  return isText ? { [name]: text } : { [`${name}64`]: toBase64Url(binaryBytes(binary)) };
+  const named = namedKey(binary);
+  return "key" in named ? { [name]: named.key } : { [`${name}64`]: named.key64 };
 }
 
 function failedIn(document: Document): { readonly check: number; readonly version: string | null } {

@@ -21,6 +21,7 @@ export const carillonOperations: Operations<CarillonCalls> = operationsOf<Carill
     scope: "logs",
     right: "append",
     effect: "write",
+    verb: "appendTo",
     parameters: ["other", "values"],
     options: idempotent,
   },
@@ -40,7 +41,14 @@ export const carillonOperations: Operations<CarillonCalls> = operationsOf<Carill
     parameters: ["groups"],
     options: { after: true, signal: true, onBegin: true },
   },
-  commit: { scope: "steps", right: "write", effect: "write", parameters: ["other"], options: idempotent },
+  commit: {
+    scope: "steps",
+    right: "write",
+    effect: "write",
+    verb: "txn",
+    parameters: ["other"],
+    options: idempotent,
+  },
 });
 
 /** A transaction whose commit goes to an invoker. */

@@ -78,9 +78,9 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     parameters: ["other"],
     options: { ttlMs: true, waitMs: true, signal: true, note: true, onError: true },
   },
-  scan: { ...reads, scope: scanned, parameters: [], options: scan },
+  scan: { ...reads, verb: "scan", scope: scanned, parameters: [], options: scan },
   list: { ...reads, isStream: true, scope: scanned, parameters: [], options: scan },
-  count: { ...reads, scope: scanned, parameters: [], options: { ...kvRead, ...bounds } },
+  count: { ...reads, verb: "count", scope: scanned, parameters: [], options: { ...kvRead, ...bounds } },
   watch: {
     ...reads,
     isStream: true,

@@ -41,7 +41,7 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
   delete: { ...manages, deletes: true, parameters: [], options: idempotent },
   info: { ...reads, parameters: [], options: read },
   append: { ...appends, verb: "append", parameters: ["value"], options: append },
-  appendAll: { ...appends, parameters: ["values"], options: append },
+  appendAll: { ...appends, verb: "appendAll", parameters: ["values"], options: append },
   read: {
     ...reads,
     parameters: [],
@@ -63,6 +63,7 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
 export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("consumer.", {
   take: {
     ...consumes,
+    verb: "take",
     effect: "repeatable",
     parameters: [],
     options: { ...call, ...leasing, limit: true, waitMs: true, generation: true },
@@ -70,6 +71,7 @@ export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("
   },
   settle: {
     ...consumes,
+    verb: "settle",
     effect: "repeatable",
     parameters: [],
     options: {

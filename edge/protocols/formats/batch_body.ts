@@ -2,8 +2,10 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { CallOptions, Key } from "../../../services/api.ts";
 import { checkDuration, parseDuration } from "../../../services/call/duration.ts";
+import type { ServiceLimits } from "../../../services/limits.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
 import { fromBase64 } from "../../../services/memory/text.ts";
+import { msMax, recordsMax } from "../../../services/queue/times.ts";
 import { DecodeError } from "../../codec/bytes.ts";
 import { CborReader } from "../../codec/cbor_reader.ts";
 import { didYouMean } from "../../suggest.ts";
@@ -13,6 +15,7 @@ import { isArray, isObject, type Span, spansOf, textAt } from "./json.ts";
 import { objectOf, refuseField } from "./json_object.ts";
 import { badRequest, quote } from "./problems.ts";
 import type { Typed } from "./records.ts";
+import { txnOfJson, txnOfMap, type TxnSteps } from "./txn_body.ts";
 
 export const batchCallsMax = 1_000;
 
@@ -27,12 +30,16 @@ export interface BatchCall {
   readonly verb: Verb;
   /** The log whose method is called; "" for other operations. */
   readonly log: string;
-  /** The arguments of the method. The last one is `options`. */
+  /** The consumer whose method is called, or "". */
+  readonly consumer: string;
+  /** The arguments of the method. The last one is `options`. A transaction's first one is its `TxnSteps`. */
   readonly args: readonly unknown[];
   readonly options: { -readonly [Name in keyof CallOptions]: CallOptions[Name] };
 }
 
 type Fields = Readonly<Record<string, unknown>>;
+
+type Limits = Pick<ServiceLimits, "timeoutMsMax" | "pageItemsMax">;
 
 /** A call that `parseCall` refuses with this reason. */
 class Invalid {
@@ -64,21 +71,27 @@ export function callsOfJson(body: Uint8Array): readonly unknown[] {
   const calls: unknown[] = [];
   for (const part of spansOf(json, list)) {
     if (calls.length === batchCallsMax) throw tooMany();
-    const fields: Record<string, unknown> = Object.create(null);
-    let call: unknown = isObject(json, part) ? fields : null;
-    for (const field of call === null ? [] : spansOf(json, part)) {
-      const { key, from, to } = field;
-      if (key in fields) call = new Invalid(`the field ${quote(key)} is given twice`);
-      fields[key] = key === "json" || key === "by"
-        ? new RawJson(json.subarray(from, to))
-        : fieldAt(json, field);
-    }
-    calls.push(call);
+    calls.push(fieldsAt(json, part));
   }
   return calls;
 }
 
-/** Text, a short value, or a list of texts. No field accepts anything else, and parsing it could take long. */
+/** A call, or one of its records. Null if it is not an object. */
+function fieldsAt(json: Uint8Array, part: Span, isCall = true): Fields | Invalid | null {
+  if (!isObject(json, part)) return null;
+  const fields: Record<string, unknown> = Object.create(null);
+  for (const field of spansOf(json, part)) {
+    const { key, from, to } = field;
+    if (key in fields) return new Invalid(`the field ${quote(key)} is given twice`);
+    if (key === "json" || key === "by" || key === "txn") fields[key] = new RawJson(json.subarray(from, to));
+    else if (key === "records" && isCall && isArray(json, field)) {
+      fields[key] = Array.from(spansOf(json, field), (record) => fieldsAt(json, record, false));
+    } else fields[key] = fieldAt(json, field);
+  }
+  return fields;
+}
+
+/** Text, a short value, or a list of texts. No other field accepts anything else, and parsing it could take long. */
 function fieldAt(json: Uint8Array, part: Span): unknown {
   const { from, to } = part;
   if (isArray(json, part)) return Array.from(spansOf(json, part), (item) => textAt(json, item));
@@ -121,7 +134,7 @@ function isMap(value: unknown): value is Fields {
 }
 
 /** Throws `bad-request`. The services check the rest, as they do for any call. */
-export function parseCall(fields: unknown, timeoutMsMax: number): BatchCall {
+export function parseCall(fields: unknown, limits: Limits): BatchCall {
   if (fields instanceof Invalid) throw invalid(fields.reason);
   if (!isMap(fields)) throw invalid("it is not an object");
   const named = namingField(fields);
@@ -131,24 +144,28 @@ export function parseCall(fields: unknown, timeoutMsMax: number): BatchCall {
   const args = new Array<unknown>(parameters.length + 1);
   args[parameters.length] = options;
   let log = "";
+  if (scope === "log") log = textOf(named, fields[named]);
+  else if (scope === "steps") args[0] = stepsOf(fields[named]);
+  else if (!verb.hasKey) args[0] = namesOf(named, fields[named], scope === "logs" ? "log" : "group");
+  else if (parameters.length > 0) args[0] = keyOf(named, fields[named], named !== verb.name);
+  else if (fields[named] !== "") options.prefix = keyOf(named, fields[named], named !== verb.name);
+  const consumer = verb.owner === "consumer" ? textOf("consumer", fields.consumer) : "";
   for (const name in fields) {
-    if (name === named) {
-      if (scope === "log") log = textOf(name, fields[name]);
-      else args[0] = verb.hasKey ? keyOf(verb, name, fields[name]) : groupsOf(name, fields[name]);
-      continue;
-    }
+    if (name === named || name === "consumer" && verb.owner === "consumer") continue;
     const field = verb.fields.get(name) ?? refuseUnknown(verb, name);
-    if (field.fills === "value") continue;
-    const value = parseField(field, fields[name], timeoutMsMax);
-    if (field.at === -1) options[field.fills] = value;
-    else args[field.at] = value;
+    if (field.kind === "value") continue;
+    const value = parseField(verb, field, fields[name], limits);
+    if (field.at !== -1) args[field.at] = value;
+    else if (field.fills in options) {
+      throw invalid(`it has both "${field.fills}" and "${field.fills}64"`, name);
+    } else options[field.fills] = value;
   }
   if (verb.valueAt !== -1) args[verb.valueAt] = valueOf(fields);
   for (const { at } of verb.required) {
     if (args[at] !== undefined && args[at] !== "") continue;
     throw invalid(`"${verb.name}" needs ${verb.required.map(({ name }) => `"${name}"`).join(" and ")}`);
   }
-  return { verb, log, args, options };
+  return { verb, log, consumer, args, options };
 }
 
 function namingField(fields: Fields): string {
@@ -158,14 +175,21 @@ function namingField(fields: Fields): string {
   throw invalid(`it needs one of the fields ${all.join(", ")}${guess}`);
 }
 
-function keyOf(verb: Verb, name: string, value: unknown): Key {
-  if (name !== verb.name) return fromBase64(textOf(name, value)) ?? refuse(name, "base64url");
+function keyOf(name: string, value: unknown, isBase64: boolean): Key {
+  if (isBase64) return fromBase64(textOf(name, value)) ?? refuse(name, "base64url");
   return value instanceof Uint8Array ? value : textOf(name, value);
 }
 
-function groupsOf(name: string, value: unknown): readonly string[] {
-  const isList = Array.isArray(value) && value.every((group) => typeof group === "string");
-  return isList ? value : refuse(name, "a list of group names");
+function namesOf(name: string, value: unknown, what: "group" | "log" | "job"): readonly string[] {
+  const isList = Array.isArray(value) && value.every((one) => typeof one === "string");
+  return isList ? value : refuse(name, `a list of ${what} ${what === "job" ? "ids" : "names"}`);
+}
+
+/** The entries of a transaction that has written could not be refused if the response had no room for them. */
+function stepsOf(value: unknown): TxnSteps {
+  const steps = value instanceof RawJson ? txnOfJson(value.bytes) : txnOfMap(value);
+  if (!steps.readsAndWrites) return steps;
+  throw invalid("a batch cannot hold a transaction that both reads and writes; send it to /v1/txn", "txn");
 }
 
 function refuseUnknown(verb: Verb, name: string): never {
@@ -174,29 +198,54 @@ function refuseUnknown(verb: Verb, name: string): never {
   throw invalid(`with "${verb.name}" it may have ${known.join(", ")}, but not ${quote(name)}${guess}`, name);
 }
 
-function parseField({ name }: Field, value: unknown, timeoutMsMax: number): unknown {
-  switch (name) {
-    case "ifVersion":
+function parseField(verb: Verb, { name, fills, kind }: Field, value: unknown, limits: Limits): unknown {
+  switch (kind) {
+    case "condition":
       return value === null ? null : textOf(name, value);
-    case "strict":
+    case "flag":
       return typeof value === "boolean" ? value : refuse(name, "true or false");
-    case "timeout":
-      return checkDuration(durationOf(name, value), name, { minMs: 1, maxMs: timeoutMsMax });
-    case "ttl":
-      return durationOf(name, value);
-    case "delay":
-      return Math.round(durationOf(name, value));
-    case "expect":
-    case "generation":
-      return Number.isSafeInteger(value) && value as number >= 0
-        ? value
-        : refuse(name, "a whole number from 0");
-    case "by":
+    case "duration": {
+      const ms = durationOf(name, value);
+      if (name === "timeout") return checkDuration(ms, name, { minMs: 1, maxMs: limits.timeoutMsMax });
+      if (fills === "leaseMs" || fills === "afterMs") checkDuration(ms, name, { minMs: 0, maxMs: msMax });
+      return name === "ttl" ? ms : Math.round(ms);
+    }
+    case "count":
+      if (name === "limit") return countOf(name, value, 1, verb.hasKey ? limits.pageItemsMax : recordsMax);
+      return countOf(name, value, 0, name === "maxTries" ? 65_534 : Infinity);
+    case "operand":
       if (value instanceof RawJson) return parseOperandText(decoder.decode(value.bytes));
       return typeof value === "number" ? value : refuse(name, "a number");
+    case "bound":
+    case "bound64":
+      return keyOf(name, value, kind === "bound64");
+    case "texts":
+      return namesOf(name, value, "job");
+    case "values":
+      return Array.isArray(value) ? value.map(recordOf) : refuse(name, "a list of values");
     default:
       return textOf(name, value);
   }
+}
+
+function countOf(name: string, value: unknown, least: number, most: number): number {
+  if (Number.isSafeInteger(value) && value as number >= least && value as number <= most) {
+    return value as number;
+  }
+  return refuse(name, `a whole number from ${least}${most === Infinity ? "" : ` to ${most}`}`);
+}
+
+const valueFields: readonly string[] = ["json", "text", "base64", "bytes", "type"];
+
+function recordOf(fields: unknown): Typed {
+  if (fields instanceof Invalid) throw invalid(fields.reason);
+  if (!isMap(fields)) return refuse("records", "a list of values");
+  for (const name in fields) {
+    if (!valueFields.includes(name)) {
+      throw invalid(`a record may have ${valueFields.join(", ")}, but not ${quote(name)}`, name);
+    }
+  }
+  return valueOf(fields);
 }
 
 function valueOf({ json, text, base64, bytes, type }: Fields): Typed {

@@ -18,7 +18,10 @@ import type { Typed } from "./records.ts";
 /** Adds all steps to a transaction. Throws `bad-request`, and the transaction's own errors. */
 export type TxnSteps = (txn: Txn) => void;
 
-export function txnOfJson(body: Uint8Array): TxnSteps {
+/** `readsAndWrites`: it returns entries, and changes something as well. */
+export type ParsedTxn = TxnSteps & { readonly readsAndWrites: boolean };
+
+export function txnOfJson(body: Uint8Array): ParsedTxn {
   const object = objectOf(body, ["checks", "ops"]);
   const listOf = (field: string, what: string): Item[] => {
     const part = object.part(field);
@@ -32,13 +35,18 @@ export function txnOfJson(body: Uint8Array): TxnSteps {
   return stepsOf(listOf("checks", "check"), listOf("ops", "operation"));
 }
 
-export function txnOfCbor(body: Uint8Array): TxnSteps {
+export function txnOfCbor(body: Uint8Array): ParsedTxn {
   let document: unknown;
   try {
     document = decodeCbor(body);
   } catch (error) {
     throw badRequest(`Cannot read the body: ${(error as Error).message}`);
   }
+  return txnOfMap(document);
+}
+
+/** From decoded CBOR. */
+export function txnOfMap(document: unknown): ParsedTxn {
   if (!isPlain(document)) throw badRequest("Cannot read the body: it is not a map");
   const unknown = Object.keys(document).find((name) => name !== "checks" && name !== "ops");
   if (unknown !== undefined) {
@@ -55,12 +63,16 @@ export function txnOfCbor(body: Uint8Array): TxnSteps {
   return stepsOf(listOf("checks", "check"), listOf("ops", "operation"));
 }
 
-function stepsOf(checks: readonly Item[], operations: readonly Item[]): TxnSteps {
-  return (txn) => {
+function stepsOf(checks: readonly Item[], operations: readonly Item[]): ParsedTxn {
+  const reads = operations.filter((item) => readFields.some((name) => item.has(name))).length;
+  const addTo: TxnSteps = (txn) => {
     for (const check of checks) check.addTo(txn, addCheck);
     for (const operation of operations) operation.addTo(txn, addOperation);
   };
+  return Object.assign(addTo, { readsAndWrites: reads > 0 && reads < operations.length });
 }
+
+const readFields: readonly string[] = ["get", "get64", "list", "list64"];
 
 /** A value has exactly one of these fields. */
 const jsonValue: readonly string[] = ["json", "text", "base64"];

@@ -2,6 +2,7 @@
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
 import { connect, type ConnectOptions } from "../../../edge/client.ts";
 import { type Outgoing, type Pass, sendBy } from "../../../edge/client/send.ts";
+import { CborReader } from "../../../edge/codec/cbor_reader.ts";
 import { encodeResponse } from "../../../edge/codec/cbor_response.ts";
 import { type Carillon, type CarillonError, type Entry, open } from "../../../mod.ts";
 import { until } from "../../harness/until.ts";
@@ -61,7 +62,9 @@ async function transcript(client: Carillon, name: string, companion: () => unkno
     ]);
     const text = JSON.stringify(result, (field, value) => {
       if (typeof value?.bytes === "function") return { ...value, value: [...value.bytes()] };
-      return /^(version|position|expiresAtMs|keyBytes)$/.test(field) ? typeof value : value;
+      return /^(version|position|expiresAtMs|appendedAtMs|keyBytes|cursor|id)$/.test(field)
+        ? typeof value
+        : value;
     });
     results.push(JSON.parse(text.replaceAll(name, "NAME").replace(/[0-9a-f]{20}/g, "VERSION")));
     return result as T;
@@ -99,6 +102,47 @@ async function transcript(client: Carillon, name: string, companion: () => unkno
   await note(log.append("two", { generation: 3 }));
   await note(client.log("none").append("x"));
   await note(client.multicast(["none"], "x"));
+
+  const ff = Uint8Array.of(0xff);
+  const binary = Uint8Array.of(...new TextEncoder().encode(`${name}/`), 0xff);
+  const [other, consumer] = [`${name}-other`, log.consumer("worker")];
+  await node.services.log(other).create();
+  for (let round = 0; round < 2; round++) {
+    const keyed = (what: string): { idempotencyKey: string } => ({ idempotencyKey: `${name} ${what}` });
+    const txn = client.txn().check(key, null).put(key, { json: [1] }, { ttlMs: 60_000.5 }).put(binary, ff)
+      .sum(`${name}/n`, 0.25).max(`${name}/max`, -7).add(`${name}/added/`, "").append(name, "three")
+      .delete(`${name}/none`).deleteRange({ prefix: `${name}/none/` });
+    await note(txn.commit(keyed("txn")));
+    await note(client.txn().check(key, null).checkValue(binary, "no").delete(key).commit(keyed("failed")));
+    await note(log.appendAll(["four", ff, { json: 5 }], { delayMs: 0, ...keyed("all") }));
+    await note(client.append([name, other], ["six", ff], keyed("several")));
+  }
+  await note(client.txn().get(key).get(`${name}/none`).list(`${name}/added/`, 2).commit());
+  await note(client.txn().checkRange({ prefix: `${name}/` }, entry.version).commit());
+  await note(client.txn().sum(key).commit());
+  await note(client.txn().append("none", "x").commit());
+  await note(log.appendAll(["x"], { expect: 0 }));
+  await note(log.appendAll([]));
+  await note(client.append([name, "none"], ["x"]));
+  await note(client.append([], ["x"]));
+  const { cursor } = await note(kv.scan({ prefix: `${name}/`, limit: 2, reverse: true }));
+  await note(kv.scan({ prefix: `${name}/`, cursor: cursor!, reverse: true, keysOnly: true }));
+  await note(kv.scan({ start: binary, end: `${name}0`, consistency: "session", after: entry.version }));
+  await note(kv.scan({ prefix: key, at: entry.version }));
+  await note(kv.count({ prefix: `${name}/`, end: binary }));
+  for (const wrong of [{ limit: 0 }, { limit: 10_001 }, { cursor: "?" }, { at: "yesterday" }]) {
+    await note(kv.scan(wrong));
+  }
+  const { jobs } = await note(consumer.take({ limit: 5, leaseMs: 60_000.5, maxTries: Infinity }));
+  const [done, retry, release, extend, fail] = jobs.map(({ id }) => [id]) as [string[], ...never[]];
+  await note(consumer.settle({ done, retry: retry!, afterMs: 60_000, release: release!, extend: extend! }));
+  await note(consumer.settle({ fail: fail!, reason: "broken", failures: other }));
+  await note(consumer.take({ limit: 2, generation: 0 }));
+  for (const wrong of [{ limit: 1_001 }, { leaseMs: 1e10 }, { maxTries: 70_000 }, { generation: 3 }]) {
+    await note(consumer.take(wrong));
+  }
+  await note(consumer.settle({}));
+  await note(consumer.settle({ done: ["nonsense"] }));
   return results;
 }
 
@@ -145,6 +189,78 @@ test("values that do not fit into a response are read separately", async () => {
   const entries = await client.kv.getMany(["a", "b", "c"]);
   expect(entries.map((entry) => entry!.text().slice(599_999))).toEqual(["a", "b", "c"]);
   expect(sent).toEqual(["a/check", "a/v1/batch", "a/v1/kv/b", "a/v1/kv/c"]);
+});
+
+test("entries and jobs that do not fit into a response are fetched separately, and no job loses an attempt", async () => {
+  await using client = clientOf();
+  const log = node.services.log("jobs");
+  await log.create();
+  for (const key of "ab") {
+    await node.services.kv.put(key, key.repeat(600_000));
+    await log.append(key.repeat(600_000));
+  }
+  const [page, txn, { jobs }] = await Promise.all([
+    client.kv.scan(),
+    client.txn().get("a").get("b").commit(),
+    client.log("jobs").consumer("worker").take({ limit: 2 }),
+  ]);
+  expect([page.entries.length, txn.ok && txn.results.length, jobs.map(({ tries }) => tries)])
+    .toEqual([2, 2, [1, 1]]);
+  expect(sent.splice(0).sort())
+    .toEqual([
+      "a/check",
+      "a/v1/batch",
+      "a/v1/kv",
+      "a/v1/logs/jobs/consumers/worker/take?limit=2&wait=0ms",
+      "a/v1/txn",
+    ]);
+  // Large pages keep later scans out of batches, but not gets.
+  await Promise.all([client.kv.scan(), client.kv.getMany(["x", "y"])]);
+  expect(sent).toEqual(["a/v1/kv", "a/v1/batch"]);
+});
+
+test("a take that waits, or can be cancelled, is a request of its own", async () => {
+  await using client = clientOf();
+  await node.services.log("jobs").create();
+  const consumer = client.log("jobs").consumer("worker");
+  const waiting = consumer.take({ waitMs: 30_000 });
+  await Promise.all([
+    consumer.take({ signal: new AbortController().signal }),
+    consumer.take(),
+    consumer.take(),
+  ]);
+  expect(sent.map((url) => url.replace(/.*\/take.*/, "take")).sort()).toEqual([
+    "a/check",
+    "a/v1/batch",
+    "take",
+    "take",
+  ]);
+  await client.log("jobs").append("job");
+  expect((await waiting).jobs).toHaveLength(1);
+});
+
+test("a node that does not list a call gets it as a request, also behind a load balancer", async () => {
+  let isOlder = false;
+  await using client = clientOf(async (url, outgoing) => {
+    if (!isOlder || !url.endsWith("/batch")) return await serve(url, outgoing);
+    const { calls } = new CborReader(outgoing.body as Uint8Array).next() as { calls: object[] };
+    const body = encodeResponse({ calls: calls.map((call) => "txn" in call ? { unknown: "" } : call) });
+    const response = await serve(url, { ...outgoing, body });
+    response.headers.delete("carillon-batch-calls");
+    return response;
+  });
+  const round = async (): Promise<string[]> => {
+    await Promise.all([...times(2, () => client.txn().sum("n").commit()), client.kv.getMany(["x", "y"])]);
+    return sent.splice(0);
+  };
+  expect(await round()).toEqual(["a/check", "a/v1/batch"]);
+  isOlder = true;
+  expect(await round()).toEqual(["a/v1/batch", "a/v1/txn", "a/v1/txn"]);
+  expect(await round()).toEqual(["a/v1/txn", "a/v1/txn", "a/v1/batch"]);
+  isOlder = false;
+  await round();
+  expect(await round()).toEqual(["a/v1/batch"]);
+  expect((await client.kv.get("n"))!.text()).toBe("10");
 });
 
 test("results that arrive a byte at a time are put together", async () => {
@@ -253,7 +369,7 @@ test.each([403, 200, 302, 503, "close", "hang"])(
 test("requests are sent in the order of their calls", async () => {
   await using client = clientOf();
   const puts = (): unknown[] => times(2, (n) => client.kv.put(`${n}`, "v"));
-  await Promise.all([...puts(), client.txn().put("0", "v").commit(), ...puts()]);
+  await Promise.all([...puts(), client.txn().put("0", "v").get("1").commit(), ...puts()]);
   await Promise.all([...puts(), client.status()]);
   expect(sent).toEqual(["a/check", "a/v1/batch", "a/v1/txn", "a/v1/batch", "a/v1/batch", "a/v1/cluster"]);
 });

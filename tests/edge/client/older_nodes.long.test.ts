@@ -1,4 +1,4 @@
-/** This client against nodes of the earlier releases, which have no batch route. */
+/** This client against nodes of the earlier releases, which have no batch route, or fewer calls in it. */
 import { expect } from "bun:test";
 import { connect } from "../../../edge/client.ts";
 import { newHttpClient } from "../../../edge/client/http_client.ts";
@@ -30,3 +30,30 @@ for (const commit of ["d04397d", "c2bd5cb"]) {
     expect([(await log.info()).next, (await client.kv.scan()).entries, batches]).toEqual([100, [], refused]);
   }, 120_000);
 }
+
+needsRelease("3731bca9")("a node of 3731bca9 gets in batches only the calls that it knows", async () => {
+  await using older = await OlderRelease.of("3731bca9");
+  await using cluster = await RealCluster.start({ nodes: 1, command: older.command });
+  const http = await newHttpClient(() => false);
+  const paths: string[] = [];
+  const send: Send = (url, outgoing) => {
+    paths.push(new URL(url).pathname.split("/").at(-1)!);
+    return http.send(url, outgoing);
+  };
+  await using client = connect(cluster.nodes[0]!.url, { send, batch: true, onClose: http.close });
+  const log = client.log("jobs");
+  await log.create();
+  const calls = [
+    () => client.txn().sum("n").commit(),
+    () => client.kv.scan(),
+    () => client.kv.count(),
+    () => log.appendAll(["a", "b"]),
+    () => client.append(["jobs"], ["c"]),
+    () => log.consumer("worker").take(),
+    () => log.append("d", { delayMs: 0 }),
+  ];
+  for (const call of calls) await Promise.all([call(), call()]);
+  const single = ["txn", "kv", "count", "records", "append", "take"].flatMap((path) => [path, path]);
+  expect(paths).toEqual(["jobs", "batch", ...single, "batch"]);
+  expect([(await client.kv.get("n"))!.text(), (await log.info()).next]).toEqual(["2", 8]);
+}, 120_000);

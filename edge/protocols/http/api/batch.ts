@@ -8,6 +8,7 @@ import { object } from "./schema_fields.ts";
 const { "idempotency-key": _, ...headers } = parameter.writeHeaders;
 const noVersions = "each call has a condition of its own, `ifVersion`";
 const text = (description: string): Schema => ({ type: "string", description });
+const texts = (description: string): Schema => ({ type: "array", items: { type: "string" }, description });
 const count = (description: string): Schema => ({ type: "integer", minimum: 0, description });
 const duration = (description: string): Schema => ({
   type: ["number", "string"],
@@ -21,19 +22,50 @@ const unkeyed = verbs.filter(({ operation, fields }) =>
   operation.effect !== "read" && !fields.has("idempotencyKey")
 );
 
-const call = object({
-  ...Object.fromEntries(
-    verbs.filter(({ hasKey }) => hasKey).flatMap(({ name, operation }) => [
-      [`${name}?`, text(operation.scope === "prefix" ? "A prefix." : "A key.")],
-      [`${name}64?`, { type: "string", contentEncoding: "base64url" }],
-    ]),
-  ),
-  "append?": text("The name of a log."),
-  "multicast?": { type: "array", items: { type: "string" }, description: "The names of groups." },
+const value = {
   "json?": { description: "Any JSON. It is stored as it was sent." },
   "text?": { type: "string" },
   "base64?": { type: "string", contentEncoding: "base64" },
   "type?": text("A content type."),
+};
+
+const call = object({
+  ...Object.fromEntries(
+    verbs.filter(({ hasKey }) => hasKey).flatMap(({ name, operation }) => [
+      [`${name}?`, text(operation.scope === "key" ? "A key." : "A prefix.")],
+      [`${name}64?`, { type: "string", contentEncoding: "base64url" }],
+    ]),
+  ),
+  ...Object.fromEntries(
+    verbs.filter(({ operation }) => operation.scope === "log")
+      .map(({ name }) => [`${name}?`, text("The name of a log.")]),
+  ),
+  "appendTo?": texts("The names of logs."),
+  "multicast?": texts("The names of groups."),
+  "txn?": {
+    type: "object",
+    description: "A transaction, as in `POST /v1/txn`. Its `ops` may read or write, but not both.",
+  },
+  ...value,
+  "records?": { type: "array", items: object(value), description: `With ${having("records")}: the values.` },
+  ...Object.fromEntries(["start", "end"].flatMap((name) => [
+    [`${name}?`, text(`With ${having(name)}: as in \`GET /v1/kv\`.`)],
+    [`${name}64?`, { type: "string", contentEncoding: "base64url" }],
+  ])),
+  "limit?": count(`With ${having("limit")}: the maximum number of entries or records.`),
+  "cursor?": text("With `scan`: the cursor of the previous page."),
+  "reverse?": { type: "boolean", description: "With `scan`: in descending order." },
+  "keysOnly?": { type: "boolean", description: "With `scan`: without values." },
+  "consumer?": text("With `take` and `settle`: the name of the consumer."),
+  "lease?": duration(`With ${having("lease")}: how long the records are leased.`),
+  "maxTries?": count("With `take`: delivery attempts before a record is dead-lettered; 0 for unlimited."),
+  "failures?": text(`With ${having("failures")}: the name of the dead-letter log.`),
+  ...Object.fromEntries(
+    ["done", "retry", "release", "extend", "fail"].map((
+      name,
+    ) => [`${name}?`, texts("With `settle`: job ids.")]),
+  ),
+  "reason?": text("With `settle`: why the jobs in `fail` have failed."),
   "ttl?": duration("The TTL of an entry."),
   "ifVersion?": {
     type: ["string", "null"],
@@ -42,11 +74,11 @@ const call = object({
   "by?": { type: "number", description: `With ${having("by")}: 1 by default.` },
   "version?": text(`With ${having("version")}: the version of the entry.`),
   "consistency?": { type: "string", enum: ["linearizable", "session", "local"] },
-  "after?": text("With `get` and the consistency `session`: the position to wait for."),
-  "at?": text("With `get`: the position of a snapshot."),
-  "expect?": count("With `append`: the expected offset."),
-  "generation?": count("With `append`: the expected generation of the log."),
-  "delay?": duration("With `append`: how long consumers wait for the record."),
+  "after?": text("With the consistency `session`: the position to wait for."),
+  "at?": text(`With ${having("at")}: the position of a snapshot.`),
+  "expect?": count(`With ${having("expect")}: the expected offset.`),
+  "generation?": count(`With ${having("generation")}: the expected generation of the log.`),
+  "delay?": duration(`With ${having("delay")}: how long consumers wait for the records.`),
   "idempotencyKey?": text(`With any write but ${names(unkeyed)}.`),
   "timeout?": duration("Default: that of the request."),
   "strict?": { type: "boolean", description: "Default: the header `Carillon-Strict`." },
@@ -60,7 +92,7 @@ export const batchOperations: Readonly<Record<string, Operation>> = {
       "The calls run concurrently. They are neither atomic nor ordered, and each is authorized, admitted and " +
       `routed separately. Each has one of the fields ${names(verbs)}. ` +
       "A batch has at most 1 000 calls, and its results hold at most 1 MiB of values; beyond that, a call gets " +
-      "`too-large` and can be sent again. If the response breaks off, writes without a result may have been applied. " +
+      "`too-large` and can be sent as a request of its own. A `take` does not wait for records. If the response breaks off, writes without a result may have been applied. " +
       "The same in CBOR has `bytes` in place of `json`.",
     query: parameter.writing,
     headers,
@@ -80,6 +112,7 @@ export const batchOperations: Readonly<Record<string, Operation>> = {
       200: {
         description:
           "One result for each call, in the order in which they finish. A CBOR request gets CBOR by default.",
+        headers: ["Carillon-Batch-Calls"],
         body: { ndjson: "BatchResult", "cbor-seq": "BatchResult" },
       },
     },

@@ -1,14 +1,15 @@
 /** POST /v1/batch runs independent calls concurrently, and streams each result as soon as it is ready. */
 import { CarillonError } from "../../../../core/errors.ts";
-import type { DeleteResult, Entry, Kv, WriteResult } from "../../../../services/api.ts";
-import { OverwrittenEntry } from "../../../../services/kv/overwritten.ts";
+import type { Consumer, Kv, Taken } from "../../../../services/api.ts";
+import { withOutcome } from "../../../../services/call/effects.ts";
 import { callOn } from "../../../../services/operations/operation.ts";
 import { needsOf } from "../../../security/access/intents.ts";
 import type { Session } from "../../../security/access/session.ts";
 import { type BatchCall, callsOfCbor, callsOfJson, parseCall } from "../../formats/batch_body.ts";
+import { verbs } from "../../formats/batch_verbs.ts";
 import { mediaType } from "../../formats/content_type.ts";
-import { entryData, keyData } from "../../formats/documents.ts";
 import { asCarillonError, problemDocument, problems, quote } from "../../formats/problems.ts";
+import type { TxnSteps } from "../../formats/txn_body.ts";
 import { contentType, readBody } from "../body.ts";
 import type { Method, RouteCall, ServerContext } from "../context.ts";
 import { leftMs } from "../deadline.ts";
@@ -17,9 +18,9 @@ import { writeOptions } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import { sessionOf } from "../sessions.ts";
 import { BatchResults } from "../streams/batch_results.ts";
+import { BatchData, type Data } from "./batch_data.ts";
 
-/** A response stays small enough for the operating system's buffers, whether its client reads or not. */
-const batchValueBytesMax = 1 << 20;
+const verbNames = verbs.map(({ name }) => name).join(",");
 
 type Counted = readonly [method: Method, route: string, status: number];
 
@@ -35,10 +36,14 @@ const replaced: Readonly<Record<string, Counted>> = {
   delete: ["DELETE", "/v1/kv/{key}", 204],
   add: ["POST", "/v1/add", 201],
   append: ["POST", "/v1/logs/{log}/records", 201],
+  appendAll: ["POST", "/v1/logs/{log}/records", 201],
+  appendTo: ["POST", "/v1/append", 201],
   multicast: ["POST", "/v1/multicast", 201],
+  scan: ["GET", "/v1/kv", 200],
+  count: ["GET", "/v1/count", 200],
+  take: ["POST", "/v1/logs/{log}/consumers/{consumer}/take", 200],
+  settle: ["POST", "/v1/logs/{log}/consumers/{consumer}/settle", 200],
 };
-
-type Data = Record<string, unknown>;
 
 export function addBatchRoutes(server: ServerContext): void {
   server.add("POST", "/v1/batch", serve, { isBatch: true });
@@ -61,13 +66,15 @@ async function serve({ server, limits, request, query }: RouteCall): Promise<Rep
   const results = new BatchResults(server.access.clock, format, calls.length);
   const batch = new Batch(server, request, format, { timeoutMs, strict });
   batch.start(calls, results);
-  return await results.reply;
+  const reply = await results.reply;
+  reply.headers!["carillon-batch-calls"] = verbNames;
+  return reply;
 }
 
 class Batch {
   readonly #server: ServerContext;
   readonly #request: Request;
-  readonly #format: Format;
+  readonly #data: BatchData;
   readonly #defaults: { readonly timeoutMs: number; readonly strict: boolean };
   /** It authorizes and admits each call separately. */
   readonly #session: Session;
@@ -76,7 +83,6 @@ class Batch {
   #waitedMs = 0;
   #started = 0;
   #running = 0;
-  #valueBytes = 0;
 
   constructor(
     server: ServerContext,
@@ -87,7 +93,7 @@ class Batch {
     const session = sessionOf(request)!;
     this.#server = server;
     this.#request = request;
-    this.#format = format;
+    this.#data = new BatchData(format);
     this.#defaults = defaults;
     this.#session = session.forCalls();
     this.#kv = this.#session.service.kv;
@@ -110,8 +116,11 @@ class Batch {
     let status: number;
     this.#running++;
     try {
-      call = parseCall(calls[index], this.#server.limits.timeoutMsMax);
-      data = this.#dataOf(call, index, await this.#start(call));
+      call = parseCall(calls[index], this.#server.limits);
+      const result = await this.#start(call);
+      data = call.verb.name === "take"
+        ? await this.#taken(call, index, result as Taken)
+        : this.#dataOf(call, index, result);
       status = data["ok"] === false ? 412 : data["entry"] === null ? 404 : data["created"] ? 201 : 0;
     } catch (thrown) {
       const error = asCarillonError(thrown, call !== undefined && call.verb.operation.effect !== "read");
@@ -135,48 +144,46 @@ class Batch {
     );
   }
 
-  #start({ verb: { operation, hasKey }, log, args, options }: BatchCall): Promise<unknown> {
+  #start(call: BatchCall): Promise<unknown> {
+    const { verb: { operation, owner }, log, args, options } = call;
     const { service } = this.#session;
     const timeoutMs = options.timeoutMs ?? this.#defaults.timeoutMs;
     // Calls with the same timeout share a timer, so a negligible wait is not subtracted.
     options.timeoutMs = this.#waitedMs * 16 < timeoutMs ? timeoutMs : leftMs(this.#request, timeoutMs);
     if (this.#defaults.strict) options.strict ??= true;
-    const target = hasKey ? this.#kv : operation.scope === "log" ? service.log(log) : service;
-    return callOn(target, operation, args);
+    if (owner === "kv") return callOn(this.#kv, operation, args);
+    if (owner === "log") return callOn(service.log(log), operation, args);
+    if (owner === "consumer") {
+      // A take releases its records if the client has left.
+      if (operation.method === "take") options.signal = this.#request.signal;
+      return callOn(this.#consumerOf(call), operation, args);
+    }
+    if (operation.scope !== "steps") return callOn(service, operation, args);
+    const txn = service.txn();
+    (args[0] as TxnSteps)(txn);
+    return txn.commit(options);
   }
 
-  /** The fields are those of the library's result. */
-  #dataOf({ verb: { operation }, log, args }: BatchCall, index: number, result: unknown): Data {
-    if (operation.effect === "read") {
-      // The read may have waited while its token was revoked.
-      this.#session.recheck(() => needsOf(operation, args, log));
-      const { entry, position } = result as { readonly entry: Entry | null; readonly position: string };
-      return { index, entry: this.#entryData(entry), position };
-    }
-    if (operation.scope === "prefix") {
-      const { keyBytes: _, ...added } = result as Entry;
-      return { index, ...added, ...keyData(result as Entry) };
-    }
-    const written = result as WriteResult | DeleteResult;
-    return written.ok === false && "current" in written
-      ? { index, ...written, current: this.#entryData(written.current) }
-      : { index, ...written };
+  #consumerOf({ log, consumer }: BatchCall): Consumer {
+    return this.#session.service.log(log).consumer(consumer);
   }
 
-  /** Throws `too-large`. Only reads and failed conditions return entries, so nothing has been written. */
-  #entryData(entry: Entry | null): Data | null {
-    if (entry === null) return null;
-    if (entry instanceof OverwrittenEntry) return entryData(this.#format, entry, true);
-    const bytes = entry.bytes().byteLength;
-    if (this.#valueBytes > 0 && this.#valueBytes + bytes > batchValueBytesMax) {
-      throw new CarillonError(
-        "too-large",
-        `Cannot return a value of ${bytes} bytes: the results of a batch hold at most ${batchValueBytesMax}; ` +
-          "nothing was written, so send this call again",
-        { retryable: true, facts: { limit: batchValueBytesMax, valueBytes: bytes } },
-      );
+  #dataOf(call: BatchCall, index: number, result: unknown): Data {
+    const { verb: { operation }, log, args } = call;
+    // The read may have waited while its token was revoked.
+    if (operation.effect === "read") this.#session.recheck(() => needsOf(operation, args, log));
+    return this.#data.of(call, index, result);
+  }
+
+  /** Releases jobs that do not fit into the response, so that they lose no attempt. */
+  async #taken(call: BatchCall, index: number, taken: Taken): Promise<Data> {
+    try {
+      return this.#dataOf(call, index, taken);
+    } catch (error) {
+      await this.#consumerOf(call).settle({ release: taken.jobs.map(({ id }) => id) }).catch((cause) => {
+        throw withOutcome(asCarillonError(cause, true), "unknown");
+      });
+      throw error;
     }
-    this.#valueBytes += bytes;
-    return entryData(this.#format, entry, false);
   }
 }

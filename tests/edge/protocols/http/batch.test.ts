@@ -64,6 +64,50 @@ test("JSON is stored as it was sent, an invalid call fails alone, and the metric
   expect(await (await post(node, Array(1_001).fill({ get: "a" }))).json()).toMatchObject({ limit: 1_000 });
 });
 
+test("JSON holds transactions, scans, records and queue calls", async () => {
+  await using cluster = await startNodes(one);
+  const node = cluster.nodes[0]!;
+  await node.services.log("jobs").create();
+  const body = `{"calls":[{"txn":{"ops":[{"put":"a","json":12345678901234567890},{"put":"b","text":""}]}},
+    {"appendAll":"jobs","records":[{"json":1.50},{"base64":"AP8="}]},{"appendTo":["jobs"],"records":[{"text":"c"}]}]}`;
+  expect(await resultsOf(await node.request("/v1/batch", { method: "POST", body }))).toMatchObject([
+    { ok: true, results: [{}, {}] },
+    { first: 0, next: 2 },
+    { results: [{ log: "jobs", first: 2, next: 3 }] },
+  ]);
+  const consumer = { consumer: "worker" };
+  const results = await resultsOf(
+    await post(node, [
+      { scan: "", end64: "Yg" },
+      { count64: "Yg" },
+      { txn: { checks: [{ key: "none", text: "" }], ops: [{ delete: "a" }] } },
+      { take: "jobs", ...consumer, limit: 2, lease: "1m" },
+    ]),
+  );
+  expect(results).toMatchObject([
+    { entries: [{ key: "a", text: "12345678901234567890" }], cursor: null },
+    { count: 1 },
+    { ok: false, failed: [{ check: 0, version: null }] },
+    { jobs: [{ text: "1.50", tries: 1 }, { base64: "AP8=" }] },
+  ]);
+  expect(await resultsOf(await post(node, [{ settle: "jobs", ...consumer, done: [results[3].jobs[0].id] }])))
+    .toMatchObject([{ lost: [] }]);
+  const invalid = [
+    { txn: { ops: [{ get: "a" }, { delete: "a" }] } },
+    { txn: { ops: [{ delete: "a" }], dryRun: true } },
+    { txn: [] },
+    { take: "jobs" },
+    { take: "jobs", ...consumer, wait: 1 },
+    { settle: "jobs", ...consumer, done: "1" },
+    { scan: "", start: "a", start64: "YQ" },
+    { appendAll: "jobs" },
+    { appendAll: "jobs", records: [{ text: "", ttl: 1 }] },
+    { appendTo: ["jobs"], records: [7] },
+  ];
+  expect(await codesOf(post(node, invalid))).toEqual(invalid.map(() => "bad-request"));
+  expect(await node.services.kv.get("a")).not.toBeNull();
+});
+
 test("a CBOR batch of another encoder gets a CBOR sequence", async () => {
   await using cluster = await startNodes(one);
   const send = (body: Uint8Array<ArrayBuffer>): Promise<Response> =>
@@ -115,6 +159,16 @@ test("rights, the rate and idempotency keys apply to each call", async () => {
   expect(await codesOf(post(node, [keyed("root")], "root"))).toEqual(["ok"]);
   expect(await codesOf(post(node, [{ get: "bank/a" }, keyed("shop"), { append: "x", text: "" }], shop.token)))
     .toEqual(["forbidden", "ok", "forbidden"]);
+  const txn = (...keys: string[]): object => ({ txn: { ops: keys.map((put) => ({ put, text: "" })) } });
+  expect(await codesOf(post(node, [txn("shop/b"), { scan: "shop/" }, { count: "shop/" }], shop.token)))
+    .toEqual(["ok", "ok", "ok"]);
+  const [records, consumer] = [[{ text: "" }], "worker"];
+  const others = [txn("shop/b", "bank/a"), { scan: "" }, { count: "", start: "shop/" }, {
+    take: "x",
+    consumer,
+  }];
+  others.push({ settle: "x", consumer }, { appendAll: "x", records }, { appendTo: ["x"], records });
+  expect(await codesOf(post(node, others, shop.token))).toEqual(others.map(() => "forbidden"));
   expect(await codesOf(post(node, [{ get: "shop/a" }, { get: "shop/b" }], slow.token))).toEqual([
     "ok",
     "overloaded",
