@@ -1,151 +1,249 @@
-/** The effect of cross-region transactions on local requests, with real nodes. */
-import { existsSync, readdirSync, statSync } from "node:fs";
-import { setPriority } from "node:os";
+/** The cost of commands for two regions, and their effect on local requests, with real nodes. */
+import { existsSync } from "node:fs";
 import { basename, join } from "node:path";
 import { roundTripMs } from "../../edge/cli/demo/distances.ts";
-import { builtCommand, sourceCommand } from "../../tests/harness/real_cluster.ts";
+import type { Carillon } from "../../mod.ts";
+import { builtCommand } from "../../tests/harness/real_cluster.ts";
 import { Regions } from "../../tests/harness/regions.ts";
 import { until } from "../../tests/harness/until.ts";
 import { flag, parseFlags, usageError } from "../command/flags.ts";
-import { printLine, printTable } from "../report/results.ts";
-import { percentile } from "../report/statistics.ts";
-import { cpuSeconds } from "../systems/processes.ts";
+import { printLine, printTable, progress } from "../report/results.ts";
+import { median, percentile, sum } from "../report/statistics.ts";
+import { count, decimal, spread } from "../report/table.ts";
+import { cpuMeter } from "../systems/processes.ts";
+
+interface Workload {
+  readonly title: string;
+  /** Default: the flag. */
+  readonly callers?: number;
+  /** `name` belongs to this caller alone. */
+  call(client: Carillon, name: string): Promise<unknown>;
+}
+
+const value = "v".repeat(100);
+/** A call that queues behind others must not fail for that. */
+const patient = { timeoutMs: 120_000 };
+
+const workloads = {
+  "put": { title: "local put", call: ({ kv }, name) => kv.put(`fra/${name}`, value, patient) },
+  "local-txn": {
+    title: "local transaction of two puts",
+    call: (client, name) => client.txn().put(`fra/${name}`, value).put(`fra/${name}+`, value).commit(patient),
+  },
+  "local-message": { title: "local message", call: (client) => client.multicast(["fra"], value, patient) },
+  "local-append": { title: "local append", call: (client) => client.log("fra/audit").append(value, patient) },
+  "txn": {
+    title: "two-region transaction",
+    call: (client, name) => client.txn().put(`fra/${name}`, value).put(`sin/${name}`, value).commit(patient),
+  },
+  "message": {
+    title: "two-region message",
+    call: (client) => client.multicast(["fra", "sin"], value, patient),
+  },
+  "append": {
+    title: "append to a log in each region",
+    call: (client) => client.append(["fra/audit", "sin/audit"], [value], patient),
+  },
+  "hot": {
+    title: "transfers between two hot keys, 64 callers",
+    callers: 64,
+    call: (client) => client.txn().sum("fra/hot", -1).sum("sin/hot", 1).commit(patient),
+  },
+  "audited": {
+    title: "transfers with an audit log in each region, 64 callers",
+    callers: 64,
+    call: (client, name) =>
+      client.txn().sum(`fra/sum/${name}`, -1).sum(`sin/sum/${name}`, 1)
+        .append("fra/audit", value).append("sin/audit", value).commit(patient),
+  },
+} as const satisfies Record<string, Workload>;
+type Name = keyof typeof workloads;
 
 const options = parseFlags(
   "cross-region",
   {
-    rates: flag.counts(
-      "transactions per second; the highest is repeated with one hot key per region",
-      "0,2,10,50",
-    ),
-    seconds: flag.number("duration of each rate in each round", 5),
-    rounds: flag.count("rounds", 3),
-    favour: flag.toggle("give Frankfurt's nodes CPU priority, as if they had their own machines"),
+    calls: flag.choices(Object.keys(workloads) as Name[], "the rows; the local put is always measured"),
+    callers: flag.count("concurrent callers", 512),
+    rates: flag.counts("two-region transactions per second during paced local requests", "0,50"),
+    seconds: flag.number("duration of each measurement", 3),
+    "warm-up": flag.number("seconds of load before each measurement", 1.5),
+    rounds: flag.count("rounds", 1),
+    "replicate-all": flag.toggle("give every node a replica of every group"),
     binary: flag.binary,
-    against: flag.path(
-      "an executable or checkout of another version; the two alternate, and the idle one is frozen",
-    ),
+    against: flag.path("another built checkout; the two alternate, and the idle one is frozen"),
   },
-  `Runs nine nodes in three regions with the demo's latencies. Measures transactions between Frankfurt and Singapore,
-and local requests for other keys in Frankfurt.`,
+  `Runs nine nodes in three regions with the demo's latencies. Each region has one group, which no other node replicates.
+This checkout's library calls the nodes in Frankfurt, with 100-byte values; the second region is Singapore. The CPU time
+is that of all nine nodes, including what they use when idle.`,
 );
-const { rates, binary = null, against = null } = options;
+const names = [...new Set<Name>(["put", ...options.calls])];
 const forMs = options.seconds * 1_000;
-const cases = [...rates.map((rate) => ({ rate, isHot: false })), { rate: Math.max(...rates), isHot: true }];
-/** The mean pause between local requests. It is random, so that they do not run in step with the transactions. */
+/** The mean pause between paced local requests. It is random, so that they do not run in step with the transactions. */
 const pauseMs = 10;
 
-interface Cell {
-  readonly rate: number;
-  readonly isHot: boolean;
+interface Loaded {
+  readonly perSecond: number;
+  readonly cpuMicros: number;
+  readonly medianMs: number;
+  readonly failures: number;
+}
+
+interface Paced {
   readonly puts: number[];
   readonly gets: number[];
   readonly transactions: number[];
-  /** Cores used by all nine nodes, per round. */
-  readonly cores: number[];
   failures: number;
 }
 
-function newCell(settings: typeof cases[number]): Cell {
-  return { ...settings, puts: [], gets: [], transactions: [], cores: [], failures: 0 };
+interface Contender {
+  readonly name: string;
+  readonly regions: Regions;
+  readonly client: Carillon;
+  /** One for each round. */
+  readonly loaded: Record<string, Loaded[]>;
+  /** One for each rate. */
+  readonly paced: readonly Paced[];
 }
 
-function commandOf(path: string): readonly string[] {
-  if (!statSync(path).isDirectory()) return [path];
-  const binary = join(path, "dist/carillon");
-  const isBuilt = ownCommand !== sourceCommand;
-  if (isBuilt && !existsSync(binary)) {
-    usageError(`this version is built, so run npm run build in ${path} too`);
-  }
-  return isBuilt ? [binary] : [process.execPath, join(path, "edge/main.ts")];
+/** Counts the calls that end during the measurement, and times those that begin in it. */
+async function load({ regions, client }: Contender, workload: Workload): Promise<Loaded> {
+  const latencies: number[] = [];
+  let phase = "warm-up" as "warm-up" | "measure" | "drain";
+  let [done, failures] = [0, 0];
+  const callers = Array.from({ length: workload.callers ?? options.callers }, async (_, caller) => {
+    for (let turn = 0; phase !== "drain"; turn++) {
+      const [isTimed, began] = [phase === "measure", performance.now()];
+      try {
+        await workload.call(client, `${caller}/${turn % 20}`);
+        if (phase === "measure") done++;
+        if (isTimed) latencies.push(performance.now() - began);
+      } catch (error) {
+        if (failures++ === 0) progress(`${workload.title}: ${error}`);
+        await Bun.sleep(100);
+      }
+    }
+  });
+  await Bun.sleep(options["warm-up"] * 1_000);
+  const meters = regions.cluster.nodes.map(({ pid }) => cpuMeter(pid));
+  const began = performance.now();
+  phase = "measure";
+  await Bun.sleep(forMs);
+  phase = "drain";
+  const perSecond = 1_000 * done / (performance.now() - began);
+  const cpuMicros = 1e6 * sum(meters.map((used) => used())) / done;
+  await Promise.all(callers);
+  return { perSecond, cpuMicros, medianMs: median(latencies), failures };
 }
 
-async function measure(regions: Regions, cell: Cell): Promise<void> {
-  const nodes = regions.nodesOf("fra");
-  const cpu = (): number => cpuSeconds(regions.cluster.nodes.map(({ pid }) => pid));
-  const [began, cpuBefore] = [performance.now(), cpu()];
-  const time = async (into: number[], turn: number, path: string, init?: RequestInit): Promise<void> => {
+/** One caller alternates local puts and gets, while two-region transactions on other keys begin at a steady rate. */
+async function pace({ client }: Contender, rate: number, into: Paced): Promise<void> {
+  const began = performance.now();
+  const time = async (latencies: number[], call: () => Promise<unknown>): Promise<void> => {
     const sent = performance.now();
-    const response = await fetch(`${nodes[turn % nodes.length]!.url}${path}`, init);
-    await response.bytes();
-    if (response.ok) into.push(performance.now() - sent);
-    else cell.failures++;
+    await call().then(() => latencies.push(performance.now() - sent), () => into.failures++);
   };
   const local = async (): Promise<void> => {
     for (let turn = 0; performance.now() < began + forMs; turn++) {
-      const path = `/v1/kv/fra/local/${turn % 100}`;
-      await time(cell.puts, turn, path, { method: "PUT", body: "x".repeat(100) });
+      await time(into.puts, () => client.kv.put(`fra/paced/${turn % 100}`, value));
       await Bun.sleep(2 * pauseMs * Math.random());
-      await time(cell.gets, turn, path);
+      await time(into.gets, () => client.kv.get(`fra/paced/${turn % 100}`));
       await Bun.sleep(2 * pauseMs * Math.random());
     }
   };
   const pending = [local()];
-  for (let turn = 0; turn < cell.rate * forMs / 1_000; turn++) {
-    await Bun.sleep(Math.max(0, began + turn * 1_000 / cell.rate - performance.now()));
-    const key = cell.isHot ? "hot" : `account/${turn}`;
-    const ops = [{ sum: `fra/${key}`, by: -1 }, { sum: `sin/${key}`, by: 1 }];
-    pending.push(time(cell.transactions, turn, "/v1/txn", { method: "POST", body: JSON.stringify({ ops }) }));
+  for (let turn = 0; turn < rate * options.seconds; turn++) {
+    await Bun.sleep(Math.max(0, began + turn * 1_000 / rate - performance.now()));
+    pending.push(time(into.transactions, () => workloads.txn.call(client, `steady/${turn}`)));
   }
   await Promise.all(pending);
-  cell.cores.push((cpu() - cpuBefore) * 1_000 / (performance.now() - began));
 }
 
-function signal({ cluster }: Regions, name: "SIGSTOP" | "SIGCONT"): void {
-  for (const node of cluster.nodes) node.signal(name);
+function signal({ regions }: Contender, name: "SIGSTOP" | "SIGCONT"): void {
+  for (const node of regions.cluster.nodes) node.signal(name);
 }
 
 /** After a start or a freeze, coordinators are elected and distances measured again. */
-async function warmUp(regions: Regions): Promise<void> {
-  await regions.cluster.ready();
+async function settle(contender: Contender): Promise<void> {
+  await contender.regions.cluster.ready();
   await until("a warm-up passes without failures", async () => {
-    const cell = newCell({ rate: Math.max(...rates), isHot: false });
-    await measure(regions, cell);
-    return cell.failures === 0;
+    const paced = newPaced();
+    await pace(contender, 10, paced);
+    return paced.failures === 0;
   }, 60_000);
 }
 
-const ownCommand = binary === null ? builtCommand() : [binary];
-const versions = new Map([["this", ownCommand]]);
-if (against !== null) versions.set(basename(against), commandOf(against));
+function newPaced(): Paced {
+  return { puts: [], gets: [], transactions: [], failures: 0 };
+}
+
+const commands = new Map([["this", options.binary === undefined ? builtCommand() : [options.binary]]]);
+if (options.against !== undefined) {
+  const binary = join(options.against, "dist/carillon");
+  if (!existsSync(binary)) usageError(`run npm run build in ${options.against} first`);
+  commands.set(basename(options.against), [binary]);
+}
 
 await using stack = new AsyncDisposableStack();
-const contenders: { readonly name: string; readonly regions: Regions; readonly cells: Cell[] }[] = [];
-for (const [name, command] of versions) {
-  const regions = stack.use(await Regions.start(["fra", "iad", "sin"], { command }));
-  for (const { pid } of options.favour ? ["iad", "sin"].flatMap((name) => regions.nodesOf(name)) : []) {
-    for (const thread of readdirSync(`/proc/${pid}/task`)) setPriority(Number(thread), 19);
-  }
-  contenders.push({ name, regions, cells: cases.map(newCell) });
-  if (against !== null) signal(regions, "SIGSTOP");
+const contenders: Contender[] = [];
+for (const [name, command] of commands) {
+  const regions = stack.use(
+    await Regions.start(["fra", "iad", "sin"], { command, isSparse: !options["replicate-all"] }),
+  );
+  const client = await regions.client(regions.nodesOf("fra"));
+  for (const group of ["fra", "sin"]) await client.log(`${group}/audit`).create({ group });
+  const loaded = Object.fromEntries(names.map((name) => [name, []]));
+  contenders.push({ name, regions, client, loaded, paced: options.rates.map(newPaced) });
+  if (commands.size > 1) signal(contenders.at(-1)!, "SIGSTOP");
 }
-for (let round = 0; round < options.rounds; round++) {
-  for (const { regions, cells } of contenders) {
-    signal(regions, "SIGCONT");
-    if (round === 0 || against !== null) await warmUp(regions);
-    for (const cell of cells) await measure(regions, cell);
-    if (against !== null) signal(regions, "SIGSTOP");
+for (let round = 1; round <= options.rounds; round++) {
+  for (const contender of contenders) {
+    progress(`round ${round}: ${contender.name}`);
+    signal(contender, "SIGCONT");
+    if (round === 1 || commands.size > 1) await settle(contender);
+    for (const [at, rate] of options.rates.entries()) await pace(contender, rate, contender.paced[at]!);
+    for (const name of names) contender.loaded[name]!.push(await load(contender, workloads[name]));
+    if (commands.size > 1) signal(contender, "SIGSTOP");
   }
 }
 
-const both = (values: readonly number[], unit = 1, digits = 1): string =>
-  values.length === 0
-    ? ""
-    : [0.5, 0.9].map((share) => (percentile(values, share) / unit).toFixed(digits)).join(" · ");
 const roundTrip = roundTripMs("fra", "sin");
-printLine(`median · p90; the round trip is ${roundTrip} ms`);
+printLine(`${options.callers} callers; the round trip is ${roundTrip} ms`);
 printTable(
-  ["version", "transactions/s", "put ms", "get ms", "transaction ms", "round trips", "failed", "cores"],
-  contenders.flatMap(({ name, cells }) =>
-    cells.map((cell) => [
-      name,
-      `${cell.rate}${cell.isHot ? ", hot keys" : ""}`,
-      both(cell.puts),
-      both(cell.gets),
-      both(cell.transactions),
-      both(cell.transactions, roundTrip, 2),
-      `${cell.failures}`,
-      percentile(cell.cores, 0.5).toFixed(2),
-    ])
+  ["call", "version", "a second", "CPU time, µs", "in local puts", "median, ms", "round trips", "failed"],
+  names.flatMap((name) =>
+    contenders.map(({ name: version, loaded }) => {
+      const rounds = loaded[name]!;
+      const { title } = workloads[name];
+      return [
+        title,
+        version,
+        spread(rounds.map(({ perSecond }) => perSecond), count),
+        spread(rounds.map(({ cpuMicros }) => cpuMicros), decimal),
+        spread(rounds.map(({ cpuMicros }, round) => cpuMicros / loaded.put![round]!.cpuMicros), decimal),
+        spread(rounds.map(({ medianMs }) => medianMs), decimal),
+        title.startsWith("local") ? "" : spread(rounds.map(({ medianMs }) => medianMs / roundTrip), decimal),
+        count(sum(rounds.map(({ failures }) => failures))),
+      ];
+    })
+  ),
+);
+
+const both = (values: readonly number[], unit = 1): string =>
+  values.length === 0 ? "" : [0.5, 0.9].map((share) => decimal(percentile(values, share) / unit)).join(" · ");
+printLine("paced local requests; median · p90");
+printTable(
+  [
+    "transactions a second",
+    "version",
+    "local put, ms",
+    "local get, ms",
+    "transaction, round trips",
+    "failed",
+  ],
+  options.rates.flatMap((rate, at) =>
+    contenders.map(({ name, paced }) => {
+      const { puts, gets, transactions, failures } = paced[at]!;
+      return [count(rate), name, both(puts), both(gets), both(transactions, roundTrip), count(failures)];
+    })
   ),
 );

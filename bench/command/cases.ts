@@ -23,7 +23,7 @@ export const cases = {
   traffic: "packets and bytes per put and idle node with 3 to 100 regions, on a virtual clock",
   "call-path": "CPU time of local and forwarded puts, gets and watch events",
   "many-regions": "CPU time of a put with 1, 3 and 10 regions of real nodes",
-  "cross-region": "local latency during cross-region transactions, on nine real nodes",
+  "cross-region": "cost of commands for two regions, and local latency during them, on nine real nodes",
   outage: "a ten-minute outage of one region",
   footprint: "start-up time, idle CPU time and memory",
   start: "start-up time and memory, with and without the etcd port, and of another build",

@@ -1,6 +1,6 @@
 /**
  * Real processes in several regions, with the demo's distances. Each region has three nodes and one group of its name, which
- * owns the keys `region/…`. No group spans others, and every node has replicas of all groups.
+ * owns the keys `region/…`. No group spans others, and every node has replicas of all groups, unless `isSparse`.
  */
 import { roundTripMs } from "../../edge/cli/demo/distances.ts";
 import { type Carillon, open } from "../../mod.ts";
@@ -22,13 +22,16 @@ export class Regions implements AsyncDisposable {
   /** `names`: in alphabetical order. */
   static async start(
     names: readonly string[],
-    options: Pick<ClusterOptions, "command" | "middlebox" | "parent">,
+    { isSparse, ...options }: Pick<ClusterOptions, "command" | "middlebox" | "parent"> & {
+      isSparse?: boolean;
+    },
   ): Promise<Regions> {
     const groups = names.map((name, index) => {
       const acceptors = Array.from({ length: nodesEach }, (_, place) => `n${index * nodesEach + place + 1}`);
       const to = index + 1 < names.length ? `, to = "${names[index + 1]}/"` : "";
       const keys = `{ from = "${index === 0 ? "" : `${name}/`}"${to} }`;
-      return `[groups.${name}]\nacceptors = ${JSON.stringify(acceptors)}\nkeys = ${keys}`;
+      const learners = isSparse ? `\nlearners = ${JSON.stringify(acceptors)}` : "";
+      return `[groups.${name}]\nacceptors = ${JSON.stringify(acceptors)}${learners}\nkeys = ${keys}`;
     });
     const cluster = await RealCluster.start({
       ...options,
