@@ -1,6 +1,6 @@
 /** The page /docs in a browser: it shows every route, under its strict policy, and works with the keyboard. */
 import { expect } from "bun:test";
-import { operations } from "../../edge/protocols/http/api/operations.ts";
+import { operations } from "../../edge/protocols/http/routes.ts";
 import { open } from "../../mod.ts";
 import { until } from "../harness/until.ts";
 import { inChromium, Page } from "./browser.ts";

@@ -8,27 +8,14 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Access } from "../../security/access/access.ts";
 import { isAmbiguous, pathOf } from "../formats/path.ts";
 import { quote } from "../formats/problems.ts";
-import { type AppEnv, type HttpOptions, type Route, ServerContext } from "./context.ts";
+import { type AppEnv, honoPath, type HttpOptions, type Route, ServerContext } from "./context.ts";
 import { Exchange } from "./exchange.ts";
 import { cors, withCorsHeaders } from "./origins.ts";
 import { problemReply, type Reply } from "./reply.ts";
-import { addAdminRoutes } from "./routes/admin.ts";
-import { addBackupRoutes } from "./routes/backup.ts";
-import { addBatchRoutes } from "./routes/batch.ts";
-import { addClusterRoutes } from "./routes/cluster.ts";
 import { addConsoleRoutes } from "./routes/console.ts";
 import { addDenoRoutes, withDenoStatus } from "./routes/deno.ts";
-import { addDocsRoutes } from "./routes/docs.ts";
-import { addEventRoutes } from "./routes/event.ts";
-import { addHealthRoutes } from "./routes/health.ts";
-import { addImportRoutes } from "./routes/import.ts";
-import { addKvRoutes, keyPath } from "./routes/kv.ts";
-import { addLogRoutes } from "./routes/log.ts";
-import { addMulticastRoutes } from "./routes/multicast.ts";
-import { addOrderRoutes } from "./routes/order.ts";
-import { addQueueRoutes } from "./routes/queue.ts";
-import { addTxnRoutes } from "./routes/txn.ts";
-import { addWatchRoutes } from "./routes/watch.ts";
+import { addEmptyKeyRoutes } from "./routes/kv.ts";
+import { operations } from "./routes.ts";
 import { loadShedder } from "./shedding.ts";
 
 export interface App {
@@ -45,22 +32,9 @@ export function createApp(access: Access, options: HttpOptions = {}): App {
   const { hono } = server;
   useMiddleware(server);
   const middlewareCount = hono.routes.length;
-  addKvRoutes(server);
-  addImportRoutes(server);
-  addWatchRoutes(server);
-  addLogRoutes(server);
-  addQueueRoutes(server);
-  addTxnRoutes(server);
+  for (const [route, declared] of Object.entries(operations)) server.declare(route, declared);
+  addEmptyKeyRoutes(server);
   if (options.denoKv) addDenoRoutes(server);
-  addBatchRoutes(server);
-  addMulticastRoutes(server);
-  addOrderRoutes(server);
-  addBackupRoutes(server);
-  addClusterRoutes(server);
-  addAdminRoutes(server);
-  addEventRoutes(server);
-  addHealthRoutes(server);
-  addDocsRoutes(server);
   addConsoleRoutes(server);
   return {
     fetch: withShortcut(server),
@@ -126,6 +100,7 @@ function useMiddleware(server: ServerContext): void {
 /** Serves the get and put of one key without Hono's context and promise chain (decision 0061). */
 function withShortcut(server: ServerContext): App["fetch"] {
   const { hono, access: { admission }, options: { origins = [] } } = server;
+  const keyPath = honoPath("/v1/kv/{key}");
   const [get, put] = [server.route("GET", keyPath), server.route("PUT", keyPath)];
   const shed = loadShedder(server);
   const serve = async (route: Route, request: Request): Promise<Response> => {
@@ -178,7 +153,7 @@ function unmatched(hono: Hono<AppEnv>, request: Request): Reply {
       new CarillonError("not-found", `Cannot serve ${quote(path)}: there is no such path${hint}`),
     );
   }
-  const methods = [...known.flatMap((method) => method === "GET" ? ["GET", "HEAD"] : [method]), "OPTIONS"];
+  const methods = [...new Set([...known.includes("GET") ? ["GET", "HEAD"] : [], ...known, "OPTIONS"])];
   const allow = { allow: methods.join(", ") };
   if (request.method === "OPTIONS") return { status: 204, headers: allow };
   const error = new CarillonError(

@@ -1,7 +1,6 @@
 /** The server context: what the routes of one app share, and how they are registered with Hono. */
 import { Hono } from "hono";
 import type { Access } from "../../security/access/access.ts";
-import type { Service } from "../../security/access/service.ts";
 import type { Session } from "../../security/access/session.ts";
 import { isAmbiguous, pathOf } from "../formats/path.ts";
 import { type Check, checkOf, ignoresBody } from "./api/check.ts";
@@ -10,8 +9,9 @@ import { LargeResponses } from "./large_responses.ts";
 import { defaultHttpLimits, type HttpLimits } from "./limits.ts";
 import { Histogram } from "./metrics/histogram.ts";
 import type { Query } from "./params.ts";
-import { publicPaths } from "./public_paths.ts";
+import { isGuarded } from "./public_paths.ts";
 import type { Reply } from "./reply.ts";
+import { type DeclaredRoute, RouteCall } from "./route.ts";
 import { Readers } from "./streams/readers.ts";
 import { TimeSlices } from "./streams/time_slices.ts";
 import { TokenRefusals } from "./token_refusals.ts";
@@ -48,17 +48,7 @@ export interface AppEnv {
 /** A `Response` is sent as it is. */
 export type Result = Reply | Response | Promise<Reply | Response>;
 
-/** What a guarded route is given. */
-export interface RouteCall {
-  readonly server: ServerContext;
-  readonly limits: HttpLimits;
-  readonly request: Request;
-  /** It has been checked against the route's description in `api/`. */
-  readonly query: Query;
-  readonly service: Service;
-}
-
-interface RouteOptions {
+export interface RouteOptions {
   /** Exempt from admission control, so that operators can inspect an overloaded node. */
   readonly exempt?: boolean;
   /** The route writes and then responds with stored data of any size. */
@@ -97,6 +87,8 @@ export class ServerContext {
   readonly slices: TimeSlices;
   readonly refusals: TokenRefusals;
   readonly hono: Hono<AppEnv> = new Hono<AppEnv>({ getPath: routedPath });
+  /** /openapi.json, by whether the node has tokens, which can change. */
+  readonly documents: Map<boolean, string> = new Map();
   /** By method and Hono's path. */
   readonly #routes = new Map<string, Route>();
   /** By route name. */
@@ -115,24 +107,30 @@ export class ServerContext {
     this.slices = options.slices ?? new TimeSlices(access.clock);
   }
 
-  /** A guarded route. Calls for data that this node lacks are served by another node, through the `Service`. */
-  add(method: Method, path: string, handler: (call: RouteCall) => Result, options: RouteOptions = {}): void {
-    this.#register(method, path, {
-      ...options,
+  /** `route`: the method and the path, such as `GET /v1/kv/{key}`. */
+  declare(route: string, declared: DeclaredRoute): void {
+    const [method, name] = route.split(" ") as [Method, string];
+    const { exempt = !isGuarded(name), returnsData = false, isBatch = false } = declared;
+    this.#register(method, name, {
+      exempt,
+      returnsData,
+      isBatch,
+      check: checkOf(method, name, declared),
+      ignoresBody: ignoresBody(method, name, declared),
       handle: (request, query, session) =>
-        handler({ server: this, limits: this.limits, request, query, service: session!.service }),
+        declared.serve(new RouteCall(this, declared, request, query, session)),
     });
   }
 
-  /** A GET route that needs no token. Its path must be listed in `public_paths.ts`. */
-  addPublic(path: string, handler: (request: Request, query: Query) => Result): void {
-    if (!publicPaths.has(nameOf(path))) throw new Error(`Cannot add ${path}: it is not a public path`);
-    this.#register("GET", path, { isPublic: true, exempt: true, handle: handler });
+  /** A route that is not part of the API's description, such as a page. */
+  add(method: Method, name: string, handle: Route["handle"], options: RouteOptions = {}): void {
+    this.#register(method, name, { ...options, check: null, handle });
   }
 
   /** A route that was not registered here is guarded. */
   route(method: string, path: string): Route {
-    return this.#routes.get(`${method} ${path}`) ?? guardedRoute(method, path);
+    return this.#routes.get(`${method} ${path}`) ??
+      { name: nameOf(path), isPublic: false, check: null, handle: null };
   }
 
   *series(): Iterable<RequestSeries> {
@@ -150,21 +148,16 @@ export class ServerContext {
     series.duration.observe(seconds);
   }
 
-  #register(method: Method, path: string, route: Partial<Route>): void {
-    this.#routes.set(`${method} ${path}`, { ...guardedRoute(method, path), ...route });
+  #register(method: Method, name: string, route: Omit<Route, "name" | "isPublic">): void {
+    const path = honoPath(name);
+    this.#routes.set(`${method} ${path}`, { name, isPublic: method === "GET" && !isGuarded(name), ...route });
     this.hono.on(method, path, (c) => c.var.exchange.run());
   }
 }
 
-function guardedRoute(method: string, path: string): Route {
-  const name = nameOf(path);
-  return {
-    name,
-    isPublic: false,
-    check: checkOf(method, name),
-    ignoresBody: ignoresBody(method, name),
-    handle: null,
-  };
+/** A key may contain slashes. */
+export function honoPath(name: string): string {
+  return name.replace(/\{(\w+)\}/g, (_, part) => part === "key" ? ":key{.+}" : `:${part}`);
 }
 
 function nameOf(path: string): string {

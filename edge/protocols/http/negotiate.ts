@@ -21,6 +21,10 @@ export function lastEventId(request: Request, format: Format): string | null {
   return format === "sse" ? request.headers.get("last-event-id") : null;
 }
 
+export function isFormat(name: string): name is Format {
+  return name in mediaTypes;
+}
+
 export function mediaTypeOf(format: Format): string {
   return mediaTypes[format];
 }

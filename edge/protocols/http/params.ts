@@ -10,14 +10,11 @@ import type {
   Consistency,
   From,
   IdempotentOptions,
-  Key,
-  KvReadOptions,
   ReadOptions,
 } from "../../../services/api.ts";
 import { readDuration } from "../../../services/call/duration.ts";
 import { carrying } from "../../../services/call/effects.ts";
 import { whyNoPosition } from "../../../services/call/parse.ts";
-import { fromBase64 } from "../../../services/memory/text.ts";
 import { pathOf } from "../formats/path.ts";
 import { badRequest, quote } from "../formats/problems.ts";
 import { didYouMean } from "../../suggest.ts";
@@ -81,23 +78,6 @@ export function keyOfPath(url: string): string {
   }
 }
 
-/** Bytes given as text in the parameter `name`, or as base64url in `name64`; undefined if both are absent. */
-export function bytesParameter(query: Query, name: string): Key | undefined {
-  const text = query.get(name);
-  const encoded = query.get(`${name}64`);
-  if (text !== undefined && encoded !== undefined) {
-    throw badRequest(`Cannot use "${name}" and "${name}64" together: give one of them`);
-  }
-  if (encoded === undefined) return text;
-  const bytes = fromBase64(encoded);
-  if (bytes === null) {
-    throw new CarillonError("bad-key", `Cannot decode "${name}64": not base64url`, {
-      facts: { parameter: `${name}64` },
-    });
-  }
-  return bytes;
-}
-
 /**
  * The log's name in /v1/logs/{log}…, decoded. The services have stricter rules for names; here only what
  * could never be a name is refused.
@@ -121,15 +101,6 @@ function checkedName(name: string, what: string): string {
     );
   }
   return name;
-}
-
-/** Comma-separated names. Throws `bad-request` if there is none, or one is empty or repeated. */
-export function namesParameter(query: Query, parameter: string, what: string): string[] {
-  const text = query.get(parameter);
-  if (text === undefined || text === "") {
-    throw badRequest(`Cannot tell which ${what}s are meant: give ?${parameter}=a,b`, { parameter });
-  }
-  return checkedNames(text.split(","), what);
 }
 
 /** The maximum number of logs or groups in one request. */
@@ -156,22 +127,14 @@ export function wholeNumber(text: string, name: string, least: number, most: num
   return value;
 }
 
-export function numberParameter(query: Query, name: string, least: number, most: number): number | undefined {
-  const text = query.get(name);
-  return text === undefined ? undefined : wholeNumber(text, name, least, most);
-}
-
-/** On for `?flag`, `?flag=1` and `?flag=true`; off for `0` and `false`, and when absent. */
-export function flagParameter(query: Query, name: string): boolean {
-  const text = query.get(name);
-  if (text === undefined || text === "0" || text === "false") return false;
+/** On for `?flag`, `?flag=1` and `?flag=true`; off for `0` and `false`. */
+export function isOn(text: string, name: string): boolean {
+  if (text === "0" || text === "false") return false;
   if (text === "" || text === "1" || text === "true") return true;
   throw badRequest(`Cannot use ${name} ${quote(text)}: it must be 1 or 0`, { parameter: name });
 }
 
-export function fromParameter(query: Query): From | undefined {
-  const text = query.get("from");
-  if (text === undefined) return undefined;
+export function fromOf(text: string): From {
   const back = /^tail-(.*)$/s.exec(text);
   if (back !== null) return `tail-${wholeNumber(back[1]!, "from", 0, Number.MAX_SAFE_INTEGER)}`;
   if (!/^\d+$/.test(text)) {
@@ -273,14 +236,6 @@ export function readOptions(request: Request, query: Query, limits: HttpLimits):
   options.consistency = level as Consistency;
   const after = request.headers.get("carillon-position");
   if (level === "session" && after !== null) options.after = checkedPosition(after, "Carillon-Position");
-  return options;
-}
-
-/** As `readOptions`, with `?at=` for reading entries at a position. */
-export function kvReadOptions(request: Request, query: Query, limits: HttpLimits): Mutable<KvReadOptions> {
-  const options: Mutable<KvReadOptions> = readOptions(request, query, limits);
-  const at = query.get("at");
-  if (at !== undefined) options.at = checkedPosition(at, "at");
   return options;
 }
 

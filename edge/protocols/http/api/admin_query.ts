@@ -1,35 +1,44 @@
-/** Describes the queries of the administration routes, from the records of their calls. */
+/** The query parameters of the administration routes, from the records of their calls. */
 import { fieldsOf, methodOf } from "../../../admin/calls.ts";
-import { isOptional, jsonSchemas, type Schema } from "../../../schema.ts";
-import type { Operation, Parameter, Parameters } from "./operation.ts";
-
-type Operations = Readonly<Record<string, Operation>>;
-
-/** An operation lists only the parameters that its call does not have. */
-export function withQueries(operations: Operations): Operations {
-  return Object.fromEntries(
-    Object.entries(operations).map((
-      [route, one],
-    ) => [route, { ...one, query: { ...queryOf(route), ...one.query } }]),
-  );
-}
+import { checkValue } from "../../../admin/validate.ts";
+import { isOptional, jsonSchemas, problemOf, type Schema } from "../../../schema.ts";
+import type { Parameter, Parameters, Parse } from "./operation.ts";
+import { flag, number } from "./parameters.ts";
 
 export function queryOf(route: string): Parameters {
   return Object.fromEntries(
     fieldsOf(methodOf(route)).flatMap(({ parameter, schema }) =>
-      parameter === null ? [] : [[parameter, parameterOf(schema)]]
+      parameter === null ? [] : [[parameter, parameterOf(parameter, schema)]]
     ),
   );
 }
 
-function parameterOf(field: Schema): Parameter {
+function parameterOf(name: string, field: Schema): Parameter {
   const { description, examples = ["true"], anyOf, ...schema } = jsonSchemas({ field }).field;
   // A query has no null, and a word or a list is text in any case.
   const [type = "string"] = [schema["type"] ?? []].flat();
+  const missing = isOptional(field)
+    ? undefined
+    : `Cannot change the cluster: the parameter "${name}" is missing`;
+  const parse = type === "boolean"
+    ? flag("").parse
+    : type === "integer"
+    ? number("", 0, Number(schema["minimum"]), schema["maximum"] as number | undefined).parse
+    : textOrList(field);
   return {
     description: `${description}${type === "array" || anyOf ? " A list is separated by commas." : ""}`,
     schema: { ...schema, type },
     example: (examples as string[])[0]!,
-    ...!isOptional(field) && { required: true },
+    ...missing !== undefined && { required: true, missing },
+    parse: (text, name, call) => missing !== undefined && text === "" ? undefined : parse(text, name, call),
+  };
+}
+
+function textOrList(field: Schema): Parse<unknown> {
+  return (text, name) => {
+    const list = text.split(",").map((item) => item.trim());
+    const value = problemOf(field, text) !== null && problemOf(field, list) === null ? list : text;
+    checkValue(field, value, name);
+    return value;
   };
 }

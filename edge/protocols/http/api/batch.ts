@@ -84,40 +84,37 @@ const call = object({
   "strict?": { type: "boolean", description: "Default: the header `Carillon-Strict`." },
 });
 
-export const batchOperations: Readonly<Record<string, Operation>> = {
-  "POST /v1/batch": {
-    id: "runBatch",
-    summary: "Run independent calls in one request",
-    details:
-      "The calls run concurrently. They are neither atomic nor ordered, and each is authorized, admitted and " +
-      `routed separately. Each has one of the fields ${names(verbs)}. ` +
-      "A batch has at most 1 000 calls, and its results hold at most 1 MiB of values; beyond that, a call gets " +
-      "`too-large` and can be sent as a request of its own. A `take` does not wait for records. If the response breaks off, writes without a result may have been applied. " +
-      "The same in CBOR has `bytes` in place of `json`.",
-    query: parameter.writing,
-    headers,
-    refuses: {
-      "if-match": noVersions,
-      "if-none-match": noVersions,
-      "idempotency-key": "each call has one of its own, `idempotencyKey`",
-    },
-    body: {
-      "application/json": {
-        schema: object({ calls: { type: "array", maxItems: 1_000, items: call } }),
-        example: { calls: [{ put: "user/bob", json: { name: "Bob" } }, { get: "user/ada" }] },
-      },
-      "application/cbor": { schema: { description: "The same fields, as a CBOR map." } },
-    },
-    answers: {
-      200: {
-        description:
-          "One result for each call, in the order in which they finish. A CBOR request gets CBOR by default.",
-        headers: ["Carillon-Batch-Calls"],
-        body: { ndjson: "BatchResult", "cbor-seq": "BatchResult" },
-      },
-    },
-    errors: [...guarded, "too-large", "unsupported-type", [408, "timeout"]],
-    curl:
-      `curl localhost:4100/v1/batch -d '{"calls":[{"put":"user/bob","text":"hello"},{"get":"user/ada"}]}'`,
+export const batchDescription: Operation = {
+  id: "runBatch",
+  summary: "Run independent calls in one request",
+  details:
+    "The calls run concurrently. They are neither atomic nor ordered, and each is authorized, admitted and " +
+    `routed separately. Each has one of the fields ${names(verbs)}. ` +
+    "A batch has at most 1 000 calls, and its results hold at most 1 MiB of values; beyond that, a call gets " +
+    "`too-large` and can be sent as a request of its own. A `take` does not wait for records. If the response breaks off, writes without a result may have been applied. " +
+    "The same in CBOR has `bytes` in place of `json`.",
+  query: parameter.writing,
+  headers,
+  refuses: {
+    "if-match": noVersions,
+    "if-none-match": noVersions,
+    "idempotency-key": "each call has one of its own, `idempotencyKey`",
   },
+  body: {
+    "application/json": {
+      schema: object({ calls: { type: "array", maxItems: 1_000, items: call } }),
+      example: { calls: [{ put: "user/bob", json: { name: "Bob" } }, { get: "user/ada" }] },
+    },
+    "application/cbor": { schema: { description: "The same fields, as a CBOR map." } },
+  },
+  answers: {
+    200: {
+      description:
+        "One result for each call, in the order in which they finish. A CBOR request gets CBOR by default.",
+      headers: ["Carillon-Batch-Calls"],
+      body: { ndjson: "BatchResult", "cbor-seq": "BatchResult" },
+    },
+  },
+  errors: [...guarded, "too-large", "unsupported-type", [408, "timeout"]],
+  curl: `curl localhost:4100/v1/batch -d '{"calls":[{"put":"user/bob","text":"hello"},{"get":"user/ada"}]}'`,
 };

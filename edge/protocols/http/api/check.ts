@@ -4,7 +4,8 @@ import { missingLimit, unclearArgument } from "../../../../services/machines/des
 import { badRequest } from "../../formats/problems.ts";
 import { readBody } from "../body.ts";
 import { type Query, queryOf, refuseUnsupportedHeaders } from "../params.ts";
-import { isGuarded, operations } from "./operations.ts";
+import { isGuarded } from "../public_paths.ts";
+import type { Operation } from "./operation.ts";
 
 /**
  * Returns the query of a request, or throws `bad-request` if it has a parameter or header that the route does not
@@ -12,15 +13,12 @@ import { isGuarded, operations } from "./operations.ts";
  */
 export type Check = (request: Request) => Query;
 
-/** Null for a route that is not part of the API, such as a page. */
-export function checkOf(method: string, path: string): Check | null {
-  const operation = operations[`${method} ${path}`];
-  if (operation === undefined) return null;
+export function checkOf(method: string, path: string, operation: Operation): Check {
   const known = [...Object.keys(operation.query ?? {}), ...(isGuarded(path) ? ["node"] : [])];
   if (method === "GET") return ({ url }) => queryOf(url, known);
   const refused = Object.entries(operation.refuses ?? {});
   const supported = Object.keys(operation.headers ?? {});
-  const isStrict = isDestructive(method, path);
+  const isStrict = isDestructive(method, path, operation);
   const ignored = conditions.filter((header) => !supported.includes(header) && !operation.refuses?.[header]);
   return ({ url, headers }) => {
     refuseUnsupportedHeaders(headers, supported);
@@ -57,14 +55,14 @@ function refuseIgnored(headers: Headers, query: Query, ignored: readonly string[
   if (!readsBody && Number(headers.get("content-length")) > blankBytesMax) throw unreadBody();
 }
 
-function isDestructive(method: string, path: string): boolean {
-  return method === "DELETE" || "dry-run" in (operations[`${method} ${path}`]?.query ?? {}) ||
+function isDestructive(method: string, path: string, { query = {} }: Operation): boolean {
+  return method === "DELETE" || "dry-run" in query ||
     method !== "GET" && /\/(trim|retention|seek|recovery)$/.test(path);
 }
 
 /** Whether the route needs `refuseBody`: arguments in a body would not limit what it changes. */
-export function ignoresBody(method: string, path: string): boolean {
-  return isDestructive(method, path) && operations[`${method} ${path}`]?.body === undefined;
+export function ignoresBody(method: string, path: string, operation: Operation): boolean {
+  return isDestructive(method, path, operation) && operation.body === undefined;
 }
 
 /** Reads a body of unknown length, which `Check` cannot judge, and rejects unless it is blank. */

@@ -1,5 +1,4 @@
 /** The routes that change the cluster's configuration. */
-import { withQueries } from "./admin_query.ts";
 import { guarded } from "./failures.ts";
 import type { Failure, Operation } from "./operation.ts";
 
@@ -7,10 +6,13 @@ import type { Failure, Operation } from "./operation.ts";
 const mutating: readonly Failure[] = [...guarded, "unsupported-type", "draining"];
 const errors: readonly Failure[] = [...mutating, "closed", "timeout", "disk-full"];
 const changed = {
-  200: { description: "The target configuration, and the steps still pending.", body: { json: "Config" } },
+  description: "The target configuration, and the steps still pending.",
+  body: { json: "Config" },
 } as const;
+const changes = { answers: { 200: changed }, errors };
+const creates = { answers: { 201: changed }, errors };
 
-export const clusterOperations: Readonly<Record<string, Operation>> = withQueries({
+export const clusterOperations: Readonly<Record<string, Operation>> = {
   "GET /v1/config": {
     id: "getConfig",
     summary: "Get the cluster configuration",
@@ -32,31 +34,27 @@ export const clusterOperations: Readonly<Record<string, Operation>> = withQuerie
     summary: "Remove a node permanently",
     details:
       "Its groups are first reconfigured without it. Removing a node that is already removed succeeds.",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X DELETE "localhost:4100/v1/nodes/iad-4?dry-run"',
   },
   "PUT /v1/nodes/{node}/drain": {
     id: "drainNode",
     summary: "Drain a node",
     details: "A drained node coordinates no groups, and its `/readyz` fails, so load balancers avoid it.",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X PUT "localhost:4100/v1/nodes/n1/drain?dry-run"',
   },
   "DELETE /v1/nodes/{node}/drain": {
     id: "undrainNode",
     summary: "Return a drained node to service",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X DELETE "localhost:4100/v1/nodes/n1/drain?dry-run"',
   },
   "PUT /v1/nodes/{node}/successor": {
     id: "replaceNode",
     summary: "Replace a lost node with another in all its groups",
     details: "Idempotent. Refused if the node was already removed or has a different successor.",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X PUT "localhost:4100/v1/nodes/gone/successor?by=n1&dry-run"',
   },
   "GET /v1/recovery": {
@@ -82,8 +80,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = withQuerie
   "DELETE /v1/recovery": {
     id: "endRecovery",
     summary: "Remove the lost nodes after their groups have recovered",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X DELETE "localhost:4100/v1/recovery?lost=gone-1,gone-2"',
   },
   "POST /v1/regions": {
@@ -91,23 +88,20 @@ export const clusterOperations: Readonly<Record<string, Operation>> = withQuerie
     summary: "Give a region a group and a key prefix",
     details:
       "Its nodes must have joined. The cluster chooses the group's acceptors and learners from then on. The defaults are `node` and `home`.",
-    answers: { 201: changed[200] },
-    errors,
+    ...creates,
     curl: 'curl -X POST "localhost:4100/v1/regions?name=local&survive=node&replicas=home"',
   },
   "PUT /v1/regions/{region}": {
     id: "setRegion",
     summary: "Change what a region's group survives, or where its replicas are",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X PUT "localhost:4100/v1/regions/local?replicas=all&dry-run"',
   },
   "DELETE /v1/regions/{region}": {
     id: "removeRegion",
     summary: "Remove a region's policy and group",
     details: "Its nodes stay in the cluster. Removing a region that is already removed succeeds.",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X DELETE "localhost:4100/v1/regions/local?keep-group"',
   },
   "GET /v1/writes": {
@@ -122,8 +116,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = withQuerie
     id: "addGroup",
     summary: "Add a group",
     details: "The new group has no keys. Use `PUT /v1/groups/{group}/keys` to move some to it.",
-    answers: { 201: changed[200] },
-    errors,
+    ...creates,
     curl: 'curl -X POST "localhost:4100/v1/groups?name=asia&acceptors=n1&dry-run"',
   },
   "PUT /v1/groups/{group}/keys": {
@@ -132,8 +125,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = withQuerie
     details:
       "The keys must all belong to one group, which serves them until the copy is complete. Watches of them " +
       "end with `compacted` and must be restarted. With `prefix`, the logs that begin with it follow.",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X PUT "localhost:4100/v1/groups/eu/keys?from=asia/&to=asia0&dry-run"',
   },
   "DELETE /v1/groups/{group}/keys": {
@@ -142,8 +134,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = withQuerie
     details:
       "Each move to the group that has keys in the range is cancelled as a whole, and its keys stay where they were. The " +
       "group need not be reachable. It is refused once the group may have accepted writes of the keys.",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X DELETE "localhost:4100/v1/groups/eu/keys?from=asia/&to=asia0&dry-run"',
   },
   "PUT /v1/groups/{group}/logs": {
@@ -152,8 +143,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = withQuerie
     details:
       "The logs keep their records, offsets, retention and consumers, and stay in use. Without parameters, all " +
       "logs move. `logMoves` shows the progress.",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X PUT "localhost:4100/v1/groups/eu/logs?prefix=eu/&dry-run"',
   },
   "DELETE /v1/groups/{group}/logs": {
@@ -162,16 +152,14 @@ export const clusterOperations: Readonly<Record<string, Operation>> = withQuerie
     details:
       "Each move to the group that includes some of these logs is cancelled. Logs that have finished copying stay in the " +
       "group, which need not be reachable.",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X DELETE "localhost:4100/v1/groups/eu/logs?prefix=eu/&dry-run"',
   },
   "PUT /v1/splits": {
     id: "splitKeys",
     summary: "Split a range of keys between two groups",
     details: "The keys from `key` to the end of their range move to the group.",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X PUT "localhost:4100/v1/splits?key=user/n&group=eu&dry-run"',
   },
   "DELETE /v1/splits": {
@@ -179,23 +167,20 @@ export const clusterOperations: Readonly<Record<string, Operation>> = withQuerie
     summary: "Merge two ranges of keys",
     details:
       "The range that begins at `key` moves to the group of the range before it. If none begins there, nothing changes.",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X DELETE "localhost:4100/v1/splits?key=user/n&dry-run"',
   },
   "DELETE /v1/groups/{group}": {
     id: "removeGroup",
     summary: "Remove a group that has no keys and no logs",
     details: "Removing a group that is already removed succeeds. The group's id is never reused.",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X DELETE "localhost:4100/v1/groups/asia?dry-run"',
   },
   "PUT /v1/groups/{group}": {
     id: "setGroup",
     summary: "Change a group's acceptors, learners or quorums",
-    answers: changed,
-    errors,
+    ...changes,
     curl: 'curl -X PUT "localhost:4100/v1/groups/eu?acceptors=n1&dry-run"',
   },
-});
+};

@@ -1,18 +1,17 @@
 /** The routes for credentials and the audit trail. */
-import { withQueries } from "./admin_query.ts";
 import { guarded } from "./failures.ts";
 import type { Failure, Operation } from "./operation.ts";
 import * as parameter from "./parameters.ts";
 import { ref } from "./schema_fields.ts";
 
-const timeout = parameter.duration("How long the body may take to arrive; 10 s by default.", "5s", "10m");
+const timeout = parameter.timeout("How long the body may take to arrive; 10 s by default.");
 const reading: readonly Failure[] = [...guarded, "closed", "timeout", "disk-full"];
 const revoking: readonly Failure[] = [...reading, "unsupported-type", "too-large"];
 const adding: readonly Failure[] = [...revoking, "draining", "exists-differently", [408, "timeout"]];
 
 const grants = [{ kind: "keys", prefix: "shop/", rights: ["write"] }];
 
-export const credentialOperations: Readonly<Record<string, Operation>> = withQueries({
+export const credentialOperations: Readonly<Record<string, Operation>> = {
   "GET /v1/whoami": {
     id: "whoami",
     summary: "Get the caller's own name, grants and expiry",
@@ -65,4 +64,4 @@ export const credentialOperations: Readonly<Record<string, Operation>> = withQue
     errors: reading,
     curl: "curl localhost:4100/v1/audit",
   },
-});
+};

@@ -1,9 +1,10 @@
 /** Builds the OpenAPI document, for client generators and the page /docs. */
 import { mediaTypeOf, streamItem } from "../negotiate.ts";
 import { problems } from "../../formats/problems.ts";
+import { isGuarded } from "../public_paths.ts";
+import type { Family } from "../route.ts";
 import { examples } from "./examples.ts";
 import type { Answer, BodyFormat, Failure, Operation, Parameter, Schema } from "./operation.ts";
-import { families, isGuarded } from "./operations.ts";
 import { node, paths } from "./parameters.ts";
 import { bytesSchema, bytesType } from "./raw_body.ts";
 import { commonHeaders, failureHeaders, type ResponseHeader, responseHeaders } from "./response_headers.ts";
@@ -24,10 +25,10 @@ const introduction = "Any node accepts any request. Every GET route also support
   "headers and no body, and every route supports OPTIONS. Unknown query parameters are refused. Idle streams " +
   "send heartbeats: a comment in an event stream, an empty line in NDJSON, a null in CBOR.";
 
-export function openApiDocument({ version, group, needsToken }: About): Json {
+export function openApiDocument(families: readonly Family[], { version, group, needsToken }: About): Json {
   const routes: Record<string, Json> = {};
   const responses: Json = {};
-  for (const { name: tag, operations } of families) {
+  for (const { name: tag, routes: operations } of families) {
     for (const [route, operation] of Object.entries(operations)) {
       const [method, path] = route.split(" ") as [string, string];
       const parts = Array.from(path.matchAll(/\{(\w+)\}/g), ([, name]) => name!);

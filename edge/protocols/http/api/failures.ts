@@ -1,5 +1,9 @@
 /** Errors that many routes share. The codes are explained in `edge/protocols/formats/problems.ts`. */
+import type { Operation as Recorded } from "../../../../services/operations/operation.ts";
 import type { Failure } from "./operation.ts";
+
+/** The public routes. */
+export const unguarded: readonly Failure[] = ["bad-request", "internal"];
 
 /** Every route under /v1, and /metrics: a request may lack the token, or be for another node. */
 export const guarded: readonly Failure[] = [
@@ -21,19 +25,21 @@ const data: readonly Failure[] = [...guarded, "closed"];
 
 export const streaming: readonly Failure[] = [...data, "bad-position", "compacted"];
 
-export const reading: readonly Failure[] = [...streaming, "timeout", "behind", "disk-full"];
+const reading: readonly Failure[] = [...streaming, "timeout", "behind", "disk-full"];
+const writing: readonly Failure[] = [...data, "timeout", "unsupported-type", "draining", "disk-full"];
 
-export const writing: readonly Failure[] = [
-  ...data,
-  "timeout",
-  "too-large",
-  "unsupported-type",
-  "draining",
-  "disk-full",
-];
-
-/** Writes with a body, which may arrive too slowly. */
-export const receiving: readonly Failure[] = [...writing, [408, "timeout"]];
-
-/** Errors specific to `Idempotency-Key`. */
-export const repeating: readonly Failure[] = ["in-progress", "key-reused"];
+/** The errors of every route that runs this operation. `isKeyed`: the route takes an `Idempotency-Key`. */
+export function failuresOf(
+  { effect, isStream, scope }: Recorded,
+  hasBody: boolean,
+  isKeyed: boolean,
+): Failure[] {
+  if (effect === "read") return [...isStream ? streaming : reading];
+  const failures = [...writing];
+  // Without a body, only a key can be too large.
+  if (hasBody || scope !== "log") failures.push("too-large");
+  // The body may arrive too slowly.
+  if (hasBody) failures.push([408, "timeout"]);
+  if (isKeyed) failures.push("in-progress", "key-reused");
+  return failures;
+}

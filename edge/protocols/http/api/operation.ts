@@ -1,10 +1,11 @@
 /**
- * The types in which this folder describes the HTTP API. /openapi.json is generated from these descriptions, and routes
- * use them to validate query parameters and headers. Tests verify the rest by sending the described requests and
+ * The types in which routes describe themselves. /openapi.json is generated from these descriptions, and requests are
+ * checked and parsed by them. Tests verify the rest by sending the described requests and
  * checking every response.
  */
 import type { ErrorCode } from "../../../../core/errors.ts";
 import type { Format } from "../negotiate.ts";
+import type { RouteCall } from "../route.ts";
 import type { ResponseHeader } from "./response_headers.ts";
 import type { SchemaName } from "./schemas.ts";
 
@@ -18,7 +19,17 @@ export interface Parameter {
   /** A value as it appears in a URL or header. */
   readonly example: string;
   readonly required?: true;
+  /** Gives its value in `RouteCall.given`; undefined is left out. Without this, the handler reads the text itself. */
+  readonly parse?: Parse<unknown>;
+  /** Its name in `given`, if that differs. */
+  readonly fills?: string;
+  /** The error of a request that lacks it. */
+  readonly missing?: string;
 }
+
+/** Throws `bad-request` with the parameter's name. */
+export type Parse<T> = (text: string, name: string, call: RouteCall) => T | undefined;
+export type Parsed<T> = Parameter & { readonly parse: Parse<T> };
 
 export type Parameters = Readonly<Record<string, Parameter>>;
 

@@ -1,184 +1,331 @@
-/** Parts of paths, query parameters and request headers that several routes have. */
+/** The kinds of parameters with their parsers, and the parameters and headers that several routes have. */
+import { CarillonError } from "../../../../core/errors.ts";
+import type { From, Key } from "../../../../services/api.ts";
+import { parseDuration } from "../../../../services/call/duration.ts";
+import { fromBase64 } from "../../../../services/memory/text.ts";
+import { msMax } from "../../../../services/queue/times.ts";
 import { positionPattern } from "../../../schema.ts";
-import { defaultHttpLimits as limits } from "../limits.ts";
-import type { Parameter, Parameters, Schema } from "./operation.ts";
+import { badRequest, quote } from "../../formats/problems.ts";
+import { defaultHttpLimits as limits, type HttpLimits } from "../limits.ts";
+import {
+  checkedNames,
+  checkedPosition,
+  duration as durationOf,
+  fromOf,
+  isOn,
+  wholeNumber,
+} from "../params.ts";
+import type { Parameter, Parameters, Parse, Parsed, Schema } from "./operation.ts";
 
-export function text(description: string, example: string, schema: Schema = {}): Parameter {
+/** A parameter that is only described here. */
+export function plain(description: string, example: string, schema: Schema = {}): Parameter {
   return { description, schema: { type: "string", ...schema }, example };
 }
 
-export function number(description: string, example: number, minimum: number, maximum?: number): Parameter {
-  const schema = { type: "integer", minimum, maximum: maximum ?? Number.MAX_SAFE_INTEGER };
-  return { description, schema, example: String(example) };
+export function parsed<T>({ parse: _, ...parameter }: Parameter, parse: Parse<T>): Parsed<T> {
+  return { ...parameter, parse };
 }
 
-export function flag(description: string): Parameter {
-  return { description, schema: { type: "boolean" }, example: "true" };
+export function filling<const Name extends string, P extends Parameter>(
+  fills: Name,
+  parameter: P,
+): P & { readonly fills: Name } {
+  return { ...parameter, fills };
 }
 
-export const durationPattern = "^[0-9]+(\\.[0-9]+)?((ms|[smhdw])([0-9]+(\\.[0-9]+)?(ms|[smhdw]))*)?$";
+export function text(description: string, example: string): Parsed<string> {
+  return parsed(plain(description, example), (text) => text);
+}
 
-/** `most`: the longest duration, as text. */
-export function duration(description: string, example: string, most: string): Parameter {
-  return text(
-    `${description} A number with \`ms\`, \`s\`, \`m\`, \`h\`, \`d\` or \`w\`; without a unit it is in seconds. At most ${most}.`,
-    example,
-    { pattern: durationPattern },
+/** A list that /openapi.json describes as text. */
+export function commaSeparated(description: string, example: string): Parsed<string[]> {
+  return parsed(plain(description, example), (text) => text.split(","));
+}
+
+/** A number, or the name of a limit that a node may have changed. */
+type Bound = number | keyof HttpLimits;
+const valueOf = (bound: Bound, limits: HttpLimits): number =>
+  typeof bound === "number" ? bound : limits[bound];
+
+export function number(
+  description: string,
+  example: number,
+  minimum: number,
+  maximum: Bound = Number.MAX_SAFE_INTEGER,
+): Parsed<number> {
+  return {
+    description,
+    schema: { type: "integer", minimum, maximum: valueOf(maximum, limits) },
+    example: String(example),
+    parse: (text, name, { limits }) => wholeNumber(text, name, minimum, valueOf(maximum, limits)),
+  };
+}
+
+export function flag(description: string): Parsed<true> {
+  const parse: Parse<true> = (text, name) => isOn(text, name) || undefined;
+  return { description, schema: { type: "boolean" }, example: "true", parse };
+}
+
+const durationPattern = "^[0-9]+(\\.[0-9]+)?((ms|[smhdw])([0-9]+(\\.[0-9]+)?(ms|[smhdw]))*)?$";
+
+/** The upper bounds of durations, by their text. */
+const longest = { "60s": "waitMsMax", "10m": "timeoutMsMax", "7 days": msMax } as const;
+
+/** In whole milliseconds. */
+export function duration(
+  description: string,
+  example: string,
+  minMs: number,
+  most: keyof typeof longest,
+): Parsed<number> {
+  const units = "A number with `ms`, `s`, `m`, `h`, `d` or `w`; without a unit it is in seconds.";
+  return parsed(
+    plain(`${description} ${units} At most ${most}.`, example, { pattern: durationPattern }),
+    (text, name, { limits }) => durationOf(text, name, minMs, valueOf(longest[most], limits)),
   );
 }
 
 /** Names separated by commas. */
-export function names(description: string, example: string): Parameter {
-  const schema = { type: "array", items: { type: "string" }, minItems: 1, uniqueItems: true };
-  return { description, schema, example };
+export function list(description: string, example: string): Parameter {
+  return plain(description, example, {
+    type: "array",
+    items: { type: "string" },
+    minItems: 1,
+    uniqueItems: true,
+  });
 }
+
+/** The names of logs or of groups. */
+export function names(
+  what: "log" | "group",
+  description: string,
+  example: string,
+): Parsed<string[]> {
+  return parsed(list(description, example), (text, parameter) => {
+    if (text === "") throw badRequest(unnamed(what), { parameter });
+    return checkedNames(text.split(","), what);
+  });
+}
+
+const unnamed = (what: string): string => `Cannot tell which ${what}s are meant: give ?${what}s=a,b`;
 
 function position(description: string): Parameter {
-  return text(description, "00000000000000010000", { pattern: positionPattern });
+  return plain(description, "00000000000000010000", { pattern: positionPattern });
 }
 
-/** A parameter with text, and the same one for bytes in base64url. */
-function textOrBytes(name: string, description: string): Parameters {
-  return {
-    [name]: text(description, "user/ada"),
-    [`${name}64`]: text(`\`${name}\` in base64url, for bytes that are not UTF-8.`, "dXNlci9hZGE", {
-      contentEncoding: "base64url",
-    }),
-  };
+/** A key or a bound as text. `base64Of` is the same for bytes. */
+function keyText(description: string): Parsed<Key> {
+  return text(description, "user/ada");
 }
+
+function base64Of(fills: string): Parameter {
+  const description = `\`${fills}\` in base64url, for bytes that are not UTF-8.`;
+  const described = plain(description, "dXNlci9hZGE", { contentEncoding: "base64url" });
+  return filling(fills, parsed(described, parseBase64));
+}
+
+const parseBase64: Parse<Key> = (text, name, { query }) => {
+  const other = name.slice(0, -"64".length);
+  if (query.has(other)) throw badRequest(`Cannot use "${other}" and "${name}" together: give one of them`);
+  const bytes = fromBase64(text);
+  if (bytes !== null) return bytes;
+  throw new CarillonError("bad-key", `Cannot decode "${name}": not base64url`, {
+    facts: { parameter: name },
+  });
+};
 
 // ── Parts of paths ─────────────────────────────────────────────────────────────────────────────────────────
 
 export const paths: Parameters = {
-  key: text(
+  key: plain(
     `1 to ${limits.keyBytesMax} bytes of UTF-8. It may contain slashes, encoded or not: \`a/b\` and \`a%2Fb\` are the same key.`,
     "user/ada",
   ),
-  log: text("1 to 128 letters, digits, `_`, `.`, `-` and `/`, which is written `%2F` in the path.", "audit", {
-    pattern: "^[A-Za-z0-9_./-]{1,128}$",
-  }),
-  consumer: text("The consumer's name. Workers that use the same name share the records.", "mailer", {
+  log: plain(
+    "1 to 128 letters, digits, `_`, `.`, `-` and `/`, which is written `%2F` in the path.",
+    "audit",
+    {
+      pattern: "^[A-Za-z0-9_./-]{1,128}$",
+    },
+  ),
+  consumer: plain("The consumer's name. Workers that use the same name share the records.", "mailer", {
     pattern: "^[A-Za-z0-9_.-]{1,128}$",
   }),
   offset: number("Offsets count the records of a log from 0.", 0, 0),
-  code: text("The `code` of an error.", "no-quorum"),
-  node: text("The name of a node.", "n1"),
-  credential: text("The name of a credential.", "shop"),
-  group: text("The name of a group.", "main"),
-  region: text("The name of a region.", "local"),
+  code: plain("The `code` of an error.", "no-quorum"),
+  node: plain("The name of a node.", "n1"),
+  credential: plain("The name of a credential.", "shop"),
+  group: plain("The name of a group.", "main"),
+  region: plain("The name of a region.", "local"),
 };
 
 // ── Query parameters ───────────────────────────────────────────────────────────────────────────────────────
 
 /** Every route under /v1 has it, and /metrics. */
-export const node: Parameter = text(
+export const node: Parameter = plain(
   "Forwards the request to the node with this name. `Carillon-Timeout` limits the wait for its response.",
   "n1",
 );
 
-const timeout = duration("How long the request may take; 10 s by default.", "5s", "10m");
+/** `readOptions` and `writeOptions` in ../params.ts read it, from the URL or from its header. */
+export function timeout(description: string): Parameter {
+  const { parse: _, ...described } = duration(description, "5s", 1, "10m");
+  return described;
+}
 
-export const writing: Parameters = { timeout };
+export const writing = { timeout: timeout("How long the request may take; 10 s by default.") };
 
-export const reading: Parameters = {
-  consistency: text(
+export const reading = {
+  consistency: plain(
     "`linearizable`: the read reflects every write acknowledged before it began. `session`: it reflects everything up to the position in the header `Carillon-Position`. `local`: the node's current state, which may be stale.",
     "local",
     { enum: ["linearizable", "session", "local"], default: "linearizable" },
   ),
-  timeout,
+  ...writing,
 };
 
-export const at: Parameter = position(
-  "Read the snapshot at this position, such as the `position` of a page. Cannot be combined with `consistency`.",
+export const at = parsed(
+  position(
+    "Read the snapshot at this position, such as the `position` of a page. Cannot be combined with `consistency`.",
+  ),
+  checkedPosition,
 );
 
-export const retention: Parameters = {
-  "max-age": text("Delete records older than this: a number with `ms`, `s`, `m`, `h`, `d` or `w`.", "7d"),
-  "max-bytes": text(
-    "Keep this many bytes of the newest records: a number, optionally with a unit such as `GB`.",
-    "10GB",
-  ),
-  "max-records": number("Keep this many of the newest records.", 1_000_000, 1),
+export const wait = filling(
+  "waitMs",
+  duration("Long poll: how long to wait for new data.", "50ms", 0, "60s"),
+);
+
+export const key = { key: keyText("Only this key."), key64: base64Of("key") };
+export const key64 = filling(
+  "key",
+  parsed({ ...key.key64, description: "The key in base64url." }, parseBase64),
+);
+export const prefix = { prefix: keyText("Only keys with this prefix."), prefix64: base64Of("prefix") };
+export const range = {
+  ...prefix,
+  start: keyText("The start of the key range (inclusive)."),
+  start64: base64Of("start"),
+  end: keyText("The end of the key range (exclusive)."),
+  end64: base64Of("end"),
 };
 
-export const wait: Parameter = duration("Long poll: how long to wait for new data.", "50ms", "60s");
-
-export const key64: Parameters = {
-  key64: { ...textOrBytes("key", "")["key64"]!, description: "The key in base64url." },
-};
-
-export const range: Parameters = {
-  ...textOrBytes("prefix", "Only keys with this prefix."),
-  ...textOrBytes("start", "The start of the key range (inclusive)."),
-  ...textOrBytes("end", "The end of the key range (exclusive)."),
-};
-
-export const watched: Parameters = { ...textOrBytes("key", "Only this key."), ...range };
-
-export const groups: Parameter = names("Names of groups, separated by commas.", "main");
+export const groups = {
+  ...names("group", "Names of groups, separated by commas.", "main"),
+  required: true,
+  missing: unnamed("group"),
+} as const;
 
 export const after: Parameter = position("Begin after this position.");
 
 /** A position, or the beginning. */
-export const afterOrStart: Parameter = text(
+export const afterOrStart: Parameter = plain(
   "Begin after this position, or with the oldest (`start`). Without it, begin now.",
   "start",
   { pattern: "^([0-9a-f]{20}|start)$" },
 );
 
+export function from(description: string): Parsed<From> {
+  return parsed(plain(description, "0", { pattern: "^(tail-)?[0-9]+$" }), fromOf);
+}
+
 /** For streams, which may have any length. */
-export function limitOf(what: string): Parameter {
+export function limitOf(what: string): Parsed<number> {
   return number(`End the stream after this many ${what}.`, 1, 1);
+}
+
+/** For routes that respond with a page or with a stream. `items` begins a sentence. */
+export function pageLimit(items: string): Parsed<number> {
+  const description = `${items} in a page: ${limits.pageItems} by default, at most ${limits.pageItemsMax}. ` +
+    `For a stream, the total number of ${items.toLowerCase()}.`;
+  return parsed(
+    number(description, 2, 1),
+    (text, name, { streams, limits }) =>
+      wholeNumber(text, name, 1, streams ? Number.MAX_SAFE_INTEGER : limits.pageItemsMax),
+  );
 }
 
 // ── Request headers ────────────────────────────────────────────────────────────────────────────────────────
 
-export const timeoutHeader: Parameters = {
-  "carillon-timeout": duration("The same as the parameter `timeout`.", "5s", "10m"),
+export const timeoutHeader = {
+  "carillon-timeout": timeout("The same as the parameter `timeout`."),
 };
 
-const strictHeader: Parameters = {
-  "carillon-strict": text(
+const strictHeader = {
+  "carillon-strict": plain(
     "With `true`, the response waits until every group has passed its position, so any later request is ordered after it.",
     "true",
     { pattern: "^(true|false)$" },
   ),
 };
 
-export const readHeaders: Parameters = {
+export const readHeaders = {
   ...strictHeader,
   "carillon-position": position("With `consistency=session`: the position of an earlier response."),
   ...timeoutHeader,
 };
 
-export const writeHeaders: Parameters = {
+export const writeHeaders = {
   ...strictHeader,
-  "idempotency-key": text(
+  "idempotency-key": plain(
     "1 to 255 printable ASCII characters of your choice. A write that is retried with the same idempotency key is applied only once.",
     '"order-42 paid"',
   ),
   ...timeoutHeader,
 };
 
-export const createHeaders: Parameters = {
-  "if-none-match": text("`*`: only if it does not exist yet.", "*", { const: "*" }),
+export const createHeaders = {
+  "if-none-match": plain("`*`: only if it does not exist yet.", "*", { const: "*" }),
 };
 
-export const matchHeaders: Parameters = {
-  "if-match": text("Only if the entry has one of these versions; `*`: if there is an entry.", "*"),
+export const matchHeaders = {
+  "if-match": plain("Only if the entry has one of these versions; `*`: if there is an entry.", "*"),
 };
 
 /** For responses with an `ETag`. */
-export const cacheHeaders: Parameters = {
+export const cacheHeaders = {
   ...matchHeaders,
-  "if-none-match": text("The response is 304 if the version is one of these.", '"00000000000000010000"'),
+  "if-none-match": plain("The response is 304 if the version is one of these.", '"00000000000000010000"'),
 };
 
 /** `example`: an id as this route's events have it. */
-export function lastEventId(example: string): Parameter {
-  return text(
-    "For an event stream: the `id` of the last event received. It overrides the query.",
-    example,
+export function lastEventId(example: string = "00000000000000010000"): { "last-event-id": Parameter } {
+  const description = "For an event stream: the `id` of the last event received. It overrides the query.";
+  return { "last-event-id": plain(description, example) };
+}
+
+/** To the microsecond; the store checks the range. */
+export function ttl(description: string): Parsed<number> & { readonly fills: "ttlMs" } {
+  const described = plain(description, "30", { pattern: durationPattern });
+  return filling(
+    "ttlMs",
+    parsed(described, (text, header) => {
+      const ttlMs = parseDuration(text);
+      if (ttlMs !== null) return ttlMs;
+      const forms = "a number of seconds such as 30 or 0.5, or a duration such as 10m";
+      throw badRequest(`Cannot use Carillon-TTL ${quote(text)}: it must be ${forms}`, { header });
+    }),
   );
+}
+
+/**
+ * The generation of a log distinguishes it from a deleted one of the same name. Clients send it as a header, which nodes
+ * of earlier versions ignore; they refuse an unknown parameter.
+ */
+export function generation(description: string): Parsed<number> & { readonly fills: "generation" } {
+  return filling(
+    "generation",
+    parsed(number(description, 0, 0), (text, _, { query }) => {
+      const generation = wholeNumber(text, "Carillon-Generation", 0, Number.MAX_SAFE_INTEGER);
+      if (Number(query.get("generation") ?? text) === generation) return generation;
+      throw badRequest('Cannot use "generation" and Carillon-Generation with different values: give one', {
+        parameter: "generation",
+      });
+    }),
+  );
+}
+
+/** `refuses` of a route that cannot check a version. */
+export function noConditions(why: string): Record<string, string> {
+  return { "if-match": why, "if-none-match": why };
 }

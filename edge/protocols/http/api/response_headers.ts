@@ -1,6 +1,7 @@
 /** The response headers. All of them are exposed to allowed CORS origins. */
 import { positionPattern } from "../../../schema.ts";
 import type { ErrorCode } from "../../../../core/errors.ts";
+import { replayedHeaders } from "../reply.ts";
 import type { Schema } from "./operation.ts";
 
 interface Header {
@@ -47,6 +48,26 @@ export const responseHeaders = {
 } as const satisfies Record<string, Header>;
 
 export type ResponseHeader = keyof typeof responseHeaders;
+
+/** The fields of a result that headers repeat. */
+export interface Repeated {
+  readonly version?: unknown;
+  readonly first?: number;
+  readonly next?: number;
+  readonly replayed?: true;
+}
+
+const ofResults: Readonly<Partial<Record<ResponseHeader, (result: Repeated) => Record<string, string>>>> = {
+  ETag: ({ version }) => ({ etag: `"${version}"` }),
+  "Carillon-First": ({ first }) => ({ "carillon-first": String(first) }),
+  "Carillon-Tail": ({ next }) => ({ "carillon-tail": String(next) }),
+  "Idempotent-Replayed": replayedHeaders,
+};
+
+/** Those of these headers that follow from the result. */
+export function resultHeaders(names: readonly ResponseHeader[], result: Repeated): Record<string, string> {
+  return Object.assign({}, ...names.map((name) => ofResults[name]?.(result)));
+}
 
 const ofFailures: Readonly<Partial<Record<ErrorCode, readonly ResponseHeader[]>>> = {
   "check-failed": ["ETag", "Preference-Applied", "Idempotent-Replayed"],

@@ -1,6 +1,5 @@
 /** The route of transactions. */
 import { positionPattern } from "../../../schema.ts";
-import { receiving, repeating } from "./failures.ts";
 import type { Operation, Schema } from "./operation.ts";
 import * as parameter from "./parameters.ts";
 import { object } from "./schema_fields.ts";
@@ -19,83 +18,69 @@ const bounds = Object.fromEntries(
 );
 const number: Schema = { type: "number" };
 
-export const txnOperations: Readonly<Record<string, Operation>> = {
-  "POST /v1/txn": {
-    id: "commitTransaction",
-    summary: "Commit a transaction over keys and logs",
-    details: "If all `checks` pass, all `ops` are applied atomically at one position; otherwise none is. " +
-      "A check specifies the entry's expected version (null: it must not exist) or value, " +
-      "or a `range` that must be unchanged `since` a position. " +
-      "Each operation has one of the fields `put`, `add`, `delete`, `deleteRange`, `sum`, `min`, `max`, `append`, `get` and `list`, " +
-      "with a key, a prefix, a range or a log. Binary keys go into `key64`, `put64` and so on, as base64url. " +
-      "All reads together may return 16 MiB and 100 000 entries; beyond that, nothing is written. " +
-      "A transaction that reads takes no idempotency key. The same in CBOR has `bytes` in place of `json` and `base64`.",
-    query: parameter.writing,
-    headers: parameter.writeHeaders,
-    refuses: { "if-match": noVersions, "if-none-match": noVersions },
-    body: {
-      "application/json": {
-        schema: object({
-          "checks?": {
-            type: "array",
-            items: object({
-              "key?": key,
-              "key64?": key64,
-              "range?": object(bounds),
-              "since?": { type: "string", pattern: positionPattern },
-              "version?": { type: ["string", "null"] },
-              ...value,
-            }),
-          },
-          "ops?": {
-            type: "array",
-            items: object({
-              ...Object.fromEntries(
-                ["put", "add", "suffix", "delete", "sum", "min", "max", "get", "list"].flatMap((verb) => [
-                  [`${verb}?`, key],
-                  [`${verb}64?`, key64],
-                ]),
-              ),
-              "deleteRange?": object({ ...bounds, "everything?": { const: true } }),
-              "append?": { type: "string", description: "The name of a log, which must exist." },
-              ...value,
-              "ttl?": {
-                ...number,
-                description:
-                  "With `put` and `add`: the TTL in seconds. With `sum`: the same, unless the entry already has a TTL. " +
-                  "A duration such as `10m` is also accepted.",
-              },
-              "by?": { ...number, description: "With `sum`: 1 by default." },
-              "value?": { ...number, description: "With `min` and `max`." },
-              "limit?": { type: "integer", description: "With `list`: 100 by default, at most 1 000." },
-            }),
-          },
-        }),
-        example: {
-          checks: [{ key: "acct/a", version: null }],
-          ops: [{ put: "acct/a", json: { eur: 90 } }, { sum: "stats/transfers", by: 1 }],
+export const txnDescription: Operation = {
+  id: "commitTransaction",
+  summary: "Commit a transaction over keys and logs",
+  details: "If all `checks` pass, all `ops` are applied atomically at one position; otherwise none is. " +
+    "A check specifies the entry's expected version (null: it must not exist) or value, " +
+    "or a `range` that must be unchanged `since` a position. " +
+    "Each operation has one of the fields `put`, `add`, `delete`, `deleteRange`, `sum`, `min`, `max`, `append`, `get` and `list`, " +
+    "with a key, a prefix, a range or a log. Binary keys go into `key64`, `put64` and so on, as base64url. " +
+    "All reads together may return 16 MiB and 100 000 entries; beyond that, nothing is written. " +
+    "A transaction that reads takes no idempotency key. The same in CBOR has `bytes` in place of `json` and `base64`.",
+  refuses: parameter.noConditions(noVersions),
+  body: {
+    "application/json": {
+      schema: object({
+        "checks?": {
+          type: "array",
+          items: object({
+            "key?": key,
+            "key64?": key64,
+            "range?": object(bounds),
+            "since?": { type: "string", pattern: positionPattern },
+            "version?": { type: ["string", "null"] },
+            ...value,
+          }),
         },
+        "ops?": {
+          type: "array",
+          items: object({
+            ...Object.fromEntries(
+              ["put", "add", "suffix", "delete", "sum", "min", "max", "get", "list"].flatMap((verb) => [
+                [`${verb}?`, key],
+                [`${verb}64?`, key64],
+              ]),
+            ),
+            "deleteRange?": object({ ...bounds, "everything?": { const: true } }),
+            "append?": { type: "string", description: "The name of a log, which must exist." },
+            ...value,
+            "ttl?": {
+              ...number,
+              description:
+                "With `put` and `add`: the TTL in seconds. With `sum`: the same, unless the entry already has a TTL. " +
+                "A duration such as `10m` is also accepted.",
+            },
+            "by?": { ...number, description: "With `sum`: 1 by default." },
+            "value?": { ...number, description: "With `min` and `max`." },
+            "limit?": { type: "integer", description: "With `list`: 100 by default, at most 1 000." },
+          }),
+        },
+      }),
+      example: {
+        checks: [{ key: "acct/a", version: null }],
+        ops: [{ put: "acct/a", json: { eur: 90 } }, { sum: "stats/transfers", by: 1 }],
       },
-      "application/cbor": { schema: { description: "The same fields, as a CBOR map." } },
     },
-    answers: {
-      200: {
-        description: "The transaction committed. `results` has one item per operation.",
-        headers: ["Idempotent-Replayed"],
-        body: { json: "Committed", cbor: "Committed" },
-      },
-    },
-    errors: [
-      ...receiving,
-      ...repeating,
-      "bad-key",
-      "bad-position",
-      "not-found",
-      "check-failed",
-      "no-partition",
-      "no-spanning-group",
-      "joining",
-    ],
-    curl: `curl localhost:4100/v1/txn -d '{"ops":[{"put":"user/ada","text":"hello"},{"sum":"users"}]}'`,
+    "application/cbor": { schema: { description: "The same fields, as a CBOR map." } },
   },
+  answers: {
+    200: {
+      description: "The transaction committed. `results` has one item per operation.",
+      headers: ["Idempotent-Replayed"],
+      body: { json: "Committed", cbor: "Committed" },
+    },
+  },
+  errors: ["bad-key", "bad-position", "not-found", "check-failed", "no-partition", "no-spanning-group"],
+  curl: `curl localhost:4100/v1/txn -d '{"ops":[{"put":"user/ada","text":"hello"},{"sum":"users"}]}'`,
 };

@@ -1,19 +1,34 @@
 /** /v1/backup: all keys and logs as they are at one position. */
 import { toBackUp } from "../../../security/access/intents.ts";
 import { backupType } from "../../../storage/backup/blocks.ts";
-import type { RouteCall, ServerContext } from "../context.ts";
-import { flagParameter, readOptions } from "../params.ts";
+import { guarded } from "../api/failures.ts";
+import * as parameter from "../api/parameters.ts";
+import { readOptions } from "../params.ts";
 import type { Reply } from "../reply.ts";
+import { route, type RouteCall, type Routes } from "../route.ts";
 import { authorize } from "../sessions.ts";
 import { streamFor, streamReply } from "../streams/streams.ts";
 
-export function addBackupRoutes(server: ServerContext): void {
-  server.add("GET", "/v1/backup", backup);
-}
+export const backupRoutes: Routes = {
+  "GET /v1/backup": route({
+    id: "getBackup",
+    summary: "Back up all keys and logs at one position",
+    details: "The response is a backup file. It is complete only if it ends with its final block.",
+    query: {
+      ...parameter.writing,
+      partial: parameter.flag("Omit unreachable groups. The first block lists what is missing."),
+    },
+    headers: parameter.timeoutHeader,
+    answers: { 200: { description: "A backup.", headers: ["Carillon-Partial"], body: { bytes: null } } },
+    errors: [...guarded, "closed", "timeout", "disk-full"],
+    curl: "curl localhost:4100/v1/backup -o backup.carillon",
+    serve: backup,
+  }),
+};
 
-async function backup({ server, request, query, service }: RouteCall): Promise<Reply> {
+async function backup(call: RouteCall<{ readonly partial?: true }>): Promise<Reply> {
+  const { server, request, query, service, given: { partial = false } } = call;
   const options = readOptions(request, query, server.limits);
-  const partial = flagParameter(query, "partial");
   authorize(request, toBackUp.needs);
   const type = { "content-type": backupType };
   if (request.method === "HEAD") return { status: 200, headers: type };

@@ -10,12 +10,14 @@ import { verbs } from "../../formats/batch_verbs.ts";
 import { mediaType } from "../../formats/content_type.ts";
 import { asCarillonError, problemDocument, problems, quote } from "../../formats/problems.ts";
 import type { TxnSteps } from "../../formats/txn_body.ts";
+import { batchDescription } from "../api/batch.ts";
 import { contentType, readBody } from "../body.ts";
-import type { Method, RouteCall, ServerContext } from "../context.ts";
+import type { Method, ServerContext } from "../context.ts";
 import { leftMs } from "../deadline.ts";
 import { accepted, type Format } from "../negotiate.ts";
 import { writeOptions } from "../params.ts";
 import type { Reply } from "../reply.ts";
+import { route, type RouteCall, type Routes } from "../route.ts";
 import { sessionOf } from "../sessions.ts";
 import { BatchResults } from "../streams/batch_results.ts";
 import { BatchData, type Data } from "./batch_data.ts";
@@ -45,9 +47,7 @@ const replaced: Readonly<Record<string, Counted>> = {
   settle: ["POST", "/v1/logs/{log}/consumers/{consumer}/settle", 200],
 };
 
-export function addBatchRoutes(server: ServerContext): void {
-  server.add("POST", "/v1/batch", serve, { isBatch: true });
-}
+export const batchRoutes: Routes = { "POST /v1/batch": route({ ...batchDescription, isBatch: true, serve }) };
 
 async function serve({ server, limits, request, query }: RouteCall): Promise<Reply> {
   const { timeoutMs = limits.timeoutMs, strict = false } = writeOptions(request, query, limits);

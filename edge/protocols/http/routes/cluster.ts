@@ -1,16 +1,52 @@
 /** /v1/cluster, /v1/nodes, /v1/groups and /v1/links: what this node knows about the cluster. */
 import type { Service } from "../../../security/access/service.ts";
-import type { ServerContext } from "../context.ts";
-import { accepted, envelope } from "../negotiate.ts";
+import { guarded } from "../api/failures.ts";
+import type { SchemaName } from "../api/schemas.ts";
+import { route, type Routes } from "../route.ts";
 
-export function addClusterRoutes(server: ServerContext): void {
-  const add = (path: string, read: (service: Service) => Promise<object>): void =>
-    server.add("GET", path, async ({ request, service }) => {
-      const format = accepted(request.headers.get("accept"), ["json", "cbor"]);
-      return envelope(format, 200, { ...await read(service) });
-    }, { exempt: true });
-  add("/v1/cluster", (service) => service.status());
-  add("/v1/nodes", (service) => service.status().then(({ nodes, position }) => ({ nodes, position })));
-  add("/v1/groups", (service) => service.status().then(({ groups, position }) => ({ groups, position })));
-  add("/v1/links", ({ admin }) => admin.links());
+export const statusRoutes: Routes = {
+  ...status("/v1/cluster", (service) => service.status(), {
+    id: "getCluster",
+    summary: "Get this node's view of the cluster",
+    answer: ["Cluster", "Nodes, groups, and the state of this node."],
+  }),
+  ...status("/v1/nodes", (service) => service.status().then(({ nodes, position }) => ({ nodes, position })), {
+    id: "listNodes",
+    summary: "List the nodes",
+    answer: ["Nodes", "Nodes."],
+  }),
+  ...status(
+    "/v1/groups",
+    (service) => service.status().then(({ groups, position }) => ({ groups, position })),
+    {
+      id: "listGroups",
+      summary: "List the groups",
+      answer: ["Groups", "Groups."],
+    },
+  ),
+  ...status("/v1/links", ({ admin }) => admin.links(), {
+    id: "listLinks",
+    summary: "List this node's links to its peers",
+    answer: ["Links", "The link to each other node."],
+  }),
+};
+
+interface About {
+  readonly id: string;
+  readonly summary: string;
+  readonly answer: readonly [schema: SchemaName, description: string];
+}
+
+function status(path: string, read: (service: Service) => Promise<object>, about: About): Routes {
+  const { id, summary, answer: [schema, description] } = about;
+  const declared = route({
+    id,
+    summary,
+    answers: { 200: { description, body: { json: schema, cbor: schema } } },
+    errors: guarded,
+    curl: `curl localhost:4100${path}`,
+    exempt: true,
+    serve: async (call) => call.answer(await read(call.service)),
+  });
+  return { [`GET ${path}`]: declared };
 }

@@ -8,7 +8,7 @@ import { gzipBase64, policy, tag } from "./console_page.ts";
 const etag = `"${tag}"`;
 
 export function addConsoleRoutes(server: ServerContext): void {
-  server.addPublic("/", (request) => {
+  server.add("GET", "/", (request) => {
     queryOf(request.url, []);
     return consoleResponse(request);
   });

@@ -1,10 +1,11 @@
 /** /v1/deno/{database}: carries Deno KV Connect. The adapter is loaded with the first request. */
 import { AbandonedBody } from "../../../security/access/admission.ts";
+import type { Service } from "../../../security/access/service.ts";
 import { pathOf } from "../../formats/path.ts";
 import { asCarillonError } from "../../formats/problems.ts";
 import { unixMillis } from "../../../runtime.ts";
 import { readBody } from "../body.ts";
-import type { RouteCall, ServerContext } from "../context.ts";
+import type { ServerContext } from "../context.ts";
 import { bearerToken } from "../guard.ts";
 import type { Reply } from "../reply.ts";
 import { streamFor, streamReply } from "../streams/streams.ts";
@@ -12,8 +13,10 @@ import { streamFor, streamReply } from "../streams/streams.ts";
 let adapter: typeof import("../../facades/deno/connect.ts") | undefined;
 
 export function addDenoRoutes(server: ServerContext): void {
-  for (const path of ["/v1/deno/:database", "/v1/deno/:database/:method"]) {
-    server.add("POST", path, serve, { returnsData: true });
+  for (const path of ["/v1/deno/{database}", "/v1/deno/{database}/{method}"]) {
+    server.add("POST", path, (request, _, session) => serve(server, request, session!.service), {
+      returnsData: true,
+    });
   }
 }
 
@@ -28,7 +31,7 @@ export function withDenoStatus(
   );
 }
 
-async function serve({ server, request, service }: RouteCall): Promise<Reply> {
+async function serve(server: ServerContext, request: Request, service: Service): Promise<Reply> {
   const { answer, statusOf } = adapter ??= await import("../../facades/deno/connect.ts");
   const [database, method] = pathOf(request.url).split("/").slice(3) as [string, string?];
   try {

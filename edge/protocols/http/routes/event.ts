@@ -2,41 +2,54 @@
 import { EventsOptions } from "../../../admin/arguments.ts";
 import { badRequest, quote } from "../../formats/problems.ts";
 import { problemOf } from "../../../schema.ts";
-import type { RouteCall, ServerContext } from "../context.ts";
-import { accepted, envelope, lastEventId, streamItem } from "../negotiate.ts";
-import { flagParameter, numberParameter } from "../params.ts";
+import { queryOf } from "../api/admin_query.ts";
+import { guarded } from "../api/failures.ts";
+import type { Parsed } from "../api/operation.ts";
+import * as parameter from "../api/parameters.ts";
+import { streamItem } from "../negotiate.ts";
 import type { Reply } from "../reply.ts";
-import { streamFor, streamReply } from "../streams/streams.ts";
+import { route, type RouteCall, type Routes } from "../route.ts";
+import { follows, resumedAfter, streamFor, streamReply } from "../streams/streams.ts";
 
-export function addEventRoutes(server: ServerContext): void {
-  server.add("GET", "/v1/events", events, { exempt: true });
-}
+const described = queryOf("GET /v1/events");
+
+export const eventRoutes: Routes = {
+  "GET /v1/events": route({
+    id: "listEvents",
+    summary: "List or follow this node's events",
+    query: {
+      // `events` checks it, because `Last-Event-ID` may override it.
+      after: parameter.parsed(described["after"]!, () => undefined),
+      limit: described["limit"] as Parsed<number>,
+      follow: parameter.flag("Keep the stream open and send new events."),
+    },
+    headers: parameter.lastEventId(""),
+    answers: {
+      200: {
+        description: "Events, oldest first.",
+        body: { json: "EventPage", cbor: "EventPage", ndjson: "Event", "cbor-seq": "Event", sse: "Event" },
+      },
+    },
+    errors: [...guarded, "closed"],
+    curl: "curl localhost:4100/v1/events",
+    exempt: true,
+    serve: events,
+  }),
+};
 
 /** The retained events. With `follow` or as server-sent events, new ones follow as they happen. */
-async function events({ server, request, query, service: { admin } }: RouteCall): Promise<Reply> {
-  const format = accepted(request.headers.get("accept"), ["json", "cbor", "ndjson", "cbor-seq", "sse"]);
-  const seen = lastEventId(request, format);
-  const after = seen ?? query.get("after");
-  if (after !== undefined && problemOf(EventsOptions.entries.after, after) !== null) {
-    throw badRequest(
-      `Cannot use ${seen === null ? "after" : "Last-Event-ID"} ${
-        quote(after)
-      }: it must be the id of an event`,
-      { parameter: "after" },
-    );
-  }
-  const limit = numberParameter(query, "limit", 1, Number.MAX_SAFE_INTEGER) ?? Infinity;
-  const follow = flagParameter(query, "follow") || format === "sse";
-  const isPage = format === "json" || format === "cbor";
-  if (isPage && follow) {
-    throw badRequest(
-      'Cannot use "follow" with a page: ask for application/x-ndjson, application/cbor-seq or text/event-stream',
-      { parameter: "follow" },
-    );
-  }
+async function events(call: RouteCall<{ readonly limit?: number; readonly follow?: true }>): Promise<Reply> {
+  const { server, request, format, service: { admin }, given: { limit = Infinity } } = call;
+  const after = resumedAfter(call, (id, name) => {
+    if (problemOf(EventsOptions.entries.after, id) === null) return;
+    throw badRequest(`Cannot use ${name} ${quote(id)}: it must be the id of an event`, {
+      parameter: "after",
+    });
+  });
+  const follow = follows(call);
   // Also read for a follower, so that a refusal gets a status even if the stream is never opened, as for HEAD.
   const page = await admin.events({ after, limit: follow ? 1 : limit });
-  if (isPage) return envelope(format, 200, { ...page });
+  if (!call.streams) return call.answer(page);
   let last = after;
   return await streamReply({
     ...streamFor(server, request),

@@ -3,56 +3,101 @@ import { CarillonError, type ErrorCode } from "../../../../core/errors.ts";
 import { type Check, readyChecks } from "../../../security/access/probes.ts";
 import { badRequest, problems, quote } from "../../formats/problems.ts";
 import { didYouMean } from "../../../suggest.ts";
-import type { ServerContext } from "../context.ts";
+import { guarded, unguarded } from "../api/failures.ts";
+import * as parameter from "../api/parameters.ts";
 import { bearerToken } from "../guard.ts";
 import { metricsText } from "../metrics/metrics.ts";
 import { envelope } from "../negotiate.ts";
-import { flagParameter, partOf } from "../params.ts";
+import { partOf } from "../params.ts";
 import { problemReply, type Reply } from "../reply.ts";
+import { route, type RouteCall, type Routes } from "../route.ts";
 
-export function addHealthRoutes(server: ServerContext): void {
-  const { access } = server;
-  server.addPublic(
-    "/livez",
-    (_, query) => checked("live", access.liveness(), flagParameter(query, "verbose") ? {} : null, "internal"),
-  );
-  server.addPublic("/readyz", async (request, query) => {
-    const excluded = (query.get("exclude") ?? "").split(",").filter((name) => name !== "");
-    for (const name of excluded) {
-      if (!readyChecks.includes(name)) {
-        throw badRequest(
-          `Cannot exclude check ${quote(name)}: expected one of ${readyChecks.join(", ")}${
-            didYouMean(name.slice(0, 64), readyChecks)
-          }`,
-        );
+export const healthRoutes: Routes = {
+  "GET /livez": route({
+    id: "isLive",
+    summary: "Liveness probe",
+    query: { verbose: parameter.flag("List the checks.") },
+    answers: {
+      200: { description: "The process is live.", body: { json: "Live" } },
+    },
+    errors: [...unguarded, [503, "internal"]],
+    curl: "curl localhost:4100/livez",
+    serve: ({ server, given }) =>
+      checked("live", server.access.liveness(), given.verbose ? {} : null, "internal"),
+  }),
+  "GET /readyz": route({
+    id: "isReady",
+    summary: "Readiness probe",
+    query: {
+      verbose: parameter.flag("List the checks, and what the node is waiting for."),
+      exclude: parameter.list("Checks to skip, separated by commas.", "lag"),
+    },
+    answers: { 200: { description: "The node is ready for requests.", body: { json: "Ready" } } },
+    errors: [...unguarded, "joining", "draining"],
+    curl: "curl localhost:4100/readyz",
+    serve: readiness,
+  }),
+  "GET /version": route({
+    id: "getVersion",
+    summary: "Get the node's version",
+    answers: { 200: { description: "The node's version and name.", body: { json: "Version" } } },
+    errors: unguarded,
+    curl: "curl localhost:4100/version",
+    serve(call) {
+      const { version, nodeName: node, runtime } = call.server.access;
+      return call.answer({ name: "carillon", version, api: "v1", node, runtime });
+    },
+  }),
+  "GET /metrics": route({
+    id: "getMetrics",
+    summary: "Get the metrics of the node",
+    answers: { 200: { description: "Prometheus text.", body: { text: null } } },
+    errors: guarded,
+    curl: "curl localhost:4100/metrics",
+    exempt: true,
+    serve: async ({ server, service }) => ({
+      status: 200,
+      headers: { "content-type": "text/plain; version=0.0.4; charset=utf-8" },
+      body: metricsText(await service.telemetry(), server.series()),
+    }),
+  }),
+  "GET /problems/{code}": route({
+    id: "explainError",
+    summary: "Explain an error code",
+    answers: { 200: { description: "The meaning of the code.", body: { json: "Explanation" } } },
+    errors: [...unguarded, "not-found"],
+    curl: "curl localhost:4100/problems/no-quorum",
+    serve(call) {
+      const code = partOf(call.request.url, 1);
+      if (!Object.hasOwn(problems, code)) {
+        throw new CarillonError("not-found", `Cannot explain ${quote(code)}: there is no such problem`);
       }
+      return call.answer({ code, ...problems[code as ErrorCode] });
+    },
+  }),
+};
+
+async function readiness(
+  { server: { access }, request, query, given }: RouteCall<{ readonly verbose?: true }>,
+): Promise<Reply> {
+  const excluded = (query.get("exclude") ?? "").split(",").filter((name) => name !== "");
+  for (const name of excluded) {
+    if (!readyChecks.includes(name)) {
+      throw badRequest(
+        `Cannot exclude check ${quote(name)}: expected one of ${readyChecks.join(", ")}${
+          didYouMean(name.slice(0, 64), readyChecks)
+        }`,
+      );
     }
-    const verbose = flagParameter(query, "verbose");
-    const readiness = await access.readiness(bearerToken(request));
-    const checks = readiness.checks.filter(({ name }) => !excluded.includes(name));
-    return checked(
-      "ready",
-      checks,
-      verbose ? readiness.details() : null,
-      access.isDraining() ? "draining" : "joining",
-    );
-  });
-  server.addPublic("/version", () => {
-    const { version, nodeName: node, runtime } = access;
-    return envelope("json", 200, { name: "carillon", version, api: "v1", node, runtime });
-  });
-  server.add("GET", "/metrics", async ({ service }) => ({
-    status: 200,
-    headers: { "content-type": "text/plain; version=0.0.4; charset=utf-8" },
-    body: metricsText(await service.telemetry(), server.series()),
-  }), { exempt: true });
-  server.addPublic("/problems/:code", (request) => {
-    const code = partOf(request.url, 1);
-    if (!Object.hasOwn(problems, code)) {
-      throw new CarillonError("not-found", `Cannot explain ${quote(code)}: there is no such problem`);
-    }
-    return envelope("json", 200, { code, ...problems[code as ErrorCode] });
-  });
+  }
+  const readiness = await access.readiness(bearerToken(request));
+  const checks = readiness.checks.filter(({ name }) => !excluded.includes(name));
+  return checked(
+    "ready",
+    checks,
+    given.verbose ? readiness.details() : null,
+    access.isDraining() ? "draining" : "joining",
+  );
 }
 
 /** `facts`: additional fields for `verbose`; null without it. */

@@ -4,7 +4,6 @@ import { formatPosition, start } from "../../../../core/position.ts";
 import type { Kv, WriteResult } from "../../../../services/api.ts";
 import { binaryString } from "../../../../services/memory/bytes.ts";
 import { kvOperations } from "../../../../services/operations/kv.ts";
-import { needsOf } from "../../../security/access/intents.ts";
 import { cborItems } from "../../formats/cbor_items.ts";
 import { mediaType } from "../../formats/content_type.ts";
 import {
@@ -19,29 +18,58 @@ import { jsonOf } from "../../formats/json_object.ts";
 import { asCarillonError, badRequest, quote } from "../../formats/problems.ts";
 import { linesOf } from "../../formats/records.ts";
 import { unixMillis } from "../../../runtime.ts";
+import * as parameter from "../api/parameters.ts";
 import { contentType, readBody } from "../body.ts";
-import type { RouteCall, ServerContext } from "../context.ts";
-import { withinDeadline } from "../deadline.ts";
 import type { HttpLimits } from "../limits.ts";
-import { envelope } from "../negotiate.ts";
-import { writeOptions } from "../params.ts";
 import type { Reply } from "../reply.ts";
-import { authorize } from "../sessions.ts";
+import { route, type RouteCall, type Routes } from "../route.ts";
 import { writeCondition } from "./conditions.ts";
 
-export function addImportRoutes(server: ServerContext): void {
-  server.add("POST", "/v1/kv", writeEntries);
-}
+export const importRoutes: Routes = {
+  "POST /v1/kv": route({
+    id: "putEntries",
+    summary: "Import entries",
+    runs: kvOperations.put,
+    details: "The body has the format of a streamed scan. Versions are ignored, " +
+      "and entries whose `expiresAtMs` has passed are skipped. " +
+      "The import is not atomic: after a failure, `written` in the error is the number of entries written. " +
+      "If a key occurs more than once, the last entry wins.",
+    headers: parameter.createHeaders,
+    refuses: {
+      "if-match":
+        'entries get new versions; only "If-None-Match: *" is possible, which leaves keys that exist as they are',
+      "idempotency-key": "writing these entries is already idempotent",
+    },
+    body: {
+      "application/x-ndjson": {
+        schema: { type: "string", description: "One entry in each line." },
+        example: '{"key":"user/ada","type":"","text":"hello"}\n',
+      },
+      "application/cbor-seq": {
+        schema: { description: "One entry in each CBOR item: `key` as text or bytes, `type` and `bytes`." },
+      },
+    },
+    answers: {
+      200: {
+        description:
+          "`written` counts the entries written; `existing` those skipped because of `If-None-Match: *`.",
+        body: { json: "WrittenEntries" },
+      },
+    },
+    errors: ["no-partition"],
+    curl:
+      `curl localhost:4100/v1/kv -H 'Content-Type: application/x-ndjson' -d '{"key":"user/ada","type":"","text":"hello"}'`,
+    serve: writeEntries,
+  }),
+};
 
-async function writeEntries(
-  { server: { access }, limits, request, query, service: { kv } }: RouteCall,
-): Promise<Reply> {
+async function writeEntries(call: RouteCall): Promise<Reply> {
+  const { server: { access }, limits, request, service: { kv } } = call;
   const condition = writeCondition(request.headers);
-  const options = writeOptions(request, query, limits);
   const body = await readBody(request, limits.batchBodyBytesMax);
   const entries = entriesIn(body, contentType(request), limits, unixMillis(access.time().time));
-  authorize(request, entries.flatMap(({ key }) => needsOf(kvOperations.put, [key])));
-  const left = withinDeadline(request, options, limits);
+  for (const { key } of entries) call.authorize(key);
+  const left = call.remaining();
   const nowMs = unixMillis(access.time().time);
   const write = (entry: NewEntry) => {
     const ending = remainingTtl(entry, nowMs);
@@ -51,7 +79,7 @@ async function writeEntries(
       ? kv.insert(entry.key, entry, options)
       : kv.put(entry.key, entry, options);
   };
-  return envelope("json", 200, await written(entries, write));
+  return call.answer(await written(entries, write));
 }
 
 interface Listed extends NewEntry {

@@ -1,76 +1,289 @@
-/** The key-value routes: single entries, scans, range deletion, /v1/count, /v1/add, /v1/increment and /v1/renew. */
+/** The key-value routes, and the handlers of those for one entry. */
 import { CarillonError } from "../../../../core/errors.ts";
-import type {
-  Entry,
-  Key,
-  KeyBounds,
-  Kv,
-  LastingOptions,
-  Refused,
-  ScanOptions,
-  WriteResult,
-} from "../../../../services/api.ts";
+import type { Entry, Key, Kv, LastingOptions, Refused, WriteResult } from "../../../../services/api.ts";
 import { OverwrittenEntry } from "../../../../services/kv/overwritten.ts";
 import { parseOperandText } from "../../../../services/machines/txn/numbers.ts";
 import { kvOperations } from "../../../../services/operations/kv.ts";
-import { needsOf } from "../../../security/access/intents.ts";
 import { entryData, keyData } from "../../formats/documents.ts";
 import { badRequest } from "../../formats/problems.ts";
-import { contentType, readBody } from "../body.ts";
-import type { RouteCall, ServerContext } from "../context.ts";
-import { withinDeadline } from "../deadline.ts";
-import { accepted, envelope, type Format, mediaTypeOf, streamItems } from "../negotiate.ts";
-import {
-  bytesParameter,
-  duration,
-  flagParameter,
-  keyOfPath,
-  kvReadOptions,
-  type Mutable,
-  numberParameter,
-  type Query,
-  writeOptions,
-} from "../params.ts";
+import * as parameter from "../api/parameters.ts";
+import { rawBody } from "../api/raw_body.ts";
+import type { ServerContext } from "../context.ts";
+import { keyOfPath } from "../params.ts";
 import { problemReply, replayedHeaders, type Reply } from "../reply.ts";
-import { admittedOf, authorize, waitSignal } from "../sessions.ts";
-import { streamFor, streamReply } from "../streams/streams.ts";
+import { route, type RouteCall, type Routes } from "../route.ts";
 import { type Condition, expectedBy, readCondition, writeCondition } from "./conditions.ts";
-import { cborPageItems, pageReply, piecesOf } from "./pages.ts";
-import { expiryHeader, ttlOf } from "./ttl.ts";
+import { deleteRange, scan, withoutRange } from "./ranges.ts";
 import { valueHeaders } from "./value_headers.ts";
 import { changed } from "./watch.ts";
 
-/** Parameters that only a scan or the deletion of a range can use. */
-const rangeParameters = [
-  "prefix",
-  "prefix64",
-  "start",
-  "start64",
-  "end",
-  "end64",
-  "limit",
-  "cursor",
-  "reverse",
-  "keys-only",
-  "everything",
-];
-/** Entries that a stream reads at a time. */
-const streamPageEntries = 500;
+const ttl = parameter.ttl(
+  "TTL: the entry expires this many seconds after the write, or after a duration such as `10m`. Without it, the entry does not expire.",
+);
+const prefer = parameter.plain(
+  "`return=representation`: if the condition fails, the error includes the current value.",
+  "return=representation",
+);
+const keyTo = (verb: string) => ({
+  ...parameter.key.key,
+  missing: `Cannot ${verb} an entry: specify the key with ?key=`,
+});
 
-export const keyPath = "/v1/kv/:key{.+}";
+// These three are shared by the routes with the key in the path and in the query.
+const getting = {
+  runs: kvOperations.read,
+  query: { ...parameter.reading, at: parameter.at, wait: parameter.wait },
+  headers: parameter.cacheHeaders,
+  answers: {
+    200: {
+      description: "The value, with the content type that it was stored with.",
+      headers: ["ETag", "Carillon-Expires-At"],
+      body: { bytes: null },
+    },
+    304: { description: "The entry still has the version in `If-None-Match`.", headers: ["ETag"] },
+  },
+  errors: ["bad-key", "not-found", "check-failed", "too-large", "no-partition"],
+} as const;
 
-export function addKvRoutes(server: ServerContext): void {
-  for (const [method, serve] of [["GET", getEntry], ["PUT", putEntry], ["DELETE", deleteEntry]] as const) {
-    server.add(method, keyPath, (call) => serve(call, keyOfPath(call.request.url)));
-  }
-  server.add("GET", "/v1/kv", getEntryOrScan);
-  server.add("PUT", "/v1/kv", (call) => putEntry(call, keyInQuery(call.query)));
-  server.add("DELETE", "/v1/kv", deleteEntryOrRange);
-  server.add("GET", "/v1/count", countEntries);
-  server.add("POST", "/v1/add", addEntry);
-  server.add("POST", "/v1/increment", incrementEntry);
-  server.add("POST", "/v1/renew", renewEntry);
-  // So that an empty key gets an error of its own, not that of an unknown path.
+const putting = {
+  runs: kvOperations.put,
+  details: "The body is stored whole and unchanged, with its `Content-Type`. " +
+    "With `If-Match` or `If-None-Match: *` this is a compare-and-set.",
+  headers: { ...parameter.matchHeaders, ...parameter.createHeaders, "carillon-ttl": ttl, prefer },
+  body: rawBody("hello"),
+  answers: {
+    201: {
+      description: "The entry was created.",
+      headers: ["ETag", "Carillon-Expires-At", "Idempotent-Replayed"],
+    },
+    204: {
+      description: "The entry was replaced.",
+      headers: ["ETag", "Carillon-Expires-At", "Idempotent-Replayed"],
+    },
+  },
+  errors: ["bad-key", "check-failed", "no-partition"],
+} as const;
+
+const deleting = {
+  runs: kvOperations.delete,
+  details: "Deleting a key that does not exist succeeds, unless `If-Match` is set.",
+  headers: { ...parameter.matchHeaders, prefer },
+  refuses: { "if-none-match": "it requires that there is no entry, which leaves nothing to delete" },
+  answers: {
+    204: { description: "The entry was deleted or did not exist.", headers: ["Idempotent-Replayed"] },
+  },
+  errors: ["bad-key", "check-failed", "no-partition"],
+} as const;
+
+export const kvRoutes: Routes = {
+  "PUT /v1/kv/{key}": route({
+    id: "putEntry",
+    summary: "Write an entry",
+    ...putting,
+    curl: "curl -X PUT localhost:4100/v1/kv/user/ada -d 'hello'",
+    serve: (call) => putEntry(call, keyOfPath(call.request.url)),
+  }),
+  "GET /v1/kv/{key}": route({
+    id: "getEntry",
+    summary: "Read an entry",
+    details:
+      "With `wait`, this is a long poll: it returns when the version no longer matches `If-None-Match`, " +
+      "or, without that header, when the entry exists.",
+    ...getting,
+    curl: "curl localhost:4100/v1/kv/user/ada",
+    serve: (call) => getEntry(call, keyOfPath(call.request.url)),
+  }),
+  "DELETE /v1/kv/{key}": route({
+    id: "deleteEntry",
+    summary: "Delete an entry",
+    ...deleting,
+    curl: "curl -X DELETE localhost:4100/v1/kv/user/bob",
+    serve: (call) => deleteEntry(call, keyOfPath(call.request.url)),
+  }),
+  "GET /v1/kv": route({
+    id: "scanEntries",
+    summary: "List entries in key order",
+    runs: kvOperations.scan,
+    details: "Returns a page as JSON or CBOR, or all entries as a stream. " +
+      "With `key64`, returns the value of that one entry, like `/v1/kv/{key}`.",
+    query: {
+      ...parameter.range,
+      limit: parameter.pageLimit("Entries"),
+      cursor: parameter.text(
+        "The `cursor` of the previous page. Pass that page's `position` as `at` to read the same snapshot.",
+        "",
+      ),
+      reverse: parameter.flag("List in descending order."),
+      "keys-only": parameter.filling("keysOnly", parameter.flag("Omit types and values.")),
+      ...getting.query,
+      key64: parameter.key64,
+      wait: { ...parameter.wait, description: `With \`key64\`: ${parameter.wait.description}` },
+    },
+    headers: getting.headers,
+    answers: {
+      200: {
+        description: "Entries.",
+        headers: ["ETag", "Carillon-Expires-At"],
+        body: { json: "EntryPage", cbor: "EntryPage", ndjson: "Entry", "cbor-seq": "Entry", bytes: null },
+      },
+      304: getting.answers[304],
+    },
+    errors: [...getting.errors, "bad-cursor"],
+    curl: "curl 'localhost:4100/v1/kv?prefix=user/'",
+    serve(call) {
+      const { key, waitMs } = call.given;
+      if (key !== undefined) return getEntry(withoutRange(call), key);
+      if (waitMs === undefined) return scan(call);
+      throw badRequest('Cannot use "wait" with a scan: use GET /v1/watch to follow changes', {
+        parameter: "wait",
+      });
+    },
+  }),
+  "PUT /v1/kv": route({
+    id: "putBinaryEntry",
+    summary: "Write an entry with a binary key",
+    ...putting,
+    query: {
+      key64: {
+        ...parameter.key64,
+        required: true,
+        missing: "Cannot find a key in the request: use PUT /v1/kv/KEY, or ?key64= for bytes",
+      },
+    },
+    curl: "curl -X PUT 'localhost:4100/v1/kv?key64=_wAB' -d 'hello'",
+    serve: (call) => putEntry(call, call.given.key),
+  }),
+  "DELETE /v1/kv": route({
+    id: "deleteEntries",
+    summary: "Delete all entries of a range",
+    ...deleting,
+    details: "The deletion is atomic per group, in steps of at most 10 000 keys. " +
+      "With `key64`, deletes one entry with a binary key, like `/v1/kv/{key}`. " +
+      "Only that form accepts a condition or an idempotency key.",
+    query: {
+      ...parameter.range,
+      everything: parameter.flag("Delete every key. Without this, a range is required."),
+      key64: parameter.key64,
+    },
+    answers: {
+      200: { description: "The range was deleted.", body: { json: "DeletedEntries" } },
+      ...deleting.answers,
+    },
+    curl: "curl -X DELETE 'localhost:4100/v1/kv?prefix=session/'",
+    serve: (call) =>
+      call.given.key === undefined ? deleteRange(call) : deleteEntry(withoutRange(call), call.given.key),
+  }),
+  "GET /v1/count": route({
+    id: "countEntries",
+    summary: "Count the entries of a range",
+    runs: kvOperations.count,
+    details: "All groups of the range are counted at one position. No value is read.",
+    query: { ...parameter.range, ...parameter.reading, at: parameter.at },
+    answers: { 200: { description: "The number of entries.", body: { json: "CountedEntries" } } },
+    errors: ["bad-key", "too-large"],
+    curl: "curl 'localhost:4100/v1/count?prefix=user/'",
+    serve: async (call) => call.answer(await call.service.kv.count({ ...call.options, ...call.given })),
+  }),
+  "POST /v1/add": route({
+    id: "addEntry",
+    summary: "Write an entry under a generated key",
+    runs: kvOperations.add,
+    details: "The key is `prefix` followed by the entry's version, so the keys sort in write order.",
+    query: {
+      ...parameter.prefix,
+      prefix: {
+        ...parameter.prefix.prefix,
+        missing: "Cannot add an entry: specify the key's prefix with ?prefix=",
+      },
+    },
+    headers: { "carillon-ttl": ttl },
+    refuses: { "if-match": "the entry is new", "if-none-match": "the entry is always new" },
+    body: rawBody("hello"),
+    answers: {
+      201: {
+        description: "The entry was created.",
+        headers: ["ETag", "Idempotent-Replayed"],
+        body: { json: "AddedEntry" },
+      },
+    },
+    errors: ["bad-key", "no-partition"],
+    curl: "curl 'localhost:4100/v1/add?prefix=jobs/' -d 'hello'",
+    async serve(call) {
+      const { prefix, ...ttl } = call.given;
+      const value = await call.readValue(prefix);
+      const { key, keyBytes, ...added } = await call.service.kv.add(prefix, value, call.remaining(ttl));
+      return call.answer({ ...keyData({ key, keyBytes }), ...added }, 201);
+    },
+  }),
+  "POST /v1/increment": route({
+    id: "incrementEntry",
+    summary: "Increment a counter",
+    runs: kvOperations.increment,
+    details: "A missing entry counts as 0. Concurrent increments do not conflict. " +
+      "If the entry holds no number, or an integer would be rounded, nothing is written.",
+    query: {
+      key: { ...keyTo("increment"), example: "hits/ada" },
+      key64: { ...parameter.key.key64, example: "aGl0cy9hZGE" },
+      by: {
+        description: "The amount to add; 1 by default.",
+        schema: { type: "number" },
+        example: "5",
+        parse: (text: string) => parseOperandText(text),
+      },
+    },
+    headers: {
+      "carillon-ttl": parameter.ttl(
+        "An entry without a TTL expires after this many seconds. One that has a TTL keeps it.",
+      ),
+    },
+    refuses: parameter.noConditions("an increment has no condition; use a transaction with a check"),
+    answers: {
+      200: {
+        description: "The new value.",
+        headers: ["ETag", "Idempotent-Replayed"],
+        body: { json: "IncrementedEntry" },
+      },
+    },
+    errors: ["bad-key", "no-partition"],
+    curl: "curl -X POST 'localhost:4100/v1/increment?key=hits/ada' -H 'Carillon-TTL: 60'",
+    async serve(call) {
+      // `curl -d 5` would otherwise add 1.
+      if (Number(call.request.headers.get("content-length")) > 0) {
+        throw badRequest("Cannot increment an entry by the body of the request: send the number as ?by=");
+      }
+      const { key, by = 1, ...ttl } = call.given;
+      return call.answer(await call.service.kv.increment(key, by, { ...call.options, ...ttl }));
+    },
+  }),
+  "POST /v1/renew": route({
+    id: "renewEntry",
+    summary: "Extend an entry's TTL",
+    runs: kvOperations.renew,
+    details: "The entry keeps its value and version. Its TTL is never shortened, " +
+      "and an entry without a TTL does not get one: the response has `renewed: false`.",
+    query: { ...parameter.key, key: keyTo("renew") },
+    headers: {
+      "if-match": parameter.plain(
+        "The version that the entry must have. By default, any version matches.",
+        '"00000000000000010000"',
+      ),
+      "carillon-ttl": {
+        ...parameter.ttl("The entry expires no earlier than this many seconds from now."),
+        required: true,
+        missing: "Cannot renew an entry: specify the new TTL in the header Carillon-TTL",
+      },
+      prefer,
+    },
+    refuses: { "idempotency-key": "renewing an entry is safe to repeat" },
+    answers: { 200: { description: "The new expiry time.", body: { json: "RenewedEntry" } } },
+    errors: ["bad-key", "not-found", "check-failed", "no-partition"],
+    curl: "curl -X POST 'localhost:4100/v1/renew?key=user/ada' -H 'Carillon-TTL: 30'",
+    serve: renewEntry,
+  }),
+};
+
+/** So that an empty key gets an error of its own, not that of an unknown path. */
+export function addEmptyKeyRoutes(server: ServerContext): void {
   for (const method of ["GET", "PUT", "DELETE"] as const) {
     server.add(method, "/v1/kv/", () => {
       throw new CarillonError(
@@ -81,68 +294,22 @@ export function addKvRoutes(server: ServerContext): void {
   }
 }
 
-function keyInQuery(query: Query): Key {
-  const key = bytesParameter(query, "key");
-  if (key === undefined) {
-    throw badRequest("Cannot find a key in the request: use PUT /v1/kv/KEY, or ?key64= for bytes", {
-      parameter: "key64",
-    });
-  }
-  return key;
-}
-
-/** DELETE /v1/kv is for one entry with `?key64=`, otherwise for a range. */
-function deleteEntryOrRange(call: RouteCall): Promise<Reply> {
-  const { query } = call;
-  const key = bytesParameter(query, "key");
-  if (key === undefined) return deleteRange(call);
-  refuseRange(query);
-  return deleteEntry(call, key);
-}
-
-/** GET /v1/kv is one entry with `?key64=`, otherwise a scan. */
-function getEntryOrScan(call: RouteCall): Promise<Reply> {
-  const { query } = call;
-  const key = bytesParameter(query, "key");
-  if (key === undefined) {
-    if (query.has("wait")) {
-      throw badRequest('Cannot use "wait" with a scan: use GET /v1/watch to follow changes', {
-        parameter: "wait",
-      });
-    }
-    return scan(call);
-  }
-  refuseRange(query);
-  return getEntry(call, key);
-}
-
-function refuseRange(query: Query): void {
-  const other = rangeParameters.find((name) => query.has(name));
-  if (other === undefined) return;
-  throw badRequest(`Cannot use "${other}" with "key64": that is one entry, not a range`, {
-    parameter: other,
-  });
-}
-
 const nameOfKey = (key: Key): string =>
   typeof key === "string" ? JSON.stringify(key) : `of ${key.byteLength} bytes`;
 
 async function getEntry(
-  { server: { access: { clock } }, limits, request, query, service: { kv } }: RouteCall,
+  call: RouteCall<{ readonly at?: string; readonly waitMs?: number }>,
   key: Key,
 ): Promise<Reply> {
-  const options = kvReadOptions(request, query, limits);
-  const wait = query.get("wait");
-  if (wait !== undefined && options.at !== undefined) {
+  const { server: { access: { clock } }, request, service: { kv }, given } = call;
+  if (given.waitMs !== undefined && given.at !== undefined) {
     throw badRequest('Cannot use "wait" with "at": the state at a position never changes', {
       parameter: "wait",
     });
   }
-  const waitMs = wait === undefined || request.method === "HEAD"
-    ? 0
-    : duration(wait, "wait", 0, limits.waitMsMax);
-  if (waitMs > 0) admittedOf(request)?.linger();
-  const signal = waitMs > 0 ? waitSignal(request) : null;
+  const options = given.at === undefined ? call.options : { ...call.options, at: given.at };
+  const waitMs = request.method === "HEAD" ? 0 : given.waitMs ?? 0;
+  const signal = waitMs > 0 ? call.linger() : null;
   const until = waitMs > 0 ? clock.mono() + waitMs : 0;
   for (;;) {
     const { entry, position } = await kv.read(key, options);
@@ -183,13 +350,21 @@ function entryHeaders(entry: Entry): Record<string, string> {
   return headers;
 }
 
-async function putEntry({ limits, request, query, service: { kv } }: RouteCall, key: Key): Promise<Reply> {
+function expiryHeader({ expiresAtMs }: { readonly expiresAtMs?: number }): Record<string, string> {
+  return expiresAtMs === undefined ? {} : { "carillon-expires-at": new Date(expiresAtMs).toISOString() };
+}
+
+async function putEntry(call: RouteCall<{ readonly ttlMs?: number }>, key: Key): Promise<Reply> {
+  const { request, service: { kv }, given: { ttlMs } } = call;
   const condition = writeCondition(request.headers);
-  const options = { ...writeOptions(request, query, limits), ...ttlOf(request.headers) };
-  const type = contentType(request);
-  authorize(request, needsOf(kvOperations.put, [key]));
-  const value = { bytes: await readBody(request, limits.valueBytesMax), type };
-  const result = await putUnder(kv, condition, key, value, withinDeadline(request, options, limits));
+  const value = await call.readValue(key);
+  const result = await putUnder(
+    kv,
+    condition,
+    key,
+    value,
+    call.remaining(ttlMs === undefined ? {} : { ttlMs }),
+  );
   if (!result.ok) return conditionFailed(request, "put", key, condition, result);
   return {
     status: result.created ? 201 : 204,
@@ -229,9 +404,8 @@ async function overAny<T extends { readonly ok: true }>(
   }
 }
 
-async function deleteEntry({ limits, request, query, service: { kv } }: RouteCall, key: Key): Promise<Reply> {
+async function deleteEntry({ request, options, service: { kv } }: RouteCall, key: Key): Promise<Reply> {
   const condition = writeCondition(request.headers);
-  const options = writeOptions(request, query, limits);
   const result = condition.kind === "version"
     ? await overAny(condition.versions, (ifVersion) => kv.delete(key, { ...options, ifVersion }))
     : await kv.delete(key, options);
@@ -275,147 +449,15 @@ function conditionFailed(
   return problemReply(error, headers);
 }
 
-function boundsIn(query: Query): KeyBounds {
-  const bounds: Mutable<KeyBounds> = {};
-  for (const name of ["prefix", "start", "end"] as const) {
-    const bound = bytesParameter(query, name);
-    if (bound !== undefined) bounds[name] = bound;
-  }
-  return bounds;
-}
-
-async function countEntries({ limits, request, query, service: { kv } }: RouteCall): Promise<Reply> {
-  const options = Object.assign(kvReadOptions(request, query, limits), boundsIn(query));
-  return envelope("json", 200, { ...await kv.count(options) });
-}
-
-async function scan({ server, limits, request, query, service: { kv } }: RouteCall): Promise<Reply> {
-  const format = accepted(request.headers.get("accept"), ["json", "cbor", "ndjson", "cbor-seq"]);
-  const options: Mutable<ScanOptions> = Object.assign(kvReadOptions(request, query, limits), boundsIn(query));
-  const cursor = query.get("cursor");
-  if (cursor !== undefined) options.cursor = cursor;
-  if (flagParameter(query, "reverse")) options.reverse = true;
-  const keysOnly = flagParameter(query, "keys-only");
-  if (keysOnly) options.keysOnly = true;
-  const streams = format === "ndjson" || format === "cbor-seq";
-  // A stream may have any length, so its limit may be any number.
-  const limit = numberParameter(query, "limit", 1, streams ? Number.MAX_SAFE_INTEGER : limits.pageItemsMax);
-  if (streams) return streamScan(kv, server, request, format, options, limit ?? Infinity);
-  if (limit !== undefined || format === "cbor") {
-    options.limit = format === "cbor" ? Math.min(limit ?? limits.pageItems, cborPageItems) : limit!;
-  }
-  const { entries, cursor: next, position } = await kv.scan(options);
-  return pageReply(
-    server.slices,
-    format,
-    "entries",
-    entries,
-    (entry) => entryData(format, entry, keysOnly),
-    {
-      cursor: next,
-      position,
-    },
-  );
-}
-
-/** The first page is read before the response begins, so that its errors still get a status. */
-async function streamScan(
-  kv: Kv,
-  server: ServerContext,
-  request: Request,
-  format: Format,
-  options: Mutable<ScanOptions>,
-  limit: number,
-): Promise<Reply> {
-  const keysOnly = options.keysOnly ?? false;
-  options.limit = Math.min(limit, streamPageEntries);
-  const first = await kv.scan(options);
-  const encoded = (piece: readonly Entry[]): Uint8Array =>
-    streamItems(format, piece.map((entry) => entryData(format, entry, keysOnly)));
-  const [piece = [], ...others] = piecesOf(first.entries);
-  if (others.length === 0 && (first.cursor === null || first.entries.length >= limit)) {
-    // The result is complete and small, so a stream would cost more than the entries.
-    const headers = { "content-type": mediaTypeOf(format) };
-    return { status: 200, headers, body: encoded(piece), position: first.position };
-  }
-  return streamReply({
-    ...streamFor(server, request),
-    format,
-    position: first.position,
-    open: async function* (signal) {
-      let page = first;
-      for (let left = limit;;) {
-        for (const piece of piecesOf(page.entries)) {
-          yield encoded(piece);
-        }
-        left -= page.entries.length;
-        if (page.cursor === null || left <= 0) return;
-        page = await kv.scan({
-          ...options,
-          cursor: page.cursor,
-          limit: Math.min(left, streamPageEntries),
-          signal,
-        });
-      }
-    },
-  });
-}
-
-async function addEntry({ limits, request, query, service: { kv } }: RouteCall): Promise<Reply> {
-  const prefix = bytesParameter(query, "prefix");
-  if (prefix === undefined) {
-    throw badRequest("Cannot add an entry: specify the key's prefix with ?prefix=", { parameter: "prefix" });
-  }
-  const options = { ...writeOptions(request, query, limits), ...ttlOf(request.headers) };
-  const type = contentType(request);
-  authorize(request, needsOf(kvOperations.add, [prefix]));
-  const value = { bytes: await readBody(request, limits.valueBytesMax), type };
-  const { version, expiresAtMs, ...added } = await kv.add(
-    prefix,
-    value,
-    withinDeadline(request, options, limits),
-  );
-  const data = { ...keyData(added), version, ...(expiresAtMs === undefined ? {} : { expiresAtMs }) };
-  const headers = { etag: `"${version}"`, ...replayedHeaders(added) };
-  return { ...envelope("json", 201, data, headers), position: version };
-}
-
-async function incrementEntry({ limits, request, query, service: { kv } }: RouteCall): Promise<Reply> {
-  const key = bytesParameter(query, "key");
-  if (key === undefined) {
-    throw badRequest("Cannot increment an entry: specify the key with ?key=", { parameter: "key" });
-  }
-  // `curl -d 5` would otherwise add 1.
-  if (Number(request.headers.get("content-length")) > 0) {
-    throw badRequest("Cannot increment an entry by the body of the request: send the number as ?by=");
-  }
-  const by = parseOperandText(query.get("by") ?? "1");
-  const options = { ...writeOptions(request, query, limits), ...ttlOf(request.headers) };
-  const result = await kv.increment(key, by, options);
-  const { replayed: _, ...data } = result;
-  const headers = { etag: `"${data.version}"`, ...replayedHeaders(result) };
-  return { ...envelope("json", 200, data, headers), position: data.version };
-}
-
-async function renewEntry({ limits, request, query, service: { kv } }: RouteCall): Promise<Reply> {
-  const key = bytesParameter(query, "key");
-  if (key === undefined) {
-    throw badRequest("Cannot renew an entry: specify the key with ?key=", { parameter: "key" });
-  }
+async function renewEntry(call: RouteCall<{ readonly key: Key; readonly ttlMs: number }>): Promise<Reply> {
+  const { request, options, service: { kv }, given: { key, ttlMs } } = call;
   const condition = writeCondition(request.headers);
   if (condition.kind === "absent" || condition.kind === "version" && condition.versions.length > 1) {
     throw badRequest(
       'Cannot renew an entry under this condition: only If-Match: "…" is possible, with one version',
     );
   }
-  const { ttlMs } = ttlOf(request.headers);
-  if (ttlMs === undefined) {
-    throw badRequest("Cannot renew an entry: specify the new TTL in the header Carillon-TTL", {
-      header: "carillon-ttl",
-    });
-  }
-  const options = writeOptions(request, query, limits);
-  authorize(request, needsOf(kvOperations.renew, [key]));
+  call.authorize(key);
   const version = condition.kind === "version"
     ? condition.versions[0]
     : (await kv.get(key, options))?.version;
@@ -425,26 +467,5 @@ async function renewEntry({ limits, request, query, service: { kv } }: RouteCall
   const result = await kv.renew(key, version, ttlMs, options);
   if (!result.ok) return conditionFailed(request, "renew", key, condition, result);
   const { renewed, position, expiresAtMs } = result;
-  return envelope("json", 200, {
-    renewed,
-    ...(expiresAtMs === undefined ? {} : { expiresAtMs }),
-    position,
-  });
-}
-
-/** DELETE /v1/kv without `key64`. */
-async function deleteRange({ limits, request, query, service: { kv } }: RouteCall): Promise<Reply> {
-  if (writeCondition(request.headers).kind !== "always") {
-    throw badRequest("Cannot delete a range under a condition: If-Match is for one entry");
-  }
-  const range = boundsIn(query);
-  const everything = flagParameter(query, "everything");
-  if (everything && Object.keys(range).length > 0) {
-    throw badRequest('Cannot delete "everything" and a range together: specify only one', {
-      parameter: "everything",
-    });
-  }
-  const options = writeOptions(request, query, limits);
-  const { deleted, position } = await kv.deleteRange(everything ? { everything } : range, options);
-  return envelope("json", 200, { deleted, position });
+  return call.answer({ renewed, expiresAtMs, position });
 }

@@ -1,24 +1,18 @@
-/** GET /v1/logs/{log}/records: a page, a stream up to the tail, or a stream that follows the tail. */
-import type { Log, LogPage, LogReadOptions, LogRecord } from "../../../../services/api.ts";
+/** Reads of a log: one record, a page, a stream up to the tail, or a stream that follows the tail. */
+import type { GenerationOptions, LogPage, LogReadOptions, LogRecord } from "../../../../services/api.ts";
+import { pastTail } from "../../../../services/log/offsets.ts";
 import { recordData } from "../../formats/documents.ts";
 import { badRequest } from "../../formats/problems.ts";
 import { joined } from "../../../text.ts";
-import type { RouteCall, ServerContext } from "../context.ts";
-import { accepted, type Format, lastEventId, streamItem } from "../negotiate.ts";
-import {
-  duration,
-  flagParameter,
-  fromParameter,
-  type Mutable,
-  numberParameter,
-  readOptions,
-} from "../params.ts";
+import { lastEventId, streamItem } from "../negotiate.ts";
+import { type Mutable, partOf, wholeNumber } from "../params.ts";
 import type { Reply } from "../reply.ts";
-import { admittedOf, waitSignal } from "../sessions.ts";
+import type { RouteCall } from "../route.ts";
 import { isEventSource } from "../streams/event_source.ts";
-import { streamFor, streamReply } from "../streams/streams.ts";
-import { generationHeader, generationIn } from "./generation.ts";
-import { cborPageItems, pageReply } from "./pages.ts";
+import { follows, streamFor, streamReply } from "../streams/streams.ts";
+import { readCondition } from "./conditions.ts";
+import { pageOptions, pageReply } from "./pages.ts";
+import { valueHeaders } from "./value_headers.ts";
 
 /** Records that a stream reads at a time. */
 const streamPageRecords = 500;
@@ -30,64 +24,64 @@ const streamPageBytes = 64 << 10;
 
 const utf8 = new TextEncoder();
 
-export async function readLog(
-  { server, limits, request, query, service }: RouteCall,
-  name: string,
-): Promise<Reply> {
-  const format = accepted(request.headers.get("accept"), ["json", "cbor", "ndjson", "cbor-seq", "sse"]);
-  const streams = format === "sse" || format === "ndjson" || format === "cbor-seq";
-  const follows = format === "sse" || flagParameter(query, "follow");
-  if (follows && !streams) {
-    throw badRequest(
-      'Cannot use "follow" with a page: ask for application/x-ndjson, application/cbor-seq or text/event-stream',
-      { parameter: "follow" },
-    );
-  }
-  const options: Mutable<LogReadOptions> = {
-    ...readOptions(request, query, limits),
-    ...generationIn(request, query),
-  };
+export async function readLog(call: RouteCall<LogReadOptions & { readonly follow?: true }>): Promise<Reply> {
+  const { server, limits, request, format, streams, given: { follow: _, ...given } } = call;
+  const isEndless = follows(call);
   const seen = lastEventId(request, format);
-  const from = seen === null ? fromParameter(query) : undefined;
-  if (from !== undefined) options.from = from;
-  if (seen !== null) Object.assign(options, resumePoint(seen));
-  // Clients other than browsers may do arithmetic on the last id, as earlier releases of the library do.
-  const echoesIds = format === "sse" && (isEventSource(request) || seen?.includes("@") === true);
-  const limit = numberParameter(query, "limit", 1, streams ? Number.MAX_SAFE_INTEGER : limits.pageItemsMax);
-  const bytes = numberParameter(query, "bytes", 1, limits.pageBytesMax);
-  if (bytes !== undefined) options.bytes = bytes;
-  if (flagParameter(query, "clamp")) options.clamp = true;
-  const wait = query.get("wait");
-  if (wait !== undefined && streams) {
-    throw badRequest('Cannot use "wait" with a stream: use "follow" to wait for further records', {
-      parameter: "wait",
-    });
-  }
-  if (wait !== undefined) {
-    options.waitMs = duration(wait, "wait", 0, limits.waitMsMax);
-    options.signal = waitSignal(request);
+  const options: Mutable<LogReadOptions> = {
+    ...call.options,
+    ...given,
+    ...seen !== null && resumePoint(seen),
+  };
+  if (options.waitMs !== undefined) {
+    if (streams) {
+      throw badRequest('Cannot use "wait" with a stream: use "follow" to wait for further records', {
+        parameter: "wait",
+      });
+    }
+    options.signal = call.linger();
     // The wait is added to the timeout.
     options.timeoutMs = options.waitMs + (options.timeoutMs ?? limits.timeoutMs);
   }
-  const log = service.log(name);
-  if (wait !== undefined) admittedOf(request)?.linger();
-  if (streams) {
-    return streamLog(log, server, request, { format, follows, echoesIds, options, limit: limit ?? Infinity });
-  }
-  if (limit !== undefined || format === "cbor") {
-    options.limit = format === "cbor" ? Math.min(limit ?? limits.pageItems, cborPageItems) : limit!;
-  }
-  const { records, next, tail, generation, position } = await log.read(options);
+  if (streams) return streamLog(call, options, isEndless, seen);
+  const { records, next, tail, generation, position } = await call.log.read(pageOptions(call, options));
   const dataOf = (record: LogRecord): Record<string, unknown> => recordData(format, record);
-  return await pageReply(server.slices, format, "records", records, dataOf, {
-    next,
-    tail,
-    generation,
-    position,
-  }, {
-    [generationHeader]: String(generation),
-    "carillon-tail": String(tail),
-  });
+  const headers = { "carillon-generation": String(generation), "carillon-tail": String(tail) };
+  return pageReply(
+    server.slices,
+    format,
+    "records",
+    records,
+    dataOf,
+    { next, tail, generation, position },
+    headers,
+  );
+}
+
+/** The value of one record as the body, without its offset and position. */
+export async function readRecord(call: RouteCall<GenerationOptions>): Promise<Reply> {
+  const { server, request, log } = call;
+  const offset = wholeNumber(partOf(request.url, 4), "offset", 0, Number.MAX_SAFE_INTEGER);
+  const page = await log.read({ ...call.options, ...call.given, from: offset, limit: 1 });
+  const record = page.records[0];
+  if (record === undefined) {
+    throw pastTail(log.name, `read log "${log.name}" at`, offset, page.tail, { position: page.position });
+  }
+  const headers = valueHeaders(record.type);
+  headers["etag"] = `"${record.position}"`;
+  // A cache may keep a record, but must revalidate it each time: the log may have been deleted and created again. If the
+  // node has tokens, only a private cache may keep it.
+  headers["cache-control"] = server.access.requiresToken ? "private, no-cache" : "public, no-cache";
+  headers["carillon-record-position"] = record.position;
+  headers["carillon-generation"] = String(page.generation);
+  if (record.appendedAtMs !== undefined) {
+    headers["carillon-appended-at"] = new Date(record.appendedAtMs).toISOString();
+  }
+  if (readCondition(request.headers, record.position) === 304) {
+    delete headers["content-type"];
+    return { status: 304, headers, position: page.position };
+  }
+  return { status: 200, headers, body: record.bytes(), position: page.position };
 }
 
 /**
@@ -108,23 +102,20 @@ function resumePoint(id: string): { readonly from: number; readonly generation?:
   return generation === undefined ? { from } : { from, generation: Number(generation) };
 }
 
-interface StreamRequest {
-  readonly format: Format;
-  /** Whether the stream continues after the tail. */
-  readonly follows: boolean;
-  /** The client sends the last id back as it is, so each event can be followed by an id with the generation. */
-  readonly echoesIds: boolean;
-  readonly options: Mutable<LogReadOptions>;
-  readonly limit: number;
-}
-
-/** The first page is read before the response begins, so that an invalid offset still gets a status. */
+/**
+ * The first page is read before the response begins, so that an invalid offset still gets a status. `follows`: the stream
+ * continues after the tail. `seen`: the client's `Last-Event-ID`.
+ */
 async function streamLog(
-  log: Log,
-  server: ServerContext,
-  request: Request,
-  { format, follows, echoesIds, options, limit }: StreamRequest,
+  { server, request, format, log }: RouteCall,
+  options: Mutable<LogReadOptions>,
+  follows: boolean,
+  seen: string | null,
 ): Promise<Reply> {
+  // Browsers send the last id back as it is, so each event can be followed by an id with the generation. Other clients
+  // may do arithmetic on it, as earlier releases of the library do.
+  const echoesIds = format === "sse" && (isEventSource(request) || seen?.includes("@") === true);
+  const limit = options.limit ?? Infinity;
   const hasOffset = typeof options.from === "number";
   if (options.from === undefined && follows) options.from = "tail-0";
   options.limit = Math.min(limit, streamPageRecords);
@@ -146,7 +137,7 @@ async function streamLog(
     headers: {
       "carillon-tail": String(tail),
       "carillon-next": String(begin),
-      [generationHeader]: String(generation),
+      "carillon-generation": String(generation),
     },
     position: after,
     initialId: () => initialId,

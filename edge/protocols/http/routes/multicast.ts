@@ -1,38 +1,98 @@
-/** /v1/multicast sends messages to groups, and /v1/deliveries delivers them in order. */
+/** The routes of multicast, and the stream of all commands. */
 import type { DeliveryEvent } from "../../../../services/api.ts";
 import { carillonOperations } from "../../../../services/operations/carillon.ts";
-import { needsOf } from "../../../security/access/intents.ts";
+import type { CommandEvent } from "../../../../services/stream/commands.ts";
+import { toReadCommands } from "../../../security/access/intents.ts";
 import { eventData } from "../../formats/documents.ts";
-import { contentType, readBody } from "../body.ts";
-import type { RouteCall, ServerContext } from "../context.ts";
-import { withinDeadline } from "../deadline.ts";
-import { envelope } from "../negotiate.ts";
-import { namesParameter, writeOptions } from "../params.ts";
-import { replayedHeaders, type Reply } from "../reply.ts";
+import { streaming } from "../api/failures.ts";
+import * as parameter from "../api/parameters.ts";
+import { rawBody } from "../api/raw_body.ts";
+import { route, type Routes } from "../route.ts";
 import { authorize } from "../sessions.ts";
 import { orderedStream } from "../streams/ordered_streams.ts";
 
-export function addMulticastRoutes(server: ServerContext): void {
-  server.add("POST", "/v1/multicast", multicast);
-  server.add("GET", "/v1/deliveries", deliveries);
-}
-
-async function multicast({ limits, request, query, service }: RouteCall): Promise<Reply> {
-  const groups = namesParameter(query, "groups", "group");
-  const options = writeOptions(request, query, limits);
-  const type = contentType(request);
-  authorize(request, needsOf(carillonOperations.multicast, [groups]));
-  const value = { bytes: await readBody(request, limits.valueBytesMax), type };
-  const sent = await service.multicast(groups, value, withinDeadline(request, options, limits));
-  return envelope("json", 201, { position: sent.position }, replayedHeaders(sent));
-}
-
-function deliveries({ server, request, query, service }: RouteCall): Promise<Reply> {
-  const groups = namesParameter(query, "groups", "group");
-  authorize(request, needsOf(carillonOperations.deliveries, [groups]));
-  return orderedStream<DeliveryEvent>(server, request, query, {
-    open: (options) => service.deliveries(groups, options),
-    encode: eventData,
-    counts: ({ kind }) => kind === "message",
-  });
-}
+export const messageRoutes: Routes = {
+  "POST /v1/multicast": route({
+    id: "multicast",
+    summary: "Multicast a message to groups",
+    runs: carillonOperations.multicast,
+    details:
+      "The body is the message. With the merge `rr`, a message to several groups needs a group that spans them.",
+    query: { groups: parameter.groups },
+    refuses: parameter.noConditions("messages have no versions"),
+    body: rawBody("hello"),
+    answers: {
+      201: {
+        description: "The message has been ordered.",
+        headers: ["Idempotent-Replayed"],
+        body: { json: "Multicasted" },
+      },
+    },
+    errors: ["not-found", "no-spanning-group"],
+    curl: "curl 'localhost:4100/v1/multicast?groups=main' -d 'hello'",
+    async serve(call) {
+      const { groups } = call.given;
+      const value = await call.readValue(groups);
+      return call.answer(await call.service.multicast(groups, value, call.remaining()), 201);
+    },
+  }),
+  "GET /v1/deliveries": route({
+    id: "followMessages",
+    summary: "Follow the messages of groups in merged order",
+    runs: carillonOperations.deliveries,
+    query: { groups: parameter.groups, after: parameter.afterOrStart, limit: parameter.limitOf("messages") },
+    headers: parameter.lastEventId(),
+    answers: {
+      200: {
+        description: "Messages in the order of their positions.",
+        body: { ndjson: "Delivery", sse: "Delivery", "cbor-seq": "Delivery" },
+      },
+    },
+    errors: ["not-found", "too-large"],
+    curl: "curl -N 'localhost:4100/v1/deliveries?groups=main&after=start&limit=1'",
+    serve(call) {
+      call.authorize(call.given.groups);
+      return orderedStream<DeliveryEvent>(call, {
+        open: (options) => call.service.deliveries(call.given.groups, options),
+        encode: eventData,
+        counts: ({ kind }) => kind === "message",
+      });
+    },
+  }),
+  "GET /v1/order": route({
+    id: "followOrder",
+    summary: "Follow all commands in delivery order",
+    details: "Each item summarizes a command, without its data. " +
+      "`every` samples the stream; all nodes choose the same commands.",
+    query: {
+      groups: parameter.names("group", "By default, all groups that the node replicates.", "main"),
+      after: parameter.afterOrStart,
+      limit: parameter.limitOf("commands"),
+      every: parameter.duration(
+        "At most one command per period, by the commands' timestamps. `skipped` counts the others.",
+        "20ms",
+        1,
+        "60s",
+      ),
+    },
+    headers: parameter.lastEventId(),
+    answers: {
+      200: {
+        description: "Commands in the order of their positions.",
+        body: { ndjson: "Command", sse: "Command", "cbor-seq": "Command" },
+      },
+    },
+    errors: [...streaming, "not-found", "too-large"],
+    curl: "curl -N 'localhost:4100/v1/order?after=start&limit=1'",
+    serve(call) {
+      const { groups = [], every: everyMs } = call.given;
+      authorize(call.request, toReadCommands.needs);
+      return orderedStream<CommandEvent>(call, {
+        open: (options) =>
+          call.service.commands(groups, { ...options, ...everyMs !== undefined && { everyMs } }),
+        encode: (_, event) => ({ ...event }),
+        counts: ({ kind }) => kind !== "caught-up" && kind !== "stalled",
+      });
+    },
+  }),
+};

@@ -5,6 +5,7 @@ import { encodeResponse } from "../../../codec/cbor_response.ts";
 import { joined } from "../../../text.ts";
 import { envelope, type Format } from "../negotiate.ts";
 import type { Reply } from "../reply.ts";
+import type { RouteCall } from "../route.ts";
 import type { TimeSlices } from "../streams/time_slices.ts";
 
 /** Bytes of values that are encoded without a pause. A piece has more if a single item does. */
@@ -18,6 +19,15 @@ interface Valued {
 }
 
 const utf8 = new TextEncoder();
+
+/** The options with a limit that the page's format can hold. */
+export function pageOptions<T extends { readonly limit?: number }>(
+  { format, limits }: RouteCall,
+  options: T,
+): T {
+  if (format !== "cbor") return options;
+  return { ...options, limit: Math.min(options.limit ?? limits.pageItems, cborPageItems) };
+}
 
 /** `{ "entries": [ … ], … }`: `name` is the field with the list, and `rest` are the other fields. */
 export async function pageReply<T extends Valued>(

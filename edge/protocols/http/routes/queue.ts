@@ -1,119 +1,233 @@
 /** /v1/logs/{log}/consumers: logs as work queues. */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { Delay, Job, Settlement, TakeOptions } from "../../../../services/api.ts";
-import { msMax, whyLost } from "../../../../services/queue/times.ts";
+import { whyLost } from "../../../../services/queue/times.ts";
 import { consumerOperations, logOperations } from "../../../../services/operations/log.ts";
-import { needsOf } from "../../../security/access/intents.ts";
 import { recordData } from "../../formats/documents.ts";
 import { isArray, spansOf } from "../../formats/json.ts";
 import { JsonObject, refuseField } from "../../formats/json_object.ts";
-import { badRequest } from "../../formats/problems.ts";
+import * as parameter from "../api/parameters.ts";
+import { count, nameList, object, text } from "../api/schema_fields.ts";
 import { readObject } from "../body.ts";
-import type { RouteCall, ServerContext } from "../context.ts";
-import { accepted, envelope } from "../negotiate.ts";
-import {
-  duration,
-  fromParameter,
-  type Mutable,
-  nameOfPath,
-  numberParameter,
-  partOf,
-  type Query,
-  readOptions,
-  writeOptions,
-} from "../params.ts";
+import type { Mutable } from "../params.ts";
 import { problemReply, type Reply } from "../reply.ts";
-import { admittedOf, authorize, waitSignal } from "../sessions.ts";
-import { generationIn } from "./generation.ts";
+import { route, type RouteCall, type Routes } from "../route.ts";
 import { pageReply } from "./pages.ts";
-
-/** Enough for all records that a consumer may have open, each with a delay. */
-const offsetsBytesMax = 4 << 20;
-
-export function addQueueRoutes(server: ServerContext): void {
-  const consumers = "/v1/logs/:log/consumers";
-  const consumer = `${consumers}/:consumer`;
-  server.add("GET", consumers, listConsumers);
-  server.add("GET", consumer, consumerInfo);
-  server.add("DELETE", consumer, forget);
-  server.add("POST", `${consumer}/take`, take, { returnsData: true });
-  server.add("POST", `${consumer}/settle`, settle);
-  server.add("POST", `${consumer}/seek`, seek);
-  server.add("POST", "/v1/logs/:log/delays", delay);
-}
-
-function namesIn(request: Request): { readonly log: string; readonly name: string } {
-  return { log: nameOfPath(request.url), name: partOf(request.url, 4) };
-}
-
-async function listConsumers({ limits, request, query, service }: RouteCall): Promise<Reply> {
-  const { log } = namesIn(request);
-  const options = readOptions(request, query, limits);
-  return envelope("json", 200, { consumers: await service.log(log).consumers(options) });
-}
-
-async function consumerInfo({ limits, request, query, service }: RouteCall): Promise<Reply> {
-  const { log, name } = namesIn(request);
-  const options = readOptions(request, query, limits);
-  return envelope("json", 200, { ...await service.log(log).consumer(name).info(options) });
-}
-
-async function forget({ limits, request, query, service }: RouteCall): Promise<Reply> {
-  const { log, name } = namesIn(request);
-  const options = writeOptions(request, query, limits);
-  return envelope("json", 200, { ...await service.log(log).consumer(name).forget(options) });
-}
-
-async function take({ server: { slices }, limits, request, query, service }: RouteCall): Promise<Reply> {
-  const { log, name } = namesIn(request);
-  const options: Mutable<TakeOptions> = writeOptions(request, query, limits);
-  Object.assign(options, generationIn(request));
-  const format = accepted(request.headers.get("accept"), ["json", "cbor"]);
-  const limit = numberParameter(query, "limit", 1, 1_000);
-  const leaseMs = durationIn(query, "lease", 1);
-  const maxTries = numberParameter(query, "max-tries", 0, 65_534);
-  const failures = query.get("failures");
-  const wait = query.get("wait");
-  if (limit !== undefined) options.limit = limit;
-  if (leaseMs !== undefined) options.leaseMs = leaseMs;
-  if (maxTries !== undefined) options.maxTries = maxTries;
-  if (failures !== undefined) options.failures = failures;
-  if (wait !== undefined) options.waitMs = duration(wait, "wait", 0, limits.waitMsMax);
-  options.signal = wait === undefined ? request.signal : waitSignal(request);
-  if (wait !== undefined) admittedOf(request)?.linger();
-  const { jobs, ...rest } = await service.log(log).consumer(name).take(options);
-  const dataOf = (job: Job): Record<string, unknown> => ({
-    id: job.id,
-    tries: job.tries,
-    ...recordData(format, job),
-  });
-  return await pageReply(slices, format, "jobs", jobs, dataOf, rest);
-}
 
 const verbs = ["done", "retry", "release", "extend", "fail"] as const;
 const jobsMax = 1_000;
 /** Enough for `jobsMax` ids, or for a long reason. */
 const settlementBytesMax = 256 << 10;
+/** Enough for all records that a consumer may have open, each with a delay. */
+const offsetsBytesMax = 4 << 20;
 
-async function settle({ limits, request, query, service }: RouteCall): Promise<Reply> {
-  const { log, name } = namesIn(request);
-  const settlement: Mutable<Settlement> = writeOptions(request, query, limits);
-  for (const verb of verbs) {
-    const ids = query.get(verb)?.split(",");
-    if (ids !== undefined) settlement[verb] = ids;
-  }
-  const afterMs = durationIn(query, "delay", 0);
-  const leaseMs = durationIn(query, "lease", 1);
-  const [reason, failures] = [query.get("reason"), query.get("failures")];
-  if (afterMs !== undefined) settlement.afterMs = afterMs;
-  if (leaseMs !== undefined) settlement.leaseMs = leaseMs;
-  if (reason !== undefined) settlement.reason = reason;
-  if (failures !== undefined) settlement.failures = failures;
-  authorize(request, needsOf(consumerOperations.settle, [settlement], log));
+const id = "0-1-1";
+const ids = { ...nameList, maxItems: jobsMax };
+const delays = {
+  type: "array",
+  items: object({ offset: count(), untilMs: { ...count("Milliseconds since 1970."), minimum: 1 } }),
+  description: "Records whose delivery is delayed until a given time.",
+};
+const harmless = "this operation is safe to repeat";
+const refuses = (why: string) => ({
+  ...parameter.noConditions("there is no version"),
+  "idempotency-key": why,
+});
+const lease = (what: string) =>
+  parameter.filling("leaseMs", parameter.duration(`${what} 30 s by default.`, "30s", 1, "7 days"));
+const failures = parameter.text(
+  "The dead-letter log. By default it has the log's name with `-failed`.",
+  "audit-failed",
+);
+
+export const queueRoutes: Routes = {
+  "GET /v1/logs/{log}/consumers": route({
+    id: "listConsumers",
+    summary: "List the consumers of a log",
+    runs: logOperations.consumers,
+    answers: { 200: { description: "Consumers by name.", body: { json: "ConsumerList" } } },
+    errors: ["not-found"],
+    curl: "curl localhost:4100/v1/logs/audit/consumers",
+    serve: async (call) => call.answer({ consumers: await call.log.consumers(call.options) }),
+  }),
+  "POST /v1/logs/{log}/consumers/{consumer}/take": route({
+    id: "takeRecords",
+    summary: "Lease records",
+    runs: consumerOperations.take,
+    details:
+      "Workers that use the same consumer name share the log's records. Delivery is at-least-once: a record that is " +
+      "not settled before its lease expires is redelivered. The first request creates the consumer, at the oldest record.",
+    query: {
+      limit: parameter.number("The maximum number of records; 1 by default.", 1, 1, 1_000),
+      lease: lease("The lease duration (visibility timeout)."),
+      "max-tries": parameter.filling(
+        "maxTries",
+        parameter.number(
+          "Delivery attempts before a record goes to the dead-letter log; 5 by default, 0 for unlimited.",
+          5,
+          0,
+          65_534,
+        ),
+      ),
+      failures,
+      wait: parameter.wait,
+    },
+    headers: {
+      "carillon-generation": parameter.generation("Respond 404 unless the log is of this generation."),
+    },
+    refuses: refuses("if the response is lost, the records are redelivered"),
+    answers: { 200: { description: "The oldest available records.", body: { json: "Jobs", cbor: "Jobs" } } },
+    errors: ["not-found"],
+    curl: "curl -X POST 'localhost:4100/v1/logs/audit/consumers/mailer/take?wait=1s'",
+    returnsData: true,
+    serve: take,
+  }),
+  "POST /v1/logs/{log}/consumers/{consumer}/settle": route({
+    id: "settleRecords",
+    summary: "Acknowledge, retry or fail leased records",
+    runs: consumerOperations.settle,
+    details:
+      "Each parameter takes job ids, separated by commas. `lost` in the response lists the jobs that were not " +
+      "settled because their lease had expired. If that applies to all of them, the status is 412. Use the body " +
+      "if the ids or the reason are too long for a URL.",
+    query: {
+      done: parameter.commaSeparated("Jobs to acknowledge as finished.", id),
+      retry: parameter.commaSeparated("Jobs to redeliver.", id),
+      delay: parameter.filling(
+        "afterMs",
+        parameter.duration("With `retry`: the delay before redelivery; none by default.", "10s", 0, "7 days"),
+      ),
+      release: parameter.commaSeparated("Jobs to redeliver immediately, without counting the attempt.", id),
+      extend: parameter.commaSeparated("Jobs whose lease to extend.", id),
+      lease: lease("With `extend`: the new lease duration, from now."),
+      fail: parameter.commaSeparated("Jobs to move to the dead-letter log.", id),
+      reason: parameter.text("With `fail`: the reason to record in the dead-letter log.", "no such address"),
+      failures,
+    },
+    refuses: refuses(harmless),
+    body: {
+      "application/json": {
+        schema: object({ ...Object.fromEntries(verbs.map((verb) => [`${verb}?`, ids])), "reason?": text() }),
+        example: { done: [id] },
+      },
+    },
+    answers: {
+      200: { description: "The jobs were settled, except for those in `lost`.", body: { json: "Settled" } },
+    },
+    errors: ["not-found", "check-failed", "exists-differently"],
+    curl: 'curl -X POST "localhost:4100/v1/logs/audit/consumers/mailer/settle?done=$(' +
+      "curl -s -X POST localhost:4100/v1/logs/audit/consumers/mailer/take | grep -o '[0-9]*-[0-9a-z]*-[0-9]*')\"",
+    serve: settle,
+  }),
+  "POST /v1/logs/{log}/consumers/{consumer}/seek": route({
+    id: "moveConsumer",
+    summary: "Move a consumer to an offset",
+    runs: consumerOperations.seek,
+    details:
+      "The consumer continues at `from`. Earlier records count as finished, except for those that the body lists. " +
+      "All its leases end. The consumer is created if it does not exist.",
+    query: {
+      from: {
+        ...parameter.from("An offset, or `tail-N` for the last N records. `tail-0` means only new ones."),
+        required: true,
+        missing: "Cannot seek without an offset: specify ?from=OFFSET, or ?from=tail-0 for new records",
+      },
+    },
+    refuses: refuses("a seek to an offset is safe to repeat"),
+    body: {
+      "application/json": {
+        schema: object({
+          "unfinished?": {
+            type: "array",
+            items: count(),
+            maxItems: 60_000,
+            description: "Offsets before `from` that remain unfinished.",
+          },
+          "delays?": delays,
+        }),
+        example: { unfinished: [0] },
+      },
+    },
+    answers: {
+      200: {
+        description: "`next` is the first offset not yet delivered to the consumer.",
+        body: { json: "Sought" },
+      },
+    },
+    errors: ["not-found", "past-tail"],
+    curl: "curl -X POST 'localhost:4100/v1/logs/audit/consumers/mailer/seek?from=tail-0'",
+    async serve(call) {
+      call.authorize();
+      const body = await readObject(call.request, ["unfinished", "delays"], offsetsBytesMax);
+      const open = { unfinished: body.wholeNumbers("unfinished"), delays: delaysIn(body) };
+      return call.answer(await call.consumer.seek(call.given.from, { ...open, ...call.options }));
+    },
+  }),
+  "POST /v1/logs/{log}/delays": route({
+    id: "delayRecords",
+    summary: "Delay the delivery of records that are in the log",
+    runs: logOperations.delay,
+    details:
+      "For copies of a queue: a new job is appended with `?delay=`. It has no effect on a consumer that has reached " +
+      "the record already.",
+    refuses: refuses(harmless),
+    body: {
+      "application/json": {
+        schema: object({ "delays?": delays }),
+        example: { delays: [{ offset: 0, untilMs: 1_769_860_800_000 }] },
+      },
+    },
+    answers: { 200: { description: "The delays are set.", body: { json: "Delayed" } } },
+    errors: ["not-found", "past-tail"],
+    curl: `curl localhost:4100/v1/logs/audit/delays -d '{"delays":[{"offset":0,"untilMs":1769860800000}]}'`,
+    async serve(call) {
+      call.authorize();
+      const body = await readObject(call.request, ["delays"], offsetsBytesMax);
+      return call.answer(await call.log.delay(delaysIn(body), call.options));
+    },
+  }),
+  "GET /v1/logs/{log}/consumers/{consumer}": route({
+    id: "getConsumer",
+    summary: "Get a consumer's progress",
+    runs: consumerOperations.info,
+    answers: {
+      200: { description: "Counts of waiting, leased and finished records.", body: { json: "Consumer" } },
+    },
+    errors: ["not-found"],
+    curl: "curl localhost:4100/v1/logs/audit/consumers/mailer",
+    serve: async (call) => call.answer(await call.consumer.info(call.options)),
+  }),
+  "DELETE /v1/logs/{log}/consumers/{consumer}": route({
+    id: "forgetConsumer",
+    summary: "Delete a consumer",
+    runs: consumerOperations.forget,
+    details:
+      "Retention no longer keeps records for it. A new consumer with the same name starts from the beginning.",
+    refuses: refuses(harmless),
+    answers: {
+      200: { description: "`existed` reports whether the consumer existed.", body: { json: "Deleted" } },
+    },
+    errors: ["not-found"],
+    curl: "curl -X DELETE localhost:4100/v1/logs/audit/consumers/mailer",
+    serve: async (call) => call.answer(await call.consumer.forget(call.options)),
+  }),
+};
+
+async function take(call: RouteCall<TakeOptions>): Promise<Reply> {
+  const { server, format, given } = call;
+  const signal = given.waitMs === undefined ? call.request.signal : call.linger();
+  const { jobs, ...rest } = await call.consumer.take({ ...call.options, ...given, signal });
+  const dataOf = (job: Job) => ({ id: job.id, tries: job.tries, ...recordData(format, job) });
+  return await pageReply(server.slices, format, "jobs", jobs, dataOf, rest);
+}
+
+async function settle(call: RouteCall<Settlement>): Promise<Reply> {
+  const settlement = { ...call.options, ...call.given };
+  call.authorize(settlement);
   // The body is read only if the URL names no job.
-  if (countIn(settlement) === 0) Object.assign(settlement, await settlementIn(request));
-  const { lost, position } = await service.log(log).consumer(name).settle(settlement);
-  if (lost.length < countIn(settlement)) return envelope("json", 200, { lost, position });
+  if (countIn(settlement) === 0) Object.assign(settlement, await settlementIn(call.request));
+  const { lost, position } = await call.consumer.settle(settlement);
+  if (lost.length < countIn(settlement)) return call.answer({ lost, position });
   // No job was settled, which a script that checks only the status has to see.
   return problemReply(
     new CarillonError(
@@ -138,32 +252,6 @@ async function settlementIn(request: Request): Promise<Settlement> {
   return settlement;
 }
 
-async function seek({ limits, request, query, service }: RouteCall): Promise<Reply> {
-  const { log, name } = namesIn(request);
-  const options = writeOptions(request, query, limits);
-  const from = fromParameter(query);
-  if (from === undefined) {
-    throw badRequest(
-      "Cannot seek without an offset: specify ?from=OFFSET, or ?from=tail-0 for new records",
-      { parameter: "from" },
-    );
-  }
-  authorize(request, needsOf(consumerOperations.seek, [], log));
-  const body = await readObject(request, ["unfinished", "delays"], offsetsBytesMax);
-  const open = { unfinished: body.wholeNumbers("unfinished"), delays: delaysIn(body) };
-  return envelope("json", 200, {
-    ...await service.log(log).consumer(name).seek(from, { ...open, ...options }),
-  });
-}
-
-async function delay({ limits, request, query, service }: RouteCall): Promise<Reply> {
-  const log = nameOfPath(request.url);
-  const options = writeOptions(request, query, limits);
-  authorize(request, needsOf(logOperations.delay, [], log));
-  const body = await readObject(request, ["delays"], offsetsBytesMax);
-  return envelope("json", 200, await service.log(log).delay(delaysIn(body), options));
-}
-
 /** Empty if the field is absent. */
 function delaysIn(body: JsonObject): Delay[] {
   const list = body.part("delays");
@@ -177,9 +265,4 @@ function delaysIn(body: JsonObject): Delay[] {
       untilMs: delay.wholeNumber("untilMs") ?? refuse(),
     };
   });
-}
-
-function durationIn(query: Query, name: string, leastMs: number): number | undefined {
-  const text = query.get(name);
-  return text === undefined ? undefined : duration(text, name, leastMs, msMax);
 }

@@ -1,33 +1,39 @@
 /** POST /v1/txn commits a transaction. */
 import { CarillonError } from "../../../../core/errors.ts";
 import type { TxnResult } from "../../../../services/api.ts";
+import { carillonOperations } from "../../../../services/operations/carillon.ts";
 import { mediaType } from "../../formats/content_type.ts";
 import { outcomeData } from "../../formats/documents.ts";
 import { quote } from "../../formats/problems.ts";
 import { txnOfCbor, txnOfJson, type TxnSteps } from "../../formats/txn_body.ts";
+import { txnDescription } from "../api/txn.ts";
 import { contentType, readBody } from "../body.ts";
-import type { RouteCall, ServerContext } from "../context.ts";
-import { withinDeadline } from "../deadline.ts";
-import { accepted, envelope } from "../negotiate.ts";
-import { writeOptions } from "../params.ts";
 import { problemReply, replayedHeaders, type Reply } from "../reply.ts";
+import { route, type RouteCall, type Routes } from "../route.ts";
 
-export function addTxnRoutes(server: ServerContext): void {
-  server.add("POST", "/v1/txn", commit, { returnsData: true });
-}
+export const txnRoutes: Routes = {
+  "POST /v1/txn": route({
+    ...txnDescription,
+    runs: carillonOperations.commit,
+    returnsData: true,
+    serve: commit,
+  }),
+};
 
-async function commit({ limits, request, query, service }: RouteCall): Promise<Reply> {
-  const options = writeOptions(request, query, limits);
+async function commit(call: RouteCall): Promise<Reply> {
+  const { limits, request, service } = call;
   const read = readerFor(contentType(request));
   const body = await readBody(request, limits.batchBodyBytesMax);
   const txn = service.txn();
   read(body)(txn);
-  const result = await txn.commit(withinDeadline(request, options, limits));
+  const result = await txn.commit(call.remaining());
   if (!result.ok) return checkFailed(result);
-  const { position, results } = result;
-  const format = accepted(request.headers.get("accept"), ["json", "cbor"]);
-  const data = { position, results: results.map((outcome) => outcomeData(format, outcome)) };
-  return envelope(format, 200, data, replayedHeaders(result));
+  const { position, results, replayed } = result;
+  return call.answer({
+    position,
+    results: results.map((outcome) => outcomeData(call.format, outcome)),
+    replayed,
+  });
 }
 
 function readerFor(type: string): (body: Uint8Array) => TxnSteps {

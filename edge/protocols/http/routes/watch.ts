@@ -4,47 +4,67 @@ import type { Change, Kv, Watch, WatchRange } from "../../../../services/api.ts"
 import { kvOperations } from "../../../../services/operations/kv.ts";
 import { Feed } from "../../../../services/stream/feed.ts";
 import { type Stalled, StallRelay } from "../../../../services/stream/stalls.ts";
-import { needsOf } from "../../../security/access/intents.ts";
 import { changeData, keyData } from "../../formats/documents.ts";
 import { joined } from "../../../text.ts";
 import { every, type Timers } from "../../../timer.ts";
-import type { RouteCall, ServerContext } from "../context.ts";
-import { accepted, lastEventId, streamItem } from "../negotiate.ts";
-import {
-  bytesParameter,
-  checkedPosition,
-  duration,
-  flagParameter,
-  type Mutable,
-  numberParameter,
-  type Query,
-} from "../params.ts";
+import * as parameter from "../api/parameters.ts";
+import { streamItem } from "../negotiate.ts";
+import { checkedPosition } from "../params.ts";
 import type { Reply } from "../reply.ts";
-import { authorize, traced } from "../sessions.ts";
-import { streamFor, streamReply } from "../streams/streams.ts";
+import { route, type RouteCall, type Routes } from "../route.ts";
+import { traced } from "../sessions.ts";
+import { resumedAfter, streamFor, streamReply } from "../streams/streams.ts";
 
 /** Each report of progress needs a quorum. */
 const progressMsMin = 100;
 /** The smallest queue of a stream (readers.ts), so a slow client holds little more than that. */
 const pieceBytesMax = 4 << 10;
 
-export function addWatchRoutes(server: ServerContext): void {
-  server.add("GET", "/v1/watch", watch);
+export const watchRoutes: Routes = {
+  "GET /v1/watch": route({
+    id: "watchEntries",
+    summary: "Watch a key, a prefix or a range",
+    runs: kvOperations.watch,
+    details: "Without `after`, every existing entry comes first, then `caught-up`, then every change. " +
+      "To resume, send the position of the last event as `after`.",
+    query: {
+      ...parameter.key,
+      ...parameter.range,
+      after: parameter.after,
+      limit: parameter.limitOf("changes"),
+      progress: parameter.duration(
+        "Send `caught-up` at this interval, covering every write completed by then. At least 100 ms.",
+        "5s",
+        progressMsMin,
+        "10m",
+      ),
+      stalls: parameter.flag("Send `stalled` every second while the watch waits for an unavailable group."),
+    },
+    headers: parameter.lastEventId(),
+    answers: {
+      200: {
+        description: "Changes in the order of their positions.",
+        body: { ndjson: "Change", sse: "Change", "cbor-seq": "Change" },
+      },
+    },
+    errors: ["bad-key", "too-large", "no-partition", "disk-full"],
+    curl: "curl -N 'localhost:4100/v1/watch?prefix=user/&limit=1'",
+    serve: watch,
+  }),
+};
+
+interface WatchQuery {
+  readonly limit?: number;
+  readonly progress?: number;
+  readonly stalls?: true;
 }
 
 /** Endless, unless `limit` specifies the number of changes. */
-function watch({ server, request, query, service: { kv } }: RouteCall): Promise<Reply> {
-  const range = rangeOf(query);
-  const format = accepted(request.headers.get("accept"), ["ndjson", "sse", "cbor-seq"]);
-  const seen = lastEventId(request, format);
-  const after = seen ?? query.get("after");
-  if (after !== undefined) checkedPosition(after, seen === null ? "after" : "Last-Event-ID");
-  const limit = numberParameter(query, "limit", 1, Number.MAX_SAFE_INTEGER) ?? Infinity;
-  const progress = query.get("progress");
-  const progressMs = progress === undefined
-    ? null
-    : duration(progress, "progress", progressMsMin, server.limits.timeoutMsMax);
-  const stalls = flagParameter(query, "stalls") ? new StallRelay() : undefined;
+function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
+  const { server, request, format, service: { kv } } = call;
+  const { limit = Infinity, progress: progressMs = null, stalls: reportsStalls, ...range } = call.given;
+  const stalls = reportsStalls && new StallRelay();
+  const after = resumedAfter(call, checkedPosition);
   // The initial entries arrive in no order. A client that resumed after one of them would miss others, so it gets no
   // position to resume from until it has caught up.
   let isResumable = after !== undefined;
@@ -73,7 +93,7 @@ function watch({ server, request, query, service: { kv } }: RouteCall): Promise<
     }
     return items.length === 1 ? items[0]! : joined(items);
   };
-  authorize(request, needsOf(kvOperations.watch, [range]));
+  call.authorize(range);
   return streamReply({
     ...streamFor(server, request),
     format,
@@ -107,15 +127,6 @@ async function* withProgress(clock: Timers, changes: Watch, everyMs: number): As
 
 function stalledData({ key, keyBytes, ...stalled }: Stalled): Record<string, unknown> {
   return key === undefined ? stalled : keyData({ key, keyBytes: keyBytes! }, stalled);
-}
-
-function rangeOf(query: Query): WatchRange {
-  const range: Mutable<WatchRange> = {};
-  for (const name of ["key", "prefix", "start", "end"] as const) {
-    const value = bytesParameter(query, name);
-    if (value !== undefined) range[name] = value;
-  }
-  return range;
 }
 
 function positionOf(change: Change): string {

@@ -4,12 +4,12 @@
 import type { DeliveryEvent } from "../../../../services/api.ts";
 import type { CommandEvent } from "../../../../services/stream/commands.ts";
 import type { MergedOptions } from "../../../../services/stream/merged.ts";
-import type { ServerContext } from "../context.ts";
-import { accepted, type Format, lastEventId, streamItem } from "../negotiate.ts";
-import { checkedPosition, numberParameter, type Query } from "../params.ts";
+import { type Format, streamItem } from "../negotiate.ts";
+import { checkedPosition } from "../params.ts";
 import type { Reply } from "../reply.ts";
+import type { RouteCall } from "../route.ts";
 import { traced } from "../sessions.ts";
-import { streamFor, streamReply } from "./streams.ts";
+import { resumedAfter, streamFor, streamReply } from "./streams.ts";
 
 type Ordered = DeliveryEvent | CommandEvent;
 
@@ -22,18 +22,11 @@ interface Source<E extends Ordered> {
 
 /** Endless, unless `limit` specifies the number of events. */
 export function orderedStream<E extends Ordered>(
-  server: ServerContext,
-  request: Request,
-  query: Query,
+  call: RouteCall<{ readonly limit?: number }>,
   { open, encode, counts }: Source<E>,
 ): Promise<Reply> {
-  const format = accepted(request.headers.get("accept"), ["ndjson", "sse", "cbor-seq"]);
-  const seen = lastEventId(request, format);
-  const after = seen ?? query.get("after");
-  if (after !== undefined && after !== "start") {
-    checkedPosition(after, seen === null ? "after" : "Last-Event-ID");
-  }
-  const limit = numberParameter(query, "limit", 1, Number.MAX_SAFE_INTEGER) ?? Infinity;
+  const { server, request, format, given: { limit = Infinity } } = call;
+  const after = resumedAfter(call, (id, name) => id === "start" || checkedPosition(id, name));
   let last = after;
   let begun: string | undefined;
   let onOpened = (): void => {};

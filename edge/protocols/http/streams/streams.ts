@@ -6,11 +6,12 @@ import { CarillonError } from "../../../../core/errors.ts";
 import type { Trail } from "../../../../services/call/peers/trail.ts";
 import type { Admitted } from "../../../security/access/admission.ts";
 import { pathOf } from "../../formats/path.ts";
-import { asCarillonError, problemDocument } from "../../formats/problems.ts";
+import { asCarillonError, badRequest, problemDocument } from "../../formats/problems.ts";
 import { every, sleep, type Timers } from "../../../timer.ts";
 import type { ServerContext } from "../context.ts";
-import { type Format, heartbeatOf, mediaTypeOf, streamItem } from "../negotiate.ts";
+import { type Format, heartbeatOf, lastEventId, mediaTypeOf, streamItem } from "../negotiate.ts";
 import type { Reply } from "../reply.ts";
+import type { RouteCall } from "../route.ts";
 import { sessionOf } from "../sessions.ts";
 import type { Readers } from "./readers.ts";
 import type { TimeSlices } from "./time_slices.ts";
@@ -108,6 +109,26 @@ export function streamFor(
     onError: (error) => server.options.report?.(error, `${request.method} ${pathOf(request.url)}`),
     ...(session === undefined ? {} : { onRevoked: (revoked) => session.onRevoked(revoked) }),
   };
+}
+
+/** The id after which a stream begins, if any. `check` throws for an invalid one, and is told where it was given. */
+export function resumedAfter(
+  { request, query, format }: RouteCall,
+  check: (id: string, name: string) => unknown,
+): string | undefined {
+  const seen = lastEventId(request, format);
+  const after = seen ?? query.get("after");
+  if (after !== undefined) check(after, seen === null ? "after" : "Last-Event-ID");
+  return after;
+}
+
+/** Throws `bad-request` for `?follow` with a page. Server-sent events always follow. */
+export function follows({ format, streams, given }: RouteCall<{ readonly follow?: true }>): boolean {
+  if (given.follow === undefined || streams) return given.follow ?? format === "sse";
+  throw badRequest(
+    'Cannot use "follow" with a page: ask for application/x-ndjson, application/cbor-seq or text/event-stream',
+    { parameter: "follow" },
+  );
 }
 
 /** An error before the first item is thrown, so that the client gets a status. A later error becomes the last item. */

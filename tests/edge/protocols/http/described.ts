@@ -6,7 +6,7 @@ import type { ErrorCode } from "../../../../core/errors.ts";
 import { commonHeaders, failureHeaders } from "../../../../edge/protocols/http/api/response_headers.ts";
 import { contentTypeOf } from "../../../../edge/protocols/http/api/document.ts";
 import type { BodyFormat, Operation } from "../../../../edge/protocols/http/api/operation.ts";
-import { operations } from "../../../../edge/protocols/http/api/operations.ts";
+import { operations } from "../../../../edge/protocols/http/routes.ts";
 import { isEventSource } from "../../../../edge/protocols/http/streams/event_source.ts";
 import { mediaTypeOf } from "../../../../edge/protocols/http/negotiate.ts";
 import { isAmbiguous, pathOf } from "../../../../edge/protocols/formats/path.ts";

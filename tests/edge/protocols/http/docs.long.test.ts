@@ -3,7 +3,7 @@
  * its tables against the code.
  */
 import { expect, test } from "bun:test";
-import { operations } from "../../../../edge/protocols/http/api/operations.ts";
+import { operations } from "../../../../edge/protocols/http/routes.ts";
 import { problems } from "../../../../edge/protocols/formats/problems.ts";
 import { examplesOf, Reader, runInShell } from "../../../readme/console.ts";
 import { startNodes } from "./nodes.ts";

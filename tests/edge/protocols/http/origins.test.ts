@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import type { CarillonError } from "../../../../core/errors.ts";
 import { type ConfigSources, loadConfig } from "../../../../edge/config.ts";
 import { asOrigin } from "../../../../edge/config/origins.ts";
-import { operations } from "../../../../edge/protocols/http/api/operations.ts";
+import { operations } from "../../../../edge/protocols/http/routes.ts";
 import { Tokens } from "../../../../edge/security/access/tokens.ts";
 import { open } from "../../../../mod.ts";
 import { startNodes } from "./nodes.ts";

@@ -5,7 +5,7 @@ import { readCondition, writeCondition } from "../../../../edge/protocols/http/r
 import {
   checkedPosition,
   duration,
-  fromParameter,
+  fromOf,
   keyOfPath,
   nameOfPath,
   queryOf,
@@ -95,7 +95,7 @@ describe("queries", () => {
   });
 
   test("a log is read from an offset or from so many before its tail", () => {
-    const from = (text: string) => outcome(() => fromParameter(new Map([["from", text]])));
+    const from = (text: string) => outcome(() => fromOf(text));
     expect([from("0"), from("17"), from("tail-0"), from("tail-10")]).toEqual([0, 17, "tail-0", "tail-10"]);
     for (const bad of ["-1", "tail", "tail-", "tail--1", "head-3", "2026-11-22T00:00Z", ""]) {
       expect(from(bad)).toStartWith("bad-request:");

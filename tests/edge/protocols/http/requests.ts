@@ -1,6 +1,6 @@
 /** Makes requests from the description of the API: one that works for each operation, and variations of it. */
 import type { Operation } from "../../../../edge/protocols/http/api/operation.ts";
-import { operations } from "../../../../edge/protocols/http/api/operations.ts";
+import { operations } from "../../../../edge/protocols/http/routes.ts";
 import { paths } from "../../../../edge/protocols/http/api/parameters.ts";
 
 export interface Described {

@@ -4,7 +4,7 @@ import { runtime } from "#runtime";
 import { Tokens } from "../../../../edge/security/access/tokens.ts";
 import { CredentialStore } from "../../../../edge/security/credentials/store.ts";
 import { newToken } from "../../../../edge/security/credentials/secret.ts";
-import { isGuarded } from "../../../../edge/protocols/http/api/operations.ts";
+import { isGuarded } from "../../../../edge/protocols/http/public_paths.ts";
 import { unbatched } from "../../protocols/http/batches.ts";
 import { startNodes, type TestCluster, type TestNode } from "../../protocols/http/nodes.ts";
 import { type Described, described, requestFor } from "../../protocols/http/requests.ts";

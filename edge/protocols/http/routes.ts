@@ -1,0 +1,53 @@
+/** All routes of the HTTP API, in the order of /openapi.json. */
+import { clusterOperations } from "./api/cluster.ts";
+import { credentialOperations } from "./api/credentials.ts";
+import type { Family, Routes } from "./route.ts";
+import { adminRoutes } from "./routes/admin.ts";
+import { backupRoutes } from "./routes/backup.ts";
+import { batchRoutes } from "./routes/batch.ts";
+import { statusRoutes } from "./routes/cluster.ts";
+import { docsRoutes } from "./routes/docs.ts";
+import { eventRoutes } from "./routes/event.ts";
+import { healthRoutes } from "./routes/health.ts";
+import { importRoutes } from "./routes/import.ts";
+import { kvRoutes } from "./routes/kv.ts";
+import { logRoutes } from "./routes/log.ts";
+import { messageRoutes } from "./routes/multicast.ts";
+import { queueRoutes } from "./routes/queue.ts";
+import { txnRoutes } from "./routes/txn.ts";
+import { watchRoutes } from "./routes/watch.ts";
+
+export const families: readonly Family[] = [
+  {
+    name: "Keys",
+    description: "Entries of the key-value store.",
+    routes: { ...kvRoutes, ...importRoutes, ...watchRoutes },
+  },
+  { name: "Logs", description: "Logs and their records.", routes: logRoutes },
+  { name: "Transactions", description: "Atomic operations on keys and logs.", routes: txnRoutes },
+  { name: "Batches", description: "Independent calls in one request.", routes: batchRoutes },
+  { name: "Queues", description: "Logs as work queues.", routes: queueRoutes },
+  {
+    name: "Messages",
+    description: "Atomic multicast, and the total order of commands.",
+    routes: messageRoutes,
+  },
+  {
+    name: "Cluster",
+    description: "Membership, regions, groups and key ranges.",
+    routes: adminRoutes(clusterOperations),
+  },
+  {
+    name: "Access",
+    description: "Credentials and the audit trail.",
+    routes: adminRoutes(credentialOperations),
+  },
+  { name: "Backups", description: "Consistent snapshots of all data.", routes: backupRoutes },
+  {
+    name: "Node",
+    description: "The node, the cluster and this API.",
+    routes: { ...statusRoutes, ...eventRoutes, ...healthRoutes, ...docsRoutes(() => families) },
+  },
+];
+
+export const operations: Routes = Object.assign({}, ...families.map((family) => family.routes));

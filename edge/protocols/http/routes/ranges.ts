@@ -1,0 +1,104 @@
+/** The handlers of /v1/kv for a range of keys: scans and deletions. */
+import type { Entry, KeyBounds, ScanOptions } from "../../../../services/api.ts";
+import { entryData } from "../../formats/documents.ts";
+import { badRequest } from "../../formats/problems.ts";
+import { mediaTypeOf, streamItems } from "../negotiate.ts";
+import type { Mutable } from "../params.ts";
+import type { Reply } from "../reply.ts";
+import type { RouteCall } from "../route.ts";
+import { streamFor, streamReply } from "../streams/streams.ts";
+import { writeCondition } from "./conditions.ts";
+import { pageOptions, pageReply, piecesOf } from "./pages.ts";
+
+/** Parameters that only a scan or the deletion of a range can use. */
+const rangeParameters = [
+  "prefix",
+  "prefix64",
+  "start",
+  "start64",
+  "end",
+  "end64",
+  "limit",
+  "cursor",
+  "reverse",
+  "keys-only",
+  "everything",
+];
+/** Entries that a stream reads at a time. */
+const streamPageEntries = 500;
+
+/** With `?key64=`, these routes are for one entry. */
+export function withoutRange<Call extends RouteCall>(call: Call): Call {
+  const parameter = rangeParameters.find((name) => call.query.has(name));
+  if (parameter === undefined) return call;
+  throw badRequest(`Cannot use "${parameter}" with "key64": that is one entry, not a range`, { parameter });
+}
+
+export async function scan(call: RouteCall<ScanOptions>): Promise<Reply> {
+  const { server, format, service: { kv } } = call;
+  const options = { ...call.options, ...call.given };
+  if (call.streams) return streamScan(call, options);
+  const { entries, cursor, position } = await kv.scan(pageOptions(call, options));
+  const dataOf = (entry: Entry): Record<string, unknown> =>
+    entryData(format, entry, options.keysOnly ?? false);
+  return pageReply(server.slices, format, "entries", entries, dataOf, { cursor, position });
+}
+
+/** The first page is read before the response begins, so that its errors still get a status. */
+async function streamScan(
+  { server, request, format, service: { kv } }: RouteCall,
+  options: Mutable<ScanOptions>,
+): Promise<Reply> {
+  const limit = options.limit ?? Infinity;
+  const keysOnly = options.keysOnly ?? false;
+  options.limit = Math.min(limit, streamPageEntries);
+  const first = await kv.scan(options);
+  const encoded = (piece: readonly Entry[]): Uint8Array =>
+    streamItems(format, piece.map((entry) => entryData(format, entry, keysOnly)));
+  const [piece = [], ...others] = piecesOf(first.entries);
+  if (others.length === 0 && (first.cursor === null || first.entries.length >= limit)) {
+    // The result is complete and small, so a stream would cost more than the entries.
+    const headers = { "content-type": mediaTypeOf(format) };
+    return { status: 200, headers, body: encoded(piece), position: first.position };
+  }
+  return streamReply({
+    ...streamFor(server, request),
+    format,
+    position: first.position,
+    open: async function* (signal) {
+      let page = first;
+      for (let left = limit;;) {
+        for (const piece of piecesOf(page.entries)) {
+          yield encoded(piece);
+        }
+        left -= page.entries.length;
+        if (page.cursor === null || left <= 0) return;
+        page = await kv.scan({
+          ...options,
+          cursor: page.cursor,
+          limit: Math.min(left, streamPageEntries),
+          signal,
+        });
+      }
+    },
+  });
+}
+
+export async function deleteRange(
+  call: RouteCall<KeyBounds & { readonly everything?: true }>,
+): Promise<Reply> {
+  if (writeCondition(call.request.headers).kind !== "always") {
+    throw badRequest("Cannot delete a range under a condition: If-Match is for one entry");
+  }
+  const { everything, ...range } = call.given;
+  if (everything && Object.keys(range).length > 0) {
+    throw badRequest('Cannot delete "everything" and a range together: specify only one', {
+      parameter: "everything",
+    });
+  }
+  const { deleted, position } = await call.service.kv.deleteRange(
+    everything ? { everything } : range,
+    call.options,
+  );
+  return call.answer({ deleted, position });
+}
