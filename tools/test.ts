@@ -32,10 +32,14 @@ function timings(): string {
 const folder = mkdtempSync(join(tmpdir(), "carillon-timings-"));
 const file = join(folder, "timings.json");
 writeFileSync(file, timings());
-const isCompiled = isAheadOfTime() && !commandArguments().includes("--no-isolate");
+const isIsolated = !commandArguments().includes("--no-isolate");
+const isCompiled = isAheadOfTime() && isIsolated;
 const flags = ["--timeout=60000", `--timings=${file}`, ...isCompiled ? ["--aot"] : []];
+// Short tests end before the last tier of the JIT compiler has repaid its CPU time.
+const env = isIsolated ? process.env : { BUN_JSC_useFTLJIT: "0", ...process.env };
 const { status } = spawnSync(process.execPath, ["test", ...flags, ...commandArguments()], {
   stdio: "inherit",
+  env,
 });
 rmSync(folder, { recursive: true });
 exit(status ?? 1);
