@@ -13,6 +13,8 @@ export interface Layout {
   readonly isApart: boolean;
   /** A witness with a replica of the group. */
   witnessOf(group: number): number;
+  /** The group's coordinator, and a witness that has only that group. */
+  nodesIn(group: number): readonly number[];
 }
 
 /** One witness has all groups. */
@@ -31,7 +33,7 @@ export function layoutTogether(prng: Prng, groups: readonly number[]): Layout {
       )
     ),
   });
-  return { topology, isApart: false, witnessOf: () => witness };
+  return { topology, isApart: false, witnessOf: () => witness, nodesIn: (group) => [group] };
 }
 
 /** Each group has a witness of its own. The first witness has only the log catalog, which all nodes have. */
@@ -53,7 +55,7 @@ export function layoutApart(prng: Prng, groups: readonly number[]): Layout {
       ),
     ],
   });
-  return { topology, isApart: true, witnessOf };
+  return { topology, isApart: true, witnessOf, nodesIn: (group) => [group, witnessOf(group)] };
 }
 
 function groupOf(id: number, groups: readonly number[], learners: readonly number[]): Group {

@@ -14,6 +14,7 @@ import type { MultiGroupOrderer, SubscribeOptions, Subscription } from "../../se
 import type { Prng } from "../sim/prng.ts";
 import type { Loop } from "../world/loop.ts";
 import { IdleOrderer } from "../harness/idle_orderer.ts";
+import { Cuts } from "./cuts.ts";
 
 /** Time until other nodes detect that a group is down. */
 const leaseMs = 400;
@@ -28,6 +29,12 @@ export class Regions {
   /** The share of notes that are lost, and of those that arrive twice. */
   noteLoss = 0.1;
   noteDuplication = 0;
+  /** Delays do not vary, and proposed timestamps are not rounded. */
+  isCalm = false;
+  /** The nodes that are in the region of another. */
+  readonly homes = new Map<NodeId, NodeId>();
+  readonly cuts: Cuts;
+  readonly skewMs: number;
   readonly loop: Loop;
   readonly prng: Prng;
   readonly topology: Topology;
@@ -37,11 +44,23 @@ export class Regions {
   constructor(loop: Loop, prng: Prng, topology: Topology) {
     [this.loop, this.prng, this.topology] = [loop, prng, topology];
     this.#farthestMs = prng.pick([1, 30, 90]);
-    const skewMs = prng.pick([0, 5, 60, 60]);
+    this.cuts = new Cuts(loop);
+    const skewMs = this.skewMs = prng.pick([0, 5, 60, 60]);
     for (const { id } of topology.groups) this.logs.set(id, new GroupLog(this, id, prng.range(0, skewMs)));
   }
 
-  distanceMs(a: number, b: number): number {
+  /** The longest between two nodes. */
+  get roundTripMs(): number {
+    const { nodes } = this.topology;
+    return 2 * Math.max(...nodes.flatMap((a) => nodes.map((b) => this.distanceMs(a.id, b.id))));
+  }
+
+  calm(): void {
+    [this.isCalm, this.noteLoss] = [true, 0];
+  }
+
+  distanceMs(from: number, to: number): number {
+    const [a, b] = [this.homes.get(from) ?? from, this.homes.get(to) ?? to];
     const pair = Math.min(a, b) * 100 + Math.max(a, b);
     if (!this.#distances.has(pair)) {
       this.#distances.set(pair, a === b ? 0.5 : this.prng.range(0.5, this.#farthestMs));
@@ -50,12 +69,26 @@ export class Regions {
   }
 
   /** A node is cut off while the group that it coordinates is down. */
-  isCutOff(node: NodeId): boolean {
+  #isCutOff(node: NodeId): boolean {
     return (this.logs.get(node)?.downSince ?? null) !== null;
   }
 
+  reaches(from: NodeId, to: NodeId): boolean {
+    return !this.#isCutOff(from) && !this.#isCutOff(to) && !this.cuts.has(from, to);
+  }
+
+  /** Whether the node has given up on the group's coordinator. */
+  isHeadless(node: NodeId, group: GroupId): boolean {
+    return this.logs.get(group)!.isHeadless || this.cuts.apartMs(node, group) > leaseMs;
+  }
+
   travel(from: number, to: number, arrive: () => void): void {
-    this.loop.queue.after(this.distanceMs(from, to) * this.prng.range(0.9, 1.2), arrive);
+    this.loop.queue.after(this.distanceMs(from, to) * (this.isCalm ? 1 : this.prng.range(0.9, 1.2)), arrive);
+  }
+
+  /** Like `travel`, but waits while the path is cut. */
+  deliver(from: number, to: number, arrive: () => void): void {
+    this.travel(from, to, () => this.cuts.whenOpen(from, to, arrive));
   }
 }
 
@@ -125,7 +158,7 @@ class GroupLog {
       batches: [batch],
     });
     for (const orderer of this.#regions.orderers.values()) {
-      this.#regions.travel(
+      this.#regions.deliver(
         this.#id,
         orderer.self,
         () => this.whenUp(() => orderer.learn(this.#id, instance)),
@@ -147,6 +180,7 @@ interface Reading extends Subscription {
 /** One incarnation of a node. */
 export class ModelOrderer extends IdleOrderer {
   isAlive = true;
+  readonly ended: PromiseWithResolvers<undefined> = Promise.withResolvers();
   /** Groups whose deliveries are currently delayed. */
   readonly lagging = new Set<GroupId>();
   readonly #regions: Regions;
@@ -160,13 +194,15 @@ export class ModelOrderer extends IdleOrderer {
     super(self, regions.topology, origin(self, incarnation));
     this.#regions = regions;
     regions.orderers.set(self, this);
-    for (const [group, log] of regions.logs) log.whenUp(() => this.learn(group, log.entries.length));
+    for (const [group, log] of regions.logs) {
+      log.whenUp(() => regions.cuts.whenOpen(group, self, () => this.learn(group, log.entries.length)));
+    }
   }
 
   override propose(group: GroupId, payload: Uint8Array, refused: (error: CarillonError) => void): void {
     if (this.#refuses([group], refused)) return;
     const [log, bytes] = [this.#regions.logs.get(group)!, packCommands([payload])];
-    this.#regions.travel(this.self, group, () => log.whenUp(() => log.append(this.origin, bytes)));
+    this.#regions.deliver(this.self, group, () => log.whenUp(() => log.append(this.origin, bytes)));
   }
 
   override readonly multiGroup: MultiGroupOrderer = {
@@ -179,7 +215,7 @@ export class ModelOrderer extends IdleOrderer {
       for (const [group, commands] of payloads) {
         const [log, bytes] = [regions.logs.get(group)!, packMultiGroup({ ...header, parts }, commands)];
         const count = commands.length;
-        regions.travel(this.self, group, () => {
+        regions.deliver(this.self, group, () => {
           // The proposer may die between two of its messages.
           if (!this.isAlive && regions.prng.chance(0.5)) return;
           log.at(at, () => {
@@ -187,7 +223,7 @@ export class ModelOrderer extends IdleOrderer {
             if (late === 0) return;
             regions.misses++;
             if (delegatedBy !== undefined) return;
-            regions.travel(group, this.self, () => this.isAlive && this.#onMiss({ group, at, count, late }));
+            regions.deliver(group, this.self, () => this.isAlive && this.#onMiss({ group, at, count, late }));
           });
         });
       }
@@ -195,11 +231,13 @@ export class ModelOrderer extends IdleOrderer {
     onMiss: (listener) => void (this.#onMiss = listener),
     beforeTick: (callback) => void this.#regions.loop.queue.after(0, callback),
     timing: (group) => {
-      const { isHeadless, clock } = this.#regions.logs.get(group)!;
+      const { clock } = this.#regions.logs.get(group)!;
       const earliest = clock + Math.ceil(1_100 * this.#regions.distanceMs(this.self, group));
       // Rounding makes different proposers propose the same timestamp.
-      const grain = this.#regions.prng.pick([1, 1, 1, 1, 50_000]);
-      return isHeadless ? null : { coordinator: group, earliest: Math.ceil(earliest / grain) * grain };
+      const grain = this.#regions.isCalm ? 1 : this.#regions.prng.pick([1, 1, 1, 1, 50_000]);
+      return this.#isHeadless(group)
+        ? null
+        : { coordinator: group, earliest: Math.ceil(earliest / grain) * grain };
     },
     clock: () => {
       const { logs, loop } = this.#regions;
@@ -211,8 +249,12 @@ export class ModelOrderer extends IdleOrderer {
     observe: (stamp) => void (this.#observed = Math.max(this.#observed, stamp)),
   };
 
+  #isHeadless(group: GroupId): boolean {
+    return this.#regions.isHeadless(this.self, group);
+  }
+
   #refuses(groups: readonly GroupId[], refused: (error: CarillonError) => void): boolean {
-    const down = groups.find((group) => this.#regions.logs.get(group)!.isHeadless);
+    const down = groups.find((group) => this.#isHeadless(group));
     if (down === undefined && this.isAlive) return false;
     this.#regions.loop.queue.after(0, () => refused(new CarillonError("no-quorum", `g${down} is down`)));
     return true;
@@ -249,14 +291,14 @@ export class ModelOrderer extends IdleOrderer {
     const answer = (): void => {
       log.promise(atLeast?.major ?? 0);
       const upTo = log.entries.length;
-      this.#regions.travel(reading.group, this.self, () => {
+      this.#regions.deliver(reading.group, this.self, () => {
         reading.waiting.add({ upTo, confirmed: (position) => isWanted && confirmed(position) });
         this.pump();
       });
     };
     // A batch that waits for this very timestamp goes first.
     const ask = (): void => log.at(atLeast === undefined ? 0 : atLeast.major + 1, answer);
-    if (groups.length > 0) this.#regions.travel(this.self, reading.group, ask);
+    if (groups.length > 0) this.#regions.deliver(this.self, reading.group, ask);
     else ask();
     return () => void (isWanted = false);
   }
@@ -293,20 +335,18 @@ export class ModelOrderer extends IdleOrderer {
   }
 
   override leaderless(): readonly string[] {
-    return this.topology.groups.filter(({ id }) => this.#regions.logs.get(id)!.isHeadless).map(({ name }) =>
-      name
-    );
+    return this.topology.groups.filter(({ id }) => this.#isHeadless(id)).map(({ name }) => name);
   }
 
   override coordinatorOf(group: GroupId): NodeId {
-    return this.#regions.logs.get(group)!.isHeadless ? 0 : group;
+    return this.#isHeadless(group) ? 0 : group;
   }
 
   override tell(nodes: readonly NodeId[], bytes: Uint8Array): void {
     const regions = this.#regions;
     for (const node of nodes) {
       if (
-        !this.isAlive || regions.isCutOff(node) || regions.isCutOff(this.self) ||
+        !this.isAlive || !regions.reaches(this.self, node) ||
         regions.prng.chance(regions.noteLoss)
       ) continue;
       const arrive = (): void => {

@@ -13,7 +13,7 @@ test.each(sample(1, [8743, 452836478, 4667, 5098, 9297]))(
 test.each(sample(1, [1048, 10188, 10651, 11250]))(
   "a blocked request fails promptly and names the lost group (seed %i)",
   async (seed) => {
-    const { failure, counts } = await runSeed(seed, true);
+    const { failure, counts } = await runSeed(seed, true, false);
     expect([failure, counts["delegated"]! > 0]).toEqual([null, true]);
   },
 );

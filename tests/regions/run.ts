@@ -3,6 +3,8 @@
  * clients whose calls span groups. Regions fail, and nodes restart, lag and install each other's checkpoints. In
  * addition to the checks in history.ts, replicas must agree, watches and subscribers must see the serial order, a
  * regional outage must not affect other regions, and no group's log may hold the data of another.
+ *
+ * A *crossing* seed has more clients, on hot keys, and partial partitions.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { comparePositions, formatPosition, parsePosition } from "../../core/position.ts";
@@ -14,9 +16,11 @@ import { createServices, type Services } from "../../services/services.ts";
 import { demand, Violation } from "../sim/oracle/violation.ts";
 import { Prng } from "../sim/prng.ts";
 import { Loop } from "../world/loop.ts";
+import { drawPaths } from "./cuts.ts";
 import { type Call, type Change, checkHistory, type Serial } from "./history.ts";
 import { type Layout, layoutApart, layoutTogether } from "./layout.ts";
 import { ModelTransport } from "./transport.ts";
+import { checkRealTime } from "./real_time.ts";
 import { checkResidency } from "./residency.ts";
 import { ModelOrderer, Regions } from "./order.ts";
 import { type Environment, logOf, User } from "./users.ts";
@@ -27,12 +31,16 @@ export interface Outcome {
   readonly counts: Readonly<Record<string, number>>;
 }
 
-/** `isApart`: no node has all groups. By default that holds for two of five seeds, from 1 000 on. */
+/**
+ * `isApart`: no node has all groups. By default that holds for half of the seeds, and two of five are crossing
+ * seeds, both from 1 000 on.
+ */
 export async function runSeed(
   seed: number,
-  isApart: boolean = seed >= 1_000 && seed % 5 < 2,
+  isApart: boolean = seed >= 1_000 && (seed % 5 < 2 || seed % 10 === 4),
+  isCrossing: boolean = seed >= 1_000 && [1, 4].includes(seed % 5),
 ): Promise<Outcome> {
-  const run = new Run(seed, isApart);
+  const run = new Run(seed, isApart, isCrossing);
   try {
     await run.run();
     return { seed, failure: null, counts: run.counts };
@@ -59,6 +67,13 @@ interface Watched {
   upTo: string;
 }
 
+/** The messages that a subscriber of some groups has received. */
+interface Listener {
+  readonly node: number;
+  readonly groups: readonly number[];
+  readonly heard: { readonly text: string; readonly position: string }[];
+}
+
 class Run implements Environment {
   readonly loop = new Loop();
   readonly calls: Call[] = [];
@@ -72,49 +87,66 @@ class Run implements Environment {
     blocked: 0,
     restores: 0,
     watched: 0,
+    cuts: 0,
+    bounded: 0,
+    bridged: 0,
   };
   isClosing = false;
+  readonly isHot: boolean;
   readonly #prng: Prng;
   readonly #groups: readonly number[];
-  readonly #regions: Regions;
+  readonly regions: Regions;
   readonly #nodes = new Map<number, Node>();
-  readonly #layout: Layout;
+  readonly layout: Layout;
   readonly #watches: Watched[] = [];
   /** The watches that together see every change. */
   #fullWatches: readonly Watched[] = [];
-  readonly #heard = new Map<number, { readonly text: string; readonly position: string }[]>();
+  /** The first ones are those at the witnesses of the groups, in their order. */
+  readonly #listeners: Listener[] = [];
   readonly #commitsKept: number;
   readonly #digests = new Map<string, string>();
+  readonly #comparedAt = new Map<Services, string>();
   /** A command may still be reported as blocked shortly after the group is back. */
   readonly #wereLost = new Set<string>();
   #incarnations = 0;
 
-  constructor(seed: number, isApart: boolean) {
+  constructor(seed: number, isApart: boolean, isCrossing: boolean) {
+    this.isHot = isCrossing;
     const prng = this.#prng = new Prng(seed).split("regions");
-    const groups = this.#groups = Array.from({ length: prng.pick([2, 3, 3, 4]) }, (_, index) => index + 1);
-    this.#layout = isApart ? layoutApart(prng, groups) : layoutTogether(prng, groups);
-    this.#regions = new Regions(this.loop, prng.split("order"), this.#layout.topology);
+    const groups = this.#groups = Array.from(
+      { length: prng.pick([isCrossing ? 3 : 2, 3, 3, 4]) },
+      (_, index) => index + 1,
+    );
+    this.layout = isApart ? layoutApart(prng, groups) : layoutTogether(prng, groups);
+    this.regions = new Regions(this.loop, prng.split("order"), this.layout.topology);
     if (isApart) {
-      this.#regions.noteLoss = prng.pick([0, 0.02, 0.1]);
-      this.#regions.noteDuplication = prng.pick([0, 0.1]);
+      this.regions.noteLoss = prng.pick([0, 0.02, 0.1]);
+      this.regions.noteDuplication = prng.pick([0, 0.1]);
     }
     this.#commitsKept = prng.pick([1, 1, 8]);
+    for (const group of isCrossing ? groups : []) {
+      for (const node of this.layout.nodesIn(group)) this.regions.homes.set(node, group);
+    }
+  }
+
+  hasHeard(group: number, text: string): boolean {
+    return this.#listeners[group - 1]!.heard.some((message) => message.text === text);
   }
 
   nodesWith(groups: readonly number[]): readonly number[] {
-    const { topology } = this.#regions;
+    const { topology } = this.regions;
     return [...this.#nodes.keys()].filter((node) =>
       groups.every((id) => groupById(topology, id).learners.includes(node))
     );
   }
 
   entryNodes(groups: readonly number[], isDelegable: boolean): readonly number[] {
-    if (!this.#layout.isApart) return this.nodesWith(groups);
+    if (!this.layout.isApart) return this.nodesWith(groups);
     return this.nodesWith(isDelegable ? [] : groups.slice(0, 1));
   }
 
   #witnessOf(group: number): Services {
-    return this.#nodes.get(this.#layout.witnessOf(group))!.services;
+    return this.#nodes.get(this.layout.witnessOf(group))!.services;
   }
 
   #isWitness(node: number): boolean {
@@ -140,13 +172,13 @@ class Run implements Environment {
 
   async #play(): Promise<void> {
     const [prng, { loop }] = [this.#prng, this];
-    for (const { id } of this.#layout.topology.nodes) this.#start(id);
+    for (const { id } of this.layout.topology.nodes) this.#start(id);
     for (const name of ["l", "probe"]) {
       await Promise.all(
         this.#groups.map((id) => this.#witnessOf(id).log(`${name}${id}`).create({ group: `g${id}` })),
       );
     }
-    const { isApart, witnessOf } = this.#layout;
+    const { isApart, witnessOf } = this.layout;
     for (const group of isApart ? this.#groups : [1]) {
       this.#watch(
         witnessOf(group),
@@ -155,11 +187,14 @@ class Run implements Environment {
       );
     }
     this.#fullWatches = [...this.#watches];
-    for (const group of this.#groups) this.#background(this.#listen(this.#witnessOf(group), group));
+    for (const group of this.#groups) this.#listen(witnessOf(group), [group]);
+    if (this.isHot) this.#listen(1, [1]);
+    // The model has no merge, so only a node that gathers can subscribe to several groups.
+    if (this.isHot && isApart) this.#listen(this.#groups.length + 1, prng.sample(this.#groups, 2));
     await loop.sleep(200);
-    const thinkMs = prng.pick([5, 40, 150]) + this.#regions.distanceMs(1, 2);
+    const thinkMs = prng.pick([5, 40, 150]) + this.regions.distanceMs(1, 2);
     const users = Array.from(
-      { length: prng.between(3, 7) },
+      { length: prng.between(3, 7) + (this.isHot ? 4 : 0) },
       (_, index) => new User(this, prng.split(`user ${index}`), this.#groups).run(`u${index}`, thinkMs),
     );
     for (const user of users) this.#background(user);
@@ -168,12 +203,13 @@ class Run implements Environment {
     this.isClosing = true;
     await Promise.all(users);
     // Wait until abandoned calls have been ordered and executed by every replica.
-    for (let quiet = 0; quiet < 3; quiet = this.#parked().length === 0 ? quiet + 1 : 0) await loop.sleep(400);
+    const isQuiet = (): boolean => this.regions.cuts.isEmpty && this.#parked().length === 0;
+    for (let quiet = 0; quiet < 3; quiet = isQuiet() ? quiet + 1 : 0) await loop.sleep(400);
     await this.#check();
   }
 
   #start(node: number): void {
-    const orderer = new ModelOrderer(this.#regions, node, ++this.#incarnations);
+    const orderer = new ModelOrderer(this.regions, node, ++this.#incarnations);
     const { queue } = this.loop;
     const services = createServices(orderer, {
       after(ms, callback) {
@@ -182,7 +218,7 @@ class Run implements Environment {
       },
       encodeCbor,
       decodeCbor,
-      ...this.#layout.isApart && { peers: new ModelTransport(this.#regions, orderer) },
+      ...this.layout.isApart && { peers: new ModelTransport(this.regions, orderer) },
       limits: {
         historyBytes: this.#isWitness(node) ? 64_000 : this.#prng.pick([1_500, 64_000]),
         commitsKept: this.#commitsKept,
@@ -193,17 +229,19 @@ class Run implements Environment {
 
   async #injectFault(): Promise<void> {
     const [prng, { loop }] = [this.#prng, this];
-    await loop.sleep(prng.range(0, 40 + 3 * this.#regions.distanceMs(1, 2)));
+    await loop.sleep(prng.range(0, 40 + 3 * this.regions.distanceMs(1, 2)));
     this.#compare();
     const node = prng.pick(this.#groups);
     const { orderer, services, endings } = this.#nodes.get(node)!;
-    const { clock } = this.#regions.logs.get(node)!;
+    const { clock } = this.regions.logs.get(node)!;
     services.expiry.end(clock, (group) => group).catch(() => {});
+    if (this.isHot && prng.chance(0.3)) return this.#cut();
     switch (
       prng.pick(["restart", "lag", "lag", "restore", "restore", "watch", "watch", "outage", "none", "none"])
     ) {
       case "restart":
         orderer.isAlive = false;
+        orderer.ended.resolve(undefined);
         for (const end of endings) end();
         this.#start(node);
         return this.#restore(node);
@@ -224,6 +262,13 @@ class Run implements Environment {
       case "outage":
         return await this.#outage(node);
     }
+  }
+
+  #cut(): void {
+    const [a, b] = this.#prng.sample(this.#groups, 2) as [number, number];
+    const mend = this.regions.cuts.add(drawPaths(this.#prng, this.layout, a, b));
+    this.loop.queue.after(this.#prng.pick([100, 700, 2_500]), mend);
+    this.counts.cuts++;
   }
 
   /** Some of the node's replicas install the state of a node that is ahead. */
@@ -248,10 +293,15 @@ class Run implements Environment {
   /** During an outage, calls that conflict with no parked command must succeed, and all others must fail promptly. */
   async #outage(lost: number): Promise<void> {
     const { loop } = this;
-    const log = this.#regions.logs.get(lost)!;
+    const log = this.regions.logs.get(lost)!;
     log.downSince = loop.queue.now;
     this.#wereLost.add(`g${lost}`);
     this.counts.outages++;
+    // A cut may separate the other groups too.
+    if (this.counts.cuts > 0) {
+      await loop.sleep(this.#prng.pick([100, 1_000]));
+      return log.comeBack();
+    }
     const healthy = this.#groups.filter((group) => group !== lost);
     const own = healthy.map((group) => `${group}/probe`);
     const probe = async (
@@ -259,7 +309,7 @@ class Run implements Environment {
       group: number | null,
       call: (services: Services) => Promise<unknown>,
     ): Promise<void> => {
-      const node = group === null ? this.#groups.length + 1 : this.#layout.witnessOf(group);
+      const node = group === null ? this.#groups.length + 1 : this.layout.witnessOf(group);
       const began = loop.queue.now;
       const error = await this.at(node, call).then(() => null, (error: CarillonError) => error);
       const isBlocked = what === "a shared key" && error?.code === "no-quorum" && error.outcome === "none" &&
@@ -272,8 +322,8 @@ class Run implements Environment {
       this.counts[isBlocked ? "blocked" : "probes"]++;
     };
     // A delegated transaction that loses several notes would take too long for another reason.
-    const { noteLoss } = this.#regions;
-    if (this.#layout.isApart) this.#regions.noteLoss = 0;
+    const { noteLoss } = this.regions;
+    if (this.layout.isApart) this.regions.noteLoss = 0;
     await loop.sleep(this.#prng.pick([100, 1_000]));
     const timeoutMs = 2_000;
     await Promise.all([
@@ -292,7 +342,7 @@ class Run implements Environment {
           : [],
       ]),
     ]);
-    this.#regions.noteLoss = noteLoss;
+    this.regions.noteLoss = noteLoss;
     log.comeBack();
   }
 
@@ -322,15 +372,17 @@ class Run implements Environment {
     );
   }
 
-  async #listen(services: Services, group: number): Promise<void> {
-    const heard = this.#heard.set(group, []).get(group)!;
-    for await (
-      const event of services.deliveries([`g${group}`], {
-        after: formatPosition({ major: 0, group: 0, minor: 0 }),
-      })
-    ) {
-      if (event.kind === "message") heard.push({ text: event.text(), position: event.position });
-    }
+  #listen(node: number, groups: readonly number[]): void {
+    const heard: Listener["heard"] = [];
+    this.#listeners.push({ node, groups, heard });
+    const events = this.#nodes.get(node)!.services.deliveries(groups.map((group) => `g${group}`), {
+      after: formatPosition({ major: 0, group: 0, minor: 0 }),
+    });
+    this.#background((async () => {
+      for await (const event of events) {
+        if (event.kind === "message") heard.push({ text: event.text(), position: event.position });
+      }
+    })());
   }
 
   #background(work: Promise<void>): void {
@@ -348,6 +400,10 @@ class Run implements Environment {
   /** The state of a replica depends on its position alone, parked commands included. */
   #compare(): void {
     for (const [node, { services }] of this.#nodes) {
+      // Hashing is a large share of a run.
+      const positions = services.replicas.map(({ applied }) => formatPosition(applied)).join();
+      if (!this.isClosing && this.#comparedAt.get(services) === positions) continue;
+      this.#comparedAt.set(services, positions);
       const digests = Object.entries(services.digest());
       for (const { name, applied } of services.replicas) {
         const at = `${name} at ${formatPosition(applied)}`;
@@ -361,7 +417,7 @@ class Run implements Environment {
 
   async #check(): Promise<void> {
     this.#compare();
-    checkResidency(this.#regions, this.#groups);
+    checkResidency(this.regions, this.#groups);
     const lists = new Map<string, readonly { readonly text: string; readonly position: string }[]>();
     for (const group of this.#groups) {
       const { records } = await this.#witnessOf(group).log(logOf(group)).read({ from: 0, limit: 1_000 });
@@ -369,7 +425,7 @@ class Run implements Environment {
         `log ${logOf(group)}`,
         records.map((record) => ({ text: record.text(), position: record.position })),
       );
-      lists.set(`messages g${group}`, this.#heard.get(group)!);
+      lists.set(`messages g${group}`, this.#listeners[group - 1]!.heard);
     }
     const isShared = ({ key }: { key: string | null }): boolean => !key!.includes("probe");
     const changes = this.#fullWatches.flatMap(({ changes }) => changes).filter(isShared);
@@ -377,6 +433,7 @@ class Run implements Environment {
     for (const { value, position } of changes) if (value !== null) found.set(value, position);
     for (const call of this.calls) call.position ??= found.get(call.id) ?? null;
     const serial = checkHistory([...this.calls, ...this.#expiries(changes)]);
+    checkRealTime(this.calls);
 
     const same = (what: string, real: unknown, expected: unknown): void =>
       demand(
@@ -385,6 +442,13 @@ class Run implements Environment {
         () => `${what}: ${JSON.stringify(real)}; serial execution gives ${JSON.stringify(expected)}`,
       );
     for (const [name, list] of lists) same(name, list.map(({ text }) => text), serial.lists.get(name) ?? []);
+    for (const { node, groups, heard } of this.#listeners.slice(this.#groups.length)) {
+      const sent = new Set(groups.flatMap((group) => serial.lists.get(`messages g${group}`) ?? []));
+      const expected = [...sent].sort((a, b) => found.get(a)! < found.get(b)! ? -1 : 1);
+      // Any other node than a witness may have ended.
+      if (!this.#isWitness(node)) expected.splice(heard.length);
+      same(`the messages for ${groups} at n${node}`, heard.map(({ text }) => text), expected);
+    }
     const pages = await Promise.all(
       this.#groups.map((group) => this.#witnessOf(group).kv.scan({ prefix: `${group}/`, limit: 1_000 })),
     );
@@ -401,8 +465,8 @@ class Run implements Environment {
     Object.assign(this.counts, {
       calls: this.calls.length,
       applied: this.calls.filter(({ outcome }) => outcome === "applied").length,
-      misses: this.#regions.misses,
-      delegated: this.#regions.delegated,
+      misses: this.regions.misses,
+      delegated: this.regions.delegated,
       watched: this.#watches.reduce((sum, { changes }) => sum + changes.length, 0),
     });
   }

@@ -25,18 +25,32 @@ export class ModelTransport implements PeerTransport {
     return nodes.toSorted((a, b) => distance(a) - distance(b));
   }
 
-  async *send(node: NodeId, request: Uint8Array, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+  async *send(
+    node: NodeId,
+    request: Uint8Array,
+    signal: AbortSignal,
+    isLongLived: boolean,
+  ): AsyncGenerator<Uint8Array> {
     const peer = this.#regions.orderers.get(node)!;
     await this.#travel(this.#orderer, peer);
-    for await (const reply of handlers.get(peer)!(request, signal)) {
-      await this.#travel(peer, this.#orderer);
-      yield reply;
+    const replies = handlers.get(peer)!(request, signal)[Symbol.asyncIterator]();
+    try {
+      for (;;) {
+        // A call has a timeout, but a stream would never notice that its node has restarted.
+        const next =
+          await (isLongLived ? Promise.race([replies.next(), peer.ended.promise]) : replies.next());
+        if (next?.done) return;
+        await this.#travel(peer, this.#orderer);
+        yield next!.value;
+      }
+    } finally {
+      replies.return?.().catch(() => {});
     }
   }
 
   async #travel(from: ModelOrderer, to: ModelOrderer): Promise<void> {
     await new Promise<void>((resolve) => this.#regions.travel(from.self, to.self, resolve));
-    if ([from, to].every(({ isAlive, self }) => isAlive && !this.#regions.isCutOff(self))) return;
+    if (from.isAlive && to.isAlive && this.#regions.reaches(from.self, to.self)) return;
     throw new CarillonError("unreachable", "the link is down", { outcome: "unknown" });
   }
 }

@@ -31,6 +31,8 @@ export interface Environment {
   readonly loop: Loop;
   readonly calls: Call[];
   readonly isClosing: boolean;
+  /** Most calls are transactions on one hot key of each group, or messages. */
+  readonly isHot: boolean;
   /** Nodes that take a call for these groups. One that cannot be delegated uses only the first. */
   entryNodes(groups: readonly number[], isDelegable: boolean): readonly number[];
   /** Rejects with outcome `unknown` if the node crashes during the call. */
@@ -68,6 +70,17 @@ export class User {
       this.#scan,
       this.#single,
       this.#single,
+      ...world.isHot
+        ? [
+          this.#transfer,
+          this.#transfer,
+          this.#transfer,
+          this.#transfer,
+          this.#transfer,
+          this.#message,
+          this.#message,
+        ]
+        : [],
     ])
       .call(this, id, groups);
     const { steps, isRead = false } = plan;
@@ -143,6 +156,29 @@ export class User {
         [{ kind: "append", name: `log ${logOf(group)}`, value: id }],
       ]);
     });
+    return this.#commit(id, groups, steps);
+  }
+
+  /** Queues on the groups' sums, which some calls link with queues on a register or a log. */
+  #transfer(id: string, groups: readonly number[]): Plan {
+    const prng = this.#prng;
+    const steps = groups.flatMap((group): Step[] => {
+      const [name, register] = [`${group}/s`, registersOf(group)[0]!];
+      const sum: Step = { kind: "sum", name, by: prng.between(-9, 9) };
+      return prng.chance(0.5) ? [sum] : prng.pick<Step[]>([
+        [sum, { kind: "get", name }],
+        [{ kind: "get", name }],
+        [{ kind: "check", name, version: this.#versions.get(name) ?? null }, sum],
+        [{ kind: "check", name: register, version: this.#versions.get(register) ?? null }, sum],
+        [sum, { kind: "put", name: register, value: id }],
+        [sum, { kind: "append", name: `log ${logOf(group)}`, value: id }],
+        [{ kind: "delete", name }],
+      ]);
+    });
+    return this.#commit(id, groups, steps);
+  }
+
+  #commit(id: string, groups: readonly number[], steps: Step[]): Plan {
     steps.push({ kind: "put", name: markOf(groups[0]!, id), value: id });
     return {
       steps,
@@ -154,6 +190,10 @@ export class User {
           const checks = steps.filter(({ kind }) => kind === "check");
           for (const { check, version } of result.failed) this.#versions.set(checks[check]!.name, version);
           return { ok: false, position: result.position };
+        }
+        // The next check may name a write that is still parked.
+        for (const { kind, name } of this.#world.isHot ? steps : []) {
+          if (kind === "put" || kind === "sum") this.#versions.set(name, result.position);
         }
         const outcomes = [...result.results];
         return {
