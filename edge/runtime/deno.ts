@@ -2,12 +2,8 @@
  * Deno: HTTP uses its own server and client, because its node:http2 ends the process when a peer closes the
  * connection at the wrong moment.
  */
-import { getRandomValues } from "node:crypto";
-import { crc32 } from "node:zlib";
 import type { Runtime, TrustingOptions } from "../runtime.ts";
-import { resolve } from "./addresses.ts";
-import { newClock } from "./clock.ts";
-import { cryptography } from "./cryptography.ts";
+import { common } from "./common.ts";
 import { openDatagrams } from "./deno_datagrams.ts";
 import { connectHttp2, newDirectClient } from "./deno_direct.ts";
 import { openDisk } from "./disk.ts";
@@ -16,20 +12,17 @@ import { hasProxy } from "./proxy_variables.ts";
 import type { WholeBodies } from "./serve.ts";
 import { serveHttp } from "./serve_deno.ts";
 import { collectInV8 } from "./v8_gc.ts";
-import { resources } from "./usage.ts";
 
 export { clientAddress } from "./client_address.ts";
 export { directly } from "./deno_direct.ts";
 
 export const runtime: Runtime = {
+  ...common,
   name: "deno",
   version: Deno.version.deno,
-  clock: newClock(),
-  resources,
   // Deno's node:fs silently drops the flags that it does not know.
   openDisk: (directory) => openDisk(directory, { flags: false }),
   serveHttp,
-  serveRpc: async (address, serve) => (await import("./serve_rpc.ts")).serveRpc(address, serve),
   openStream(url, headers, events) {
     // Each client has its own connection, so a stalled link does not block others.
     const client = newDirectClient({ http1: false, http2: true, poolMaxIdlePerHost: 0 });
@@ -47,10 +40,6 @@ export const runtime: Runtime = {
   connectHttp2,
   hasProxy,
   openDatagrams,
-  resolve,
-  cryptography,
-  entropy: () => getRandomValues(new Uint32Array(1))[0]!,
-  crc32: (bytes, seed) => crc32(bytes, seed),
   // V8 counts the memory of arrays, and collects soon enough by itself.
   collectGarbage: () => {},
   giveMemoryBack: collectInV8,

@@ -1,11 +1,7 @@
 /** Node: everything is made of `node:` builtins. The runtimes for Bun and Deno replace parts of this. */
-import { getRandomValues } from "node:crypto";
 import { versions } from "node:process";
-import { crc32 } from "node:zlib";
 import type { Runtime, TrustingOptions } from "../runtime.ts";
-import { resolve } from "./addresses.ts";
-import { newClock } from "./clock.ts";
-import { cryptography } from "./cryptography.ts";
+import { common } from "./common.ts";
 import { openDatagrams } from "./datagrams.ts";
 import { openDisk } from "./disk.ts";
 import { connectHttp2 } from "./http2_client.ts";
@@ -13,23 +9,16 @@ import { openStream } from "./http2_stream.ts";
 import type { WholeBodies } from "./serve.ts";
 import { serveHttp } from "./serve_node.ts";
 import { collectInV8 } from "./v8_gc.ts";
-import { resources } from "./usage.ts";
 
 export const runtime: Runtime = {
+  ...common,
   name: "node",
   version: versions.node,
-  clock: newClock(),
-  resources,
   openDisk: (directory) => openDisk(directory, { flags: true }),
   serveHttp,
-  serveRpc: async (address, serve) => (await import("./serve_rpc.ts")).serveRpc(address, serve),
   openStream,
   connectHttp2,
   openDatagrams,
-  resolve,
-  cryptography,
-  entropy: () => getRandomValues(new Uint32Array(1))[0]!,
-  crc32: (bytes, seed) => crc32(bytes, seed),
   // V8 counts the memory of arrays, and collects soon enough by itself.
   collectGarbage: () => {},
   giveMemoryBack: collectInV8,

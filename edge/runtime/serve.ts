@@ -33,6 +33,14 @@ export interface WholeBodies {
   dropIfStalled(request: Request): void;
 }
 
+/** The timeout for the first bytes of a connection, and for the headers of each request. */
+export const headMs = 10_000;
+/**
+ * The keep-alive timeout. It exceeds the usual minute of proxies, so that the proxy closes first: a close by
+ * the node could race with a request.
+ */
+export const idleMs = 240_000;
+
 /** How long after a request the number of open files is checked. */
 const filesPollMs = 250;
 /** When files run short again within this time, that is not reported again. */
@@ -123,7 +131,8 @@ async function quiet(requests: () => number, withinMs: number): Promise<void> {
   }
 }
 
-async function within(ms: number, done: Promise<void>): Promise<void> {
+/** Resolves when `done` does, or after `ms`. */
+export async function within(ms: number, done: Promise<unknown>): Promise<void> {
   let timer: ReturnType<typeof setTimeout> | undefined;
   await Promise.race([done, new Promise((resolve) => timer = setTimeout(resolve, ms))]);
   clearTimeout(timer);

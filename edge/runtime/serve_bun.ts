@@ -1,18 +1,10 @@
 /** The HTTP server on Bun: its own server, which needs much less CPU time than node:http2. */
 import type { Fetch, Runtime } from "../runtime.ts";
 import { withSentPaths } from "./bun_paths.ts";
-import { type Address, serveWith, type WholeBodies } from "./serve.ts";
+import { type Address, headMs, idleMs, serveWith, type WholeBodies } from "./serve.ts";
 import { type Replaceable, replacing } from "./serve_replacing.ts";
 
 export const serveHttp: Runtime["serveHttp"] = serveWith(replacing(listen));
-
-/** The timeout for the headers of a connection's first request. */
-const headSeconds = 10;
-/**
- * The keep-alive timeout. It exceeds the usual minute of proxies, so that the proxy closes first: a close by
- * the node could race with a request.
- */
-const idleSecondsMax = 240;
 
 /** Bun checks every four seconds, so a lower value would also drop clients that are reading. */
 const stalledSeconds = 8;
@@ -39,7 +31,7 @@ export function clientAddress(request: Request): string | null {
 export function listen(
   { host, port, tls }: Address,
   fetch: Fetch,
-  idleSeconds: number = idleSecondsMax,
+  idleSeconds: number = idleMs / 1_000,
 ): Replaceable {
   const server = Bun.serve({
     hostname: host,
@@ -50,7 +42,7 @@ export function listen(
     // processes listen on the same port unless `reusePort` is off.
     development: false,
     reusePort: false,
-    idleTimeout: headSeconds,
+    idleTimeout: headMs / 1_000,
     // The routes limit their bodies themselves, and the streams between nodes have no end.
     maxRequestBodySize: Number.MAX_SAFE_INTEGER,
     ...withSentPaths((request) => {

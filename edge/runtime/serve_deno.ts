@@ -5,7 +5,7 @@
 import type { Fetch, Runtime } from "../runtime.ts";
 import { attachConnection } from "./client_address.ts";
 import { malformed, smugglesPath } from "./sent_path.ts";
-import { type Address, serveWith } from "./serve.ts";
+import { type Address, serveWith, within } from "./serve.ts";
 import { type Replaceable, replacing } from "./serve_replacing.ts";
 
 /** The longest body that is read after its request has been refused. */
@@ -74,11 +74,6 @@ async function answered(request: Request, fetch: Fetch, signal: AbortSignal | nu
   if (response.status < 400 || request.bodyUsed) return response;
   const length = Number(request.headers.get("content-length") ?? 0);
   if (length === 0 || length > unwantedBytesMax) return response;
-  let timer: ReturnType<typeof setTimeout> | undefined;
-  await Promise.race([
-    request.arrayBuffer().catch(() => {}),
-    new Promise((resolve) => timer = setTimeout(resolve, lingerMs)),
-  ]);
-  clearTimeout(timer);
+  await within(lingerMs, request.arrayBuffer().catch(() => {}));
   return response;
 }

@@ -3,20 +3,15 @@
  * node:http2 on every runtime.
  */
 import { X509Certificate } from "node:crypto";
-import { createServer as createHttp1, type IncomingMessage, type ServerResponse } from "node:http";
-import {
-  createServer as createHttp2,
-  type IncomingHttpHeaders,
-  type ServerHttp2Session,
-  type ServerHttp2Stream,
-} from "node:http2";
-import { type AddressInfo, createServer, type Socket } from "node:net";
+import type { IncomingMessage, ServerResponse } from "node:http";
+import type { IncomingHttpHeaders, ServerHttp2Stream } from "node:http2";
+import type { Socket } from "node:net";
 import type { Readable, Writable } from "node:stream";
-import { createServer as createTls, type Server as TlsServer, type TLSSocket } from "node:tls";
+import type { TLSSocket } from "node:tls";
 import type { HttpServer, PemPair } from "../runtime.ts";
 import { cannotListen } from "./listen.ts";
 import type { Address } from "./serve.ts";
-import { peek } from "./serve_node.ts";
+import { SharedPort } from "./shared_port.ts";
 import { isSignedBy, splitPem } from "./x509.ts";
 
 type Fields = Readonly<Record<string, string>>;
@@ -54,43 +49,21 @@ export interface RpcServer extends HttpServer {
   changeClientCa(pem: string): void;
 }
 
-const windowBytes = 1 << 20;
 const unreadBytesMax = 64 << 10;
-const headMs = 10_000;
-const idleMs = 240_000;
 const stalledMs = 30_000;
 const done = Promise.resolve();
 
 export async function serveRpc(address: RpcAddress, serve: (exchange: Exchange) => void): Promise<RpcServer> {
-  const http1 = createHttp1({
-    requestTimeout: 0,
-    headersTimeout: headMs,
-    connectionsCheckingInterval: headMs / 4,
-    keepAliveTimeout: idleMs,
-  }, (request, response) => serve(new Http1Exchange(request, response)));
-  // It never listens itself. Without these, Node would not track its connections, and Deno would not keep them alive.
-  Object.defineProperty(http1, "listening", { get: () => server.listening });
-  http1.emit("listening");
-  const http2 = createHttp2({
-    settings: { initialWindowSize: windowBytes, maxConcurrentStreams: 1_024 },
-    // In megabytes. With the default, one large response makes the connection refuse new streams.
+  const server = new SharedPort({
+    onRequest: (request, response) => serve(new Http1Exchange(request, response)),
+    maxConcurrentStreams: 1_024,
     maxSessionMemory: 512,
+    tcp: { keepAlive: true, keepAliveInitialDelay: 60_000 },
   });
-  const sessions = new Set<ServerHttp2Session>();
-  http2.on("sessionError", () => {}).on("session", (session) => {
+  server.http2.on("session", (session) => {
     const peer = { commonName: commonNameOf(session.socket), address: session.socket.remoteAddress ?? null };
-    session.setLocalWindowSize(windowBytes * 4);
-    sessions.add(session);
-    session.on("close", () => sessions.delete(session));
-    // Open streams continue, and clients reconnect for new ones.
-    session.setTimeout(idleMs, () => session.close());
     session.on("stream", (stream, headers) => serve(new Http2Exchange(stream, headers, peer)));
   });
-  const dispatch = (socket: Socket, isHttp2: boolean): void => {
-    socket.setTimeout(0);
-    socket.removeAllListeners("timeout");
-    (isHttp2 ? http2 : http1).emit("connection", socket);
-  };
   let { tls, clientCa } = address;
   /** Null until a CA is withdrawn; then the fingerprints of the certificates that full handshakes have verified since. */
   let verified: Set<string> | null = null;
@@ -102,74 +75,43 @@ export async function serveRpc(address: RpcAddress, serve: (exchange: Exchange) 
     if (!socket.isSessionReused()) verified.add(certificate.fingerprint256);
     return verified.has(certificate.fingerprint256);
   };
-  // A change makes a new server, because the old one would resume its TLS sessions without verifying them.
-  const newSecure = (): TlsServer | undefined =>
-    tls && createTls({
-      ...tls,
-      ...clientCa !== undefined && { ca: clientCa, requestCert: true, rejectUnauthorized: true },
-      ALPNProtocols: ["h2", "http/1.1"],
-      handshakeTimeout: headMs,
-    }, (socket) => {
-      socket.on("error", () => socket.destroy());
-      if (address.clientCa !== undefined && !(certify(socket) && isStillTrusted(socket))) {
-        return void socket.destroy();
-      }
-      if (socket.alpnProtocol === "h2") return dispatch(socket, true);
-      socket.setTimeout(headMs, () => socket.destroy());
-      // Some gRPC clients do not use ALPN.
-      peek(socket, (isHttp2) => dispatch(socket, isHttp2));
-    }).on("tlsClientError", (_, socket) => socket.destroy());
-  let secure = newSecure();
-
-  const open = new Set<Socket>();
-  const server = createServer({ noDelay: true, keepAlive: true, keepAliveInitialDelay: 60_000 }, (socket) => {
-    open.add(socket);
-    socket.on("close", () => open.delete(socket));
-    socket.on("error", () => socket.destroy());
-    if (secure !== undefined) return void secure.emit("connection", socket);
-    socket.setTimeout(headMs, () => socket.destroy());
-    peek(socket, (isHttp2) => dispatch(socket, isHttp2));
-  });
-  try {
-    await new Promise<void>((resolve, reject) => {
-      server.on("error", reject).listen(address.port, address.host, resolve);
-    });
-  } catch (error) {
-    http1.close(() => {});
-    throw cannotListen(address, error);
-  }
-  const closed = new Promise<void>((resolve) => server.once("close", resolve));
-  const drain = (): void => {
-    if (server.listening) server.close();
-    for (const session of sessions) session.close();
-    http1.closeIdleConnections();
+  const onSecure = (socket: TLSSocket): void => {
+    if (clientCa !== undefined && !(certify(socket) && isStillTrusted(socket))) socket.destroy();
+    else if (socket.alpnProtocol === "h2") server.http2.emit("connection", socket);
+    // Some gRPC clients do not use ALPN.
+    else server.accept(socket);
   };
+  // A change makes a new TLS server, because the old one would resume its sessions without verifying them.
+  const renewTls = (): void => {
+    const clients = clientCa !== undefined && { ca: clientCa, requestCert: true, rejectUnauthorized: true };
+    if (tls !== undefined) server.useTls({ ...tls, ...clients }, onSecure);
+  };
+  renewTls();
   return {
     host: address.host,
-    port: (server.address() as AddressInfo).port,
-    ...secure && {
+    port: await server.listen(address).catch((error) => {
+      throw cannotListen(address, error);
+    }),
+    ...tls && {
       changeCertificate: (pair: PemPair) =>
         done.then(() => {
           tls = pair;
-          secure = newSecure();
+          renewTls();
         }),
     },
     changeClientCa(pem: string): void {
       const keepsAll = splitPem(clientCa!).every((one) => pem.includes(one));
       clientCa = pem;
-      secure = newSecure();
+      renewTls();
       if (keepsAll) return;
       verified = new Set();
-      for (const session of sessions) session.destroy();
-      for (const socket of open) socket.destroy();
+      server.disconnectAll();
     },
-    drain,
-    async close(): Promise<void> {
-      drain();
-      http1.close(() => {});
-      for (const session of sessions) session.destroy();
-      for (const socket of open) socket.destroy();
-      await closed;
+    drain: () => server.drain(),
+    close(): Promise<void> {
+      server.drain();
+      server.disconnectAll();
+      return server.close();
     },
   };
 }

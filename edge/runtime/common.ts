@@ -1,0 +1,31 @@
+/** The parts of a runtime that are the same on Bun, Deno and Node, because they are made of `node:` builtins. */
+import { getRandomValues } from "node:crypto";
+import process from "node:process";
+import { crc32 } from "node:zlib";
+import type { Runtime } from "../runtime.ts";
+import { resolve } from "./addresses.ts";
+import { newClock } from "./clock.ts";
+import { cryptography } from "./cryptography.ts";
+import { openFilesMax } from "./files.ts";
+import { memoryLimit } from "./memory_limit.ts";
+
+export const common: Pick<
+  Runtime,
+  "clock" | "resources" | "serveRpc" | "resolve" | "cryptography" | "entropy" | "crc32"
+> = {
+  clock: newClock(),
+  resources: {
+    openFilesMax: openFilesMax(),
+    memoryLimit,
+    residentBytes: () => process.memoryUsage.rss(),
+    cpuSeconds(): number {
+      const { user, system } = process.cpuUsage();
+      return (user + system) / 1e6;
+    },
+  },
+  serveRpc: async (address, serve) => (await import("./serve_rpc.ts")).serveRpc(address, serve),
+  resolve,
+  cryptography,
+  entropy: () => getRandomValues(new Uint32Array(1))[0]!,
+  crc32: (bytes, seed) => crc32(bytes, seed),
+};
