@@ -15,7 +15,7 @@ import { regionSection } from "./config_text.ts";
 import { addedFile, addScriptOf, cliFile, type ConfigFile, invitationOf } from "./files.ts";
 import { addedLayout, placementFlags } from "./layout.ts";
 import { ownEndpoint, type Plan, type Platform } from "./platform.ts";
-import { section } from "./toml_text.ts";
+import { section } from "../../config/toml_text.ts";
 
 const heading =
   `# The regions that "carillon deploy --add-region" has added. No node reads this file. After you change an address here,

@@ -5,7 +5,7 @@ import { settings as all } from "../../config/settings.ts";
 import { tokenEntry } from "../../config/tokens.ts";
 import type { Cluster, Member } from "./cluster.ts";
 import { hostOf, isBehindProxy, portOf } from "./platform.ts";
-import { lines, section } from "./toml_text.ts";
+import { lines, section } from "../../config/toml_text.ts";
 import { printable, stringLiteral } from "../../escape.ts";
 
 /** `token` is the value of `listen.token`: where a node finds the access token. */

@@ -15,7 +15,7 @@ import {
   type TlsFiles,
   tlsFilesIn,
 } from "./platform.ts";
-import { section } from "./toml_text.ts";
+import { section } from "../../config/toml_text.ts";
 
 export interface TlsChoice {
   /** The `[tls]` section of the nodes; null for plain HTTP. */
