@@ -4,7 +4,7 @@ import { grantKinds, grantOfText, grantText } from "../security/credentials/gran
 import { parseCredentials } from "../security/credentials/parse.ts";
 import type { TokenCredential } from "../security/credentials/record.ts";
 import { asTable, onlyKeys, refuse } from "./read.ts";
-import { stringLiteral } from "../escape.ts";
+import { lines } from "./toml_text.ts";
 
 /** Throws CarillonError `config`. */
 export function readTokens(value: unknown): readonly TokenCredential[] {
@@ -74,21 +74,13 @@ function timeOf(value: unknown, place: string): number {
 
 /** The lines of a credential in a configuration file. */
 export function tokenEntry({ name, hash, grants, expiresAtMs, rate, streams }: TokenCredential): string {
-  const lists = grantKinds.flatMap((kind) => {
-    const texts = grants.filter((grant) => grant.kind === kind).map((grant) =>
-      stringLiteral(grantText(grant))
-    );
-    return texts.length === 0 ? [] : [`${kind} = [${texts.join(", ")}]`];
+  const lists = grantKinds.map((kind) => {
+    const texts = grants.filter((grant) => grant.kind === kind).map(grantText);
+    return [kind, texts.length === 0 ? undefined : texts];
   });
-  return [
-    "[[tokens]]",
-    `name = "${name}"`,
-    `hash = "${hash}"`,
-    ...lists,
-    ...expiresAtMs === undefined ? [] : [`expires = ${new Date(expiresAtMs).toISOString()}`],
-    ...rate === undefined ? [] : [`rate = ${rate}`],
-    ...streams === undefined ? [] : [`streams = ${streams}`],
-  ].join("\n");
+  const expires = expiresAtMs === undefined ? undefined : new Date(expiresAtMs);
+  const values = { name, hash, ...Object.fromEntries(lists), expires, rate, streams };
+  return ["[[tokens]]", ...lines(values)].join("\n");
 }
 
 function asConfig<T>(parse: () => T): T {

@@ -6,8 +6,8 @@ import { prefixOf } from "../../cluster/prefixes.ts";
 import { tokenEntry } from "../../config/tokens.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
-import { keyLine, regionSection } from "../deploy/config_text.ts";
-import { section } from "../../config/toml_text.ts";
+import { regionSection } from "../deploy/config_text.ts";
+import { keyLine, section } from "../../config/toml_text.ts";
 
 export function exportConfig(call: Call): Promise<number> {
   return withNode(call, async (carillon) => {

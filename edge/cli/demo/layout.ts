@@ -5,6 +5,7 @@
 import { prefixRange } from "../../cluster/prefixes.ts";
 import { parseCluster } from "../../cluster/regions/input.ts";
 import { defaultPrefix, regionsToSurvive } from "../../cluster/regions/policy.ts";
+import { section } from "../../config/toml_text.ts";
 import { roundTripMs } from "./distances.ts";
 
 const globalGroup = "global";
@@ -115,48 +116,28 @@ export function configText(
   node: DemoNode,
   options: { readonly data: string; readonly durability: string; readonly keys: ReadonlyMap<string, string> },
 ): string {
-  const text = JSON.stringify;
-  const lines = [
+  const { nodes, regions, replicas, delays } = layout;
+  const loopback = (port: number): string => `127.0.0.1:${port}`;
+  return [
     "# Written by `carillon demo`.",
-    "[node]",
-    `name = ${text(node.name)}`,
-    `region = ${text(node.region)}`,
-    `data = ${text(options.data)}`,
-    "[listen]",
-    `http = "127.0.0.1:${node.httpPort}"`,
-    `link = "127.0.0.1:${node.linkPort}"`,
-    "[cluster]",
-    'name = "demo"',
-    "[durability]",
-    `ack = ${text(options.durability)}`,
-  ];
-  for (const { name, region, httpPort, linkPort } of layout.nodes) {
-    lines.push(
-      "[[nodes]]",
-      `name = ${text(name)}`,
-      `region = ${text(region)}`,
-      `key = ${text(options.keys.get(name))}`,
-      `link = "127.0.0.1:${linkPort}"`,
-      `http = "http://127.0.0.1:${httpPort}"`,
-    );
-  }
-  for (const { name, id, acceptors, keys: [range] } of globalOf(layout)) {
-    lines.push(
-      `[groups.${name}]`,
-      `id = ${id}`,
-      `acceptors = ${text(acceptors)}`,
-      ...layout.replicas === "home" ? [`learners = ${text(acceptors)}`] : [],
-      `keys = { from = ${text(range!.from)}, to = ${text(range!.to)} }`,
-    );
-  }
-  for (const [index, region] of layout.regions.entries()) {
-    lines.push(`[regions.${region}]`, `id = ${index + 1}`, `replicas = ${text(layout.replicas)}`);
-  }
-  if (layout.delays.size > 0) {
-    lines.push(
-      "[dev]",
-      `delays = { ${[...layout.delays].map(([pair, ms]) => `${text(pair)} = ${ms}`).join(", ")} }`,
-    );
-  }
-  return `${lines.join("\n")}\n`;
+    ...section("[node]", { name: node.name, region: node.region, data: options.data }),
+    ...section("[listen]", { http: loopback(node.httpPort), link: loopback(node.linkPort) }),
+    ...section("[cluster]", { name: "demo" }),
+    ...section("[durability]", { ack: options.durability }),
+    ...nodes.flatMap(({ name, region, httpPort, linkPort }) =>
+      section("[[nodes]]", {
+        name,
+        region,
+        key: options.keys.get(name),
+        link: loopback(linkPort),
+        http: `http://${loopback(httpPort)}`,
+      })
+    ),
+    ...globalOf(layout).flatMap(({ name, ...group }) =>
+      section(`[groups.${name}]`, { ...group, learners: replicas === "home" ? group.acceptors : undefined })
+    ),
+    ...regions.flatMap((region, index) => section(`[regions.${region}]`, { id: index + 1, replicas })),
+    ...section("[dev]", { delays: delays.size > 0 ? Object.fromEntries(delays) : undefined }),
+    "",
+  ].join("\n");
 }

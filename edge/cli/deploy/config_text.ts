@@ -3,9 +3,9 @@ import type { RegionInput } from "../../cluster/regions/input.ts";
 import { formatAddress, isLoopback } from "../../config/read.ts";
 import { settings as all } from "../../config/settings.ts";
 import { tokenEntry } from "../../config/tokens.ts";
-import type { Cluster, Member } from "./cluster.ts";
+import type { Cluster } from "./cluster.ts";
 import { hostOf, isBehindProxy, portOf } from "./platform.ts";
-import { lines, section } from "../../config/toml_text.ts";
+import { keyLine, lines, section } from "../../config/toml_text.ts";
 import { printable, stringLiteral } from "../../escape.ts";
 
 /** `token` is the value of `listen.token`: where a node finds the access token. */
@@ -68,10 +68,4 @@ function httpOf(cluster: Cluster): string | undefined {
   }
   const [port, ...more] = new Set(nodes.map((node) => portOf(node, { listen, isTls })));
   return more.length > 0 || nodes.every((node) => isLoopback(hostOf(node))) ? undefined : `:${port}`;
-}
-
-export function keyLine(keys: Member["keys"]): Record<string, unknown> {
-  if (keys?.length !== 1) return { keys: keys ?? undefined };
-  const [key] = keys;
-  return key!.startsWith("cj1_") ? { join: key } : { key };
 }

@@ -7,6 +7,7 @@
 import type { ClusterNode } from "../../cluster/document.ts";
 import { readSaved } from "../../cluster/config_file.ts";
 import { loadOwn, type OwnSettings } from "../../config.ts";
+import { keyLine, lines } from "../../config/toml_text.ts";
 import { addKey, dropKeys, makeKeyFile } from "../../network/link/keys/key_file.ts";
 import { type KeyPair, keyText } from "../../network/link/keys/key.ts";
 import { newToken } from "../../network/link/join/token.ts";
@@ -15,7 +16,6 @@ import { isDirectory } from "../../runtime/system.ts";
 import { type Call, exits } from "../command.ts";
 import { sourcesOf } from "./settings.ts";
 import { runtime } from "#runtime";
-import { stringLiteral } from "../../escape.ts";
 
 export async function init(call: Call): Promise<number> {
   const newcomer = call.text("token");
@@ -144,12 +144,5 @@ async function dropped(
 
 /** The node's entry for the configuration file. */
 function linesOf({ node: { name, region, link, http } }: OwnSettings, keys: readonly string[]): string[] {
-  const lines = [["name", name], ["region", region], ["link", link], ["http", http]]
-    .flatMap(([key, value]) => value === undefined ? [] : [`${key} = ${stringLiteral(value)}`]);
-  const [only, ...more] = keys;
-  return [
-    "[[nodes]]",
-    ...lines,
-    more.length === 0 ? `key = "${only}"` : `keys = [${keys.map((key) => `"${key}"`).join(", ")}]`,
-  ];
+  return ["[[nodes]]", ...lines({ name, region, link, http, ...keyLine(keys) })];
 }
