@@ -73,3 +73,14 @@ export class CarillonError extends Error {
     this.facts = details.facts ?? {};
   }
 }
+
+/** The same failure in other words, with `error` as its cause. `changes` replace its details, and add to its facts. */
+export function restated(error: CarillonError, message: string, changes: ErrorDetails = {}): CarillonError {
+  const { code, outcome, retryable, retryAfterMs } = error;
+  const kept = { outcome, retryable, ...retryAfterMs !== undefined && { retryAfterMs }, cause: error };
+  return new CarillonError(code, message, {
+    ...kept,
+    ...changes,
+    facts: { ...error.facts, ...changes.facts },
+  });
+}

@@ -1,5 +1,5 @@
 /** Connects a command to the node at `--url`, CARILLON_URL or localhost, in that order. */
-import { CarillonError } from "../../core/errors.ts";
+import { CarillonError, restated } from "../../core/errors.ts";
 import type { Value } from "../../services/api.ts";
 import type { CarillonWithAdmin } from "../admin/api.ts";
 import { isLoopback } from "../config/read.ts";
@@ -105,15 +105,9 @@ function namingProxy(proxied: Proxied | null, error: unknown): unknown {
     !["unreachable", "timeout", "internal"].includes(error.code)
   ) return error;
   const { variable, host } = proxied;
-  return new CarillonError(
-    error.code,
+  return restated(
+    error,
     `${error.message} (sent through the proxy in ${variable}; to connect directly, set no_proxy=${host})`,
-    {
-      outcome: error.outcome,
-      retryable: error.retryable,
-      facts: error.facts,
-      cause: error,
-    },
   );
 }
 

@@ -2,7 +2,7 @@
  * Reads, watches and updates the cluster configuration in the configuration group. The configuration files apply
  * until the first change.
  */
-import { CarillonError } from "../../core/errors.ts";
+import { CarillonError, restated } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import { metaId, type Topology } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
@@ -163,21 +163,11 @@ export class ConfigStore {
       : this.#meta?.emptied !== undefined
       ? `has no quorum, because ${missing.join(", ")} cannot vote`
       : `has no quorum, because ${missing.join(", ")} cannot be reached`;
-    const { code, outcome, retryable, retryAfterMs, facts } = error;
-    const effect = outcome === "none" ? "Nothing was changed" : "The change may still be applied";
-    throw new CarillonError(
-      code,
-      `Cannot change the cluster: the configuration group ${
-        meta!.name
-      } ${why}. ${effect}; try: carillon doctor`,
-      {
-        outcome,
-        retryable,
-        ...retryAfterMs !== undefined && { retryAfterMs },
-        facts: { ...facts, group: meta!.name, ...missing.length > 0 && { nodes: missing } },
-        cause: error,
-      },
-    );
+    const effect = error.outcome === "none" ? "Nothing was changed" : "The change may still be applied";
+    const group = `the configuration group ${meta!.name}`;
+    throw restated(error, `Cannot change the cluster: ${group} ${why}. ${effect}; try: carillon doctor`, {
+      facts: { group: meta!.name, ...missing.length > 0 && { nodes: missing } },
+    });
   }
 
   async #follow(): Promise<void> {

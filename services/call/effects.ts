@@ -3,7 +3,7 @@
  * what its call has already written. So each call carries an `Effects` in its options, `order.ts` records
  * every command there, and the entry point of the call corrects the error before it is thrown.
  */
-import { CarillonError, type Outcome } from "../../core/errors.ts";
+import { CarillonError, type Outcome, restated } from "../../core/errors.ts";
 
 const key: unique symbol = Symbol("effects");
 
@@ -42,15 +42,14 @@ export class Effects {
  */
 export function withOutcome(error: CarillonError, outcome: Exclude<Outcome, "none">): CarillonError {
   if (error.outcome !== "none") return error;
-  const { code, retryable, retryAfterMs, facts } = error;
+  const { code, facts } = error;
   const message = error.message.replace(/[;,] nothing was (written|done|changed|appended)\b.*$/s, "");
   if (outcome === "applied") {
     const advice = "the write has been applied, so do not repeat it";
     return new CarillonError(code, `${message}; ${advice}`, { outcome, facts, cause: error });
   }
   const advice = "the write may have been applied, wholly or in part, so read before you repeat it";
-  const retry = { retryable, ...(retryAfterMs === undefined ? {} : { retryAfterMs }) };
-  return new CarillonError(code, `${message}; ${advice}`, { outcome, ...retry, facts, cause: error });
+  return restated(error, `${message}; ${advice}`, { outcome });
 }
 
 export function effectsOf(options: object | undefined): Effects | undefined {

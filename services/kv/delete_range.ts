@@ -1,5 +1,5 @@
 /** `kv.deleteRange`: one command per group, or several if the range has many entries. */
-import { CarillonError } from "../../core/errors.ts";
+import { CarillonError, restated } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
 import { metaId } from "../../core/topology.ts";
@@ -35,19 +35,11 @@ export async function deleteRange(
   } catch (error) {
     // "applied" refers to one step of a strict call. The later steps were not run.
     if (!(error instanceof CarillonError) || done.deleted === 0 && error.outcome !== "applied") throw error;
-    const { code, message, retryable, retryAfterMs, facts } = error;
-    throw new CarillonError(
-      code,
-      `${
-        error.outcome === "applied" ? notPassed : message
-      }; at least ${done.deleted} entries have been deleted; delete the range again for the rest`,
-      {
-        outcome: "unknown",
-        retryable,
-        ...(retryAfterMs === undefined ? {} : { retryAfterMs }),
-        facts: { ...facts, deleted: done.deleted },
-        cause: error,
-      },
+    const why = error.outcome === "applied" ? notPassed : error.message;
+    throw restated(
+      error,
+      `${why}; at least ${done.deleted} entries have been deleted; delete the range again for the rest`,
+      { outcome: "unknown", facts: { deleted: done.deleted } },
     );
   }
   return { deleted: done.deleted, position: formatPosition(done.position) };

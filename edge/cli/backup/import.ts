@@ -1,5 +1,5 @@
 /** carillon kv import and log import: read the output of `kv ls --ndjson` and `log read --ndjson`. */
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, restated } from "../../../core/errors.ts";
 import type { Log, LogInfo } from "../../../services/api.ts";
 import { widestServiceLimits } from "../../../services/limits.ts";
 import { withRetries } from "../../storage/backup/retry.ts";
@@ -181,17 +181,15 @@ async function inBatches<T extends NewEntry | NumberedRecord>(
   /** Adds the progress so far to the error. `first` is what the user must do before repeating the import. */
   const after = (error: unknown, first: string): unknown => {
     if (!(error instanceof CarillonError)) return error;
-    const { code, message, retryable, facts } = error;
+    const { code, message } = error;
     const told = done === 0
       ? error.outcome === "none" ? "nothing was written" : `some may have been written; ${remedy}`
       : `${count(done, what)} before that ${done === 1 ? "was" : "were"} written; ${first}${remedy}`;
     // After an invalid line or Ctrl-C, the outcome is known.
     const outcome = first === "" && code !== "cancelled" ? "unknown" : "applied";
-    return new CarillonError(code, `${message}; ${told}`, {
+    return restated(error, `${message}; ${told}`, {
       outcome: done === 0 ? error.outcome : outcome,
-      retryable,
-      facts: { ...facts, written: done, ...(appends ? { appends } : {}) },
-      cause: error,
+      facts: { written: done, ...(appends ? { appends } : {}) },
     });
   };
   const place = (first: number, last: number = first): string =>

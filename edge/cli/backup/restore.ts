@@ -1,5 +1,5 @@
 /** carillon backup restore: restores a backup into a running cluster of any topology. */
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, restated } from "../../../core/errors.ts";
 import type { Carillon } from "../../../services/api.ts";
 import { contains } from "../../../services/machines/keys.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
@@ -27,13 +27,7 @@ export async function restore(call: Call): Promise<number> {
   } catch (error) {
     if (onlyGroup === undefined || !(error instanceof CarillonError)) throw error;
     // A suggested command needs the flag too, or it would restore the other groups.
-    const { code, message, outcome, retryable, facts } = error;
-    throw new CarillonError(code, message, {
-      outcome,
-      retryable,
-      facts: { ...facts, onlyGroup },
-      cause: error,
-    });
+    throw restated(error, error.message, { facts: { onlyGroup } });
   }
 }
 
@@ -127,14 +121,12 @@ function stopped(error: unknown, { counts: { keys, records }, missing }: Restore
   if (!(error instanceof CarillonError) || error.code === "check-failed" && "missing" in error.facts) {
     return error;
   }
-  const { code, message, retryable, facts } = error;
+  const { code, message } = error;
   const done = `${count(keys, "key")} and ${count(records, "record")} were written before`;
-  return new CarillonError(code, `${message}; ${done}`, {
+  return restated(error, `${message}; ${done}`, {
     outcome: keys + records === 0 ? error.outcome : code === "cancelled" ? "applied" : "unknown",
-    retryable,
     // The repeated command needs the same flags, or it would keep the remaining keys unchanged.
-    facts: { ...facts, keys, records, ...(keep ? {} : { replaces: true }), ...missing && { partial: true } },
-    cause: error,
+    facts: { keys, records, ...(keep ? {} : { replaces: true }), ...missing && { partial: true } },
   });
 }
 

@@ -1,5 +1,5 @@
 /** Parses entries from JSON lines or CBOR items in the form that scans return, so that an export can be imported. */
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, restated } from "../../../core/errors.ts";
 import { checkTtl } from "../../../services/kv/ttl.ts";
 import type { ServiceLimits } from "../../../services/limits.ts";
 import { parseKey } from "../../../services/machines/keys.ts";
@@ -51,14 +51,8 @@ export function checkItem(
 
 /** The same error, naming the line or item that caused it. */
 export function causedBy(what: string, error: CarillonError): CarillonError {
-  const { code, message, outcome, retryable, retryAfterMs, facts } = error;
-  return new CarillonError(code, `Cannot import ${what}: ${message[0]!.toLowerCase()}${message.slice(1)}`, {
-    outcome,
-    retryable,
-    ...(retryAfterMs === undefined ? {} : { retryAfterMs }),
-    facts,
-    cause: error,
-  });
+  const { message } = error;
+  return restated(error, `Cannot import ${what}: ${message[0]!.toLowerCase()}${message.slice(1)}`);
 }
 
 function naming<T>(what: string, check: () => T): T {

@@ -2,7 +2,7 @@
  * Scopes idempotency keys to their caller. A group has one table for all callers, so one could otherwise block another's
  * write by using its key first. The keys of root callers stay as they are, so that retries work across an upgrade.
  */
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, restated } from "../../../core/errors.ts";
 import { parseIdempotencyKey } from "../../../services/call/idempotency.ts";
 import { toBase64Url } from "../../../services/memory/text.ts";
 import { sha256 } from "../credentials/secret.ts";
@@ -28,13 +28,8 @@ export function withScopedKey<T>(
   if (!(result instanceof Promise)) return result;
   return result.catch((error: unknown) => {
     if (!(error instanceof CarillonError) || typeof error.facts["idempotencyKey"] !== "string") throw error;
-    const { code, outcome, retryable, retryAfterMs, facts } = error;
+    const { facts } = error;
     const message = error.message.replace(JSON.stringify(facts["idempotencyKey"]), () => JSON.stringify(key));
-    throw new CarillonError(code, message, {
-      outcome,
-      retryable,
-      ...retryAfterMs !== undefined && { retryAfterMs },
-      facts: { ...facts, idempotencyKey: key },
-    });
+    throw restated(error, message, { facts: { idempotencyKey: key }, cause: undefined });
   }) as T;
 }

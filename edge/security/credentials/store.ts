@@ -2,7 +2,7 @@
  * The credentials that a node knows: those of its configuration file, and those stored in the configuration group. The
  * stored ones are one JSON value, so that a change is atomic and one read is enough to catch up (decision 0066).
  */
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, restated } from "../../../core/errors.ts";
 import type { Entry, Kv } from "../../../services/api.ts";
 import { sleep } from "../../../services/call/activities.ts";
 import { carrying, type Effects } from "../../../services/call/effects.ts";
@@ -275,18 +275,8 @@ function newerFormat(): never {
 /** Rewords errors of the KV store, which would mention an internal key. */
 export function explain(error: unknown, action: string): never {
   if (!(error instanceof CarillonError) || !["timeout", "no-quorum"].includes(error.code)) throw error;
-  const { code, outcome, retryable, retryAfterMs, facts } = error;
+  const { code, outcome } = error;
   const why = code === "timeout" ? "did not respond" : "has no quorum";
   const effect = outcome === "none" ? "Nothing was changed" : "The change may still be applied";
-  throw new CarillonError(
-    code,
-    `Cannot ${action}: the configuration group ${why}. ${effect}; try: carillon doctor`,
-    {
-      outcome,
-      retryable,
-      ...retryAfterMs !== undefined && { retryAfterMs },
-      facts,
-      cause: error,
-    },
-  );
+  throw restated(error, `Cannot ${action}: the configuration group ${why}. ${effect}; try: carillon doctor`);
 }

@@ -1,5 +1,5 @@
 /** POST /v1/kv imports entries in the format that a streaming scan returns. */
-import { CarillonError } from "../../../../core/errors.ts";
+import { CarillonError, restated } from "../../../../core/errors.ts";
 import { formatPosition, start } from "../../../../core/position.ts";
 import type { Kv, WriteResult } from "../../../../services/api.ts";
 import { binaryString } from "../../../../services/memory/bytes.ts";
@@ -154,11 +154,9 @@ async function written(
   const remedy = isUntouched
     ? "nothing was written"
     : `${changed} of ${latest.size} entries were written; it is safe to send all of them again`;
-  throw new CarillonError(error.code, `${error.message}; ${remedy}`, {
+  throw restated(error, `${error.message}; ${remedy}`, {
     outcome: isUntouched ? "none" : "unknown",
-    retryable: error.retryable,
-    ...(error.retryAfterMs === undefined ? {} : { retryAfterMs: error.retryAfterMs }),
-    facts: { ...error.facts, written: changed },
+    facts: { written: changed },
     cause: reason,
   });
 }
