@@ -1,4 +1,4 @@
-/** Bytes as text: as UTF-8, as a binary string (one character per byte), and as base64. */
+/** Bytes as text: as UTF-8, as a binary string (one character per byte), as hexadecimal digits, and as base64. */
 import { binaryBytes, binaryString } from "./bytes.ts";
 
 const encoder: TextEncoder = new TextEncoder();
@@ -35,6 +35,12 @@ export function utf8OrNull(bytes: Uint8Array): string | null {
   } catch {
     return null;
   }
+}
+
+export function toHex(bytes: Uint8Array): string {
+  let digits = "";
+  for (const byte of bytes) digits += byte.toString(16).padStart(2, "0");
+  return digits;
 }
 
 const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";

@@ -2,7 +2,7 @@
 import { transferText } from "../../console/api/demo.ts";
 import { write } from "../../runtime/print.ts";
 import { columns } from "../../runtime/system.ts";
-import type { Output } from "../io/output.ts";
+import { align, type Output } from "../io/output.ts";
 import { count } from "../io/units.ts";
 import type { Action } from "./controls.ts";
 import type { DemoLayout } from "./layout.ts";
@@ -56,13 +56,8 @@ export async function table(output: Output, times: readonly RegionTimes[]): Prom
     ms(one.worldMs),
   ]);
   const headings = ["region", "URL", "own write", "own read", "write elsewhere", "message to all"];
-  const widths = headings.map((heading, column) =>
-    Math.max(heading.length, ...rows.map((row) => row[column]!.length))
-  );
-  const render = (row: readonly string[]): string =>
-    `  ${row.map((cell, column) => cell.padEnd(widths[column]! + 2)).join("").trimEnd()}`;
-  await output.line(output.paint("dim", render(headings)));
-  for (const row of rows) await output.line(render(row));
+  const [heading, ...lines] = align(headings, rows, Infinity).map((line) => `  ${line}`);
+  await output.line([output.paint("dim", heading!), ...lines].join("\n"));
 }
 
 /** Commands for the user to paste into a shell, in this order. */

@@ -1,5 +1,5 @@
 /** Generates and hashes tokens. A token has 256 random bits, so a fast hash without a salt is enough. */
-import { toBase64Url } from "../../../services/memory/text.ts";
+import { toBase64Url, toHex } from "../../../services/memory/text.ts";
 import { cryptography } from "../../runtime/cryptography.ts";
 import { parseCredential } from "./parse.ts";
 import type { CredentialTerms, TokenCredential } from "./record.ts";
@@ -16,9 +16,7 @@ export function sha256(text: string): Uint8Array {
 }
 
 export function hashOf(token: string): string {
-  let hex = "sha256:";
-  for (const byte of sha256(token)) hex += byte.toString(16).padStart(2, "0");
-  return hex;
+  return `sha256:${toHex(sha256(token))}`;
 }
 
 /** A new token, and the credential that accepts it. Throws `bad-request` or `too-large`. */

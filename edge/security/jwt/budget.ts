@@ -3,6 +3,7 @@
  * split by what is known beforehand, and a flood can exhaust only its own share (decision 0065).
  */
 import { Bucket, type Rate } from "../../network/link/bucket.ts";
+import { subnet } from "../../network/link/handshake_budget.ts";
 import { Recent } from "./recent.ts";
 
 /** For addresses that have not sent a wrong signature recently. */
@@ -49,8 +50,5 @@ function bucketOf(perSecond: number): Bucket {
 
 /** An IPv6 host usually controls a whole /64. IPv4 addresses, also mapped ones, stand for themselves. */
 function networkOf(address: string | null): string {
-  if (address === null || address.includes(".")) return address ?? "";
-  const [head = [], tail = []] = address.split("::").map((part) => part === "" ? [] : part.split(":"));
-  const zeros = Array<string>(Math.max(0, 8 - head.length - tail.length)).fill("0");
-  return [...head, ...zeros, ...tail].slice(0, 4).join(":");
+  return address?.includes(":") && !address.includes(".") ? subnet(address) : address ?? "";
 }

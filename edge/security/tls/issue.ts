@@ -5,6 +5,7 @@
  *     const { cert, key } = await issueCertificate(ca, { name: "n1", hosts: ["n1.example", "10.0.0.1"] });
  */
 import { CarillonError } from "../../../core/errors.ts";
+import { fromBase64, toHex } from "../../../services/memory/text.ts";
 import type { PemPair } from "../../runtime.ts";
 import {
   bits,
@@ -113,10 +114,9 @@ async function newKey(): Promise<CryptoKey> {
 /** Without a common name, the subject is a CA. Its name follows from its key, so its certificate need not be parsed. */
 async function subjectOf(privateKey: CryptoKey, commonName?: string): Promise<Subject> {
   const { x, y } = await crypto.subtle.exportKey("jwk", privateKey);
-  const point = Uint8Array.from([4, ...fromBase64Url(x!), ...fromBase64Url(y!)]);
+  const point = Uint8Array.from([4, ...fromBase64(x!)!, ...fromBase64(y!)!]);
   const keyId = new Uint8Array(await crypto.subtle.digest("SHA-256", point)).subarray(0, 20);
-  const suffix = Array.from(keyId.subarray(0, 4), (byte) => byte.toString(16).padStart(2, "0")).join("");
-  const name = commonName?.slice(0, 64) ?? `Carillon CA ${suffix}`;
+  const name = commonName?.slice(0, 64) ?? `Carillon CA ${toHex(keyId.subarray(0, 4))}`;
   return {
     name: sequence(set(sequence(objectId("2.5.4.3"), text(name)))),
     publicKey: sequence(
@@ -178,11 +178,4 @@ async function certify(
 
 function extension(id: string, value: Der, isCritical: boolean = false): Der {
   return sequence(objectId(id), ...isCritical ? [booleanTrue] : [], octets(value));
-}
-
-function fromBase64Url(encoded: string): Uint8Array {
-  return Uint8Array.from(
-    atob(encoded.replaceAll("-", "+").replaceAll("_", "/")),
-    (char) => char.charCodeAt(0),
-  );
 }

@@ -1,5 +1,6 @@
 /** Reads and writes PEM, and explains why a text is not the certificate or key that was expected. */
 import { CarillonError } from "../../../core/errors.ts";
+import { toBase64 } from "../../../services/memory/text.ts";
 
 export interface PemBlock {
   /** Such as `CERTIFICATE`. */
@@ -8,7 +9,7 @@ export interface PemBlock {
 }
 
 export function pemOf({ label, bytes }: PemBlock): string {
-  const base64 = btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
+  const base64 = toBase64(bytes);
   return `-----BEGIN ${label}-----\n${base64.replace(/.{1,64}/g, "$&\n")}-----END ${label}-----\n`;
 }
 

@@ -12,6 +12,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Table } from "../../../services/machines/checkpoint.ts";
 import { type Reader, readU32, readU53, writeU32, writeU53 } from "../../../services/memory/bytes.ts";
+import { toHex } from "../../../services/memory/text.ts";
 
 export type Hash = (key: Uint8Array, data: Uint8Array) => Uint8Array;
 export type Crc32 = (bytes: Uint8Array, seed?: number) => number;
@@ -154,7 +155,7 @@ function* idOf(table: Uint8Array, hash: Hash): Generator<void, string> {
     if (at > 0) yield;
     key = hash(key, table.subarray(at, at + hashedBytes));
   }
-  return Array.from(key.subarray(0, 16), (byte) => byte.toString(16).padStart(2, "0")).join("");
+  return toHex(key.subarray(0, 16));
 }
 
 export function damaged(state: string): CarillonError {

@@ -3,7 +3,9 @@
  * one is stateless, because any sender may request one. Only spent nonces are stored, until they expire.
  */
 import type { Millis } from "../../../../core/ids.ts";
+import { toHex } from "../../../../services/memory/text.ts";
 import type { Runtime } from "../../../runtime.ts";
+import { randomBytes } from "../keys/node_key.ts";
 
 export const nonceTtlMs = 10_000;
 /** Maximum streams opened within a nonce's lifetime; far more than a cluster needs. */
@@ -20,7 +22,7 @@ export class Nonces {
 
   constructor(runtime: Runtime) {
     this.#runtime = runtime;
-    this.#key = new Uint8Array(Uint32Array.from({ length: 8 }, () => runtime.entropy()).buffer);
+    this.#key = randomBytes(32, () => runtime.entropy());
   }
 
   issue(): string {
@@ -54,7 +56,7 @@ export class Nonces {
   }
 
   #signed(body: string): string {
-    return body + hex(this.#runtime.cryptography.hmacSha256(this.#key, text.encode(body))).slice(0, macHex);
+    return body + toHex(this.#runtime.cryptography.hmacSha256(this.#key, text.encode(body))).slice(0, macHex);
   }
 
   #forget(): void {
@@ -72,10 +74,4 @@ export class Nonces {
 
 function expiry(nonce: string): Millis {
   return parseInt(nonce.slice(0, 14), 16);
-}
-
-function hex(bytes: Uint8Array): string {
-  let digits = "";
-  for (const byte of bytes) digits += byte.toString(16).padStart(2, "0");
-  return digits;
 }

@@ -12,9 +12,9 @@
 import type { NodeId } from "../../../../core/ids.ts";
 import type { Cryptography } from "../../../runtime.ts";
 import { fromBase64Url, toBase64Url } from "../../../../services/memory/text.ts";
+import { joined } from "../../../text.ts";
 import type { KeyPair } from "../keys/key.ts";
 import { Handshake } from "../noise/handshake.ts";
-import { joined } from "../noise/symmetric.ts";
 
 export const joinPath = "/link/v1/join";
 /** The status of a response that asks the initiator to repeat its request with the enclosed challenge. */
@@ -71,10 +71,10 @@ export class JoinInitiator {
       ephemeral,
       remote,
     });
-    const message = this.#handshake.write(joined(staticKey, challenge ?? noChallenge));
+    const message = this.#handshake.write(joined([staticKey, challenge ?? noChallenge]));
     this.encoded = message === null
       ? null
-      : toBase64Url(joined(codeOf(cryptography, message, token.publicKey, remote), message));
+      : toBase64Url(joined([codeOf(cryptography, message, token.publicKey, remote), message]));
   }
 
   /** Null if the response does not authenticate the intended peer. Call only once. */
@@ -137,7 +137,7 @@ export function respondToJoinRequest(
   const received = parsePayload(handshake.read(message));
   if (received === null) return null;
   const challenge = challengeFor(received.key).subarray(0, challengeBytes);
-  const response = handshake.write(joined(staticKey, challenge));
+  const response = handshake.write(joined([staticKey, challenge]));
   return response === null ? null : {
     key: received.key,
     isProved: cryptography.sameBytes(received.challenge, challenge),
@@ -162,7 +162,7 @@ function codeOf(
   token: Uint8Array,
   remote: Uint8Array,
 ): Uint8Array {
-  return hmacSha256(sha256(joined(text.encode("carillon join 1 code"), token, remote)), message).subarray(
+  return hmacSha256(sha256(joined([text.encode("carillon join 1 code"), token, remote])), message).subarray(
     0,
     codeBytes,
   );

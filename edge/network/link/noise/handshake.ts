@@ -5,9 +5,10 @@
  */
 import { assert } from "../../../../core/assert.ts";
 import type { Cryptography } from "../../../runtime.ts";
+import { joined } from "../../../text.ts";
 import type { KeyPair } from "../keys/key.ts";
 import { tagBytes } from "./cipher.ts";
-import { joined, Symmetric } from "./symmetric.ts";
+import { Symmetric } from "./symmetric.ts";
 
 /** `e` and `s` send the writer's ephemeral or static key. The other tokens mix in a Diffie-Hellman result. */
 type Token = "e" | "s" | "ee" | "es" | "se" | "ss";
@@ -89,7 +90,7 @@ export class Handshake {
       else if (!this.#agree(token)) return this.#fail();
     }
     parts.push(this.#symmetric.sealAndHash(payload));
-    const message = joined(...parts);
+    const message = joined(parts);
     assert(
       message.byteLength <= handshakeBytesMax,
       `Cannot send ${payload.byteLength} bytes in a handshake: the message is too long`,

@@ -1,6 +1,7 @@
 /** Noise's SymmetricState: the hash of the transcript, and a key derived from all shared secrets so far. */
 import { assert } from "../../../../core/assert.ts";
 import type { Cryptography } from "../../../runtime.ts";
+import { joined } from "../../../text.ts";
 import { Cipher } from "./cipher.ts";
 
 const hashBytes = 32;
@@ -28,7 +29,7 @@ export class Symmetric {
   }
 
   mixHash(data: Uint8Array): void {
-    this.#hash = this.#cryptography.sha256(joined(this.#hash, data));
+    this.#hash = this.#cryptography.sha256(joined([this.#hash, data]));
   }
 
   mixKey(secret: Uint8Array): void {
@@ -65,16 +66,6 @@ export class Symmetric {
     const { hmacSha256 } = this.#cryptography;
     const extracted = hmacSha256(this.#chainingKey, secret);
     const first = hmacSha256(extracted, Uint8Array.of(1));
-    return [first, hmacSha256(extracted, joined(first, Uint8Array.of(2)))];
+    return [first, hmacSha256(extracted, joined([first, Uint8Array.of(2)]))];
   }
-}
-
-export function joined(...parts: readonly Uint8Array[]): Uint8Array {
-  const all = new Uint8Array(parts.reduce((sum, part) => sum + part.byteLength, 0));
-  let at = 0;
-  for (const part of parts) {
-    all.set(part, at);
-    at += part.byteLength;
-  }
-  return all;
 }

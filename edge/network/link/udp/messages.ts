@@ -5,7 +5,7 @@
  */
 import type { NodeId } from "../../../../core/ids.ts";
 import type { Cryptography } from "../../../runtime.ts";
-import { joined } from "../noise/symmetric.ts";
+import { joined } from "../../../text.ts";
 import { connectionIdBytes } from "./keys.ts";
 import { handshakeFlag } from "./packet.ts";
 
@@ -94,7 +94,7 @@ export function parseHandshake(bytes: Uint8Array): HandshakeMessage | null {
 
 /** The MAC1 key for INITs to the node with this public key. Deriving it requires that public key. */
 export function macKey({ sha256 }: Cryptography, publicKey: Uint8Array): Uint8Array {
-  return sha256(joined(text.encode("carillon udp mac"), publicKey));
+  return sha256(joined([text.encode("carillon udp mac"), publicKey]));
 }
 
 /** Writes an INIT whose second MAC is still empty. */
@@ -107,13 +107,13 @@ export function writeInit(
     readonly noise: Uint8Array;
   },
 ): Uint8Array {
-  const head = joined(
+  const head = joined([
     Uint8Array.of(init, protocolVersion),
     connectionId,
     Uint8Array.of(from & 0xff, from >>> 8),
     noise,
-  );
-  return joined(head, mac(cryptography, key, head), new Uint8Array(macBytes));
+  ]);
+  return joined([head, mac(cryptography, key, head), new Uint8Array(macBytes)]);
 }
 
 export function hasFirstMac(cryptography: Cryptography, key: Uint8Array, bytes: Uint8Array): boolean {
@@ -127,7 +127,7 @@ export function hasFirstMac(cryptography: Cryptography, key: Uint8Array, bytes: 
 /** A copy of the INIT whose second MAC is made with the cookie. */
 export function withCookie(cryptography: Cryptography, bytes: Uint8Array, cookie: Uint8Array): Uint8Array {
   const head = bytes.subarray(0, bytes.byteLength - macBytes);
-  return joined(head, mac(cryptography, cookie, head));
+  return joined([head, mac(cryptography, cookie, head)]);
 }
 
 export function showsCookie(cryptography: Cryptography, bytes: Uint8Array, cookie: Uint8Array): boolean {
@@ -145,8 +145,8 @@ export function writeResponse(
   connectionId: Uint8Array,
   noise: Uint8Array,
 ): Uint8Array {
-  const head = joined(Uint8Array.of(response, protocolVersion), connectionId, noise);
-  return joined(head, mac(cryptography, key, head));
+  const head = joined([Uint8Array.of(response, protocolVersion), connectionId, noise]);
+  return joined([head, mac(cryptography, key, head)]);
 }
 
 export function hasResponseMac(cryptography: Cryptography, key: Uint8Array, bytes: Uint8Array): boolean {
@@ -162,7 +162,7 @@ export function writeCookie(
   { nonce, cookie: value }: { readonly nonce: Uint8Array; readonly cookie: Uint8Array },
 ): Uint8Array {
   const sealed = cookieKey(cryptography, key, nonce).seal(oneNonce, trigger.mac1, value);
-  return joined(Uint8Array.of(cookie, protocolVersion), trigger.connectionId, nonce, sealed);
+  return joined([Uint8Array.of(cookie, protocolVersion), trigger.connectionId, nonce, sealed]);
 }
 
 /** The cookie; null unless the message replies to the INIT with this MAC1. */
@@ -176,7 +176,7 @@ export function readCookie(
 }
 
 export function writeVersion(connectionId: Uint8Array): Uint8Array {
-  return joined(Uint8Array.of(version, protocolVersion), connectionId);
+  return joined([Uint8Array.of(version, protocolVersion), connectionId]);
 }
 
 const text: TextEncoder = new TextEncoder();
@@ -191,5 +191,5 @@ function cookieKey(
   key: Uint8Array,
   nonce: Uint8Array,
 ): ReturnType<Cryptography["aead"]> {
-  return cryptography.aead(cryptography.hmacSha256(key, joined(text.encode("cookie"), nonce)));
+  return cryptography.aead(cryptography.hmacSha256(key, joined([text.encode("cookie"), nonce])));
 }

@@ -4,7 +4,7 @@
  * knows, so third parties cannot close a connection.
  */
 import type { Cryptography } from "../../../runtime.ts";
-import { joined } from "../noise/symmetric.ts";
+import { joined } from "../../../text.ts";
 import { resetTokenBytes } from "./handshake.ts";
 import { connectionIdBytes } from "./keys.ts";
 
@@ -37,7 +37,7 @@ export class Resets {
     if (length < resetBytesMin) return null;
     const noise = this.#random(resetBytesMax - resetTokenBytes).slice(0, length - resetTokenBytes);
     noise[0] = noise[0]! & 0x3f | 0x40;
-    return joined(noise, this.token(connectionId));
+    return joined([noise, this.token(connectionId)]);
   }
 
   /** Whether the packet is a reset for the connection with this token. */

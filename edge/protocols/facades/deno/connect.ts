@@ -1,5 +1,6 @@
 /** Deno KV Connect: the calls of the protocol, its metadata, and its errors. docs/deno-kv.md describes it for users. */
 import type { CarillonError } from "../../../../core/errors.ts";
+import { toHex } from "../../../../services/memory/text.ts";
 import type { Service } from "../../../security/access/service.ts";
 import { sha256 } from "../../../security/credentials/secret.ts";
 import { badRequest, problems, quote } from "../../formats/problems.ts";
@@ -64,8 +65,7 @@ function metadata({ database, token, body, nowMs }: Call): string {
   if (version === undefined) {
     throw badRequest("Cannot serve this client: it must support version 2 or 3 of KV Connect");
   }
-  const digits = Array.from(sha256(database).subarray(0, 16), (byte) => byte.toString(16).padStart(2, "0"))
-    .join("");
+  const digits = toHex(sha256(database).subarray(0, 16));
   return JSON.stringify({
     version,
     databaseId: digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-"),

@@ -5,6 +5,7 @@
 import { formatPosition, parsePosition, start } from "../../../../core/position.ts";
 import type { Entry, Version } from "../../../../services/api.ts";
 import type { Content } from "../../../../services/memory/content.ts";
+import { toHex } from "../../../../services/memory/text.ts";
 import { badRequest } from "../../formats/problems.ts";
 import { joined } from "../../../text.ts";
 import type * as pb from "../protobuf.ts";
@@ -69,7 +70,7 @@ export function versionOf(stamp: Uint8Array): Version | null {
   if (stamp.length !== 10) {
     throw badRequest(`Cannot check a versionstamp of ${stamp.length} bytes: it must have 10`);
   }
-  const text = Array.from(stamp, (byte) => byte.toString(16).padStart(2, "0")).join("");
+  const text = toHex(stamp);
   // No entry has a version that is no position, and none has the first position.
   return parsePosition(text) === null ? formatPosition(start) : text;
 }
