@@ -6,7 +6,7 @@
 import type { Quorums } from "../../core/epoch.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { GroupSpec, Shape } from "../../core/topology.ts";
-import type { ClusterDocument, ClusterNode, Departure } from "./document.ts";
+import { type ClusterDocument, type ClusterNode, type Departure, withGroupReplaced } from "./document.ts";
 import {
   checkLearnersMutable,
   learnersNamed,
@@ -174,7 +174,7 @@ export function setGroup(name: string, { acceptors, learners, q1, q2, shape }: G
       : withLearners(group, learnersNamed(document, learners, { name, acceptors: ids }));
     const changed = withVoters(withReplicas, quorums);
     const next = shape === undefined || shape === changed.shape ? changed : { ...changed, shape };
-    return next === group ? document : replaced(document, next);
+    return withGroupReplaced(document, next);
   };
 }
 
@@ -374,10 +374,6 @@ function withMetaVoters(document: ClusterDocument, down: readonly NodeId[] = [])
 export function setMetaVoters(document: ClusterDocument, acceptors: readonly NodeId[]): ClusterDocument {
   const meta = withVoters(document.meta, quorumsOf(document.meta, acceptors, {}));
   return meta === document.meta ? document : { ...document, meta };
-}
-
-function replaced(document: ClusterDocument, group: GroupSpec): ClusterDocument {
-  return { ...document, groups: document.groups.map((one) => one.id === group.id ? group : one) };
 }
 
 function together(...roles: readonly (readonly NodeId[])[]): readonly NodeId[] {

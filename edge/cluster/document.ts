@@ -110,6 +110,12 @@ export function isMoving(document: ClusterDocument, id: GroupId): boolean {
   );
 }
 
+/** Replaces the group with the same id. Returns the same document if it has this group already. */
+export function withGroupReplaced(document: ClusterDocument, group: GroupSpec): ClusterDocument {
+  if (document.groups.includes(group)) return document;
+  return { ...document, groups: document.groups.map((one) => one.id === group.id ? group : one) };
+}
+
 /** Builds the document from the configuration file. */
 export function initialDocument(topology: Topology, keys: PublicKeys): ClusterDocument {
   return {

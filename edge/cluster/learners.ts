@@ -6,7 +6,7 @@ import type { GroupId, NodeId } from "../../core/ids.ts";
 import { majority } from "../../core/quorum.ts";
 import { type GroupSpec, newcomersOf } from "../../core/topology.ts";
 import type { Change } from "./changes.ts";
-import type { ClusterDocument, ClusterNode } from "./document.ts";
+import { type ClusterDocument, type ClusterNode, withGroupReplaced } from "./document.ts";
 import { canVote, checkCanVote, freeName, namesOf, nodeNamed, quote, refuse } from "./refusals.ts";
 
 /** Returns the learners that the group has once all changes are complete. */
@@ -83,7 +83,7 @@ export function markReady(id: GroupId, node: NodeId): Change {
     const next = group?.next;
     if (next === undefined || !next.learners.includes(node) || next.ready.includes(node)) return document;
     const ready = settled({ ...group!, next: { ...next, ready: [...next.ready, node] } });
-    return { ...document, groups: document.groups.map((one) => one === group ? ready : one) };
+    return withGroupReplaced(document, ready);
   };
 }
 

@@ -3,10 +3,10 @@
  * one node checks the catalog again and deletes it. Its id is never reused, because journals still refer to it.
  */
 import type { GroupId, NodeId } from "../../core/ids.ts";
-import { type GroupSpec, nextGroupOf } from "../../core/topology.ts";
+import { nextGroupOf } from "../../core/topology.ts";
 import { isFirst } from "../../services/replica/replicas.ts";
 import type { Change } from "./changes.ts";
-import { type ClusterDocument, type ClusterNode, isMoving, movesOf } from "./document.ts";
+import { type ClusterDocument, type ClusterNode, isMoving, movesOf, withGroupReplaced } from "./document.ts";
 import { keysCommand } from "./keys.ts";
 import { mergedBy } from "./learners.ts";
 import { isInvited, quote, refuse } from "./refusals.ts";
@@ -49,7 +49,7 @@ export function removeGroup(name: string, logs: readonly string[] = []): Change 
         `log move ${other.name} --source ${name}`,
       );
     }
-    return replaced(document, { ...group, closed: [] });
+    return withGroupReplaced(document, { ...group, closed: [] });
   };
 }
 
@@ -58,7 +58,7 @@ export function closeGroup(id: GroupId, node: NodeId): Change {
   return (document) => {
     const group = document.groups.find((one) => one.id === id);
     if (group?.closed === undefined || group.closed.includes(node)) return document;
-    return replaced(document, { ...group, closed: [...group.closed, node] });
+    return withGroupReplaced(document, { ...group, closed: [...group.closed, node] });
   };
 }
 
@@ -79,7 +79,7 @@ export function endRemoval(id: GroupId, isEmpty: boolean): Change {
     if (group?.closed === undefined) return document;
     if (!isEmpty) {
       const { closed: _, ...rest } = group;
-      return replaced(document, rest);
+      return withGroupReplaced(document, rest);
     }
     const { firstGroups = document.groups.filter(isFirst).length } = document;
     return {
@@ -89,8 +89,4 @@ export function endRemoval(id: GroupId, isEmpty: boolean): Change {
       groups: document.groups.filter((one) => one !== group),
     };
   };
-}
-
-function replaced(document: ClusterDocument, group: GroupSpec): ClusterDocument {
-  return { ...document, groups: document.groups.map((one) => one.id === group.id ? group : one) };
 }

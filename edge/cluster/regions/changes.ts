@@ -2,7 +2,7 @@
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
 import type { Change } from "../changes.ts";
-import { type ClusterDocument, isMoving } from "../document.ts";
+import { type ClusterDocument, isMoving, withGroupReplaced } from "../document.ts";
 import { addGroup, startMove } from "../keys.ts";
 import { contains } from "../ranges.ts";
 import { checkLearnersMutable, learnersOf } from "../learners.ts";
@@ -135,11 +135,6 @@ export function withPolicy(
 ): ClusterDocument {
   const next = { ...document, regions: replaced(document, policy) };
   return withGroupReplaced(next, placed(next, policy, down));
-}
-
-export function withGroupReplaced(document: ClusterDocument, group: GroupSpec): ClusterDocument {
-  if (document.groups.includes(group)) return document;
-  return { ...document, groups: document.groups.map((one) => one.id === group.id ? group : one) };
 }
 
 function withGroup(

@@ -5,13 +5,13 @@
 import type { NodeId } from "../../../core/ids.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { ConfigStore } from "../config_store.ts";
-import type { ClusterDocument } from "../document.ts";
+import { type ClusterDocument, withGroupReplaced } from "../document.ts";
 import { learnersOf } from "../learners.ts";
 import { silentIn } from "../placement.ts";
 import { forcedGroups } from "../recovery.ts";
 import { canVote } from "../refusals.ts";
 import { hasBegun } from "../voters.ts";
-import { endRegion, withGroupReplaced, withPolicy } from "./changes.ts";
+import { endRegion, withPolicy } from "./changes.ts";
 import { betterRoundTrips } from "./distances.ts";
 import type { RegionPolicy, RoundTrip } from "./policy.ts";
 import { placed } from "./roles.ts";
