@@ -1,7 +1,7 @@
 /** The rates and latencies that the page computes from the metrics of several nodes. */
 import { expect, test } from "bun:test";
 import { commandRate, type Pair, sampleIn, writeLatencyMs } from "../../edge/console/health/metrics.ts";
-import { Histogram } from "../../edge/protocols/http/metrics/histogram.ts";
+import { Histogram } from "../../edge/histogram.ts";
 import { Page } from "../../edge/protocols/http/metrics/page.ts";
 
 interface Counted {

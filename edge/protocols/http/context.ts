@@ -7,7 +7,7 @@ import { type Check, checkOf, ignoresBody } from "./api/check.ts";
 import type { Exchange } from "./exchange.ts";
 import { LargeResponses } from "./large_responses.ts";
 import { defaultHttpLimits, type HttpLimits } from "./limits.ts";
-import { Histogram } from "./metrics/histogram.ts";
+import { Histogram } from "../../histogram.ts";
 import type { Query } from "./params.ts";
 import { isGuarded } from "./public_paths.ts";
 import type { Reply } from "./reply.ts";

@@ -1,6 +1,6 @@
 /** Status, health, metrics, and authentication. */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
-import { Histogram } from "../../../../edge/protocols/http/metrics/histogram.ts";
+import { Histogram } from "../../../../edge/histogram.ts";
 import { problems } from "../../../../edge/protocols/formats/problems.ts";
 import { Tokens } from "../../../../edge/security/access/tokens.ts";
 import { startNodes, type TestCluster, type TestNode, udpLink } from "./nodes.ts";

@@ -1,5 +1,5 @@
 /** Counts how many observed values fall into each bucket, for Prometheus histograms. */
-import type { HistogramView } from "../../../security/access/telemetry.ts";
+import type { HistogramView } from "./security/access/telemetry.ts";
 
 /** Seconds, from 100 µs for a read in memory to 10 s for a request that times out. */
 const secondsBuckets: readonly number[] = [
