@@ -1,5 +1,12 @@
 /** Counts how many observed values fall into each bucket, for Prometheus histograms. */
-import type { HistogramView } from "./security/access/telemetry.ts";
+
+export interface HistogramView {
+  /** The upper bound of each bucket but the last. */
+  readonly bounds: readonly number[];
+  /** One for each bound, and one for values above the last bound. Not cumulative. */
+  readonly counts: ArrayLike<number>;
+  readonly sum: number;
+}
 
 /** Seconds, from 100 µs for a read in memory to 10 s for a request that times out. */
 const secondsBuckets: readonly number[] = [
@@ -36,5 +43,11 @@ export class Histogram implements HistogramView {
     while (at < this.bounds.length && value > this.bounds[at]!) at++;
     this.counts[at]! += 1;
     this.sum += value;
+  }
+
+  /** A copy, which later values do not change. */
+  view(): HistogramView & { readonly count: number } {
+    const { bounds, counts, sum } = this;
+    return { bounds, counts: [...counts], sum, count: counts.reduce((total, one) => total + one) };
   }
 }

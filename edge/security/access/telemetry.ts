@@ -3,6 +3,7 @@ import type { NodeId, Now } from "../../../core/ids.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { ServiceStats } from "../../../services/services.ts";
 import type { NodeHealth } from "../../health/health.ts";
+import type { HistogramView } from "../../histogram.ts";
 import type { LinkCounts, PeerStats, UdpPath } from "../../network/link/link.ts";
 import type { AdmissionStats } from "./admission.ts";
 import type { CredentialUsage } from "./quotas.ts";
@@ -29,14 +30,6 @@ export interface Telemetry extends NodeFigures {
   readonly credentials: ReadonlyMap<string, Readonly<CredentialUsage>>;
   /** By kind, since the process started. */
   readonly eventCounts: ReadonlyMap<string, number>;
-}
-
-export interface HistogramView {
-  /** The upper bound of each bucket but the last. */
-  readonly bounds: readonly number[];
-  /** One for each bound, and one for values above the last bound. Not cumulative. */
-  readonly counts: ArrayLike<number>;
-  readonly sum: number;
 }
 
 /** Figures of the journal. A journal in memory has only some of them. */

@@ -1,4 +1,5 @@
 /** Journal metrics. Counters are monotonic. */
+import type { HistogramView } from "../../histogram.ts";
 
 export interface JournalStats {
   /** Since the process started. */
@@ -23,34 +24,23 @@ export interface JournalStats {
   /** The disk is full, and only the reserve is left. */
   readonly full: boolean;
   /** Seconds from the write of a batch to its durability, or of each lazy sync. */
-  readonly syncSeconds: HistogramView;
+  readonly syncSeconds: HistogramView & { readonly count: number };
 }
 
-export interface HistogramView {
-  /** Upper bounds of the buckets; the last bucket has none. */
-  readonly bounds: readonly number[];
-  /** Per bucket, not cumulative; one more than bounds. */
-  readonly counts: readonly number[];
-  readonly sum: number;
-  readonly count: number;
-}
-
-const secondBounds = [0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5];
-
-export class Histogram {
-  readonly #counts: number[] = new Array(secondBounds.length + 1).fill(0);
-  #sum = 0;
-  #count = 0;
-
-  observe(seconds: number): void {
-    let bucket = 0;
-    while (bucket < secondBounds.length && seconds > secondBounds[bucket]!) bucket++;
-    this.#counts[bucket]!++;
-    this.#sum += seconds;
-    this.#count++;
-  }
-
-  view(): HistogramView {
-    return { bounds: secondBounds, counts: [...this.#counts], sum: this.#sum, count: this.#count };
-  }
-}
+export const syncSecondsBounds = [
+  0.0001,
+  0.0002,
+  0.0005,
+  0.001,
+  0.002,
+  0.005,
+  0.01,
+  0.02,
+  0.05,
+  0.1,
+  0.2,
+  0.5,
+  1,
+  2,
+  5,
+];
