@@ -80,6 +80,11 @@ export class Net {
     return pair;
   }
 
+  /** What `from` sends to `to` takes this path, which others may share. */
+  route(from: Host, to: Host, path: Path): void {
+    this.#paths.set(`${from.name} ${to.name}`, path);
+  }
+
   /** From now on the host has this address. */
   rebind(host: Host, address: Partial<Address>): void {
     host.address = { ...host.address, ...address };

@@ -87,9 +87,12 @@ export function pair(
   net: Net,
   there: Partial<Conditions>,
   back: Partial<Conditions> = there,
-  congestion?: NewCongestion,
+  { congestion, names = ["a", "b"] }: {
+    readonly congestion?: NewCongestion;
+    readonly names?: readonly [string, string];
+  } = {},
 ): Pair {
-  const [left, right] = [net.host("a"), net.host("b")];
+  const [left, right] = [net.host(names[0]), net.host(names[1])];
   const paths = net.join(left, right, there, back);
   const secret = (name: string): Uint8Array => {
     const prng = net.prng.split(name);
@@ -108,7 +111,7 @@ export function pair(
       protection: new Packets(cryptography, { send, receive }, secret(`id ${role}`).slice(0, 8)),
       address: peer.address,
       mtuMax: 1_452,
-      prng: net.prng.split(`random ${role}`),
+      prng: net.prng.split(`random ${host.name}`),
       now: net.now,
       ...(congestion === undefined ? {} : { congestion }),
     });

@@ -16,6 +16,8 @@ export interface Conditions {
   readonly bytesPerMs: number;
   /** The most datagrams that may wait for their turn. Further ones are dropped. */
   readonly queue: number;
+  /** A token bucket in front of the queue, which drops what exceeds its rate without delaying anything. */
+  readonly policer: { readonly bytesPerMs: number; readonly burstBytes: number } | null;
   readonly loss: number;
   /** The most datagrams that `loss` may take in a row. */
   readonly burstMax: number;
@@ -36,6 +38,7 @@ export const clear: Conditions = {
   delayMs: 15,
   bytesPerMs: 1_250,
   queue: 25,
+  policer: null,
   loss: 0,
   burstMax: Infinity,
   duplicate: 0,
@@ -66,6 +69,8 @@ export class Path {
   readonly #queue: EventQueue;
   readonly #prng: Prng;
   #lostInARow = 0;
+  /** The tokens that are missing from the policer's bucket, and when. */
+  #policed = { bytes: 0, at: 0 };
   /** When the datagrams that wait, and the one that is leaving, have left; in order. */
   readonly #leaving: Millis[] = [];
 
@@ -82,6 +87,7 @@ export class Path {
     counts.sentBytes += bytes.byteLength;
     if (bytes.byteLength > conditions.bytesMax) return void counts.tooLong++;
     if (this.#isLost()) return void counts.lost++;
+    if (!this.#conforms(bytes.byteLength + headerBytes)) return void counts.overflowed++;
     const left = this.#leave(bytes.byteLength + headerBytes);
     if (left === null) return void counts.overflowed++;
     const late = this.#prng.chance(conditions.reorder) ? this.#prng.range(0, conditions.reorderMs) : 0;
@@ -96,6 +102,21 @@ export class Path {
   get dark(): boolean {
     const { blackOut } = this.conditions;
     return blackOut !== null && this.#queue.now % blackOut.everyMs >= blackOut.everyMs - blackOut.darkMs;
+  }
+
+  /** How long a datagram that is sent now waits for its turn. */
+  get queueMs(): Millis {
+    return Math.max(0, (this.#leaving.at(-1) ?? 0) - this.#queue.now);
+  }
+
+  #conforms(bytes: number): boolean {
+    const { policer } = this.conditions;
+    if (policer === null) return true;
+    const { now } = this.#queue;
+    const missing = Math.max(0, this.#policed.bytes - (now - this.#policed.at) * policer.bytesPerMs) + bytes;
+    if (missing > policer.burstBytes) return false;
+    this.#policed = { bytes: missing, at: now };
+    return true;
   }
 
   #isLost(): boolean {

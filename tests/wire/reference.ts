@@ -33,17 +33,19 @@ export interface ReferenceResult {
  */
 export function referenceCubic(seed: number, there: Partial<Conditions>, forMs: Millis): ReferenceResult {
   const queue = new EventQueue();
-  const flow = new Cubic(queue, new Path(queue, new Prng(seed).split("reference"), { ...clear, ...there }));
+  const flow = new TcpFlow(queue, new Path(queue, new Prng(seed).split("reference"), { ...clear, ...there }));
   flow.fill();
   while (queue.step(forMs));
-  return { bytesPerSecond: flow.delivered * segmentBytes / forMs * 1_000, lossEvents: flow.lossEvents };
+  return { bytesPerSecond: flow.received / forMs * 1_000, lossEvents: flow.lossEvents };
 }
 
-class Cubic {
-  delivered = 0;
+/** The reference flow, or the same with Reno (RFC 5681). It begins with `fill`. */
+export class TcpFlow {
+  received = 0;
   lossEvents = 0;
   readonly #queue: EventQueue;
   readonly #path: Path;
+  readonly #kind: "cubic" | "reno";
   readonly #payload = new Uint8Array(segmentBytes);
   /** Segments in flight, by number, in the order of sending. */
   readonly #flight = new Map<number, Segment>();
@@ -60,7 +62,8 @@ class Cubic {
   #kMs = 0;
   #rttMs: Millis;
 
-  constructor(queue: EventQueue, path: Path) {
+  constructor(queue: EventQueue, path: Path, kind: "cubic" | "reno" = "cubic") {
+    this.#kind = kind;
     this.#queue = queue;
     this.#path = path;
     this.#rttMs = 2 * path.conditions.delayMs;
@@ -73,17 +76,17 @@ class Cubic {
       this.#path.send(this.#payload, () => {
         this.#queue.after(this.#path.conditions.delayMs, () => this.#acknowledged(segment));
       });
-      this.#queue.after(2 * this.#rttMs + 100, () => this.#overdue(segment));
+      this.#queue.after(2 * this.#rttMs + this.#path.queueMs + 100, () => this.#overdue(segment));
     }
   }
 
   #acknowledged(segment: Segment): void {
     if (!this.#flight.delete(segment.number)) return;
-    this.delivered++;
+    this.received += segmentBytes;
     const { now } = this.#queue;
     this.#rttMs += (now - segment.sentAt - this.#rttMs) / 8;
     this.#grow(segment, now);
-    for (const earlier of [...this.#flight.values()]) {
+    for (const earlier of this.#flight.values()) {
       if (
         earlier.number > segment.number - reorderSegments && earlier.sentAt > segment.sentAt - this.#rttMs / 8
       ) break;
@@ -107,7 +110,7 @@ class Cubic {
     this.#epochAt = null;
     // Fast convergence: leave room for a new flow.
     this.#windowMax = this.#window < this.#windowMax ? this.#window * (1 + beta) / 2 : this.#window;
-    this.#window = Math.max(windowMin, this.#window * beta);
+    this.#window = Math.max(windowMin, this.#window * (this.#kind === "reno" ? 0.5 : beta));
     this.#threshold = this.#window;
   }
 
@@ -115,6 +118,10 @@ class Cubic {
     if (segment.sentAt <= this.#recoveryFrom) return;
     if (this.#window < this.#threshold) {
       this.#window++;
+      return;
+    }
+    if (this.#kind === "reno") {
+      this.#window += 1 / this.#window;
       return;
     }
     if (this.#epochAt === null) {

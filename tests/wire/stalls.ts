@@ -68,7 +68,7 @@ function stalledShare(
     net,
     { delayMs, loss, bytesPerMs: Infinity },
     { delayMs, bytesPerMs: Infinity },
-    () => new OpenWindow(),
+    { congestion: () => new OpenWindow() },
   );
   a.connection.setRedundancy(twice);
   const lanes = new Map<number, Lane>();
@@ -125,9 +125,11 @@ class Lane {
 /** No congestion control, so that streams wait for each other's losses, and not for a window. */
 class OpenWindow implements Congestion {
   readonly windowBytes = 1e9;
-  readonly slowStart = false;
+  readonly phase = "open";
   readonly recoveringSince = -Infinity;
-  sent(): void {}
+  pacingBytesPerMs(): number {
+    return 1e9;
+  }
   acked(): void {}
   undo(): void {}
   lost(): void {}

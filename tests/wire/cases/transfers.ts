@@ -82,11 +82,10 @@ function wholly(
 function besides(name: string, least: number, conditions: Partial<Conditions>): Case {
   return {
     name,
-    promise: `at least ${
-      least * 100
-    } % of what a CUBIC flow without pacing gets that learns of everything at once`,
+    promise:
+      `at least ${least} times what a CUBIC flow without pacing gets that learns of everything at once`,
     run: (seed, size) => {
-      const forMs = size === "full" ? 300_000 : 60_000;
+      const forMs = size === "full" ? 120_000 : 20_000;
       const net = new Net(seed);
       const { a, b } = pair(net, conditions, { ...conditions, loss: 0 });
       const flows = new Flows(net, a, b);
@@ -163,8 +162,8 @@ export const transferCases: readonly Case[] = [
   blackOuts("black-out-30", 30),
   blackOuts("black-out-80", 80),
   blackOuts("black-out-230", 230),
-  besides("loss-1-cubic", 0.7, { delayMs: 75, loss: 0.01, queue: 200 }),
-  besides("loss-5-cubic", 0.6, { delayMs: 40, loss: 0.05, queue: 200 }),
+  besides("loss-1-cubic", 5, { delayMs: 75, loss: 0.01, queue: 200 }),
+  besides("loss-5-cubic", 5, { delayMs: 40, loss: 0.05, queue: 200 }),
   wholly("wan", "whole at 5 % loss, 1 % twice, a tenth up to 20 ms late, 0.1 % damaged", wan, {
     short: 300_000,
     full: 3_000_000,

@@ -1,22 +1,17 @@
-/** The interface of a congestion controller. The default is `cubic.ts`; tests may supply another. */
+/** The interface of a congestion controller. The default is `bbr/bbr.ts`; tests may supply another. */
 import type { Millis } from "../../../../core/ids.ts";
+import type { Flight } from "./delivery.ts";
 
 export interface Congestion {
-  /**
-   * The congestion window: bytes that may be in flight. It does not grow while the sender is
-   * application-limited.
-   */
+  /** The congestion window: bytes that may be in flight. */
   readonly windowBytes: number;
-  readonly slowStart: boolean;
-  /**
-   * The start of the recovery period. Packets sent up to this time neither shrink nor grow the window (RFC
-   * 9002 section 7.3.2).
-   */
+  /** For traces. */
+  readonly phase: string;
+  /** When the last loss event began. The loss of a packet sent up to this time belongs to that event. */
   readonly recoveringSince: Millis;
-  sent(number: number): void;
+  pacingBytesPerMs(smoothedMs: Millis): number;
   acked(ack: Acked, now: Millis): void;
-  /** A packet sent at `sentAt` was lost. */
-  lost(sentAt: Millis, now: Millis): void;
+  lost(loss: Lost, now: Millis): void;
   /** The last loss event was spurious: its packets were only reordered. */
   undo(): void;
   /** Persistent congestion: all knowledge of the path is outdated (RFC 9002 section 7.6). */
@@ -28,12 +23,21 @@ export interface Congestion {
 /** What one ACK frame has newly acknowledged. */
 export interface Acked {
   readonly bytes: number;
-  readonly largest: number;
-  /** The latest and the smoothed RTT. */
-  readonly latestMs: Millis;
-  readonly smoothedMs: Millis;
-  /** The sender was application-limited: too little was in flight to fill the window. */
-  readonly limited: boolean;
+  readonly packets: number;
+  /** Of the newest of these packets. */
+  readonly flight: Flight;
+  /** The RTT sample without the peer's ACK delay; Infinity if the frame gives none. */
+  readonly rttMs: Millis;
+  /** The lowest RTT that the path has ever had. */
+  readonly rttMinMs: Millis;
+  /** Before the frame arrived. */
+  readonly inFlightBytes: number;
+}
+
+export interface Lost {
+  readonly number: number;
+  readonly sentAt: Millis;
+  readonly flight: Flight;
 }
 
 /** RFC 9002 section 7.2. */

@@ -7,8 +7,8 @@ import type { Millis } from "../../../../core/ids.ts";
 import { DecodeError } from "../../../codec/bytes.ts";
 import type { Datagram } from "../../../runtime.ts";
 import { Acks } from "./acks.ts";
+import { Bbr } from "./bbr/bbr.ts";
 import type { Congestion } from "./congestion.ts";
-import { Cubic } from "./cubic.ts";
 import { type DatagramOptions, Datagrams } from "./datagrams.ts";
 import { type FrameSink, readFrames } from "./frames.ts";
 import { basePacketBytes, Mtu } from "./mtu.ts";
@@ -47,7 +47,7 @@ export interface ConnectionOptions {
   /** An upper bound of the RTT, measured in the handshake; default unknown. */
   readonly tripMs?: Millis;
   readonly events: ConnectionEvents;
-  /** Makes the congestion control for a path, given the size of its packets; default CUBIC. */
+  /** Makes the congestion control for a path, given the size of its packets; default BBR. */
   readonly congestion?: (packetBytes: number) => Congestion;
   readonly trace?: ((event: TraceEvent) => void) | undefined;
 }
@@ -66,6 +66,8 @@ export interface ConnectionStats {
   /** The smallest packet found to exceed the path MTU; null if there is none. */
   readonly stuckBytes: number | null;
   readonly windowBytes: number;
+  /** Of congestion control. */
+  readonly phase: string;
   readonly inFlightBytes: number;
   /** Bytes written to streams that the peer has not acknowledged. */
   readonly queuedBytes: number;
@@ -118,8 +120,14 @@ export class Connection {
   #hurried = false;
 
   constructor(options: ConnectionOptions) {
-    const { protection, events, trace, random, now, congestion = (packetBytes) => new Cubic(packetBytes) } =
-      options;
+    const {
+      protection,
+      events,
+      trace,
+      random,
+      now,
+      congestion = (packetBytes) => new Bbr(packetBytes, random),
+    } = options;
     this.#protection = protection;
     this.#events = events;
     this.#trace = trace;
@@ -302,6 +310,7 @@ export class Connection {
       mtuBytes: this.#mtu.bytes,
       stuckBytes: this.#mtu.stuckBytes,
       windowBytes: congestion.windowBytes,
+      phase: congestion.phase,
       inFlightBytes,
       queuedBytes: this.#streams.unackedBytes,
       sentPackets: packets,
@@ -331,6 +340,8 @@ export class Connection {
           smoothedRttMs: rtt.smoothedMs,
           minRttMs: rtt.minMs,
           windowBytes: congestion.windowBytes,
+          pacingBytesPerMs: congestion.pacingBytesPerMs(rtt.smoothedMs),
+          phase: congestion.phase,
           inFlightBytes,
           probes,
         });

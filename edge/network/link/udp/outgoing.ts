@@ -125,10 +125,13 @@ export class Outgoing {
   /** There is data to send, and the congestion window and pacing allow it. */
   #mayFill(now: Millis): boolean {
     const { streams, datagrams, recovery, mtu, pacer } = this.#parts;
-    if (!streams.ready && !datagrams.waiting) return false;
     const { congestion, rtt } = recovery;
     if (recovery.inFlightBytes + mtu.bytes > congestion.windowBytes) return false;
-    const nextAt = pacer.nextAt(congestion, rtt.smoothedMs, mtu.bytes, now);
+    if (!streams.ready && !datagrams.waiting) {
+      recovery.ranDry();
+      return false;
+    }
+    const nextAt = pacer.nextAt(congestion.pacingBytesPerMs(rtt.smoothedMs), mtu.bytes, now);
     if (nextAt <= now) return true;
     this.pacedAt = nextAt;
     return false;
@@ -268,6 +271,7 @@ export class Outgoing {
       number,
       sentAt: now,
       bytes: bytes.byteLength,
+      departure: recovery.depart(now),
       eliciting,
       datagramOnly,
       ackLargest,

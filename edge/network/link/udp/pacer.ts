@@ -1,30 +1,32 @@
-/**
- * Pacing: spreads the congestion window over one RTT (RFC 9002 section 7.7), in bursts of 1 to 2 ms, since no
- * runtime has a finer timer.
- */
+/** Pacing: sends at the congestion controller's rate, in bursts of 1 to 2 ms, since no runtime has a finer timer. */
 import type { Millis } from "../../../../core/ids.ts";
-import type { Congestion } from "./congestion.ts";
 
-const gain = 1.25;
-const slowStartGain = 2;
 const burstMs = 2;
 const pauseMs = 1;
 const burstPacketsMin = 10;
+/**
+ * A busy event loop wakes the sender late, and it makes up for this much of the delay. Otherwise it would send
+ * below the rate, measure that as the path's, and slow down further.
+ */
+const lateMsMax = 25;
 
 export class Pacer {
   /** Bytes that may leave now; negative after a packet that was longer than the credit. */
-  #credit = Infinity;
-  #creditAt: Millis = 0;
+  #credit = 0;
+  #creditAt: Millis = -Infinity;
+  /** When the sender was told to continue; Infinity if it is not waiting. */
+  #dueAt: Millis = Infinity;
 
   /** When the next packet may leave: now, or a time after which a burst is due. */
-  nextAt(congestion: Congestion, smoothedMs: Millis, packetBytes: number, now: Millis): Millis {
-    const bytesPerMs = ((congestion.slowStart ? slowStartGain : gain) * congestion.windowBytes) /
-      Math.max(smoothedMs, 0.01);
-    const most = Math.max(bytesPerMs * burstMs, burstPacketsMin * packetBytes);
-    this.#credit = Math.min(most, this.#credit + Math.max(0, now - this.#creditAt) * bytesPerMs);
+  nextAt(bytesPerMs: number, packetBytes: number, now: Millis): Millis {
+    const lateMs = Math.min(Math.max(0, now - this.#dueAt), lateMsMax);
+    const most = Math.max(bytesPerMs * (burstMs + lateMs), burstPacketsMin * packetBytes);
+    if (now > this.#creditAt) {
+      this.#credit = Math.min(most, this.#credit + (now - this.#creditAt) * bytesPerMs);
+    }
     this.#creditAt = now;
-    if (this.#credit > 0) return now;
-    return now + Math.max(pauseMs, (1 - this.#credit) / bytesPerMs);
+    this.#dueAt = this.#credit > 0 ? Infinity : now + Math.max(pauseMs, (1 - this.#credit) / bytesPerMs);
+    return this.#credit > 0 ? now : this.#dueAt;
   }
 
   sent(bytes: number): void {

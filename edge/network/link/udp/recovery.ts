@@ -8,6 +8,7 @@ import { ackDelayMsMax } from "./acks.ts";
 import type { AckFrame } from "./frames.ts";
 import { granularityMs, Rtt } from "./rtt.ts";
 import type { Congestion } from "./congestion.ts";
+import { Delivery, type Departure } from "./delivery.ts";
 import { Reordering } from "./reordering.ts";
 import type { Piece } from "./send_stream.ts";
 
@@ -25,6 +26,8 @@ export interface SentPacket {
   readonly number: number;
   readonly sentAt: Millis;
   readonly bytes: number;
+  /** From `Recovery.depart`. */
+  readonly departure: Departure;
   /** Ack-eliciting: the packet counts as in flight until it is acknowledged. */
   readonly eliciting: boolean;
   /**
@@ -78,6 +81,7 @@ export class Recovery {
   #lastAwaitedAt: Millis = 0;
   #lossAt: Millis = Infinity;
   #acks = 0;
+  readonly #delivery: Delivery = new Delivery();
   #reordering: Reordering = new Reordering();
 
   constructor(congestion: Congestion, events: RecoveryEvents) {
@@ -108,6 +112,16 @@ export class Recovery {
     this.#next += 1;
   }
 
+  /** Call for each packet, before `sent`. */
+  depart(now: Millis): Departure {
+    return this.#delivery.depart(this.inFlightBytes, now);
+  }
+
+  /** The sender has nothing to send, although the window has room. */
+  ranDry(): void {
+    this.#delivery.ranDry(this.inFlightBytes);
+  }
+
   sent(packet: SentPacket): void {
     this.#slots.push(packet);
     this.#next += 1;
@@ -117,9 +131,7 @@ export class Recovery {
       this.#awaited += 1;
       this.#lastAwaitedAt = packet.sentAt;
     }
-    if (packet.probeBytes > 0) return;
-    this.inFlightBytes += packet.bytes;
-    this.congestion.sent(packet.number);
+    if (packet.probeBytes === 0) this.inFlightBytes += packet.bytes;
   }
 
   /** Returns null, or the peer's protocol violation. */
@@ -129,7 +141,7 @@ export class Recovery {
     }
     this.#acks += 1;
     if (this.#acks > 2 * this.#next + uselessAcksMax) return "the peer sends too many acknowledgements";
-    const inFlightBefore = this.inFlightBytes;
+    const { inFlightBytes } = this;
     let newest: SentPacket | null = null;
     let bytes = 0;
     let count = 0;
@@ -158,14 +170,16 @@ export class Recovery {
     // A packet that is not ack-eliciting is acknowledged only when the peer has other data to send. If that
     // ACK is lost, the next may come seconds later, and is not a valid RTT sample.
     const inTime = newest.eliciting || frame.delayMs <= ackDelayMsMax;
-    if (newest.number === frame.largest && count > 0 && inTime) this.#measure(newest, frame.delayMs, now);
+    const isSample = newest.number === frame.largest && count > 0 && inTime;
+    if (isSample) this.#measure(newest, frame.delayMs, now);
     if (count > 0) this.probes = 0;
+    if (bytes > 0) this.#delivery.acked(bytes, newest.sentAt, now);
     this.#detect(now);
-    if (bytes > 0 && newest.sentAt > this.congestion.recoveringSince) {
-      const limited = inFlightBefore < this.congestion.windowBytes / 2;
-      const { latestMs, smoothedMs } = this.rtt;
-      this.congestion.acked({ bytes, largest: newest.number, latestMs, smoothedMs, limited }, now);
-    }
+    if (bytes === 0) return null;
+    const flight = this.#delivery.flight(newest.departure, newest.sentAt, now);
+    const rttMinMs = this.rtt.minMs;
+    const rttMs = isSample ? Math.max(rttMinMs, now - newest.sentAt - frame.delayMs) : Infinity;
+    this.congestion.acked({ bytes, packets: count, flight, rttMs, rttMinMs, inFlightBytes }, now);
     return null;
   }
 
@@ -242,8 +256,6 @@ export class Recovery {
     this.#lossAt = Infinity;
     const { rtt } = this;
     const waitMs = Math.max(this.#reordering.trips * rtt.tripMs, granularityMs);
-    const { recoveringSince } = this.congestion;
-    let newestLost: SentPacket | null = null;
     // The first packet of a run of losses with nothing acknowledged in between.
     let run: SentPacket | null = null;
     let longestMs = 0;
@@ -261,18 +273,15 @@ export class Recovery {
       this.lostPackets += packet.probeBytes > 0 ? 0 : 1;
       this.#events.onLost(packet);
       if (packet.probeBytes > 0) continue;
-      const first: boolean = packet.sentAt > recoveringSince &&
-        (newestLost === null || newestLost.sentAt <= recoveringSince);
-      this.#reordering.lost(number, packet.sentAt, first);
-      newestLost = packet;
+      const { sentAt, departure } = packet;
+      this.#reordering.lost(number, sentAt, sentAt > this.congestion.recoveringSince);
+      this.congestion.lost({ number, sentAt, flight: this.#delivery.flight(departure, sentAt, now) }, now);
       // Sporadic heartbeat losses are not persistent congestion: nothing else was sent in between.
       if (packet.datagramOnly || packet.sentAt <= rtt.measuredSince) continue;
       run ??= packet;
       longestMs = Math.max(longestMs, packet.sentAt - run.sentAt);
     }
     this.#advance();
-    if (newestLost === null) return;
-    this.congestion.lost(newestLost.sentAt, now);
     if (longestMs > rtt.probeMs * persistentProbes) {
       this.congestion.collapse();
       rtt.minMs = rtt.latestMs;

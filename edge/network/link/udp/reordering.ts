@@ -19,12 +19,12 @@ export class Reordering {
   trips: number = tripsMin;
   readonly #lost = new Map<number, { readonly sentAt: Millis; readonly event: number }>();
   #newest = -1;
-  /** Counts loss events, each of which has reduced the window once. */
+  /** Counts loss events, each of which congestion control can undo. */
   #event = 0;
   /** Packets of the newest loss event that are still unacknowledged. */
   #real = 0;
 
-  /** `first`: this loss begins a new event, and the window shrinks for it. */
+  /** `first`: this loss begins a new event. */
   lost(number: number, sentAt: Millis, first: boolean): void {
     if (first) {
       this.#event += 1;

@@ -28,6 +28,9 @@ export type TraceEvent =
     readonly smoothedRttMs: Millis;
     readonly minRttMs: Millis;
     readonly windowBytes: number;
+    readonly pacingBytesPerMs: number;
+    /** Of congestion control. */
+    readonly phase: string;
     readonly inFlightBytes: number;
     readonly probes: number;
   }
@@ -84,6 +87,8 @@ export function qlogRecord(event: TraceEvent): string {
         min_rtt: event.minRttMs,
         congestion_window: event.windowBytes,
         bytes_in_flight: event.inFlightBytes,
+        pacing_rate: Math.round(event.pacingBytesPerMs * 8_000),
+        congestion_state: event.phase,
         pto_count: event.probes,
       });
     case "mtu_updated":

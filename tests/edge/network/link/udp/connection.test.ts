@@ -49,7 +49,7 @@ describe("streams", () => {
   });
 
   test("go no slower with priorities: control overtakes a full order lane, order overtakes bulk", () => {
-    const pair = new Pair({ seed: 7 });
+    const pair = new Pair({ seed: 7, there: { queue: 200 } });
     pair.a.send(3, 3_000_000);
     pair.a.send(2, 3_000_000);
     pair.net.run(1_000);
@@ -64,13 +64,13 @@ describe("streams", () => {
 
 describe("congestion control", () => {
   for (const seed of [1, 2, 3]) {
-    test(`gets at least 70 % of a reference flow with 1 % loss at 150 ms, seed ${seed}`, () => {
+    test(`gets five times as much as a CUBIC flow with 1 % loss at 150 ms, seed ${seed}`, () => {
       const path = { loss: 0.01, delayMs: 75, queue: 200 };
       const pair = new Pair({ seed, there: path, back: { delayMs: 75 }, mtuMax: 1_200 });
       pair.a.send(2, 100_000_000);
-      pair.net.run(60_000);
-      expect(pair.b.receivedBytes / 60 / referenceCubic(seed, path, 60_000).bytesPerSecond).toBeGreaterThan(
-        0.7,
+      pair.net.run(5_000);
+      expect(pair.b.receivedBytes / 5 / referenceCubic(seed, path, 60_000).bytesPerSecond).toBeGreaterThan(
+        5,
       );
     });
   }

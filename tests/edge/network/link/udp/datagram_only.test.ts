@@ -1,10 +1,10 @@
 /** Datagram-only packets: they arm no probe timeout, and their ACK delay is excluded from the RTT. */
 import { expect, test } from "bun:test";
-import { Cubic } from "../../../../../edge/network/link/udp/cubic.ts";
+import { Bbr } from "../../../../../edge/network/link/udp/bbr/bbr.ts";
 import { Recovery } from "../../../../../edge/network/link/udp/recovery.ts";
 
 class Story {
-  readonly congestion = new Cubic(1_200);
+  readonly congestion = new Bbr(1_200, () => 0);
   readonly recovery: Recovery = new Recovery(this.congestion, {
     onAcked: () => {},
     onLost: () => {},
@@ -17,6 +17,7 @@ class Story {
       number,
       sentAt: at,
       bytes: 1_200,
+      departure: this.recovery.depart(at),
       eliciting: true,
       datagramOnly,
       ackLargest: -1,

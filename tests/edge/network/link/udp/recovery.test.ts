@@ -1,8 +1,6 @@
-/** Loss recovery and congestion, on packets written by hand: RFC 9002, 9406 and 9438 as numbers. */
+/** Loss recovery and pacing, on packets written by hand: RFC 9002 as numbers. */
 import { describe, expect, test } from "bun:test";
-import type { Acked, Congestion } from "../../../../../edge/network/link/udp/congestion.ts";
-import { Cubic } from "../../../../../edge/network/link/udp/cubic.ts";
-import { HyStart } from "../../../../../edge/network/link/udp/hystart.ts";
+import { Bbr } from "../../../../../edge/network/link/udp/bbr/bbr.ts";
 import { Reordering } from "../../../../../edge/network/link/udp/reordering.ts";
 import { Pacer } from "../../../../../edge/network/link/udp/pacer.ts";
 import { Recovery } from "../../../../../edge/network/link/udp/recovery.ts";
@@ -10,7 +8,7 @@ import { Recovery } from "../../../../../edge/network/link/udp/recovery.ts";
 /** Recovery that logs the fate of packets as lines. */
 class Story {
   readonly lines: string[] = [];
-  readonly congestion: Cubic = new Cubic(1_200);
+  readonly congestion: Bbr = new Bbr(1_200, () => 0);
   readonly recovery: Recovery = new Recovery(this.congestion, {
     onAcked: ({ number }) => void this.lines.push(`acked ${number}`),
     onLost: ({ number }) => void this.lines.push(`lost ${number}`),
@@ -24,6 +22,7 @@ class Story {
       number,
       sentAt: at,
       bytes: 1_200,
+      departure: this.recovery.depart(at),
       eliciting,
       datagramOnly: false,
       ackLargest: -1,
@@ -126,13 +125,12 @@ describe("a packet", () => {
 
   test("that probes for size may be lost and tells nothing of congestion", () => {
     const story = new Story();
-    const before = story.congestion.windowBytes;
     story.send(0, { probeBytes: 1_452 });
     expect(story.recovery.inFlightBytes).toBe(0);
     for (let number = 1; number < 4; number += 1) story.send(1);
     story.ack(3, 3, 50);
     expect(story.told).toEqual(["acked 3", "lost 0"]);
-    expect([story.recovery.lostPackets, story.congestion.windowBytes >= before]).toEqual([0, true]);
+    expect([story.recovery.lostPackets, story.congestion.recoveringSince]).toEqual([0, -Infinity]);
   });
 });
 
@@ -165,21 +163,21 @@ describe("an acknowledgement", () => {
 });
 
 describe("a path that reorders", () => {
-  test("is learnt from packets that were given up and came: losses are judged later, and the window is as before", () => {
+  test("is learnt from packets that were given up and came: losses are judged later, and congestion control is as before", () => {
     const story = new Story();
-    for (let number = 0; number < 20; number += 1) story.send(number);
-    const before = story.congestion.windowBytes;
-    story.ack(6, 6, 50);
-    expect(story.told).toEqual(["acked 6", "lost 0", "lost 1", "lost 2", "lost 3"]);
-    expect(story.congestion.windowBytes).toBeLessThan(before);
-    story.ack(0, 2, 52);
-    expect(story.congestion.windowBytes).toBeLessThan(before);
-    story.ack(3, 3, 53);
-    expect(story.congestion.windowBytes).toBe(before);
-    // Packet 0 was overtaken by six, and came 52 ms after it was sent.
+    for (let number = 0; number < 40; number += 1) story.send(number);
+    const evens = Array.from({ length: 7 }, (_, at) => [14 - 2 * at, 14 - 2 * at]).flat();
+    expect(story.recovery.onAck({ largest: 14, delayMs: 0, ranges: [...evens, 0, 0] }, 50)).toBe(null);
+    expect(story.told.slice(8)).toEqual(["lost 1", "lost 3", "lost 5", "lost 7", "lost 9", "lost 11"]);
+    expect(story.congestion.phase).not.toBe("startup");
+    story.ack(0, 9, 52);
+    expect(story.congestion.phase).not.toBe("startup");
+    story.ack(11, 13, 53);
+    expect(story.congestion.phase).toBe("startup");
+    // Packet 1 was overtaken by 13, and came 51 ms after it was sent.
     story.told;
-    story.ack(13, 13, 54);
-    expect(story.told).toEqual(["acked 13", "lost 4", "lost 5"]);
+    story.ack(30, 30, 54);
+    expect(story.told).toEqual(["acked 30", "lost 15", "lost 16"]);
   });
 
   test("does not take an older event's packets for those of the newest", () => {
@@ -197,120 +195,16 @@ describe("a path that reorders", () => {
     story.ack(5, 5, 60);
     for (let number = 40; number < 60; number += 1) story.send(62);
     story.ack(50, 50, 120);
-    const after = story.congestion.windowBytes;
+    const { phase } = story.congestion;
+    expect(phase).not.toBe("startup");
     // Of the first event all have come, of the second not one.
     story.ack(0, 2, 121);
-    expect(story.congestion.windowBytes).toBe(after);
+    expect(story.congestion.phase).toBe(phase);
   });
 });
 
 describe("congestion control", () => {
-  const ack = (bytes: number, largest = 0, options: Partial<Acked> = {}): Acked => ({
-    bytes,
-    largest,
-    latestMs: 100,
-    smoothedMs: 100,
-    limited: false,
-    ...options,
-  });
-
-  /**
-   * Acknowledges a window every round trip of 100 ms. Returns the window's size in packets after each.
-   */
-  function rounds(cubic: Congestion, count: number, start: number): number[] {
-    const packets: number[] = [];
-    for (let round = 1; round <= count; round += 1) {
-      const window = Math.floor(cubic.windowBytes / 1_200);
-      for (let packet = 0; packet < window; packet += 1) {
-        cubic.acked(ack(1_200), start + round * 100 + (packet / window) * 100);
-      }
-      packets.push(Math.round(cubic.windowBytes / 1_200));
-    }
-    return packets;
-  }
-
-  test("begins with ten packets and doubles them each round trip", () => {
-    const cubic = new Cubic(1_200);
-    expect(cubic.windowBytes).toBe(12_000);
-    expect(rounds(cubic, 3, 0)).toEqual([20, 40, 80]);
-  });
-
-  test("does not grow for what did not fill it", () => {
-    const cubic = new Cubic(1_200);
-    for (let count = 0; count < 100; count += 1) cubic.acked(ack(1_200, 0, { limited: true }), count);
-    expect(cubic.windowBytes).toBe(12_000);
-  });
-
-  test("goes back to 70 % once for all losses of a round trip", () => {
-    const cubic = new Cubic(1_200);
-    rounds(cubic, 4, 0);
-    const before = cubic.windowBytes;
-    cubic.lost(900, 1_000);
-    cubic.lost(950, 1_010);
-    cubic.lost(1_000, 1_020);
-    expect(cubic.windowBytes).toBeCloseTo(before * 0.7);
-    cubic.lost(1_001, 1_100);
-    expect(cubic.windowBytes).toBeCloseTo(before * 0.49);
-  });
-
-  test("returns to the height of the loss along a cubic: fast, slow at the height, fast again", () => {
-    const cubic = new Cubic(1_200);
-    while (cubic.windowBytes < 1_200 * 1_000) cubic.acked(ack(12_000), 0);
-    cubic.lost(0.5, 1);
-    // K is the cube root of 300 / 0.4: about 9.1 seconds.
-    const windows = rounds(cubic, 140, 0);
-    const at = (second: number): number => windows[second * 10 - 1]!;
-    expect(at(9)).toBeGreaterThan(980);
-    expect(at(9)).toBeLessThan(1_010);
-    const steps = [at(2) - at(1), at(9) - at(8), at(14) - at(13)];
-    expect(steps[0]!).toBeGreaterThan(5 * steps[1]!);
-    expect(steps[2]!).toBeGreaterThan(5 * steps[1]!);
-  });
-
-  test("is never slower than Reno where the window is small", () => {
-    const cubic = new Cubic(1_200);
-    cubic.lost(0, 1);
-    const windows = rounds(cubic, 20, 1);
-    // 3 (1 − β) / (1 + β), about 0.53 packets each round trip; one each from the old height on.
-    expect(windows.at(-1)!).toBeGreaterThanOrEqual(7 + 10);
-  });
-
-  test("does not move along the curve while the window is not used", () => {
-    const [busy, idle] = [new Cubic(1_200), new Cubic(1_200)];
-    for (const cubic of [busy, idle]) {
-      rounds(cubic, 6, 0);
-      cubic.lost(700, 701);
-      cubic.acked(ack(1_200), 800);
-    }
-    idle.acked(ack(1_200, 0, { limited: true }), 30_800);
-    busy.acked(ack(1_200), 900);
-    idle.acked(ack(1_200), 30_900);
-    expect(idle.windowBytes).toBe(busy.windowBytes);
-  });
-
-  test("undoes its response to spurious losses", () => {
-    const cubic = new Cubic(1_200);
-    rounds(cubic, 3, 0);
-    const before = cubic.windowBytes;
-    cubic.lost(400, 401);
-    cubic.undo();
-    expect([cubic.windowBytes, cubic.slowStart]).toEqual([before, true]);
-    cubic.undo();
-    expect(cubic.windowBytes).toBe(before);
-  });
-
-  test("makes room for another after two losses in a row", () => {
-    const height = (losses: number): number => {
-      const cubic = new Cubic(1_200);
-      while (cubic.windowBytes < 1_200 * 1_000) cubic.acked(ack(12_000), 0);
-      for (let loss = 0; loss < losses; loss += 1) cubic.lost(loss * 10 + 1, loss * 10 + 1);
-      const from = cubic.windowBytes;
-      return rounds(cubic, 60, 100).at(-1)! / (from / 1_200);
-    };
-    expect(height(2)).toBeLessThan(height(1));
-  });
-
-  test("falls to two packets when the path was dead for three probe time-outs", () => {
+  test("falls to four packets when the path was dead for three probe time-outs", () => {
     const story = new Story();
     story.send(0);
     story.ack(0, 0, 50);
@@ -321,7 +215,7 @@ describe("congestion control", () => {
     story.ack(7, 7, 3_050);
     expect(story.told).toEqual(["acked 0", "acked 7", "lost 1", "lost 2", "lost 3", "lost 4"]);
     // And one more for the packet that came through.
-    expect(story.congestion.windowBytes).toBe(2_400 + 1_200);
+    expect([story.congestion.windowBytes, story.congestion.phase]).toEqual([4_800 + 1_200, "startup"]);
   });
 
   test("does not take two losses with something acknowledged in between for a dead path", () => {
@@ -337,59 +231,33 @@ describe("congestion control", () => {
   });
 });
 
-describe("slow start", () => {
-  /** Rounds of ten packets with the given round trips. Returns the growth per byte of each round. */
-  function growth(trips: readonly number[]): number[] {
-    const hystart = new HyStart();
-    let number = 0;
-    return trips.map((tripMs) => {
-      let grown = 0;
-      const first = number;
-      for (let packet = 0; packet < 10; packet += 1) hystart.sent(number++);
-      for (let packet = 0; packet < 10; packet += 1) grown += hystart.growth(100, first + packet, tripMs);
-      return hystart.done ? -1 : grown / 1_000;
-    });
-  }
-
-  test("slows down when round trips grow by an eighth, and ends five rounds later", () => {
-    expect(growth([100, 100, 100, 100])).toEqual([1, 1, 1, 1]);
-    const slower = growth([100, 100, 113, 113, 113, 113, 113, 113, 113]);
-    expect(slower.slice(0, 2)).toEqual([1, 1]);
-    expect(slower.slice(3, 7)).toEqual([0.25, 0.25, 0.25, 0.25]);
-    expect(slower.at(-1)).toBe(-1);
-  });
-
-  test("resumes at full speed when the rise was spurious", () => {
-    const rates = growth([100, 100, 113, 100, 100, 100]);
-    expect(rates[2]!).toBeGreaterThan(0.25);
-    expect(rates.slice(4)).toEqual([1, 1]);
-  });
-});
-
 describe("the pacer", () => {
-  test("lets a burst go, and then as much as the window is for its round trip", () => {
+  /** When packets of 1 200 bytes leave in one second, at one a millisecond, if each wake-up is `lateMs` late. */
+  function departures(lateMs: number): number[] {
     const pacer = new Pacer();
-    const cubic = new Cubic(1_200);
-    while (cubic.windowBytes < 120_000) {
-      cubic.acked({ bytes: 12_000, largest: 0, latestMs: 100, smoothedMs: 100, limited: false }, 0);
-    }
-    cubic.lost(0, 1);
     const sentAt: number[] = [];
     for (let now = 0; now < 1_000;) {
-      const next = pacer.nextAt(cubic, 100, 1_200, now);
+      const next = pacer.nextAt(1_200, 1_200, now);
       if (next > now) {
-        now = next;
+        now = next + lateMs;
         continue;
       }
       sentAt.push(now);
       pacer.sent(1_200);
     }
+    return sentAt;
+  }
+
+  test("lets a burst go, and then keeps to the rate", () => {
+    const sentAt = departures(0);
     expect(sentAt.filter((at) => at === 0).length).toBe(10);
-    const perSecond = sentAt.length - 10;
-    const windows = (perSecond * 1_200) / cubic.windowBytes;
-    expect(windows).toBeGreaterThan(12.3);
-    expect(windows).toBeLessThan(12.7);
+    expect(Math.abs(sentAt.length - 10 - 1_000)).toBeLessThanOrEqual(2);
     const pauses = sentAt.slice(1).map((at, index) => at - sentAt[index]!).filter((pause) => pause > 0);
-    expect(Math.min(...pauses)).toBeGreaterThanOrEqual(1);
+    expect(Math.min(...pauses)).toBeGreaterThan(0.999);
+  });
+
+  test("makes up for a busy event loop, but not for a long stall", () => {
+    expect(departures(20).length).toBeGreaterThan(980);
+    expect(departures(500).length).toBe(10 + 27);
   });
 });

@@ -1,0 +1,170 @@
+/** Congestion control on a simulated bottleneck of 10 Mbit/s and 60 ms. Headers take 5 % of its rate. */
+import { describe, expect, test } from "bun:test";
+import { LossSignal } from "../../../../../edge/network/link/udp/bbr/loss_signal.ts";
+import { Prng } from "../../../../sim/prng.ts";
+import { Bottleneck } from "../../../../wire/bottleneck.ts";
+import type { Conditions } from "../../../../wire/path.ts";
+
+const bottlenecks = {
+  "a shallow buffer": { queue: 8 },
+  "a buffer of one BDP": { queue: 50 },
+  "a deep buffer": { queue: 300 },
+  "a policer": { bytesPerMs: 125_000, queue: 1_000, policer: { bytesPerMs: 1_250, burstBytes: 25_000 } },
+} satisfies Record<string, Partial<Conditions>>;
+
+function bottleneck(conditions: Partial<Conditions>): Bottleneck {
+  return new Bottleneck(1, { delayMs: 30, ...conditions });
+}
+
+describe.each(Object.entries(bottlenecks))("at %s, a link", (_, conditions) => {
+  test("alone uses the path, with little loss and a short queue", () => {
+    const path = bottleneck(conditions);
+    const link = path.bulk();
+    path.run(2_000);
+    const { shares, dropped, queueMs } = path.run(8_000, [link]);
+    expect(shares[0]).toBeGreaterThan(0.75);
+    expect(dropped).toBeLessThan(0.02);
+    expect(queueMs).toBeLessThan(30);
+  });
+
+  test.each(["cubic", "reno", "link"] as const)("shares the path with a later %s flow", (kind) => {
+    const path = bottleneck(conditions);
+    const link = path.bulk();
+    path.run(2_000);
+    const other = kind === "link" ? path.bulk() : path.tcp(kind);
+    path.run(4_000);
+    const { shares, dropped } = path.run(12_000, [link, other]);
+    expect(Math.min(...shares)).toBeGreaterThan(0.15);
+    expect(dropped).toBeLessThan(0.05);
+  });
+});
+
+describe("a link", () => {
+  test("fills the path within ten round trips", () => {
+    const path = bottleneck({ bytesPerMs: 5_000, queue: 200 });
+    const link = path.bulk();
+    path.run(600);
+    expect(path.run(300, [link]).shares[0]).toBeGreaterThan(0.9);
+  });
+
+  test.each([0.005, 0.02])("is not slowed by a random loss of %d", (loss) => {
+    const path = bottleneck({ bytesPerMs: 2_500, queue: 100, loss });
+    const link = path.bulk();
+    path.run(1_000);
+    expect(path.run(6_000, [link]).shares[0]).toBeGreaterThan(0.8);
+  });
+
+  test("learns of random loss that begins later", () => {
+    const path = bottleneck({ bytesPerMs: 2_500, queue: 100 });
+    const link = path.bulk();
+    path.run(4_000);
+    path.change({ loss: 0.02 });
+    path.run(5_000);
+    expect(path.run(4_000, [link]).shares[0]).toBeGreaterThan(0.75);
+  });
+
+  test.each([8, 300])("follows the capacity down to a fifth and up again, with a buffer of %d", (queue) => {
+    const path = bottleneck({ bytesPerMs: 2_500, queue });
+    const link = path.bulk();
+    path.run(3_000);
+    path.change({ bytesPerMs: 500 });
+    path.run(queue === 8 ? 1_000 : 12_000);
+    const { shares, dropped, queueMs } = path.run(5_000, [link]);
+    expect(shares[0]).toBeGreaterThan(0.8);
+    expect(dropped).toBeLessThan(0.05);
+    expect(queueMs).toBeLessThan(60);
+    path.change({ bytesPerMs: 2_500 });
+    path.run(4_000);
+    expect(path.run(2_000, [link]).shares[0]).toBeGreaterThan(0.7);
+  });
+
+  test("follows a route that has become longer", () => {
+    const path = bottleneck({ queue: 100 });
+    const link = path.bulk();
+    path.run(2_000);
+    path.change({ delayMs: 250 });
+    path.run(12_000);
+    expect(path.run(4_000, [link]).shares[0]).toBeGreaterThan(0.7);
+  });
+
+  test("keeps sending while it probes the RTT", () => {
+    const path = bottleneck({ queue: 100 });
+    const two = path.link();
+    path.bulk(two);
+    path.tcp("cubic");
+    const { connection, host } = two.a;
+    let [probes, pauseMsMax, lastAt] = [0, 0, 0];
+    host.onSend = () => {
+      if (connection.stats().phase === "probe-rtt") {
+        probes += 1;
+        pauseMsMax = Math.max(pauseMsMax, path.net.now - lastAt);
+      }
+      lastAt = path.net.now;
+    };
+    path.run(15_000);
+    expect(probes).toBeGreaterThan(50);
+    expect(pauseMsMax).toBeLessThan(30);
+  });
+
+  test("never probes the RTT at the expense of callers who leave it idle", () => {
+    const path = bottleneck({ queue: 100 });
+    const two = path.link();
+    path.callers(4, 1_000, two);
+    path.tcp("cubic");
+    const phases = new Set<string>();
+    two.a.host.onSend = () => void phases.add(two.a.connection.stats().phase);
+    path.run(15_000);
+    expect([...phases]).not.toContain("probe-rtt");
+  });
+
+  test("keeps its rate through a time with little to send", () => {
+    const path = bottleneck({ queue: 100 });
+    const two = path.link();
+    const { connection, host } = two.a;
+    const sender = { received: 0 };
+    two.b.onStream = (_, { byteLength }) => void (sender.received += byteLength);
+    const write = (bytes: number, thenMs: number): number => {
+      connection.write(2, new Uint8Array(bytes));
+      path.net.turn(host);
+      return path.run(thenMs, [sender]).shares[0]!;
+    };
+    write(2_000_000, 3_000);
+    for (let count = 0; count < 200; count += 1) write(100, 100);
+    expect(write(2_000_000, 400)).toBeGreaterThan(0.75);
+  });
+});
+
+describe("the loss signal", () => {
+  /** The share of rounds of 400 packets that count as congested, once the signal has had 20 to learn. */
+  function congested(signal: LossSignal, loss: number, rounds: number): number {
+    const prng = new Prng(1);
+    let count = 0;
+    for (let round = -20, number = 0; round < rounds; round += 1) {
+      for (let packet = 0; packet < 400; packet += 1, number += 1) {
+        if (prng.chance(loss)) signal.lost(number, 400, false);
+      }
+      if (round >= 0 && signal.isCongested) count += 1;
+      signal.endRound(400 * (1 - loss));
+    }
+    return count / rounds;
+  }
+
+  test.each([0.001, 0.005, 0.02, 0.04])("takes a steady loss of %d for chance", (loss) => {
+    expect(congested(new LossSignal(), loss, 1_000)).toBeLessThan(0.003);
+  });
+
+  test("never takes a loss of a fifth for chance", () => {
+    expect(congested(new LossSignal(), 0.2, 100)).toBe(1);
+  });
+
+  test("on a clean path, takes one loss behind a queue for congestion, and three without one", () => {
+    const lossesUntilCongested = (hasQueue: boolean): number => {
+      const signal = new LossSignal();
+      congested(signal, 0, 10);
+      let losses = 0;
+      while (!signal.isCongested) signal.lost(10 * losses++, 400, hasQueue);
+      return losses;
+    };
+    expect([true, false].map(lossesUntilCongested)).toEqual([1, 3]);
+  });
+});
