@@ -8,11 +8,10 @@ import { type Entry, entryBytes } from "../../../core/entry.ts";
 import type { GroupId, Instance } from "../../../core/ids.ts";
 import { Reader, Writer } from "../../codec/bytes.ts";
 import { readEntry, writeEntry } from "../../codec/entry.ts";
-import { Histogram } from "../../histogram.ts";
 import type { Journal, Recovery } from "./journal.ts";
 import { LogIndex } from "./log_index.ts";
 import { type Location, location, offsetOf, unitOf } from "./locations.ts";
-import { type JournalStats, syncSecondsBounds } from "./stats.ts";
+import { type JournalStats, newSyncHistogram } from "./stats.ts";
 
 const slabBytes = 1 << 20;
 /** Entries of this size are kept as objects, because copying them would cost more than it saves. */
@@ -26,7 +25,7 @@ export class MemoryJournal implements Journal {
   readonly #units = new Map<number, Writer | Entry>();
   #last = -1;
   #slab = -1;
-  readonly #syncSeconds = new Histogram(syncSecondsBounds);
+  readonly #syncSeconds = newSyncHistogram();
   /** Bytes of all slabs, and the bytes left in the last one. */
   #held = 0;
   #room = 0;

@@ -3,7 +3,7 @@ import { assert } from "../../../core/assert.ts";
 import { CarillonError } from "../../../core/errors.ts";
 import type { Millis } from "../../../core/ids.ts";
 import { Writer } from "../../codec/bytes.ts";
-import { Histogram } from "../../histogram.ts";
+import type { Histogram } from "../../histogram.ts";
 import type { Clock, DiskFile } from "../../runtime.ts";
 import { Batch, type Done } from "./batch.ts";
 import { type Crc32, payloadBytesMax } from "./frame.ts";
@@ -12,7 +12,7 @@ import type { Payload } from "./payload.ts";
 import { location } from "./locations.ts";
 import type { Tail } from "./recovery.ts";
 import type { Segments } from "./segments.ts";
-import { syncSecondsBounds } from "./stats.ts";
+import { newSyncHistogram } from "./stats.ts";
 import type { Chain } from "./window.ts";
 
 /**
@@ -44,7 +44,7 @@ export interface PipelineOptions {
 }
 
 export class Pipeline {
-  readonly syncSeconds: Histogram = new Histogram(syncSecondsBounds);
+  readonly syncSeconds: Histogram = newSyncHistogram();
   records = 0;
   batches = 0;
   bytesWritten = 0;

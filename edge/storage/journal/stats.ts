@@ -1,5 +1,5 @@
 /** Journal metrics. Counters are monotonic. */
-import type { HistogramView } from "../../histogram.ts";
+import { Histogram, type HistogramView } from "../../histogram.ts";
 
 export interface JournalStats {
   /** Since the process started. */
@@ -27,20 +27,8 @@ export interface JournalStats {
   readonly syncSeconds: HistogramView & { readonly count: number };
 }
 
-export const syncSecondsBounds = [
-  0.0001,
-  0.0002,
-  0.0005,
-  0.001,
-  0.002,
-  0.005,
-  0.01,
-  0.02,
-  0.05,
-  0.1,
-  0.2,
-  0.5,
-  1,
-  2,
-  5,
-];
+const secondBounds = [0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5];
+
+export function newSyncHistogram(): Histogram {
+  return new Histogram(secondBounds);
+}
