@@ -2,10 +2,11 @@
 import type { Command } from "./command.ts";
 import { clusterCommands } from "./commands/cluster.ts";
 import { backupCommands } from "./commands/backup.ts";
-import { dataCommands } from "./commands/data.ts";
 import { deployCommands } from "./commands/deploy.ts";
 import { inspectCommands } from "./commands/inspect.ts";
 import { issuerCommands } from "./commands/issuers.ts";
+import { kvCommands } from "./commands/kv.ts";
+import { logCommands, multicastCommands } from "./commands/log.ts";
 import { nodeCommands } from "./commands/nodes.ts";
 import { queueCommands } from "./commands/queue.ts";
 import { shellCommands } from "./commands/shell.ts";
@@ -15,7 +16,9 @@ import { txnCommands } from "./commands/txn.ts";
 export const commands: readonly Command[] = [
   ...nodeCommands,
   ...deployCommands,
-  ...dataCommands,
+  ...kvCommands,
+  ...logCommands,
+  ...multicastCommands,
   ...queueCommands,
   ...txnCommands,
   ...backupCommands,

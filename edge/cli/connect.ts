@@ -122,27 +122,6 @@ export async function warnOfTimeout(call: Call, instead: string): Promise<void> 
   await call.output.note(`warning: --timeout does not end this command; use ${instead}`);
 }
 
-/** The options of a write. */
-export function writingOf(call: Call): { readonly timeoutMs?: number; readonly idempotencyKey?: string } {
-  const idempotencyKey = call.text("idempotency-key");
-  return { ...timeoutOf(call), ...(idempotencyKey === undefined ? {} : { idempotencyKey }) };
-}
-
-/** The options of a read. */
-export function readingOf(call: Call): {
-  readonly timeoutMs?: number;
-  readonly consistency?: "linearizable" | "session" | "local";
-  readonly after?: string;
-} {
-  const consistency = call.choice("consistency", ["linearizable", "session", "local"]);
-  const after = call.text("after");
-  return {
-    ...timeoutOf(call),
-    ...(consistency === undefined ? {} : { consistency }),
-    ...(after === undefined ? {} : { after }),
-  };
-}
-
 /**
  * The operand as a value, or all of standard input if it is `-`; with the content type of `--type`, if given.
  */

@@ -1,8 +1,10 @@
 /** Commands that use logs as work queues. */
+import type { ConsumerInfo } from "../../../services/api.ts";
+import { retentionText } from "../../../services/log/amounts.ts";
 import type { Command } from "../command.ts";
-import { limits } from "./data.ts";
-
-const log = { name: "LOG", help: "name of the log" };
+import { onNode } from "../data/on_node.ts";
+import { parseFrom } from "../data/operands.ts";
+import { group, limits, log } from "./data_flags.ts";
 
 export const queueCommands: readonly Command[] = [
   {
@@ -16,19 +18,24 @@ export const queueCommands: readonly Command[] = [
         many: true,
         help: "name of a consumer; an existing consumer keeps its offset",
       },
-      {
-        name: "group",
-        value: "GROUP",
-        help: "group that orders the log (default: as the key LOG if it has a /, else a nearby one)",
-      },
+      group,
       ...limits,
     ],
-    client: true,
     examples: [
       "queue create jobs --as mailer --max-records 1  # keeps little more than the unfinished jobs",
       "queue create orders --as billing --as shipping --max-age 7d",
     ],
-    run: async (call) => (await import("../data/queue.ts")).create(call),
+    ...onNode(async ({ call, carillon, operands: [name], options, output }) => {
+      const consumers = call.all("as");
+      if (consumers.length === 0) call.fail("specify the name of its consumer with --as NAME");
+      const info = await carillon.log(name).create({ ...options, consumers });
+      const { created, group, retention } = info;
+      const kept = retention === undefined
+        ? ""
+        : `, keeps ${retentionText(retention)} and all unfinished records`;
+      const verb = created ? "created" : "found";
+      await output.result(info, `${verb} ${info.name} in group ${group} for ${consumers.join(", ")}${kept}`);
+    }),
   },
   {
     words: ["queue", "work"],
@@ -80,9 +87,13 @@ export const queueCommands: readonly Command[] = [
     words: ["queue", "ls"],
     summary: "list the consumers of a log with their waiting, leased and failed records",
     operands: [log],
-    client: true,
     examples: ["queue ls jobs"],
-    run: async (call) => (await import("../data/queue.ts")).list(call),
+    ...onNode(async ({ carillon, operands: [name], options, output }) => {
+      const consumers = await carillon.log(name).consumers(options);
+      // Scripts read the columns by position, so only a terminal gets the extra one.
+      if (!output.human) await output.list(consumers, headings, row);
+      else await output.list(consumers, [...headings, "DELAYED"], (one) => [...row(one), one.delayed]);
+    }),
   },
   {
     words: ["queue", "seek"],
@@ -92,16 +103,27 @@ export const queueCommands: readonly Command[] = [
       { name: "NAME", help: "name of the consumer; it is created if it does not exist" },
       { name: "OFFSET", help: "an offset, or tail-N for the last N records; tail-0 means only new records" },
     ],
-    client: true,
     examples: ["queue seek jobs mailer tail-0", "queue seek jobs mailer 0  # redelivers all records"],
-    run: async (call) => (await import("../data/queue.ts")).seek(call),
+    ...onNode(async ({ call, carillon, operands: [log, name, place], options, output }) => {
+      const from = parseFrom(place) ?? call.fail(`OFFSET must be an offset or tail-N, not "${place}"`);
+      const sought = await carillon.log(log).consumer(name).seek(from, options);
+      await output.result(sought, `${name} resumes at record ${sought.next}`);
+    }),
   },
   {
     words: ["queue", "forget"],
     summary: "delete a consumer, so that the log no longer retains records for it",
     operands: [log, { name: "NAME", help: "name of the consumer" }],
-    client: true,
     examples: ["queue forget jobs mailer"],
-    run: async (call) => (await import("../data/queue.ts")).forget(call),
+    ...onNode(async ({ carillon, operands: [log, name], options, output }) => {
+      const forgotten = await carillon.log(log).consumer(name).forget(options);
+      await output.result(forgotten, forgotten.existed ? `forgot ${name}` : `there was no consumer ${name}`);
+    }),
   },
 ];
+
+const headings = ["CONSUMER", "WAITING", "LEASED", "DONE", "RETRIED", "FAILED", "NEEDS FROM"];
+
+function row({ name, waiting, leased, done, retried, failed, needed }: ConsumerInfo): (string | number)[] {
+  return [name, waiting, leased, done, retried, failed, needed];
+}

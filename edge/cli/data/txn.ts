@@ -7,8 +7,9 @@ import { linesOf } from "../../protocols/formats/records.ts";
 import { joined, utf8Chunks } from "../../text.ts";
 import { chunksOf, nameOf } from "../io/input.ts";
 import { type Call, exits } from "../command.ts";
-import { withNode, writingOf } from "../connect.ts";
+import { withNode } from "../connect.ts";
 import { preview } from "../io/content.ts";
+import { optionsOf } from "./options.ts";
 import { outcomeData } from "../../protocols/formats/documents.ts";
 
 export async function commit(call: Call): Promise<number> {
@@ -23,11 +24,12 @@ export async function commit(call: Call): Promise<number> {
   const fill: TxnSteps = path === undefined
     ? (txn) => typed.forEach(({ add }) => add(txn))
     : await inFile(call, path);
+  const { ttlMs: _, ...options } = optionsOf(call);
   const names = typed.flatMap(({ operation }) => operation ?? []);
   return await withNode(call, async (carillon) => {
     const txn = carillon.txn();
     fill(txn);
-    const result = await txn.commit(writingOf(call));
+    const result = await txn.commit(options);
     if (!result.ok) throw checkFailed(result);
     const { output } = call;
     const { position, results } = result;

@@ -1,11 +1,5 @@
-/** Formats values and records, which may be arbitrary bytes, for terminals and for JSON. */
-import { toBase64, utf8OrNull } from "../../../services/memory/text.ts";
-
-/** UTF-8 as `text`, other bytes as `base64`, as in the HTTP API. */
-export function payload(bytes: Uint8Array): { readonly text: string } | { readonly base64: string } {
-  const text = utf8OrNull(bytes);
-  return text === null ? { base64: toBase64(bytes) } : { text };
-}
+/** Formats values and records, which may be arbitrary bytes, for terminals. */
+import { utf8OrNull } from "../../../services/memory/text.ts";
 
 /** Formats a table cell: text unchanged, binary data as its size. */
 export function preview(bytes: Uint8Array): string {
@@ -23,4 +17,8 @@ export function size(bytes: number): string {
     unit++;
   }
   return `${unit === 0 || value >= 100 ? Math.round(value) : value.toFixed(1)} ${units[unit]}`;
+}
+
+export function timeText(ms: number): string {
+  return new Date(ms).toISOString().replace(/\.\d+/, "");
 }

@@ -22,6 +22,8 @@ const colourMark = `<${Math.random().toString(36).slice(2)}>`;
 
 export type Format = "text" | "json" | "ndjson";
 
+type Cell = string | number | null;
+
 export class Output {
   readonly format: Format;
   /** The results are text, and go to a terminal. */
@@ -85,10 +87,25 @@ export class Output {
     );
   }
 
+  /** Prints a command's result as JSON, or else as this line. */
+  result(document: unknown, text: string): Promise<void> {
+    return this.format === "text" ? this.line(text) : this.json(document);
+  }
+
+  /** Prints an array, a line of JSON for each item, or a table. */
+  async list<T>(
+    items: readonly T[],
+    headings: readonly string[],
+    rowOf: (item: T) => readonly Cell[],
+  ): Promise<void> {
+    if (this.format === "text") await this.table(headings, items.map(rowOf));
+    else for (const document of this.format === "json" ? [items] : items) await this.json(document);
+  }
+
   /** A `null` cell is printed as a dash on a terminal, and is empty otherwise. */
   async table(
     headings: readonly string[],
-    rows: readonly (readonly (string | number | null)[])[],
+    rows: readonly (readonly Cell[])[],
   ): Promise<void> {
     if (!this.human) {
       const lines = rows.map((row) => row.map((cell) => oneLine(cell ?? "")).join("\t"));

@@ -1,0 +1,227 @@
+/** Commands for logs and for messages. */
+import type { LogInfo } from "../../../services/api.ts";
+import { retentionText } from "../../../services/log/amounts.ts";
+import type { Command, Flag } from "../command.ts";
+import { onNode } from "../data/on_node.ts";
+import { groupsOf } from "../data/operands.ts";
+import { size, timeText } from "../io/content.ts";
+import type { Output } from "../io/output.ts";
+import { after, consistency, group, idempotencyKey, limits, lines, log, type, value } from "./data_flags.ts";
+
+const generation: Flag = {
+  name: "generation",
+  value: "N",
+  help:
+    "fail unless the log still has this generation (see `log info --json`), which changes if it is recreated",
+};
+const groups = { name: "GROUPS", help: "comma-separated group names" };
+
+export const logCommands: readonly Command[] = [
+  {
+    words: ["log", "create"],
+    summary: "create a log; an existing log is left unchanged unless it is empty",
+    operands: [log],
+    flags: [group, ...limits],
+    examples: [
+      "log create audit",
+      "log create orders --group fra",
+      "log create clicks --max-age 7d --max-bytes 10GB  # keeps what is within both limits",
+    ],
+    notes: [
+      "For a work queue, use `carillon queue create`: retention deletes records that no existing consumer needs.",
+    ],
+    ...onNode(async ({ carillon, operands: [name], options, output }) => {
+      const info = await carillon.log(name).create(options);
+      const kept = info.retention === undefined ? "" : `, keeps ${retentionText(info.retention)}`;
+      const verb = info.created ? "created" : "found";
+      await output.result(
+        info,
+        `${verb} ${info.name} in group ${info.group}, next offset ${info.next}${kept}`,
+      );
+    }),
+  },
+  {
+    words: ["log", "retain"],
+    summary: "set the retention of a log, replacing all previous limits",
+    operands: [log],
+    flags: [...limits, { name: "everything", help: "keep all records from now on" }],
+    examples: ["log retain clicks --max-age 30d", "log retain clicks --everything"],
+    ...onNode(async ({ call, carillon, operands: [name], options: { retention, ...options }, output }) => {
+      if ((retention === undefined) !== call.on("everything")) {
+        call.fail(
+          `specify either --everything or limits: ${limits.map(({ name }) => `--${name}`).join(", ")}`,
+        );
+      }
+      await describe(output, await carillon.log(name).retain(retention ?? null, options));
+    }),
+  },
+  {
+    words: ["log", "append"],
+    summary: "append records; without RECORD, append each line of standard input",
+    operands: [log, {
+      name: "RECORD",
+      help: "several records are appended atomically; - reads one record from standard input",
+      optional: true,
+      many: true,
+    }],
+    flags: [
+      { name: "expect", value: "OFFSET", help: "only if the first record gets this offset" },
+      {
+        name: "also",
+        value: "LOG",
+        many: true,
+        help: "atomically append the same records to this log too",
+      },
+      { name: "create", help: "create the log if it does not exist" },
+      {
+        name: "delay",
+        value: "TIME",
+        help: "deliver the records to queue workers only after this time (at most 7d)",
+      },
+      type,
+      idempotencyKey,
+    ],
+    client: true,
+    examples: [
+      "log append audit 'ada logged in'",
+      "log append audit < events.ndjson  # every line is a record",
+      "log append audit 'paid' --also billing  # to both or to neither",
+      "log append jobs 'remind ada' --delay 1h",
+    ],
+    run: async (call) => (await import("../data/log.ts")).append(call),
+  },
+  {
+    words: ["log", "read"],
+    summary: "print the records of a log",
+    operands: [log],
+    flags: [
+      {
+        name: "from",
+        value: "OFFSET",
+        help: "start at an offset, or at tail-N for the last N records (default: the oldest record)",
+      },
+      { name: "limit", short: "n", value: "N", help: "print at most N records (default: all)" },
+      { name: "bytes", value: "N", help: "stop after the page of records that reaches N bytes in total" },
+      { name: "clamp", help: "if the offset is out of range, start at the nearest record" },
+      generation,
+      consistency,
+      after,
+    ],
+    client: true,
+    examples: ["log read audit", "log read audit --from tail-10", "log read audit --from 7 --limit 1"],
+    run: async (call) => (await import("../data/log.ts")).read(call),
+  },
+  {
+    words: ["log", "import"],
+    summary: "import records from the output of `log read --ndjson`, preserving their offsets",
+    operands: [log, lines],
+    flags: [
+      { name: "append", help: "append the records at the log's tail, with new offsets" },
+      { name: "group", value: "GROUP", help: "group that orders the log, if it does not exist yet" },
+    ],
+    client: true,
+    examples: ["log import audit audit.ndjson", "log import audit more.ndjson --append"],
+    run: async (call) => (await import("../backup/import.ts")).importRecords(call),
+  },
+  {
+    words: ["log", "tail"],
+    summary: "print the last records, then follow the log until interrupted",
+    operands: [log],
+    flags: [
+      { name: "from", value: "OFFSET", help: "start at an offset, or at tail-N (default: tail-10)" },
+      generation,
+      { name: "count", short: "n", value: "N", help: "stop after N records" },
+    ],
+    client: true,
+    examples: [
+      "log tail audit",
+      "log tail audit --from 0 | jq .",
+      "log tail audit --from tail-0 --count 1  # wait for the next record",
+    ],
+    run: async (call) => (await import("../data/log.ts")).tail(call),
+  },
+  {
+    words: ["log", "trim"],
+    summary: "delete all records before an offset",
+    operands: [log, { name: "OFFSET", help: "the first record to keep" }],
+    flags: [idempotencyKey],
+    examples: ["log trim audit 1000"],
+    ...onNode(async ({ call, carillon, operands: [name, offset], options, output }) => {
+      if (!/^\d{1,15}$/.test(offset)) call.fail(`OFFSET must be a whole number, not "${offset}"`);
+      await describe(output, await carillon.log(name).trim(Number(offset), options));
+    }),
+  },
+  {
+    words: ["log", "ls"],
+    summary: "list all logs",
+    examples: ["log ls"],
+    ...onNode(async ({ carillon, options, output }) =>
+      output.list(await carillon.logs(options), headings, row)
+    ),
+  },
+  {
+    words: ["log", "info"],
+    summary: "print a log's group, first and next offset, size, retention and oldest record time",
+    operands: [log],
+    examples: ["log info audit"],
+    ...onNode(async ({ carillon, operands: [name], options, output }) =>
+      describe(output, await carillon.log(name).info(options))
+    ),
+  },
+  {
+    words: ["log", "delete"],
+    summary: "delete a log with all its records",
+    operands: [log],
+    flags: [{
+      ...idempotencyKey,
+      help: "identifies this deletion, so that repeating the command does not delete a log created since",
+    }],
+    examples: ["log delete audit"],
+    ...onNode(async ({ carillon, operands: [name], options, output }) => {
+      const deleted = await carillon.log(name).delete(options);
+      await output.result(deleted, deleted.existed ? `deleted ${name}` : `there was no log ${name}`);
+    }),
+  },
+];
+
+export const multicastCommands: readonly Command[] = [
+  {
+    words: ["multicast", "send"],
+    summary: "send a message to one or more groups; all listeners receive messages in the same order",
+    operands: [groups, value],
+    flags: [type, idempotencyKey],
+    examples: ["multicast send fra 'hello'", "multicast send fra,iad 'hello both'"],
+    ...onNode(async ({ call, carillon, value, options, output }) => {
+      const sent = await carillon.multicast(groupsOf(call), await value(), options);
+      await output.result(sent, sent.position);
+    }),
+  },
+  {
+    words: ["multicast", "listen"],
+    summary: "print the messages sent to any of these groups, in merged order, until interrupted",
+    operands: [groups],
+    flags: [
+      {
+        name: "after",
+        value: "POSITION",
+        help: "start after this position, or at the oldest message with `start` (default: only new messages)",
+      },
+      { name: "count", short: "n", value: "N", help: "stop after N messages" },
+    ],
+    client: true,
+    examples: ["multicast listen fra,iad", "multicast listen fra --after start --count 10 --ndjson"],
+    run: async (call) => (await import("../data/multicast.ts")).listen(call),
+  },
+];
+
+const headings = ["LOG", "GROUP", "FIRST", "NEXT", "SIZE", "KEEPS", "SINCE"];
+
+function row(log: LogInfo): (string | number)[] {
+  const { firstAtMs } = log;
+  const since = firstAtMs === undefined ? "-" : timeText(firstAtMs);
+  return [log.name, log.group, log.first, log.next, size(log.bytes), retentionText(log.retention), since];
+}
+
+function describe(output: Output, log: LogInfo): Promise<void> {
+  return output.format === "text" ? output.table(headings, [row(log)]) : output.json(log);
+}

@@ -1,0 +1,65 @@
+/** Turns the flags of the data commands into the library's options. A flag means the same in every command that has it. */
+import type {
+  AppendOptions,
+  LastingOptions,
+  LogReadOptions,
+  LogSettings,
+  Retention,
+  ScanOptions,
+  WriteOptions,
+} from "../../../services/api.ts";
+import { limitNames, limits } from "../../../services/log/amounts.ts";
+import { msMax } from "../../../services/queue/times.ts";
+import type { Call } from "../command.ts";
+import { timeoutOf } from "../connect.ts";
+import { parseFrom } from "./operands.ts";
+
+export type DataOptions =
+  & WriteOptions
+  & LastingOptions
+  & ScanOptions
+  & AppendOptions
+  & LogReadOptions
+  & LogSettings;
+
+/** Only those whose flags are given. */
+export function optionsOf(call: Call): DataOptions {
+  const [version, from] = [call.text("if-version"), call.text("from")];
+  const options: { [Name in keyof DataOptions]: DataOptions[Name] | undefined } = {
+    ...timeoutOf(call),
+    idempotencyKey: call.text("idempotency-key"),
+    consistency: call.choice("consistency", ["linearizable", "session", "local"]),
+    after: call.text("after"),
+    at: call.text("at"),
+    ifVersion: version === "none" ? null : version,
+    ttlMs: call.duration("ttl"),
+    prefix: call.text("prefix"),
+    start: call.text("start"),
+    end: call.text("end"),
+    limit: call.number("limit", { min: 1 }),
+    reverse: call.on("reverse") || undefined,
+    keysOnly: call.on("keys-only") || undefined,
+    group: call.text("group"),
+    retention: retentionOf(call),
+    generation: call.number("generation"),
+    expect: call.number("expect"),
+    delayMs: call.duration("delay", { maxMs: msMax }),
+    from: from === undefined
+      ? from
+      : parseFrom(from) ?? call.fail(`--from must be an offset or tail-N, not "${from}"`),
+    clamp: call.on("clamp") || undefined,
+  };
+  return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
+}
+
+/** Returns undefined if no limit is given. */
+function retentionOf(call: Call): Retention | undefined {
+  const given = limitNames.flatMap((name) => {
+    const text = call.text(name);
+    if (text === undefined) return [];
+    const amount = limits[name].read(text);
+    if (typeof amount !== "number") call.fail(`--${name} is "${text}", but ${amount.trouble}`);
+    return [[limits[name].field, amount]];
+  });
+  return given.length === 0 ? undefined : Object.fromEntries(given);
+}
