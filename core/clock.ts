@@ -77,6 +77,8 @@ export class GroupClock {
   readonly #clock: HybridClock;
   readonly #lead: Micros;
   #floor: Stamp = 0;
+  /** The earliest timestamp that a multi-group batch waits for at this coordinator. No reported value passes it. */
+  scheduled: Stamp = Infinity;
 
   constructor(clock: HybridClock, lead: Micros) {
     this.#clock = clock;
@@ -86,11 +88,10 @@ export class GroupClock {
   /**
    * Reports a clock value. This is a promise: an acceptor's later phase 1 responses carry at least
    * this value, and a coordinator's later timestamps are above it. It never exceeds the durable
-   * ceiling, so a restart cannot break the promise. `below`: a timestamp that has yet to be
-   * assigned.
+   * ceiling, so a restart cannot break the promise.
    */
-  state(below: Stamp = Infinity): Stamp {
-    this.#floor = Math.max(this.#floor, Math.min(this.#clock.next(1) + this.#lead, below - 1));
+  state(): Stamp {
+    this.#floor = Math.max(this.#floor, Math.min(this.#clock.next(1) + this.#lead, this.scheduled - 1));
     return Math.min(this.#floor, this.#clock.ceiling);
   }
 
@@ -107,11 +108,24 @@ export class GroupClock {
     return Math.max(this.#clock.ahead + this.#lead, this.#floor + 1);
   }
 
-  /** Like `stamp`, but starts at `at` if that is still above the floor. */
+  /** The lowest timestamp that can still be assigned. It may be in the past. */
+  get free(): Stamp {
+    return this.#floor + 1;
+  }
+
+  /**
+   * Like `stamp`, but starts at `at`, or else at the next free timestamp. Moving on to the present would make the group miss
+   * other batches.
+   */
   stampAt(at: Stamp, count: number): Stamp {
-    if (at <= this.#floor) return this.stamp(count);
-    this.see(at + count - 1);
-    return at;
+    const first = Math.max(at, this.free);
+    this.see(first + count - 1);
+    return first;
+  }
+
+  /** Ensures that `stamp` returns later timestamps than this one. A proposed timestamp can still be earlier. */
+  follow(stamp: Stamp): void {
+    this.#clock.see(stamp - this.#lead);
   }
 
   /** Ensures that all later timestamps are above this one. */

@@ -6,7 +6,7 @@
 import type { Entry } from "./entry.ts";
 import type { ErrorCode } from "./errors.ts";
 import type { Repetition, SnapshotMetadata, SparseIndexEntry } from "./snapshot_metadata.ts";
-import type { Ballot, GroupId, Instance, Lsn, Micros, Millis, NodeId, Stamp } from "./ids.ts";
+import type { Ballot, GroupId, Instance, Lsn, Micros, Millis, NodeId, Origin, Stamp } from "./ids.ts";
 import type { Message } from "./message.ts";
 import type { Attempt } from "./multi_group.ts";
 import type { Position } from "./position.ts";
@@ -26,10 +26,12 @@ export type Input =
     readonly group: GroupId;
     readonly payload: Uint8Array;
     readonly dueAt?: Millis;
+    /** A coordinator may keep the command for its next entry, if that is due within a tick. */
+    readonly canWait?: boolean;
   }
   /**
-   * Proposes one attempt of multi-group commands (merge `ts`). It is refused in all groups or in none. Unless it is
-   * delegated, each group that misses its timestamp is reported in `misses`.
+   * Proposes one attempt of multi-group commands (merge `ts`). It is refused in all groups or in none. Each
+   * group that misses its timestamp is reported in `misses`.
    */
   | { readonly kind: "attempt"; readonly ticket: number; readonly attempt: Attempt }
   /** Another node has reported this value of its clock, outside a heartbeat. */
@@ -322,6 +324,8 @@ export interface Miss {
   readonly at: Stamp;
   readonly count: number;
   readonly late: Micros;
+  /** Only for a batch that this node has proposed as a delegate. */
+  readonly delegated?: { readonly by: Origin; readonly groups: readonly GroupId[] };
 }
 
 export interface Confirmation {

@@ -18,7 +18,10 @@
  * member of all the groups.
  */
 import { type Batch, eachCommand, type Entry, packCommands } from "./entry.ts";
-import type { GroupId, Origin, Stamp } from "./ids.ts";
+import type { GroupId, Micros, Origin, Stamp } from "./ids.ts";
+
+/** Time is divided into **ticks** of this length. Under load, the batches of one tick share their packets and syncs. */
+export const tickMicros: Micros = 5_000;
 
 export interface MultiGroupHeader {
   readonly at: Stamp;

@@ -495,12 +495,12 @@ export class CoreNode {
     this.#heartbeats.onHeartbeat(from, message);
   }
 
-  #propose({ ticket, group: id, payload, dueAt = Infinity }: Input & { kind: "propose" }): void {
+  #propose({ ticket, group: id, payload, dueAt = Infinity, canWait }: Input & { kind: "propose" }): void {
     const { out, now } = this.#context;
     const group = this.#groups.get(id);
     if (now > dueAt) out.refuse({ ticket, ...tooLate });
     else if (this.#context.isSparse && this.#isOutside(id)) this.#outside.propose(id, ticket, payload);
-    else if (group) group.proposer.propose(ticket, payload);
+    else if (group) group.proposer.propose(ticket, payload, canWait);
     else out.refuse({ ticket, code: "internal", reason: `this node is not a member of group ${id}` });
   }
 

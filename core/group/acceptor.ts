@@ -135,7 +135,7 @@ export class Acceptor {
     const entry = shape.resolve(message.entry);
     if (message.ring) shape.passOn(message, entry);
     frontier.coordinatorStates(message.ballot, message.entry.instance, message.clock);
-    context.activeUntil = context.now + context.limits.activeMs;
+    this.#group.onEntry(message.entry);
     if (!this.continues(message.ballot, message.base, message.start)) return;
     if (entry) this.accept(message.ballot, message.base, message.start, entry);
     // The payload never reached this node, so fetch the entry.

@@ -6,20 +6,13 @@ import { assert } from "../assert.ts";
 import { type Batch, batchOverheadBytes, type Entry, entryBytes, type EntryKind } from "../entry.ts";
 import { packEpoch } from "../epoch.ts";
 import type { Ballot, Instance, Micros, Millis, NodeId, Origin, Stamp } from "../ids.ts";
-import { type MultiGroupHeader, readMultiGroup } from "../multi_group.ts";
+import { tickMicros } from "../multi_group.ts";
 import { isOpen, metaId } from "../topology.ts";
 import type { Group } from "./group.ts";
+import { Schedule } from "./schedule.ts";
 
-interface Scheduled extends MultiGroupHeader {
-  readonly batch: Batch;
-}
-
-const nearMicros: Micros = 500;
-/**
- * A multi-group batch that is further ahead than this would wait too long, so the clock is advanced
- * instead.
- */
-const farMicros: Micros = 1_000_000;
+/** Timers are less precise than clocks, so an idle group does not wait for a timestamp that is this near. */
+export const nearMicros: Micros = 500;
 
 export class Coordinator {
   readonly #group: Group;
@@ -30,11 +23,7 @@ export class Coordinator {
   #start: Instance = 0;
   #queue: Batch[] = [];
   #queueBytes = 0;
-  /**
-   * Multi-group batches that wait for their proposed timestamp, earliest first (see
-   * core/multi_group.ts).
-   */
-  #scheduled: Scheduled[] = [];
+  readonly #schedule: Schedule;
   #scheduledAt: Millis = Infinity;
   /** Batches that are queued or logged here, but not decided yet. */
   readonly #taken = new Map<Origin, Set<number>>();
@@ -50,6 +39,18 @@ export class Coordinator {
 
   constructor(group: Group) {
     this.#group = group;
+    this.#schedule = new Schedule(group.clock);
+  }
+
+  /** Whether the next entry is not due yet, but will be within a tick. */
+  get proposesSoon(): boolean {
+    if (this.#queue.length > 0 || this.#group.isFull || this.#group.log.isClosed) return false;
+    const wait = this.#waitMicros;
+    return wait > 0 && wait <= tickMicros;
+  }
+
+  get #waitMicros(): Micros {
+    return this.#schedule.waitMicros - (this.#flightBatches === 0 ? nearMicros : 0);
   }
 
   get wakeAt(): Millis {
@@ -70,7 +71,7 @@ export class Coordinator {
     this.#taken.clear();
     this.#queue = [];
     this.#queueBytes = 0;
-    this.#scheduled = [];
+    this.#schedule.clear();
     this.#flightEntries = 0;
     this.#flightBatches = 0;
     this.#flightBytes = 0;
@@ -98,7 +99,7 @@ export class Coordinator {
     this.ballot = 0;
     this.#queue = [];
     this.#queueBytes = 0;
-    this.#scheduled = [];
+    this.#schedule.clear();
     this.#scheduledAt = Infinity;
     this.#taken.clear();
     this.#skipAt = Infinity;
@@ -116,8 +117,7 @@ export class Coordinator {
       if (this.#queueBytes > 4 * context.limits.pendingBytes) return;
       this.#take(batch);
       if (batch.isMultiGroup) {
-        this.#scheduled.push({ batch, ...readMultiGroup(batch.bytes)! });
-        this.#scheduled.sort((a, b) => a.at - b.at);
+        this.#schedule.add(batch);
         continue;
       }
       this.#queue.push(batch);
@@ -152,12 +152,23 @@ export class Coordinator {
   flush(): void {
     this.#gathersUntil = Infinity;
     this.#scheduledAt = Infinity;
+    const { log, isFull, context: { now, limits } } = this.#group;
+    if (this.ballot === 0) return;
+    if (!isFull) this.#changeEpoch();
+    this.#schedule.holdClock(!isFull && !log.isClosed);
+    if (isFull || log.isClosed) return;
+    while (this.#waitMicros <= 0 && this.#flightEntries < limits.windowEntries) {
+      this.#proposeScheduled(0, this.#schedule.nextUpTo);
+    }
+    this.#proposeQueued();
+    // A full window opens with a decision, not with time.
+    if (this.#flightEntries < limits.windowEntries) {
+      this.#scheduledAt = now + Math.max(this.#schedule.waitMicros, 0) / 1_000;
+    }
+  }
+
+  #proposeQueued(): void {
     const { limits } = this.#group.context;
-    if (this.ballot === 0 || this.#group.isFull) return;
-    this.#changeEpoch();
-    if (this.#group.log.isClosed) return;
-    this.#proposeScheduled(0);
-    if (this.#queue.length === 0) return;
     let taken = 0;
     let turnBytes = 0;
     while (taken < this.#queue.length) {
@@ -206,22 +217,13 @@ export class Coordinator {
     return true;
   }
 
-  /**
-   * Proposes multi-group batches whose timestamp is due or falls among the next `count`. Until
-   * then, single-group commands go first. Timers are less precise than clocks, so an idle group
-   * does not wait for a timestamp that is near.
-   */
-  #proposeScheduled(count: number): void {
-    const { clock, context: { now, limits, topology } } = this.#group;
-    while (this.#scheduled.length > 0 && this.#flightEntries < limits.windowEntries) {
-      const { batch, at, parts } = this.#scheduled[0]!;
-      const ahead = at - clock.ahead - count;
-      const isIdle = this.#flightBatches === 0 && this.#queue.length === 0;
-      if (ahead > (isIdle ? nearMicros : 0) && ahead < farMicros) {
-        this.#scheduledAt = now + ahead / 1_000;
-        return;
-      }
-      this.#scheduled.shift();
+  /** Proposes the multi-group batches whose timestamps are up to `upTo`, have come, or fall among the next `count`. */
+  #proposeScheduled(count: number, upTo: Stamp = 0): void {
+    const { clock, context: { limits, topology } } = this.#group;
+    while (this.#flightEntries < limits.windowEntries) {
+      const next = this.#schedule.take(Math.max(upTo, clock.ahead + count));
+      if (next === null) return;
+      const { batch, at, parts } = next;
       // A group that is being removed might never report its outcome, so miss the timestamp
       // deliberately.
       if (!parts.every(({ group }) => isOpen(topology, group))) clock.see(at);
@@ -255,15 +257,14 @@ export class Coordinator {
   /** `at`: the proposed timestamp of multi-group commands. */
   #propose(kind: EntryKind, batches: readonly Batch[], count: number, slots: number, at: Stamp = 0): void {
     const { log, clock, acceptor, context, election } = this.#group;
-    // Keep heartbeats fast while other nodes' commands wait, or a dead coordinator is noticed too late.
     if (kind === "batch") {
-      context.activeUntil = context.now + context.limits.activeMs;
+      this.#group.onEntry({ batches });
       this.#newestAt = context.now;
     }
     const entry: Entry = {
       instance: log.last + 1,
       ballot: this.ballot,
-      stamp: clock.stampAt(at, count),
+      stamp: at === 0 ? clock.stamp(count) : clock.stampAt(at, count),
       count,
       slotBase: log.slots,
       slots,
@@ -287,8 +288,7 @@ export class Coordinator {
       ring: spec.shape === "ring",
       entry,
       decided: log.decided,
-      // Several multi-group batches may be due together, and each must still get its timestamp.
-      clock: entry.instance < log.last ? 0 : clock.state(this.#scheduled[0]?.at),
+      clock: entry.instance < log.last ? 0 : clock.state(),
     }, full);
   }
 

@@ -91,6 +91,9 @@ export class Group {
   readonly restart: Restart;
   readonly #beats = new Map<NodeId, Beat>();
   #slotsSeen = 0;
+  /** When the last multi-group entry arrived, and whether it came alone and no entry has followed it. */
+  #partAt: Millis = -Infinity;
+  #isPartAlone = false;
 
   constructor(spec: GroupSpec, context: Context, node: GroupNode, isDurable: boolean) {
     this.epochs = new Epochs(this, spec);
@@ -148,6 +151,20 @@ export class Group {
 
   send(batches: readonly Batch[]): void {
     this.shape.propose(batches);
+  }
+
+  /**
+   * An entry was proposed here, or has arrived. Heartbeats become frequent, or a dead coordinator would be noticed too late.
+   * A lone multi-group batch is exempt, and so is the next entry, which usually holds its decision: the heartbeats of all its
+   * groups would cost more than the command itself.
+   */
+  onEntry({ batches: [first] }: { readonly batches: readonly { readonly isMultiGroup?: true }[] }): void {
+    const { context, context: { now, limits: { activeMs } } } = this;
+    const isPart = first?.isMultiGroup === true;
+    const isExempt = isPart ? now >= this.#partAt + activeMs : this.#isPartAlone;
+    this.#isPartAlone = isPart && isExempt;
+    if (isPart) this.#partAt = now;
+    context.activeUntil = Math.max(context.activeUntil, isExempt ? now : now + activeMs);
   }
 
   /**
@@ -218,7 +235,7 @@ export class Group {
   }
 
   #onPropose(from: NodeId, message: Message & { kind: "propose" }): void {
-    if (message.after !== undefined) this.clock.see(message.after);
+    if (message.after !== undefined) this.clock.follow(message.after);
     if (this.spec.shape === "ring") this.shape.onPropose(message);
     if (this.coordinator.ballot !== 0) this.coordinator.enqueue(message.batches);
     else if (
@@ -413,7 +430,7 @@ export class Group {
   flush(): void {
     this.rejoining.review();
     this.election.flush();
-    this.proposer.flush();
+    this.proposer.flush(this.coordinator.proposesSoon);
     this.coordinator.flush();
     this.acceptor.flush();
     this.shape.flush();

@@ -12,6 +12,7 @@ import {
   packMultiGroup,
   readMultiGroup,
 } from "../multi_group.ts";
+import { nearMicros } from "./coordinator.ts";
 import type { Group } from "./group.ts";
 
 /** What a proposer needs to choose a timestamp for a group. */
@@ -25,8 +26,10 @@ export interface Timing {
 const slackMicros = 200;
 
 export function earliestIn({ context: { clock, peers, self }, spec }: Group, coordinator: NodeId): Stamp {
-  const travel = coordinator === self ? 0 : peers.rttMs(coordinator) * 500 + slackMicros;
-  return clock.ahead + spec.leadMicros + Math.ceil(travel);
+  const travel = coordinator === self ? 0 : peers.rttMs(coordinator) * 500;
+  // The coordinator may propose another batch early. Allowing for that costs little on a long way.
+  const slack = coordinator === self ? 0 : slackMicros + Math.min(travel / 10, nearMicros);
+  return clock.ahead + spec.leadMicros + Math.ceil(travel + slack);
 }
 
 /** Proposes a batch in each of `groups`, which are those of the attempt's payloads, or returns why it proposes none. */
@@ -39,12 +42,11 @@ export function proposeParts(groups: readonly Group[], attempt: Attempt): Omit<R
     if (refusal !== null) return refusal;
   }
   const sequences = new Map(groups.map(({ id, proposer }) => [id, proposer.reserve()]));
-  for (const { id, proposer, context } of groups) {
+  for (const { id, proposer } of groups) {
     const [sequence, commands] = [sequences.get(id)!, payloads.get(id)!];
     // A delegate does not know the sequence numbers in the other groups, so it repeats its own.
     const parts = attempt.groups.map((group) => ({ group, sequence: sequences.get(group) ?? sequence }));
     proposer.join(sequence, commands.length, packMultiGroup({ ...attempt, parts }, commands));
-    context.activeUntil = Math.max(context.activeUntil, context.now + context.limits.activeMs);
   }
   return null;
 }
@@ -53,7 +55,8 @@ export function proposeParts(groups: readonly Group[], attempt: Attempt): Omit<R
 export function reportMiss({ id, context: { self, incarnation, out } }: Group, entry: Entry): void {
   const batch = multiGroupBatch(entry)!;
   if (batch.origin !== origin(self, incarnation)) return;
-  const { at, delegatedBy } = readMultiGroup(batch.bytes)!;
-  if (entry.stamp === at || delegatedBy !== undefined) return;
-  out.miss({ group: id, at, count: batch.count, late: entry.stamp - at });
+  const { at, parts, delegatedBy: by } = readMultiGroup(batch.bytes)!;
+  if (entry.stamp === at) return;
+  const delegated = by !== undefined && { delegated: { by, groups: parts.map(({ group }) => group) } };
+  out.miss({ group: id, at, count: batch.count, late: entry.stamp - at, ...delegated });
 }

@@ -37,6 +37,8 @@ export class Proposer {
   readonly #origin: Origin;
   #open: Uint8Array[] = [];
   #openBytes = 0;
+  /** None of the open commands needs an entry of its own. */
+  #canWait = true;
   /** Undecided batches, in order of sequence. */
   readonly #pending = new Map<number, Pending>();
   #pendingBytes = 0;
@@ -65,13 +67,14 @@ export class Proposer {
     return this.#resendAt;
   }
 
-  propose(ticket: number, payload: Uint8Array): void {
+  propose(ticket: number, payload: Uint8Array, canWait = false): void {
     const { context, context: { limits } } = this.#group;
     const refusal = this.refusal(payload.byteLength);
     if (refusal !== null) return context.out.refuse({ ticket, ...refusal });
     this.#open.push(payload);
+    this.#canWait &&= canWait;
     this.#openBytes += payload.byteLength + 4;
-    context.activeUntil = context.now + limits.activeMs;
+    if (!canWait) context.activeUntil = context.now + limits.activeMs;
     if (this.#openBytes >= limits.batchBytes || this.#open.length >= limits.batchCommands) this.#close();
   }
 
@@ -113,6 +116,7 @@ export class Proposer {
     const bytes = packCommands(this.#open);
     this.#open = [];
     this.#openBytes = 0;
+    this.#canWait = true;
     this.#add({ origin: this.#origin, sequence: this.reserve(), count, bytes });
   }
 
@@ -138,8 +142,9 @@ export class Proposer {
     this.#resendAt = Math.min(this.#resendAt, now + waitMs);
   }
 
-  flush(): void {
-    if (this.#open.length > 0) this.#close();
+  /** `isEntrySoon`: this node coordinates, and will propose another entry within a tick. */
+  flush(isEntrySoon = false): void {
+    if (this.#open.length > 0 && !(isEntrySoon && this.#canWait)) this.#close();
     if (this.#fresh.length === 0) return;
     const batches = this.#fresh;
     this.#fresh = [];

@@ -23,7 +23,7 @@ export class Receipts {
       }
     }
     if (coordinator.ballot === 0) return;
-    clock.see(after);
+    clock.follow(after);
     coordinator.enqueue(batches);
   }
 

@@ -54,7 +54,7 @@ export class Shape {
     const { coordinator, lease, id, spec, clock } = this.#group;
     const after = this.#after();
     if (coordinator.ballot !== 0) {
-      if (after !== undefined) clock.see(after);
+      if (after !== undefined) clock.follow(after);
       return coordinator.enqueue(batches);
     }
     const message = { kind: "propose", group: id, batches } as const;

@@ -86,6 +86,7 @@ export class HostOrderer implements Orderer {
   readonly #send: (envelope: Envelope) => void;
   readonly #log: OrdererOptions["log"];
   readonly #noteListeners: ((from: NodeId, bytes: Uint8Array) => void)[] = [];
+  readonly #missListeners: ((miss: Miss) => void)[] = [];
   #host: Host | null = null;
   /** Proposals that have not been stepped yet, in order of ticket. */
   #proposals: Proposal[] = [];
@@ -126,10 +127,11 @@ export class HostOrderer implements Orderer {
     payload: Uint8Array,
     refused: (error: CarillonError) => void,
     withinMs = Infinity,
+    canWait = false,
   ): void {
     const ticket = this.#admit(group, payload, refused);
     if (ticket === null) return;
-    this.#host!.submit({ kind: "propose", group, payload, ticket, dueAt: this.#now() + withinMs });
+    this.#host!.submit({ kind: "propose", group, payload, ticket, dueAt: this.#now() + withinMs, canWait });
   }
 
   readonly multiGroup: MultiGroupOrderer = {
@@ -145,7 +147,7 @@ export class HostOrderer implements Orderer {
       );
       if (ticket !== null) this.#host!.submit({ kind: "attempt", ticket, attempt });
     },
-    onMiss: (listener) => void (this.onMiss = listener),
+    onMiss: (listener) => void this.#missListeners.push(listener),
     beforeTick: (callback) => this.#host?.beforeTick(callback),
     timing: (group) => this.#host?.timing(group) ?? null,
     clock: () => this.#host?.clock() ?? { mono: this.#now(), stamp: 0 },
@@ -345,7 +347,9 @@ export class HostOrderer implements Orderer {
 
   // ── What the host calls ──────────────────────────────────────────────────────────────────────────────────
 
-  onMiss: (miss: Miss) => void = () => {};
+  onMiss(miss: Miss): void {
+    for (const listener of this.#missListeners) listener(miss);
+  }
 
   onDelivery(delivery: Delivery): void {
     this.#subscriptions.get(delivery.subscription)?.onDelivery(delivery);

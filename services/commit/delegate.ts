@@ -3,6 +3,7 @@
  * there will be none. The entry node repeats a command after `missed`, so that must be certain.
  */
 import { assert } from "../../core/assert.ts";
+import type { Miss } from "../../core/effects.ts";
 import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Origin, Stamp } from "../../core/ids.ts";
 import { comparePositions } from "../../core/position.ts";
@@ -41,6 +42,7 @@ export class Delegate {
   constructor(options: DelegateOptions) {
     this.#options = options;
     this.#results = new Results(options.after);
+    options.orderer.multiGroup.onMiss((miss) => this.#onMiss(miss));
   }
 
   close(): void {
@@ -67,7 +69,11 @@ export class Delegate {
     const { group } = request;
     if (request.kind === "query") return this.#onQuery(from, request);
     const state = this.stateOf(group);
-    this.#options.courier.send(from, { kind: "state", group, sentMs: request.sentMs, ...state });
+    // The entry node's estimate is good while its parts arrive in time, and its probes keep it fresh.
+    const isInTime = request.kind === "part" && request.at >= (state.timing?.earliest ?? Infinity);
+    if (!isInTime) {
+      this.#options.courier.send(from, { kind: "state", group, sentMs: request.sentMs, ...state });
+    }
     if (request.kind === "part") this.#onPart(from, request, state);
   }
 
@@ -99,7 +105,6 @@ export class Delegate {
       return error === null ? payload : placeholder;
     });
     if (payloads.every((payload) => payload === placeholder)) return;
-    this.#awaitPosition(results);
     const attempt = {
       groups,
       at,
@@ -112,6 +117,20 @@ export class Delegate {
       const isOwn = error.code === "closed" || error.code === "joining";
       for (const result of results) this.#sendMissed(result, isOwn ? undefined : error);
     });
+  }
+
+  /** The group has logged a part of this node with a later timestamp. */
+  #onMiss({ group, at, count, late, delegated }: Miss): void {
+    if (delegated === undefined) return;
+    const results: Result[] = [];
+    for (let stamp = at; stamp < at + count; stamp++) {
+      const position = positionOf(stamp, delegated.groups);
+      const result = this.#results.find(group, { position, origin: delegated.by });
+      if (result === undefined) continue;
+      result.late = Math.max(result.late, late);
+      results.push(result);
+    }
+    if (results.length > 0) this.#awaitPosition(results);
   }
 
   #onQuery(from: Origin, query: Request & { readonly kind: "query" }): void {
@@ -135,7 +154,10 @@ export class Delegate {
     return result;
   }
 
-  /** Reports the commands that the replica passes without receiving them. `results` are in the order of positions. */
+  /**
+   * Reports the commands that the replica passes without receiving them. `results` are in the order of positions. The wait
+   * makes the group's heartbeats frequent, so it is only for parts that are missed or overdue.
+   */
   #awaitPosition(results: readonly Result[]): void {
     const last = results.at(-1)!;
     const { replica, command: { position, service } } = last;

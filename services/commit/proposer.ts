@@ -5,12 +5,15 @@
  * An attempt is *direct* if this node can propose in all groups: its own replicas then report commit votes and misses.
  * Otherwise it is delegated. A part is never resent to a delegate. If its response is overdue, the group's replicas are
  * queried in turn.
+ *
+ * An idle route sends at once. A busy one sends once per tick, so that its commands share packets, entries and syncs.
  */
 import { assert } from "../../core/assert.ts";
 import type { Miss } from "../../core/effects.ts";
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Micros, Millis, Origin, Stamp } from "../../core/ids.ts";
 import { defaultLimits } from "../../core/limits.ts";
+import { tickMicros } from "../../core/multi_group.ts";
 import { groupName, isOpen } from "../../core/topology.ts";
 import type { Requests } from "../replica/requests.ts";
 import { freesSpace } from "../summary.ts";
@@ -18,6 +21,7 @@ import type { Tally } from "./tally.ts";
 import { type Contact, Contacts, type ContactsOptions, earliestAt, probeMs } from "./contacts.ts";
 import { anyIncarnation } from "./courier.ts";
 import { errorOf, positionOf, type Response } from "./notes.ts";
+import { lanesOf, Timestamps } from "./timestamps.ts";
 
 export interface ProposerOptions extends ContactsOptions {
   readonly requests: Pick<Requests, "fail">;
@@ -67,15 +71,22 @@ interface Route {
   readonly inFlight: Set<Batch>;
   /** The limit on batches in flight. Misses halve it, because retries would sustain an overload. */
   allowed: number;
+  /** When the tick of its last batch ends. */
+  nextTickMs: Millis;
+  /** The last timestamp that it has proposed. */
+  newest: Stamp;
   /** The commands whose request has not ended, and their size. They have the limits of one group's commands. */
   commands: number;
   bytes: number;
 }
 
 const { pendingCommands, pendingBytes } = defaultLimits;
-const tickMs: Millis = 50;
-const inFlightMax = 32;
-const batchCommands = 256;
+const tickMs: Millis = tickMicros / 1_000;
+const reviewMs: Millis = 50;
+/** With this many batches in flight, a route is busy. */
+const busyBatches = 2;
+/** Enough for a batch in every tick of `flightMs`. */
+const inFlightMax = 256;
 const batchBytes = 256 << 10;
 /** An older batch waits for other commands or for a lost group, and no longer counts as in flight. */
 const flightMs: Millis = 1_000;
@@ -93,10 +104,10 @@ export class Proposer {
   readonly #routes = new Map<string, Route>();
   /** Commands in flight, by the timestamp of their attempt. */
   readonly #sent = new Map<Stamp, Command>();
-  /** The last proposed timestamp. It identifies an attempt in all groups, so none is used twice. */
-  #newest: Stamp = 0;
+  readonly #timestamps = new Timestamps();
   #isFlushDue = false;
   #cancelTick: (() => void) | null = null;
+  #cancelReview: (() => void) | null = null;
   #isClosed = false;
 
   constructor(options: ProposerOptions) {
@@ -108,6 +119,7 @@ export class Proposer {
   close(): void {
     this.#isClosed = true;
     this.#cancelTick?.();
+    this.#cancelReview?.();
     this.#contacts.close();
   }
 
@@ -131,11 +143,13 @@ export class Proposer {
         queued: new Set(),
         inFlight: new Set(),
         allowed: inFlightMax,
+        nextTickMs: -Infinity,
+        newest: 0,
         commands: 0,
         bytes: 0,
       };
     this.#routes.set(name, route);
-    this.#flushSoon();
+    this.#flushFor(route);
     const bytes = Math.max(...[...parts.values()].map(({ byteLength }) => byteLength));
     if (route.commands >= pendingCommands || route.bytes + bytes > pendingBytes) {
       const message = `Cannot ${what()}: ${route.commands} commands for its groups are waiting to be ordered`;
@@ -189,7 +203,8 @@ export class Proposer {
     });
   }
 
-  #onDirectMiss({ group, at, count, late }: Miss): void {
+  #onDirectMiss({ group, at, count, late, delegated }: Miss): void {
+    if (delegated !== undefined) return;
     for (let stamp = at; stamp < at + count; stamp++) {
       const command = this.#sent.get(stamp);
       if (command !== undefined) this.#retry(command, group, late);
@@ -245,10 +260,14 @@ export class Proposer {
     assert(this.#sent.delete(stamp) && batch.left > 0, "Cannot end an attempt twice");
     if (--batch.left > 0) return;
     route.inFlight.delete(batch);
-    if (route.queued.size > 0) this.#flushSoon();
+    if (route.queued.size > 0) this.#flushFor(route);
     if (batch.isMissed || open.size > 0 || this.#isClosed) return;
     route.allowed = Math.min(route.allowed + 1, inFlightMax);
     for (const group of route.groups) this.#contacts.onKept(group, batch.isDirect);
+  }
+
+  #flushFor({ inFlight }: Route): void {
+    if (inFlight.size < busyBatches || this.#cancelTick === null) this.#flushSoon();
   }
 
   #flushSoon(): void {
@@ -260,12 +279,18 @@ export class Proposer {
   #flush(): void {
     this.#isFlushDue = false;
     if (this.#isClosed) return;
+    const now = this.#now();
     for (const route of this.#routes.values()) {
+      const isBusy = route.inFlight.size >= busyBatches;
+      if (isBusy && route.queued.size > 0 && now < route.nextTickMs) {
+        this.#cancelTick ??= this.#options.after(Math.ceil(route.nextTickMs - now), this.#onTick);
+        continue;
+      }
       while (route.queued.size > 0 && route.inFlight.size < route.allowed) {
         const contacts = route.groups.map((group) =>
           this.#isOpen(group) ? this.#contacts.usable(group) : null
         );
-        if (contacts.every((contact) => contact !== null)) this.#send(route, contacts);
+        if (contacts.every((contact) => contact !== null)) this.#send(route, contacts, isBusy);
         else {
           this.#refuseQueued(route);
           break;
@@ -273,8 +298,13 @@ export class Proposer {
       }
     }
     this.#options.courier.flush();
-    if (this.#routes.size > 0) this.#cancelTick ??= this.#options.after(tickMs, this.#tick);
+    if (this.#routes.size > 0) this.#cancelReview ??= this.#options.after(reviewMs, this.#review);
   }
+
+  readonly #onTick = (): void => {
+    this.#cancelTick = null;
+    this.#flushSoon();
+  };
 
   #isOpen(group: GroupId): boolean {
     return isOpen(this.#options.orderer.topology, group);
@@ -311,18 +341,25 @@ export class Proposer {
     return false;
   }
 
-  #send(route: Route, contacts: readonly Contact[]): void {
+  #send(route: Route, contacts: readonly Contact[], isBusy: boolean): void {
     const { orderer, courier } = this.#options;
     const { groups, service } = route;
-    const commands = take(route).filter((command) => this.#isInTime(command));
+    const lanes = lanesOf(orderer.topology, orderer.self);
+    const commands = take(route, lanes.width).filter((command) => this.#isInTime(command));
     if (commands.length === 0) return;
     // The header of a direct batch needs two groups.
     const isDirect = groups.length > 1 && contacts.every(({ delegate }) => delegate === orderer.origin);
     const { mono: sentMs, stamp: clock } = orderer.multiGroup.clock();
     const extra = Math.max(...commands.map(({ extra }) => extra));
     const needed = Math.max(...contacts.map((contact) => earliestAt(contact, sentMs, isDirect))) + extra;
-    const at = Math.max(needed, clock + 1, orderer.session.latest() + 1, this.#newest + 1);
-    this.#newest = at + commands.length - 1;
+    // Busy nodes aim at the start of a tick, where a coordinator proposes their batches together. Half a tick is left for
+    // queues on the link. Nearby groups would lose more time by that than they save.
+    const isAligned = isBusy && needed > clock + tickMicros;
+    const aim = isAligned ? Math.ceil(needed / tickMicros + 0.5) * tickMicros : needed;
+    const earliest = Math.max(aim, orderer.session.latest() + 1, route.newest + 1);
+    const at = this.#timestamps.take(lanes, commands.length, earliest, clock);
+    route.newest = at + commands.length - 1;
+    route.nextTickMs = (Math.floor(sentMs / tickMs) + 1) * tickMs;
     const batch = { sentMs, isDirect, left: commands.length, isMissed: false };
     route.inFlight.add(batch);
     const dueMs = sentMs + Math.max(...contacts.map(({ rttMs }) => rttMs)) + extra / 1_000 + orderingMs;
@@ -354,8 +391,9 @@ export class Proposer {
     });
   }
 
-  readonly #tick = (): void => {
-    this.#cancelTick = null;
+  /** Queries the groups whose responses are overdue, and drops idle routes. */
+  readonly #review = (): void => {
+    this.#cancelReview = null;
     const now = this.#now();
     const waiting = new Set<Route>();
     for (const [stamp, { route, attempt }] of this.#sent) {
@@ -366,7 +404,7 @@ export class Proposer {
         const nodes = this.#contacts.replicasOf(group);
         if (nodes.length === 0) continue;
         const round = Math.floor(open.queries / nodes.length);
-        open.dueMs = now + rttMs + Math.min(tickMs * 2 ** round, queryMsMax);
+        open.dueMs = now + rttMs + Math.min(reviewMs * 2 ** round, queryMsMax);
         const query = { kind: "query", group, service: route.service, groups: route.groups, stamp } as const;
         this.#options.courier.send(anyIncarnation(nodes[open.queries++ % nodes.length]!), query);
       }
@@ -384,12 +422,12 @@ export class Proposer {
 }
 
 /** Removes and returns as many queued commands as fit into a batch. A large one goes alone, since it may be refused. */
-function take({ queued }: Route): readonly Command[] {
+function take({ queued }: Route, countMax: number): readonly Command[] {
   const taken: Command[] = [];
   let bytes = 0;
   for (const command of queued) {
     for (const { byteLength } of command.parts.values()) bytes += byteLength;
-    if (taken.length === batchCommands || taken.length > 0 && bytes > batchBytes) break;
+    if (taken.length === countMax || taken.length > 0 && bytes > batchBytes) break;
     queued.delete(command);
     taken.push(command);
   }

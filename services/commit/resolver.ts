@@ -278,7 +278,7 @@ export class Resolver {
           progress: this.#progress.for(replica),
         });
         // A decision that is refused is proposed again when it is due.
-        orderer.propose(home, stamp(bytes, parkingService, 0), () => {}, blockedMs);
+        orderer.propose(home, stamp(bytes, parkingService, 0), () => {}, blockedMs, true);
       }
     }
     this.#proposals.clear();

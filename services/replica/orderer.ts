@@ -75,7 +75,7 @@ export interface GroupOutage extends Omit<Outage, "since"> {
 export interface MultiGroupOrderer {
   /** `refused` is called, at most once, if the attempt was not and will not be ordered in any of its groups. */
   propose(attempt: Attempt, refused: (error: CarillonError) => void): void;
-  /** Sets the one listener for the misses of this node's attempts that are not delegated. */
+  /** Adds a listener for the misses of the attempts that this node has proposed. */
   onMiss(listener: (miss: Miss) => void): void;
   /** Calls back just before the next proposals are ordered, so that they form one batch and have a fresh timestamp. */
   beforeTick(callback: () => void): void;
@@ -112,13 +112,15 @@ export interface Orderer {
   /**
    * Multicasts to one group. Nothing is returned: the caller recognizes its command among the deliveries. `refused`
    * is called, at most once, if the command was not and will not be ordered. A command that has not been sent after
-   * `withinMs` is refused with `timeout`, because its caller is no longer waiting.
+   * `withinMs` is refused with `timeout`, because its caller is no longer waiting. With `canWait`, a coordinator keeps
+   * it for its next entry if that is due within a tick, which saves a sync.
    */
   propose(
     group: GroupId,
     payload: Uint8Array,
     refused: (error: CarillonError) => void,
     withinMs?: number,
+    canWait?: boolean,
   ): void;
   readonly multiGroup: MultiGroupOrderer;
   readonly session: SessionOrder;

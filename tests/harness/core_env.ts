@@ -179,6 +179,33 @@ export class CoreEnv {
     this.#step(id, { kind: "observe", stamp: 0 });
   }
 
+  /** Proposes, as a delegate, one group's part of commands whose first timestamp is `aheadMs` from now. */
+  part(id: NodeId, group: GroupId, aheadMs: Millis, texts: readonly string[]): void {
+    const attempt = {
+      groups: [group],
+      at: this.#wall + Math.round(aheadMs * 1_000),
+      hasCommitVotes: true,
+      delegatedBy: 1,
+      payloads: new Map([[group, texts.map((text) => new TextEncoder().encode(text))]]),
+    };
+    this.#step(id, { kind: "attempt", ticket: ++this.#tickets, attempt });
+  }
+
+  /** Proposes a command that can wait for the coordinator's next entry. */
+  defer(id: NodeId, group: GroupId, text: string): void {
+    const payload = new TextEncoder().encode(text);
+    this.#step(id, { kind: "propose", group, ticket: ++this.#tickets, payload, canWait: true });
+  }
+
+  /** The node has served a request whose timestamp is `aheadMs` from now. */
+  follow(id: NodeId, aheadMs: Millis): void {
+    this.#step(id, { kind: "follow", stamp: this.#wall + Math.round(aheadMs * 1_000) });
+  }
+
+  get #wall(): number {
+    return 40_000_000_000_000 + Math.floor(this.now * 1_000);
+  }
+
   confirm(id: NodeId, groups: readonly GroupId[]): void {
     this.#step(id, { kind: "confirm", request: ++this.#requests, subscription: 1, groups });
   }
@@ -343,7 +370,7 @@ export class CoreEnv {
   #step(id: NodeId, ...inputs: Input[]): void {
     const node = this.#node(id);
     if (node.core === null) return;
-    const now = { mono: this.now, wall: 40_000_000_000_000 + Math.floor(this.now * 1_000) };
+    const now = { mono: this.now, wall: this.#wall };
     for (const input of inputs) node.core.step(input, now);
     this.#carryOut(id, node, node.core.drain());
   }
@@ -377,6 +404,9 @@ export class CoreEnv {
       );
     }
     for (const { ticket, code } of effects.refusals) this.#tell(`n${id} refuses proposal ${ticket}: ${code}`);
+    for (const { group, late, delegated } of effects.misses) {
+      if (delegated !== undefined) this.#tell(`n${id} learns that g${group} has missed a part by ${late} µs`);
+    }
     for (const { request } of effects.confirmations) this.#tell(`n${id} confirms read ${request}`);
     for (const { group, upTo } of effects.trims) {
       node.state.group(group).trim(upTo);

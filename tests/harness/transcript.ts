@@ -5,6 +5,9 @@
  *   cluster nodes=3 shape=ring merge=ts durability=sync groups=2 [acceptors=n1,n2] [turn=2 rate=10 interval=50] [limits]
  *                                [learners=n1,n2]; [reports=shown]: they travel like other messages, not like heartbeats
  *   propose n3 g1[,g2] ship 42   proposes; nothing travels yet
+ *   part n1 g1 2.5 a b           as a delegate, proposes a batch of commands whose timestamp is 2.5 ms ahead
+ *   defer n1 g1 text             proposes a command that can wait for the next entry
+ *   follow n1 2                  n1's next commands must follow a timestamp that is 2 ms ahead
  *   deliver [n1>n2] [to=n2] [from=n1] [kind=vote] [until=persisted:n2]
  *                                delivers messages on their way, and those that follow (of the path, …)
  *   drop [filters]   repeat [filters]
@@ -80,6 +83,15 @@ class Story {
         return true;
       case "propose":
         this.env.propose(nodeOf(words[0]), words[1]!.split(",").map(groupOf), words.slice(2).join(" "));
+        return false;
+      case "part":
+        this.env.part(nodeOf(words[0]), groupOf(words[1]), Number(words[2]), words.slice(3));
+        return false;
+      case "defer":
+        this.env.defer(nodeOf(words[0]), groupOf(words[1]), words.slice(2).join(" "));
+        return false;
+      case "follow":
+        this.env.follow(nodeOf(words[0]), Number(words[1]));
         return false;
       case "deliver":
         this.env.deliver(filterOf(words, options), this.#until(options.get("until")));

@@ -188,7 +188,7 @@ export class ModelOrderer extends IdleOrderer {
   readonly #readings = new Set<Reading>();
   readonly #listeners: ((from: NodeId, bytes: Uint8Array) => void)[] = [];
   #observed = 0;
-  #onMiss: (miss: Miss) => void = () => {};
+  readonly #missListeners: ((miss: Miss) => void)[] = [];
 
   constructor(regions: Regions, self: NodeId, incarnation: number) {
     super(self, regions.topology, origin(self, incarnation));
@@ -222,13 +222,17 @@ export class ModelOrderer extends IdleOrderer {
             const late = log.append(this.origin, bytes, at, count) - at;
             if (late === 0) return;
             regions.misses++;
-            if (delegatedBy !== undefined) return;
-            regions.deliver(group, this.self, () => this.isAlive && this.#onMiss({ group, at, count, late }));
+            const delegated = delegatedBy !== undefined && { delegated: { by: delegatedBy, groups } };
+            regions.deliver(group, this.self, () => {
+              for (const listener of this.isAlive ? this.#missListeners : []) {
+                listener({ group, at, count, late, ...delegated });
+              }
+            });
           });
         });
       }
     },
-    onMiss: (listener) => void (this.#onMiss = listener),
+    onMiss: (listener) => void this.#missListeners.push(listener),
     beforeTick: (callback) => void this.#regions.loop.queue.after(0, callback),
     timing: (group) => {
       const { clock } = this.#regions.logs.get(group)!;

@@ -19,10 +19,11 @@ function setUp() {
     groups: [1, 2, 3, 4, 5].map((id) => ({ name: `g${id}` })),
   });
   const groups = parsed.groups.map((group) => group.id === 5 ? { ...group, closed: [] } : group);
-  const timing = { coordinator: 1, earliest: 1_000 };
   const [timers, due] = [new Timers(), [] as (() => void)[]];
   const state = {
     nowMs: 0,
+    /** The earliest timestamp of groups 1 to 3. */
+    earliest: 1_000,
     attempts: [] as Attempt[],
     sent: [] as Message[],
     failed: [] as [number, string][],
@@ -42,7 +43,10 @@ function setUp() {
     orderer: Object.assign(new IdleOrderer(1, { ...parsed, groups }, 1), { multiGroup }),
     courier: { send: (_: number, message: Message) => state.sent.push(message), flush() {} },
     after: timers.after,
-    localState: (group: GroupId) => ({ timing: group === 4 ? null : timing, missing: [] }),
+    localState: (group: GroupId) => ({
+      timing: group === 4 ? null : { coordinator: 1, earliest: state.earliest },
+      missing: [],
+    }),
     requests: { fail: (request: number, { code }: CarillonError) => state.failed.push([request, code]) },
   } as unknown as ProposerOptions);
   let requests = 0;
@@ -86,9 +90,44 @@ test("a direct and a delegated command never get the same timestamp, which would
   node.proposer.receive(2 ** 33, { kind: "state", group: 4, sentMs: 0, timing, missing: [] });
   node.tick();
   const { at } = node.sent.find((message) => message.kind === "part")!;
+  node.earliest = at;
   node.propose([1, 3]);
   node.tick();
   expect(node.attempts.map((attempt) => attempt.at)).toEqual([at + 1]);
+});
+
+test("a distant group does not delay the timestamps of other routes", () => {
+  const node = setUp();
+  node.propose([3, 4]);
+  node.tick();
+  const timing = { coordinator: 2, earliest: 150_000 };
+  node.proposer.receive(2 ** 33, { kind: "state", group: 4, sentMs: 0, timing, missing: [] });
+  node.tick();
+  node.propose([1, 2]);
+  node.tick();
+  const { at } = node.sent.find((message) => message.kind === "part")!;
+  expect([at, node.attempts[0]!.at]).toEqual([150_528, 1_024]);
+});
+
+test("a busy route sends once per tick, and aims at the start of one", async () => {
+  const node = setUp();
+  node.earliest = 41_000;
+  for (let count = 0; count < 5; count++) {
+    node.propose([1, 2]);
+    node.tick();
+  }
+  expect(sizes(node.attempts)).toEqual([1, 1]);
+  await node.timers.advance(node.nowMs = 5);
+  node.tick();
+  expect(sizes(node.attempts)).toEqual([1, 1, 3]);
+  expect(node.attempts.map(({ at }) => at)).toEqual([41_000, 41_001, 45_056]);
+});
+
+test("a batch fits into its node's lane", () => {
+  const node = setUp();
+  for (let count = 0; count < 100; count++) node.propose([1, 2]);
+  node.tick();
+  expect([sizes(node.attempts), node.attempts.map(({ at }) => at)]).toEqual([[64, 36], [1_024, 1_152]]);
 });
 
 test("no replica is queried about a direct attempt, which is repeated once after a miss in both groups", async () => {
@@ -111,6 +150,7 @@ test("a route sends less while timestamps are missed, holds up no other, and rec
   const send = (count: number, groups = [1, 2]) =>
     Array.from({ length: count }, () => {
       const end = node.propose(groups);
+      node.nowMs += 5;
       node.tick();
       return end;
     });

@@ -1,0 +1,92 @@
+/** What cross-region commands cost on a perfect network: whole nodes in virtual time, each with its own region's group. */
+import { expect, spyOn, test } from "bun:test";
+import { Outbox } from "../../../core/outbox.ts";
+import { parseTopology } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document.ts";
+import { Cluster } from "../../harness/cluster.ts";
+import { Prng } from "../../sim/prng.ts";
+
+const roundTripMs = 80;
+
+/** Each region has `size` nodes and one group. */
+async function start(regions: readonly string[], size: number): Promise<Cluster> {
+  const regionOf = (node: number): string => regions[Math.floor((node - 1) / size)]!;
+  const nodes = Array.from({ length: size * regions.length }, (_, index) => ({
+    name: `n${index + 1}`,
+    region: regionOf(index + 1),
+  }));
+  const groups = regions.map((name, index) => {
+    const names = nodes.filter(({ region }) => region === name).map((node) => node.name);
+    const keys = [{ from: index === 0 ? "" : name, to: regions[index + 1] ?? null }];
+    return { name, keys, acceptors: names, learners: names, proposers: names };
+  });
+  const cluster = await Cluster.start(withMeta(parseTopology({ nodes, groups })), {
+    delayMs: (a, b) => regionOf(a) === regionOf(b) ? 0.2 : roundTripMs / 2,
+  });
+  await cluster.settled();
+  await cluster.sleep(3_000);
+  return cluster;
+}
+
+/** Calls at random times, and returns the sorted latencies. */
+async function paced(
+  cluster: Cluster,
+  { perSecond, count }: { readonly perSecond: number; readonly count: number },
+  call: (turn: number) => Promise<unknown>,
+): Promise<number[]> {
+  const [prng, times] = [new Prng(perSecond), [] as Promise<number>[]];
+  for (let turn = 0; turn < count; turn++) {
+    times.push(cluster.time(() => call(turn)));
+    await cluster.sleep(prng.range(0, 2_000 / perSecond));
+  }
+  return (await Promise.all(times)).sort((a, b) => a - b);
+}
+
+function percentile(sorted: readonly number[], share: number): number {
+  return sorted[Math.floor(share * sorted.length)]!;
+}
+
+let keys = 0;
+
+function transaction(cluster: Cluster, node: number): Promise<unknown> {
+  return cluster.at(node).txn().put(`a/${++keys}`, "").put(`b/${keys}`, "").commit();
+}
+
+test("a lone command causes at most 60 packets", async () => {
+  await using cluster = await start(["a", "b"], 3);
+  let packets = 0;
+  cluster.onArrival(() => packets++);
+  const perSecond = async (act: () => unknown): Promise<number> => {
+    packets = 0;
+    for (let turn = 0; turn < 4; turn++) await Promise.all([act(), cluster.sleep(1_000)]);
+    return packets / 4;
+  };
+  // Links are opened and measured, and nodes that have only met at the start stop exchanging heartbeats.
+  for (let round = 0; round < 3; round++) await perSecond(() => transaction(cluster, 2));
+  const idle = await perSecond(() => {});
+  expect(await perSecond(() => transaction(cluster, 2)) - idle).toBeLessThanOrEqual(60);
+  expect(await perSecond(() => cluster.at(2).multicast(["a", "b"], "")) - idle).toBeLessThanOrEqual(60);
+}, 60_000);
+
+test("no command is missed at any rate, local puts are not delayed, and load shares packets", async () => {
+  await using cluster = await start(["a", "b"], 3);
+  await Promise.all(cluster.ids.map((node) => transaction(cluster, node)));
+  await cluster.sleep(1_000);
+  using misses = spyOn(Outbox.prototype, "miss");
+  let packets = 0;
+  cluster.onArrival(() => packets++);
+  const puts = () =>
+    paced(cluster, { perSecond: 100, count: 50 }, (turn) => cluster.at(1 + turn % 3).kv.put("a/local", ""));
+  const undisturbed = percentile(await puts(), 0.9);
+  for (const [perSecond, count] of [[1, 4], [10, 12], [50, 30], [500, 200], [2_000, 1_000]] as const) {
+    packets = 0;
+    const [times, local] = await Promise.all([
+      paced(cluster, { perSecond, count }, (turn) => transaction(cluster, 1 + turn % 6)),
+      perSecond === 50 ? puts() : null,
+    ]);
+    expect({ perSecond, misses: misses.mock.calls }).toEqual({ perSecond, misses: [] });
+    expect(percentile(times, 0.5)).toBeLessThanOrEqual(1.2 * roundTripMs);
+    if (local !== null) expect(percentile(local, 0.9)).toBeLessThan(undisturbed + 1);
+    if (perSecond === 2_000) expect(packets / count).toBeLessThan(8);
+  }
+}, 120_000);
