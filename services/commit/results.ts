@@ -3,9 +3,9 @@
  * This is not replicated state, and never reaches the disk.
  */
 import { assert } from "../../core/assert.ts";
-import type { GroupId, Micros, Origin } from "../../core/ids.ts";
+import type { GroupId, Micros, Origin, Stamp } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
-import { type CommandId, type GroupVote, nameOf } from "../machines/parking/parked.ts";
+import type { CommandId, GroupVote } from "../machines/parking/parked.ts";
 import type { MultiGroupId } from "../machines/parking/parking.ts";
 import type { Replica } from "../replica/replica.ts";
 
@@ -30,8 +30,10 @@ export interface Result {
 
 export class Results {
   readonly #after: (ms: number, callback: () => void) => () => void;
-  #current = new Map<string, Result>();
-  #previous = new Map<string, Result>();
+  /** By timestamp, which is cheaper to look up than a name. Few results share one. */
+  #current = new Map<Stamp, Result[]>();
+  #previous = new Map<Stamp, Result[]>();
+  #count = 0;
   #bytes = 0;
   /** The position of the last result that has been dropped. */
   readonly #dropped = new WeakMap<Replica, Position>();
@@ -42,27 +44,28 @@ export class Results {
   }
 
   find(group: GroupId, command: CommandId): Result | undefined {
-    const name = `${group} ${nameOf(command)}`;
-    return this.#current.get(name) ?? this.#previous.get(name);
+    return findIn(this.#current, group, command) ?? findIn(this.#previous, group, command);
   }
 
   /** Creates the result if there is none. */
-  of(replica: Replica, { position, origin, name, service, participants }: MultiGroupId): Result {
-    const command = { position, origin, name, service, participants };
+  of(replica: Replica, command: MultiGroupId): Result {
     const known = this.find(replica.home, command);
     // The node may have dropped the group's replica, and got a new one.
     if (known?.replica === replica) return known;
-    if (this.#current.size >= countMax || this.#bytes >= bytesMax) this.#rotate();
+    if (this.#count >= countMax || this.#bytes >= bytesMax) this.#rotate();
+    // A parked command must not stay in memory with its result.
+    const { position, origin, name, service, participants } = command;
     const result = {
       replica,
-      command,
+      command: { position, origin, name, service, participants },
       vote: null,
       asker: null,
       isProposedHere: false,
       late: 0,
       cancel: null,
     };
-    this.#current.set(`${replica.home} ${name}`, result);
+    if (!this.#current.get(position.major)?.push(result)) this.#current.set(position.major, [result]);
+    this.#count++;
     this.#cancel ??= this.#after(periodMs, () => this.#rotate());
     return result;
   }
@@ -93,14 +96,25 @@ export class Results {
 
   #rotate(): void {
     this.#cancel?.();
-    for (const { replica, command: { position }, cancel } of this.#previous.values()) {
+    for (const { replica, command: { position }, cancel } of [...this.#previous.values()].flat()) {
       cancel?.();
       const dropped = this.#dropped.get(replica);
       if (dropped === undefined || comparePositions(position, dropped) > 0) {
         this.#dropped.set(replica, position);
       }
     }
-    [this.#previous, this.#current, this.#bytes] = [this.#current, new Map(), 0];
+    [this.#previous, this.#current, this.#count, this.#bytes] = [this.#current, new Map(), 0, 0];
     this.#cancel = this.#previous.size === 0 ? null : this.#after(periodMs, () => this.#rotate());
   }
+}
+
+/** The newest, since a result is replaced when the node gets a new replica of the group. */
+function findIn(
+  results: ReadonlyMap<Stamp, readonly Result[]>,
+  group: GroupId,
+  { position, origin }: CommandId,
+): Result | undefined {
+  return results.get(position.major)?.findLast(({ replica, command }) =>
+    replica.home === group && command.origin === origin && comparePositions(command.position, position) === 0
+  );
 }

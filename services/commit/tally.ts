@@ -70,6 +70,9 @@ export function readsFit(all: readonly (Reads | undefined)[]): boolean {
  * One reply for each group, the decisive ones first. If the command aborts, groups that voted yes get another's rejection.
  */
 function repliesOf(votes: readonly GroupVote[], first: Position): (readonly [GroupId, Reply<object>])[] {
+  if (votes.every(({ isYes, reads }) => isYes && reads === undefined)) {
+    return votes.map(({ group, reply }) => [group, reply!]);
+  }
   const isRefusal = ({ reply }: GroupVote): boolean => (reply!.result as { kind: string }).kind === "refused";
   const { position } = votes[0]!;
   const listed = (

@@ -140,13 +140,20 @@ async function ofAppend(context: Context, call: Call, names: readonly string[]):
   return [...new Set(homes.flatMap((home) => groupsReaching(topology, home)))];
 }
 
-async function ofSteps(context: Context, call: Call, steps: readonly Step[]): Promise<Groups> {
-  const { topology } = context.orderer;
-  const partitions = partitionsOf(topology);
-  const logs = steps.flatMap(({ kind, key }) => kind === "append" ? [key] : []);
-  const parts = steps.flatMap((step) => step.kind === "append" ? [] : partsOf(partitions, rangeOf(step)));
-  const groups = new Set([...parts.map(({ group }) => group), ...await homesOf(context, call, logs)]);
-  return groups.size > 1 ? anywhere : [...groups];
+function ofSteps(context: Context, call: Call, steps: readonly Step[]): Groups | Promise<Groups> {
+  const partitions = partitionsOf(context.orderer.topology);
+  const logs: string[] = [];
+  const groups: GroupId[] = [];
+  for (const step of steps) {
+    if (step.kind === "append") logs.push(step.key);
+    else if (!("to" in step) && step.kind !== "list" && step.kind !== "add") {
+      groups.push(partitions.groupOf(step.key));
+    } else for (const { group } of partsOf(partitions, rangeOf(step))) groups.push(group);
+  }
+  const ifOne = (all: Groups): Groups => all.every((group) => group === all[0]) ? all.slice(0, 1) : anywhere;
+  return logs.length === 0
+    ? ifOne(groups)
+    : homesOf(context, call, logs).then((homes) => ifOne([...groups, ...homes]));
 }
 
 /** Throws `not-found`. */

@@ -175,14 +175,20 @@ export abstract class Steps implements Txn<never> {
 
   #check(step: DistributiveOmit<Step, "number">): this {
     if (this.#checks === this.#stepsMax) throw tooMany(this.#stepsMax, "checks");
-    this.#steps.push({ ...step, number: this.#checks++ } as Step);
+    this.#push(step, this.#checks++);
     return this;
   }
 
   #add(step: DistributiveOmit<Step, "number">): this {
     if (this.#operations === this.#stepsMax) throw tooMany(this.#stepsMax, "operations");
-    this.#steps.push({ ...step, number: this.#operations++ } as Step);
+    this.#push(step, this.#operations++);
     return this;
+  }
+
+  /** The step is a new object, so it need not be copied. */
+  #push(step: DistributiveOmit<Step, "number"> & { number?: number }, number: number): void {
+    step.number = number;
+    this.#steps.push(step as Step);
   }
 
   #number(how: How, key: Key, value: number | bigint, micros = 0): this {

@@ -23,11 +23,11 @@ import { orderParts } from "../call/order.ts";
 import type { Partitions } from "../call/partitions.ts";
 import { within } from "../call/ready.ts";
 import { txnService } from "../machines/command.ts";
-import { encodeTxn, type Known, type Operation } from "../machines/txn/command.ts";
+import { encodeTxn, groupsOf, type Known, type Operation } from "../machines/txn/command.ts";
 import { committed, forgotten, inexact, needsTimestamps, noNumber, readsTooMuch, rounded } from "./errors.ts";
 import type { Done, TxnResult as Applied } from "../machines/txn/machine.ts";
 import { isSafe, parseExact } from "../machines/txn/numbers.ts";
-import { isCheck, rangeOf, type Step, Steps, what, writes } from "./steps.ts";
+import { isCheck, rangeOf, reads, type Step, Steps, what, writes } from "./steps.ts";
 import type { Reply } from "../machines/machine.ts";
 import type { Failed } from "../machines/txn/decision.ts";
 import { checkTimed, unixMs } from "../call/time.ts";
@@ -48,6 +48,9 @@ interface Attempt {
   /** Why a stored number cannot be used. Thrown unless the idempotency key shows that the transaction was applied. */
   refusal: CarillonError | null;
 }
+
+/** A step whose operation needs nothing but its groups. */
+type PlainStep = Step & { readonly kind: "check" | "put" | "add" | "delete" | "get" | "list" | "erase" };
 
 export class Transaction extends Steps {
   readonly #context: Context;
@@ -70,7 +73,11 @@ export class Transaction extends Steps {
       await context.upgraded.supports(3, options);
     for (let isRetry = false;; isRetry = true) {
       const attempt: Attempt = { options, numbersParts, isRetry, refusal: null };
-      const operations = (await Promise.all(steps.map((step) => this.#place(step, attempt)))).flat();
+      // Without lookups it is proposed immediately, as a put is, so that later calls do not overtake it.
+      const placed = steps.every(isPlain)
+        ? steps.map((step) => this.#placePlain(step, attempt))
+        : await Promise.all(steps.map((step) => this.#place(step, attempt)));
+      const operations = placed.some(Array.isArray) ? placed.flat() : placed as Operation[];
       if (context.keySpace.isShort) await this.#refuseNewKeys(operations, options);
       const result = await this.#order(steps, operations, attempt);
       if (result !== null) return result;
@@ -95,35 +102,11 @@ export class Transaction extends Steps {
   async #place(step: Step, attempt: Attempt): Promise<Operation | Operation[]> {
     const { key, number } = step;
     const { options } = attempt;
-    const bytesMax = this.#context.limits.pageBytesMax;
     switch (step.kind) {
       case "append": {
         const { name, home } = await this.#log(key, attempt);
         return { kind: "append", number, group: home, key: name, content: step.content };
       }
-      case "list": {
-        const { kind, limit } = step;
-        return partsOf(this.#partitions, rangeOf(step)).map(({ from, to, group }) => ({
-          kind,
-          number,
-          group,
-          key: from,
-          to,
-          limit,
-          bytesMax,
-        }));
-      }
-      case "erase":
-        return partsOf(this.#partitions, rangeOf(step)).map((
-          { from, ...part },
-          index,
-          { length: count },
-        ) => ({
-          ...step,
-          ...part,
-          key: from,
-          ...attempt.numbersParts && { part: { index, count } },
-        }));
       case "unchanged":
         return await Promise.all(
           partsOf(this.#partitions, rangeOf(step)).map(async ({ from, to, group }) => {
@@ -137,10 +120,6 @@ export class Transaction extends Steps {
             return { ...step, key: from, to, group, count };
           }),
         );
-      case "add":
-        return { ...step, kind: "put", group: groupOfAdded(this.#partitions, key) };
-      case "get":
-        return { kind: "get", number, group: this.#partitions.groupOf(key), key, bytesMax };
       case "value": {
         const group = this.#partitions.groupOf(key);
         const wanted = { group, key, bytesMax: step.content.bytes.byteLength };
@@ -157,7 +136,47 @@ export class Transaction extends Steps {
         return { ...operation, group, known, exact: { micros } };
       }
       default:
-        return { ...step, group: this.#partitions.groupOf(key) };
+        return this.#placePlain(step, attempt);
+    }
+  }
+
+  #placePlain(step: PlainStep, { numbersParts }: Attempt): Operation | Operation[] {
+    const { kind, key, number } = step;
+    const partitions = this.#partitions;
+    const bytesMax = this.#context.limits.pageBytesMax;
+    switch (kind) {
+      case "check":
+        return { kind, number, group: partitions.groupOf(key), key, version: step.version };
+      case "put":
+        return {
+          kind,
+          number,
+          group: partitions.groupOf(key),
+          key,
+          micros: step.micros,
+          content: step.content,
+        };
+      case "add":
+        return { ...step, kind: "put", group: groupOfAdded(partitions, key) };
+      case "delete":
+        return { kind, number, group: partitions.groupOf(key), key };
+      case "get":
+        return { kind, number, group: partitions.groupOf(key), key, bytesMax };
+      case "list":
+        return partsOf(partitions, rangeOf(step))
+          .map(({ from, to, group }) => ({
+            kind,
+            number,
+            group,
+            key: from,
+            to,
+            limit: step.limit,
+            bytesMax,
+          }));
+      case "erase":
+        return partsOf(partitions, rangeOf(step)).map(({ from, to, group }, index, { length: count }) => (
+          { kind, number, group, key: from, to, ...numbersParts && { part: { index, count } } }
+        ));
     }
   }
 
@@ -211,18 +230,19 @@ export class Transaction extends Steps {
     { options }: Attempt,
   ): Promise<TxnResult | null> {
     const context = this.#context;
-    const groups = [...new Set(operations.map(({ group }) => group))].sort((a, b) => a - b);
+    const groups = groupsOf(operations);
     if (groups.length === 1) context.replicas.kv(groups[0]!);
     else if (context.orderer.topology.order.merge !== "ts") {
       throw needsTimestamps(groups.map((id) => groupById(context.orderer.topology, id).name));
     }
+    const bytes = encodeTxn(operations);
     const command = {
       service: txnService,
       group: groups[0]!,
       groups,
-      bytes: encodeTxn(operations),
+      bytes,
       partOf: (group: GroupId) => encodeTxn(operations.filter((one) => one.group === group)),
-      identity: encodeTxn(steps.map(asked)),
+      identity: options?.idempotencyKey === undefined ? bytes : encodeTxn(steps.map(asked)),
       what: this.#what,
       options,
     };
@@ -230,7 +250,8 @@ export class Transaction extends Steps {
     const replies = [...byGroup.values()];
     const [first] = replies;
     const position = formatPosition(first!.position);
-    const failed = replies.flatMap(({ result }) => result.kind === "refused" ? result.failed : []);
+    const failed: Failed[] = [];
+    for (const { result } of replies) if (result.kind === "refused") failed.push(...result.failed);
     if (failed.length > 0) {
       const told = distinctFailures(failed).map(tellFailed);
       return { ok: false, position, failed: told, ...replayed(first!) };
@@ -259,7 +280,7 @@ export class Transaction extends Steps {
     }
     const done = isDone
       ? distinctResults(Array.from(byGroup, ([group, reply]) => [group, resultsOf(reply)]), operations)
-      : replies.flatMap((reply) => resultsOf(reply));
+      : ([] as Done[]).concat(...replies.map(resultsOf));
     if (
       isDone && steps.some((step) => !isCheck(step) && !done.some(({ number }) => number === step.number))
     ) {
@@ -270,64 +291,77 @@ export class Transaction extends Steps {
       throw readsTooMuch(context.limits.pageBytesMax, writes(steps) ? "applied" : "none", { position });
     }
     if (done.some((one) => one.kind === "number" && !isSafe(one.value))) throw rounded(position);
+    const results = this.#outcomes(steps, done, position);
     try {
-      return {
-        ok: true,
-        position,
-        results: await this.#outcomes(steps, done, position, options),
-        ...replayed(first!),
-      };
+      if (reads(steps)) await this.#addReads(results, steps, done, options);
     } catch (error) {
       throw writes(steps) ? committed(error, position) : error;
     }
+    return isDone ? { ok: true, position, results, replayed: true } : { ok: true, position, results };
   }
 
-  async #outcomes(
-    steps: readonly Step[],
-    all: readonly Done[],
-    position: Version,
-    options: IdempotentOptions | undefined,
-  ): Promise<TxnOutcome[]> {
-    const entry = (stored: Stored): Entry => new KvEntry(stored, this.#context);
-    const rest = withoutConsistency(options);
-    const load = (): string => "load the values that a transaction has read";
+  /** By the number of the operation. Those of reads are missing. */
+  #outcomes(steps: readonly Step[], all: readonly Done[], position: Version): TxnOutcome[] {
     const outcomes: TxnOutcome[] = [];
-    for (const done of all.toSorted((a, b) => a.number - b.number)) {
-      const { number, ...outcome } = done;
-      if (outcome.kind === "get") {
-        const stored = await within(this.#context, load, rest, outcome.entry);
-        outcomes[number] = { kind: "get", entry: stored === null ? null : entry(stored) };
-      } else if (outcome.kind === "list") {
-        const { entries } = await within(this.#context, load, rest, outcome.page);
-        const before = outcomes[number];
-        const all = [...before?.kind === "list" ? before.entries : [], ...entries.map(entry)];
-        outcomes[number] = { kind: "list", entries: all };
-      } else if (outcome.kind === "number") {
-        const { deadline, ...counted } = outcome;
+    for (const done of all) {
+      const { kind, number } = done;
+      if (kind === "put") outcomes[number] = { kind };
+      else if (kind === "delete") outcomes[number] = { kind, existed: done.existed };
+      else if (kind === "append") outcomes[number] = { kind, offset: done.offset };
+      else if (kind === "number") {
+        const { value, deadline } = done;
         outcomes[number] = deadline === undefined
-          ? counted
-          : { ...counted, expiresAtMs: unixMs(deadline, this.#context.times()) };
-      } else if (outcome.kind === "erase") {
+          ? { kind, value }
+          : { kind, value, expiresAtMs: unixMs(deadline, this.#context.times()) };
+      } else if (kind === "erase") {
         const before = outcomes[number];
-        const deleted = (before?.kind === "deleteRange" ? before.deleted : 0) + outcome.deleted;
+        const deleted = (before?.kind === "deleteRange" ? before.deleted : 0) + done.deleted;
         outcomes[number] = { kind: "deleteRange", deleted };
-      } else outcomes[number] = outcome;
+      }
     }
     for (const step of steps) {
       if (step.kind !== "add") continue;
       const key = step.key + position + step.suffix;
       outcomes[step.number] = { kind: "add", key: binaryText(key), keyBytes: binaryBytes(key) };
     }
-    const limits = steps.flatMap((step) => step.kind === "list" ? [[step.number, step.limit] as const] : []);
-    for (const [number, limit] of limits) {
-      const list = outcomes[number] as TxnOutcome & { kind: "list" };
-      const entries = list.entries.toSorted((a, b) =>
-        binaryString(a.keyBytes) < binaryString(b.keyBytes) ? -1 : 1
-      ).slice(0, limit);
-      outcomes[number] = { kind: "list", entries };
-    }
     return outcomes;
   }
+
+  /** Waits for the values that have to come from the disk. */
+  async #addReads(
+    outcomes: TxnOutcome[],
+    steps: readonly Step[],
+    all: readonly Done[],
+    options: IdempotentOptions | undefined,
+  ): Promise<void> {
+    const entry = (stored: Stored): Entry => new KvEntry(stored, this.#context);
+    const rest = withoutConsistency(options);
+    const load = (): string => "load the values that a transaction has read";
+    for (const done of all) {
+      if (done.kind === "get") {
+        const stored = await within(this.#context, load, rest, done.entry);
+        outcomes[done.number] = { kind: "get", entry: stored === null ? null : entry(stored) };
+      } else if (done.kind === "list") {
+        const { entries } = await within(this.#context, load, rest, done.page);
+        const before = outcomes[done.number];
+        const all = [...before?.kind === "list" ? before.entries : [], ...entries.map(entry)];
+        outcomes[done.number] = { kind: "list", entries: all };
+      }
+    }
+    for (const step of steps) {
+      if (step.kind !== "list") continue;
+      const list = outcomes[step.number] as TxnOutcome & { kind: "list" };
+      const entries = list.entries.toSorted((a, b) =>
+        binaryString(a.keyBytes) < binaryString(b.keyBytes) ? -1 : 1
+      ).slice(0, step.limit);
+      outcomes[step.number] = { kind: "list", entries };
+    }
+  }
+}
+
+function isPlain(step: Step): step is PlainStep {
+  const { kind } = step;
+  return kind !== "append" && kind !== "number" && kind !== "value" && kind !== "unchanged";
 }
 
 /**

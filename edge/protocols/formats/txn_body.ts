@@ -57,14 +57,14 @@ export function txnOfMap(document: unknown): ParsedTxn {
     if (!Array.isArray(list)) return refuseField(field, "a list");
     return list.map((one: unknown, index) => {
       if (!isPlain(one)) throw badRequest(`Cannot read ${what} ${index}: it is not a map`);
-      return new Item(`${what} ${index}`, new Map(Object.entries(one)), cborValue);
+      return new Item(`${what} ${index}`, one, cborValue);
     });
   };
   return stepsOf(listOf("checks", "check"), listOf("ops", "operation"));
 }
 
 function stepsOf(checks: readonly Item[], operations: readonly Item[]): ParsedTxn {
-  const reads = operations.filter((item) => readFields.some((name) => item.has(name))).length;
+  const reads = operations.filter(({ names }) => names.some((name) => readFields.includes(name))).length;
   const addTo: TxnSteps = (txn) => {
     for (const check of checks) check.addTo(txn, addCheck);
     for (const operation of operations) operation.addTo(txn, addOperation);
@@ -112,12 +112,17 @@ const verbs: Readonly<Record<string, Verb>> = {
   list: { fields: ["limit"], add: (txn, prefix, item) => txn.list(prefix, item.number("limit")) },
 };
 
+/** By the field that names an operation. */
+const verbOfField: ReadonlyMap<string, string> = new Map(
+  Object.keys(verbs).flatMap((verb) =>
+    (verb === "append" ? [verb] : [verb, `${verb}64`]).map((name) => [name, verb])
+  ),
+);
+
 function addOperation(txn: Txn, item: Item): void {
-  const named = Object.keys(verbs).filter((verb) =>
-    item.has(verb) || verb !== "append" && item.has(`${verb}64`)
-  );
-  const [verb] = named;
-  if (verb === undefined || named.length > 1) {
+  const named = item.names.filter((name) => verbOfField.has(name));
+  const verb = verbOfField.get(named[0] ?? "");
+  if (verb === undefined || named.some((name) => verbOfField.get(name) !== verb)) {
     const all = Object.keys(verbs);
     const guess = verb === undefined
       ? item.names.map((name) => didYouMean(name.slice(0, 64), all)).join("")
@@ -125,7 +130,7 @@ function addOperation(txn: Txn, item: Item): void {
     throw badRequest(`Cannot read ${item.what}: it needs exactly one of ${all.join(", ")}${guess}`);
   }
   const { fields, hasValue, add } = verbs[verb]!;
-  item.refuseOthers(verb, [...hasValue ? [...item.valueFields, "type"] : [], ...fields]);
+  item.refuseOthers(verb, fields, hasValue);
   add(txn, verb === "deleteRange" ? "" : item.key(verb), item);
 }
 
@@ -137,7 +142,7 @@ function addCheck(txn: Txn, item: Item): void {
     if (typeof since !== "string") throw badRequest(`Cannot read ${item.what}: "since" must be a position`);
     return void txn.checkRange(item.range("range"), since);
   }
-  item.refuseOthers("key", ["version", ...item.valueFields, "type"]);
+  item.refuseOthers("key", ["version"], true);
   const key = item.key("key");
   const hasValue = item.valueFields.some((field) => item.has(field));
   if (hasValue === item.has("version")) {
@@ -159,24 +164,22 @@ class Item {
   /** Its name in messages: the kind and the number. */
   readonly what: string;
   readonly valueFields: readonly string[];
-  readonly #fields: ReadonlyMap<string, unknown>;
+  readonly names: readonly string[];
+  readonly #fields: Readonly<Record<string, unknown>>;
 
-  constructor(what: string, fields: ReadonlyMap<string, unknown>, valueFields: readonly string[]) {
+  constructor(what: string, fields: Readonly<Record<string, unknown>>, valueFields: readonly string[]) {
     this.what = what;
+    this.names = Object.keys(fields);
     this.#fields = fields;
     this.valueFields = valueFields;
   }
 
-  get names(): readonly string[] {
-    return [...this.#fields.keys()];
-  }
-
   has(name: string): boolean {
-    return this.#fields.has(name);
+    return this.names.includes(name);
   }
 
   get(name: string): unknown {
-    return this.#fields.get(name);
+    return this.#fields[name];
   }
 
   /** Adds the item's name to the transaction's own errors. */
@@ -191,11 +194,14 @@ class Item {
   }
 
   /** `name`: the field of the key, which may also be given as base64url in `name64`. */
-  refuseOthers(name: string, known: readonly string[]): void {
+  refuseOthers(name: string, fields: readonly string[], hasValue = false): void {
     const unknown = this.names.find((field) =>
-      field !== name && field !== `${name}64` && !known.includes(field)
+      field !== name && !(hasValue && (field === "type" || this.valueFields.includes(field))) &&
+      !fields.includes(field) && field !== `${name}64`
     );
     if (unknown === undefined) return;
+    const values = hasValue ? [...this.valueFields, "type"] : [];
+    const known = name === "key" ? [...fields, ...values] : [...values, ...fields];
     const taken = known.length === 0 ? "nothing else" : known.map((field) => `"${field}"`).join(", ");
     throw badRequest(
       `Cannot use field ${quote(unknown)} of ${this.what}: with "${name}" it may have ${taken}${
@@ -206,7 +212,8 @@ class Item {
   }
 
   key(name: string): Key {
-    const [text, encoded] = [this.get(name), this.get(`${name}64`)];
+    const text = this.get(name);
+    const encoded = this.names.some((field) => field.endsWith("64")) ? this.get(`${name}64`) : undefined;
     if (text !== undefined && encoded !== undefined) {
       throw badRequest(`Cannot read ${this.what}: it has both "${name}" and "${name}64"`);
     }
@@ -229,7 +236,7 @@ class Item {
     if (!isPlain(given) || given instanceof JsonNumber) {
       return this.#refuse(name, 'a range such as {"prefix":"a/"}');
     }
-    const range = given instanceof Item ? given : new Item(this.what, new Map(Object.entries(given)), []);
+    const range = given instanceof Item ? given : new Item(this.what, given, []);
     const bounds = ["prefix", "start", "end"] as const;
     const flag = flags.find((flag) => range.get(flag) === true);
     const known = flag === undefined ? bounds.flatMap((bound) => [bound, `${bound}64`]) : [flag];
@@ -270,8 +277,9 @@ class Item {
   }
 
   value(): Typed {
-    const [form, ...others] = this.valueFields.filter((field) => this.has(field));
-    if (form === undefined || others.length > 0) {
+    const given = this.names.filter((field) => this.valueFields.includes(field));
+    const form = given[0];
+    if (form === undefined || given.length > 1) {
       const forms = this.valueFields.map((field) => `"${field}"`).join(", ");
       throw badRequest(`Cannot read ${this.what}: it needs exactly one of ${forms}`);
     }
@@ -302,13 +310,13 @@ const ranges: readonly string[] = ["range", "deleteRange"];
 /** `nested`: the fields that may hold an object. */
 function jsonItem(json: Uint8Array, part: Span, what: string, nested: readonly string[] = []): Item {
   if (!isObject(json, part)) throw badRequest(`Cannot read ${what}: not a JSON object`);
-  const fields = new Map<string, unknown>();
+  const fields: Record<string, unknown> = Object.create(null);
   for (const field of spansOf(json, part)) {
     const { key, from, to } = field;
-    if (fields.has(key)) throw badRequest(`Cannot use field ${quote(key)} of ${what}: it is given twice`);
-    if (nested.includes(key) && isObject(json, field)) fields.set(key, jsonItem(json, field, what));
+    if (key in fields) throw badRequest(`Cannot use field ${quote(key)} of ${what}: it is given twice`);
+    if (nested.includes(key) && isObject(json, field)) fields[key] = jsonItem(json, field, what);
     // Stored as it was sent, so numbers keep all digits.
-    else fields.set(key, key === "json" ? json.subarray(from, to) : scalarAt(json, field));
+    else fields[key] = key === "json" ? json.subarray(from, to) : scalarAt(json, field);
   }
   return new Item(what, fields, jsonValue);
 }

@@ -11,8 +11,8 @@
  *
  *   placeholder: size u32 · 0 u8 · position 10 bytes · is released u8 · chunk u53 · offset in it u32 · changes u32
  */
-import type { Micros } from "../../../core/ids.ts";
-import { comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
+import type { Micros, Stamp } from "../../../core/ids.ts";
+import { comparePositions, type Position, start } from "../../../core/position.ts";
 import {
   binaryString,
   compareBinary,
@@ -70,6 +70,7 @@ interface Late {
 
 /** A parked command's keys, and where its placeholder is. */
 interface Held {
+  readonly position: Position;
   readonly ranges: readonly KeyRange[];
   readonly chunk: number;
   readonly at: number;
@@ -99,8 +100,9 @@ export class History {
   /** The listeners to call after the command's last change. */
   readonly #due = new Set<Listener>();
   readonly #reader = new Reader();
-  /** By position. */
-  readonly #held = new Map<string, Held>();
+  /** By timestamp, which is cheaper to look up than a formatted position, and rarely shared. */
+  readonly #held = new Map<Stamp, readonly Held[]>();
+
   /** Set while a parked command is being executed. */
   #late: Late | null = null;
 
@@ -154,7 +156,8 @@ export class History {
   hold(position: Position, ranges: readonly KeyRange[]): void {
     const { chunk, at, isNew } = this.#append(opHeld, position, placeholderBytes, position);
     this.#bytesOf(chunk)[at + headBytes] = 0;
-    this.#held.set(formatPosition(position), { ranges, chunk, at });
+    const held = { position, ranges, chunk, at };
+    this.#held.set(position.major, this.#held.get(position.major)?.concat(held) ?? [held]);
     this.#eachOverlapping(ranges, (listener) => this.#tell(listener, at));
     if (isNew) this.#begun();
     this.publish();
@@ -168,10 +171,11 @@ export class History {
     const late = this.#late = { chunk: 0, at: 0, count: 0 };
     act();
     this.#late = null;
-    const name = formatPosition(position);
-    const held = this.#held.get(name);
+    const held = this.#heldAt(position);
     if (held !== undefined) {
-      this.#held.delete(name);
+      const all = this.#held.get(position.major)!;
+      if (all.length === 1) this.#held.delete(position.major);
+      else this.#held.set(position.major, all.filter((other) => other !== held));
       if (held.chunk >= this.#ring.first) {
         const writer = new Writer(this.#bytesOf(held.chunk));
         writer.at = held.at + headBytes;
@@ -182,10 +186,14 @@ export class History {
     this.publish();
   }
 
+  #heldAt(position: Position): Held | undefined {
+    return this.#held.get(position.major)?.find((held) => comparePositions(held.position, position) === 0);
+  }
+
   #addLate(late: Late, op: number, position: Position, command: Reader): void {
     const { chunk, at, isNew } = this.#append(op + lateBit, position, headBytes + command.left, this.newest);
     command.copy(command.left, this.#bytesOf(chunk), at + headBytes);
-    if (late.count++ === 0) Object.assign(late, { chunk, at });
+    if (late.count++ === 0) [late.chunk, late.at] = [chunk, at];
     if (isNew) this.#begun();
   }
 
@@ -212,6 +220,7 @@ export class History {
   }
 
   #eachOverlapping(ranges: readonly KeyRange[], visit: (listener: Listener) => void): void {
+    if (this.#byKey.size === 0 && this.#others.isEmpty) return;
     for (const range of ranges) {
       if (range.to === `${range.from}\0`) {
         this.#others.find(range.from, visit);
@@ -386,7 +395,7 @@ export class History {
     if (cursor.after !== null && comparePositions(position, cursor.after) <= 0) return null;
     cursor.after = null;
     if (reader.u8() === 0) {
-      const { ranges } = this.#held.get(formatPosition(position))!;
+      const { ranges } = this.#heldAt(position)!;
       if (ranges.some((range) => overlap(range, cursor))) cursor.heldAt = position;
       return null;
     }

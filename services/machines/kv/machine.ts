@@ -58,6 +58,9 @@ const longestKey = 16_384;
 export const erasedPerCommand = 10_000;
 export const expiredPerCommand = 500;
 
+/** Entries and the history copy a change, so small ones need no array of their own. */
+const scratch = new Uint8Array(4 << 10);
+
 export class KvMachine implements Machine {
   readonly outcomes: Outcomes = kvOutcomes;
   /** Not part of the replicated state: replicas may retain different amounts of history. */
@@ -148,7 +151,11 @@ export class KvMachine implements Machine {
   }
 
   hold(position: Position, claims: readonly Claim[]): void {
-    const written = claims.flatMap((claim) => claim.writes ? keysOf(claim) ?? [] : []);
+    const written: KeyRange[] = [];
+    for (const claim of claims) {
+      const keys = claim.writes ? keysOf(claim) : null;
+      if (keys !== null) written.push(keys);
+    }
     if (written.length > 0) this.history.hold(position, written);
   }
 
@@ -183,14 +190,15 @@ export class KvMachine implements Machine {
     deadline: Micros | null = null,
   ): void {
     const size = 2 + key.length + typeBytes(type) + value.byteLength;
-    const writer = new Writer(size + (deadline === null ? 0 : ttlBytes)).u16(key.length).binary(key);
+    const writer = new Writer(size + ttlBytes <= scratch.length ? scratch : size + ttlBytes);
+    writer.u16(key.length).binary(key);
     writeType(writer, type);
     const { out } = writer.bytes(value);
     if (deadline !== null) writer.u53(Math.max(deadline - position.major, 0));
     const exists = this.#entries.index.findBytes(out, 2, key.length);
     if (exists) this.oldVersions.add(position, this.#entries);
     this.#entries.put(exists, position, this.#part.reset(out, 2, size), key.length, deadline);
-    this.history.add(deadline === null ? opPut : opPutFor, position, this.#part.reset(out));
+    this.history.add(deadline === null ? opPut : opPutFor, position, this.#part.reset(out, 0, writer.at));
   }
 
   /** Returns whether there was such an entry. */

@@ -103,6 +103,13 @@ const kinds = [
 ] as const;
 const float = new DataView(new ArrayBuffer(8));
 
+/** In ascending order. */
+export function groupsOf(operations: readonly Operation[]): GroupId[] {
+  const groups: GroupId[] = [];
+  for (const { group } of operations) if (!groups.includes(group)) groups.push(group);
+  return groups.length > 1 ? groups.sort((a, b) => a - b) : groups;
+}
+
 export function encodeTxn(operations: readonly Operation[]): Uint8Array {
   const writer = new Writer(
     headerBytes + 2 + operations.reduce((sum, one) => sum + sizeOf(one) + extensionBytes(one), 0),
@@ -238,29 +245,33 @@ function extended(reader: Reader, operation: Operation, position: Position | und
 }
 
 function read(reader: Reader, kind: Operation["kind"] | undefined): Operation | null {
-  const common = { number: reader.u16(), group: reader.u16(), key: reader.binary(reader.u16()) };
+  const number = reader.u16();
+  const group = reader.u16();
+  const key = reader.binary(reader.u16());
   switch (kind) {
     case "check":
-      return { ...common, kind, version: reader.u8() === 0 ? null : reader.position() };
+      return { kind, number, group, key, version: reader.u8() === 0 ? null : reader.position() };
     case "put":
-      return { ...common, kind, micros: reader.u53(), content: readContent(reader) };
+      return { kind, number, group, key, micros: reader.u53(), content: readContent(reader) };
     case "append":
-      return { ...common, kind, content: readContent(reader) };
+      return { kind, number, group, key, content: readContent(reader) };
     case "number": {
       const how = hows[reader.u8()];
       const value = readNumber(reader);
       const known = reader.u8() === 0 ? null : { version: reader.position(), value: readNumber(reader) };
-      return how === undefined || !Number.isFinite(value) ? null : { ...common, kind, how, value, known };
+      return how === undefined || !Number.isFinite(value)
+        ? null
+        : { kind, number, group, key, how, value, known };
     }
     case "list":
-      return { ...common, kind, to: readEnd(reader), limit: reader.u16() };
+      return { kind, number, group, key, to: readEnd(reader), limit: reader.u16() };
     case "unchanged":
-      return { ...common, kind, to: readEnd(reader), since: reader.position(), count: reader.u53() };
+      return { kind, number, group, key, to: readEnd(reader), since: reader.position(), count: reader.u53() };
     case "erase":
-      return { ...common, kind, to: readEnd(reader) };
+      return { kind, number, group, key, to: readEnd(reader) };
     case "get":
     case "delete":
-      return { ...common, kind };
+      return { kind, number, group, key };
   }
   return null;
 }

@@ -46,11 +46,12 @@ export class Decider implements TxnDecider {
   }
 
   of(position: Position, operations: readonly Operation[], home: GroupId): TxnDecision {
-    const groups = [...new Set(operations.map(({ group }) => group))];
-    if (groups.length === 1) {
-      return this.#participants.get(groups[0]!)!.machine.validate(position, operations) ??
+    const first = operations[0]!.group;
+    if (operations.every(({ group }) => group === first)) {
+      return this.#participants.get(first)!.machine.validate(position, operations) ??
         this.#validateReads(operations);
     }
+    const groups = [...new Set(operations.map(({ group }) => group))];
     const name = formatPosition(position);
     const known = this.#decided.get(name);
     if (known !== undefined) {

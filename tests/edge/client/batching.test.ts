@@ -374,6 +374,12 @@ test("requests are sent in the order of their calls", async () => {
   expect(sent).toEqual(["a/check", "a/v1/batch", "a/v1/txn", "a/v1/batch", "a/v1/batch", "a/v1/cluster"]);
 });
 
+test("a later put does not overtake a transaction of the same batch", async () => {
+  await using client = clientOf();
+  await Promise.all([client.txn().put("k", "first").commit(), client.kv.put("k", "second")]);
+  expect([sent, (await node.services.kv.get("k"))!.text()]).toEqual([["a/check", "a/v1/batch"], "second"]);
+});
+
 test("no request overtakes the calls that wait for the first check", async () => {
   await using client = clientOf();
   const puts = times(2, (n) => client.kv.put(`${n}`, "v"));
