@@ -19,6 +19,7 @@ import type {
 import { CarillonError, type ErrorCode, type ErrorDetails } from "../../core/errors.ts";
 import type { GroupId, NodeId, Origin } from "../../core/ids.ts";
 import { groupById, isPartial, metaId, replicates, type Topology } from "../../core/topology.ts";
+import { lanesOf } from "../../core/lanes.ts";
 import type { Position } from "../../core/position.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
 import type {
@@ -150,6 +151,7 @@ export class HostOrderer implements Orderer {
     onMiss: (listener) => void this.#missListeners.push(listener),
     beforeTick: (callback) => this.#host?.beforeTick(callback),
     timing: (group) => this.#host?.timing(group) ?? null,
+    lanes: () => lanesOf(this.topology, this.self),
     clock: () => this.#host?.clock() ?? { mono: this.#now(), stamp: 0 },
     observe: (stamp) => this.#host?.submit({ kind: "observe", stamp }),
   };

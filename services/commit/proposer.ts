@@ -21,7 +21,7 @@ import type { Tally } from "./tally.ts";
 import { type Contact, Contacts, type ContactsOptions, earliestAt, probeMs } from "./contacts.ts";
 import { anyIncarnation } from "./courier.ts";
 import { errorOf, positionOf, type Response } from "./notes.ts";
-import { lanesOf, Timestamps } from "./timestamps.ts";
+import { Timestamps } from "./timestamps.ts";
 
 export interface ProposerOptions extends ContactsOptions {
   readonly requests: Pick<Requests, "fail">;
@@ -55,9 +55,12 @@ interface Attempt {
   readonly open: Map<GroupId, { dueMs: Millis; queries: number }>;
 }
 
+/** The commands that a route sends together. Their groups log an entry for each lane that they take. */
 interface Batch {
   readonly isDirect: boolean;
   readonly sentMs: Millis;
+  /** When its responses are overdue. */
+  readonly dueMs: Millis;
   /** Commands whose attempt has not ended. */
   left: number;
   isMissed: boolean;
@@ -71,6 +74,7 @@ interface Route {
   readonly inFlight: Set<Batch>;
   /** The limit on batches in flight. Misses halve it, because retries would sustain an overload. */
   allowed: number;
+  halvedMs: Millis;
   /** When the tick of its last batch ends. */
   nextTickMs: Millis;
   /** The last timestamp that it has proposed. */
@@ -85,8 +89,9 @@ const tickMs: Millis = tickMicros / 1_000;
 const reviewMs: Millis = 50;
 /** With this many batches in flight, a route is busy. */
 const busyBatches = 2;
-/** Enough for a batch in every tick of `flightMs`. */
-const inFlightMax = 256;
+/** Enough for a batch in every tick of a round trip to the other side of the world. */
+const inFlightMax = 64;
+const batchCommands = 256;
 const batchBytes = 256 << 10;
 /** An older batch waits for other commands or for a lost group, and no longer counts as in flight. */
 const flightMs: Millis = 1_000;
@@ -143,6 +148,7 @@ export class Proposer {
         queued: new Set(),
         inFlight: new Set(),
         allowed: inFlightMax,
+        halvedMs: -Infinity,
         nextTickMs: -Infinity,
         newest: 0,
         commands: 0,
@@ -217,7 +223,11 @@ export class Proposer {
     const { batch } = command.attempt!;
     if (!batch.isMissed) {
       batch.isMissed = true;
-      route.allowed = Math.ceil(route.allowed / 2);
+      // One stall makes a group miss the batches of many ticks, which counts once.
+      if (batch.sentMs >= route.halvedMs) {
+        route.allowed = Math.ceil(route.allowed / 2);
+        route.halvedMs = this.#now();
+      }
       // A delegate only estimates how late a part is.
       this.#contacts.onMissed(group, batch.isDirect ? late : Infinity);
     }
@@ -342,10 +352,9 @@ export class Proposer {
   }
 
   #send(route: Route, contacts: readonly Contact[], isBusy: boolean): void {
-    const { orderer, courier } = this.#options;
-    const { groups, service } = route;
-    const lanes = lanesOf(orderer.topology, orderer.self);
-    const commands = take(route, lanes.width).filter((command) => this.#isInTime(command));
+    const { orderer } = this.#options;
+    const { groups } = route;
+    const commands = take(route).filter((command) => this.#isInTime(command));
     if (commands.length === 0) return;
     // The header of a direct batch needs two groups.
     const isDirect = groups.length > 1 && contacts.every(({ delegate }) => delegate === orderer.origin);
@@ -356,13 +365,25 @@ export class Proposer {
     // queues on the link. Nearby groups would lose more time by that than they save.
     const isAligned = isBusy && needed > clock + tickMicros;
     const aim = isAligned ? Math.ceil(needed / tickMicros + 0.5) * tickMicros : needed;
-    const earliest = Math.max(aim, orderer.session.latest() + 1, route.newest + 1);
-    const at = this.#timestamps.take(lanes, commands.length, earliest, clock);
-    route.newest = at + commands.length - 1;
     route.nextTickMs = (Math.floor(sentMs / tickMs) + 1) * tickMs;
-    const batch = { sentMs, isDirect, left: commands.length, isMissed: false };
-    route.inFlight.add(batch);
     const dueMs = sentMs + Math.max(...contacts.map(({ rttMs }) => rttMs)) + extra / 1_000 + orderingMs;
+    const batch = { sentMs, dueMs, isDirect, left: commands.length, isMissed: false };
+    route.inFlight.add(batch);
+    const lanes = orderer.multiGroup.lanes();
+    for (let from = 0; from < commands.length; from += lanes.width) {
+      const run = commands.slice(from, from + lanes.width);
+      const earliest = Math.max(aim, orderer.session.latest() + 1, route.newest + 1);
+      const at = this.#timestamps.take(lanes, run.length, earliest, clock);
+      route.newest = at + run.length - 1;
+      this.#attempt(batch, run, at, contacts);
+    }
+  }
+
+  /** Hands out the parts of commands whose timestamps are consecutive from `at` on. */
+  #attempt(batch: Batch, commands: readonly Command[], at: Stamp, contacts: readonly Contact[]): void {
+    const { orderer, courier } = this.#options;
+    const { groups, service } = commands[0]!.route;
+    const { sentMs, dueMs, isDirect } = batch;
     commands.forEach((command, index) => {
       assert(command.attempt === null, "Cannot begin an attempt: the command's last one may still commit");
       // Other replicas keep no results of a direct attempt, and would report it as missed.
@@ -422,12 +443,12 @@ export class Proposer {
 }
 
 /** Removes and returns as many queued commands as fit into a batch. A large one goes alone, since it may be refused. */
-function take({ queued }: Route, countMax: number): readonly Command[] {
+function take({ queued }: Route): readonly Command[] {
   const taken: Command[] = [];
   let bytes = 0;
   for (const command of queued) {
     for (const { byteLength } of command.parts.values()) bytes += byteLength;
-    if (taken.length === countMax || taken.length > 0 && bytes > batchBytes) break;
+    if (taken.length === batchCommands || taken.length > 0 && bytes > batchBytes) break;
     queued.delete(command);
     taken.push(command);
   }

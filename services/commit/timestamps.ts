@@ -1,15 +1,6 @@
-/**
- * The timestamps that an entry node proposes. Two batches whose timestamps overlap cannot both be kept, so time is divided
- * into short **lanes** that the nodes own in turn. This only avoids misses: safety does not depend on it, and nodes may
- * disagree about the lanes while the cluster changes.
- */
-import type { Micros, NodeId, Stamp } from "../../core/ids.ts";
-import { tickMicros } from "../../core/multi_group.ts";
-import type { Topology } from "../../core/topology.ts";
-
-/** Wider lanes would hold larger batches, but a command would wait longer for its node's turn. */
-const laneMicrosMax: Micros = 64;
-const laneMicrosMin: Micros = 8;
+/** The timestamps that an entry node proposes: within its lanes, and each only once. */
+import type { Stamp } from "../../core/ids.ts";
+import type { Lanes } from "../../core/lanes.ts";
 
 interface Range {
   readonly first: Stamp;
@@ -39,19 +30,6 @@ export class Timestamps {
     this.#taken.splice(index, 0, { first, last: first + count - 1 });
     return first;
   }
-}
-
-/** A node's lanes begin `offset` after each multiple of `period`. */
-export interface Lanes {
-  /** Also the most commands in a batch. */
-  readonly width: Micros;
-  readonly offset: Micros;
-  readonly period: Micros;
-}
-
-export function lanesOf({ nodes }: Topology, self: NodeId): Lanes {
-  const width = Math.max(laneMicrosMin, Math.min(Math.floor(tickMicros / nodes.length), laneMicrosMax));
-  return { width, offset: width * nodes.filter(({ id }) => id < self).length, period: width * nodes.length };
 }
 
 /** The first timestamp from `earliest` on that has room for `count` in a lane. */

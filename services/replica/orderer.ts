@@ -5,6 +5,7 @@
 import type { BlockedSubscription, Cursor, Delivery, Miss } from "../../core/effects.ts";
 import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Instance, Micros, Millis, NodeId, Origin, Stamp } from "../../core/ids.ts";
+import type { Lanes } from "../../core/lanes.ts";
 import type { Attempt } from "../../core/multi_group.ts";
 import type { Timing } from "../../core/group/parts.ts";
 import type { Outage } from "../../core/outage.ts";
@@ -81,6 +82,8 @@ export interface MultiGroupOrderer {
   beforeTick(callback: () => void): void;
   /** Null if this node knows no coordinator of the group. */
   timing(group: GroupId): Timing | null;
+  /** Where this node's proposed timestamps belong. */
+  lanes(): Lanes;
   /** The monotonic time, and the node's hybrid logical clock. */
   clock(): { readonly mono: Millis; readonly stamp: Stamp };
   /** Advances that clock to another node's. */

@@ -2,6 +2,7 @@
 import type { Cursor } from "../../core/effects.ts";
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId, Origin } from "../../core/ids.ts";
+import { lanesOf } from "../../core/lanes.ts";
 import type { Position } from "../../core/position.ts";
 import { noTimes } from "../../core/timekeeper.ts";
 import type { Topology } from "../../core/topology.ts";
@@ -29,6 +30,7 @@ export class IdleOrderer implements Orderer {
     onMiss() {},
     beforeTick: (callback) => void Promise.resolve().then(callback),
     timing: () => null,
+    lanes: () => lanesOf(this.topology, this.self),
     clock: () => ({ mono: 0, stamp: 0 }),
     observe() {},
   };

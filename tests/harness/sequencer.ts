@@ -11,6 +11,7 @@ import { type Attempt, packMultiGroup } from "../../core/multi_group.ts";
 import { type Batch, type Entry, packCommands } from "../../core/entry.ts";
 import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import { type GroupId, type Instance, type NodeId, type Origin, origin } from "../../core/ids.ts";
+import { lanesOf } from "../../core/lanes.ts";
 import { commandPosition, comparePositions, type Position, start } from "../../core/position.ts";
 import { Prng } from "../../core/prng.ts";
 import type { Topology } from "../../core/topology.ts";
@@ -274,6 +275,7 @@ export class TestOrderer extends IdleOrderer {
     onMiss() {},
     beforeTick: (callback) => this.#sequencer.whenIdle(callback),
     timing: () => ({ coordinator: this.self, earliest: this.#sequencer.now }),
+    lanes: () => lanesOf(this.topology, this.self),
     clock: () => ({ mono: 0, stamp: 0 }),
     observe() {},
   };

@@ -6,6 +6,7 @@
 import { type Entry, packCommands } from "../../core/entry.ts";
 import { CarillonError } from "../../core/errors.ts";
 import { type GroupId, type NodeId, type Origin, origin } from "../../core/ids.ts";
+import { lanesOf } from "../../core/lanes.ts";
 import type { Miss } from "../../core/effects.ts";
 import { isMissed, packMultiGroup } from "../../core/multi_group.ts";
 import { commandPosition, comparePositions, type Position, start } from "../../core/position.ts";
@@ -243,6 +244,8 @@ export class ModelOrderer extends IdleOrderer {
         ? null
         : { coordinator: group, earliest: Math.ceil(earliest / grain) * grain };
     },
+    // Nodes may disagree about the lanes, and then propose the same timestamps.
+    lanes: () => lanesOf(this.topology, this.#regions.isCalm ? this.self : 1),
     clock: () => {
       const { logs, loop } = this.#regions;
       return {

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import type { Miss } from "../../../core/effects.ts";
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
+import { lanesOf } from "../../../core/lanes.ts";
 import { defaultLimits } from "../../../core/limits.ts";
 import type { Attempt } from "../../../core/multi_group.ts";
 import { parseTopology } from "../../../core/topology.ts";
@@ -37,6 +38,7 @@ function setUp() {
     },
     onMiss: (listener: typeof state.miss) => state.miss = listener,
     beforeTick: (callback: () => void) => due.push(callback),
+    lanes: () => lanesOf(parsed, 1),
     clock: () => ({ mono: state.nowMs, stamp: 0 }),
   };
   const proposer = new Proposer({
@@ -123,7 +125,7 @@ test("a busy route sends once per tick, and aims at the start of one", async () 
   expect(node.attempts.map(({ at }) => at)).toEqual([41_000, 41_001, 45_056]);
 });
 
-test("a batch fits into its node's lane", () => {
+test("a large batch takes several of its node's lanes", () => {
   const node = setUp();
   for (let count = 0; count < 100; count++) node.propose([1, 2]);
   node.tick();
@@ -167,6 +169,22 @@ test("a route sends less while timestamps are missed, holds up no other, and rec
   node.attempts.length = 0;
   send(3);
   expect(sizes(node.attempts)).toEqual([1, 1, 1]);
+});
+
+test("the misses of one stall do not stop a route from sending in every tick", () => {
+  const node = setUp();
+  const send = () => {
+    for (let tick = 0; tick < 10; tick++) {
+      node.nowMs += 5;
+      node.propose([1, 2]);
+      node.tick();
+    }
+    node.nowMs += 5;
+  };
+  send();
+  node.missAll();
+  send();
+  expect(sizes(node.attempts)).toEqual([10, ...Array(10).fill(1)]);
 });
 
 test("a refusal fails all commands of its batch", () => {

@@ -1,7 +1,8 @@
 /** The timestamps that entry nodes propose. */
 import { expect, test } from "bun:test";
+import { type Lanes, lanesOf } from "../../../core/lanes.ts";
 import { parseTopology } from "../../../core/topology.ts";
-import { lanesOf, Timestamps } from "../../../services/commit/timestamps.ts";
+import { Timestamps } from "../../../services/commit/timestamps.ts";
 import { Prng } from "../../sim/prng.ts";
 
 const clusterOf = (length: number) =>
@@ -11,7 +12,7 @@ const clusterOf = (length: number) =>
   });
 
 /** Takes timestamps for random batches, and returns all of them. */
-function taken(prng: Prng, lanesAt: (turn: number) => ReturnType<typeof lanesOf>): number[] {
+function taken(prng: Prng, lanesAt: (turn: number) => Lanes): number[] {
   const timestamps = new Timestamps();
   return Array.from({ length: 200 }, (_, turn) => {
     const lanes = lanesAt(turn);
