@@ -178,6 +178,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     requests,
     replicas,
     commitsKept: limits.commitsKept,
+    hasLevel3: () => upgraded.reached(3),
     refusal: (replica, part) => refusalOfPart(orderer, replica, part),
   });
   const feeds = new Set<Endable>();

@@ -5,7 +5,8 @@
  *   responds once it has the commit votes of all groups (tally.ts).
  * - If it cannot propose in all groups itself, each part goes to a replica of its group, the *delegate* (delegate.ts).
  *   Every replica then keeps the results for a while (results.ts), so the entry node can ask another if the delegate fails.
- * - Every replica finds the decision from the commit votes, and one proposes it to its group's log (resolver.ts).
+ * - The groups exchange their commit votes (exchange.ts, ledger.ts). Every replica finds the decision from them, and the
+ *   coordinator proposes it to its group's log (resolver.ts).
  *
  * The replicated state is in services/machines/parking.
  */
@@ -30,8 +31,9 @@ export interface CommitOptions {
   readonly codec: Codec;
   readonly requests: Requests;
   readonly replicas: Replicas;
-  /** See `ResolverOptions`. */
+  /** For this and the next, see `ResolverOptions`. */
   readonly commitsKept: number;
+  readonly hasLevel3: () => boolean;
   /** Why a part must not be ordered in the replica's group; null if it may. */
   readonly refusal: (replica: Replica, part: Uint8Array) => CarillonError | null;
 }
@@ -59,12 +61,7 @@ export class AtomicCommit {
   constructor(options: CommitOptions) {
     const { orderer, codec, requests, replicas } = options;
     const tally = this.#tally = new Tally(requests);
-    const resolver = this.#resolver = new Resolver({
-      ...options,
-      replicas: () => replicas.ofUsers,
-      replicaOf: (group, service) => replicas.replicaOf(group, service),
-      hasProposed: (group, command) => this.#delegate.hasProposed(group, command),
-    });
+    const resolver = this.#resolver = new Resolver(options);
     const courier = this.#courier = new Courier(orderer, codec, (from, message) => {
       switch (message.kind) {
         case "probe":

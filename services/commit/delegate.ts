@@ -9,7 +9,7 @@ import type { GroupId, Origin, Stamp } from "../../core/ids.ts";
 import { comparePositions } from "../../core/position.ts";
 import { groupById, hasGroup } from "../../core/topology.ts";
 import { multicastService } from "../machines/command.ts";
-import { type CommandId, type GroupVote, nameOf } from "../machines/parking/parked.ts";
+import { type GroupVote, nameOf } from "../machines/parking/parked.ts";
 import type { MultiGroupId } from "../machines/parking/parking.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -26,7 +26,7 @@ export interface DelegateOptions {
   readonly after: (ms: number, callback: () => void) => () => void;
   readonly requests: Pick<Requests, "closed">;
   readonly replicas: Pick<Replicas, "replicaOf">;
-  readonly resolver: Pick<Resolver, "announce">;
+  readonly resolver: Pick<Resolver, "announceAbsent">;
   readonly refusal: (replica: Replica, part: Uint8Array) => CarillonError | null;
 }
 
@@ -47,10 +47,6 @@ export class Delegate {
 
   close(): void {
     this.#results.close();
-  }
-
-  hasProposed(group: GroupId, command: CommandId): boolean {
-    return this.#results.find(group, command)?.isProposedHere === true;
   }
 
   stateOf(group: GroupId): GroupState {
@@ -81,7 +77,8 @@ export class Delegate {
   onCommitVote(command: MultiGroupId, vote: GroupVote): void {
     const result = this.#results.of(this.#options.replicas.replicaOf(vote.group, command.service)!, command);
     this.#results.record(result, vote);
-    if (result.isProposedHere) this.#options.resolver.announce(vote.group, command, false);
+    const isRefused = result.isProposedHere && result.replica.parking.find(command.name) === undefined;
+    if (isRefused) this.#options.resolver.announceAbsent(vote.group, command);
     this.#sendVote(result);
   }
 
@@ -188,7 +185,7 @@ export class Delegate {
       ...failure,
     });
     // The other groups would hold the command's keys until they have asked.
-    this.#options.resolver.announce(group, command, true);
+    this.#options.resolver.announceAbsent(group, command);
   }
 
   #sendVote(result: Result): void {

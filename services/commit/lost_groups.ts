@@ -36,7 +36,7 @@ export class LostGroups {
     const lost = lostGroups.filter(({ id }) => participants.includes(id));
     if (lost.length === 0) return yes;
     const isFinal = lost.every(isSettled) && this.#isCurrent(replica, lostGroups.filter(isSettled).length);
-    return isFinal ? { kind: "absent" } : unknown;
+    return isFinal ? { kind: "absent", predecessors: yes.predecessors } : unknown;
   }
 
   /** Whether the replica has applied the commits that were logged before the groups were settled. */

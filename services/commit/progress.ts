@@ -7,14 +7,15 @@ import { groupById, hasGroup } from "../../core/topology.ts";
 import type { Progress } from "../machines/parking/commits.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
-import { encodeNote, type Note } from "./votes.ts";
+import type { LocalVotes } from "./local_votes.ts";
+import type { Note } from "./vote_notes.ts";
 
 export interface ProgressOptions {
   readonly orderer: Orderer;
   /** From this number of stored commits on, a group is told which it may drop. */
   readonly commitsKept: number;
-  readonly healthy: (group: GroupId, service: number) => Replica | undefined;
-  readonly isRemoved: (group: GroupId) => boolean;
+  readonly local: LocalVotes;
+  readonly ask: (nodes: readonly NodeId[], note: Note) => void;
 }
 
 export class GroupProgress {
@@ -36,7 +37,7 @@ export class GroupProgress {
 
   /** What to add to the replica's next `resolve` command. */
   for(replica: Replica): readonly Progress[] {
-    const { commitsKept, isRemoved } = this.#options;
+    const { commitsKept, local } = this.#options;
     const { commits } = replica.parking;
     if (commits.size < commitsKept || this.#told.has(replica)) return [];
     this.#told.add(replica);
@@ -45,23 +46,22 @@ export class GroupProgress {
       for (const group of others) asked.set(`${group} ${service}`, [group, service]);
     }
     return [...asked.values()].flatMap(([group, service]): Progress | readonly Progress[] => {
-      if (isRemoved(group)) return { group, service, upTo: replica.applied, open: [] };
+      if (local.isRemoved(group)) return { group, service, upTo: replica.applied, open: [] };
       return this.#local(replica.home, group, service) ?? this.#remote(replica.home, group, service) ?? [];
     });
   }
 
-  onNote(from: NodeId, note: Note & { readonly kind: "progress-query" | "progress" }): void {
+  onNote(note: Note & { readonly kind: "progress-query" | "progress" }, reply: (note: Note) => void): void {
     const { asker, group } = note;
     if (note.kind === "progress") {
       return void this.#reported.set(`${asker} ${group} ${note.progress.service}`, note.progress);
     }
     const progress = this.#local(asker, group, note.service);
-    if (progress === undefined) return;
-    this.#options.orderer.tell([from], encodeNote({ kind: "progress", asker, group, progress }));
+    if (progress !== undefined) reply({ kind: "progress", asker, group, progress });
   }
 
   #local(asker: GroupId, group: GroupId, service: number): Progress | undefined {
-    const other = this.#options.healthy(group, service);
+    const other = this.#options.local.healthy(group, service);
     if (other === undefined) return undefined;
     const open = [...other.parking.all].filter(({ participants, outcome }) =>
       outcome === null && participants.includes(asker)
@@ -70,7 +70,7 @@ export class GroupProgress {
   }
 
   #remote(asker: GroupId, group: GroupId, service: number): Progress | undefined {
-    const { orderer, orderer: { topology, self } } = this.#options;
+    const { ask, orderer: { topology, self } } = this.#options;
     const name = `${asker} ${group} ${service}`;
     const reported = this.#reported.get(name);
     if (this.#reported.delete(name) || !hasGroup(topology, group)) return reported;
@@ -78,9 +78,6 @@ export class GroupProgress {
     if (nodes.length === 0) return undefined;
     const count = this.#queries.get(group) ?? 0;
     this.#queries.set(group, count + 1);
-    orderer.tell(
-      [nodes[count % nodes.length]!],
-      encodeNote({ kind: "progress-query", asker, group, service }),
-    );
+    ask([nodes[count % nodes.length]!], { kind: "progress-query", asker, group, service });
   }
 }

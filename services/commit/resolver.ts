@@ -1,107 +1,66 @@
 /**
- * Determines the decisions of the commands parked at this node, and proposes them to the groups' logs. Votes come
- * from this node's other replicas, or from other nodes: the node that has proposed a delegated part announces its
- * group's vote, and a vote that is still missing is queried. Any replica of a group may do this, and all reach the
- * same decision. A preferred node goes first only to save work; the others step in shortly afterwards.
+ * Determines the decisions of the commands parked at this node, and proposes them to the groups' logs. A command is
+ * *ready* when all its groups have voted, and all predecessors that they name are ready. Its decision is then known.
+ *
+ * Every replica finds the decisions, and all find the same. To save work, only the coordinator announces votes and logs
+ * decisions; the others step in when that is overdue.
  */
 import { assert } from "../../core/assert.ts";
-import type { GroupId, NodeId } from "../../core/ids.ts";
-import { comparePositions, type Position, start } from "../../core/position.ts";
-import { groupById, groupName, hasGroup, nextGroupOf } from "../../core/topology.ts";
-import { parkingService, stamp } from "../machines/command.ts";
-import { EarlyVotes } from "./early_votes.ts";
-import { LostGroups } from "./lost_groups.ts";
+import type { GroupId, Millis } from "../../core/ids.ts";
+import { groupById, hasGroup } from "../../core/topology.ts";
+import { multicastService, parkingService, stamp } from "../machines/command.ts";
+import { encodeResolve } from "../machines/parking/command.ts";
+import { isReadLock, type Parked } from "../machines/parking/parked.ts";
+import type { MultiGroupId } from "../machines/parking/parking.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
-import { encodeResolve } from "../machines/parking/command.ts";
-import { GroupProgress } from "./progress.ts";
-import { willCommit } from "../machines/parking/speculation.ts";
-import { type CommandId, isReadLock, nameOf, type Parked } from "../machines/parking/parked.ts";
-import type { MultiGroupId } from "../machines/parking/parking.ts";
-import {
-  type Asked,
-  decisionOf,
-  decodeNote,
-  encodeNote,
-  type Note,
-  type Reported,
-  unknown,
-  type VoteStatus,
-  voteStatusOf,
-} from "./votes.ts";
+import type { Replicas } from "../replica/replicas.ts";
+import { Exchange, itemsMax } from "./exchange.ts";
+import { type Entry, Ledger } from "./ledger.ts";
+import { LocalVotes } from "./local_votes.ts";
+import { blockedMs, type Causes, Stalls, type Wait } from "./stalls.ts";
+import { absent, decisionOf, hasVoted, isFinal, isReady, type VoteStatus } from "./votes.ts";
 
 const tickMs = 50;
 /** Votes usually arrive within this time. Asking for a group's clocks earlier would keep all heartbeats frequent. */
 const overdueMs = 250;
-/** After this time, nodes other than the preferred one log a decision, and other nodes are queried for votes. */
+/** After this time, other nodes are queried for votes, and any replica logs a decision. */
 const stepInMs = 500;
-/** After this time a command counts as blocked, and requests that conflict with it are refused. */
-export const blockedMs = 1_250;
 /** After this time a group gives up an undecided read lock, so that the writes behind it never count as blocked. */
 const readLockMs = 2 * stepInMs;
-/** The maximum number of items in one command or note. */
-const itemsMax = 1_000;
-/** Votes are kept for this many commands that have not arrived yet. One that is dropped is queried later. */
-const earlyMax = 16_384;
 
 export interface ResolverOptions {
   readonly orderer: Orderer;
   readonly after: (ms: number, callback: () => void) => () => void;
-  /** All replicas of this node. */
-  readonly replicas: () => readonly Replica[];
-  /** The replica that hosts a service of a group, if this node has it. */
-  readonly replicaOf: (group: GroupId, service: number) => Replica | undefined;
+  readonly replicas: Pick<Replicas, "ofUsers" | "replicaOf">;
   /** From this number of stored commits on, a group is told which it may drop. */
   readonly commitsKept: number;
-  /** Whether this node has proposed the group's part of a delegated command. */
-  readonly hasProposed: (group: GroupId, command: CommandId) => boolean;
+  /** False while some node may run 3731bca9. */
+  readonly hasLevel3: () => boolean;
 }
 
-/** `atMs`: when another node has reported it. */
-type Received = VoteStatus & { readonly atMs?: number };
-
-type Causes = Map<Parked, readonly GroupId[]>;
-
-interface Announcement {
-  readonly group: GroupId;
-  readonly command: MultiGroupId;
-  readonly isMissed: boolean;
-}
-
-/** Times are the sums of ticks, since services have no clock. */
-interface Watch {
-  readonly sinceMs: number;
-  /** When a vote was last missing for it, at the earliest when it could be blocked. */
-  missedMs: number;
+/** Times are those of the ledger. */
+interface Watch extends Wait {
   /** When this node has found the decision. */
-  decidedMs: number;
+  decidedMs: Millis;
   /** When to ask other nodes, or to propose the decision. */
-  dueMs: number;
-  /** The votes that other nodes have reported, by group. */
-  readonly reported: Map<GroupId, Received>;
-}
-
-/** A position that a replica has passed although it has no command there. */
-interface Frontier {
-  passed: Position;
-  cancel: (() => void) | null;
+  dueMs: Millis;
 }
 
 export class Resolver {
   readonly #options: ResolverOptions;
+  readonly #local: LocalVotes;
+  readonly #ledger: Ledger;
+  readonly #stalls: Stalls;
+  readonly #exchange: Exchange;
   readonly #watches = new WeakMap<Parked, Watch>();
-  readonly #frontiers = new Map<Replica, Frontier>();
-  /** Commands whose state has changed, by name. */
-  #changed = new Map<string, MultiGroupId>();
+  /** The commands to examine in the next flush. */
+  readonly #queue: Entry[] = [];
   /** Decisions that are to be proposed at the end of this flush. */
   readonly #proposals = new Map<Replica, Parked[]>();
-  #announcements: Announcement[] = [];
-  /** Votes that have arrived before their command, by home group and name, oldest first. */
-  readonly #early = new Map<string, Watch["reported"]>();
-  readonly #progress: GroupProgress;
-  readonly #lost: LostGroups;
-  readonly #unconditional: EarlyVotes;
-  #nowMs = 0;
+  /** For which groups this node speaks during this flush. */
+  readonly #speaks = new Map<GroupId, boolean>();
+  #isFlushDue = false;
   #cancelTick: (() => void) | null = null;
   /** The next tick is a slow one, because everything that is parked is blocked. */
   #isSlow = false;
@@ -109,28 +68,15 @@ export class Resolver {
 
   constructor(options: ResolverOptions) {
     this.#options = options;
-    this.#lost = new LostGroups(options.orderer);
-    this.#progress = new GroupProgress({
-      orderer: options.orderer,
-      commitsKept: options.commitsKept,
-      healthy: (group, service) => this.#healthy(group, service),
-      isRemoved: (group) => this.#isRemoved(group),
+    const local = this.#local = new LocalVotes(options.orderer, options.replicas);
+    this.#ledger = new Ledger(local);
+    const stalls = this.#stalls = new Stalls(local, this.#ledger);
+    this.#exchange = new Exchange({
+      ...options,
+      local,
+      stalls,
+      onVote: (group, reported) => this.#enqueue(this.#ledger.record(group, reported, reported.status)),
     });
-    this.#unconditional = new EarlyVotes({
-      orderer: options.orderer,
-      healthy: (group, service) => this.#healthy(group, service),
-      passed: (replica) => this.#passed(replica),
-      pass: (replica, position) => {
-        if (!options.orderer.leaderless().includes(this.#nameOf(replica.home))) {
-          this.#await(replica, { position });
-        }
-      },
-      voted: ({ home }, parked) => {
-        this.changed(parked);
-        if (options.hasProposed(home, parked)) this.announce(home, parked, false);
-      },
-    });
-    options.orderer.listen((from, bytes) => this.#onNote(from, bytes));
   }
 
   /** True while something is parked, and for a moment longer. */
@@ -141,116 +87,124 @@ export class Resolver {
   close(): void {
     this.#isClosed = true;
     this.#cancelTick?.();
-    for (const { cancel } of this.#frontiers.values()) cancel?.();
+    this.#exchange.close();
+    this.#local.close();
   }
 
   /** Called in the middle of a delivery, so the work waits until that is over. */
-  changed(command: MultiGroupId): void {
-    if (this.#changed.size === 0) void Promise.resolve().then(() => this.#flush());
-    this.#changed.set(command.name, command);
+  changed(parked: Parked): void {
+    const entry = this.#ledger.of(parked);
+    if (parked.outcome === null || !entry.isReady) this.#enqueue(entry);
+    // Its successors no longer name it.
+    if (parked.outcome !== null) this.#wakeSuccessors(entry);
   }
 
-  /** Sends the group's vote on a delegated command to the replicas of its other groups. `isMissed`: it will never vote. */
-  announce(group: GroupId, command: MultiGroupId, isMissed: boolean): void {
+  /** Tells the other groups that this one will never vote on a command, because it has missed or refused it. */
+  announceAbsent(group: GroupId, command: MultiGroupId): void {
     if (command.participants.length === 1) return;
-    if (this.#announcements.length === 0) void Promise.resolve().then(() => this.#sendAnnouncements());
-    this.#announcements.push({ group, command, isMissed });
+    this.#exchange.announce(group, command, absent);
+    this.#ledger.of(command);
+    this.#enqueue(this.#ledger.record(group, command, absent));
+  }
+
+  #enqueue(entry: Entry): void {
+    if (entry.isQueued || entry.participants.length === 0) return;
+    entry.isQueued = true;
+    this.#queue.push(entry);
+    if (this.#isFlushDue) return;
+    this.#isFlushDue = true;
+    void Promise.resolve().then(() => {
+      if (this.#isClosed) return;
+      this.#flush();
+      if (this.#cancelTick === null || this.#isSlow) this.#arm();
+    });
   }
 
   #flush(): void {
-    // One decision may reveal the next vote, which adds to `#changed`.
-    while (this.#changed.size > 0) {
-      const changed = this.#changed;
-      this.#changed = new Map();
-      if (this.#isClosed) return;
-      for (const { name, service, participants } of changed.values()) {
-        for (const group of participants) {
-          const replica = this.#options.replicaOf(group, service);
-          const parked = replica?.parking.find(name);
-          if (parked !== undefined) this.#decide(replica!, parked);
-        }
+    // The queue grows during iteration, as one decision leads to the next.
+    for (const entry of this.#queue) {
+      entry.isQueued = false;
+      this.#examine(entry);
+    }
+    this.#queue.length = 0;
+    this.#isFlushDue = false;
+    this.#speaks.clear();
+    this.#exchange.flush();
+    this.#propose();
+  }
+
+  #examine(entry: Entry): void {
+    let isUndecided = false;
+    for (const group of entry.participants) {
+      const replica = this.#options.replicas.replicaOf(group, entry.service);
+      const parked = replica?.parking.find(entry.name);
+      if (parked === undefined) continue;
+      // A message's vote only says that the group has kept the timestamp.
+      if (parked.service === multicastService && this.#options.hasLevel3()) replica!.parking.voteNow(parked);
+    }
+    for (const group of entry.participants) {
+      const replica = this.#options.replicas.replicaOf(group, entry.service);
+      const parked = replica?.parking.find(entry.name);
+      if (parked === undefined) continue;
+      if (parked.outcome === null && parked.decision === null) this.#decide(replica!, parked, entry);
+      if (this.#speaksFor(group)) this.#exchange.announceVote(group, parked);
+      if (isReady(parked)) this.#markReady(entry);
+      else isUndecided ||= parked.outcome === null;
+    }
+    if (!isUndecided && !entry.isReady && entry.successors !== null) this.#trace(entry);
+  }
+
+  #decide(replica: Replica, parked: Parked, entry: Entry): void {
+    const statuses = entry.participants.map((group) => this.#ledger.statusOf(group, entry, replica.home));
+    if (!this.#isReady(entry, statuses)) return;
+    const decision = decisionOf(statuses);
+    assert(decision !== null, "Cannot decide a command that is ready");
+    replica.parking.decide(parked, decision, statuses.some(({ kind }) => kind === "absent"));
+    if (this.#speaksFor(replica.home)) this.#plan(replica, parked);
+  }
+
+  /** For a predecessor that this node does not have to decide. */
+  #trace(entry: Entry): void {
+    const { participants, service } = entry;
+    const statuses = participants.map((group) => this.#ledger.statusOf(group, entry, 0));
+    const others = participants.filter((group) => this.#local.healthy(group, service) === undefined);
+    if (others.length === participants.length) { for (const group of others) this.#exchange.follow(group); }
+    if (this.#isReady(entry, statuses)) this.#markReady(entry);
+  }
+
+  /** If predecessors are not ready, they are examined, and the command is examined again after them. */
+  #isReady(entry: Entry, statuses: readonly VoteStatus[]): boolean {
+    if (statuses.some(({ kind }) => kind === "committed")) return true;
+    let isReady = statuses.every(hasVoted);
+    for (const { predecessors = [] } of statuses) {
+      for (const predecessor of predecessors) {
+        const earlier = this.#ledger.of(predecessor);
+        if (earlier.isReady) continue;
+        isReady = false;
+        if (earlier.successors === null) this.#enqueue(earlier);
+        if (!(earlier.successors ??= []).includes(entry)) earlier.successors.push(entry);
       }
     }
-    this.#propose();
-    if (this.#cancelTick === null || this.#isSlow) this.#arm();
+    return isReady;
   }
 
-  #decide(replica: Replica, parked: Parked): void {
-    if (parked.outcome !== null || parked.decision !== null) return;
-    const statuses = parked.participants.map((group) => this.#statusOf(group, replica, parked));
-    const decision = decisionOf(statuses);
-    if (decision === null) return;
-    replica.parking.decide(parked, decision, statuses.some(({ kind }) => kind === "absent"));
-    Object.assign(this.#watchOf(replica, parked), { decidedMs: this.#nowMs, dueMs: this.#nowMs + stepInMs });
-    if (this.#isPreferred(replica.home, parked)) this.#plan(replica, parked);
+  #markReady(entry: Entry): void {
+    entry.isReady = true;
+    this.#wakeSuccessors(entry);
   }
 
-  #statusOf(group: GroupId, asker: Replica, parked: Parked): Received {
-    if (this.#isRemoved(group)) return { kind: "absent" };
-    const own = this.#localStatus(group, parked, asker.home);
-    const isOpen = own.kind === "unknown" || own.kind === "waiting";
-    if (!isOpen) return own;
-    const reported = this.#watches.get(parked)?.reported ?? this.#early.get(`${asker.home} ${parked.name}`);
-    const status = reported?.get(group) ?? own;
-    // That group may have committed since, with a vote that only it has received from the lost one.
-    return status.kind === "yes" && this.#lost.includesAny(parked.participants) ? own : status;
+  #wakeSuccessors(entry: Entry): void {
+    for (const successor of entry.successors ?? []) this.#enqueue(successor);
+    entry.successors = null;
   }
 
-  #localStatus(group: GroupId, command: Asked, asker: GroupId): VoteStatus {
-    const replica = this.#healthy(group, command.service);
-    if (replica === undefined) return unknown;
-    const status = voteStatusOf(replica.parking, this.#passed(replica), command, asker);
-    return status.kind === "yes" ? this.#lost.revise(replica, command, status) : status;
-  }
-
-  /** A replica that is withheld may have diverged. */
-  #healthy(group: GroupId, service: number): Replica | undefined {
-    const replica = this.#options.replicaOf(group, service);
-    return replica?.withheld === null && !replica.isLost ? replica : undefined;
-  }
-
-  #passed(replica: Replica): Position {
-    const passed = this.#frontiers.get(replica)?.passed ?? start;
-    return comparePositions(passed, replica.applied) > 0 ? passed : replica.applied;
-  }
-
-  #isRemoved(group: GroupId): boolean {
-    const { topology } = this.#options.orderer;
-    return !hasGroup(topology, group) && group < nextGroupOf(topology);
-  }
-
-  /**
-   * Prefers the coordinator, which is nearest to the log. If it lacks a replica, prefers the node that has
-   * proposed the command in this group.
-   */
-  #isPreferred(home: GroupId, parked: Parked): boolean {
-    const { participants, origin, isDelegated } = parked;
-    const { orderer, hasProposed } = this.#options;
-    const coordinator = orderer.coordinatorOf(home);
-    const isAble = participants.every((group) =>
-      hasGroup(orderer.topology, group) && groupById(orderer.topology, group).learners.includes(coordinator)
-    );
-    if (isAble) return coordinator === orderer.self;
-    return isDelegated ? hasProposed(home, parked) : origin === orderer.origin;
-  }
-
-  #watchOf({ home }: Replica, parked: Parked): Watch {
-    let watch = this.#watches.get(parked);
-    if (watch === undefined) {
-      const name = `${home} ${parked.name}`;
-      this.#watches.set(
-        parked,
-        watch = {
-          sinceMs: this.#nowMs,
-          missedMs: this.#nowMs + blockedMs,
-          decidedMs: Infinity,
-          dueMs: this.#nowMs + stepInMs,
-          reported: this.#early.get(name) ?? new Map(),
-        },
-      );
-      this.#early.delete(name);
+  /** An older coordinator expects the delegate to speak, and an older delegate announces itself. So all newer nodes do. */
+  #speaksFor(group: GroupId): boolean {
+    let speaks = this.#speaks.get(group);
+    if (speaks === undefined) {
+      this.#speaks.set(group, speaks = !this.#options.hasLevel3() || this.#local.speaksFor(group));
     }
-    return watch;
+    return speaks;
   }
 
   #plan(replica: Replica, parked: Parked): void {
@@ -267,15 +221,13 @@ export class Resolver {
       const { home } = replica;
       if (!hasGroup(orderer.topology, home) || replica.withheld !== null) continue;
       if (!groupById(orderer.topology, home).proposers.includes(orderer.self)) continue;
-      const all = planned.flatMap((parked) => {
-        const { position, origin, decision, isVoid } = parked;
-        if (decision !== null) return { position, origin, commits: decision, isVoid };
-        return isReadLock(parked) ? { position, origin, commits: false, isVoid: true } : [];
-      });
+      const all = planned.map(({ position, origin, decision, isVoid }) => (
+        { position, origin, commits: decision ?? false, isVoid: isVoid || decision === null }
+      ));
       for (let from = 0; from < all.length; from += itemsMax) {
         const bytes = encodeResolve({
           decisions: all.slice(from, from + itemsMax),
-          progress: this.#progress.for(replica),
+          progress: this.#exchange.progress.for(replica),
         });
         // A decision that is refused is proposed again when it is due.
         orderer.propose(home, stamp(bytes, parkingService, 0), () => {}, blockedMs, true);
@@ -291,264 +243,87 @@ export class Resolver {
     this.#cancelTick?.();
     this.#cancelTick = null;
     this.#isSlow = isSlow;
-    if (this.#isClosed || this.#options.replicas().every(({ parking }) => parking.isEmpty)) return;
+    if (this.#isClosed || this.#options.replicas.ofUsers.every(({ parking }) => parking.isEmpty)) return;
     const ms = isSlow ? stepInMs : tickMs;
     this.#cancelTick = this.#options.after(ms, () => this.#tick(ms));
   }
 
   #tick(ms: number): void {
-    this.#nowMs += ms;
-    this.#progress.tick();
-    const replicas = this.#options.replicas();
-    const leaderless = this.#options.orderer.leaderless();
+    this.#ledger.tick(ms);
+    this.#exchange.progress.tick();
+    this.#local.tick();
+    const { nowMs } = this.#ledger;
+    // What is enqueued here is flushed below, and must not start a fast timer.
+    this.#isFlushDue = true;
     let isAllBlocked = true;
-    for (const replica of replicas) {
+    for (const replica of this.#options.replicas.ofUsers) {
       const queries = new Map<GroupId, Parked[]>();
       const known: Causes = new Map();
+      const lagging = replica.parking.isEmpty ? undefined : this.#options.orderer.laggingGroups();
       // The group has not logged the decision of this command, or of an earlier one.
       let isStuck = false;
       for (const parked of replica.parking.all) {
-        const watch = this.#watchOf(replica, parked);
-        isStuck ||= parked.outcome === null && this.#nowMs - watch.decidedMs >= blockedMs;
-        const isDue = watch.dueMs <= this.#nowMs;
-        if (isDue) watch.dueMs = this.#nowMs + stepInMs;
+        const watch = this.#watchOf(parked, ms);
+        isStuck ||= parked.outcome === null && nowMs - watch.decidedMs >= blockedMs;
+        const isDue = watch.dueMs <= nowMs;
+        if (isDue) watch.dueMs = nowMs + stepInMs;
         if (parked.blockedBy !== null && !isDue) continue;
         if (parked.participants.length > 0 && parked.outcome === null) {
-          this.#pursue(replica, parked, isDue, leaderless, queries);
+          this.#pursue(replica, parked, { ageMs: nowMs - watch.sinceMs, isDue, lagging, queries });
         }
-        parked.isCongested = false;
-        for (const earlier of parked.waitsFor) parked.isCongested ||= earlier.isCongested;
-        if (parked.blockedBy !== null || this.#isOverdue(replica, parked, watch, leaderless)) {
-          this.#mark(replica, parked, leaderless, isStuck, known);
-        }
+        this.#stalls.mark(replica, parked, watch, isStuck, known);
         isAllBlocked &&= parked.blockedBy !== null;
       }
-      for (const [group, commands] of queries) this.#ask(replica.home, group, commands);
-      this.#unconditional.advance(replica, true);
+      for (const [group, commands] of queries) this.#exchange.ask(replica.home, group, commands);
     }
-    for (const [replica, frontier] of this.#frontiers) {
-      // A pending confirmation in a group without a quorum would keep all nodes' heartbeats frequent throughout the
-      // outage.
-      if (replicas.includes(replica) && !leaderless.includes(this.#nameOf(replica.home))) continue;
-      frontier.cancel?.();
-      this.#frontiers.delete(replica);
-    }
-    this.#propose();
+    this.#flush();
     this.#arm(isAllBlocked);
   }
 
-  /**
-   * A node that has restarted or caught up has only just parked the command, but the log shows how long it has
-   * waited. Timestamps jump with clocks, so they are used only if a group has no coordinator.
-   */
-  #isOverdue(
-    replica: Replica,
-    { position, participants }: Parked,
-    watch: Watch,
-    leaderless: readonly string[],
-  ): boolean {
-    if (this.#nowMs - watch.sinceMs >= blockedMs) return true;
-    return replica.applied.major - position.major >= blockedMs * 1_000 &&
-      participants.some((group) => leaderless.includes(this.#nameOf(group)));
+  /** Counts from the last tick, which was `ms` ago. */
+  #watchOf(parked: Parked, ms: number): Watch {
+    const sinceMs = this.#ledger.nowMs - Math.min(ms, tickMs);
+    let watch = this.#watches.get(parked);
+    if (watch === undefined) {
+      watch = { sinceMs, missedMs: sinceMs + blockedMs, decidedMs: Infinity, dueMs: sinceMs + stepInMs };
+      this.#watches.set(parked, watch);
+    }
+    if (parked.decision !== null && watch.decidedMs === Infinity) {
+      watch.decidedMs = sinceMs;
+      watch.dueMs = sinceMs + stepInMs;
+    }
+    return watch;
   }
 
-  #pursue(
-    replica: Replica,
-    parked: Parked,
-    isDue: boolean,
-    leaderless: readonly string[],
-    queries: Map<GroupId, Parked[]>,
-  ): void {
-    const isExpired = isReadLock(parked) &&
-      this.#nowMs - this.#watchOf(replica, parked).sinceMs >= readLockMs;
-    if (parked.decision !== null || isExpired) {
-      if (isDue && !leaderless.includes(this.#nameOf(replica.home))) this.#plan(replica, parked);
+  #pursue(replica: Replica, parked: Parked, { ageMs, isDue, lagging, queries }: Pursuit): void {
+    const local = this.#local;
+    if (parked.decision !== null || isReadLock(parked) && ageMs >= readLockMs) {
+      if (isDue && !local.isLeaderless(replica.home)) this.#plan(replica, parked);
       return;
     }
-    this.#decide(replica, parked);
-    if (parked.decision !== null) return;
-    const isOverdue = this.#nowMs - this.#watchOf(replica, parked).sinceMs >= overdueMs;
+    const isOverdue = ageMs >= overdueMs;
+    if (!isOverdue && !lagging?.size) return;
+    const entry = this.#ledger.of(parked);
+    // A group may have been removed or given up, or a replica may be usable again.
+    this.#enqueue(entry);
     for (const group of parked.participants) {
       // A node with a replica of the group gets no announcement of its vote, so one that lags asks early.
-      if (!isOverdue && !this.#options.orderer.laggingGroups()?.has(group)) continue;
-      const { kind } = this.#statusOf(group, replica, parked);
-      if (group === replica.home || kind !== "unknown" && kind !== "waiting") continue;
-      const other = this.#healthy(group, parked.service);
-      if (other !== undefined && kind === "unknown" && !leaderless.includes(this.#nameOf(group))) {
-        this.#await(other, parked);
+      if (group === replica.home || !isOverdue && !lagging!.has(group)) continue;
+      const status = this.#ledger.statusOf(group, entry, replica.home);
+      if (isFinal(status)) continue;
+      const other = local.healthy(group, parked.service);
+      if (other !== undefined && status.kind === "unknown") {
+        local.pass(other, parked.position, () => this.changed(parked));
       }
       if ((isDue || !isOverdue) && !queries.get(group)?.push(parked)) queries.set(group, [parked]);
     }
   }
+}
 
-  /** A group that has missed a command may order nothing for long. Its clocks show that it has passed the position. */
-  #await(replica: Replica, command: Pick<MultiGroupId, "position"> & Partial<MultiGroupId>): void {
-    if (comparePositions(this.#passed(replica), command.position) >= 0) return;
-    let frontier = this.#frontiers.get(replica);
-    if (frontier === undefined) this.#frontiers.set(replica, frontier = { passed: start, cancel: null });
-    if (frontier.cancel !== null) return;
-    frontier.cancel = replica.confirm([], () => {
-      frontier.cancel = null;
-      assert(comparePositions(frontier.passed, command.position) < 0, "Cannot move a frontier back");
-      frontier.passed = command.position;
-      if (command.participants !== undefined) this.changed(command as MultiGroupId);
-    }, command.position);
-  }
-
-  /**
-   * Once no vote is missing, the group gets a moment to log the decisions, unless it has no quorum itself. If it does log
-   * them, the cause of a longer wait is the length of the queue.
-   */
-  #mark(
-    replica: Replica,
-    parked: Parked,
-    leaderless: readonly string[],
-    isStuck: boolean,
-    known: Causes,
-  ): void {
-    const watch = this.#watchOf(replica, parked);
-    const missing = this.#missingFor(replica, parked, known);
-    known.set(parked, missing);
-    if (missing.length > 0) watch.missedMs = this.#nowMs;
-    const isLate = this.#nowMs - watch.missedMs >= blockedMs;
-    const isOwn = leaderless.includes(this.#nameOf(replica.home)) || isLate && isStuck;
-    parked.isCongested ||= isLate && !isOwn;
-    replica.parking.block(parked, missing.length > 0 ? missing : isOwn ? [replica.home] : null);
-  }
-
-  /**
-   * The other groups whose votes are missing for the command, or for those that it waits for. `known`: earlier results of
-   * this method.
-   */
-  #missingFor(replica: Replica, first: Parked, known?: Causes): readonly GroupId[] {
-    const found = new Set<GroupId>();
-    // The map grows during iteration. Commands that are already marked need not be visited again.
-    const open = new Map([[first, replica]]);
-    for (const [parked, home] of open) {
-      const causes = known?.get(parked) ?? (parked === first ? null : parked.blockedBy);
-      if (causes !== null) {
-        for (const group of causes) found.add(group);
-        continue;
-      }
-      for (const earlier of parked.waitsFor) open.set(earlier, home);
-      for (const group of willCommit(parked) === null ? parked.participants : []) {
-        if (group === home.home) continue;
-        const { kind, blockedBy = [], atMs = -Infinity } = this.#statusOf(group, home, parked);
-        const other = this.#healthy(group, parked.service);
-        const there = kind === "waiting" ? other?.parking.find(parked.name) : undefined;
-        if (there !== undefined) open.set(there, other!);
-        // A group that still responds is not the cause.
-        else if (this.#nowMs - atMs < blockedMs) { for (const cause of blockedBy) found.add(cause); }
-        else if (kind === "unknown" || kind === "waiting") found.add(group);
-      }
-    }
-    found.delete(replica.home);
-    return [...found];
-  }
-
-  #nameOf(group: GroupId): string {
-    return groupName(this.#options.orderer.topology, group);
-  }
-
-  // ── Between nodes ────────────────────────────────────────────────────────────────────────────────────────
-
-  #ask(asker: GroupId, group: GroupId, commands: readonly Parked[]): void {
-    const { orderer } = this.#options;
-    if (!hasGroup(orderer.topology, group)) return;
-    const others = groupById(orderer.topology, group).learners.filter((node) => node !== orderer.self);
-    for (let from = 0; from < commands.length; from += itemsMax) {
-      const some = commands.slice(from, from + itemsMax);
-      orderer.tell(others, encodeNote({ kind: "query", asker, group, commands: some }));
-    }
-  }
-
-  #sendAnnouncements(): void {
-    const { orderer, orderer: { topology, self } } = this.#options;
-    const notes = new Map<string, Omit<Note & { kind: "response" }, "statuses"> & { statuses: Reported[] }>();
-    for (const { group, command, isMissed } of this.#announcements.splice(0)) {
-      for (const asker of this.#isClosed ? [] : command.participants) {
-        if (asker === group || !hasGroup(topology, asker) || !hasGroup(topology, group)) continue;
-        const status: VoteStatus = isMissed ? { kind: "absent" } : this.#localStatus(group, command, asker);
-        const name = `${asker} ${group}`;
-        if (!notes.has(name)) notes.set(name, { kind: "response", asker, group, statuses: [] });
-        notes.get(name)!.statuses.push({ position: command.position, origin: command.origin, status });
-      }
-    }
-    for (const { statuses: all, ...note } of notes.values()) {
-      // A replica of this group computes the vote itself, but notices a miss only later.
-      const informed = all.some(({ status }) => status.kind === "absent")
-        ? []
-        : groupById(topology, note.group).learners;
-      const nodes = groupById(topology, note.asker).learners.filter((node) => !informed.includes(node));
-      for (let from = 0; from < all.length; from += itemsMax) {
-        const bytes = encodeNote({ ...note, statuses: all.slice(from, from + itemsMax) });
-        orderer.tell(nodes.filter((node) => node !== self), bytes);
-        if (nodes.includes(self)) this.#onNote(self, bytes);
-      }
-    }
-  }
-
-  #onNote(from: NodeId, bytes: Uint8Array): void {
-    const note = this.#isClosed ? null : decodeNote(bytes);
-    if (note === null) return;
-    const { asker, group } = note;
-    if (note.kind === "query") return this.#respond(from, asker, group, note.commands);
-    if (note.kind === "frontier-query") return this.#unconditional.onQuery(from, note);
-    if (note.kind === "frontier") {
-      this.#unconditional.onFrontier(note);
-      for (const replica of this.#options.replicas()) {
-        if (replica.home === asker) this.#unconditional.advance(replica, false);
-      }
-      return;
-    }
-    if (note.kind !== "response") return this.#progress.onNote(from, note);
-    for (const replica of this.#options.replicas()) {
-      if (replica.home !== asker) continue;
-      for (const { status, ...id } of note.statuses) {
-        const parked = replica.parking.find(nameOf(id));
-        const reported = parked === undefined
-          ? this.#earlyVotes(replica, id)
-          : this.#watchOf(replica, parked).reported;
-        if (reported === null || status.kind === "unknown") continue;
-        // A lagging node must not override what another has reported.
-        if (status.kind === "waiting" && (reported.get(group) ?? status).kind !== "waiting") continue;
-        reported.set(group, { ...status, atMs: this.#nowMs });
-        if (parked !== undefined) this.changed(parked);
-      }
-    }
-  }
-
-  /** Null if the replica has passed the command. */
-  #earlyVotes({ home, applied }: Replica, command: CommandId): Watch["reported"] | null {
-    if (comparePositions(applied, command.position) >= 0) return null;
-    const name = `${home} ${nameOf(command)}`;
-    if (!this.#early.has(name)) this.#early.set(name, new Map());
-    if (this.#early.size > earlyMax) this.#early.delete(this.#early.keys().next().value!);
-    return this.#early.get(name)!;
-  }
-
-  /** Names the cause of the wait, which is this group only if it cannot log decisions. */
-  #waiting(replica: Replica, command: CommandId, known: Causes, isLeaderless: boolean): VoteStatus {
-    if (isLeaderless) return { kind: "waiting", blockedBy: [replica.home] };
-    const causes = [...replica.parking.find(nameOf(command))!.waitsFor].flatMap((earlier) =>
-      known.set(earlier, this.#missingFor(replica, earlier, known)).get(earlier)!
-    );
-    return { kind: "waiting", blockedBy: [...new Set(causes)] };
-  }
-
-  #respond(to: NodeId, asker: GroupId, group: GroupId, commands: readonly Asked[]): void {
-    const { orderer } = this.#options;
-    const isLeaderless = orderer.leaderless().includes(this.#nameOf(group));
-    const known: Causes = new Map();
-    const statuses = commands.flatMap((command) => {
-      const own = this.#localStatus(group, command, asker);
-      const replica = this.#healthy(group, command.service);
-      const status = own.kind === "waiting" ? this.#waiting(replica!, command, known, isLeaderless) : own;
-      if (status.kind === "unknown" && replica !== undefined && !isLeaderless) this.#await(replica, command);
-      return status.kind === "unknown"
-        ? []
-        : [{ position: command.position, origin: command.origin, status }];
-    });
-    if (statuses.length > 0) orderer.tell([to], encodeNote({ kind: "response", asker, group, statuses }));
-  }
+interface Pursuit {
+  readonly ageMs: Millis;
+  readonly isDue: boolean;
+  readonly lagging: ReadonlySet<GroupId> | undefined;
+  /** Collects the commands about which each group is to be asked. */
+  readonly queries: Map<GroupId, Parked[]>;
 }

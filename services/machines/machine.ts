@@ -5,7 +5,7 @@
 import type { Position } from "../../core/position.ts";
 import type { Reader } from "../memory/bytes.ts";
 import type { Claim } from "./parking/claims.ts";
-import type { CommitVote, Draft } from "./parking/parked.ts";
+import type { CertainVote, CommitVote, Draft, PendingWrites } from "./parking/parked.ts";
 import type { DataFiles } from "./store/data_files.ts";
 import type { AdoptedRecords } from "./idempotency/adopted.ts";
 import type { ItemLoader, Loader } from "./restore.ts";
@@ -95,8 +95,15 @@ export interface Machine extends Partial<State> {
     draft: Draft | null,
     loadsValues: boolean,
   ): CommitVote | null;
-  /** Whether the commit vote is yes now, and stays so after any commands that have a vote. The result may depend on them. */
-  isUnconditional?(position: Position, reader: Reader): boolean;
+  /**
+   * The commit vote, if it is the same whichever of the pending writes take effect; otherwise null. `pending` has one
+   * element for each claim, and none of those is on a range.
+   */
+  certainVote?(
+    position: Position,
+    reader: Reader,
+    pending: readonly (PendingWrites | null)[],
+  ): CertainVote | null;
   /** Applies a command on which all groups have voted yes. No caller waits for the result. */
   commit?(position: Position, reader: Reader): object;
   /** Records that a command with participants was aborted. Later commands may already have been applied. */

@@ -168,7 +168,7 @@ export interface Orderer {
   tell(nodes: readonly NodeId[], bytes: Uint8Array): void;
   /**
    * Adds a listener for notes from other nodes. Every listener gets every note, and the first byte identifies its
-   * kind. 1 and 2: outcome_notes.ts; 16 and 17: call/upgraded.ts; 18, 19 and 21 to 24: votes.ts; 20: commit/notes.ts.
+   * kind. 1 and 2: outcome_notes.ts; 16 and 17: call/upgraded.ts; 18 to 29: services/commit.
    */
   listen(onNote: (from: NodeId, bytes: Uint8Array) => void): void;
   /**

@@ -117,6 +117,16 @@ export function checkHistory(calls: readonly Call[]): Serial {
     }));
     return { who: id, appends, reads, calledAt, answeredAt };
   });
-  demandAcyclic(transactions, "Calls");
+  // Messages that share no group have no real-time order, even if a chain of other messages links them. Messages conflict
+  // with nothing else, so every other cycle is within one group's messages, or has no message.
+  const isMessages = (name: string): boolean => name.startsWith("messages ");
+  demandAcyclic(transactions.filter(({ appends }) => !appends.some(({ list }) => isMessages(list))), "Calls");
+  for (const group of [...lists.keys()].filter(isMessages)) {
+    const messages = transactions.map((one) => ({
+      ...one,
+      appends: one.appends.filter(({ list }) => list === group),
+    }));
+    demandAcyclic(messages.filter(({ appends }) => appends.length > 0), "Messages");
+  }
   return { entries, lists, changes };
 }

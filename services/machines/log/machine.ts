@@ -9,8 +9,8 @@ import { Reader, Writer } from "../../memory/bytes.ts";
 import { type Content, skipType, typeBytes, writeType } from "../../memory/content.ts";
 import { Hash } from "../../memory/hash.ts";
 import { Tree } from "../../memory/tree.ts";
-import { type Claim, logClaim } from "../parking/claims.ts";
-import type { CommitVote, Draft } from "../parking/parked.ts";
+import { type Claim, logClaim, logUpdateClaim } from "../parking/claims.ts";
+import type { CertainVote, CommitVote, Draft, PendingWrites } from "../parking/parked.ts";
 import { badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { ItemLoader, Loader } from "../restore.ts";
 import { DataFiles } from "../store/data_files.ts";
@@ -91,8 +91,10 @@ export class LogMachine implements Machine {
   }
 
   claims(_position: Position, reader: Reader): readonly Claim[] {
-    reader.skip(1);
-    return this.#readNames(reader).mine.map((name) => logClaim(name, true));
+    const op = reader.u8();
+    return this.#readNames(reader).mine.map((name) =>
+      op === opDelete ? logClaim(name, true) : logUpdateClaim(name)
+    );
   }
 
   /**
@@ -115,8 +117,13 @@ export class LogMachine implements Machine {
     return { isYes: true, result: appended(parts, names, mine), changes };
   }
 
-  isUnconditional(position: Position, reader: Reader): boolean {
-    return this.commitVote(position, reader, null)?.isYes === true;
+  certainVote(
+    position: Position,
+    reader: Reader,
+    pending: readonly (PendingWrites | null)[],
+  ): CertainVote | null {
+    if (pending.some((writes) => writes?.change === Infinity)) return null;
+    return this.commitVote(position, reader, null)?.isYes ? { isYes: true } : null;
   }
 
   commit(position: Position, reader: Reader): LogResult {

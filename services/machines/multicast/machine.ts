@@ -49,10 +49,6 @@ export class MulticastMachine implements Machine {
     return { isYes: true, result: sent };
   }
 
-  isUnconditional(): boolean {
-    return true;
-  }
-
   commit(): MulticastResult {
     return sent;
   }

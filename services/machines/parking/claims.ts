@@ -9,6 +9,11 @@ export interface Claim {
   /** Exclusive. Null if the claim is on `from` alone. */
   readonly to: string | null;
   readonly writes: boolean;
+  /**
+   * Present if the write only changes an integer by at most this much. For a log it is 0, and means that the write neither
+   * deletes nor moves it.
+   */
+  readonly adds?: number;
 }
 
 export function keyClaim(key: string, writes: boolean = false): Claim {
@@ -22,6 +27,11 @@ export function rangeClaim({ from, to }: KeyRange, writes: boolean = false): Cla
 /** Covers the log's consumers too. `name`: see `storedName`. */
 export function logClaim(name: string, writes: boolean = false): Claim {
   return { from: `l${name}`, to: null, writes };
+}
+
+/** For a write that neither deletes nor moves the log. */
+export function logUpdateClaim(name: string): Claim {
+  return { from: `l${name}`, to: null, writes: true, adds: 0 };
 }
 
 /** All messages of a group have one order. */
@@ -95,8 +105,18 @@ export class ClaimTable<T> {
   /** Owners that write part of the claim, including the earliest. */
   writers(claim: Claim): T[] {
     const found = this.#listsOf(claim).map((list) => list.find((held) => held.claim.writes));
-    const ranges = this.#ranges.filter((held) => held.claim.writes && overlaps(claim, held.claim));
-    return [...found, ...ranges].flatMap((held) => held === undefined ? [] : [held.owner]);
+    return [...found.flatMap((held) => held === undefined ? [] : [held.owner]), ...this.rangeWriters(claim)];
+  }
+
+  /** Owners that write a range with part of the claim, earliest first. */
+  rangeWriters(claim: Claim): T[] {
+    return this.#ranges.filter((held) => held.claim.writes && overlaps(claim, held.claim))
+      .map(({ owner }) => owner);
+  }
+
+  /** The claims on this name alone, earliest first. */
+  on(name: string): readonly Held<T>[] {
+    return this.#single.get(name) ?? [];
   }
 
   /** Whether any part of the claim is read or written. */

@@ -56,9 +56,15 @@ export interface Parked extends Taken {
 
   /** This group's vote. It may be known before the command is at the head: see speculation.ts. */
   vote: CommitVote | null;
-  /** This group's vote counts as yes, although its result may not be known yet: see commit/early_votes.ts. */
-  isEarlyYes: boolean;
-  /** Whether all groups vote yes. This is known before the decision is logged. */
+  /** What `vote` will be, without its result: see certain_votes.ts. */
+  certainVote: CertainVote | null;
+  /** The vote depends on an earlier command, and is not evaluated again until that has ended. */
+  isInDoubt: boolean;
+  /** The later commands whose vote depends on this one. */
+  doubters: Set<Parked> | null;
+  /** What this node has told the other groups: see commit/exchange.ts. */
+  announced: "nothing" | "vote" | "all";
+  /** Whether all groups vote yes. This is known once the command is ready, before the decision is logged. */
   decision: boolean | null;
   /** With a decision to abort: some group has not voted. */
   isVoid: boolean;
@@ -85,12 +91,25 @@ export interface Reads {
   readonly bytesMax: number;
 }
 
-/** What a command would do in one group. Computing it changes nothing. */
-export interface CommitVote {
+export interface CertainVote {
   readonly isYes: boolean;
+  readonly reads?: Reads;
+}
+
+/** What the parked commands before a given one may do to a key or a log. */
+export interface PendingWrites {
+  /** The position of the earliest. */
+  readonly since: Position;
+  /** The sum of their `Claim.adds`; infinite if one has none. */
+  readonly change: number;
+  /** One writes a range, as the steps of a key move do. */
+  readonly mayMove: boolean;
+}
+
+/** What a command would do in one group. Computing it changes nothing. */
+export interface CommitVote extends CertainVote {
   /** This group's response to the caller: the result, or the rejection. */
   readonly result: object;
-  readonly reads?: Reads;
   /** Keyed by the `from` of the claims. They take effect only if the command is executed. */
   readonly changes?: readonly (readonly [string, Drafted])[];
 }

@@ -17,6 +17,7 @@ import type { Loader } from "../restore.ts";
 import { type IdempotencyTables, replayResult } from "../idempotency/tables.ts";
 import { keyReused } from "../idempotency/table.ts";
 import { Chunker, type Items } from "../snapshot.ts";
+import { CertainVotes } from "./certain_votes.ts";
 import { type Claim, ClaimTable } from "./claims.ts";
 import { readResolve } from "./command.ts";
 import { Commits } from "./commits.ts";
@@ -63,7 +64,7 @@ export interface ParkingEvents {
   /** This group has voted on a command that is this node's own, or delegated. */
   onCommitVote(command: MultiGroupId & Pick<Parked, "request" | "isDelegated">, vote: GroupVote): void;
   /** The vote, decision or state of a command with participants has changed. */
-  changed(command: MultiGroupId): void;
+  changed(command: Parked): void;
 }
 
 export type MultiGroupId = CommandId & Pick<Parked, "name" | "service" | "participants">;
@@ -75,6 +76,13 @@ export class Parking implements Machine {
   events: ParkingEvents = { onCommitVote: () => {}, changed: () => {} };
   commits: Commits = new Commits();
   lateWrites: LateWrites = new LateWrites(start);
+  readonly certainVotes: CertainVotes = new CertainVotes({
+    claims: () => this.#claims,
+    evaluate: ({ service, position, bytes, bodyAt }, pending) =>
+      this.#host.machines[service]!.certainVote?.(position, this.#reader.reset(bytes, bodyAt), pending) ??
+        null,
+    changed: (parked) => this.events.changed(parked),
+  });
   /** The position of the log's current command. */
   #now: Position = start;
   readonly #host: ParkingHost;
@@ -209,10 +217,11 @@ export class Parking implements Machine {
     return true;
   }
 
-  /** See `Machine.isUnconditional`. */
-  hasNoCondition({ service, position, bytes, bodyAt }: Parked): boolean {
-    return this.#host.machines[service]!.isUnconditional?.(position, this.#reader.reset(bytes, bodyAt)) ??
-      false;
+  /** Votes on a command whose result depends on no earlier one. */
+  voteNow(parked: Parked): void {
+    if (parked.vote !== null || parked.outcome === "superseded") return;
+    parked.vote = this.#evaluate(parked, null, false);
+    this.#voted(parked);
   }
 
   /** Records whether all groups vote yes. This changes no replicated state, but may allow more votes to be computed. */
@@ -220,6 +229,7 @@ export class Parking implements Machine {
     assert(parked.decision === null && parked.outcome === null, "Cannot decide a command twice");
     parked.decision = commits;
     parked.isVoid = isVoid;
+    if (!commits) this.certainVotes.dismiss(parked);
     this.#speculation.advance([parked]);
   }
 
@@ -295,7 +305,10 @@ export class Parking implements Machine {
       holdsBack: new Set(),
       waiters: new Set(),
       vote: null,
-      isEarlyYes: false,
+      certainVote: null,
+      isInDoubt: false,
+      doubters: null,
+      announced: "nothing",
       decision: null,
       isVoid: false,
       isSpeculated: false,
@@ -397,11 +410,12 @@ export class Parking implements Machine {
   }
 
   #voted(parked: Parked): void {
-    const { position, vote } = parked;
-    assert(vote!.isYes || !parked.isEarlyYes, "Cannot vote no on a command after an early yes");
+    const { position, certainVote } = parked;
+    const { isYes, result, reads } = parked.vote!;
+    assert(isYes === (certainVote?.isYes ?? isYes), "Cannot change a commit vote that was certain");
+    if (!isYes) this.certainVotes.dismiss(parked);
     this.events.changed(parked);
     if (!this.#wantsVote(parked)) return;
-    const { isYes, result, reads } = vote!;
     this.events.onCommitVote(parked, {
       group: this.#host.home,
       position,
@@ -483,6 +497,7 @@ export class Parking implements Machine {
     this.#count(parked, -1);
     this.#forgetRequest(parked);
     this.#speculation.forget(parked);
+    this.certainVotes.dismiss(parked);
     for (const later of parked.holdsBack) {
       this.#count(later, -1);
       assert(later.waitsFor.has(parked), "Cannot release a command that did not wait for this one");

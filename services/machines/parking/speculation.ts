@@ -1,7 +1,7 @@
 /**
- * Computes the votes of parked commands before they reach the head. A command is released only when its group's log
- * has the decision. If each vote waited for that, every command on the same key would cost a round trip between the
- * groups. So once this node knows the decisions of all commands that one waits for, it computes the vote on a draft
+ * Computes the votes and results of parked commands before they reach the head. A command is released only when its
+ * group's log has the decision. If each result waited for that, a queue on one key would cost a log entry for each
+ * command. So once this node knows the decisions of all commands that one waits for, it computes the vote on a draft
  * of their changes.
  *
  * Nothing here is replicated state. The vote equals the one computed at the head, because no command that overtakes
@@ -44,7 +44,8 @@ export class Speculation {
   /** Discards all speculation and starts over with these commands. */
   restart(commands: readonly Parked[]): void {
     this.#drafts.clear();
-    for (const parked of commands) Object.assign(parked, { vote: null, decision: null, isSpeculated: false });
+    const unknown = { vote: null, certainVote: null, isInDoubt: false, decision: null, isSpeculated: false };
+    for (const parked of commands) Object.assign(parked, unknown);
     this.advance(commands.toReversed());
   }
 

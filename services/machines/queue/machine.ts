@@ -10,7 +10,7 @@ import type { LogMachine } from "../log/machine.ts";
 import { logOutcomes, type LogResult, type Refusal } from "../log/outcome.ts";
 import type { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
-import { type Claim, logClaim } from "../parking/claims.ts";
+import { type Claim, logUpdateClaim } from "../parking/claims.ts";
 import { type BadRequest, badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
@@ -142,7 +142,7 @@ export class QueueMachine implements Machine {
       const deadLetters = reader.binary(reader.u8());
       if (deadLetters !== "" && deadLetters !== logs[0]) logs.push(deadLetters);
     }
-    return logs.map((name) => logClaim(name, true));
+    return logs.map(logUpdateClaim);
   }
 
   #apply(op: number, position: Position, reader: Reader, log: string): QueueResult {

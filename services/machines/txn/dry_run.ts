@@ -10,7 +10,7 @@ import { contains } from "../keys.ts";
 import type { KvMachine, KvPage } from "../kv/machine.ts";
 import type { Stored } from "../kv/outcome.ts";
 import type { Content } from "../../memory/content.ts";
-import { type Claim, keyClaim, logClaim, rangeClaim } from "../parking/claims.ts";
+import { type Claim, keyClaim, logClaim, logUpdateClaim, rangeClaim } from "../parking/claims.ts";
 import type { Draft, Drafted } from "../parking/parked.ts";
 import type { Operation } from "./command.ts";
 import type { Done } from "./machine.ts";
@@ -25,7 +25,10 @@ export interface Counted {
 export function claimsOf(operations: readonly Operation[]): readonly Claim[] {
   return operations.map((operation) => {
     const { kind, key } = operation;
-    if (kind === "append") return logClaim(key, true);
+    if (kind === "append") return logUpdateClaim(key);
+    if (kind === "number" && Number.isInteger(operation.value)) {
+      return { from: keyClaim(key).from, to: null, writes: true, adds: Math.abs(operation.value) };
+    }
     if ("to" in operation) return rangeClaim({ from: key, to: operation.to }, kind === "erase");
     return keyClaim(key, kind !== "check" && kind !== "get");
   });

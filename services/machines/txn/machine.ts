@@ -12,11 +12,12 @@ import { binaryBytes, binaryString, type Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
 import { RepeatedPositions } from "../multicast/repeats.ts";
 import type { Claim } from "../parking/claims.ts";
-import type { CommitVote, Draft } from "../parking/parked.ts";
+import type { CertainVote, CommitVote, Draft, PendingWrites } from "../parking/parked.ts";
 import { type BadRequest, badRequest, type Machine, type Outcomes } from "../machine.ts";
 import type { Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
 import { type Operation, type RangePart, readTxn } from "./command.ts";
+import { type Current, passesAfter } from "./certain_vote.ts";
 import { Counters } from "./counters.ts";
 import { combine, combineRounding } from "./numbers.ts";
 import { coversRange, failedRange, movedKey } from "./ranges.ts";
@@ -140,11 +141,36 @@ export class TxnMachine implements Machine {
     return { isYes: true, result, changes, ...bytesMax !== null && { reads: { ...budget.spent, bytesMax } } };
   }
 
-  isUnconditional(position: Position, reader: Reader): boolean {
-    const own = this.#own(readTxn(reader, position));
-    return own.length > 0 &&
-      own.every(({ kind }) => kind === "put" || kind === "delete" || kind === "append") &&
-      this.validate(position, own) === null;
+  certainVote(
+    position: Position,
+    reader: Reader,
+    pending: readonly (PendingWrites | null)[],
+  ): CertainVote | null {
+    const operations = readTxn(reader, position);
+    const own = this.#own(operations);
+    const rejection = this.validate(position, own);
+    // A move can be cancelled, and that overtakes parked commands.
+    if (own.length === 0 || rejection?.kind === "moved" || rejection?.kind === "gone") return null;
+    const current: Current = {
+      versionOf: (key) => this.kv.versionOf(key),
+      numberOf: (operation) => {
+        const version = this.kv.versionOf(operation.key);
+        return version === null ? 0 : this.#numberAt(version, operation);
+      },
+    };
+    const passes = own.map((operation, index) => {
+      const writes = pending[index]!;
+      if (writes !== null) return passesAfter(writes, operation, own.slice(0, index), current);
+      return rejection === null || this.validate(position, [operation]) === null;
+    });
+    if (passes.includes(false)) return { isYes: false };
+    if (passes.includes(null)) return null;
+    const bytesMax = readLimitOf(operations!);
+    if (bytesMax === null) return { isYes: true };
+    const budget = new ReadBudget(bytesMax);
+    return budget.spend(this.kv, own)
+      ? { isYes: true, reads: { ...budget.spent, bytesMax } }
+      : { isYes: false };
   }
 
   commit(position: Position, reader: Reader): TxnResult {
@@ -275,15 +301,18 @@ export class TxnMachine implements Machine {
     operation: Operation & { readonly kind: "number" },
     draft: Draft | null = null,
   ): Counted | "stale" | "inexact" {
-    const { key, how, value, known, exact } = operation;
+    const { key, how, value, exact } = operation;
     const { version, deadline, number } = draftedIn(this.kv, draft, key);
     const fresh = exact === undefined || exact.micros === 0 ? null : deadlineAfter(position, exact.micros);
     if (version === null) return { value, deadline: fresh };
-    const before = number ?? this.#counters.at(key, version) ??
-      (isSame(version, known?.version ?? null) ? known!.value : null);
+    const before = number ?? this.#numberAt(version, operation);
     if (before === null) return "stale";
     const after = exact === undefined ? combineRounding(how, before, value) : combine(how, before, value);
     return after === null ? "inexact" : { value: after, deadline: deadline ?? fresh };
+  }
+
+  #numberAt(version: Position, { key, known }: Operation & { readonly kind: "number" }): number | null {
+    return this.#counters.at(key, version) ?? (isSame(version, known?.version ?? null) ? known!.value : null);
   }
 }
 

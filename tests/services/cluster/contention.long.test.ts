@@ -1,8 +1,11 @@
 /** Conflicting multi-group commands between regions whose nodes have only their own group, in virtual time. */
 import { expect, test } from "bun:test";
 import type { CarillonError } from "../../../core/errors.ts";
+import { formatPosition } from "../../../core/position.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
+import type { Txn, TxnResult } from "../../../services/api.ts";
+import type { Parked } from "../../../services/machines/parking/parked.ts";
 import type { Services } from "../../../services/services.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { farMs, prefixOf } from "../../harness/virtual_regions.ts";
@@ -46,6 +49,12 @@ function paced(
 }
 
 const multicast: Act = (client, regions) => client.multicast(regions.map((region) => `r${region}`), "m");
+const put: Act = (client, [a, b]) =>
+  client.txn().put(`${prefixOf(a!)}hot`, "a").put(`${prefixOf(b!)}hot`, "b").commit();
+
+function parkedAt(cluster: Cluster, node: number): Parked[] {
+  return cluster.at(node).replicas.flatMap(({ parking }) => [...parking.all]);
+}
 
 test("commands without conditions do not wait for each other's votes", async () => {
   await using cluster = await startRegions(4);
@@ -55,44 +64,156 @@ test("commands without conditions do not wait for each other's votes", async () 
     const parts = await client.append(regions.map((region) => `l${region}`), ["record"]);
     if (regions.includes(1)) offsets.push(parts[regions.indexOf(1)]!.first);
   };
-  const put: Act = (client, [a, b]) =>
-    client.txn().put(`${prefixOf(a!)}hot`, "a").put(`${prefixOf(b!)}hot`, "b").commit();
   // In a ring, conflicts lead to a group with which a region shares no command.
   const ring = [[0, 1], [1, 2], [2, 3], [3, 0]];
   for (const act of [multicast, append, put]) {
     await paced(cluster, ring, 1, 0, act);
     // One after the other, they would take 50 times the one-way delay.
-    expect(Math.max(...await paced(cluster, ring, 25, 10, act))).toBeLessThan(20 * farMs);
+    expect(Math.max(...await paced(cluster, ring, 25, 10, act))).toBeLessThan(8 * farMs);
   }
   expect(offsets.sort((a, b) => a - b)).toEqual(Array.from({ length: 52 }, (_, at) => at));
 });
 
-test("no vote is early while a chain of conflicts leads to a command that a group lacks", async () => {
-  await using cluster = await startRegions(5);
-  const chain = [[3, 4], [2, 3], [1, 2], [0, 1]];
-  await paced(cluster, chain, 1, 0, multicast);
-  await cluster.sleep(500);
-  const mend = cluster.partition([5]);
-  let completed = 0;
-  const sent = chain.map(async (pair, at) => {
-    await cluster.sleep(5 * at);
-    await multicast(cluster.at(pair[0]! + 1), pair);
-    completed++;
-  });
-  await cluster.sleep(900);
-  expect(completed).toBe(0);
-  // The second group has not voted, so the first has no decision.
-  const parked = cluster.at(1).replicas.flatMap(({ parking }) => [...parking.all]);
-  expect(parked.map(({ decision, outcome }) => [decision, outcome])).toEqual([[null, null]]);
-  mend();
-  await Promise.all(sent);
+test.each([false, true])(
+  "nothing is decided while a chain of conflicts leads to a command that a group lacks (through local writes: %p)",
+  async (isThroughLocal) => {
+    await using cluster = await startRegions(5);
+    const chain = [[3, 4], [2, 3], [1, 2], [0, 1]];
+    await paced(cluster, chain, 1, 0, put);
+    await cluster.sleep(500);
+    const mend = cluster.partition([5]);
+    let completed = 0;
+    const sent = chain.map(async (pair, at) => {
+      await cluster.sleep(20 * at);
+      const client = cluster.at(pair[0]! + 1);
+      const written = put(client, pair).then(() => completed++);
+      // Just after the transaction's timestamp.
+      await cluster.sleep(farMs + 10);
+      await Promise.all([written, isThroughLocal && client.kv.put(`${prefixOf(pair[0]!)}hot`, "local")]);
+    });
+    await cluster.sleep(900);
+    expect(completed).toBe(0);
+    // The first group has both votes, but the second names a predecessor.
+    const parked = parkedAt(cluster, 1).filter(({ participants }) => participants.length > 0);
+    expect(parked.map(({ decision, outcome }) => [decision, outcome])).toEqual([[null, null]]);
+    mend();
+    await Promise.all(sent);
+  },
+);
+
+test("a message that waits for a lost group stops no other group's messages", async () => {
+  await using cluster = await startRegions(3);
+  await paced(cluster, [[0, 1], [0, 2]], 1, 0, multicast);
+  cluster.partition([3]);
+  multicast(cluster.at(1), [0, 2]).catch(() => {});
+  await cluster.sleep(250);
+  expect(await cluster.time(() => multicast(cluster.at(1), [0, 1]))).toBeLessThan(2.4 * farMs);
+  await cluster.sleep(3_000);
+  expect(await cluster.time(() => multicast(cluster.at(2), [1]))).toBeLessThan(5);
+  expect(cluster.at(1).blocked()).toMatchObject([{ by: ["r2"], messages: true }]);
 });
 
-test("too many sums on one key are refused as an overload, and no group is reported as missing", async () => {
+const transfer = (client: Services, [a, b]: readonly number[]): Txn =>
+  (client.txn() as Txn).sum(`${prefixOf(a!)}n`, -1).sum(`${prefixOf(b!)}n`, 1);
+
+test("transfers between hot keys take 1.5 round trips at 1 000 a second, also while a third region is lost", async () => {
+  await using cluster = await startRegions(3);
+  for (const region of [0, 1]) await cluster.at(1).log(`l${region}`).create({ group: `r${region}` });
+  const audited: Act = (client, pair) =>
+    transfer(client, pair).check(`${prefixOf(pair[0]!)}frozen`, null).append("l0", "").append("l1", "")
+      .commit();
+  await audited(cluster.at(1), [0, 1]);
+  await put(cluster.at(1), [0, 2]);
+  cluster.partition([3]);
+  put(cluster.at(1), [0, 2]).catch(() => {});
+  const times = (await paced(cluster, [[0, 1]], 1_000, 1, audited)).sort((a, b) => a - b);
+  expect(times[500]).toBeLessThan(3.5 * farMs);
+  expect(times.at(-1)).toBeLessThan(6 * farMs);
+  expect((await cluster.at(1).kv.get(`${prefixOf(0)}n`))!.text()).toBe("-1001");
+  expect((await cluster.at(2).log("l1").read({ from: 0, limit: 1 })).tail).toBe(1_001);
+});
+
+test("transfers among the hot keys of four regions do not queue up", async () => {
+  await using cluster = await startRegions(4);
+  const ring = [[0, 1], [1, 2], [2, 3], [3, 0]];
+  const act: Act = (client, pair) => transfer(client, pair).commit();
+  await paced(cluster, ring, 1, 0, act);
+  // Long enough for followers to renew.
+  const times = await paced(cluster, ring, 150, 20, act);
+  // At first, links have to be opened to the groups that are followed.
+  expect(Math.max(...times)).toBeLessThan(12 * farMs);
+  expect(Math.max(...times.filter((_, at) => at % 150 > 25))).toBeLessThan(5 * farMs);
+});
+
+test("a queue of transactions that must fail is refused at once", async () => {
+  await using cluster = await startRegions(2);
+  const keys = [0, 1].map((region) => `${prefixOf(region)}hot`);
+  const { position } = await put(cluster.at(1), [0, 1]) as TxnResult;
+  let applied = 0;
+  const swap: Act = async (client) => {
+    const txn = keys.reduce((all, key) => all.check(key, position).put(key, ""), client.txn() as Txn);
+    if ((await txn.commit()).ok) applied++;
+  };
+  expect(Math.max(...await paced(cluster, [[0, 1]], 64, 1, swap))).toBeLessThan(6 * farMs);
+  expect(applied).toBe(1);
+  // A put has written these numbers, so the first attempts lack them.
+  for (const region of [0, 1]) await cluster.at(region + 1).kv.put(`${prefixOf(region)}n`, { json: 100 });
+  const times = await paced(cluster, [[0, 1]], 64, 1, (client, pair) => transfer(client, pair).commit());
+  expect(Math.max(...times)).toBeLessThan(14 * farMs);
+  expect((await cluster.at(2).kv.get(`${prefixOf(1)}n`))!.text()).toBe("164");
+});
+
+test("a vote is certain only if every outcome of the earlier writes gives it", async () => {
+  await using cluster = await startRegions(2);
+  const node = cluster.at(1);
+  const key = (name: string): string => prefixOf(0) + name;
+  const txn = (): Txn => (node.txn() as Txn).put(`${prefixOf(1)}far`, "");
+  await node.log("log").create({ group: "r0" });
+  const { position: old } = await txn().put(key("a"), "").commit();
+  const { position: current } = await txn().put(key("a"), "").sum(key("n"), 2 ** 53 - 10).commit();
+  await cluster.sleep(200);
+  cluster.partition([2]);
+  const votesOn = async (...all: Txn[]): Promise<(boolean | null)[]> => {
+    for (const one of all) {
+      one.commit().catch(() => {});
+      await cluster.sleep(1);
+    }
+    await cluster.sleep(farMs + 10);
+    const { parking } = node.replicas.find(({ name }) => name === "r0")!;
+    return [...parking.all].slice(-all.length).map((parked) =>
+      parking.certainVotes.of(parked)?.isYes ?? null
+    );
+  };
+  const first = txn().put(key("a"), "").put(key("b"), "").sum(key("n"), 5).append("log", "");
+  expect(await votesOn(first)).toEqual([true]);
+  const parked = formatPosition(parkedAt(cluster, 1)[0]!.position);
+  const cases: [Txn, boolean | null][] = [
+    [txn().check(key("a"), old).put(key("c"), ""), false],
+    // The only earlier writer cannot commit.
+    [txn().check(key("c"), null), true],
+    [txn().check(key("a"), current), null],
+    [txn().check(key("a"), parked), null],
+    [txn().check(key("b"), null), null],
+    [txn().get(key("a")), null],
+    [txn().put(key("a"), "").get(key("a")), true],
+    [txn().sum(key("b"), 1), null],
+    [txn().sum(key("n"), 4), true],
+    [txn().sum(key("n"), 1), null],
+    [txn().append("log", ""), true],
+  ];
+  expect(await votesOn(...cases.map(([one]) => one))).toEqual(cases.map(([, vote]) => vote));
+  const late = votesOn(txn().append("log", ""));
+  // The append has a timestamp in the future, so the deletion precedes it.
+  await cluster.sleep(5);
+  node.log("log").delete().catch(() => {});
+  expect(await late).toEqual([null]);
+});
+
+test("too many fractional sums on one key are refused as an overload, and no group is reported as missing", async () => {
   await using cluster = await startRegions(3);
   const errors: CarillonError[] = [];
   const sum: Act = (client, [a, b]) =>
-    client.txn().sum(`${prefixOf(a!)}n`).sum(`${prefixOf(b!)}n`).commit().catch((error) =>
+    client.txn().sum(`${prefixOf(a!)}n`, 0.5).sum(`${prefixOf(b!)}n`, 0.5).commit().catch((error) =>
       errors.push(error)
     );
   // The queue takes four seconds.
@@ -106,5 +227,5 @@ test("too many sums on one key are refused as an overload, and no group is repor
   expect(errors[0]!.message).toContain("faster than their groups can exchange votes");
   await cluster.sleep(500);
   await sum(cluster.at(1), [0, 1]);
-  expect((await cluster.at(1).kv.get(`${prefixOf(0)}n`))!.text()).toBe("101");
+  expect((await cluster.at(1).kv.get(`${prefixOf(0)}n`))!.text()).toBe("50.5");
 });

@@ -4,6 +4,7 @@ import { Cluster } from "../../harness/cluster.ts";
 import { Heartbeats } from "../../../core/heartbeats.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { roundTripMs } from "../../../edge/cli/demo/distances.ts";
+import type { Services } from "../../../services/services.ts";
 
 const regions = ["fra", "iad", "sin"];
 const regionOf = (node: number): string => regions[Math.floor((node - 1) / 3)]!;
@@ -122,15 +123,20 @@ test("a transaction with a failed check holds its keys until every group has vot
   await Promise.all(later);
 }, 60_000);
 
-test.each(["fra", "fra,iad"])(
-  "a message to %s is not acknowledged while an earlier one is undecided",
-  async (to) => {
+type Send = (node: Services, group: string) => Promise<unknown>;
+
+test.each<[string, Send]>([
+  ["a message to one group", (node, group) => node.multicast(group === "sin" ? ["fra", group] : ["fra"], "")],
+  ["a transaction", (node, group) => node.txn().put("fra/a", "").put(`${group}/a`, "").commit()],
+])(
+  "%s is not acknowledged while an earlier one is undecided",
+  async (_, send) => {
     await using cluster = await start();
     const node = cluster.at(1);
-    const reconnect = await undecided(cluster, () => node.multicast(["fra", "sin"], "first"));
-    // If it were, a message that its sender causes in Singapore could still be ordered before the first.
+    const reconnect = await undecided(cluster, () => send(node, "sin"));
+    // If it were, a request that its sender causes in Singapore could still be ordered before the first.
     let isAcknowledged = false;
-    const second = node.multicast(to.split(","), "second").then(() => isAcknowledged = true);
+    const second = send(node, "iad").then(() => isAcknowledged = true);
     await cluster.sleep(500);
     expect(isAcknowledged).toBe(false);
     reconnect();

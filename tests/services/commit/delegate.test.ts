@@ -55,7 +55,7 @@ function setUp() {
     after: (_: number, callback: () => void) => (state.expire = callback, () => {}),
     requests: { closed: false },
     replicas: { replicaOf: () => replica },
-    resolver: { announce: () => {} },
+    resolver: { announceAbsent: () => {} },
     refusal: () => state.refusal,
   } as unknown as DelegateOptions);
   return Object.assign(state, { delegate });

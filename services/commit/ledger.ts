@@ -1,0 +1,117 @@
+/**
+ * What this node knows of recent multi-group commands: the votes that other nodes have reported, and which commands are
+ * ready. All of it stays true, so notes may be lost, repeated or reordered. What has been dropped is queried again.
+ */
+import type { GroupId, Millis } from "../../core/ids.ts";
+import { type CommandId, nameOf } from "../machines/parking/parked.ts";
+import type { MultiGroupId } from "../machines/parking/parking.ts";
+import type { LocalVotes } from "./local_votes.ts";
+import { absent, hasVoted, isFinal, type VoteStatus } from "./votes.ts";
+
+/** An entry is kept for one or two periods after its last use. A period ends early when it has this many. */
+const periodMs = 2_000;
+const entriesMax = 32_768;
+
+const noGroups: readonly GroupId[] = [];
+
+export interface Report {
+  readonly group: GroupId;
+  readonly status: VoteStatus;
+  readonly atMs: Millis;
+}
+
+export interface Entry extends MultiGroupId {
+  /** Unknown, with no participants, until the command is parked here or named as a predecessor. */
+  service: number;
+  participants: readonly GroupId[];
+  /** At most one for each group. */
+  readonly reports: Report[];
+  /** All its groups have voted, and all predecessors that they name are ready. */
+  isReady: boolean;
+  /** The commands that name it, and are not ready. */
+  successors: Entry[] | null;
+  /** The resolver is about to examine it. */
+  isQueued: boolean;
+}
+
+export class Ledger {
+  /** The sum of the resolver's ticks. */
+  nowMs: Millis = 0;
+  readonly #local: LocalVotes;
+  #current = new Map<string, Entry>();
+  #previous = new Map<string, Entry>();
+  #rotatedMs: Millis = 0;
+
+  constructor(local: LocalVotes) {
+    this.#local = local;
+  }
+
+  /** Creates the entry if there is none. */
+  of(command: MultiGroupId): Entry {
+    const entry = this.#entry(command, command.name);
+    entry.service = command.service;
+    entry.participants = command.participants;
+    return entry;
+  }
+
+  record(group: GroupId, command: CommandId, status: VoteStatus): Entry {
+    const entry = this.#entry(command, nameOf(command));
+    const at = entry.reports.findIndex((report) => report.group === group);
+    // A lagging node must not override what another has reported.
+    if (at < 0 || rankOf(status) >= rankOf(entry.reports[at]!.status)) {
+      entry.reports[at < 0 ? entry.reports.length : at] = { group, status, atMs: this.nowMs };
+    } else if (status.blockedBy !== undefined) {
+      const known = { ...entry.reports[at]!.status, blockedBy: status.blockedBy };
+      entry.reports[at] = { group, status: known, atMs: this.nowMs };
+    }
+    return entry;
+  }
+
+  reportOf({ reports }: Entry, group: GroupId): Report | undefined {
+    return reports.find((report) => report.group === group);
+  }
+
+  /** The best that is known, from a replica of this node or from another node. `asker`: see `voteStatusOf`. */
+  statusOf(group: GroupId, entry: Entry, asker: GroupId): VoteStatus {
+    const local = this.#local;
+    if (local.isRemoved(group)) return absent;
+    const own = local.statusOf(group, entry, asker);
+    if (isFinal(own)) return own;
+    const reported = this.reportOf(entry, group)?.status ?? own;
+    const status = isFinal(reported) || !hasVoted(own) ? reported : own;
+    // That group may have committed since, with a vote that only it has received from the lost one.
+    return status.kind === "yes" && local.lost.includesAny(entry.participants) ? own : status;
+  }
+
+  tick(ms: Millis): void {
+    this.nowMs += ms;
+    if (this.nowMs - this.#rotatedMs >= periodMs) this.#rotate();
+  }
+
+  #entry({ position, origin }: CommandId, name: string): Entry {
+    let entry = this.#current.get(name);
+    if (entry !== undefined) return entry;
+    entry = this.#previous.get(name) ?? {
+      position,
+      origin,
+      name,
+      service: 0,
+      participants: noGroups,
+      reports: [],
+      isReady: false,
+      successors: null,
+      isQueued: false,
+    };
+    if (this.#current.size >= entriesMax) this.#rotate();
+    this.#current.set(name, entry);
+    return entry;
+  }
+
+  #rotate(): void {
+    [this.#previous, this.#current, this.#rotatedMs] = [this.#current, new Map(), this.nowMs];
+  }
+}
+
+function rankOf(status: VoteStatus): number {
+  return isFinal(status) ? 2 : hasVoted(status) ? 1 : 0;
+}

@@ -1,0 +1,108 @@
+/**
+ * Marks the parked commands that have waited too long, and finds the groups that are the cause. Requests that conflict
+ * with such a command are refused (call/blocked.ts).
+ */
+import type { GroupId, Millis } from "../../core/ids.ts";
+import { type CommandId, nameOf, type Parked } from "../machines/parking/parked.ts";
+import { willCommit } from "../machines/parking/speculation.ts";
+import type { Replica } from "../replica/replica.ts";
+import type { Ledger } from "./ledger.ts";
+import type { LocalVotes } from "./local_votes.ts";
+import { hasVoted, isFinal } from "./votes.ts";
+
+/** After this time a command counts as blocked, and requests that conflict with it are refused. */
+export const blockedMs = 1_250;
+
+/** Earlier results of the search for causes. */
+export type Causes = Map<Parked, readonly GroupId[]>;
+
+/** Times are those of the ledger. */
+export interface Wait {
+  readonly sinceMs: Millis;
+  /** When a vote was last missing for it, at the earliest when it could be blocked. */
+  missedMs: Millis;
+}
+
+export class Stalls {
+  readonly #local: LocalVotes;
+  readonly #ledger: Ledger;
+
+  constructor(local: LocalVotes, ledger: Ledger) {
+    this.#local = local;
+    this.#ledger = ledger;
+  }
+
+  /**
+   * Once no vote is missing, the group gets a moment to log the decisions, unless it has no quorum itself. If it does log
+   * them, the cause of a longer wait is the length of the queue. `isStuck`: it has not logged an overdue decision.
+   */
+  mark(replica: Replica, parked: Parked, wait: Wait, isStuck: boolean, known: Causes): void {
+    const { nowMs } = this.#ledger;
+    parked.isCongested = false;
+    for (const earlier of parked.waitsFor) parked.isCongested ||= earlier.isCongested;
+    if (parked.blockedBy === null && !this.#isOverdue(replica, parked, wait)) return;
+    const missing = this.#missingFor(replica, parked, known);
+    known.set(parked, missing);
+    if (missing.length > 0) wait.missedMs = nowMs;
+    const isLate = nowMs - wait.missedMs >= blockedMs;
+    const isOwn = this.#local.isLeaderless(replica.home) || isLate && isStuck;
+    parked.isCongested ||= isLate && !isOwn;
+    replica.parking.block(parked, missing.length > 0 ? missing : isOwn ? [replica.home] : null);
+  }
+
+  /** For the responses to one query: why a parked command waits. That is the group itself only if it cannot log decisions. */
+  causesAt(group: GroupId): (replica: Replica, command: CommandId) => readonly GroupId[] {
+    if (this.#local.isLeaderless(group)) return () => [group];
+    const known: Causes = new Map();
+    return (replica, command) => {
+      const causes = [...replica.parking.find(nameOf(command))!.waitsFor].flatMap((earlier) =>
+        known.set(earlier, this.#missingFor(replica, earlier, known)).get(earlier)!
+      );
+      return [...new Set(causes)];
+    };
+  }
+
+  /**
+   * A node that has restarted or caught up has only just parked the command, but the log shows how long it has
+   * waited. Timestamps jump with clocks, so they are used only if a group has no coordinator.
+   */
+  #isOverdue(replica: Replica, { position, participants }: Parked, { sinceMs }: Wait): boolean {
+    if (this.#ledger.nowMs - sinceMs >= blockedMs) return true;
+    return replica.applied.major - position.major >= blockedMs * 1_000 &&
+      participants.some((group) => this.#local.isLeaderless(group));
+  }
+
+  /** The other groups whose votes are missing for the command, or for those that it waits for. */
+  #missingFor(replica: Replica, first: Parked, known: Causes): readonly GroupId[] {
+    const ledger = this.#ledger;
+    const found = new Set<GroupId>();
+    // The map grows during iteration. Commands that are already marked need not be visited again.
+    const open = new Map([[first, replica]]);
+    for (const [parked, home] of open) {
+      const causes = known.get(parked) ?? (parked === first ? null : parked.blockedBy);
+      if (causes !== null) {
+        for (const group of causes) found.add(group);
+        continue;
+      }
+      for (const earlier of parked.waitsFor) open.set(earlier, home);
+      for (const group of willCommit(parked) === null ? parked.participants : []) {
+        if (group === home.home) continue;
+        const entry = ledger.of(parked);
+        const status = ledger.statusOf(group, entry, home.home);
+        const isCounted = isFinal(status) ||
+          hasVoted(status) && status.predecessors!.every((earlier) => ledger.of(earlier).isReady);
+        if (isCounted) continue;
+        const other = this.#local.healthy(group, parked.service);
+        const there = status.kind === "unknown" ? undefined : other?.parking.find(parked.name);
+        const report = ledger.reportOf(entry, group);
+        if (there !== undefined) open.set(there, other!);
+        // A group that still responds is not the cause.
+        else if (report?.status === status && ledger.nowMs - report.atMs < blockedMs) {
+          for (const cause of status.blockedBy ?? []) found.add(cause);
+        } else found.add(group);
+      }
+    }
+    found.delete(replica.home);
+    return [...found];
+  }
+}

@@ -1,0 +1,180 @@
+/**
+ * The notes in which groups exchange commit votes. Each begins with its kind u8 · asking group u16 · asked group u16.
+ *
+ *   25 query:             count u16 · each: id · service u8
+ *   26 votes:             count u16 · each: id · status u8 (index in `kinds`, plus 16, 32 and 64 for these fields) ·
+ *                         reads: bytes 7 bytes · entries u32 · limit 7 bytes ·
+ *                         predecessors u8 · each: id · service u8 · groups ·
+ *                         blocked by: groups
+ *   27 follow:            nothing more; the asking group is 0
+ *   21 progress query:    service u8
+ *   22 progress response: progress, as in parking/command.ts
+ *
+ *   groups: count u16 · each u16
+ *
+ * Votes are also sent unasked; for a follower, the asking group is 0.
+ */
+import type { GroupId } from "../../core/ids.ts";
+import { Reader, Writer } from "../memory/bytes.ts";
+import {
+  idBytes,
+  progressBytes,
+  readId,
+  readList,
+  readProgress,
+  writeId,
+  writeProgress,
+} from "../machines/parking/command.ts";
+import type { Progress } from "../machines/parking/commits.ts";
+import { type CommandId, nameOf, type Reads } from "../machines/parking/parked.ts";
+import type { MultiGroupId } from "../machines/parking/parking.ts";
+import { type Asked, kinds, type VoteStatus } from "./votes.ts";
+
+export interface Reported extends CommandId {
+  readonly status: VoteStatus;
+}
+
+export interface Between {
+  readonly asker: GroupId;
+  readonly group: GroupId;
+}
+
+export type Note =
+  | Between & { readonly kind: "query"; readonly commands: readonly Asked[] }
+  | Between & { readonly kind: "votes"; readonly statuses: readonly Reported[] }
+  | Between & { readonly kind: "follow" }
+  | Between & { readonly kind: "progress-query"; readonly service: number }
+  | Between & { readonly kind: "progress"; readonly progress: Progress };
+
+const codes = { "progress-query": 21, progress: 22, query: 25, votes: 26, follow: 27 } as const;
+const [hasReads, hasPredecessors, hasBlockedBy] = [16, 32, 64];
+export const readsBytes = 18;
+
+export function encodeNote(note: Note): Uint8Array {
+  const begin = (size: number): Writer => beginNote(codes[note.kind], note, size);
+  switch (note.kind) {
+    case "follow":
+      return begin(0).out;
+    case "progress-query":
+      return begin(1).u8(note.service).out;
+    case "progress": {
+      const writer = begin(progressBytes(note.progress));
+      writeProgress(writer, note.progress);
+      return writer.out;
+    }
+    case "query":
+      return encodeQuery(codes.query, note);
+    case "votes": {
+      const writer = begin(note.statuses.reduce((sum, { status }) => sum + idBytes + statusBytes(status), 2));
+      writer.u16(note.statuses.length);
+      for (const reported of note.statuses) writeStatus(writeId(writer, reported), reported.status);
+      return writer.out;
+    }
+  }
+}
+
+/** Null for malformed notes and for other kinds of note. */
+export function decodeNote(bytes: Uint8Array): Note | null {
+  const reader = new Reader().reset(bytes);
+  const note = readNote(reader.u8(), { asker: reader.u16(), group: reader.u16() }, reader);
+  return reader.done ? note : null;
+}
+
+function readNote(code: number, between: Between, reader: Reader): Note | null {
+  switch (code) {
+    case codes.follow:
+      return { kind: "follow", ...between };
+    case codes["progress-query"]:
+      return { kind: "progress-query", ...between, service: reader.u8() };
+    case codes.progress:
+      return { kind: "progress", ...between, progress: readProgress(reader) };
+    case codes.query:
+      return readQuery(between, reader);
+    case codes.votes:
+      return readVotes(between, reader, readStatus);
+    default:
+      return null;
+  }
+}
+
+/** `size`: of what follows the head. */
+export function beginNote(code: number, { asker, group }: Between, size: number): Writer {
+  return new Writer(5 + size).u8(code).u16(asker).u16(group);
+}
+
+export function encodeQuery(code: number, note: Note & { readonly kind: "query" }): Uint8Array {
+  const writer = beginNote(code, note, 2 + note.commands.length * (idBytes + 1)).u16(note.commands.length);
+  for (const command of note.commands) writeId(writer, command).u8(command.service);
+  return writer.out;
+}
+
+export function readQuery(between: Between, reader: Reader): Note {
+  const commands = readList(reader, reader.u16(), () => ({ ...readId(reader), service: reader.u8() }));
+  return { kind: "query", ...between, commands };
+}
+
+export function readVotes(between: Between, reader: Reader, read: (reader: Reader) => VoteStatus): Note {
+  const statuses = readList(reader, reader.u16(), () => {
+    const { position, origin } = readId(reader);
+    return { position, origin, status: read(reader) };
+  });
+  return { kind: "votes", ...between, statuses };
+}
+
+function statusBytes({ reads, predecessors, blockedBy }: VoteStatus): number {
+  const named = predecessors?.reduce((sum, one) => sum + idBytes + 1 + groupsBytes(one.participants), 1);
+  return 1 + (reads ? readsBytes : 0) + (named ?? 0) + (blockedBy ? groupsBytes(blockedBy) : 0);
+}
+
+function writeStatus(writer: Writer, { kind, reads, predecessors, blockedBy }: VoteStatus): void {
+  writer.u8(
+    kinds.indexOf(kind) + (reads ? hasReads : 0) + (predecessors ? hasPredecessors : 0) +
+      (blockedBy ? hasBlockedBy : 0),
+  );
+  if (reads) writeReads(writer, reads);
+  if (predecessors) {
+    writer.u8(predecessors.length);
+    for (const one of predecessors) writeGroups(writeId(writer, one).u8(one.service), one.participants);
+  }
+  if (blockedBy) writeGroups(writer, blockedBy);
+}
+
+function readStatus(reader: Reader): VoteStatus {
+  const code = reader.u8();
+  return {
+    kind: kinds[code % hasReads] ?? "unknown",
+    reads: code & hasReads ? readReads(reader) : undefined,
+    predecessors: code & hasPredecessors
+      ? readList(reader, reader.u8(), () => readPredecessor(reader))
+      : undefined,
+    blockedBy: code & hasBlockedBy ? readGroups(reader) : undefined,
+  };
+}
+
+function readPredecessor(reader: Reader): MultiGroupId {
+  const id = readId(reader);
+  const { position, origin } = id;
+  return { position, origin, name: nameOf(id), service: reader.u8(), participants: readGroups(reader) };
+}
+
+export function writeReads(writer: Writer, { bytes, entries, bytesMax }: Reads): void {
+  writer.u53(bytes).u32(entries).u53(bytesMax);
+}
+
+export function readReads(reader: Reader): Reads {
+  return { bytes: reader.u53(), entries: reader.u32(), bytesMax: reader.u53() };
+}
+
+export function groupsBytes(groups: readonly GroupId[]): number {
+  return 2 + 2 * groups.length;
+}
+
+export function writeGroups(writer: Writer, groups: readonly GroupId[]): Writer {
+  writer.u16(groups.length);
+  for (const group of groups) writer.u16(group);
+  return writer;
+}
+
+export function readGroups(reader: Reader): GroupId[] {
+  return readList(reader, reader.u16(), () => reader.u16());
+}

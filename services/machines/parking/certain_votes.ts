@@ -1,0 +1,81 @@
+/**
+ * Computes a commit vote before the earlier conflicting commands are decided, if each of their outcomes gives the same
+ * vote. Otherwise a queue on one key would advance by one command for each message between the groups (decision 0117).
+ *
+ * Nothing here is replicated state. Replicas may become certain at different times, but never of different votes.
+ */
+import { comparePositions } from "../../../core/position.ts";
+import type { Claim, ClaimTable } from "./claims.ts";
+import { type CertainVote, isReadLock, type Parked, type PendingWrites } from "./parked.ts";
+
+export interface CertainVotesHost {
+  claims(): ClaimTable<Parked>;
+  /** See `Machine.certainVote`. */
+  evaluate(parked: Parked, pending: readonly (PendingWrites | null)[]): CertainVote | null;
+  /** The command's vote may have become certain. */
+  changed(parked: Parked): void;
+}
+
+export class CertainVotes {
+  readonly #host: CertainVotesHost;
+
+  constructor(host: CertainVotesHost) {
+    this.#host = host;
+  }
+
+  /** Null while the vote depends on an earlier command. */
+  of(parked: Parked): CertainVote | null {
+    if (parked.vote !== null) return parked.vote;
+    if (parked.certainVote !== null || parked.isInDoubt) return parked.certainVote;
+    if (isReadLock(parked)) return parked.certainVote = { isYes: true };
+    const causes: Parked[] = [];
+    const vote = parked.claims.every(({ to }) => to === null)
+      ? this.#host.evaluate(parked, parked.claims.map((claim) => this.#pending(parked, claim, causes)))
+      : null;
+    parked.certainVote = vote;
+    parked.isInDoubt = vote === null;
+    if (vote === null) { for (const cause of causes) (cause.doubters ??= new Set()).add(parked); }
+    else if (!vote.isYes) this.dismiss(parked);
+    return vote;
+  }
+
+  /** To be called when a command has left, or can no longer commit. */
+  dismiss(writer: Parked): void {
+    const { doubters } = writer;
+    if (doubters === null) return;
+    writer.doubters = null;
+    for (const parked of doubters) {
+      parked.isInDoubt = false;
+      this.#host.changed(parked);
+    }
+  }
+
+  /** Adds the writers to `causes` whose end would make the result more precise. */
+  #pending(parked: Parked, claim: Claim, causes: Parked[]): PendingWrites | null {
+    const claims = this.#host.claims();
+    const isPending = (writer: Parked): boolean =>
+      comparePositions(writer.position, parked.position) < 0 && mayCommit(writer);
+    const mover = claims.rangeWriters(claim).find(isPending);
+    if (mover !== undefined) {
+      causes.push(mover);
+      return { since: mover.position, change: Infinity, mayMove: true };
+    }
+    let first: Parked | undefined;
+    let change = 0;
+    for (const { owner, claim: { writes, adds = Infinity } } of claims.on(claim.from)) {
+      if (owner === parked) break;
+      if (!writes || !mayCommit(owner)) continue;
+      change += adds;
+      if (first === undefined || change === Infinity) causes.push(owner);
+      first ??= owner;
+      if (change === Infinity) break;
+    }
+    return first === undefined ? null : { since: first.position, change, mayMove: false };
+  }
+}
+
+function mayCommit({ participants, outcome, decision, vote, certainVote }: Parked): boolean {
+  if (participants.length === 0) return true;
+  if (outcome !== null && outcome !== "commit") return false;
+  return decision !== false && (vote ?? certainVote)?.isYes !== false;
+}

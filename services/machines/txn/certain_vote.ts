@@ -1,0 +1,49 @@
+/** When one group's commit vote on a transaction is the same however earlier writes end (parking/certain_votes.ts). */
+import { comparePositions, type Position } from "../../../core/position.ts";
+import type { PendingWrites } from "../parking/parked.ts";
+import type { Operation } from "./command.ts";
+
+export interface Current {
+  versionOf(key: string): Position | null;
+  /** 0 without an entry; null if the replicas do not know the number. */
+  numberOf(operation: Operation & { readonly kind: "number" }): number | null;
+}
+
+/**
+ * Whether an operation passes validation after any of the pending writes; null if that depends on them. `earlier`: the
+ * operations before it in its transaction.
+ */
+export function passesAfter(
+  { since, change, mayMove }: PendingWrites,
+  operation: Operation,
+  earlier: readonly Operation[],
+  current: Current,
+): boolean | null {
+  if (mayMove) return null;
+  switch (operation.kind) {
+    case "put":
+    case "delete":
+      return true;
+    case "append":
+      return change < Infinity || null;
+    case "number": {
+      const before = current.numberOf(operation);
+      if (before === null || !Number.isInteger(before) || !Number.isInteger(operation.value)) return null;
+      return Math.abs(before) + change + Math.abs(operation.value) <= Number.MAX_SAFE_INTEGER || null;
+    }
+    case "check": {
+      // A client can know the version of a write that is still parked.
+      const { version } = operation;
+      if (version === null || comparePositions(version, since) >= 0) return null;
+      const now = current.versionOf(operation.key);
+      return now !== null && comparePositions(now, version) === 0 ? null : false;
+    }
+    case "get":
+      // The size of the value counts towards the read limit.
+      return earlier.some(({ kind, key }) => key === operation.key && writingKinds.includes(kind)) || null;
+    default:
+      return null;
+  }
+}
+
+const writingKinds: readonly Operation["kind"][] = ["put", "delete", "number"];

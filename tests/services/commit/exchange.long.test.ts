@@ -1,0 +1,78 @@
+/** Who sends commit votes, and which way they take: regions of three nodes, each with its own group, in virtual time. */
+import { expect, spyOn, test } from "bun:test";
+import { HostOrderer } from "../../../edge/node/orderer.ts";
+import { parkingService } from "../../../services/machines/command.ts";
+import { Cluster } from "../../harness/cluster.ts";
+import { farMs, nodesOf, prefixOf, regionalTopology, regionOf } from "../../harness/virtual_regions.ts";
+
+const keys = [0, 1].map((region) => `${prefixOf(region)}n`);
+const entry = nodesOf(2)[0]!;
+
+const transfer = (cluster: Cluster) => cluster.at(entry).txn().sum(keys[0]!, -1).sum(keys[1]!, 1).commit();
+
+/** After one transfer. */
+async function start(): Promise<Cluster> {
+  const delayMs = (a: number, b: number): number => regionOf(a) === regionOf(b) ? 0.25 : farMs;
+  const cluster = await Cluster.start(regionalTopology(3), { delayMs });
+  await cluster.sleep(5_000);
+  await transfer(cluster);
+  await cluster.sleep(1_000);
+  return cluster;
+}
+
+function balances(cluster: Cluster): Promise<string[]> {
+  return Promise.all(
+    keys.map(async (key, region) => (await cluster.at(nodesOf(region)[2]!).kv.get(key))!.text()),
+  );
+}
+
+test("only the coordinators announce votes and log decisions, once for each command", async () => {
+  await using cluster = await start();
+  using tell = spyOn(HostOrderer.prototype, "tell");
+  using propose = spyOn(HostOrderer.prototype, "propose");
+  await transfer(cluster);
+  await cluster.sleep(2_000);
+  const aboutVotes = tell.mock.calls.filter(([nodes, bytes]) => nodes.length > 0 && bytes[0] !== 20);
+  expect(aboutVotes.map(([nodes, bytes]) => `${bytes[0]} to ${nodes}`).sort()).toEqual([
+    "26 to 1,2,3",
+    "26 to 4,5,6",
+  ]);
+  expect(propose.mock.calls.filter(([, bytes]) => bytes[0] === parkingService)).toHaveLength(2);
+});
+
+test("other replicas step in for a coordinator that stays silent", async () => {
+  await using cluster = await start();
+  const { tell, propose } = HostOrderer.prototype;
+  using _votes = spyOn(HostOrderer.prototype, "tell").mockImplementation(
+    function (this: HostOrderer, nodes, bytes) {
+      if (bytes[0] === 20 || this.coordinatorOf(1) !== this.self) tell.call(this, nodes, bytes);
+    },
+  );
+  using _decisions = spyOn(HostOrderer.prototype, "propose").mockImplementation(
+    function (this: HostOrderer, ...args) {
+      if (this.coordinatorOf(1) !== this.self) propose.apply(this, args);
+    },
+  );
+  await transfer(cluster);
+  expect(await balances(cluster)).toEqual(["-2", "2"]);
+});
+
+test.each([false, true])(
+  "groups that are cut from each other decide through a third region (the entry node dies: %p)",
+  async (dies) => {
+    await using cluster = await start();
+    cluster.cut(nodesOf(0), nodesOf(1));
+    await transfer(cluster);
+    if (dies) cluster.kill(entry);
+    await cluster.sleep(dies ? 2_000 : 0);
+    expect(await balances(cluster)).toEqual(["-2", "2"]);
+  },
+);
+
+test("later votes take the detour at once", async () => {
+  await using cluster = await start();
+  cluster.cut(nodesOf(0), nodesOf(1));
+  await transfer(cluster);
+  await cluster.sleep(2_000);
+  expect(await cluster.time(() => transfer(cluster).then(() => balances(cluster)))).toBeLessThan(3.6 * farMs);
+});
