@@ -1,36 +1,15 @@
 /** A stream that waits for an unavailable group tells its reader which group, and for which key. */
 import { expect, test } from "bun:test";
-import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document.ts";
 import { open } from "../../../mod.ts";
 import type { Carillon, Stall, WatchRange } from "../../../services/api.ts";
-import { Cluster } from "../../harness/cluster.ts";
+import type { Cluster } from "../../harness/cluster.ts";
 import { Started } from "../../harness/program.ts";
 import { startServer } from "../../harness/server.ts";
+import { startThreeRegions } from "../../harness/three_regions.ts";
 import { until } from "../../harness/until.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();
-
-const names = ["a", "b", "c"];
-const topology = withMeta(parseTopology({
-  nodes: names.map((name) => ({ name })),
-  groups: names.map((name, index) => ({
-    name,
-    keys: [{ from: index === 0 ? "" : name, to: names[index + 1] ?? null }],
-    acceptors: [name],
-    learners: [name],
-  })),
-}));
-
-/** Each node has only its own group. */
-async function start(): Promise<Cluster> {
-  const cluster = await Cluster.start(topology, { delayMs: () => 20 });
-  await cluster.settled();
-  await cluster.node("a").txn().put("a/0", "").put("b/0", "").put("c/0", "").commit();
-  await cluster.sleep(200);
-  return cluster;
-}
 
 /** Loses c while a transaction with a is undecided. The returned function brings it back. */
 async function block(cluster: Cluster): Promise<() => void> {
@@ -51,7 +30,7 @@ function follow({ kv }: Carillon, range: WatchRange, after?: string) {
 }
 
 test("a watch names the blocked key of its range and the missing group, until that is back", async () => {
-  await using cluster = await start();
+  await using cluster = await startThreeRegions("a");
   const handles = [
     cluster.node("a"),
     cluster.node("b"),
@@ -84,7 +63,7 @@ test("a watch names the blocked key of its range and the missing group, until th
 });
 
 test("a watch that waits for a lost group of its own names no key", async () => {
-  await using cluster = await start();
+  await using cluster = await startThreeRegions("a");
   const { causes } = follow(await cluster.client("a"), {});
   await cluster.sleep(1_000);
   cluster.isolate(["c"]);
@@ -94,7 +73,7 @@ test("a watch that waits for a lost group of its own names no key", async () => 
 });
 
 test("over HTTP only a request with `stalls` gets the event, and the CLI prints it to stderr", async () => {
-  await using cluster = await start();
+  await using cluster = await startThreeRegions("a");
   const read = async (query: string, accept: string): Promise<{ text: string }> => {
     const { body } = await fetch(`${cluster.url("b")}/v1/watch?prefix=a/w/${query}`, { headers: { accept } });
     const seen = { text: "" };
@@ -124,7 +103,7 @@ test("over HTTP only a request with `stalls` gets the event, and the CLI prints 
 });
 
 test("the client watches without `stalls` at a node that refuses the parameter", async () => {
-  await using cluster = await start();
+  await using cluster = await startThreeRegions("a");
   await using older = await startServer((request) => {
     const { pathname, search } = new URL(request.url);
     const { headers, signal } = request;
@@ -138,7 +117,7 @@ test("the client watches without `stalls` at a node that refuses the parameter",
 });
 
 test("a listener names the group for which a message waits", async () => {
-  await using cluster = await start();
+  await using cluster = await startThreeRegions("a");
   const groups = ["a", "b"].map((node) => {
     const named = new Set<string>();
     (async () => {
