@@ -4,27 +4,31 @@ import { PairLoad } from "../harness/outage/pair_load.ts";
 import { Regions, restart } from "../harness/regions.ts";
 import { current, reachesLevel } from "./kit.ts";
 
-needsRelease("3731bca9")("hot transfers, appends and messages between regions continue through an upgrade", async () => {
-  await using older = await OlderRelease.of("3731bca9");
-  const pair = ["fra", "iad"] as const;
-  await using regions = await Regions.start(pair, { command: older.command, isSparse: true });
-  const { nodes } = regions.cluster;
-  for (const node of nodes) await reachesLevel(node, 2);
-  const load = await PairLoad.start(regions, pair);
-  try {
-    await load.progress(4);
-    // First both groups have both releases, then one has only this release while the other has mostly the older one.
-    for (const index of [0, 3, 1, 2, 4, 5]) {
-      await restart(nodes[index]!, current);
-      await load.progress(6);
+needsRelease("3731bca9")(
+  "hot transfers, appends and messages between regions continue through an upgrade",
+  async () => {
+    await using older = await OlderRelease.of("3731bca9");
+    const pair = ["fra", "iad"] as const;
+    await using regions = await Regions.start(pair, { command: older.command, isSparse: true });
+    const { nodes } = regions.cluster;
+    for (const node of nodes) await reachesLevel(node, 2);
+    const load = await PairLoad.start(regions, pair);
+    try {
+      await load.progress(4);
+      // First both groups have both releases, then one has only this release while the other has mostly the older one.
+      for (const index of [0, 3, 1, 2, 4, 5]) {
+        await restart(nodes[index]!, current);
+        await load.progress(6);
+      }
+      // Commands are in flight when the nodes change to the protocol of the new level, one after the other.
+      for (const node of nodes) await reachesLevel(node, 3);
+      await load.progress(20);
+      await load.stop();
+      for (const node of nodes) await load.verify(await regions.client([node]));
+      await load.verifyMessages();
+    } finally {
+      load.abandon();
     }
-    // Commands are in flight when the nodes change to the protocol of the new level, one after the other.
-    for (const node of nodes) await reachesLevel(node, 3);
-    await load.progress(20);
-    await load.stop();
-    for (const node of nodes) await load.verify(await regions.client([node]));
-    await load.verifyMessages();
-  } finally {
-    load.abandon();
-  }
-}, 240_000);
+  },
+  240_000,
+);

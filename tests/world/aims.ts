@@ -12,7 +12,7 @@ import { groupRemoval, membershipChanges, membershipWithDiskLoss } from "./membe
 import type { LearnerChange, Plan } from "./plan.ts";
 import { sparseScans } from "./scan_plans.ts";
 import { skewed, withWrongClocks } from "./clock_plans.ts";
-import { sparse, sparseCalls, sparseLarge, sparseWipes } from "./sparse_plans.ts";
+import { sparse, sparseCalls, sparseCrossing, sparseLarge, sparseWipes } from "./sparse_plans.ts";
 
 export type Aim = keyof typeof aims;
 
@@ -465,6 +465,7 @@ export const aims = {
   "sparse-wipes": sparseWipes,
   sparse,
   "sparse-calls": sparseCalls,
+  "sparse-crossing": sparseCrossing,
   "sparse-scans": sparseScans,
   "sparse-large": sparseLarge,
   "sparse-clocks": (plan: Plan, prng: Prng): Plan => withWrongClocks(sparse(plan, prng), prng),

@@ -89,11 +89,11 @@ export type FaultSpec =
 /**
  * The shape of a partition. `deaf`: the target receives nothing. `mute`: its messages are not delivered. `isolated`:
  * both. `half`: these nodes are separated from all others, regardless of the target. `path`: this node receives nothing
- * from the target.
+ * from the target. `between`: two sets of nodes are separated, while the others reach both.
  */
 export type CutShape = "deaf" | "mute" | "isolated" | { readonly half: readonly NodeId[] } | {
   readonly path: NodeId;
-};
+} | { readonly between: readonly [readonly NodeId[], readonly NodeId[]] };
 
 export type FaultKind = FaultSpec["kind"];
 
@@ -247,8 +247,9 @@ export function pathsOf(
   if (shape === "deaf") return back;
   if (shape === "isolated") return [...out, ...back];
   if ("path" in shape) return shape.path === target ? [] : [[target, shape.path]];
-  const left = nodes.filter((node) => shape.half.includes(node));
-  const right = nodes.filter((node) => !shape.half.includes(node));
+  const [left, right] = "between" in shape
+    ? shape.between
+    : [nodes.filter((node) => shape.half.includes(node)), nodes.filter((node) => !shape.half.includes(node))];
   return left.flatMap((a) => right.flatMap((b) => [[a, b] as const, [b, a] as const]));
 }
 

@@ -42,6 +42,8 @@ export interface Work {
   readonly counters?: number;
   /** Whether some account totals are read by scans across groups; default false. */
   readonly scansAccounts?: boolean;
+  /** Whether messages go to any two groups, and their real-time order is checked; default false. */
+  readonly chainsMessages?: boolean;
   /** Queue workers. They also enable the TTL and log deletion clients. Default none. */
   readonly consumers?: number;
   /** Clients that verify the reported outcome of every kind of write; default none. */

@@ -117,6 +117,66 @@ export function sparseCalls(plan: Plan, prng: Prng): Plan {
   };
 }
 
+/** Each group belongs to a region. Two regions at a time lose each other, during transfers and messages for any two groups. */
+export function sparseCrossing(plan: Plan, prng: Prng): Plan {
+  const sizes = prng.shuffle([1, 1, 3]);
+  const homes = groups.flatMap((_, region) => Array<number>(sizes[region]!).fill(region));
+  const nodes = homes.map((_, index) => ({
+    id: index + 1,
+    name: `n${index + 1}`,
+    link: addressOf(index + 1),
+  }));
+  const regions = groups.map((_, region) => nodes.filter(({ id }) => homes[id - 1] === region));
+  const placed = groups.map((group, region) => {
+    const acceptors = regions[region]!.map(({ name }) => name);
+    return { ...group, acceptors, learners: acceptors };
+  });
+  const topology = withMeta(parseTopology({ cluster: "world", nodes, groups: placed }));
+  const safetyMs = 3_000;
+  const faults = drawFaults(prng, topology, "sync", safetyMs, ["crash", "handover"])
+    .filter(({ at, kind }) =>
+      at > 700 && ["crash", "handover", "pause", "slow-path", "clock-step"].includes(kind) &&
+      prng.chance(0.15)
+    );
+  for (let at = 700; at < safetyMs; at += prng.range(500, 1_500)) {
+    const [near, far] = prng.sample(regions, 2).map((region) => region.map(({ id }) => id)) as [
+      number[],
+      number[],
+    ];
+    const between = [prng.chance(0.3) ? [prng.pick(near)] : near, far] as const;
+    faults.push({
+      at,
+      kind: "cut",
+      shape: { between },
+      target: near[0]!,
+      lastsMs: prng.range(100, 1_500),
+      breaks: prng.chance(0.5),
+    });
+  }
+  const senders = clients.filter(([[kind]]) => ["messages", "transfers", "logs"].includes(kind!));
+  return {
+    ...plan,
+    ...economical(plan),
+    isSparse: true,
+    topology,
+    network: { ...goodNetwork(plan), delayTypicalMs: prng.pick([1, 10]) },
+    durability: "sync",
+    permanentFault: "none",
+    safetyMs,
+    faults: faults.sort((a, b) => a.at - b.at),
+    moves: [],
+    work: {
+      ...workOf(plan, senders),
+      callers: 3,
+      transferUsers: 4,
+      chainsMessages: true,
+      backupUsers: 0,
+      thinkMs: 30,
+      visitors: 1,
+    },
+  };
+}
+
 /** A longer run of a larger cluster, with all kinds of clients and faults. */
 export function sparseLarge(plan: Plan, prng: Prng): Plan {
   const changing = withChanges(plan, prng, { founders: prng.between(5, 8), changes: 6 });

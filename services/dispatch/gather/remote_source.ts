@@ -169,7 +169,9 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
         if (signal.aborted) return;
         // Only a replica can tell where "now" is. After that, the stream waits for the group.
         if (!isTransient(error) || this.#after === undefined) throw error;
-        if (requests.closed) throw new CarillonError("closed", "Cannot continue this stream: this node is closing");
+        if (requests.closed) {
+          throw new CarillonError("closed", "Cannot continue this stream: this node is closing");
+        }
       } finally {
         signal.removeEventListener("abort", abort);
         abort();

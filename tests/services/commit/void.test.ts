@@ -5,7 +5,9 @@ import { startThreeRegions } from "../../harness/three_regions.ts";
 test("the idempotency key of a void attempt does not remember that a check has failed", async () => {
   await using cluster = await startThreeRegions("c");
   const commitAt = (node: string) =>
-    cluster.node(node).txn().check("a/0", null).put("a/k", "1").put("b/k", "1").commit({ idempotencyKey: "once" });
+    cluster.node(node).txn().check("a/0", null).put("a/k", "1").put("b/k", "1").commit({
+      idempotencyKey: "once",
+    });
   // Only a gets its part, and no second attempt follows.
   cluster.cut(["c"], ["b"]);
   commitAt("c").catch(() => {});

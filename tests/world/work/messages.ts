@@ -43,6 +43,8 @@ export class Messages implements Users {
   /** By machine, the listeners that resume across restarts. `#listeners` has all that ever existed. */
   readonly #persistent = new Map<number, Listener[]>();
   readonly #listeners: Listener[] = [];
+  /** The latest message that has been acknowledged for each group, and acknowledged or delivered by each process. */
+  readonly #latest = new Map<object | string, string>();
 
   constructor(kit: Kit) {
     this.#kit = kit;
@@ -88,12 +90,20 @@ export class Messages implements Users {
     return this.#kit.world.plan.topology.groups.map(({ name }) => name);
   }
 
+  get #chains(): boolean {
+    return this.#kit.world.plan.work.chainsMessages === true;
+  }
+
   async #use(client: Client): Promise<void> {
     while (!client.closing) {
       await client.pause(this.#kit.world.plan.work.thinkMs);
       const names = this.#names;
-      const several = names.length > 2 && client.prng.chance(0.4);
-      const groups = several ? names.slice(0, 2) : [client.prng.pick(names)];
+      const several = names.length > 2 && client.prng.chance(this.#chains ? 0.7 : 0.4);
+      const groups = !several
+        ? [client.prng.pick(names)]
+        : this.#chains
+        ? client.prng.sample(names, 2)
+        : names.slice(0, 2);
       // The message is resent, here or elsewhere, even after a response. Listeners must not see duplicates.
       const answers = client.prng.chance(0.5) ? client.prng.between(1, 3) : null;
       await this.#send(client, groups, answers);
@@ -122,7 +132,25 @@ export class Messages implements Users {
       if (tries > 0) await client.pause(20);
       if (key !== null && !keys.mayRepeat(key)) break;
       const reply = await client.ask(async (api) => {
+        // A repetition may get the position of an earlier attempt.
+        const places = [api, ...groups];
+        const earlier = places.map((place) =>
+          tries === 0 && this.#chains ? this.#latest.get(place) ?? "" : ""
+        );
         const { position } = await api.multicast(groups, value, options);
+        places.forEach((place, index) => {
+          demand(
+            position > earlier[index]!,
+            index === 0 ? "session" : "real-time",
+            () =>
+              `${client.name} sends ${mark} at ${position}, after ${index === 0 ? "its node" : place} had ${
+                earlier[index]
+              }`,
+          );
+          if (place !== api || api === client.incarnation()?.local && tries === 0) {
+            this.#reach(place, position);
+          }
+        });
         for (const id of carriers) world.acknowledged.acknowledge(value, id, client);
         return position;
       });
@@ -150,6 +178,10 @@ export class Messages implements Users {
     return told > 0;
   }
 
+  #reach(place: object | string, position: string): void {
+    if (position > (this.#latest.get(place) ?? "")) this.#latest.set(place, position);
+  }
+
   #newListener(who: string, groups: readonly string[], from: string | null = ""): Listener {
     const listener: Listener = { who, groups, from, heard: [], upTo: "" };
     this.#listeners.push(listener);
@@ -174,9 +206,15 @@ export class Messages implements Users {
       (api) => api.deliveries(listener.groups, after),
     );
     if (stream === null) return wait();
-    follow(incarnation, stream, (event) => this.#hear(listener, event)).then((error) => {
+    follow(incarnation, stream, (event) => {
+      if (event.kind === "message") this.#reach(incarnation.local!, event.position);
+      return this.#hear(listener, event);
+    }).then((error) => {
       if (error?.code === "compacted") return this.#listenAnew(incarnation, listener);
       if (mayHaveLeft(world, error)) return wait();
+      // Only a replica can tell where "now" is.
+      const isUnreached = error?.code === "unreachable" || error?.code === "no-quorum";
+      if (isUnreached && this.#chains && !("after" in after)) return wait();
       // A node that closes ends its streams; nothing else may.
       if (error !== null && error.code !== "closed") world.loop.fail(error);
     }, (error) => world.loop.fail(error));
