@@ -23,24 +23,27 @@ import type {
 } from "../services/api.ts";
 import { checkDuration } from "../services/call/duration.ts";
 import { tracked } from "../services/call/effects.ts";
+import { carillonOperations } from "../services/operations/carillon.ts";
 import type { Admin, CarillonWithAdmin } from "./admin/api.ts";
 import { validated } from "./admin/validate.ts";
 import { remoteAdmin } from "./client/admin.ts";
-import { replayedIn, replayedOf, writeOf } from "./client/idempotency.ts";
 import { follow } from "./client/follow.ts";
 import {
   contentOf,
+  documentIn,
   messageOf,
   numberOf,
   parseDocument,
+  replayedOf,
   textOf,
   typeHeader,
   withContent,
 } from "./client/items.ts";
-import { callOf, clientKv, documentIn } from "./client/kv.ts";
+import { clientKv } from "./client/kv.ts";
 import { laneOfAll } from "./client/lanes.ts";
 import { appendToSeveral, ClientLog, listLogs } from "./client/log.ts";
 import { globalPlatform, isFetchWrapped } from "./client/platform.ts";
+import { callOf, send } from "./client/request.ts";
 import { type Pass, passByFetch, type Send, sendBy } from "./client/send.ts";
 import { parseToken, type TokenFunction } from "./client/token.ts";
 import { Transport } from "./client/transport.ts";
@@ -187,15 +190,14 @@ class RemoteCarillon implements CarillonWithAdmin {
     const path = `/v1/multicast?groups=${namesOf(groups)}`;
     // The route has its own rules for an empty list and for repeated names.
     const isPlain = groups.length > 0 && new Set(groups).size === groups.length;
-    return await this.#transport.run({
-      item: isPlain ? withContent({ multicast: [...groups] }, content) : null,
-      bytes: path.length + content.bytes.byteLength,
+    const item = isPlain ? withContent({ multicast: [...groups] }, content) : null;
+    return await send(this.#transport, carillonOperations.multicast, options, {
+      method: "POST",
+      path,
+      content: () => ({ headers: typeHeader(content), body: content.bytes }),
+      batched: { item, bytes: path.length + content.bytes.byteLength },
       lane: laneOfAll(groups),
-      writes: true,
-      settings: writeOf(options),
-      fromResult: (result) => ({ position: textOf(result, "position"), ...replayedOf(result) }),
-      request: () => ({ method: "POST", path, headers: typeHeader(content), body: content.bytes }),
-      fromReply: (reply) => ({ position: textOf(documentIn(reply), "position"), ...replayedIn(reply) }),
+      result: (result) => ({ position: textOf(result, "position"), ...replayedOf(result) }),
     });
   }
 

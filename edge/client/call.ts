@@ -23,8 +23,6 @@ export interface Call extends CallSettings {
   readonly onlyReads?: boolean;
   /** The duration of a long poll. It is added to the timeout. */
   readonly waitMs?: number | undefined;
-  /** See lanes.ts. */
-  readonly lane?: string;
   /** Error statuses that the caller handles itself. */
   readonly expected?: readonly number[];
 }
@@ -44,6 +42,7 @@ export interface Operation<T> {
   readonly verb?: string;
   /** The size of its key and value. */
   readonly bytes: number;
+  /** See lanes.ts. */
   readonly lane: string;
   readonly writes: boolean;
   readonly settings: CallSettings;
@@ -52,7 +51,8 @@ export interface Operation<T> {
   fromResult(result: Document): T;
   /** The request, without the settings. */
   request(): Call;
-  fromReply(reply: FullAnswer): T;
+  /** Only for a response that `resultIn` cannot turn into a result. */
+  fromReply?(reply: FullAnswer): T;
 }
 
 export const defaultTimeoutMs = 10_000;

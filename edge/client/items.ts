@@ -7,6 +7,7 @@ import type { Content } from "../../services/memory/content.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { mediaType } from "../protocols/formats/content_type.ts";
 import { fromBase64, toBase64, utf8OrNull } from "../../services/memory/text.ts";
+import type { FullAnswer } from "./call.ts";
 
 /** A JSON object from a node. Its fields have to be checked before they are used. */
 export type Document = Readonly<Record<string, unknown>>;
@@ -64,8 +65,7 @@ export function expiryIn(document: Document): number | undefined {
 
 /** The result of an increment. */
 export function countedIn(document: Document): Pick<Incremented, "value" | "expiresAtMs"> {
-  const expiresAtMs = expiryIn(document);
-  return { value: numberOf(document, "value"), ...(expiresAtMs === undefined ? {} : { expiresAtMs }) };
+  return { value: numberOf(document, "value"), ...maybeNumber(document, "expiresAtMs") };
 }
 
 export function keyIn(document: Document): Pick<Entry, "key" | "keyBytes"> {
@@ -136,6 +136,38 @@ export function parseDocument(text: string): Document {
     if (error instanceof CarillonError) throw error;
     malformed("it is not JSON");
   }
+}
+
+export function documentIn(reply: FullAnswer): Document {
+  return parseDocument(new TextDecoder().decode(reply.bytes));
+}
+
+/** A response with a JSON body, as the result that the same call has in a batch. */
+export function resultIn(reply: FullAnswer): Document {
+  return { ...headIn(reply), ...documentIn(reply) };
+}
+
+/** The fields of a result that the status and the headers give. */
+export function headIn(reply: FullAnswer): Document {
+  return {
+    ok: reply.status !== 412,
+    created: reply.status === 201,
+    position: reply.header("carillon-position"),
+    replayed: reply.header("idempotent-replayed") === "true" || undefined,
+  };
+}
+
+/** `replayed: true` for the result of a write, if the node had applied it before. */
+export function replayedOf(result: Document): { readonly replayed?: true } {
+  return result.replayed === true ? { replayed: true } : {};
+}
+
+/** For a field that may be absent. */
+export function maybeNumber<Name extends string>(
+  document: Document,
+  name: Name,
+): { readonly [name in Name]?: number } {
+  return document[name] === undefined ? {} : { [name]: numberOf(document, name) } as Record<Name, number>;
 }
 
 /** Throws for a response that a node would not send. */

@@ -30,22 +30,21 @@ import type {
 import { formatPosition } from "../../core/position.ts";
 import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
 import { parseAfter } from "../../services/call/parse.ts";
-import { carrying, effectsOf } from "../../services/call/effects.ts";
 import { requiredVersion } from "../../services/kv/condition.ts";
 import { parseBound, parseErased, parseKey, parseRange } from "../../services/machines/keys.ts";
+import { OverwrittenEntry } from "../../services/kv/overwritten.ts";
 import { getMany } from "../../services/kv/get_many.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { takeLock } from "../../services/kv/lock.ts";
 import { binaryText, toBase64Url } from "../../services/memory/text.ts";
 import { refuseIdempotencyKey, whyNotDeleteNothing } from "../../services/call/idempotency.ts";
 import { InvokedKv, kvOperations } from "../../services/operations/kv.ts";
-import { type Operation, Runner } from "../../services/operations/operation.ts";
+import { Runner } from "../../services/operations/operation.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { randomId } from "../timer.ts";
 import { parseOperand } from "../../services/machines/txn/numbers.ts";
 import { batchItem } from "./batch_item.ts";
-import { foundEntry, replayedIn, replayedOf, writeOf } from "./idempotency.ts";
-import { expiryOf, ttlHeader, withTtl } from "./ttl.ts";
+import { callOf, headersOf, type Recorded, send, ttlText, withQuery, writeOf } from "./request.ts";
 import { remoteWatch } from "./watch.ts";
 import {
   asDocument,
@@ -53,14 +52,18 @@ import {
   contentOfDocument,
   countedIn,
   type Document,
+  documentIn,
   documentsOf,
   entryOf,
   entryOfDocument,
   expiryIn,
+  headIn,
   keyIn,
   malformed,
+  maybeNumber,
   numberOf,
-  parseDocument,
+  replayedOf,
+  resultIn,
   textOf,
   typeHeader,
   withContent,
@@ -70,6 +73,8 @@ import { inWorkerd } from "./platform.ts";
 import type { FullAnswer, Transport } from "./transport.ts";
 
 const { keyBytesMax } = defaultServiceLimits;
+/** A failed condition then reports the value that it has found. */
+const wantsCurrent = { prefer: "return=representation" };
 
 export function clientKv(transport: Transport): Kv {
   return new InvokedKv(new Runner(new RemoteKv(transport)));
@@ -127,16 +132,21 @@ class RemoteKv implements Kv {
         const entry = asDocument(result.entry);
         return resultOf(found(textOf(entry, "version"), contentOfDocument(entry), expiryIn(entry)), position);
       },
-      request: () => ({ method: "GET", ...readRequest(pathOf(binary), item), expected: [404] }),
+      request: () => ({
+        method: "GET",
+        path: withQuery(pathOf(binary), item),
+        headers: headersOf(item),
+        expected: [404],
+      }),
       fromReply(reply) {
-        const position = positionOf(reply);
+        const position = reply.header("carillon-position")!;
         if (reply.status === 404) {
           // A missing key is reported with a position. A 404 without one means an unknown route.
           if (documentIn(reply).position === undefined) malformed("there is no such route");
           return resultOf(null, position);
         }
         const content = { type: reply.header("content-type") ?? "", bytes: reply.bytes };
-        return resultOf(found(versionOf(reply), content, expiryOf(reply).expiresAtMs), position);
+        return resultOf(found(versionOf(reply), content, expiryOf(reply)), position);
       },
     });
   }
@@ -155,50 +165,39 @@ class RemoteKv implements Kv {
 
   async add(prefix: Key, value: Value, options: LastingOptions = {}): Promise<Added> {
     const content = contentOf(value);
-    const path = `/v1/add?${rangeQuery({ prefix }, ["prefix"])}`;
-    const ttl = ttlHeader(options.ttlMs);
-    const added = (document: Document): Added => ({
-      ...keyIn(document),
-      version: textOf(document, "version"),
-      ...expiryField(document),
-    });
-    return await this.#transport.run({
-      item: withTtl(withContent({ add: itemKey(prefix) }, content), ttl),
-      bytes: path.length + content.bytes.byteLength,
+    const path = withQuery("/v1/add", { prefix });
+    const item = withTtl(withContent({ add: itemKey(prefix) }, content), options.ttlMs);
+    return await send(this.#transport, kvOperations.add, options, {
+      method: "POST",
+      path,
+      content: () => ({ headers: typeHeader(content), body: content.bytes }),
+      batched: { item, bytes: path.length + content.bytes.byteLength },
       lane: laneOfRange({ prefix }),
-      writes: true,
-      settings: writeOf(options),
-      fromResult: (result) => ({ ...added(result), ...replayedOf(result) }),
-      request: () => ({
-        method: "POST",
-        path,
-        headers: { ...typeHeader(content), ...ttl },
-        body: content.bytes,
+      result: (added) => ({
+        ...keyIn(added),
+        version: textOf(added, "version"),
+        ...maybeNumber(added, "expiresAtMs"),
+        ...replayedOf(added),
       }),
-      fromReply: (reply) => ({ ...added(documentIn(reply)), ...replayedIn(reply) }),
     });
   }
 
   async increment(key: Key, by: number | bigint = 1, options: LastingOptions = {}): Promise<Incremented> {
     const binary = parseKey(key, keyBytesMax);
-    const [target, operand, ttl] = [itemKey(key), parseOperand(by), ttlHeader(options.ttlMs)];
-    const counted = (document: Document): Incremented => ({
-      ...countedIn(document),
-      version: textOf(document, "version"),
-    });
-    return await this.#transport.run({
-      item: withTtl({ increment: target, by: operand }, ttl),
-      bytes: binary.length,
-      lane: laneOf(binary),
-      writes: true,
-      settings: writeOf(options),
-      fromResult: (result) => ({ ...counted(result), ...replayedOf(result) }),
-      request() {
-        const query = rangeQuery({ key: target }, ["key"]);
-        query.set("by", String(operand));
-        return { method: "POST", path: `/v1/increment?${query}`, headers: ttl };
+    const operand = parseOperand(by);
+    return await send(this.#transport, kvOperations.increment, options, {
+      method: "POST",
+      path: withQuery("/v1/increment", { key, by: operand }),
+      batched: {
+        item: withTtl({ increment: itemKey(key), by: operand }, options.ttlMs),
+        bytes: binary.length,
       },
-      fromReply: (reply) => ({ ...counted(documentIn(reply)), ...replayedIn(reply) }),
+      lane: laneOf(binary),
+      result: (result) => ({
+        ...countedIn(result),
+        version: textOf(result, "version"),
+        ...replayedOf(result),
+      }),
     });
   }
 
@@ -206,44 +205,38 @@ class RemoteKv implements Kv {
     const binary = parseKey(key, keyBytesMax);
     // Without this, an undefined version would renew whatever entry the key has.
     parseAfter(version);
-    const [target, ttl] = [itemKey(key), ttlHeader(ttlMs)];
-    const renewed = (document: Document): RenewResult => ({
-      ok: true,
-      // Earlier releases do not send `renewed`.
-      renewed: document.expiresAtMs !== undefined,
-      position: textOf(document, "position"),
-      ...expiryField(document),
-    });
-    return await this.#transport.run({
-      item: withTtl({ renew: target, version }, ttl),
-      bytes: binary.length,
+    return await send<RenewResult>(this.#transport, kvOperations.renew, options, {
+      method: "POST",
+      path: withQuery("/v1/renew", { key }),
+      content: () => ({ headers: { ...conditionOf(version), ...headersOf({ ttlMs }), ...wantsCurrent } }),
+      expected: [412],
+      batched: { item: withTtl({ renew: itemKey(key), version }, ttlMs), bytes: binary.length },
       lane: laneOf(binary),
-      writes: true,
       // A lock is lost if its renewal waits.
       isUrgent: true,
-      settings: callOf(options),
-      fromResult: (result) => result.ok === false ? refusedResult(result) : renewed(result),
-      request: () => ({
-        method: "POST",
-        path: `/v1/renew?${rangeQuery({ key: target }, ["key"])}`,
-        headers: { ...conditionOf(version), ...ttl, prefer: "return=representation" },
-        expected: [412],
-      }),
-      fromReply: (reply) => reply.status === 412 ? failedCondition(reply) : renewed(documentIn(reply)),
+      result: (result) =>
+        result.ok === false ? refusedResult(result) : {
+          ok: true,
+          // Earlier releases do not send `renewed`.
+          renewed: result.expiresAtMs !== undefined,
+          position: textOf(result, "position"),
+          ...maybeNumber(result, "expiresAtMs"),
+        },
     });
   }
 
   async deleteRange(range: DeletedRange, options: CallOptions = {}): Promise<RangeDeleted> {
     const { from, to } = parseErased(range, { keyBytesMax });
-    const query = new URLSearchParams();
-    if (from !== "") query.set("start64", toBase64Url(binaryBytes(from)));
-    if (to !== null) query.set("end64", toBase64Url(binaryBytes(to)));
-    if (query.size === 0) query.set("everything", "1");
-    const path = `/v1/kv?${query}`;
-    const document = documentIn(
-      await this.#transport.call({ method: "DELETE", path, lane: laneOf(from), ...callOf(options) }),
-    );
-    return { deleted: numberOf(document, "deleted"), position: textOf(document, "position") };
+    const bounds = {
+      ...from !== "" && { start: binaryBytes(from) },
+      ...to !== null && { end: binaryBytes(to) },
+    };
+    return await send(this.#transport, kvOperations.deleteRange, options, {
+      method: "DELETE",
+      path: from === "" && to === null ? "/v1/kv?everything=1" : withQuery("/v1/kv", bounds),
+      lane: laneOf(from),
+      result: (result) => ({ deleted: numberOf(result, "deleted"), position: textOf(result, "position") }),
+    });
   }
 
   async lock(name: string, options?: LockOptions): Promise<Lock> {
@@ -259,44 +252,39 @@ class RemoteKv implements Kv {
     // With "If-Match: *", the node returns 412 if there was no entry, which determines `existed`.
     const headers = version === undefined ? { "if-match": "*" } : conditionOf(version);
     const binary = parseKey(key, keyBytesMax);
-    return await this.#transport.run<DeleteResult>({
+    const fromResult = (result: Document): DeleteResult =>
+      result.ok === false ? refusedResult(result) : {
+        ok: true,
+        position: textOf(result, "position"),
+        existed: result.existed === true,
+        ...replayedOf(result),
+      };
+    return await this.#transport.run({
       item: { delete: itemKey(key), ...version !== undefined && { ifVersion: version } },
       bytes: binary.length,
       lane: laneOf(binary),
       writes: true,
       settings: writeOf(options),
-      fromResult(result) {
-        if (result.ok === false) return refusedResult(result);
-        const position = textOf(result, "position");
-        return { ok: true, position, existed: result.existed === true, ...replayedOf(result) };
-      },
+      fromResult,
       request: () => ({
         method: "DELETE",
         path: pathOf(binary),
-        headers: { ...headers, prefer: "return=representation" },
+        headers: { ...headers, ...wantsCurrent },
         expected: [412],
       }),
       fromReply(reply) {
-        if (reply.status !== 412) {
-          return { ok: true, position: positionOf(reply), existed: true, ...replayedIn(reply) };
-        }
-        const refused = failedCondition(reply);
-        if (refused.current !== null || version !== undefined) return refused;
-        return { ok: true, position: refused.position, existed: false, ...replayedIn(reply) };
+        if (reply.status !== 412) return fromResult({ ...headIn(reply), existed: true });
+        const refused = resultIn(reply);
+        return fromResult({ ...refused, ok: refused.current === null && version === undefined });
       },
     });
   }
 
   async scan(options: ScanOptions = {}): Promise<Page> {
-    const query = rangeQuery(options, ["prefix", "start", "end"]);
-    if (options.limit !== undefined) query.set("limit", String(options.limit));
-    if (options.cursor !== undefined) query.set("cursor", options.cursor);
-    if (options.reverse) query.set("reverse", "1");
-    if (options.keysOnly) query.set("keys-only", "1");
-    return await this.#readRange(kvOperations.scan, `/v1/kv?${query}`, options, (document) => ({
-      entries: documentsOf(document, "entries").map(entryOfDocument),
-      cursor: document.cursor === null ? null : textOf(document, "cursor"),
-      position: textOf(document, "position"),
+    return await this.#readRange(kvOperations.scan, "/v1/kv", options, (page) => ({
+      entries: documentsOf(page, "entries").map(entryOfDocument),
+      cursor: page.cursor === null ? null : textOf(page, "cursor"),
+      position: textOf(page, "position"),
     }));
   }
 
@@ -314,37 +302,29 @@ class RemoteKv implements Kv {
   }
 
   async count(options: CountOptions = {}): Promise<Counted> {
-    const query = rangeQuery(options, ["prefix", "start", "end"]);
-    return await this.#readRange(kvOperations.count, `/v1/count?${query}`, options, (document) => ({
-      count: numberOf(document, "count"),
-      position: textOf(document, "position"),
+    return await this.#readRange(kvOperations.count, "/v1/count", options, (counted) => ({
+      count: numberOf(counted, "count"),
+      position: textOf(counted, "position"),
     }));
   }
 
   #readRange<T>(
-    operation: Pick<Operation, "verb">,
+    operation: Recorded,
     path: string,
     options: CountOptions,
-    resultOf: (document: Document) => T,
+    result: (document: Document) => T,
   ): Promise<T> {
-    const request = readRequest(path, options);
+    const lane = laneOfRange(options);
     const batched = batchItem(operation, itemKey(options.prefix ?? ""), options);
     if (options.consistency !== "session") delete batched.item?.after;
-    return this.#transport.run({
-      ...batched,
-      lane: laneOfRange(options),
-      writes: false,
-      settings: callOf(options),
-      fromResult: resultOf,
-      request: () => ({ method: "GET", ...request }),
-      fromReply: (reply) => resultOf(documentIn(reply)),
-    });
+    return send(this.#transport, operation, options, { method: "GET", path, batched, lane, result });
   }
 
   watch(range: WatchRange, options: WatchOptions = {}): Watch {
     return remoteWatch(this.#transport, () => {
       parseRange(range, { keyBytesMax });
-      return rangeQuery(range, ["key", "prefix", "start", "end"]);
+      const { key, prefix, start, end } = range;
+      return new URLSearchParams(withQuery("", { key, prefix, start, end }));
     }, options);
   }
 
@@ -360,12 +340,12 @@ class RemoteKv implements Kv {
       : conditionOf(verb === "put" ? ifVersion : null);
     const binary = parseKey(key, keyBytesMax);
     const content = contentOf(value);
-    const ttl = ttlHeader(options.ttlMs);
+    const { ttlMs } = options;
     const item: Record<string, unknown> = {};
     item[verb] = itemKey(key);
     if (ifVersion !== undefined) item.ifVersion = ifVersion;
     return this.#transport.run({
-      item: withTtl(withContent(item, content), ttl),
+      item: withTtl(withContent(item, content), ttlMs),
       bytes: binary.length + content.bytes.byteLength,
       lane: laneOf(binary),
       writes: true,
@@ -374,7 +354,12 @@ class RemoteKv implements Kv {
       request: () => ({
         method: "PUT",
         path: pathOf(binary),
-        headers: { ...condition, ...typeHeader(content), ...ttl, prefer: "return=representation" },
+        headers: {
+          ...condition,
+          ...typeHeader(content),
+          ...ttlMs !== undefined && headersOf({ ttlMs }),
+          ...wantsCurrent,
+        },
         body: content.bytes,
         expected: [412],
       }),
@@ -392,54 +377,6 @@ class RemoteKv implements Kv {
 
 function laneOfRange({ prefix, start }: CountOptions): string {
   return laneOf(parseBound(prefix ?? start ?? "", keyBytesMax));
-}
-
-function rangeQuery<Name extends "key" | "prefix" | "start" | "end">(
-  range: { readonly [name in Name]?: Key },
-  names: readonly Name[],
-): URLSearchParams {
-  const query = new URLSearchParams();
-  for (const name of names) {
-    const bound = range[name];
-    if (bound === undefined) continue;
-    const binary = parseBound(bound, keyBytesMax);
-    if (typeof bound === "string") query.set(name, bound);
-    else query.set(`${name}64`, toBase64Url(binaryBytes(binary)));
-  }
-  return query;
-}
-
-/** Returns the request options that all calls share. */
-export function callOf(options: CallOptions): CallOptions {
-  const { signal, timeoutMs, strict } = options;
-  const shared: { -readonly [Name in keyof CallOptions]: CallOptions[Name] } = {};
-  if (signal !== undefined) shared.signal = signal;
-  if (timeoutMs !== undefined) shared.timeoutMs = timeoutMs;
-  if (strict !== undefined) shared.strict = strict;
-  return carrying(shared, effectsOf(options));
-}
-
-/** Adds the read options to the query. A session's position is sent in the header `Carillon-Position`. */
-export function readRequest(
-  path: string,
-  { consistency, after, at }: KvReadOptions,
-): { readonly path: string; readonly headers: Record<string, string> } {
-  const query = new URLSearchParams();
-  if (consistency !== undefined) query.set("consistency", consistency);
-  if (at !== undefined) query.set("at", at);
-  const begun = path.replace(/\?$/, "");
-  return {
-    path: query.size === 0 ? begun : `${begun}${begun.includes("?") ? "&" : "?"}${query}`,
-    headers: after === undefined ? {} : { "carillon-position": after },
-  };
-}
-
-export function positionOf(reply: FullAnswer): string {
-  return reply.header("carillon-position") ?? malformed("it has no Carillon-Position");
-}
-
-export function documentIn(reply: FullAnswer): ReturnType<typeof parseDocument> {
-  return parseDocument(new TextDecoder().decode(reply.bytes));
 }
 
 /** A key that is not UTF-8, or is "." or "..", cannot be a path segment, so it is sent as base64url in the query. */
@@ -475,18 +412,12 @@ function writeResult(result: Document): WriteResult {
   if (result.ok === false) return refusedResult(result);
   const written = { ok: true, version: textOf(result, "version"), created: result.created === true } as const;
   const isPlain = result.expiresAtMs === undefined && result.replayed === undefined;
-  return isPlain ? written : { ...written, ...expiryField(result), ...replayedOf(result) };
+  return isPlain ? written : { ...written, ...maybeNumber(result, "expiresAtMs"), ...replayedOf(result) };
 }
 
 function writeReply(reply: FullAnswer): WriteResult {
-  if (reply.status === 412) return failedCondition(reply);
-  const created = reply.status === 201;
-  return { ok: true, version: versionOf(reply), created, ...expiryOf(reply), ...replayedIn(reply) };
-}
-
-function expiryField(document: Document): { readonly expiresAtMs?: number } {
-  const expiresAtMs = expiryIn(document);
-  return expiresAtMs === undefined ? {} : { expiresAtMs };
+  if (reply.status === 412) return refusedResult(resultIn(reply));
+  return writeResult({ ...headIn(reply), version: versionOf(reply), expiresAtMs: expiryOf(reply) });
 }
 
 function refusedResult(result: Document): Refused {
@@ -494,11 +425,26 @@ function refusedResult(result: Document): Refused {
   return { ok: false, current, position: textOf(result, "position"), ...replayedOf(result) };
 }
 
-function failedCondition(reply: FullAnswer): Refused {
-  return { ...refusedResult(documentIn(reply)), ...replayedIn(reply) };
-}
-
 function versionOf(reply: FullAnswer): string {
   const tag = /^(?:W\/)?"([^"]+)"$/.exec(reply.header("etag") ?? "");
   return tag?.[1] ?? malformed("it has no ETag");
+}
+
+/** Returns the entry that a failed condition found. A replayed result may have only its version, not its value. */
+function foundEntry(document: Document): Entry {
+  const entry = entryOfDocument(document);
+  return document.type === undefined ? new OverwrittenEntry(entry.key, entry.keyBytes, entry.version) : entry;
+}
+
+/** Returns when the entry expires, if it has a TTL. */
+function expiryOf(reply: FullAnswer): number | undefined {
+  const text = reply.header("carillon-expires-at");
+  if (text === null) return undefined;
+  const expiresAtMs = Date.parse(text);
+  return Number.isNaN(expiresAtMs) ? malformed("its Carillon-Expires-At is not a timestamp") : expiresAtMs;
+}
+
+function withTtl(item: Record<string, unknown>, ttlMs: number | undefined): Record<string, unknown> {
+  if (ttlMs !== undefined) item.ttl = ttlText(ttlMs);
+  return item;
 }

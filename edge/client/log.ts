@@ -26,29 +26,29 @@ import type {
   Value,
 } from "../../services/api.ts";
 import { parseOffset } from "../../services/log/offsets.ts";
-import type { Content } from "../../services/memory/content.ts";
 import { consume } from "../../services/queue/consume.ts";
 import { parseDelay } from "../../services/queue/times.ts";
 import { type Batched, batchItem } from "./batch_item.ts";
 import { currentContext } from "./context.ts";
-import { replayedIn, replayedOf, writeOf } from "./idempotency.ts";
 import { follow } from "./follow.ts";
 import {
   contentOf,
   type Document,
   documentOf,
   documentsOf,
+  maybeNumber,
   numberOf,
   parseDocument,
   recordOf,
+  replayedOf,
   textOf,
   typeHeader,
   withContent,
 } from "./items.ts";
-import { callOf, documentIn, positionOf, readRequest } from "./kv.ts";
 import { laneOfAll, laneOfLog } from "./lanes.ts";
-import { delayRecords, listConsumers, RemoteConsumer } from "./queue.ts";
-import type { FullAnswer, Transport } from "./transport.ts";
+import { consumerOf, deletedOf, RemoteConsumer } from "./queue.ts";
+import { type Body, type DataRequest, headersOf, jsonBody, polled, type Recorded, send } from "./request.ts";
+import type { Transport } from "./transport.ts";
 import { parseRetention, parseTimes } from "../../services/log/arguments.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
 import { InvokedConsumer, InvokedLog, logOperations } from "../../services/operations/log.ts";
@@ -59,16 +59,9 @@ import { parseConsumers } from "../../services/log/names.ts";
 const recordsType = "application/vnd.carillon.records+json";
 /** A body of one of these types is not one record with its type, but a batch or a record without a type. */
 const notAlone = /^application\/(x-ndjson|cbor-seq|vnd\.carillon\.records\+json|x-www-form-urlencoded)/i;
-/** The longest time that a node waits in one request. */
-const waitMsMax = 60_000;
 
 interface Start extends GenerationOptions {
   readonly offset: number;
-}
-
-interface Body {
-  readonly body: Uint8Array | string;
-  readonly headers: Record<string, string>;
 }
 
 export class ClientLog extends InvokedLog {
@@ -101,47 +94,31 @@ class RemoteLog implements Log {
   }
 
   async create(settings: LogSettings & CallOptions = {}): Promise<LogInfo & { readonly created: boolean }> {
-    const body = JSON.stringify(settings.group === undefined ? {} : { group: settings.group });
-    const query = new URLSearchParams(settings.retention === undefined ? "" : queryOf(settings.retention));
-    if (settings.first !== undefined) query.set("first", String(parseOffset(settings.first, "first")));
-    const consumers = parseConsumers(settings.consumers ?? []);
-    if (consumers.length > 0) query.set("consumers", consumers.join(","));
-    const reply = await this.#transport.call({
+    const { group, retention, first, consumers } = settings;
+    if (first !== undefined) parseOffset(first, "first");
+    parseConsumers(consumers ?? []);
+    return await this.#send(logOperations.create, settings, {
       method: "PUT",
-      path: `${this.#path}${query.size === 0 ? "" : `?${query}`}`,
-      headers: jsonHeaders,
-      body,
-      ...callOf(settings),
+      path: retention === undefined ? "" : queryOf(retention),
+      content: () => jsonBody({ group }),
+      result: (info) => ({ ...infoOf(info), created: info.created === true }),
     });
-    return { ...infoOf(documentIn(reply), reply), created: reply.status === 201 };
   }
 
   async retain(retention: Retention | null, options: CallOptions = {}): Promise<LogInfo> {
-    const reply = await this.#transport.call({
+    return await this.#send(logOperations.retain, options, {
       method: retention === null ? "DELETE" : "PUT",
-      path: `${this.#path}/retention${retention === null ? "" : queryOf(retention)}`,
-      ...callOf(options),
+      path: `/retention${retention === null ? "" : queryOf(retention)}`,
+      result: infoOf,
     });
-    return infoOf(documentIn(reply), reply);
   }
 
   async delete(options: IdempotentOptions = {}): Promise<LogDeleted> {
-    const reply = await this.#transport.call({ method: "DELETE", path: this.#path, ...writeOf(options) });
-    const document = documentIn(reply);
-    return {
-      existed: document.existed === true,
-      position: textOf(document, "position"),
-      ...replayedIn(reply),
-    };
+    return await this.#send(logOperations.delete, options, { method: "DELETE", path: "", result: deletedOf });
   }
 
   async info(options: ReadOptions = {}): Promise<LogInfo> {
-    const reply = await this.#transport.call({
-      method: "GET",
-      ...readRequest(this.#path, options),
-      ...callOf(options),
-    });
-    return infoOf(documentIn(reply), reply);
+    return await this.#send(logOperations.info, options, { method: "GET", path: "", result: infoOf });
   }
 
   async append(value: Value, options: AppendOptions = {}): Promise<AppendResult> {
@@ -152,9 +129,9 @@ class RemoteLog implements Log {
     const { item, bytes } = batchItem(logOperations.append, this.name, options);
     const batched = { item: item && withContent(item, content), bytes: bytes + content.bytes.byteLength };
     return await this.#append(
+      options,
       batched,
       () => ({ body: content.bytes, headers: typeHeader(content) }),
-      options,
     );
   }
 
@@ -163,43 +140,32 @@ class RemoteLog implements Log {
     const times = parseTimes(options.appendedAtMs, contents.length);
     const batched = options.appendedAtMs === undefined
       ? batchItem(logOperations.appendAll, this.name, options, contents)
-      : { item: null, bytes: 0 };
-    return await this.#append(batched, () => batchOf(contents, times), options);
+      : undefined;
+    return await this.#append(options, batched, () => {
+      const records = contents.map((content, index) => ({
+        ...documentOf(content),
+        appendedAtMs: times?.[index],
+      }));
+      return jsonBody({ records }, recordsType);
+    });
   }
 
   async read(options: LogReadOptions = {}): Promise<LogPage> {
-    const query = new URLSearchParams();
-    if (options.from !== undefined) query.set("from", String(options.from));
-    if (options.limit !== undefined) query.set("limit", String(options.limit));
-    if (options.bytes !== undefined) query.set("bytes", String(options.bytes));
-    if (options.clamp) query.set("clamp", "1");
-    const until = this.#transport.clock.mono() + (options.waitMs ?? 0);
-    let { generation } = options;
-    for (;;) {
-      const left = Math.max(0, Math.round(until - this.#transport.clock.mono()));
-      const waitMs = Math.min(left, waitMsMax);
-      if (options.waitMs !== undefined) query.set("wait", `${waitMs}ms`);
-      const { path, headers } = readRequest(`${this.#path}/records?${query}`, options);
-      const document = documentIn(
-        await this.#transport.call({
-          method: "GET",
-          path,
-          headers: { ...headers, ...generationHeaders(generation) },
-          waitMs,
-          ...callOf(options),
+    const ask = (waitMs: number, generation: number | undefined): Promise<LogPage> =>
+      this.#send(logOperations.read, options, {
+        fields: { ...options, generation, ...options.waitMs !== undefined && { waitMs } },
+        method: "GET",
+        path: "/records",
+        waitMs,
+        result: (page) => ({
+          records: documentsOf(page, "records").map(recordOf),
+          next: numberOf(page, "next"),
+          tail: numberOf(page, "tail"),
+          ...maybeNumber(page, "generation"),
+          position: textOf(page, "position"),
         }),
-      );
-      generation ??= generationOf(document).generation;
-      const records = documentsOf(document, "records").map(recordOf);
-      if (records.length === 0 && left > waitMsMax) continue;
-      return {
-        records,
-        next: numberOf(document, "next"),
-        tail: numberOf(document, "tail"),
-        ...generationOf(document),
-        position: textOf(document, "position"),
-      };
-    }
+      });
+    return await polled(this.#transport, options, ask, ({ records }) => records.length === 0);
   }
 
   tail(options: TailOptions = {}): AsyncGenerator<LogRecord> {
@@ -216,7 +182,7 @@ class RemoteLog implements Log {
     let generation = options.generation ?? first.generation;
     const events = follow(this.#transport, {
       path: (last) => `${this.#path}/records?from=${last === null ? first.offset : Number(last) + 1}`,
-      headers: () => generationHeaders(generation),
+      headers: () => headersOf({ generation }),
       onOpen(response) {
         const text = response.header("carillon-generation");
         if (text !== null) generation ??= Number(text);
@@ -232,13 +198,11 @@ class RemoteLog implements Log {
     offset: number,
     options: IdempotentOptions & GenerationOptions = {},
   ): Promise<LogInfo & { readonly replayed?: true }> {
-    const reply = await this.#transport.call({
+    return await this.#send(logOperations.trim, options, {
       method: "POST",
-      path: `${this.#path}/trim?before=${offset}`,
-      headers: generationHeaders(options.generation),
-      ...writeOf(options),
+      path: `/trim?before=${offset}`,
+      result: (info) => ({ ...infoOf(info), ...replayedOf(info) }),
     });
-    return { ...infoOf(documentIn(reply), reply), ...replayedIn(reply) };
   }
 
   consume(consumer: string, options: ConsumeOptions = {}): AsyncIterableIterator<LeasedJob> {
@@ -259,8 +223,14 @@ class RemoteLog implements Log {
     }));
   }
 
-  delay(delays: readonly Delay[], options: CallOptions = {}): Promise<{ readonly position: string }> {
-    return delayRecords(this.#transport, this.#path, delays, options);
+  async delay(delays: readonly Delay[], options: CallOptions = {}): Promise<{ readonly position: string }> {
+    const content = jsonBody({ delays });
+    return await this.#send(logOperations.delay, options, {
+      method: "POST",
+      path: "/delays",
+      content: () => content,
+      result: (result) => ({ position: textOf(result, "position") }),
+    });
   }
 
   consumer(name: string): Consumer {
@@ -270,8 +240,9 @@ class RemoteLog implements Log {
     );
   }
 
-  consumers(options: ReadOptions = {}): Promise<readonly ConsumerInfo[]> {
-    return listConsumers(this.#transport, this.#path, options);
+  async consumers(options: ReadOptions = {}): Promise<readonly ConsumerInfo[]> {
+    const result = (list: Document): ConsumerInfo[] => documentsOf(list, "consumers").map(consumerOf);
+    return await this.#send(logOperations.consumers, options, { method: "GET", path: "/consumers", result });
   }
 
   async #startOf(from: `tail-${number}`, signal: AbortSignal | undefined): Promise<Start> {
@@ -283,42 +254,32 @@ class RemoteLog implements Log {
     return { offset: Math.max(first, next - Number(back[1])), generation };
   }
 
-  async #append(batched: Batched, bodyOf: () => Body, options: AppendOptions): Promise<AppendResult> {
-    const { expect, generation } = options;
-    const delayMs = parseDelay(options.delayMs, "delayMs");
-    return await this.#transport.run<AppendResult>({
-      ...batched,
-      lane: laneOfLog(String(this.name)),
-      writes: true,
-      settings: writeOf(options),
-      fromResult: (result) => ({
-        ...appendResult(result.ok !== false, result, textOf(result, "position")),
-        ...replayedOf(result),
-      }),
-      request: () => {
-        const { body, headers } = bodyOf();
-        return {
-          method: "POST",
-          path: `${this.#path}/records${delayMs === 0 ? "" : `?delay=${delayMs}ms`}`,
-          headers: {
-            ...headers,
-            ...expect !== undefined && { "carillon-expect-offset": String(expect) },
-            ...generationHeaders(generation),
-          },
-          body,
-          expected: [412],
-        };
-      },
-      fromReply: (reply) => ({
-        ...appendResult(reply.status !== 412, documentIn(reply), positionOf(reply)),
-        ...replayedIn(reply),
-      }),
+  #append(options: AppendOptions, batched: Batched | undefined, content: () => Body): Promise<AppendResult> {
+    const delayMs = parseDelay(options.delayMs, "delayMs") || undefined;
+    return this.#send<AppendResult>(logOperations.append, options, {
+      fields: { ...options, delayMs },
+      method: "POST",
+      path: "/records",
+      content,
+      expected: [412],
+      batched,
+      result: (result) =>
+        result.ok === false
+          ? {
+            ok: false,
+            next: numberOf(result, "next"),
+            position: textOf(result, "position"),
+            ...replayedOf(result),
+          }
+          : { ok: true, ...appendedOf(result, result) },
     });
   }
-}
 
-function appendResult(ok: boolean, document: Document, position: string): AppendResult {
-  return ok ? { ok, ...appendedOf(document, position) } : { ok, next: numberOf(document, "next"), position };
+  /** The path of the request follows that of the log. */
+  #send<T>(operation: Recorded, options: object, request: Omit<DataRequest<T>, "lane">): Promise<T> {
+    const lane = laneOfLog(String(this.name));
+    return send(this.#transport, operation, options, { ...request, path: this.#path + request.path, lane });
+  }
 }
 
 /** Appends one batch to several logs. */
@@ -330,67 +291,36 @@ export async function appendToSeveral(
 ): Promise<readonly Appended[]> {
   const contents = values.map(contentOf);
   const names = Array.isArray(logs) ? [...logs] : logs;
-  const appended = (document: Document, position: string, replayed: object): readonly Appended[] =>
-    documentsOf(document, "results").map((result) => ({ ...appendedOf(result, position), ...replayed }));
-  return await transport.run({
-    ...batchItem(carillonOperations.append, names, options, contents),
+  return await send(transport, carillonOperations.append, options, {
+    method: "POST",
+    path: "/v1/append",
+    content: () => jsonBody({ logs: names, records: contents.map(documentOf) }),
     // The route has its own rules for repeated names.
-    ...new Set(names).size !== names.length && { item: null },
+    batched: new Set(names).size === names.length
+      ? batchItem(carillonOperations.append, names, options, contents)
+      : undefined,
     lane: laneOfAll(String(logs).split(",").map(laneOfLog)),
-    writes: true,
-    settings: writeOf(options),
-    fromResult: (result) => appended(result, textOf(result, "position"), replayedOf(result)),
-    request: () => ({
-      method: "POST",
-      path: "/v1/append",
-      headers: jsonHeaders,
-      body: JSON.stringify({ logs: names, records: contents.map(documentOf) }),
-    }),
-    fromReply: (reply) => appended(documentIn(reply), positionOf(reply), replayedIn(reply)),
+    result: (result) => documentsOf(result, "results").map((extent) => appendedOf(extent, result)),
   });
 }
 
 export async function listLogs(transport: Transport, options: LogsOptions): Promise<readonly LogInfo[]> {
-  const { limit, cursor } = options;
-  const page = [
-    ...limit === undefined ? [] : [`limit=${limit}`],
-    ...cursor === undefined ? [] : [`cursor=${encodeURIComponent(cursor)}`],
-  ];
-  const path = page.length === 0 ? "/v1/logs" : `/v1/logs?${page.join("&")}`;
-  const reply = await transport.call({ method: "GET", ...readRequest(path, options), ...callOf(options) });
-  return documentsOf(documentIn(reply), "logs").map((log) => infoOf(log, reply));
+  return await send(transport, carillonOperations.logs, options, {
+    method: "GET",
+    path: "/v1/logs",
+    lane: "",
+    result: (list) => documentsOf(list, "logs").map((log) => infoOf({ position: list.position, ...log })),
+  });
 }
 
-const jsonHeaders = { "content-type": "application/json" };
-
-function generationHeaders(generation: number | undefined): Record<string, string> {
-  return generation === undefined ? {} : { "carillon-generation": String(generation) };
-}
-
-function generationOf(document: Document): { readonly generation?: number } {
-  return document.generation === undefined ? {} : { generation: numberOf(document, "generation") };
-}
-
-function batchOf(
-  contents: readonly Content[],
-  times: ReturnType<typeof parseTimes>,
-): Body {
-  const records = contents.map((content, index) => ({
-    ...documentOf(content),
-    appendedAtMs: times?.[index],
-  }));
+/** `extent`: the new offsets in one log, which `result` has at its top or in a list. */
+function appendedOf(extent: Document, result: Document): Appended {
   return {
-    body: JSON.stringify({ records }),
-    headers: { "content-type": recordsType },
-  };
-}
-
-function appendedOf(document: Document, position: string): Appended {
-  return {
-    log: textOf(document, "log"),
-    first: numberOf(document, "first"),
-    next: numberOf(document, "next"),
-    position,
+    log: textOf(extent, "log"),
+    first: numberOf(extent, "first"),
+    next: numberOf(extent, "next"),
+    position: textOf(result, "position"),
+    ...replayedOf(result),
   };
 }
 
@@ -404,16 +334,16 @@ function queryOf(retention: Retention): string {
   })}`;
 }
 
-function infoOf(document: Document, reply: FullAnswer): LogInfo {
+function infoOf(document: Document): LogInfo {
   return {
     name: textOf(document, "name"),
-    ...generationOf(document),
+    ...maybeNumber(document, "generation"),
     group: textOf(document, "group"),
     first: numberOf(document, "first"),
     next: numberOf(document, "next"),
     bytes: numberOf(document, "bytes"),
     ...(document.retention === undefined ? {} : { retention: document.retention as Retention }),
-    ...(document.firstAtMs === undefined ? {} : { firstAtMs: numberOf(document, "firstAtMs") }),
-    position: typeof document.position === "string" ? document.position : positionOf(reply),
+    ...maybeNumber(document, "firstAtMs"),
+    position: textOf(document, "position"),
   };
 }

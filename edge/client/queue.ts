@@ -4,9 +4,9 @@ import type {
   CallOptions,
   Consumer,
   ConsumerInfo,
-  Delay,
   From,
   Job,
+  LogDeleted,
   ReadOptions,
   SeekOptions,
   Settled,
@@ -14,19 +14,24 @@ import type {
   Sought,
   Taken,
   TakeOptions,
-  Version,
 } from "../../services/api.ts";
 import { parseConsumer } from "../../services/log/names.ts";
 import { consumerOperations } from "../../services/operations/log.ts";
-import type { Operation } from "../../services/operations/operation.ts";
-import { batchItem } from "./batch_item.ts";
-import { type Document, documentsOf, numberOf, recordOf, textOf, textsOf } from "./items.ts";
-import { callOf, documentIn, readRequest } from "./kv.ts";
+import { type Batched, batchItem } from "./batch_item.ts";
+import {
+  type Document,
+  documentsOf,
+  maybeNumber,
+  numberOf,
+  recordOf,
+  replayedOf,
+  textOf,
+  textsOf,
+} from "./items.ts";
 import { laneOfLog } from "./lanes.ts";
-import type { Call, Transport } from "./transport.ts";
+import { type DataRequest, jsonBody, polled, type Recorded, send, withQuery } from "./request.ts";
+import type { Transport } from "./transport.ts";
 
-/** The longest time that a node waits in one request. */
-const waitMsMax = 60_000;
 /** A take without a response after this long is waiting for records, so the node notices an abort in time. */
 const responseMs = 500;
 /** Longer parameters are sent in the body, because servers and proxies refuse long URLs. */
@@ -76,129 +81,89 @@ export class RemoteConsumer implements Consumer {
     }
   }
 
-  async #take(options: TakeOptions): Promise<Taken> {
-    const { limit, leaseMs, failures } = options;
+  #take(options: TakeOptions): Promise<Taken> {
     const maxTries = options.maxTries === Infinity ? 0 : options.maxTries;
-    let { generation } = options;
-    const until = this.#transport.clock.mono() + (options.waitMs ?? 0);
-    for (;;) {
-      const left = Math.max(0, Math.round(until - this.#transport.clock.mono()));
-      const waitMs = Math.min(left, waitMsMax);
-      const query = queryOf({
-        limit,
-        lease: milliseconds(leaseMs),
-        "max-tries": maxTries,
-        failures,
-        wait: milliseconds(waitMs),
-      });
-      const request: Call = {
+    const ask = (waitMs: number, generation: number | undefined): Promise<Taken> => {
+      const fields = { ...options, maxTries, waitMs, generation };
+      return this.#send(consumerOperations.take, options, {
+        fields,
         method: "POST",
-        path: `${this.#path}/take${query}`,
-        headers: generation === undefined ? {} : { "carillon-generation": String(generation) },
-      };
-      const taking = { limit, leaseMs, maxTries, failures, generation };
-      // A long poll would hold a batch open, and a node learns of a cancellation only by the end of the request.
-      const document = waitMs !== 0 || options.signal !== undefined
-        ? documentIn(await this.#transport.call({ ...request, waitMs, ...callOf(options) }))
-        : await this.#run(consumerOperations.take, taking, options, () => request);
-      const jobs = documentsOf(document, "jobs").map(jobOf);
-      if (document.generation !== undefined) generation = numberOf(document, "generation");
-      if (jobs.length === 0 && left > waitMsMax) continue;
-      return {
-        jobs,
-        ...(document.isolated === true ? { isolated: true } : {}),
-        ...(generation === undefined ? {} : { generation }),
-        position: textOf(document, "position"),
-      };
-    }
+        path: "/take",
+        waitMs,
+        // A long poll would hold a batch open, and a node learns of a cancellation only by the end of the request.
+        batched: waitMs === 0 && options.signal === undefined
+          ? this.#item(consumerOperations.take, fields)
+          : undefined,
+        result: (taken) => ({
+          jobs: documentsOf(taken, "jobs").map(jobOf),
+          ...taken.isolated === true && { isolated: true },
+          ...maybeNumber({ generation, ...taken }, "generation"),
+          position: textOf(taken, "position"),
+        }),
+      });
+    };
+    return polled(this.#transport, options, ask, ({ jobs }) => jobs.length === 0);
   }
 
   async settle(settlement: Settlement): Promise<Settled> {
     const { done, retry, afterMs, release, extend, leaseMs, fail, reason, failures } = settlement;
     const jobs = { done, retry, release, extend, fail, reason };
-    const options = { delay: milliseconds(afterMs), lease: milliseconds(leaseMs), failures };
-    const query = queryOf({ ...jobs, ...options });
-    const isLong = query.length > queryLengthMax;
-    const body = isLong ? { body: new TextEncoder().encode(JSON.stringify(jobs)) } : {};
-    const document = await this.#run(consumerOperations.settle, settlement, settlement, () => ({
+    const body = withQuery("", jobs).length > queryLengthMax ? jsonBody(jobs) : null;
+    return await this.#send(consumerOperations.settle, settlement, {
+      fields: body === null ? settlement : { afterMs, leaseMs, failures },
       method: "POST",
-      path: `${this.#path}/settle${isLong ? queryOf(options) : query}`,
-      ...body,
+      path: "/settle",
+      content: () => body ?? {},
       expected: [412],
-    }));
-    return { lost: textsOf(document, "lost"), position: textOf(document, "position") };
-  }
-
-  /** A call that may share a batch. Its result has the same fields in both forms. */
-  #run(
-    operation: Pick<Operation, "verb">,
-    fields: object,
-    options: CallOptions,
-    request: () => Call,
-  ): Promise<Document> {
-    const batched = batchItem(operation, this.#log, fields);
-    if (batched.item !== null) batched.item.consumer = this.name;
-    return this.#transport.run({
-      ...batched,
-      lane: laneOfLog(String(this.#log)),
-      writes: true,
-      settings: callOf(options),
-      fromResult: (result) => result,
-      request,
-      fromReply: documentIn,
+      batched: this.#item(consumerOperations.settle, settlement),
+      result: (result) => ({ lost: textsOf(result, "lost"), position: textOf(result, "position") }),
     });
   }
 
   async info(options: ReadOptions = {}): Promise<ConsumerInfo> {
-    const request = readRequest(this.#path, options);
-    return consumerOf(
-      documentIn(await this.#transport.call({ method: "GET", ...request, ...callOf(options) })),
-    );
+    return await this.#send(consumerOperations.info, options, {
+      method: "GET",
+      path: "",
+      result: consumerOf,
+    });
   }
 
   async seek(from: From, options: SeekOptions = {}): Promise<Sought> {
     const { unfinished = [], delays = [] } = options;
-    const body = { ...unfinished.length > 0 && { unfinished }, ...delays.length > 0 && { delays } };
-    const reply = await this.#transport.call({
+    const open = { ...unfinished.length > 0 && { unfinished }, ...delays.length > 0 && { delays } };
+    const body = unfinished.length + delays.length === 0 ? {} : jsonBody(open);
+    return await this.#send(consumerOperations.seek, options, {
       method: "POST",
-      path: `${this.#path}/seek${queryOf({ from })}`,
-      ...unfinished.length + delays.length === 0
-        ? {}
-        : { body: new TextEncoder().encode(JSON.stringify(body)) },
-      ...callOf(options),
+      path: withQuery("/seek", { from }),
+      content: () => body,
+      result: (result) => ({ next: numberOf(result, "next"), position: textOf(result, "position") }),
     });
-    const document = documentIn(reply);
-    return { next: numberOf(document, "next"), position: textOf(document, "position") };
   }
 
-  async forget(options: CallOptions = {}): Promise<{ readonly existed: boolean; readonly position: string }> {
-    const reply = await this.#transport.call({ method: "DELETE", path: this.#path, ...callOf(options) });
-    const document = documentIn(reply);
-    return { existed: document.existed === true, position: textOf(document, "position") };
+  async forget(options: CallOptions = {}): Promise<LogDeleted> {
+    return await this.#send(consumerOperations.forget, options, {
+      method: "DELETE",
+      path: "",
+      result: deletedOf,
+    });
+  }
+
+  /** The path of the request follows that of the consumer. */
+  #send<T>(operation: Recorded, options: object, request: Omit<DataRequest<T>, "lane">): Promise<T> {
+    const lane = laneOfLog(String(this.#log));
+    return send(this.#transport, operation, options, { ...request, path: this.#path + request.path, lane });
+  }
+
+  #item(operation: Recorded, options: object): Batched {
+    const batched = batchItem(operation, this.#log, options);
+    if (batched.item !== null) batched.item.consumer = this.name;
+    return batched;
   }
 }
 
-/** All consumers of the log with this path. */
-export async function listConsumers(
-  transport: Transport,
-  log: string,
-  options: ReadOptions,
-): Promise<readonly ConsumerInfo[]> {
-  const request = readRequest(`${log}/consumers`, options);
-  const reply = await transport.call({ method: "GET", ...request, ...callOf(options) });
-  return documentsOf(documentIn(reply), "consumers").map(consumerOf);
-}
-
-/** See `Log.delay`. `log`: the path of the log. */
-export async function delayRecords(
-  transport: Transport,
-  log: string,
-  delays: readonly Delay[],
-  options: CallOptions,
-): Promise<{ readonly position: Version }> {
-  const body = new TextEncoder().encode(JSON.stringify({ delays }));
-  const reply = await transport.call({ method: "POST", path: `${log}/delays`, body, ...callOf(options) });
-  return { position: textOf(documentIn(reply), "position") };
+/** The deletion of a log or of a consumer. */
+export function deletedOf(result: Document): LogDeleted {
+  return { existed: result.existed === true, position: textOf(result, "position"), ...replayedOf(result) };
 }
 
 function jobOf(document: Document): Job {
@@ -208,7 +173,7 @@ function jobOf(document: Document): Job {
   });
 }
 
-function consumerOf(document: Document): ConsumerInfo {
+export function consumerOf(document: Document): ConsumerInfo {
   return {
     log: textOf(document, "log"),
     name: textOf(document, "name"),
@@ -222,17 +187,4 @@ function consumerOf(document: Document): ConsumerInfo {
     needed: numberOf(document, "needed"),
     position: textOf(document, "position"),
   };
-}
-
-function milliseconds(ms: number | undefined): string | undefined {
-  return ms === undefined ? undefined : `${Math.ceil(ms)}ms`;
-}
-
-/** Omits empty parameters. Lists are separated by commas. */
-function queryOf(
-  parameters: Readonly<Record<string, string | number | readonly string[] | undefined>>,
-): string {
-  const texts = Object.entries(parameters).map(([name, value]) => [name, String(value ?? "")]);
-  const query = new URLSearchParams(texts.filter(([, text]) => text !== ""));
-  return query.size === 0 ? "" : `?${query}`;
 }

@@ -14,7 +14,7 @@ import type { Closing } from "./closing.ts";
 import { currentContext, type InContext } from "./context.ts";
 import { graceFor } from "./deadline.ts";
 import { cancelled, closed, errorOfProblem, NoResponse } from "./failure.ts";
-import { asDocument, type Document, malformed } from "./items.ts";
+import { asDocument, type Document, malformed, resultIn } from "./items.ts";
 import { type Lane, Lanes } from "./lanes.ts";
 import type { Node, Nodes } from "./nodes.ts";
 import type { Send } from "./send.ts";
@@ -304,7 +304,9 @@ export class Scheduler {
       const reply = await this.#options.request(request, this.#attemptsOf(call, this.#options.nodes.current));
       this.#resultSizes.add(operation, reply.bytes.byteLength);
       try {
-        return operation.fromReply(reply);
+        return operation.fromReply === undefined
+          ? operation.fromResult(resultIn(reply))
+          : operation.fromReply(reply);
       } catch (error) {
         throw unreadable(operation, error);
       }

@@ -29,8 +29,6 @@ import {
   reasonOf,
   unreachable,
 } from "./failure.ts";
-import { malformed } from "./items.ts";
-import { laneOfLog } from "./lanes.ts";
 import { Nearest } from "./nearest.ts";
 import { forNode } from "./next_hop.ts";
 import { type Node, Nodes } from "./nodes.ts";
@@ -134,23 +132,10 @@ export class Transport {
     return this.#needsContext ? keepingContext(stream) : stream;
   }
 
-  /** Sends a request and reads the whole response. Throws CarillonError for an unexpected error status. */
-  call(call: Call): Promise<FullAnswer> {
-    // A long poll does no work at the node while it waits.
-    if (call.waitMs) return this.callNow(call);
-    return this.run({
-      item: null,
-      bytes: 0,
-      lane: call.lane ?? laneOfLog(decodeURIComponent(/^\/v1\/logs\/([^/?]+)/.exec(call.path)?.[1] ?? "")),
-      writes: writes(call),
-      settings: call,
-      fromResult: () => malformed("it has a result for a call that was not sent"),
-      request: () => call,
-      fromReply: (reply) => reply,
-    });
-  }
-
-  /** Like `call`, but it never waits for other calls to finish, so that operators can reach an overloaded node. */
+  /**
+   * Sends a request and reads the whole response. Throws CarillonError for an unexpected error status. It never waits for
+   * other calls to finish, so that operators can reach an overloaded node.
+   */
   callNow(call: Call): Promise<FullAnswer> {
     this.#nearest?.poll();
     return this.#withToken(call, (call) => this.#request(call, null));

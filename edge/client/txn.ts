@@ -8,7 +8,6 @@ import { carillonOperations } from "../../services/operations/carillon.ts";
 import { isCheck, reads, type Step, Steps, writes } from "../../services/txn/steps.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { batchItem } from "./batch_item.ts";
-import { replayedIn, replayedOf, writeOf } from "./idempotency.ts";
 import {
   asDocument,
   countedIn,
@@ -19,10 +18,11 @@ import {
   keyIn,
   malformed,
   numberOf,
+  replayedOf,
   textOf,
 } from "./items.ts";
-import { callOf, documentIn } from "./kv.ts";
 import { laneOf, laneOfAll, laneOfLog } from "./lanes.ts";
+import { callOf, writeOf } from "./request.ts";
 import type { Transport } from "./transport.ts";
 
 export class RemoteTransaction extends Steps {
@@ -49,7 +49,7 @@ export class RemoteTransaction extends Steps {
       lane: laneOfAll(steps.map(({ kind, key }) => kind === "append" ? laneOfLog(key) : laneOf(key))),
       writes: isWriting,
       settings: isReading ? callOf(options) : writeOf(options),
-      fromResult: (result) => resultOf(operations, result.ok !== false, result, replayedOf(result)),
+      fromResult: (result) => resultOf(operations, result),
       request: () => ({
         method: "POST",
         path: "/v1/txn",
@@ -58,18 +58,16 @@ export class RemoteTransaction extends Steps {
         onlyReads: !isWriting,
         expected: [412],
       }),
-      fromReply: (reply) => resultOf(operations, reply.status !== 412, documentIn(reply), replayedIn(reply)),
     });
   }
 }
 
-function resultOf(
-  operations: readonly Step[],
-  ok: boolean,
-  document: Document,
-  replayed: { readonly replayed?: true },
-): TxnResult {
-  const position = textOf(document, "position");
+function resultOf(operations: readonly Step[], document: Document): TxnResult {
+  const [ok, position, replayed] = [
+    document.ok !== false,
+    textOf(document, "position"),
+    replayedOf(document),
+  ];
   if (!ok) return { ok, position, failed: documentsOf(document, "failed").map(failedIn), ...replayed };
   const results = documentsOf(document, "results");
   if (results.length !== operations.length) malformed("it does not have one result per operation");

@@ -1,0 +1,189 @@
+/**
+ * Sends a data call. The record of its operation lists its options, and one table tells where each goes in a request. A
+ * response is turned into the result that a batch would have, so that one function reads both.
+ */
+import type { CallOptions, IdempotentOptions, Key } from "../../services/api.ts";
+import { carrying, effectsOf } from "../../services/call/effects.ts";
+import { parseIdempotencyKey } from "../../services/call/idempotency.ts";
+import { checkTtl } from "../../services/kv/ttl.ts";
+import { defaultServiceLimits } from "../../services/limits.ts";
+import { parseBound } from "../../services/machines/keys.ts";
+import { binaryBytes } from "../../services/memory/bytes.ts";
+import { toBase64Url } from "../../services/memory/text.ts";
+import type { Operation } from "../../services/operations/operation.ts";
+import { randomId } from "../timer.ts";
+import type { Batched } from "./batch_item.ts";
+import type { Call, CallSettings } from "./call.ts";
+import { type Document, resultIn } from "./items.ts";
+import { globalPlatform, inBrowser } from "./platform.ts";
+import type { Transport } from "./transport.ts";
+
+export interface DataRequest<T> extends Pick<Call, "method" | "path" | "expected" | "waitMs"> {
+  readonly lane: string;
+  /** Absent if it cannot be part of a batch. */
+  readonly batched?: Batched | undefined;
+  readonly isUrgent?: boolean;
+  /** The options as they are sent, if that differs from what the caller has given. */
+  readonly fields?: object;
+  /** The body and further headers. It is called only if the call becomes a request of its own. */
+  readonly content?: () => Body;
+  readonly result: (document: Document) => T;
+}
+
+export type Body = Pick<Call, "body" | "headers">;
+export type Recorded = Pick<Operation, "options" | "effect" | "verb">;
+
+export function send<T>(
+  transport: Transport,
+  operation: Recorded,
+  options: object,
+  call: DataRequest<T>,
+): Promise<T> {
+  const {
+    method,
+    expected = [],
+    waitMs,
+    lane,
+    batched,
+    isUrgent = false,
+    fields = options,
+    content,
+    result,
+  } = call;
+  const path = withQuery(call.path, fields, operation.options);
+  const headers = headersOf(fields, operation.options);
+  const settings = "idempotencyKey" in operation.options ? writeOf(options) : callOf(options);
+  const request = (): Call => {
+    const own = content?.();
+    return { method, path, expected, ...own, headers: { ...headers, ...own?.headers } };
+  };
+  // A long poll does no work at the node while it waits.
+  if (waitMs) return transport.callNow({ ...request(), ...settings, waitMs }).then(resultIn).then(result);
+  const writes = operation.effect !== "read";
+  return transport.run({
+    item: null,
+    bytes: 0,
+    ...batched,
+    lane,
+    writes,
+    isUrgent,
+    settings,
+    request,
+    fromResult: result,
+  });
+}
+
+export function jsonBody(document: object, type: string = "application/json"): Body {
+  return { body: JSON.stringify(document), headers: { "content-type": type } };
+}
+
+/** The name of an option in a request, and its text there. Without a text, it is left out. */
+type Place = readonly [name: string, textOf: (value: never) => string | undefined];
+
+const nonEmpty = (value: unknown): string | undefined => String(value ?? "") || undefined;
+const flag = (value: unknown): string | undefined => value ? "1" : undefined;
+const duration = (ms: number): string => `${Math.ceil(ms)}ms`;
+const sameName = (textOf: Place[1], ...names: string[]): Record<string, Place> =>
+  Object.fromEntries(names.map((name) => [name, [name, textOf]]));
+
+const inQuery: Readonly<Record<string, Place>> = {
+  ...sameName(bound, "key", "prefix", "start", "end"),
+  ...sameName(String, "consistency", "at", "cursor", "from", "bytes", "first", "by"),
+  ...sameName(
+    nonEmpty,
+    "limit",
+    "consumers",
+    "failures",
+    "reason",
+    "done",
+    "retry",
+    "release",
+    "extend",
+    "fail",
+  ),
+  ...sameName(flag, "reverse", "clamp"),
+  keysOnly: ["keys-only", flag],
+  maxTries: ["max-tries", nonEmpty],
+  waitMs: ["wait", duration],
+  leaseMs: ["lease", duration],
+  delayMs: ["delay", duration],
+  afterMs: ["delay", duration],
+};
+
+const inHeaders: Readonly<Record<string, Place>> = {
+  after: ["carillon-position", String],
+  generation: ["carillon-generation", String],
+  expect: ["carillon-expect-offset", String],
+  ttlMs: ["carillon-ttl", ttlText],
+};
+
+/** Adds those `values` that `names` has and that belong in the query. */
+export function withQuery(path: string, values: object, names: object = values): string {
+  const query = placed(inQuery, values, names);
+  return query.length === 0 ? path : `${path}${path.includes("?") ? "&" : "?"}${new URLSearchParams(query)}`;
+}
+
+export function headersOf(values: object, names: object = values): Record<string, string> {
+  return Object.fromEntries(placed(inHeaders, values, names));
+}
+
+function placed(places: Readonly<Record<string, Place>>, values: object, names: object): [string, string][] {
+  const pairs: [string, string][] = [];
+  for (const option in names) {
+    const [place, value] = [places[option], (values as Record<string, unknown>)[option]];
+    const text = value === undefined ? undefined : place?.[1](value as never);
+    if (text !== undefined) pairs.push([value instanceof Uint8Array ? `${place![0]}64` : place![0], text]);
+  }
+  return pairs;
+}
+
+/** Bytes are sent as base64url. Throws `bad-key`. */
+function bound(key: Key): string {
+  const binary = parseBound(key, defaultServiceLimits.keyBytesMax);
+  return typeof key === "string" ? key : toBase64Url(binaryBytes(binary));
+}
+
+/** In seconds. Throws `bad-request`, as a node in this process does. */
+export function ttlText(ttlMs: number): string {
+  return (checkTtl(ttlMs) / 1_000_000).toFixed(6);
+}
+
+/** Returns the request options that all calls share. */
+export function callOf(options: CallOptions): CallOptions {
+  const { signal, timeoutMs, strict } = options;
+  const shared: { -readonly [Name in keyof CallOptions]: CallOptions[Name] } = {};
+  if (signal !== undefined) shared.signal = signal;
+  if (timeoutMs !== undefined) shared.timeoutMs = timeoutMs;
+  if (strict !== undefined) shared.strict = strict;
+  return carrying(shared, effectsOf(options));
+}
+
+/**
+ * Returns the request options of a write. Browsers may resend any request, so there a write always gets an
+ * idempotency key. Throws `bad-request` for a malformed key.
+ */
+export function writeOf(options: IdempotentOptions): CallSettings {
+  const { signal, timeoutMs, strict, idempotencyKey } = options;
+  const given = idempotencyKey ?? (inBrowser ? randomId(globalPlatform) : undefined);
+  const key = given === undefined ? undefined : parseIdempotencyKey(given);
+  return carrying({ signal, timeoutMs, strict, idempotencyKey: key }, effectsOf(options));
+}
+
+/** The longest time that a node waits in one request. */
+const waitMsMax = 60_000;
+
+/** Repeats a long poll until it finds something or its time is over. All requests are for one generation of the log. */
+export async function polled<T extends { readonly generation?: number }>(
+  { clock }: Transport,
+  options: { readonly waitMs?: number | undefined; readonly generation?: number | undefined },
+  ask: (waitMs: number, generation: number | undefined) => Promise<T>,
+  isEmpty: (result: T) => boolean,
+): Promise<T> {
+  const until = clock.mono() + (options.waitMs ?? 0);
+  for (let { generation } = options;;) {
+    const left = Math.max(0, Math.round(until - clock.mono()));
+    const result = await ask(Math.min(left, waitMsMax), generation);
+    if (left <= waitMsMax || !isEmpty(result)) return result;
+    generation ??= result.generation;
+  }
+}
