@@ -18,9 +18,7 @@ test("docs/metrics.md names every metric in full, and no others", () => {
   const folder = join(root, "edge/protocols/http/metrics");
   const source = readdirSync(folder).map((file) => readFileSync(join(folder, file), "utf8")).join("");
   const namesIn = (text: string, pattern: RegExp) => Array.from(text.matchAll(pattern), ([, name]) => name!);
-  // These four are put together in a loop.
-  const ofQueues = ["consumers", "unfinished", "retried", "failed"].map((name) => `carillon_queue_${name}`);
   const page = readFileSync(join(root, "docs/metrics.md"), "utf8");
   expect(namesIn(page, /`(carillon_\w+)/g).sort())
-    .toEqual([...new Set([...namesIn(source, /"(carillon_\w+)"/g), ...ofQueues])].sort());
+    .toEqual([...new Set(namesIn(source, /"(carillon_\w+)"/g))].sort());
 });

@@ -4,7 +4,7 @@
  */
 import { ballotNode } from "../../../../core/ids.ts";
 import { writeLinks } from "./links.ts";
-import { type Labels, Page, some } from "./page.ts";
+import { Page, seconds } from "./page.ts";
 import { timeAt } from "../../../health/health.ts";
 import { unixMillis } from "../../../runtime.ts";
 import type { Telemetry } from "../../../security/access/telemetry.ts";
@@ -38,46 +38,43 @@ export function metricsText(telemetry: Telemetry, requests: Iterable<RequestSeri
 }
 
 function writeGroups(page: Page, { view, names }: Telemetry): void {
-  const groups = view().groups.map((group) => ({ label: { group: names.group(group.group) }, ...group }));
-  const each = (value: (group: (typeof groups)[number]) => number): (readonly [Labels, number])[] =>
-    groups.map((group) => [group.label, value(group)] as const);
-  page.counter("carillon_group_decided_total", "Entries decided.", each(({ decided }) => decided));
-  page.counter(
+  const { groups } = view();
+  const each = page.each(groups, ({ group }) => ({ group: names.group(group) }));
+  each.counter("carillon_group_decided_total", "Entries decided.", (group) => group.decided);
+  each.counter(
     "carillon_group_slots_total",
     "Slots of the group's log that are filled, with commands or skips.",
-    each(({ slots }) => slots),
+    (group) => group.slots,
   );
-  page.gauge(
+  each.gauge(
     "carillon_group_inflight",
     "Entries that are accepted but not yet known to be decided.",
-    each(({ last, decided }) => last - decided),
+    (group) => group.last - group.decided,
   );
-  page.gauge(
+  each.gauge(
     "carillon_group_pending",
     "Commands proposed by this node that are not yet decided.",
-    each(({ pendingCommands }) => pendingCommands),
+    (group) => group.pendingCommands,
   );
-  page.gauge(
+  each.gauge(
     "carillon_group_pending_bytes",
     "Bytes of commands proposed by this node that are not yet decided.",
-    each(({ pendingBytes }) => pendingBytes),
+    (group) => group.pendingBytes,
   );
   page.gauge(
     "carillon_group_coordinator",
     "1 for the node that coordinates the group, as far as this node knows.",
-    groups.filter(({ coordinator }) => coordinator !== 0).map(({ label, coordinator }) =>
-      [{ ...label, node: names.node(coordinator) }, 1] as const
-    ),
+    groups.filter(({ coordinator }) => coordinator !== 0).map((
+      { group, coordinator },
+    ) => [{ group: names.group(group), node: names.node(coordinator) }, 1]),
   );
   page.gauge(
     "carillon_group_promised",
     "Round of the highest ballot promised. It rises with every election.",
-    groups.map(({ label, promised }) =>
-      [
-        { ...label, node: promised === 0 ? "" : names.node(ballotNode(promised)) },
-        Math.floor(promised / 65_536),
-      ] as const
-    ),
+    groups.map(({ group, promised }) => [
+      { group: names.group(group), node: promised === 0 ? "" : names.node(ballotNode(promised)) },
+      Math.floor(promised / 65_536),
+    ]),
   );
 }
 
@@ -97,7 +94,7 @@ function writeMerges(page: Page, { view, now, names, metrics, health }: Telemetr
   page.gauge(
     "carillon_merge_wait_seconds",
     "How long deliveries have been waiting for this group.",
-    Array.from(waits, ([group, seconds]) => [{ group: names.group(group) }, Math.max(0, seconds)] as const),
+    Array.from(waits, ([group, wait]) => [{ group: names.group(group) }, Math.max(0, wait)] as const),
   );
   page.gauge(
     "carillon_apply_lag_entries",
@@ -115,52 +112,29 @@ function writeMerges(page: Page, { view, now, names, metrics, health }: Telemetr
     ),
   );
   // A group that another one spans has two replicas here, which differ in the groups that they merge.
-  const replicas = (metrics?.services?.().replicas ?? []).map((replica) => ({
-    ...replica,
-    label: { group: replica.group, merges: replica.merges.join("+") },
-  }));
-  page.counter(
-    "carillon_apply_commands_total",
-    "Commands applied.",
-    replicas.map(({ label, commands }) => [label, commands] as const),
+  const replicas = page.each(
+    metrics?.services?.().replicas,
+    ({ group, merges }) => ({ group, merges: merges.join("+") }),
   );
-  page.gauge(
-    "carillon_idempotency_keys",
-    "Idempotency keys retained.",
-    replicas.map(({ label, sessions }) => [label, sessions] as const),
-  );
-  const kvs = replicas.flatMap(({ label, kv }) => kv === null ? [] : [{ label, ...kv }]);
-  page.gauge(
-    "carillon_kv_entries",
-    "Entries stored.",
-    kvs.map(({ label, entries }) => [label, entries] as const),
-  );
-  page.gauge(
-    "carillon_kv_bytes",
-    "Bytes of the keys and values stored.",
-    kvs.map(({ label, bytes }) => [label, bytes] as const),
-  );
-  const logs = replicas.flatMap(({ label, log }) => log === null ? [] : [{ label, ...log }]);
-  page.gauge(
-    "carillon_log_records",
-    "Records stored.",
-    logs.map(({ label, records }) => [label, records] as const),
-  );
-  page.gauge(
-    "carillon_log_bytes",
-    "Bytes of the records stored.",
-    logs.map(({ label, bytes }) => [label, bytes] as const),
-  );
-  const queues = replicas.flatMap(({ label, queue }) => queue === null ? [] : [{ label, ...queue }]);
+  replicas.counter("carillon_apply_commands_total", "Commands applied.", (replica) => replica.commands);
+  replicas.gauge("carillon_idempotency_keys", "Idempotency keys retained.", (replica) => replica.sessions);
+  replicas.gauge("carillon_kv_entries", "Entries stored.", ({ kv }) => kv?.entries);
+  replicas.gauge("carillon_kv_bytes", "Bytes of the keys and values stored.", ({ kv }) => kv?.bytes);
+  replicas.gauge("carillon_log_records", "Records stored.", ({ log }) => log?.records);
+  replicas.gauge("carillon_log_bytes", "Bytes of the records stored.", ({ log }) => log?.bytes);
   // Gauges, not counters: deleting a consumer removes its counts.
-  for (
-    const [name, help] of [
-      ["consumers", "Queue consumers."],
-      ["unfinished", "Unfinished records, summed over consumers."],
-      ["retried", "Redeliveries of records."],
-      ["failed", "Records moved to a dead-letter log."],
-    ] as const
-  ) page.gauge(`carillon_queue_${name}`, help, queues.map((queue) => [queue.label, queue[name]] as const));
+  replicas.gauge("carillon_queue_consumers", "Queue consumers.", ({ queue }) => queue?.consumers);
+  replicas.gauge(
+    "carillon_queue_unfinished",
+    "Unfinished records, summed over consumers.",
+    ({ queue }) => queue?.unfinished,
+  );
+  replicas.gauge("carillon_queue_retried", "Redeliveries of records.", ({ queue }) => queue?.retried);
+  replicas.gauge(
+    "carillon_queue_failed",
+    "Records moved to a dead-letter log.",
+    ({ queue }) => queue?.failed,
+  );
 }
 
 function writeBlocked(page: Page, { health, view, now, names }: Telemetry): void {
@@ -186,17 +160,11 @@ function writeBlocked(page: Page, { health, view, now, names }: Telemetry): void
 
 function writeAdmission(page: Page, { admission, eventCounts }: Telemetry): void {
   const { requests, room, bytes, streams, refused } = admission;
-  page.gauge("carillon_admission_requests", "Requests in flight.", [[{}, requests]]);
-  page.gauge("carillon_admission_room", "Current limit on requests in flight.", [[{}, room]]);
-  page.gauge("carillon_admission_bytes", "Body bytes of the requests in flight.", [[{}, bytes]]);
-  page.gauge("carillon_admission_streams", "Open streams and long polls.", [[
-    {},
-    streams,
-  ]]);
-  page.counter("carillon_admission_refused_total", "Requests refused because of overload.", [[
-    {},
-    refused,
-  ]]);
+  page.gauge("carillon_admission_requests", "Requests in flight.", requests);
+  page.gauge("carillon_admission_room", "Current limit on requests in flight.", room);
+  page.gauge("carillon_admission_bytes", "Body bytes of the requests in flight.", bytes);
+  page.gauge("carillon_admission_streams", "Open streams and long polls.", streams);
+  page.counter("carillon_admission_refused_total", "Requests refused because of overload.", refused);
   page.counter(
     "carillon_events_total",
     "Events, as in /v1/events.",
@@ -205,147 +173,129 @@ function writeAdmission(page: Page, { admission, eventCounts }: Telemetry): void
 }
 
 function writeCredentials(page: Page, { credentials }: Telemetry): void {
-  if (credentials.size === 0) return;
-  page.counter(
+  const each = page.each(credentials, ([credential]) => ({ credential }));
+  each.counter(
     "carillon_credential_requests_total",
     "Requests by the name of their credential.",
-    Array.from(credentials, ([credential, { requests }]) => [{ credential }, requests] as const),
+    ([, counts]) => counts.requests,
   );
-  page.counter(
+  each.counter(
     "carillon_credential_limited_total",
     "Requests refused because of their credential's rate or stream limit.",
-    Array.from(credentials, ([credential, { limited }]) => [{ credential }, limited] as const),
+    ([, counts]) => counts.limited,
   );
 }
 
 function writeHealth(page: Page, { health }: Telemetry): void {
-  const checkpoints = (health?.checkpoints?.() ?? []).map((checkpoint) => ({
-    label: { group: checkpoint.group },
-    ...checkpoint,
-  }));
-  page.gauge(
+  const checkpoints = page.each(health?.checkpoints?.(), ({ group }) => ({ group }));
+  checkpoints.gauge(
     "carillon_checkpoint_age_seconds",
     "Time since the newest checkpoint was created or installed.",
-    checkpoints.flatMap(({ label, ageMs }) => ageMs === null ? [] : [[label, ageMs / 1_000] as const]),
+    ({ ageMs }) => seconds(ageMs),
   );
-  page.gauge(
-    "carillon_checkpoint_bytes",
-    "Size of the newest checkpoint.",
-    checkpoints.map(({ label, bytes }) => [label, bytes] as const),
-  );
-  page.counter(
-    "carillon_checkpoint_made_total",
-    "Checkpoints created.",
-    checkpoints.map(({ label, made }) => [label, made] as const),
-  );
-  page.counter(
+  checkpoints.gauge("carillon_checkpoint_bytes", "Size of the newest checkpoint.", ({ bytes }) => bytes);
+  checkpoints.counter("carillon_checkpoint_made_total", "Checkpoints created.", ({ made }) => made);
+  checkpoints.counter(
     "carillon_checkpoint_installed_total",
     "Checkpoints installed from other nodes.",
-    checkpoints.map(({ label, installed }) => [label, installed] as const),
+    ({ installed }) => installed,
   );
-  const states = health?.states?.() ?? [];
-  const byGroup = (field: "checks" | "mismatches" | "repairs" | "differs") =>
-    states.map((state) => [{ group: state.group }, Number(state[field])] as const);
-  page.counter("carillon_state_checks_total", "Comparisons with other replicas.", byGroup("checks"));
-  page.counter(
+  const states = page.each(health?.states?.(), ({ group }) => ({ group }));
+  states.counter("carillon_state_checks_total", "Comparisons with other replicas.", (state) => state.checks);
+  states.counter(
     "carillon_state_mismatches_total",
     "Comparisons that found a mismatch.",
-    byGroup("mismatches"),
+    (state) => state.mismatches,
   );
-  page.counter(
+  states.counter(
     "carillon_state_repairs_total",
     "Times this replica was replaced with the majority's state.",
-    byGroup("repairs"),
+    (state) => state.repairs,
   );
-  page.gauge("carillon_state_differs", "1 while this replica differs from another one.", byGroup("differs"));
+  states.gauge(
+    "carillon_state_differs",
+    "1 while this replica differs from another one.",
+    (state) => state.differs,
+  );
   const data = health?.data?.();
-  page.gauge("carillon_data_files", "Data files, which store values and records.", some(data?.files));
-  page.gauge("carillon_data_bytes", "Total size of the data files.", some(data?.bytes));
+  page.gauge("carillon_data_files", "Data files, which store values and records.", data?.files);
+  page.gauge("carillon_data_bytes", "Total size of the data files.", data?.bytes);
   page.gauge(
     "carillon_cache_bytes",
     "Memory used to cache values and records.",
-    some(data?.cachedBytes),
+    data?.cachedBytes,
   );
   page.counter(
     "carillon_cache_hits_total",
     "Reads of older values served from the cache.",
-    some(data?.hits),
+    data?.hits,
   );
-  page.counter("carillon_cache_misses_total", "Reads of older values served from disk.", some(data?.misses));
+  page.counter("carillon_cache_misses_total", "Reads of older values served from disk.", data?.misses);
   page.gauge(
     "carillon_group_trimmed",
     "The group's log is trimmed up to this entry.",
     (health?.trims?.() ?? []).map(({ group, upTo }) => [{ group }, upTo] as const),
   );
   const repairs = health?.repairs?.();
-  page.counter("carillon_journal_damaged_records_total", "Damaged records found.", some(repairs?.found));
+  page.counter("carillon_journal_damaged_records_total", "Damaged records found.", repairs?.found);
   page.counter(
     "carillon_journal_repaired_records_total",
     "Damaged records repaired.",
-    some(repairs?.repaired),
+    repairs?.repaired,
   );
-  const disk = health?.disk?.();
   page.gauge(
     "carillon_disk_full",
     "1 while writes are refused because the disk is full.",
-    some(disk === undefined ? undefined : Number(disk.full)),
+    health?.disk?.()?.full,
   );
   const times = health?.times?.();
   if (times === undefined) return;
   page.gauge(
     "carillon_clock_error_seconds",
     "This node's wall clock minus the cluster's time; 0 while the node uses its wall clock.",
-    some(times.error / 1e6),
+    times.error / 1e6,
   );
   page.gauge(
     "carillon_clock_shift_seconds",
     "Timestamps minus the cluster's time; 0 if they are within a few seconds.",
-    some(times.trust === "unknown" ? 0 : times.shift / 1e6),
+    times.trust === "unknown" ? 0 : times.shift / 1e6,
   );
 }
 
 function writeMemory(page: Page, { health }: Telemetry): void {
   const memory = health?.memory?.();
-  if (memory === undefined) return;
-  page.gauge("carillon_memory_budget_bytes", "Memory that the process may use.", some(memory.budgetBytes));
+  page.gauge("carillon_memory_budget_bytes", "Memory that the process may use.", memory?.budgetBytes);
   page.gauge(
     "carillon_memory_pressure",
     "1 while fewer requests are admitted because memory is short.",
-    some(Number(memory.isUnderPressure)),
+    memory?.isUnderPressure,
   );
-  page.gauge("carillon_key_index_bytes", "Estimated memory of the key indexes.", some(memory.keyBytes));
-  page.gauge("carillon_key_index_limit_bytes", "Their share of the memory budget.", some(memory.keyBytesMax));
-  page.gauge("carillon_key_index_full", "1 while new keys are refused.", some(Number(memory.refusesKeys)));
+  page.gauge("carillon_key_index_bytes", "Estimated memory of the key indexes.", memory?.keyBytes);
+  page.gauge("carillon_key_index_limit_bytes", "Their share of the memory budget.", memory?.keyBytesMax);
+  page.gauge("carillon_key_index_full", "1 while new keys are refused.", memory?.refusesKeys);
 }
 
 function writeMachine(page: Page, { metrics }: Telemetry): void {
   const journal = metrics?.journal?.();
-  if (journal !== undefined) {
-    const { bytes, bytesWritten, records, batches, syncSeconds } = journal;
-    page.gauge("carillon_journal_bytes", "Size of the journal on disk.", [[{}, bytes]]);
-    page.counter("carillon_journal_written_bytes_total", "Bytes written to the journal.", some(bytesWritten));
-    page.counter("carillon_journal_records_total", "Records written to the journal.", some(records));
-    page.counter(
-      "carillon_journal_batches_total",
-      "Batches of records that became durable together.",
-      some(batches),
-    );
-    if (syncSeconds !== undefined) {
-      page.histogram(
-        "carillon_journal_sync_duration_seconds",
-        "Time from the write of a batch until it is durable.",
-        [[
-          {},
-          syncSeconds,
-        ]],
-      );
-    }
+  page.gauge("carillon_journal_bytes", "Size of the journal on disk.", journal?.bytes);
+  page.counter(
+    "carillon_journal_written_bytes_total",
+    "Bytes written to the journal.",
+    journal?.bytesWritten,
+  );
+  page.counter("carillon_journal_records_total", "Records written to the journal.", journal?.records);
+  page.counter(
+    "carillon_journal_batches_total",
+    "Batches of records that became durable together.",
+    journal?.batches,
+  );
+  if (journal?.syncSeconds !== undefined) {
+    const help = "Time from the write of a batch until it is durable.";
+    page.histogram("carillon_journal_sync_duration_seconds", help, [[{}, journal.syncSeconds]]);
   }
   const services = metrics?.services?.();
-  if (services !== undefined) {
-    page.gauge("carillon_calls_waiting", "Calls waiting for a result.", [[{}, services.waiting]]);
-    page.gauge("carillon_streams", "Open streams of deliveries and log tails.", [[{}, services.streams]]);
-  }
+  page.gauge("carillon_calls_waiting", "Calls waiting for a result.", services?.waiting);
+  page.gauge("carillon_streams", "Open streams of deliveries and log tails.", services?.streams);
   const listener = metrics?.listener?.();
   if (listener) {
     const labels = Object.fromEntries(Object.entries(listener).map(([name, value]) => [name, String(value)]));
@@ -354,43 +304,23 @@ function writeMachine(page: Page, { metrics }: Telemetry): void {
       1,
     ]]);
   }
-  const issuers = metrics?.issuers?.() ?? [];
-  if (issuers.length > 0) {
-    page.gauge(
-      "carillon_issuer_keys",
-      "Usable public keys of each issuer of JWTs.",
-      issuers.map(({ name, state, keys }) => [{ issuer: name, state }, keys]),
-    );
-  }
-  const expiresAtMs = metrics?.certificateExpiresAtMs?.();
-  if (expiresAtMs !== undefined) {
-    page.gauge(
-      "carillon_tls_certificate_expiry_timestamp_seconds",
-      "When the first certificate in the HTTP port's chain expires.",
-      [
-        [{}, expiresAtMs / 1_000],
-      ],
-    );
-  }
-  const caExpiries = metrics?.caExpiries?.() ?? [];
-  if (caExpiries.length > 0) {
-    page.gauge(
-      "carillon_tls_ca_expiry_timestamp_seconds",
-      "When a CA that the node relies on expires.",
-      caExpiries.map(([setting, atMs]) => [{ setting }, atMs / 1_000]),
-    );
-  }
+  page.gauge(
+    "carillon_issuer_keys",
+    "Usable public keys of each issuer of JWTs.",
+    metrics?.issuers?.().map(({ name, state, keys }) => [{ issuer: name, state }, keys]),
+  );
+  page.gauge(
+    "carillon_tls_certificate_expiry_timestamp_seconds",
+    "When the first certificate in the HTTP port's chain expires.",
+    seconds(metrics?.certificateExpiresAtMs?.()),
+  );
+  page.gauge(
+    "carillon_tls_ca_expiry_timestamp_seconds",
+    "When a CA that the node relies on expires.",
+    metrics?.caExpiries?.().map(([setting, atMs]) => [{ setting }, seconds(atMs)]),
+  );
   const { eventLoopDelayMs, residentBytes, cpuSeconds } = metrics?.process?.() ?? {};
-  if (eventLoopDelayMs !== undefined) {
-    page.gauge("carillon_process_event_loop_delay_seconds", "Event loop lag.", [[
-      {},
-      eventLoopDelayMs / 1_000,
-    ]]);
-  }
-  if (residentBytes !== undefined) {
-    page.gauge("process_resident_memory_bytes", "Resident memory.", [[{}, residentBytes]]);
-  }
-  if (cpuSeconds !== undefined) {
-    page.counter("process_cpu_seconds_total", "CPU time, user and system.", [[{}, cpuSeconds]]);
-  }
+  page.gauge("carillon_process_event_loop_delay_seconds", "Event loop lag.", seconds(eventLoopDelayMs));
+  page.gauge("process_resident_memory_bytes", "Resident memory.", residentBytes);
+  page.counter("process_cpu_seconds_total", "CPU time, user and system.", cpuSeconds);
 }
