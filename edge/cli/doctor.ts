@@ -1,7 +1,6 @@
 /** carillon doctor: queries every reachable node, and reports problems with their remedies. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Admin, AdminOptions, CarillonWithAdmin, ClusterConfig, WriteReport } from "../admin/api.ts";
-import { linksSeen } from "../client/links.ts";
 import { type Call, exits } from "./command.ts";
 import { peerUrl, timeoutOf, urlsOf, withNode } from "./connect.ts";
 import { authorityFindings, caExpiriesIn, certificateFindings } from "./doctor/certificates.ts";
@@ -88,7 +87,7 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
   });
   if (node !== name) return unanswered(name, url, `node ${node} responds at that address`);
   const askedAt = call.clock.unixMs();
-  const links = linksSeen(await admin.links(timeLeft()));
+  const links = await admin.links(timeLeft());
   const answeredAt = call.clock.unixMs();
   const metrics = await admin.metrics(timeLeft());
   return {
@@ -99,7 +98,7 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
     durability,
     refusals: nodes.flatMap(({ name, refusal }) => refusal === undefined ? [] : [{ name, refusal }]),
     links,
-    clockAheadMs: links.at - (askedAt + answeredAt) / 2,
+    clockAheadMs: Date.parse(links.at) - (askedAt + answeredAt) / 2,
     // The node read its clock between request and response, and reports whole milliseconds.
     clockErrorMs: (answeredAt - askedAt) / 2 + 1,
     time: timeIn(metrics),
@@ -113,7 +112,7 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
     ...memory && { memory },
     states: statesIn(metrics),
     writes: await writesOf(admin, timeLeft()),
-    refusalsHaveStopped: await haveRefusalsStopped(call, admin, links.handshakesRefused ?? 0),
+    refusalsHaveStopped: await haveRefusalsStopped(call, admin, links.counts?.handshakesRefused ?? 0),
   };
 }
 

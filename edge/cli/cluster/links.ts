@@ -1,14 +1,14 @@
 /** carillon links: shows a node's links to its peers. */
-import { type LinkSeen, linksSeen } from "../../client/links.ts";
+import type { LinkStatus } from "../../admin/api.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { bytesText, span } from "../io/units.ts";
 
 export function links(call: Call): Promise<number> {
   return withNode(call, async (carillon) => {
-    const seen = linksSeen(await carillon.admin.links(timeoutOf(call)));
-    if (call.output.format !== "text") await call.output.json(seen.document);
-    else await call.output.table(headings, seen.links.map(row));
+    const report = await carillon.admin.links(timeoutOf(call));
+    if (call.output.format !== "text") await call.output.json(report);
+    else await call.output.table(headings, report.links.map(row));
     return exits.fine;
   });
 }
@@ -28,24 +28,29 @@ const headings = [
   "WHY",
 ];
 
-function row(link: LinkSeen): (string | number | null)[] {
+function row(link: LinkStatus): (string | number | null)[] {
   return [
     link.peer,
     link.driver || null,
     stateOf(link),
-    link.rttMs === null ? null : `${link.rttMs.toFixed(1)} ms`,
-    link.lossRatio === null ? null : `${(link.lossRatio * 100).toFixed(1)} %`,
-    link.mtuBytes,
-    link.congestionWindowBytes === null ? null : bytesText(link.congestionWindowBytes),
-    link.sentBytes === null ? null : bytesText(link.sentBytes),
-    link.receivedBytes === null ? null : bytesText(link.receivedBytes),
-    link.retransmitted,
-    link.connectedMs === null ? null : span(link.connectedMs),
+    cell(link.rttMs, (ms) => `${ms.toFixed(1)} ms`),
+    cell(link.lossRatio, (ratio) => `${(ratio * 100).toFixed(1)} %`),
+    link.mtuBytes ?? null,
+    cell(link.congestionWindowBytes, bytesText),
+    cell(link.sentBytes, bytesText),
+    cell(link.receivedBytes, bytesText),
+    link.retransmitted ?? null,
+    cell(link.connectedMs, span),
     link.reason || null,
   ];
 }
 
-function stateOf({ connected, heardMsAgo }: LinkSeen): string {
+/** Which values a node reports depends on its driver and its release. */
+function cell(value: number | null | undefined, textOf: (value: number) => string): string | null {
+  return typeof value === "number" ? textOf(value) : null;
+}
+
+function stateOf({ connected, heardMsAgo = null }: LinkStatus): string {
   if (connected) return "connected";
   return heardMsAgo === null ? "never heard" : `heard ${span(heardMsAgo)} ago`;
 }

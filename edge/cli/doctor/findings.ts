@@ -1,7 +1,7 @@
 /** Turns the nodes' reports into findings: problems and their remedies. */
 import type { IssuerStatus, Listener } from "../../security/access/telemetry.ts";
 import type { WriteReport } from "../../admin/api.ts";
-import type { LinkSeen, LinksSeen } from "../../client/links.ts";
+import type { LinkReport, LinkStatus } from "../../admin/api.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
 import { exactBytes } from "../../network/link/udp/mtu.ts";
 import { span } from "../io/units.ts";
@@ -22,7 +22,7 @@ export interface Report {
   /** The checks of `/readyz` that failed. */
   readonly notReady: readonly string[];
   readonly durability: string;
-  readonly links: LinksSeen | null;
+  readonly links: Pick<LinkReport, "links" | "counts"> | null;
   /** The node's clock minus ours, exact to ± `clockErrorMs`. */
   readonly clockAheadMs: number;
   readonly clockErrorMs: number;
@@ -206,20 +206,18 @@ function ofLinks(reports: readonly Report[]): Finding[] {
   return [...(connected.length === all.length ? [fine("links", summary)] : []), ...findings];
 }
 
-function ofLink(from: string, link: LinkSeen): Finding[] {
+function ofLink(from: string, link: LinkStatus): Finding[] {
   const direction = `${from}→${link.peer}`;
-  const { udp } = link;
-  const port = /:(\d+)$/.exec(link.address)?.[1] ?? link.address;
+  const { udp, address = "", heardMsAgo = null, lossRatio = null } = link;
+  const port = /:(\d+)$/.exec(address)?.[1] ?? address;
   const findings: Finding[] = [];
   if (!link.connected) {
-    const silence = link.heardMsAgo === null
-      ? "never connected"
-      : `last contact ${span(link.heardMsAgo)} ago`;
+    const silence = heardMsAgo === null ? "never connected" : `last contact ${span(heardMsAgo)} ago`;
     const why = udp?.failure === null || udp?.failure === undefined ? "" : `; over UDP: ${udp.failure}`;
     findings.push(
       wrong(
         `link ${direction}`,
-        `no connection to ${link.address || link.peer}, ${silence}${why}`,
+        `no connection to ${address || link.peer}, ${silence}${why}`,
         `if ${link.peer} is running, check that it lists the key of ${from}, and that ${from} can reach its port ${port} over TCP and UDP`,
       ),
     );
@@ -239,10 +237,10 @@ function ofLink(from: string, link: LinkSeen): Finding[] {
     );
   }
   const small = isNarrow(link);
-  const lossy = link.lossRatio !== null && link.lossRatio > lossRatioMax;
+  const lossy = lossRatio !== null && lossRatio > lossRatioMax;
   if (!small && !lossy) return findings;
   const parts: string[] = [];
-  if (lossy) parts.push(`${Math.round(link.lossRatio! * 100)} % packet loss`);
+  if (lossy) parts.push(`${Math.round(lossRatio! * 100)} % packet loss`);
   if (small) {
     parts.push(
       `datagrams of ${udp!.stuckBytes} bytes are dropped, so it sends at most ${link.mtuBytes}`,
@@ -264,7 +262,7 @@ function ofLink(from: string, link: LinkSeen): Finding[] {
  * A connection starts with small datagrams, and falls back to them while its peer is silent. Only a completed MTU
  * search says anything about the path.
  */
-function isNarrow({ mtuBytes, udp }: LinkSeen): boolean {
+function isNarrow({ mtuBytes = null, udp }: LinkStatus): boolean {
   const stuckBytes = udp?.stuckBytes ?? null;
   if (mtuBytes === null || stuckBytes === null) return false;
   return mtuBytes < smallMtuBytes && stuckBytes - mtuBytes <= exactBytes;
@@ -277,7 +275,7 @@ function isNarrow({ mtuBytes, udp }: LinkSeen): boolean {
 function ofJoins(reports: readonly Report[]): Finding[] {
   const learned = reports.flatMap(({ name, links }) =>
     (links?.links ?? []).flatMap(({ peer, learnedKey }) =>
-      learnedKey === null ? [] : [{ by: name, peer, key: learnedKey }]
+      learnedKey ? [{ by: name, peer, key: learnedKey }] : []
     )
   );
   const first = learned.filter((one, index) =>
@@ -296,7 +294,7 @@ function ofJoins(reports: readonly Report[]): Finding[] {
 
 function ofHandshakes(reports: readonly Report[]): Finding[] {
   return reports.flatMap(({ name, links, refusalsHaveStopped }) => {
-    const refused = links?.handshakesRefused ?? 0;
+    const refused = links?.counts?.handshakesRefused ?? 0;
     if (refused === 0 || refusalsHaveStopped && links!.links.every(({ connected }) => connected)) return [];
     const text = `${name} has refused ${refused} ${
       refused === 1 ? "connection" : "connections"

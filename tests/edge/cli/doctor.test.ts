@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { type Finding, findingsOf, type Report } from "../../../edge/cli/doctor/findings.ts";
 import { isDiskFullIn, syncsIn } from "../../../edge/cli/doctor/samples.ts";
-import type { LinkSeen } from "../../../edge/client/links.ts";
+import type { LinkStatus } from "../../../edge/admin/api.ts";
 import { Mtu } from "../../../edge/network/link/udp/mtu.ts";
 import { RealCluster } from "../../harness/real_cluster.ts";
 import { runProgram } from "../../harness/program.ts";
@@ -12,8 +12,10 @@ import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime({ stepMs: 2 });
 
-const good: LinkSeen = {
+const good: LinkStatus = {
   peer: "sin-1",
+  region: "sin",
+  suspected: false,
   address: "sin-1.internal:4101",
   connected: true,
   connectedMs: 60_000,
@@ -31,14 +33,14 @@ const good: LinkSeen = {
   udp: { state: "open", failure: null, failingMs: null, passedBytes: 1_452, stuckBytes: null },
 };
 
-function report(name: string, link: Partial<LinkSeen> = {}, rest: Partial<Report> = {}): Report {
+function report(name: string, link: Partial<LinkStatus> = {}, rest: Partial<Report> = {}): Report {
   return {
     name,
     url: `http://${name}:4100`,
     trouble: null,
     notReady: [],
     durability: "sync",
-    links: { node: name, at: 0, links: [{ ...good, ...link }], handshakesRefused: 0, document: {} },
+    links: { links: [{ ...good, ...link }], counts: null },
     clockAheadMs: 0,
     clockErrorMs: 1,
     syncs: { p50Ms: 0.5, p99Ms: 2.5, count: 512 },
@@ -89,7 +91,7 @@ test("packet loss and a small path MTU", () => {
 
 test("no MTU finding before the search ends, or while the peer is silent", () => {
   const mtu = new Mtu(1_452, 0);
-  const seen = (link: Partial<LinkSeen> = {}): string[] => {
+  const seen = (link: Partial<LinkStatus> = {}): string[] => {
     const udp = { ...good.udp!, passedBytes: mtu.bytes, stuckBytes: mtu.stuckBytes };
     return trouble(report("fra-1", { mtuBytes: mtu.bytes, udp, ...link }));
   };
@@ -131,7 +133,7 @@ test("blocked UDP, and no connection at all", () => {
     failingMs: 61_000,
     passedBytes: null,
     stuckBytes: null,
-  };
+  } as const;
   const narrow = { lossRatio: null, mtuBytes: null, udp };
   expect(trouble(report("fra-1", { ...narrow, driver: "h2" }))).toEqual([
     "✗ udp fra-1→sin-1: UDP does not work, for 61.0 s now: no answer in 3 s; the link uses HTTP/2 instead → allow UDP from fra-1 to port 4101 of sin-1",
@@ -169,7 +171,10 @@ test("nodes, clocks, disks and keys", () => {
       "✗ disk: fra-1 refuses writes: its disk is full → free some space on its disk; df -h shows the usage",
       "! disk: fra-1: fdatasync p50 ≤ 10 ms, p99 ≤ 100 ms (9 calls) → every write waits for this: use a faster or dedicated disk",
     ]);
-  const refused = { ...report("fra-1").links!, handshakesRefused: 3 };
+  const refused = {
+    ...report("fra-1").links!,
+    counts: { handshakes: 0, handshakesRefused: 3, datagramsIgnored: 0 },
+  };
   expect(trouble(report("fra-1", {}, { links: refused }))[0]).toStartWith(
     "! keys: fra-1 has refused 3 connections since its start",
   );
@@ -202,7 +207,7 @@ test(
       ]);
     }
     const { node, links } = JSON.parse((await carillon("links", "--json")).stdout);
-    expect([node, links.map(({ address }: LinkSeen) => address)]).toEqual([
+    expect([node, links.map(({ address }: LinkStatus) => address)]).toEqual([
       "n1",
       [n2, n3].map((peer) => `127.0.0.1:${peer!.linkPort}`),
     ]);
@@ -248,8 +253,8 @@ test(
     await using cluster = await RealCluster.start({ durability: "memory" });
     const [n1, , n3] = cluster.nodes;
     const carillon = (...args: string[]) => runProgram(args, { env: { CARILLON_URL: n1!.url } });
-    const driverOf = async (peer: string): Promise<string> =>
-      (JSON.parse((await carillon("links", "--json")).stdout).links as LinkSeen[]).find((link) =>
+    const driverOf = async (peer: string): Promise<string | undefined> =>
+      (JSON.parse((await carillon("links", "--json")).stdout).links as LinkStatus[]).find((link) =>
         link.peer === peer
       )!.driver;
     await until("the link uses UDP", async () => await driverOf("n3") === "udp");
