@@ -4,40 +4,42 @@
  */
 
 /** For callers to branch on. The HTTP layer has one table that maps these codes to statuses. */
-export type ErrorCode =
-  | "bad-request"
-  | "bad-key"
-  | "bad-cursor"
-  | "bad-position"
-  | "unauthenticated"
-  | "forbidden"
-  | "not-found"
-  | "exists-differently"
-  | "in-progress"
-  | "check-failed"
-  | "unexpected-offset"
-  | "past-tail"
-  | "trimmed"
-  | "compacted"
-  | "too-large"
-  | "unsupported-type"
-  | "no-spanning-group"
-  | "no-partition"
-  | "key-reused"
-  | "overloaded"
-  | "slow-reader"
-  | "no-quorum"
-  | "joining"
-  | "draining"
-  | "disk-full"
-  | "timeout"
-  | "behind"
-  | "cancelled"
-  | "closed"
-  | "unreachable"
-  | "corrupt"
-  | "config"
-  | "internal";
+export type ErrorCode = (typeof errorCodes)[number];
+export const errorCodes = [
+  "bad-request",
+  "bad-key",
+  "bad-cursor",
+  "bad-position",
+  "unauthenticated",
+  "forbidden",
+  "not-found",
+  "exists-differently",
+  "in-progress",
+  "check-failed",
+  "unexpected-offset",
+  "past-tail",
+  "trimmed",
+  "compacted",
+  "too-large",
+  "unsupported-type",
+  "no-spanning-group",
+  "no-partition",
+  "key-reused",
+  "overloaded",
+  "slow-reader",
+  "no-quorum",
+  "joining",
+  "draining",
+  "disk-full",
+  "timeout",
+  "behind",
+  "cancelled",
+  "closed",
+  "unreachable",
+  "corrupt",
+  "config",
+  "internal",
+] as const;
 
 /**
  * `none`: certainly not applied. `unknown`: may have been applied, so check before retrying.

@@ -1,45 +1,8 @@
 /** Turns failed requests into CarillonErrors that report whether a write may have been applied. */
-import { CarillonError, type ErrorCode, type Outcome } from "../../core/errors.ts";
+import { CarillonError, type ErrorCode, errorCodes, type Outcome } from "../../core/errors.ts";
 import { withOutcome } from "../../services/call/effects.ts";
 import type { Answer } from "./send.ts";
 import { tlsFailureOf, tlsReasons } from "./tls_failure.ts";
-
-/** A record, so that the compiler demands every code. */
-const known: Readonly<Record<ErrorCode, true>> = {
-  "bad-request": true,
-  "bad-key": true,
-  "bad-cursor": true,
-  "bad-position": true,
-  unauthenticated: true,
-  forbidden: true,
-  "not-found": true,
-  "exists-differently": true,
-  "in-progress": true,
-  "check-failed": true,
-  "unexpected-offset": true,
-  "past-tail": true,
-  trimmed: true,
-  compacted: true,
-  "too-large": true,
-  "unsupported-type": true,
-  "no-spanning-group": true,
-  "no-partition": true,
-  "key-reused": true,
-  overloaded: true,
-  "slow-reader": true,
-  "no-quorum": true,
-  joining: true,
-  draining: true,
-  "disk-full": true,
-  timeout: true,
-  behind: true,
-  cancelled: true,
-  closed: true,
-  unreachable: true,
-  corrupt: true,
-  config: true,
-  internal: true,
-};
 
 /** Fields that every problem document has. All others are facts. */
 const fixed: readonly string[] = [
@@ -85,7 +48,7 @@ export function errorOfProblem(
   write: boolean,
 ): CarillonError | null {
   const { code, detail, outcome, retryable, retryAfterMs } = document;
-  if (typeof code !== "string" || !Object.hasOwn(known, code)) return null;
+  if (typeof code !== "string" || !errorCodes.includes(code as ErrorCode)) return null;
   const told: Outcome = outcome === "none" || outcome === "applied" ? outcome : write ? "unknown" : "none";
   const error = new CarillonError(
     code as ErrorCode,

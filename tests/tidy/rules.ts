@@ -288,9 +288,9 @@ export function problems({ sources }: Tree): Violation[] {
       sentence: "Cannot check error codes: there is no table",
     }];
   }
-  const from = errors.text.indexOf("export type ErrorCode =");
-  const union = errors.text.slice(from, errors.text.indexOf(";", from));
-  const codes = [...union.matchAll(/"([a-z-]+)"/g)];
+  const from = errors.text.indexOf("export const errorCodes =");
+  const list = errors.text.slice(from, errors.text.indexOf(";", from));
+  const codes = [...list.matchAll(/"([a-z-]+)"/g)];
   if (codes.length === 0) {
     return [{ path: errors.path, line: 1, sentence: "Cannot find any error code in it" }];
   }

@@ -248,7 +248,7 @@ describe("tidy finds", () => {
   test("an error code without a status", () => {
     const tree = plant({
       "core/errors.ts":
-        '/** A. */\nexport type ErrorCode =\n  | "closed"\n  | "not-found"\n  | "past-tail";\n',
+        '/** A. */\nexport const errorCodes = [\n  "closed",\n  "not-found",\n  "past-tail",\n];\n',
       "edge/protocols/formats/problems.ts":
         '/** A. */\nconst table = {\n  closed: [503],\n  "not-found": [404], // past-tail\n};\n',
     });
