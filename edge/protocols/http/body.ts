@@ -97,6 +97,27 @@ export function contentType(request: Request): string {
   return checkedType(type);
 }
 
+/** The body's media type, which must be one of these. `untyped`: the one that a body without a type has. */
+export function bodyType<const Type extends string>(
+  request: Request,
+  types: readonly Type[],
+  untyped?: Type,
+): Type {
+  const type = contentType(request);
+  const media = (mediaType(type) || untyped) as Type;
+  if (types.includes(media)) return media;
+  throw new CarillonError(
+    "unsupported-type",
+    `Cannot read a body of type ${quote(type)}: this route reads ${types.join(" and ")}`,
+  );
+}
+
+/** For the routes that read JSON by default. */
+export function isCborBody(request: Request): boolean {
+  return bodyType(request, ["application/json", "application/cbor"], "application/json") ===
+    "application/cbor";
+}
+
 /** Enough for any name or number. */
 const smallBytesMax = 64 << 10;
 

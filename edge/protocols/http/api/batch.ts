@@ -3,13 +3,11 @@ import { type Verb, verbs } from "../../formats/batch_verbs.ts";
 import { guarded } from "./failures.ts";
 import type { Operation, Schema } from "./operation.ts";
 import * as parameter from "./parameters.ts";
-import { object } from "./schema_fields.ts";
+import { count, newValue, object, text } from "./schema_fields.ts";
 
 const { "idempotency-key": _, ...headers } = parameter.writeHeaders;
 const noVersions = "each call has a condition of its own, `ifVersion`";
-const text = (description: string): Schema => ({ type: "string", description });
 const texts = (description: string): Schema => ({ type: "array", items: { type: "string" }, description });
-const count = (description: string): Schema => ({ type: "integer", minimum: 0, description });
 const duration = (description: string): Schema => ({
   type: ["number", "string"],
   description: `${description} Seconds, or a duration such as \`10m\`.`,
@@ -21,13 +19,6 @@ const having = (field: string): string => names(verbs.filter(({ fields }) => fie
 const unkeyed = verbs.filter(({ operation, fields }) =>
   operation.effect !== "read" && !fields.has("idempotencyKey")
 );
-
-const value = {
-  "json?": { description: "Any JSON. It is stored as it was sent." },
-  "text?": { type: "string" },
-  "base64?": { type: "string", contentEncoding: "base64" },
-  "type?": text("A content type."),
-};
 
 const call = object({
   ...Object.fromEntries(
@@ -46,8 +37,12 @@ const call = object({
     type: "object",
     description: "A transaction, as in `POST /v1/txn`. Its `ops` may read or write, but not both.",
   },
-  ...value,
-  "records?": { type: "array", items: object(value), description: `With ${having("records")}: the values.` },
+  ...newValue,
+  "records?": {
+    type: "array",
+    items: object(newValue),
+    description: `With ${having("records")}: the values.`,
+  },
   ...Object.fromEntries(["start", "end"].flatMap((name) => [
     [`${name}?`, text(`With ${having(name)}: as in \`GET /v1/kv\`.`)],
     [`${name}64?`, { type: "string", contentEncoding: "base64url" }],

@@ -6,6 +6,7 @@ import {
   count,
   list,
   nameList,
+  newValue,
   number,
   object,
   one,
@@ -141,10 +142,7 @@ export const dataSchemas = {
   LogList: object({ logs: list("Log"), "cursor?": orNull(text("Present if the response is a page.")) }),
   Record: object({ offset: count(), position, ...appendedAt, ...payload }),
   NewRecord: object({
-    "text?": text(),
-    "json?": { description: "Any JSON. It is stored as it was sent." },
-    "base64?": { type: "string", contentEncoding: "base64" },
-    "type?": text("A content type."),
+    ...newValue,
     "appendedAtMs?": count("The original time of a copied record. Only in an append to one log."),
   }, "A record to append. It has one of `text`, `json` and `base64`."),
   RecordPage: object({

@@ -39,6 +39,14 @@ export const position: Schema = {
 };
 export const list = (name: string): Schema => ({ type: "array", items: ref(name) });
 
+/** The fields of a value in a request. */
+export const newValue: Readonly<Record<string, Schema>> = {
+  "json?": { description: "Any JSON. It is stored as it was sent." },
+  "text?": text(),
+  "base64?": { type: "string", contentEncoding: "base64" },
+  "type?": text("A content type."),
+};
+
 export function ref(name: string): Schema {
   return { $ref: `#/components/schemas/${name}` };
 }

@@ -2,17 +2,11 @@
 import { positionPattern } from "../../../schema.ts";
 import type { Operation, Schema } from "./operation.ts";
 import * as parameter from "./parameters.ts";
-import { object } from "./schema_fields.ts";
+import { newValue, object } from "./schema_fields.ts";
 
 const noVersions = "each entry has a version of its own; send it in `checks`";
 const key: Schema = { type: "string" };
 const key64: Schema = { type: "string", contentEncoding: "base64url" };
-const value = {
-  "json?": { description: "Any JSON. It is stored as it was sent." },
-  "text?": { type: "string" },
-  "base64?": { type: "string", contentEncoding: "base64" },
-  "type?": { type: "string", description: "A content type." },
-};
 const bounds = Object.fromEntries(
   ["prefix", "start", "end"].flatMap((name) => [[`${name}?`, key], [`${name}64?`, key64]]),
 );
@@ -40,7 +34,7 @@ export const txnDescription: Operation = {
             "range?": object(bounds),
             "since?": { type: "string", pattern: positionPattern },
             "version?": { type: ["string", "null"] },
-            ...value,
+            ...newValue,
           }),
         },
         "ops?": {
@@ -54,7 +48,7 @@ export const txnDescription: Operation = {
             ),
             "deleteRange?": object({ ...bounds, "everything?": { const: true } }),
             "append?": { type: "string", description: "The name of a log, which must exist." },
-            ...value,
+            ...newValue,
             "ttl?": {
               ...number,
               description:

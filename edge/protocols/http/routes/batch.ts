@@ -1,5 +1,4 @@
 /** POST /v1/batch runs independent calls concurrently, and streams each result as soon as it is ready. */
-import { CarillonError } from "../../../../core/errors.ts";
 import type { Consumer, Kv, Taken } from "../../../../services/api.ts";
 import { withOutcome } from "../../../../services/call/effects.ts";
 import { callOn } from "../../../../services/operations/operation.ts";
@@ -7,11 +6,10 @@ import { needsOf } from "../../../security/access/intents.ts";
 import type { Session } from "../../../security/access/session.ts";
 import { type BatchCall, callsOfCbor, callsOfJson, parseCall } from "../../formats/batch_body.ts";
 import { verbs } from "../../formats/batch_verbs.ts";
-import { mediaType } from "../../formats/content_type.ts";
-import { asCarillonError, problemDocument, problems, quote } from "../../formats/problems.ts";
+import { asCarillonError, problemDocument, problems } from "../../formats/problems.ts";
 import type { TxnSteps } from "../../formats/txn_body.ts";
 import { batchDescription } from "../api/batch.ts";
-import { contentType, readBody } from "../body.ts";
+import { isCborBody, readBody } from "../body.ts";
 import type { Method, ServerContext } from "../context.ts";
 import { leftMs } from "../deadline.ts";
 import { accepted, type Format } from "../negotiate.ts";
@@ -51,14 +49,7 @@ export const batchRoutes: Routes = { "POST /v1/batch": route({ ...batchDescripti
 
 async function serve({ server, limits, request, query }: RouteCall): Promise<Reply> {
   const { timeoutMs = limits.timeoutMs, strict = false } = writeOptions(request, query, limits);
-  const type = contentType(request);
-  const isCbor = mediaType(type) === "application/cbor";
-  if (!isCbor && type !== "" && mediaType(type) !== "application/json") {
-    throw new CarillonError(
-      "unsupported-type",
-      `Cannot read a body of type ${quote(type)}: this route reads application/json and application/cbor`,
-    );
-  }
+  const isCbor = isCborBody(request);
   const body = await readBody(request, limits.batchBodyBytesMax);
   const calls = isCbor ? callsOfCbor(body) : callsOfJson(body);
   const formats: readonly Format[] = isCbor ? ["cbor-seq", "ndjson"] : ["ndjson", "cbor-seq"];

@@ -5,7 +5,6 @@ import type { Kv, WriteResult } from "../../../../services/api.ts";
 import { binaryString } from "../../../../services/memory/bytes.ts";
 import { kvOperations } from "../../../../services/operations/kv.ts";
 import { cborItems } from "../../formats/cbor_items.ts";
-import { mediaType } from "../../formats/content_type.ts";
 import {
   causedBy,
   checkItem,
@@ -15,11 +14,11 @@ import {
   remainingTtl,
 } from "../../formats/entries.ts";
 import { jsonOf } from "../../formats/json_object.ts";
-import { asCarillonError, badRequest, quote } from "../../formats/problems.ts";
+import { asCarillonError, badRequest } from "../../formats/problems.ts";
 import { linesOf } from "../../formats/records.ts";
 import { unixMillis } from "../../../runtime.ts";
 import * as parameter from "../api/parameters.ts";
-import { contentType, readBody } from "../body.ts";
+import { bodyType, readBody } from "../body.ts";
 import type { HttpLimits } from "../limits.ts";
 import type { Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
@@ -67,7 +66,8 @@ async function writeEntries(call: RouteCall): Promise<Reply> {
   const { server: { access }, limits, request, service: { kv } } = call;
   const condition = writeCondition(request.headers);
   const body = await readBody(request, limits.batchBodyBytesMax);
-  const entries = entriesIn(body, contentType(request), limits, unixMillis(access.time().time));
+  const type = bodyType(request, ["application/x-ndjson", "application/cbor-seq"]);
+  const entries = entriesIn(body, type, limits, unixMillis(access.time().time));
   for (const { key } of entries) call.authorize(key);
   const left = call.remaining();
   const nowMs = unixMillis(access.time().time);
@@ -102,21 +102,8 @@ function entriesIn(body: Uint8Array, type: string, limits: HttpLimits, nowMs: nu
       { facts: { limit: limits.pageItemsMax } },
     );
   };
-  switch (mediaType(type)) {
-    case "application/x-ndjson":
-      for (const { number, bytes } of linesOf(jsonOf(body))) add(entryOfLine, bytes, `line ${number}`);
-      break;
-    case "application/cbor-seq":
-      for (const item of cborItems(body)) add(entryOfItem, item, null);
-      break;
-    default:
-      throw new CarillonError(
-        "unsupported-type",
-        `Cannot read a body of type ${
-          quote(type)
-        }: this route reads application/x-ndjson and application/cbor-seq`,
-      );
-  }
+  if (type === "application/cbor-seq") { for (const item of cborItems(body)) add(entryOfItem, item, null); }
+  else for (const { number, bytes } of linesOf(jsonOf(body))) add(entryOfLine, bytes, `line ${number}`);
   if (entries.length === 0) throw badRequest("Cannot write entries: the body has none");
   return entries;
 }

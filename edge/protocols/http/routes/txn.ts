@@ -2,12 +2,10 @@
 import { CarillonError } from "../../../../core/errors.ts";
 import type { TxnResult } from "../../../../services/api.ts";
 import { carillonOperations } from "../../../../services/operations/carillon.ts";
-import { mediaType } from "../../formats/content_type.ts";
 import { outcomeData } from "../../formats/documents.ts";
-import { quote } from "../../formats/problems.ts";
-import { txnOfCbor, txnOfJson, type TxnSteps } from "../../formats/txn_body.ts";
+import { txnOfCbor, txnOfJson } from "../../formats/txn_body.ts";
 import { txnDescription } from "../api/txn.ts";
-import { contentType, readBody } from "../body.ts";
+import { isCborBody, readBody } from "../body.ts";
 import { problemReply, replayedHeaders, type Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 
@@ -22,7 +20,7 @@ export const txnRoutes: Routes = {
 
 async function commit(call: RouteCall): Promise<Reply> {
   const { limits, request, service } = call;
-  const read = readerFor(contentType(request));
+  const read = isCborBody(request) ? txnOfCbor : txnOfJson;
   const body = await readBody(request, limits.batchBodyBytesMax);
   const txn = service.txn();
   read(body)(txn);
@@ -34,16 +32,6 @@ async function commit(call: RouteCall): Promise<Reply> {
     results: results.map((outcome) => outcomeData(call.format, outcome)),
     replayed,
   });
-}
-
-function readerFor(type: string): (body: Uint8Array) => TxnSteps {
-  const media = mediaType(type);
-  if (media === "" || media === "application/json") return txnOfJson;
-  if (media === "application/cbor") return txnOfCbor;
-  throw new CarillonError(
-    "unsupported-type",
-    `Cannot read a body of type ${quote(type)}: this route reads application/json and application/cbor`,
-  );
 }
 
 function checkFailed(result: TxnResult & { readonly ok: false }): Reply {
