@@ -25,6 +25,8 @@ export interface Conditions {
   /** Share of the datagrams that arrive up to `reorderMs` later, and are overtaken. */
   readonly reorder: number;
   readonly reorderMs: Millis;
+  /** The delay grows by up to this much, drawn anew every `jitterEveryMs`, as between busy hosts. Order is kept. */
+  readonly jitterMs: Millis;
   readonly corrupt: number;
   /** Longer datagrams never come through. */
   readonly bytesMax: number;
@@ -44,6 +46,7 @@ export const clear: Conditions = {
   duplicate: 0,
   reorder: 0,
   reorderMs: 0,
+  jitterMs: 0,
   corrupt: 0,
   bytesMax: 1_472,
   blackOut: null,
@@ -52,6 +55,7 @@ export const clear: Conditions = {
 
 /** Headers of IP and UDP. */
 const headerBytes = 28;
+const jitterEveryMs = 150;
 
 export class Path {
   readonly counts = {
@@ -69,6 +73,7 @@ export class Path {
   readonly #queue: EventQueue;
   readonly #prng: Prng;
   #lostInARow = 0;
+  readonly #jitter = { ms: 0, until: 0, lastDue: 0 };
   /** The tokens that are missing from the policer's bucket, and when. */
   #policed = { bytes: 0, at: 0 };
   /** When the datagrams that wait, and the one that is leaving, have left; in order. */
@@ -91,7 +96,7 @@ export class Path {
     const left = this.#leave(bytes.byteLength + headerBytes);
     if (left === null) return void counts.overflowed++;
     const late = this.#prng.chance(conditions.reorder) ? this.#prng.range(0, conditions.reorderMs) : 0;
-    const due = left + conditions.delayMs;
+    const due = this.#jittered(left + conditions.delayMs);
     const carried = this.#carried(bytes);
     this.#queue.at(due + late, () => this.#arrive(carried, arrive));
     if (!this.#prng.chance(conditions.duplicate)) return;
@@ -117,6 +122,16 @@ export class Path {
     if (missing > policer.burstBytes) return false;
     this.#policed = { bytes: missing, at: now };
     return true;
+  }
+
+  #jittered(due: Millis): Millis {
+    const jitter = this.#jitter;
+    if (this.conditions.jitterMs === 0) return due;
+    if (due >= jitter.until) {
+      jitter.ms = this.#prng.range(0, this.conditions.jitterMs);
+      jitter.until = due + jitterEveryMs;
+    }
+    return jitter.lastDue = Math.max(jitter.lastDue, due + jitter.ms);
   }
 
   #isLost(): boolean {

@@ -159,7 +159,8 @@ export class Bbr implements Congestion {
       const needsRoom = !model.hasQueue && this.#loss.congestedRounds % 2 === 0;
       this.#bounds.yieldTo(model.lastRound, this.#bytesPerMs, this.windowBytes, needsRoom);
     }
-    this.#loss.endRound(model.lastRound.packets);
+    const isProbing = this.phase !== "cruise" && this.phase !== "probe-rtt" && !model.lastRound.isAppLimited;
+    this.#loss.endRound(model.lastRound.packets, !isProbing && !model.hasQueue);
     switch (this.phase) {
       case "startup":
         // A link may have been here for days, so its highest rate may be long out of date.
@@ -269,7 +270,7 @@ export class Bbr implements Congestion {
   }
 
   #setWindow(): void {
-    const boundBytes = this.#bounds.flightBytesMax(this.phase === "cruise" || this.phase === "probe-rtt");
+    const boundBytes = this.#bounds.flightBytesMax(this.phase === "cruise");
     this.windowBytes = Math.max(Math.min(this.#openBytes, boundBytes), this.#leastBytes);
   }
 }

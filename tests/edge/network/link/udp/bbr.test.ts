@@ -54,6 +54,13 @@ describe("a link", () => {
     expect(path.run(6_000, [link]).shares[0]).toBeGreaterThan(0.8);
   });
 
+  test("is not slowed by random loss between busy hosts, which delay packets as a queue does", () => {
+    const path = bottleneck({ bytesPerMs: 2_500, queue: 200, loss: 0.01, jitterMs: 40 });
+    const link = path.bulk();
+    path.run(1_000);
+    expect(path.run(8_000, [link]).shares[0]).toBeGreaterThan(0.8);
+  });
+
   test("learns of random loss that begins later", () => {
     const path = bottleneck({ bytesPerMs: 2_500, queue: 100 });
     const link = path.bulk();
@@ -68,7 +75,7 @@ describe("a link", () => {
     const link = path.bulk();
     path.run(3_000);
     path.change({ bytesPerMs: 500 });
-    path.run(queue === 8 ? 1_000 : 12_000);
+    path.run(queue === 8 ? 4_000 : 12_000);
     const { shares, dropped, queueMs } = path.run(5_000, [link]);
     expect(shares[0]).toBeGreaterThan(0.8);
     expect(dropped).toBeLessThan(0.05);
@@ -144,7 +151,7 @@ describe("the loss signal", () => {
         if (prng.chance(loss)) signal.lost(number, 400, false);
       }
       if (round >= 0 && signal.isCongested) count += 1;
-      signal.endRound(400 * (1 - loss));
+      signal.endRound(400 * (1 - loss), true);
     }
     return count / rounds;
   }
@@ -157,14 +164,15 @@ describe("the loss signal", () => {
     expect(congested(new LossSignal(), 0.2, 100)).toBe(1);
   });
 
-  test("on a clean path, takes one loss behind a queue for congestion, and three without one", () => {
-    const lossesUntilCongested = (hasQueue: boolean): number => {
+  test("on a clean path, takes three separate losses for congestion, a burst of six, or one behind a queue", () => {
+    const lossesUntilCongested = (apart: number, hasQueue: boolean): number => {
       const signal = new LossSignal();
-      congested(signal, 0, 10);
+      congested(signal, 0, 200);
       let losses = 0;
-      while (!signal.isCongested) signal.lost(10 * losses++, 400, hasQueue);
+      while (!signal.isCongested) signal.lost(apart * losses++, 400, hasQueue);
       return losses;
     };
-    expect([true, false].map(lossesUntilCongested)).toEqual([1, 3]);
+    expect([lossesUntilCongested(10, false), lossesUntilCongested(1, false), lossesUntilCongested(10, true)])
+      .toEqual([3, 6, 1]);
   });
 });
