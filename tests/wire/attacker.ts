@@ -59,6 +59,7 @@ export const deaf: FrameSink = {
   onDatagram: () => {},
   onStream: () => {},
   onStreamWindow: () => {},
+  onParity: () => {},
   onConnectionWindow: () => {},
   onChallenge: () => {},
   onResponse: () => {},

@@ -36,7 +36,7 @@ export const framesTarget: Target = {
 
 function writeFrame(writer: FrameWriter, random: Random): void {
   const bytes = random.bytes(random.below(60));
-  switch (random.below(9)) {
+  switch (random.below(10)) {
     case 0:
       return writer.ping();
     case 1:
@@ -55,6 +55,13 @@ function writeFrame(writer: FrameWriter, random: Random): void {
       return writer.challenge({ a: random.u32(), b: random.u32() });
     case 7:
       return writer.answer({ a: random.u32(), b: random.u32() });
+    case 8:
+      return writer.parity(
+        random.number(16),
+        random.number(40),
+        61 + random.below(600),
+        Uint8Array.of(7, ...bytes),
+      );
     default:
       return writer.close(random.pick(["", "over", "a ♪ in the reason"]));
   }
@@ -85,6 +92,7 @@ function again(writer: FrameWriter): FrameSink {
       writer.stream(stream, offset, bytes.byteLength);
       writer.copy(bytes);
     },
+    onParity: (stream, offset, spanBytes, bytes) => writer.parity(stream, offset, spanBytes, bytes),
     onStreamWindow: (stream, limit) => writer.streamWindow(stream, limit),
     onConnectionWindow: (limit) => writer.connectionWindow(limit),
     onChallenge: (token) => writer.challenge(token),

@@ -62,6 +62,8 @@ export interface ConnectionStats {
   /** Packets whose content has been or will be retransmitted. */
   readonly retransmittedPackets: number;
   readonly retransmittedBytes: number;
+  /** The peer's lost packets whose content was rebuilt from parity. */
+  readonly repairedPackets: number;
   readonly mtuBytes: number;
   /** The smallest packet found to exceed the path MTU; null if there is none. */
   readonly stuckBytes: number | null;
@@ -237,7 +239,7 @@ export class Connection {
     return this.#streams.write(stream, bytes);
   }
 
-  /** Enables or disables redundant transmission of small pieces of the control and ordering lanes. */
+  /** Enables or disables copies and parity for the control and ordering lanes. */
   setRedundancy(on: boolean): void {
     this.#redundancy.on = on;
   }
@@ -267,6 +269,7 @@ export class Connection {
       this.#recovery.timerAt,
       this.#acks.dueAt,
       this.#redundancy.dueAt,
+      this.#redundancy.parity.dueAt,
       this.#outgoing.pacedAt,
       this.#paths.challengeAt,
       probeAt,
@@ -307,6 +310,7 @@ export class Connection {
       lostPackets,
       retransmittedPackets: this.#retransmittedPackets,
       retransmittedBytes: this.#streams.retransmittedBytes,
+      repairedPackets: this.#streams.repairedPieces,
       mtuBytes: this.#mtu.bytes,
       stuckBytes: this.#mtu.stuckBytes,
       windowBytes: congestion.windowBytes,
@@ -354,6 +358,11 @@ export class Connection {
         const broken = this.#streams.receive(stream, offset, bytes);
         if (broken === "full") this.#refused = true;
         else if (broken !== null) this.#end(broken, false, this.#now);
+      },
+      onParity: (stream, offset, spanBytes, bytes) => {
+        if (this.#closed !== null) return;
+        const broken = this.#streams.receiveParity(stream, offset, spanBytes, bytes);
+        if (broken !== null && broken !== "full") this.#end(broken, false, this.#now);
       },
       onStreamWindow: (stream, limit) => this.#streams.onStreamWindow(stream, limit),
       onConnectionWindow: (limit) => this.#streams.onConnectionWindow(limit),

@@ -16,11 +16,16 @@ const connectionWindow = 6;
 const challenge = 7;
 const answer = 8;
 const close = 9;
+const parity = 10;
 
 export const ackRangesMax = 32;
 export const closeReasonBytesMax = 256;
 /** The maximum header of a STREAM frame: type, stream, offset, length. */
 export const streamHeaderBytesMax = 1 + 4 + 8 + 4;
+
+export const paritySpanBytesMax = 65_536;
+/** By how much a PARITY frame may be longer than the longest STREAM frame of its span. */
+export const parityExtraBytes = 4;
 
 /** The length of a path challenge frame, and of its response. */
 export const pathFrameBytes: number = 1 + 8;
@@ -52,6 +57,7 @@ export interface FrameSink {
   onAck(frame: AckFrame): void;
   onDatagram(bytes: Uint8Array): void;
   onStream(stream: number, offset: number, bytes: Uint8Array): void;
+  onParity(stream: number, offset: number, spanBytes: number, bytes: Uint8Array): void;
   onStreamWindow(stream: number, limit: number): void;
   onConnectionWindow(limit: number): void;
   onChallenge(token: PathToken): void;
@@ -61,6 +67,10 @@ export interface FrameSink {
 
 export function varintBytes(value: number): number {
   return value < 64 ? 1 : value < 16_384 ? 2 : value < 1_073_741_824 ? 4 : 8;
+}
+
+export function parityHeaderBytes(id: number, offset: number, spanBytes: number, length: number): number {
+  return 1 + varintBytes(id) + varintBytes(offset) + varintBytes(spanBytes) + varintBytes(length);
 }
 
 export class FrameWriter {
@@ -88,6 +98,11 @@ export class FrameWriter {
   /** Bytes that still fit. */
   get room(): number {
     return this.#end - this.#at;
+  }
+
+  /** Leaves the last bytes of the payload unused, as far as they still are. */
+  reserve(bytes: number): void {
+    this.#end = Math.max(this.#at, this.#end - bytes);
   }
 
   /** The bytes written so far; valid until the next `begin`. */
@@ -138,6 +153,15 @@ export class FrameWriter {
   copy(bytes: Uint8Array): void {
     this.#bytes.set(bytes, this.#at);
     this.#at += bytes.byteLength;
+  }
+
+  parity(id: number, offset: number, spanBytes: number, bytes: Uint8Array): void {
+    this.#bytes[this.#at++] = parity;
+    this.#varint(id);
+    this.#varint(offset);
+    this.#varint(spanBytes);
+    this.#varint(bytes.byteLength);
+    this.copy(bytes);
   }
 
   streamWindow(id: number, limit: number): void {
@@ -225,6 +249,20 @@ export function readFrames(payload: Uint8Array, sink: FrameSink): Asks {
           throw new DecodeError("a stream is longer than 2^53 − 1 bytes");
         }
         sink.onStream(id, offset, reader.bytes(length));
+        break;
+      }
+      case parity: {
+        const id = reader.varint();
+        const offset = reader.varint();
+        const spanBytes = reader.varint();
+        const length = reader.varint();
+        if (length === 0 || length > spanBytes || spanBytes > paritySpanBytesMax) {
+          throw new DecodeError(`a PARITY frame has ${length} bytes for a span of ${spanBytes}`);
+        }
+        if (offset + spanBytes > Number.MAX_SAFE_INTEGER) {
+          throw new DecodeError("a stream is longer than 2^53 − 1 bytes");
+        }
+        sink.onParity(id, offset, spanBytes, reader.bytes(length));
         break;
       }
       case streamWindow:

@@ -6,7 +6,7 @@ import type { Millis } from "../../../../core/ids.ts";
 import type { Datagram } from "../../../runtime.ts";
 import type { Acks } from "./acks.ts";
 import type { Datagrams } from "./datagrams.ts";
-import { FrameWriter, pathFrameBytes, varintBytes } from "./frames.ts";
+import { FrameWriter, parityExtraBytes, pathFrameBytes, varintBytes } from "./frames.ts";
 import { KeyAge } from "./key_age.ts";
 import { basePacketBytes, type Mtu } from "./mtu.ts";
 import type { Pacer } from "./pacer.ts";
@@ -107,8 +107,9 @@ export class Outgoing {
       return this.#fill(true, now);
     }
     streams.lost(redundancy.take(streams.ready, now), none);
+    redundancy.parity.closeDue(now);
     if (this.#mayFill(now)) {
-      const packet = this.#fill(true, now);
+      const packet = this.#takeParity(now) ?? this.#fill(true, now);
       if (packet !== null) return packet;
     }
     if (this.ping || acks.dueAt <= now || this.#exempt(now)) return this.#fill(false, now);
@@ -124,10 +125,10 @@ export class Outgoing {
 
   /** There is data to send, and the congestion window and pacing allow it. */
   #mayFill(now: Millis): boolean {
-    const { streams, datagrams, recovery, mtu, pacer } = this.#parts;
+    const { streams, datagrams, redundancy, recovery, mtu, pacer } = this.#parts;
     const { congestion, rtt } = recovery;
     if (recovery.inFlightBytes + mtu.bytes > congestion.windowBytes) return false;
-    if (!streams.ready && !datagrams.waiting) {
+    if (!streams.ready && !datagrams.waiting && !redundancy.parity.ready) {
       recovery.ranDry();
       return false;
     }
@@ -169,6 +170,8 @@ export class Outgoing {
     const windows: number[] = [];
     this.#fillDatagrams(all, now);
     const datagramsBytes = writer.length - beforeDatagrams;
+    // The parity of a piece must fit into a packet too.
+    if (this.#parts.redundancy.on) writer.reserve(parityExtraBytes);
     if (all) streams.fill(writer, pieces, windows);
     if (
       mayHurry && writer.length > before &&
@@ -227,6 +230,16 @@ export class Outgoing {
     return this.#seal({ to: (answer ?? challenge)!.to, eliciting: true, now });
   }
 
+  #takeParity(now: Millis): Datagram | null {
+    const { parity } = this.#parts.redundancy;
+    while (parity.ready) {
+      this.#writer.begin(this.#roomMax);
+      parity.fill(this.#writer);
+      if (this.#writer.length > 0) return this.#seal({ eliciting: true, now });
+    }
+    return null;
+  }
+
   #probeMtu(now: Millis): Datagram {
     const { mtu, protection } = this.#parts;
     const probeBytes = mtu.probeBytes;
@@ -247,7 +260,7 @@ export class Outgoing {
     readonly windows?: readonly number[];
     readonly probeBytes?: number;
   }): Datagram {
-    const { protection, recovery, pacer, paths, redundancy, mtu } = this.#parts;
+    const { protection, recovery, pacer, paths, redundancy, mtu, streams } = this.#parts;
     const {
       now,
       eliciting,
@@ -279,7 +292,7 @@ export class Outgoing {
       windows,
       probeBytes,
     });
-    redundancy.sent(pieces, mtu.bytes, recovery.rtt.smoothedMs, now);
+    redundancy.sent(pieces, mtu.bytes, streams.peerWantsParity, recovery.rtt.smoothedMs, now);
     if (eliciting) this.lastElicitingAt = now;
     if (eliciting && probeBytes === 0) pacer.sent(bytes.byteLength);
     this.packets += 1;

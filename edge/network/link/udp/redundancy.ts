@@ -1,11 +1,12 @@
 /**
  * Sends small pieces of the control and ordering lanes a second time, shortly after the first, on lossy paths
  * with a long RTT. A lost packet then delays its stream by milliseconds instead of an RTT. This simplest form
- * of forward error correction suffices, because such traffic is small and latency-sensitive. Parity would need
- * fewer bytes, but repairs sparse traffic too late (tests/wire/stalls.ts).
+ * of forward error correction suffices, because such traffic is small and latency-sensitive. Larger pieces are
+ * protected by parity, which needs fewer bytes, but would repair sparse traffic too late (tests/wire/stalls.ts).
  */
 import type { Millis } from "../../../../core/ids.ts";
 import { isBulk } from "./lanes.ts";
+import { ParitySender } from "./parity.ts";
 import type { Piece } from "./send_stream.ts";
 
 /** Losses come in bursts, so the copy is delayed by this much. */
@@ -19,6 +20,7 @@ const piggybackRtts = 1 / 8;
 export class Redundancy {
   /** Whether the path's loss and RTT justify redundancy. */
   on = false;
+  readonly parity: ParitySender = new ParitySender();
   /** When the pieces get a packet of their own; Infinity if there are none. */
   dueAt: Millis = Infinity;
   /** When the pieces may be piggybacked on another packet. */
@@ -26,15 +28,22 @@ export class Redundancy {
   #pieces: Piece[] = [];
 
   /**
-   * Records the pieces of a sent packet, if they are small. Pieces above half a packet may belong to a stream
-   * that saturates the path, whose throughput would be halved. Retransmissions are also excluded: they may be
-   * due to congestion.
+   * Records the pieces of a sent packet. Above half a packet they are not copied, which would halve the
+   * throughput. Retransmissions are not protected at all: they may be due to congestion.
    */
-  sent(pieces: readonly Piece[], packetBytes: number, roundTripMs: Millis, now: Millis): void {
+  sent(
+    pieces: readonly Piece[],
+    packetBytes: number,
+    withParity: boolean,
+    roundTripMs: Millis,
+    now: Millis,
+  ): void {
     if (!this.on) return;
     const fresh = pieces.filter(({ stream, isNew }) => isNew && !isBulk(stream.id));
     const bytes = fresh.reduce((sum, { start, end }) => sum + end - start, 0);
-    if (bytes === 0 || bytes > packetBytes / 2) return;
+    const isCopied = bytes <= packetBytes / 2;
+    if (withParity) { for (const piece of fresh) this.parity.sent(piece, isCopied, roundTripMs, now); }
+    if (bytes === 0 || !isCopied) return;
     if (this.#pieces.length === 0) {
       this.#piggybackAt = now + againMs;
       this.dueAt = now + Math.max(againMs, roundTripMs * piggybackRtts);

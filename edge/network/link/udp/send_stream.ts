@@ -120,7 +120,14 @@ export class SendStream {
     }
   }
 
-  #copy(writer: FrameWriter, start: number, end: number, isNew: boolean): void {
+  /** Passes bytes that have been sent to the writer. False if some have been acknowledged and released. */
+  read(start: number, end: number, writer: Pick<FrameWriter, "copy">): boolean {
+    if (start < this.#kept) return false;
+    this.#copy(writer, start, end, false);
+    return true;
+  }
+
+  #copy(writer: Pick<FrameWriter, "copy">, start: number, end: number, isNew: boolean): void {
     let at = isNew ? Math.max(this.#cursor, this.#head) : this.#find(start);
     while (this.#ends[at]! <= start) at += 1;
     let from = start;

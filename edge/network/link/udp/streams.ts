@@ -3,7 +3,8 @@
  * credit per stream and 32 MiB in total, replenished as bytes are delivered.
  */
 import type { FrameWriter } from "./frames.ts";
-import { Lanes } from "./lanes.ts";
+import { isBulk, Lanes } from "./lanes.ts";
+import { ParityReceiver } from "./parity.ts";
 import { ReceiveStream } from "./receive_stream.ts";
 import { highWaterBytes, lowWaterBytes, type Piece, SendStream } from "./send_stream.ts";
 
@@ -14,6 +15,13 @@ export const streamsMax = 8_192;
 const streamNumberMax = 131_071;
 /** Stands for the credit of the whole connection where a stream number is expected. */
 export const connectionCredit = -1;
+/**
+ * A WINDOW frame for this stream, which cannot exist, asks for parity. Releases that do not know PARITY frames
+ * ignore it, and never ask.
+ */
+const parityRequest: number = streamNumberMax + 1;
+/** Credit is announced when this share of it has been used, so a long path can keep the rest in flight. */
+const announceShare = 1 / 8;
 const windowFrameBytesMax = 1 + 4 + 8;
 
 export interface StreamEvents {
@@ -23,15 +31,21 @@ export interface StreamEvents {
 
 export class Streams {
   retransmittedBytes = 0;
+  /** Lost pieces that parity has replaced. */
+  repairedPieces = 0;
+  peerWantsParity = false;
   readonly #events: StreamEvents;
   readonly #sending = new Map<number, SendStream>();
   readonly #receiving = new Map<number, ReceiveStream>();
   readonly #lanes: Lanes = new Lanes();
-  /** Streams whose new credit must be announced to the peer; `connectionCredit` may be among them. */
+  /** Streams whose new credit must be announced to the peer; `connectionCredit` and `parityRequest` may be among them. */
   readonly #owed = new Set<number>();
   /** Streams blocked by connection-level flow control. */
   readonly #held = new Set<SendStream>();
   readonly #writable: number[] = [];
+  #hasAskedForParity = false;
+  /** Null until the peer sends parity. */
+  #parity: ParityReceiver | null = null;
   #sent = 0;
   #sendLimit = connectionWindowBytes;
   #furthest = 0;
@@ -133,15 +147,31 @@ export class Streams {
       return "the peer exceeds the connection's flow control limit";
     }
     const before = stream.delivered;
+    if (!isBulk(id)) {
+      this.#parity?.keep(id, offset, bytes);
+      if (offset > before && !this.#hasAskedForParity) this.#askForParity();
+    }
     if (!stream.receive(offset, bytes, (part) => this.#events.onStream(id, part))) return "full";
     this.#furthest += further;
     this.#delivered += stream.delivered - before;
-    if (stream.limit - stream.delivered <= streamWindowBytes / 2) this.#owed.add(id);
+    if (stream.limit - stream.delivered <= streamWindowBytes * (1 - announceShare)) this.#owed.add(id);
     if (this.#receiveLimit - this.#delivered <= connectionWindowBytes / 2) this.#owed.add(connectionCredit);
     return null;
   }
 
+  /** Returns the same as `receive`. */
+  receiveParity(id: number, offset: number, spanBytes: number, bytes: Uint8Array): string | null {
+    this.#parity ??= new ParityReceiver();
+    const delivered = this.#receiving.get(id)?.delivered ?? 0;
+    if (delivered >= offset + spanBytes) return null;
+    const repaired = this.#parity.repair(id, offset, spanBytes, bytes);
+    if (repaired === null) return null;
+    this.repairedPieces += 1;
+    return this.receive(id, repaired.start, repaired.bytes);
+  }
+
   onStreamWindow(id: number, limit: number): void {
+    if (id === parityRequest) this.peerWantsParity = true;
     const stream = this.#sending.get(id);
     if (stream === undefined || limit <= stream.limit) return;
     stream.limit = limit;
@@ -160,7 +190,13 @@ export class Streams {
     else if (stream.unsentBytes > 0) this.#held.add(stream);
   }
 
+  #askForParity(): void {
+    this.#hasAskedForParity = true;
+    this.#owed.add(parityRequest);
+  }
+
   #announce(id: number, writer: FrameWriter): void {
+    if (id === parityRequest) return writer.streamWindow(id, 0);
     if (id === connectionCredit) {
       this.#receiveLimit = Math.max(this.#receiveLimit, this.#delivered + connectionWindowBytes);
       writer.connectionWindow(this.#receiveLimit);

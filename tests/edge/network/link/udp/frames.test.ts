@@ -21,6 +21,7 @@ function read(payload: Uint8Array): string[] {
     onAck: ({ largest, delayMs, ranges }) => void lines.push(`ack ${largest} ${delayMs} ${ranges.join(" ")}`),
     onDatagram: (bytes) => void lines.push(`datagram ${hex(bytes)}`),
     onStream: (id, offset, bytes) => void lines.push(`stream ${id} ${offset} ${hex(bytes)}`),
+    onParity: (id, offset, span, bytes) => void lines.push(`parity ${id} ${offset} ${span} ${hex(bytes)}`),
     onStreamWindow: (id, limit) => void lines.push(`window ${id} ${limit}`),
     onConnectionWindow: (limit) => void lines.push(`window ${limit}`),
     onChallenge: ({ a, b }) => void lines.push(`challenge ${a} ${b}`),
@@ -84,6 +85,16 @@ describe("frames", () => {
       writer.connectionWindow(2 ** 40 + 1);
     });
     expect(hex(payload)).toBe("021445dc020d000001020" + "4412c80011170" + "03010203" + "06c000010000000001");
+  });
+
+  test("of parity have a stable encoding, and a bounded span that is no shorter than they are", () => {
+    const parity = (spanBytes: number): Uint8Array =>
+      written((writer) => writer.parity(2, 300, spanBytes, bytes));
+    expect(hex(parity(9))).toBe("0a02412c0903010203");
+    expect(read(parity(65_536))).toEqual(["parity 2 300 65536 010203", "soon"]);
+    for (const spanBytes of [2, 65_537]) {
+      expect(() => read(parity(spanBytes))).toThrow(`a PARITY frame has 3 bytes for a span of ${spanBytes}`);
+    }
   });
 
   test("carry numbers of every length", () => {

@@ -70,6 +70,7 @@ class Forger {
       onDatagram: nothing,
       onStream: nothing,
       onStreamWindow: nothing,
+      onParity: nothing,
       onConnectionWindow: nothing,
       onChallenge: nothing,
       onResponse: nothing,
@@ -306,7 +307,7 @@ describe("flow control credit", () => {
     forger.ack(0, 0);
     const limits: number[] = [];
     const sink: Partial<FrameSink> = { onStreamWindow: (_, limit) => void limits.push(limit) };
-    for (let offset = 0; offset <= streamWindowBytes / 2; offset += 50_000) forger.stream(2, offset, 50_000);
+    for (let offset = 0; offset <= streamWindowBytes / 8; offset += 50_000) forger.stream(2, offset, 50_000);
     forger.hear(sink);
     expect(limits.length).toBe(1);
     let newest = 0;
