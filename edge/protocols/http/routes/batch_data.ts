@@ -6,7 +6,7 @@ import type { BatchCall } from "../../formats/batch_body.ts";
 import { entryData, type Format, keyData, outcomeData, recordData } from "../../formats/documents.ts";
 
 /** A response stays small enough for the operating system's buffers, whether its client reads or not. */
-const valueBytesMax = 1 << 20;
+const batchValueBytesMax = 1 << 20;
 /** What an entry or job in a list counts for, besides its key and value. */
 const itemBytes = 100;
 
@@ -88,12 +88,12 @@ export class BatchData {
 
   /** The first value is returned however large it is. */
   #count(bytes: number, isOneValue: boolean): void {
-    if (this.#valueBytes + bytes > valueBytesMax && !(isOneValue && this.#valueBytes === 0)) {
+    if (this.#valueBytes + bytes > batchValueBytesMax && !(isOneValue && this.#valueBytes === 0)) {
       throw new CarillonError(
         "too-large",
-        `Cannot return ${bytes} bytes: the results of a batch hold at most ${valueBytesMax}; ` +
+        `Cannot return ${bytes} bytes: the results of a batch hold at most ${batchValueBytesMax}; ` +
           "nothing was written, so send this call again as a request of its own",
-        { retryable: true, facts: { limit: valueBytesMax, valueBytes: bytes } },
+        { retryable: true, facts: { limit: batchValueBytesMax, valueBytes: bytes } },
       );
     }
     this.#valueBytes += bytes;
