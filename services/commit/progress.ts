@@ -41,9 +41,9 @@ export class GroupProgress {
     const { commits } = replica.parking;
     if (commits.size < commitsKept || this.#told.has(replica)) return [];
     this.#told.add(replica);
-    const asked = new Map<string, readonly [GroupId, number]>();
+    const asked = new Map<number, readonly [GroupId, number]>();
     for (const { service, others } of commits.all) {
-      for (const group of others) asked.set(`${group} ${service}`, [group, service]);
+      for (const group of others) asked.set(group * 256 + service, [group, service]);
     }
     return [...asked.values()].flatMap(([group, service]): Progress | readonly Progress[] => {
       if (local.isRemoved(group)) return { group, service, upTo: replica.applied, open: [] };

@@ -65,6 +65,11 @@ export interface State {
   moved?(head: Reader, from: number, to: number): boolean;
 }
 
+/** Belongs to one parked command, which is evaluated several times. Its machine may keep here what it has parsed. */
+export interface Memo {
+  parsed: unknown;
+}
+
 /** A machine without state has neither `snapshot` nor `restore`. */
 export interface Machine extends Partial<State> {
   /**
@@ -84,7 +89,7 @@ export interface Machine extends Partial<State> {
    * The command's read and write set in this group, derived only from its bytes and position. A command without
    * claims is never parked. This and the next four methods are used by parking/.
    */
-  claims?(position: Position, reader: Reader, isForSeveral: boolean): readonly Claim[];
+  claims?(position: Position, reader: Reader, isForSeveral: boolean, memo?: Memo): readonly Claim[];
   /**
    * Evaluates the command without applying it. `draft` holds the pending changes that precede it, or is null. Returns
    * null if the result cannot be determined. Loads values only if `loadsValues` is set.
@@ -94,18 +99,20 @@ export interface Machine extends Partial<State> {
     reader: Reader,
     draft: Draft | null,
     loadsValues: boolean,
+    memo?: Memo,
   ): CommitVote | null;
   /**
    * The commit vote, if it is the same whichever of the pending writes take effect; otherwise null. `pending` has one
-   * element for each claim, and none of those is on a range.
+   * element for each claim, which is null for a claim on a range.
    */
   certainVote?(
     position: Position,
     reader: Reader,
     pending: readonly (PendingWrites | null)[],
+    memo?: Memo,
   ): CertainVote | null;
   /** Applies a command on which all groups have voted yes. No caller waits for the result. */
-  commit?(position: Position, reader: Reader): object;
+  commit?(position: Position, reader: Reader, memo?: Memo): object;
   /** Records that a command with participants was aborted. Later commands may already have been applied. */
   abort?(position: Position): void;
   /** KV machine only: called when a command is parked. */

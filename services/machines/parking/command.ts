@@ -41,8 +41,9 @@ export function encodeResolve({ decisions, progress }: Resolve): Uint8Array {
 /** Null if the command is malformed. */
 export function readResolve(reader: Reader): Resolve | null {
   const decisions = readList(reader, reader.u16(), () => {
-    const [id, code] = [readId(reader), reader.u8()];
-    return { ...id, commits: code === 1, isVoid: code === 2 };
+    const { position, origin } = readId(reader);
+    const code = reader.u8();
+    return { position, origin, commits: code === 1, isVoid: code === 2 };
   });
   const progress = readList(reader, reader.u16(), () => readProgress(reader));
   return reader.done ? { decisions, progress } : null;

@@ -48,8 +48,8 @@ export class Commits {
     return this.#commits.get(name);
   }
 
-  add(commit: Commit): void {
-    this.#commits.set(nameOf(commit), commit);
+  add(commit: Commit, name: string = nameOf(commit)): void {
+    this.#commits.set(name, commit);
   }
 
   /** Records other groups' progress, and drops the commits that no group needs any more. */

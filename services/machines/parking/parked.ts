@@ -4,9 +4,10 @@
 import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Micros, Origin } from "../../../core/ids.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
-import { type Keyed, kvService } from "../command.ts";
+import type { Reader } from "../../memory/bytes.ts";
+import { headerBytes, type Keyed, keyedBit, kvService, readKey, requestOf } from "../command.ts";
 import type { Claim } from "./claims.ts";
-import type { Reply } from "../machine.ts";
+import type { Memo, Reply } from "../machine.ts";
 
 /** Two commands may have the same position in different groups, if at least one of them is aborted. */
 export interface CommandId {
@@ -39,13 +40,14 @@ export interface Taken extends CommandId {
   outcome: Outcome;
 }
 
-export interface Parked extends Taken {
+export interface Parked extends Taken, Memo {
+  bytes: Uint8Array;
   readonly name: string;
   readonly service: number;
   readonly request: number;
   readonly keyed: Keyed | null;
   readonly bodyAt: number;
-  readonly claims: readonly Claim[];
+  claims: readonly Claim[];
   /** Earlier commands that conflict with it. It is at the head when none is left. */
   readonly waitsFor: Set<Parked>;
   readonly holdsBack: Set<Parked>;
@@ -74,6 +76,45 @@ export interface Parked extends Taken {
   blockedBy: readonly GroupId[] | null;
   /** It, or a command that it waits for, has waited too long although all groups respond. */
   isCongested: boolean;
+}
+
+/** Its claims are still to be filled in. Null if the idempotency key is malformed. */
+export function readParked(taken: Omit<Taken, "outcome">, outcome: Outcome, reader: Reader): Parked | null {
+  const { bytes, position, origin, participants, isShared, isDelegated } = taken;
+  reader.reset(bytes, headerBytes);
+  const hasKey = bytes[0]! >= keyedBit;
+  const keyed = hasKey ? readKey(reader) : null;
+  if (hasKey && keyed === null) return null;
+  const [service, bodyAt] = [bytes[0]! % keyedBit, reader.at];
+  return {
+    position,
+    origin,
+    bytes,
+    participants,
+    isShared,
+    isDelegated,
+    outcome,
+    name: nameOf(taken),
+    service,
+    request: requestOf(bytes, 0),
+    keyed,
+    bodyAt,
+    claims: [],
+    parsed: null,
+    waitsFor: new Set(),
+    holdsBack: new Set(),
+    waiters: new Set(),
+    vote: null,
+    certainVote: null,
+    isInDoubt: false,
+    doubters: null,
+    announced: "nothing",
+    decision: null,
+    isVoid: false,
+    isSpeculated: false,
+    blockedBy: null,
+    isCongested: false,
+  };
 }
 
 /**

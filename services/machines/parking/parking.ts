@@ -11,8 +11,8 @@ import type { GroupId, Origin } from "../../../core/ids.ts";
 import { before, comparePositions, type Position, start } from "../../../core/position.ts";
 import { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
-import { headerBytes, type Keyed, keyedBit, kvService, readKey, requestOf } from "../command.ts";
-import { badRequest, type Machine, type Reply } from "../machine.ts";
+import { type Keyed, kvService } from "../command.ts";
+import { badRequest, type Machine, type Memo, type Reply } from "../machine.ts";
 import type { Loader } from "../restore.ts";
 import { type IdempotencyTables, replayResult } from "../idempotency/tables.ts";
 import { keyReused } from "../idempotency/table.ts";
@@ -25,13 +25,17 @@ import { KeyInUse, lostVote, tooMany } from "./errors.ts";
 import { LateWrites } from "./late_writes.ts";
 import { Speculation, willCommit } from "./speculation.ts";
 import {
+  type CertainVote,
   type CommandId,
   type CommitVote,
   type Draft,
   type GroupVote,
   isReadLock,
   nameOf,
+  type Outcome,
   type Parked,
+  type PendingWrites,
+  readParked,
   type Taken,
 } from "./parked.ts";
 import { parkingItems, parkingLoader } from "./snapshot.ts";
@@ -78,9 +82,7 @@ export class Parking implements Machine {
   lateWrites: LateWrites = new LateWrites(start);
   readonly certainVotes: CertainVotes = new CertainVotes({
     claims: () => this.#claims,
-    evaluate: ({ service, position, bytes, bodyAt }, pending) =>
-      this.#host.machines[service]!.certainVote?.(position, this.#reader.reset(bytes, bodyAt), pending) ??
-        null,
+    evaluate: (parked, pending) => this.#certainVote(parked, pending),
     changed: (parked) => this.events.changed(parked),
   });
   /** The position of the log's current command. */
@@ -92,7 +94,7 @@ export class Parking implements Machine {
   /** By idempotency key. Only shared commands can follow one with the same key. */
   readonly #byKey = new Map<string, readonly Parked[]>();
   /** Commands with participants, by origin and request. */
-  readonly #byRequest = new Map<string, Parked>();
+  readonly #byRequest = new Map<Origin, Map<number, Parked>>();
   /**
    * The load of commands at the head, and of those behind others. Each has its own limits, so that blocked keys
    * cannot crowd out the rest.
@@ -166,13 +168,10 @@ export class Parking implements Machine {
     bytes: Uint8Array,
     bodyAt: number,
     isForSeveral = true,
+    memo?: Memo,
   ): readonly Claim[] {
-    return this.#host.machines[service]?.claims?.(
-      position,
-      this.#reader.reset(bytes, bodyAt),
-      isForSeveral,
-    ) ??
-      [];
+    const reader = this.#reader.reset(bytes, bodyAt);
+    return this.#host.machines[service]?.claims?.(position, reader, isForSeveral, memo) ?? [];
   }
 
   /**
@@ -181,7 +180,7 @@ export class Parking implements Machine {
    */
   take(command: Omit<Taken, "outcome">): boolean {
     this.#now = command.position;
-    const parked = this.#read({ ...command, outcome: null });
+    const parked = this.#read(command, null);
     const machine = this.#host.machines[parked?.service ?? -1];
     if (parked === null || !machine) return false;
     const earlier = parked.participants.length > 0 ? this.#supersede(parked) : null;
@@ -208,12 +207,12 @@ export class Parking implements Machine {
     if (!isShared && (load.commands >= limits.parkedCommands || load.bytes >= limits.parkedBytes)) {
       return this.#refuse(parked, tooMany(load.commands));
     }
-    const kept = { ...parked, bytes: parked.bytes.slice() };
-    this.#add(kept, waitsFor);
-    machines[kvService]?.hold?.(position, kept.claims);
-    this.#speculation.advance([kept]);
-    if (hasParticipants) this.events.changed(kept);
-    this.#release([kept]);
+    parked.bytes = parked.bytes.slice();
+    this.#add(parked, waitsFor);
+    machines[kvService]?.hold?.(position, parked.claims);
+    this.#speculation.advance([parked]);
+    if (hasParticipants) this.events.changed(parked);
+    this.#release([parked]);
     return true;
   }
 
@@ -280,41 +279,13 @@ export class Parking implements Machine {
   }
 
   /** Null if the idempotency key is malformed. */
-  #read(taken: Taken): Parked | null {
-    const { bytes, position } = taken;
-    const reader = this.#reader.reset(bytes, headerBytes);
-    const hasKey = bytes[0]! >= keyedBit;
-    const keyed = hasKey ? readKey(reader) : null;
-    if (hasKey && keyed === null) return null;
-    const [service, bodyAt] = [bytes[0]! % keyedBit, reader.at];
-    return {
-      ...taken,
-      name: nameOf(taken),
-      service,
-      request: requestOf(bytes, 0),
-      keyed,
-      bodyAt,
-      claims: this.claimsOf(
-        service,
-        position,
-        bytes,
-        bodyAt,
-        taken.participants.length > 0 || taken.isShared,
-      ),
-      waitsFor: new Set(),
-      holdsBack: new Set(),
-      waiters: new Set(),
-      vote: null,
-      certainVote: null,
-      isInDoubt: false,
-      doubters: null,
-      announced: "nothing",
-      decision: null,
-      isVoid: false,
-      isSpeculated: false,
-      blockedBy: null,
-      isCongested: false,
-    };
+  #read(taken: Omit<Taken, "outcome">, outcome: Outcome): Parked | null {
+    const parked = readParked(taken, outcome, this.#reader);
+    if (parked === null) return null;
+    const { service, position, bytes, bodyAt, participants, isShared } = parked;
+    const isForSeveral = participants.length > 0 || isShared;
+    parked.claims = this.claimsOf(service, position, bytes, bodyAt, isForSeveral, parked);
+    return parked;
   }
 
   #add(parked: Parked, waitsFor: ReadonlySet<Parked>): void {
@@ -333,7 +304,12 @@ export class Parking implements Machine {
     this.#claims.add(parked, parked.claims);
     this.#count(parked, 1);
     if (parked.outcome === "superseded") return;
-    if (parked.participants.length > 0) this.#byRequest.set(`${parked.origin} ${parked.request}`, parked);
+    if (parked.participants.length > 0) {
+      const { origin, request } = parked;
+      if (!this.#byRequest.get(origin)?.set(request, parked)) {
+        this.#byRequest.set(origin, new Map([[request, parked]]));
+      }
+    }
     const key = parked.keyed?.key;
     if (key !== undefined) this.#byKey.set(key, [...this.#byKey.get(key) ?? [], parked]);
   }
@@ -345,8 +321,9 @@ export class Parking implements Machine {
   }
 
   #forgetRequest(parked: Parked): void {
-    const request = `${parked.origin} ${parked.request}`;
-    if (this.#byRequest.get(request) === parked) this.#byRequest.delete(request);
+    const requests = this.#byRequest.get(parked.origin);
+    if (requests?.get(parked.request) === parked) requests.delete(parked.request);
+    if (requests?.size === 0) this.#byRequest.delete(parked.origin);
     if (parked.keyed === null) return;
     const others = this.#byKey.get(parked.keyed.key)?.filter((other) => other !== parked) ?? [];
     if (others.length > 0) this.#byKey.set(parked.keyed.key, others);
@@ -355,7 +332,7 @@ export class Parking implements Machine {
 
   /** A retry shows that some group missed the earlier attempt. Returns that attempt, if it is parked. */
   #supersede({ origin, request }: Parked): Parked | null {
-    const earlier = this.#byRequest.get(`${origin} ${request}`);
+    const earlier = this.#byRequest.get(origin)?.get(request);
     if (earlier === undefined || earlier.outcome === "commit") return null;
     earlier.outcome = "superseded";
     this.#forgetRequest(earlier);
@@ -405,8 +382,15 @@ export class Parking implements Machine {
     // It may still turn out to be a duplicate.
     if (isShared && keyed !== null) return null;
     const reader = this.#reader.reset(bytes, bodyAt);
-    const vote = this.#host.machines[service]!.commitVote?.(position, reader, draft, loadsValues) ?? null;
+    const vote = this.#host.machines[service]!.commitVote?.(position, reader, draft, loadsValues, parked) ??
+      null;
     return vote ?? (draft === null && participants.length > 0 ? { isYes: false, result: badRequest } : null);
+  }
+
+  #certainVote(parked: Parked, pending: readonly (PendingWrites | null)[]): CertainVote | null {
+    const { service, position, bytes, bodyAt } = parked;
+    const reader = this.#reader.reset(bytes, bodyAt);
+    return this.#host.machines[service]!.certainVote?.(position, reader, pending, parked) ?? null;
   }
 
   #voted(parked: Parked): void {
@@ -465,7 +449,10 @@ export class Parking implements Machine {
     if (outcome === "superseded") return abort;
     // Waits even after its own no: the caller gets the failed checks of all groups, so they must reflect one moment.
     if (outcome === null) return null;
-    // Never use the speculated vote, which depends on what this node has received.
+    // Never use the speculated vote, which depends on what this node has received. A yes needs no result.
+    if (outcome === "commit" && this.#certainVote(parked, parked.claims.map(() => null))?.isYes) {
+      return () => this.#commit(parked);
+    }
     const vote = this.#evaluate(parked, null, false)!;
     if (vote.isYes) return outcome === "commit" ? () => this.#commit(parked) : abort;
     // A retry must not replay this refusal: the checks of the group that has not voted were never evaluated here.
@@ -540,15 +527,15 @@ export class Parking implements Machine {
 
   #commit(parked: Parked): void {
     const { service, position, bytes, bodyAt } = parked;
-    const result = this.#host.machines[service]!.commit!(position, new Reader().reset(bytes, bodyAt));
+    const result = this.#host.machines[service]!.commit!(position, new Reader().reset(bytes, bodyAt), parked);
     this.#host.applied();
     this.#remember(parked, result);
     this.#keepDecision(parked, false);
   }
 
-  #keepDecision({ position, origin, service, participants }: Parked, isAbort: boolean): void {
+  #keepDecision({ position, origin, name, service, participants }: Parked, isAbort: boolean): void {
     const others = participants.filter((group) => group !== this.#host.home);
-    this.commits.add({ position, origin, service, others, isAbort });
+    this.commits.add({ position, origin, service, others, isAbort }, name);
   }
 
   #remember({ keyed, position, service }: Parked, result: object): void {
@@ -569,7 +556,7 @@ export class Parking implements Machine {
     this.commits = commits;
     this.lateWrites = new LateWrites(position);
     for (const one of taken) {
-      const parked = this.#read(one);
+      const parked = this.#read(one, one.outcome);
       assert(parked !== null && !!this.#host.machines[parked.service], "Cannot restore a parked command");
       this.#add(parked, this.#claims.conflicts(parked.claims));
     }
@@ -589,6 +576,7 @@ export class Parking implements Machine {
 
   /** A waiter that is told `blocked` stays until it removes itself. Waiters serve requests, whose errors must not stop the node. */
   #wake({ waiters }: Parked, why: "left" | "blocked" | "replaced"): void {
+    if (waiters.size === 0) return;
     for (const waiter of [...waiters]) {
       try {
         if (waiters.has(waiter)) waiter(why);

@@ -9,11 +9,12 @@ import { expiryOf } from "../kv/entries.ts";
 import { contains } from "../keys.ts";
 import type { KvMachine, KvPage } from "../kv/machine.ts";
 import type { Stored } from "../kv/outcome.ts";
-import type { Content } from "../../memory/content.ts";
-import { type Claim, keyClaim, logClaim, logUpdateClaim, rangeClaim } from "../parking/claims.ts";
+import { binaryBytes } from "../../memory/bytes.ts";
+import { type Claim, keyClaim, logUpdateClaim, rangeClaim } from "../parking/claims.ts";
 import type { Draft, Drafted } from "../parking/parked.ts";
 import type { Operation } from "./command.ts";
 import type { Done } from "./machine.ts";
+import { isRead } from "./reads.ts";
 
 type NumberOperation = Operation & { readonly kind: "number" };
 
@@ -55,62 +56,78 @@ export interface DryRunContext {
   nextOf(log: string): number;
 }
 
-/** Requires operations that have passed validation. `Steps` has refused those that depend on each other in other ways. */
+/**
+ * Requires operations that have passed validation, and their claims. `Steps` has refused those that depend on each other
+ * in other ways.
+ */
 export function dryRun(
   version: Position,
   operations: readonly Operation[],
+  claims: readonly Claim[],
   { kv, draft, loadsValues, countedBy, nextOf }: DryRunContext,
 ): { readonly done: readonly Done[]; readonly changes: readonly (readonly [string, Drafted])[] } {
   const changes = new Map<string, Drafted>();
-  /** Reads see the earlier writes of their transaction. */
-  const written = new Map<string, Stored | null>();
-  const write = (key: string, content: Content, drafted: Drafted & Pick<Counted, "deadline">): void => {
-    changes.set(keyClaim(key).from, { version, ...drafted });
-    written.set(key, { key, version, ...content, ...expiryOf(drafted.deadline) });
-  };
-  const done = operations.flatMap((operation): Done | Done[] => {
+  const done: Done[] = [];
+  /** Reads see the earlier writes of their transaction. Null if there is nothing to read. */
+  const written = loadsValues && operations.some(isRead) ? new Map<string, Stored | null>() : null;
+  // The caller may change what it has read, and the operation is still to be applied.
+  const stored = (key: string, type: string, bytes: Uint8Array, deadline: Micros | null): Stored => (
+    { key, version, type, bytes: bytes.slice(), ...expiryOf(deadline) }
+  );
+  for (let index = 0; index < operations.length; index++) {
+    const operation = operations[index]!;
     const { kind, number, key } = operation;
+    const name = claims[index]!.from;
     switch (kind) {
       case "check":
       case "unchanged":
-        return [];
+        break;
       case "erase": {
         const keys = kv.keys({ from: key, to: operation.to }).filter((one) =>
           !changes.has(keyClaim(one).from)
         );
         for (const one of keys) changes.set(keyClaim(one).from, { version: null });
-        return { kind, number, deleted: keys.length, ...operation.part && { part: operation.part } };
+        done.push({ kind, number, deleted: keys.length, ...operation.part && { part: operation.part } });
+        break;
       }
-      case "put":
-        write(key, operation.content, {
-          deadline: operation.micros === 0 ? null : deadlineAfter(version, operation.micros),
+      case "put": {
+        const { content, micros } = operation;
+        const deadline = micros === 0 ? null : deadlineAfter(version, micros);
+        changes.set(name, { version, deadline });
+        written?.set(key, stored(key, content.type, content.bytes, deadline));
+        done.push({ kind, number });
+        break;
+      }
+      case "delete":
+        done.push({
+          kind,
+          number,
+          existed: !changes.has(name) && draftedIn(kv, draft, key).version !== null,
         });
-        return { kind, number };
-      case "delete": {
-        const existed = !changes.has(keyClaim(key).from) && draftedIn(kv, draft, key).version !== null;
-        changes.set(keyClaim(key).from, { version: null });
-        written.set(key, null);
-        return { kind, number, existed };
-      }
+        changes.set(name, { version: null });
+        written?.set(key, null);
+        break;
       case "number": {
         const { value, deadline } = countedBy(operation);
-        const bytes = new TextEncoder().encode(JSON.stringify(value));
-        write(key, { type: "application/json", bytes }, { deadline, number: value });
-        return countedDone(operation, { value, deadline });
+        changes.set(name, { version, deadline, number: value });
+        written?.set(key, stored(key, "application/json", binaryBytes(JSON.stringify(value)), deadline));
+        done.push(countedDone(operation, { value, deadline }));
+        break;
       }
       case "append": {
-        const { from } = logClaim(key);
-        const offset = changes.get(from)?.next ?? nextOf(key);
-        changes.set(from, { next: offset + 1 });
-        return { kind, number, offset };
+        const offset = changes.get(name)?.next ?? nextOf(key);
+        changes.set(name, { next: offset + 1 });
+        done.push({ kind, number, offset });
+        break;
       }
       case "get":
-        if (!loadsValues) return [];
-        return { kind, number, entry: written.has(key) ? written.get(key)! : handled(kv.read(key)) };
+        if (written === null) break;
+        done.push({ kind, number, entry: written.has(key) ? written.get(key)! : handled(kv.read(key)) });
+        break;
       case "list":
-        return loadsValues ? { kind, number, page: handled(listed(kv, operation, written)) } : [];
+        if (written !== null) done.push({ kind, number, page: handled(listed(kv, operation, written)) });
     }
-  });
+  }
   return { done, changes: [...changes] };
 }
 
@@ -144,7 +161,9 @@ function listed(
 
 /** Results are kept under idempotency keys, so those of level 1 must stay as they are. */
 export function countedDone({ kind, number, exact }: NumberOperation, { value, deadline }: Counted): Done {
-  return { kind, number, value, ...(exact === undefined || deadline === null ? {} : { deadline }) };
+  return exact === undefined || deadline === null
+    ? { kind, number, value }
+    : { kind, number, value, deadline };
 }
 
 /** The caller may have stopped waiting, which would leave a failed read unhandled. */

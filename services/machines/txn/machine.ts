@@ -13,7 +13,7 @@ import { Hash } from "../../memory/hash.ts";
 import { RepeatedPositions } from "../multicast/repeats.ts";
 import type { Claim } from "../parking/claims.ts";
 import type { CertainVote, CommitVote, Draft, PendingWrites } from "../parking/parked.ts";
-import { type BadRequest, badRequest, type Machine, type Outcomes } from "../machine.ts";
+import { type BadRequest, badRequest, type Machine, type Memo, type Outcomes } from "../machine.ts";
 import type { Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
 import { type Operation, type RangePart, readTxn } from "./command.ts";
@@ -46,6 +46,20 @@ export type TxnResult =
   /** This replica must install a checkpoint first. */
   | { readonly kind: "unknown" }
   | BadRequest;
+
+/** A parsed transaction, as one group sees it. */
+interface Part {
+  /** Empty if the command is malformed. */
+  readonly own: readonly Operation[];
+  /** One for each of `own`. */
+  readonly claims: readonly Claim[];
+  /** See `readLimitOf`. */
+  readonly bytesMax: number | null;
+  readonly isValid: boolean;
+}
+
+/** A larger command is parsed again each time, because its parsed values would double the memory of parked commands. */
+const memoBytesMax = 2 << 10;
 
 export class TxnMachine implements Machine {
   readonly outcomes: Outcomes = txnOutcomes;
@@ -96,9 +110,7 @@ export class TxnMachine implements Machine {
     const wantsReads = isOurs && own.some(isRead);
     const doesRead = wantsReads &&
       (readLimitOf(operations) !== null || this.#decider.readsFit(operations, this.#readBytesMax));
-    const done = own.flatMap((operation) =>
-      isRead(operation) && !doesRead ? [] : this.#do(position, operation) ?? []
-    );
+    const done = this.#doAll(position, own, doesRead);
     this.kv.publish();
     return wantsReads && !doesRead ? { kind: "done", done, unread: true } : { kind: "done", done };
   }
@@ -108,8 +120,8 @@ export class TxnMachine implements Machine {
     this.refused.add(position);
   }
 
-  claims(position: Position, reader: Reader): readonly Claim[] {
-    return claimsOf(this.#own(readTxn(reader, position)));
+  claims(position: Position, reader: Reader, _isForSeveral: boolean, memo?: Memo): readonly Claim[] {
+    return this.#part(position, reader, memo).claims;
   }
 
   commitVote(
@@ -117,20 +129,19 @@ export class TxnMachine implements Machine {
     reader: Reader,
     draft: Draft | null,
     loadsValues: boolean,
+    memo?: Memo,
   ): CommitVote | null {
-    const operations = readTxn(reader, position);
-    const own = this.#own(operations);
+    const { own, claims, bytesMax, isValid } = this.#part(position, reader, memo);
     // A draft has neither values nor ranges.
-    if (operations === null || draft !== null && own.some((one) => isRead(one) || coversRange(one))) {
+    if (!isValid || draft !== null && own.some((one) => isRead(one) || coversRange(one))) {
       return null;
     }
     const rejection = this.validate(position, own, draft);
     if (rejection !== null) return { isYes: false, result: rejection };
-    const bytesMax = readLimitOf(operations);
     const budget = new ReadBudget(bytesMax ?? this.#readBytesMax);
     const fits = budget.spend(this.kv, own);
     if (!fits && bytesMax !== null) return { isYes: false, result: { kind: "too-large" } };
-    const { done, changes } = dryRun(position, own, {
+    const { done, changes } = dryRun(position, own, claims, {
       kv: this.kv,
       draft,
       loadsValues: loadsValues && fits,
@@ -138,16 +149,17 @@ export class TxnMachine implements Machine {
       nextOf: (log) => this.#logs!.nextIn(draft, log),
     });
     const result: TxnResult = fits ? { kind: "done", done } : { kind: "done", done, unread: true };
-    return { isYes: true, result, changes, ...bytesMax !== null && { reads: { ...budget.spent, bytesMax } } };
+    if (bytesMax === null) return { isYes: true, result, changes };
+    return { isYes: true, result, changes, reads: { ...budget.spent, bytesMax } };
   }
 
   certainVote(
     position: Position,
     reader: Reader,
     pending: readonly (PendingWrites | null)[],
+    memo?: Memo,
   ): CertainVote | null {
-    const operations = readTxn(reader, position);
-    const own = this.#own(operations);
+    const { own, bytesMax } = this.#part(position, reader, memo);
     const rejection = this.validate(position, own);
     // A move can be cancelled, and that overtakes parked commands.
     if (own.length === 0 || rejection?.kind === "moved" || rejection?.kind === "gone") return null;
@@ -165,7 +177,6 @@ export class TxnMachine implements Machine {
     });
     if (passes.includes(false)) return { isYes: false };
     if (passes.includes(null)) return null;
-    const bytesMax = readLimitOf(operations!);
     if (bytesMax === null) return { isYes: true };
     const budget = new ReadBudget(bytesMax);
     return budget.spend(this.kv, own)
@@ -173,14 +184,24 @@ export class TxnMachine implements Machine {
       : { isYes: false };
   }
 
-  commit(position: Position, reader: Reader): TxnResult {
+  commit(position: Position, reader: Reader, memo?: Memo): TxnResult {
     this.#isBlank = false;
-    const own = this.#own(readTxn(reader, position));
-    return { kind: "done", done: own.flatMap((one) => isRead(one) ? [] : this.#do(position, one) ?? []) };
+    return { kind: "done", done: this.#doAll(position, this.#part(position, reader, memo).own, false) };
   }
 
-  #own(operations: readonly Operation[] | null): readonly Operation[] {
-    return operations?.filter(({ group }) => group === this.#home) ?? [];
+  #part(position: Position, reader: Reader, memo: Memo | undefined): Part {
+    if (memo?.parsed) return memo.parsed as Part;
+    const isSmall = reader.left <= memoBytesMax;
+    const operations = readTxn(reader, position);
+    const own = operations?.filter(({ group }) => group === this.#home) ?? [];
+    const part = {
+      own,
+      claims: claimsOf(own),
+      bytesMax: readLimitOf(operations ?? []),
+      isValid: operations !== null,
+    };
+    if (memo !== undefined && isSmall) memo.parsed = part;
+    return part;
   }
 
   /** The outcome of a multi-group transaction that this replica has passed. */
@@ -247,6 +268,15 @@ export class TxnMachine implements Machine {
     return hash.digest();
   }
 
+  #doAll(position: Position, operations: readonly Operation[], doesRead: boolean): Done[] {
+    const all: Done[] = [];
+    for (const operation of operations) {
+      const done = doesRead || !isRead(operation) ? this.#do(position, operation) : null;
+      if (done !== null) all.push(done);
+    }
+    return all;
+  }
+
   #do(position: Position, operation: Operation): Done | null {
     const { kind, number, key } = operation;
     const kv = this.kv;
@@ -270,13 +300,7 @@ export class TxnMachine implements Machine {
         return { kind, number, existed: kv.erase(position, key) };
       case "number": {
         const { value, deadline } = this.#number(position, operation) as Counted;
-        kv.write(
-          position,
-          key,
-          "application/json",
-          new TextEncoder().encode(JSON.stringify(value)),
-          deadline,
-        );
+        kv.write(position, key, "application/json", binaryBytes(JSON.stringify(value)), deadline);
         this.#counters.set(key, position, value, kv.isHeld);
         return countedDone(operation, { value, deadline });
       }

@@ -38,6 +38,7 @@ export class ReadBudget {
 
   /** Subtracts what these operations of one group read. False as soon as that is too much. */
   spend(kv: KvMachine, operations: readonly Operation[]): boolean {
+    if (!operations.some(isRead)) return true;
     // Reads see the earlier writes of their transaction. By key: the bytes of the value, or null if it is deleted.
     const written = new Map<string, number | null>();
     for (const operation of operations) {

@@ -124,3 +124,12 @@ test("a command of an earlier release leaves out too many reads, and its writes 
   expect(loads).not.toHaveBeenCalled();
   expect((await a.kv.get("y"))?.json()).toBe(1);
 });
+
+test("a caller may change what a parked transaction has read of its own writes", async () => {
+  const { a, agree } = await filled();
+  const result = await a.txn().put("b", "kept").get("b").put("y", "").commit();
+  if (!result.ok) throw new Error("Cannot commit");
+  result.results[1].entry!.bytes().fill(0);
+  await agree();
+  expect((await a.kv.get("b"))!.text()).toBe("kept");
+});
