@@ -59,10 +59,10 @@ export class AtomicCommit {
   readonly #proposer: Proposer;
 
   constructor(options: CommitOptions) {
-    const { orderer, codec, requests, replicas } = options;
+    const { requests, replicas } = options;
     const tally = this.#tally = new Tally(requests);
     const resolver = this.#resolver = new Resolver(options);
-    const courier = this.#courier = new Courier(orderer, codec, (from, message) => {
+    const courier = this.#courier = new Courier(options, (from, message) => {
       switch (message.kind) {
         case "probe":
         case "part":

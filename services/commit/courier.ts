@@ -5,6 +5,7 @@
 import { type NodeId, type Origin, origin, originNode } from "../../core/ids.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import { type Codec, decodeNote, encodeNote, type Message } from "./notes.ts";
+import { decodePlainVote, encodePlainVote } from "./plain_votes.ts";
 
 /** A larger message gets a note of its own, so that small ones do not wait for it on the link. */
 const sharedBytesMax = 16_000;
@@ -14,20 +15,28 @@ export function anyIncarnation(node: NodeId): Origin {
   return origin(node, 0);
 }
 
+export interface CourierOptions {
+  readonly orderer: Orderer;
+  readonly codec: Codec;
+  /** False while some node may run 3731bca9. */
+  readonly hasLevel3: () => boolean;
+}
+
 export class Courier {
   readonly #orderer: Orderer;
   readonly #codec: Codec;
+  readonly #hasLevel3: () => boolean;
   readonly #receive: (from: Origin, message: Message) => void;
   #queued = new Map<Origin, Message[]>();
   #isClosed = false;
 
   constructor(
-    orderer: Orderer,
-    codec: Codec,
+    { orderer, codec, hasLevel3 }: CourierOptions,
     receive: (from: Origin, message: Message) => void,
   ) {
     this.#orderer = orderer;
     this.#codec = codec;
+    this.#hasLevel3 = hasLevel3;
     this.#receive = receive;
     orderer.listen((_from, bytes) => this.#onNote(bytes));
   }
@@ -58,7 +67,8 @@ export class Courier {
       const tell = (encoded: readonly Uint8Array[]): void =>
         this.#orderer.tell([originNode(to)], encodeNote(head, encoded));
       let [shared, bytes] = [[] as Uint8Array[], 0];
-      for (const encoded of messages.map((message) => this.#codec.encode(message))) {
+      for (const message of messages) {
+        const encoded = (this.#hasLevel3() ? encodePlainVote(message) : null) ?? this.#codec.encode(message);
         if (shared.length > 0 && bytes + encoded.byteLength > sharedBytesMax) {
           tell(shared);
           [shared, bytes] = [[], 0];
@@ -77,7 +87,7 @@ export class Courier {
     const { self, origin } = this.#orderer;
     if (note.to !== origin && note.to !== anyIncarnation(self)) return;
     for (const message of note.messages) {
-      this.#deliver(note.from, () => this.#codec.decode(message) as Message);
+      this.#deliver(note.from, () => decodePlainVote(message) ?? this.#codec.decode(message) as Message);
     }
   }
 

@@ -2,7 +2,7 @@
  * The messages between an entry node and the replicas of a group, and the note that carries them.
  *
  *   note:    20 u8 · sender's origin 7 bytes · receiver's origin 7 bytes · sender's clock 7 bytes · messages
- *   message: length u32 · the message, as call/peers/codec.ts encodes it
+ *   message: length u32 · the message, as call/peers/codec.ts or plain_votes.ts encodes it
  *
  * Results are plain data, so a machine can add a kind without a change here.
  */
