@@ -4,7 +4,7 @@
  * addition to the checks in history.ts, replicas must agree, watches and subscribers must see the serial order, a
  * regional outage must not affect other regions, and no group's log may hold the data of another.
  *
- * A *crossing* seed has more clients, on hot keys, and partial partitions.
+ * A *crossing* seed has more clients, on hot keys, and partial partitions. It ends with the checks in independence.ts.
  */
 import { CarillonError } from "../../core/errors.ts";
 import { comparePositions, formatPosition, parsePosition } from "../../core/position.ts";
@@ -18,12 +18,13 @@ import { Prng } from "../sim/prng.ts";
 import { Loop } from "../world/loop.ts";
 import { drawPaths } from "./cuts.ts";
 import { type Call, type Change, checkHistory, type Serial } from "./history.ts";
+import { Independence, type Stage } from "./independence.ts";
 import { type Layout, layoutApart, layoutTogether } from "./layout.ts";
 import { ModelTransport } from "./transport.ts";
 import { checkRealTime } from "./real_time.ts";
 import { checkResidency } from "./residency.ts";
 import { ModelOrderer, Regions } from "./order.ts";
-import { type Environment, logOf, User } from "./users.ts";
+import { logOf, User } from "./users.ts";
 
 export interface Outcome {
   readonly seed: number;
@@ -74,7 +75,7 @@ interface Listener {
   readonly heard: { readonly text: string; readonly position: string }[];
 }
 
-class Run implements Environment {
+class Run implements Stage {
   readonly loop = new Loop();
   readonly calls: Call[] = [];
   readonly counts = {
@@ -206,6 +207,7 @@ class Run implements Environment {
     const isQuiet = (): boolean => this.regions.cuts.isEmpty && this.#parked().length === 0;
     for (let quiet = 0; quiet < 3; quiet = isQuiet() ? quiet + 1 : 0) await loop.sleep(400);
     await this.#check();
+    if (this.isHot) await new Independence(this, prng, this.#groups).check();
   }
 
   #start(node: number): void {
@@ -367,7 +369,10 @@ class Run implements Environment {
             });}
         }
       })().catch((error: CarillonError) => {
-        if (error.code !== "compacted" || this.#isWitness(node)) throw error;
+        // Only a group across a cut may know whether `after` is a real position.
+        const isUnchecked = this.counts.cuts > 0 && error.message.startsWith("Cannot continue after") &&
+          error.retryable;
+        if (error.code !== "compacted" && !isUnchecked || this.#isWitness(node)) throw error;
       }),
     );
   }

@@ -4,7 +4,16 @@ import { runSeed } from "./run.ts";
 
 test("random seeds violate nothing", async () => {
   const from = Math.floor(Math.random() * 1_000_000_000);
-  const totals = { applied: 0, misses: 0, delegated: 0, probes: 0, restores: 0, watched: 0, cuts: 0 };
+  const totals = {
+    applied: 0,
+    misses: 0,
+    delegated: 0,
+    probes: 0,
+    restores: 0,
+    watched: 0,
+    cuts: 0,
+    bounded: 0,
+  };
   for (let seed = from; seed < from + 200; seed++) {
     const { failure, counts } = await runSeed(seed);
     expect(failure, `bun tests/regions/cli.ts --from ${seed} --seeds 1`).toBeNull();
