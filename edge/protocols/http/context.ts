@@ -49,7 +49,7 @@ export interface AppEnv {
 export type Result = Reply | Response | Promise<Reply | Response>;
 
 export interface RouteOptions {
-  /** Exempt from admission control, so that operators can inspect an overloaded node. */
+  /** Exempt from admission control, so that operators can inspect an overloaded node. Public routes always are. */
   readonly exempt?: boolean;
   /** The route writes and then responds with stored data of any size. */
   readonly returnsData?: boolean;
@@ -110,7 +110,7 @@ export class ServerContext {
   /** `route`: the method and the path, such as `GET /v1/kv/{key}`. */
   declare(route: string, declared: DeclaredRoute): void {
     const [method, name] = route.split(" ") as [Method, string];
-    const { exempt = !isGuarded(name), returnsData = false, isBatch = false } = declared;
+    const { exempt = false, returnsData = false, isBatch = false } = declared;
     this.#register(method, name, {
       exempt,
       returnsData,
@@ -150,7 +150,8 @@ export class ServerContext {
 
   #register(method: Method, name: string, route: Omit<Route, "name" | "isPublic">): void {
     const path = honoPath(name);
-    this.#routes.set(`${method} ${path}`, { name, isPublic: method === "GET" && !isGuarded(name), ...route });
+    const isPublic = method === "GET" && !isGuarded(name);
+    this.#routes.set(`${method} ${path}`, { ...route, name, isPublic, ...isPublic && { exempt: true } });
     this.hono.on(method, path, (c) => c.var.exchange.run());
   }
 }

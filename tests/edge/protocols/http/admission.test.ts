@@ -130,7 +130,7 @@ describe("a full house", () => {
     const { cluster, node, admission } = await withAdmission({ requestsMax: 0 });
     await using _ = cluster;
     expect((await node.request("/v1/kv/x")).status).toBe(429);
-    for (const path of ["/livez", "/readyz", "/metrics", "/version", "/problems/overloaded"]) {
+    for (const path of ["/", "/docs", "/livez", "/readyz", "/metrics", "/version", "/problems/overloaded"]) {
       expect([path, (await node.request(path)).status]).toEqual([path, 200]);
     }
     for (const path of ["/v1/cluster", "/v1/nodes", "/v1/groups", "/v1/links", "/v1/events"]) {
