@@ -8,6 +8,7 @@ import { entryData, keyData } from "../../formats/documents.ts";
 import { badRequest } from "../../formats/problems.ts";
 import * as parameter from "../api/parameters.ts";
 import { rawBody } from "../api/raw_body.ts";
+import { contentType, readBody } from "../body.ts";
 import type { ServerContext } from "../context.ts";
 import { keyOfPath } from "../params.ts";
 import { problemReply, replayedHeaders, type Reply } from "../reply.ts";
@@ -355,16 +356,14 @@ function expiryHeader({ expiresAtMs }: { readonly expiresAtMs?: number }): Recor
 }
 
 async function putEntry(call: RouteCall<{ readonly ttlMs?: number }>, key: Key): Promise<Reply> {
-  const { request, service: { kv }, given: { ttlMs } } = call;
+  const { limits, request, service: { kv }, given: { ttlMs } } = call;
   const condition = writeCondition(request.headers);
-  const value = await call.readValue(key);
-  const result = await putUnder(
-    kv,
-    condition,
-    key,
-    value,
-    call.remaining(ttlMs === undefined ? {} : { ttlMs }),
-  );
+  // As `call.readValue`, which would add a promise to every put.
+  const type = contentType(request);
+  call.authorize(key);
+  const value = { bytes: await readBody(request, limits.valueBytesMax), type };
+  const options = call.remaining(ttlMs === undefined ? {} : { ttlMs });
+  const result = await putUnder(kv, condition, key, value, options);
   if (!result.ok) return conditionFailed(request, "put", key, condition, result);
   return {
     status: result.created ? 201 : 204,
