@@ -103,13 +103,13 @@ function resumePoint(id: string): { readonly from: number; readonly generation?:
 }
 
 /**
- * The first page is read before the response begins, so that an invalid offset still gets a status. `follows`: the stream
+ * The first page is read before the response begins, so that an invalid offset still gets a status. `isEndless`: the stream
  * continues after the tail. `seen`: the client's `Last-Event-ID`.
  */
 async function streamLog(
   { server, request, format, log }: RouteCall,
   options: Mutable<LogReadOptions>,
-  follows: boolean,
+  isEndless: boolean,
   seen: string | null,
 ): Promise<Reply> {
   // Browsers send the last id back as it is, so each event can be followed by an id with the generation. Other clients
@@ -117,7 +117,7 @@ async function streamLog(
   const echoesIds = format === "sse" && (isEventSource(request) || seen?.includes("@") === true);
   const limit = options.limit ?? Infinity;
   const hasOffset = typeof options.from === "number";
-  if (options.from === undefined && follows) options.from = "tail-0";
+  if (options.from === undefined && isEndless) options.from = "tail-0";
   options.limit = Math.min(limit, streamPageRecords);
   options.bytes ??= streamPageBytes;
   const first = await log.read(options);
@@ -162,7 +162,7 @@ async function streamLog(
         });
         from = page.next;
       }
-      if (left <= 0 || !follows) return;
+      if (left <= 0 || !isEndless) return;
       for await (const record of log.tail({ from, generation, signal })) {
         yield encoded([record]);
         if (left <= 0) return;
