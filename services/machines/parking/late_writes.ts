@@ -9,7 +9,7 @@ import type { Parked } from "./parked.ts";
 const writesMax = 512;
 
 export class LateWrites {
-  /** In the order of execution. One claim spans all that a command writes, to bound the memory. */
+  /** In the order of execution. One claim spans all keys that a command writes, to bound the memory. */
   readonly #writes: { readonly position: Position; readonly executedAt: Position; readonly claim: Claim }[] =
     [];
   /** All writes executed after this position are listed. */
@@ -23,7 +23,8 @@ export class LateWrites {
     let from: string | null = null;
     let to = "";
     for (const claim of claims) {
-      if (!claim.writes) continue;
+      // Only reads of keys ask, so logs and messages must not displace them.
+      if (!claim.writes || claim.from[0] !== "k") continue;
       const end = claim.to ?? `${claim.from}\0`;
       if (from === null || claim.from < from) from = claim.from;
       if (end > to) to = end;

@@ -212,7 +212,6 @@ export class Parking implements Machine {
     machines[kvService]?.hold?.(position, parked.claims);
     this.#speculation.advance([parked]);
     if (hasParticipants) this.events.changed(parked);
-    this.#release([parked]);
     return true;
   }
 
@@ -485,12 +484,15 @@ export class Parking implements Machine {
     this.#forgetRequest(parked);
     this.#speculation.forget(parked);
     this.certainVotes.dismiss(parked);
+    const freed: Parked[] = [];
     for (const later of parked.holdsBack) {
       this.#count(later, -1);
       assert(later.waitsFor.has(parked), "Cannot release a command that did not wait for this one");
       later.waitsFor.delete(parked);
       this.#count(later, 1);
-      if (later.waitsFor.size === 0) later.blockedBy = null;
+      if (later.waitsFor.size > 0) continue;
+      later.blockedBy = null;
+      freed.push(later);
     }
     assert(
       this.#parked.size === this.#loads[0]!.commands + this.#loads[1]!.commands,
@@ -500,8 +502,8 @@ export class Parking implements Machine {
     if (parked.participants.length > 0) this.events.changed(parked);
     this.#wake(parked, "left");
     if (isMispredicted) this.#speculation.restart([...this.all]);
-    else this.#speculation.advance(parked.holdsBack);
-    return [...parked.holdsBack].filter(({ waitsFor }) => waitsFor.size === 0);
+    else if (parked.holdsBack.size > 0) this.#speculation.advance(parked.holdsBack);
+    return freed;
   }
 
   /**
