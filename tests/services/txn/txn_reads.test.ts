@@ -2,8 +2,14 @@
 import { afterEach, expect, spyOn, test } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
 import type { Txn } from "../../../services/api.ts";
+import { headerBytes } from "../../../services/machines/command.ts";
 import { Entries } from "../../../services/machines/kv/entries.ts";
+import { KvMachine } from "../../../services/machines/kv/machine.ts";
+import type { Stored } from "../../../services/machines/kv/outcome.ts";
 import * as command from "../../../services/machines/txn/command.ts";
+import { TxnMachine } from "../../../services/machines/txn/machine.ts";
+import { Reader } from "../../../services/memory/bytes.ts";
+import { Decider } from "../../../services/replica/unvoted/decider.ts";
 import { closedAfterEach } from "../../harness/services_cluster.ts";
 
 const cluster = closedAfterEach(afterEach);
@@ -125,11 +131,17 @@ test("a command of an earlier release leaves out too many reads, and its writes 
   expect((await a.kv.get("y"))?.json()).toBe(1);
 });
 
-test("a caller may change what a parked transaction has read of its own writes", async () => {
-  const { a, agree } = await filled();
-  const result = await a.txn().put("b", "kept").get("b").put("y", "").commit();
-  if (!result.ok) throw new Error("Cannot commit");
-  result.results[1].entry!.bytes().fill(0);
-  await agree();
-  expect((await a.kv.get("b"))!.text()).toBe("kept");
+test("a parked transaction is parsed once, and its caller may change what it has read of its own writes", () => {
+  const kv = new KvMachine();
+  const options = { home: 1, kv, logs: null, decider: new Decider(), refusedMax: 1, readBytesMax: 100 };
+  const machine = new TxnMachine(options);
+  const bytes = command.encodeTxn([
+    { kind: "put", number: 0, group: 1, key: "k", micros: 0, content: { type: "", bytes: Uint8Array.of(7) } },
+    { kind: "get", number: 1, group: 1, key: "k" },
+  ]);
+  const [position, memo] = [{ major: 1, group: 2, minor: 0 }, { parsed: null }];
+  const { result } = machine.commitVote(position, new Reader().reset(bytes, headerBytes), null, true, memo)!;
+  (result as { done: { entry: Stored }[] }).done[1]!.entry.bytes.fill(0);
+  machine.commit(position, new Reader(), memo);
+  expect((kv.read("k") as Stored).bytes).toEqual(Uint8Array.of(7));
 });
