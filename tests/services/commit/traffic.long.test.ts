@@ -90,3 +90,23 @@ test("no command is missed at any rate, local puts are not delayed, and load sha
     if (perSecond === 2_000) expect(packets / count).toBeLessThan(8);
   }
 }, 120_000);
+
+test("a transaction that waits for a lost region does not slow appends between the other two", async () => {
+  await using cluster = await start(["a", "b", "c"], 1);
+  for (const [index, name] of ["a", "b"].entries()) {
+    await cluster.at(index + 1).log(`${name}/l`).create({ group: name });
+  }
+  const appends = () =>
+    paced(
+      cluster,
+      { perSecond: 100, count: 150 },
+      (turn) => cluster.at(1 + turn % 2).append(["a/l", "b/l"], ["x"]),
+    );
+  const withC = () => cluster.at(1).txn().put("a/k", "").put("c/k", "").commit({ timeoutMs: 2_000 });
+  await Promise.all([withC(), transaction(cluster, 1), transaction(cluster, 2)]);
+  const before = percentile(await appends(), 0.5);
+  cluster.isolate([3]);
+  expect(await withC().catch((error) => error)).toMatchObject({ outcome: "unknown" });
+  expect(cluster.at(1).blocked()).toHaveLength(1);
+  expect(percentile(await appends(), 0.5)).toBeLessThan(1.2 * before);
+}, 60_000);
