@@ -44,6 +44,8 @@ import { watchGroup } from "./watch.ts";
 
 /** The number of keys compared at a time. */
 const pageKeys = 1_000;
+/** Changes are collected up to this size before they are copied. */
+const changesBytesMax = 4 << 20;
 const what = "move keys";
 
 export interface KeyMove extends Move {
@@ -262,11 +264,18 @@ async function follow(
   after: Position,
   signal: AbortSignal,
 ): Promise<Position> {
-  // Of several changes of a key at one position, only the last may be copied.
+  // A key's copies take a round trip each, so a busy key would never catch up if all its changes were sent.
   const changes = new Map<string, Copy>();
+  let bytes = 0;
+  const send = async (): Promise<void> => {
+    for (const copy of changes.values()) await copies.add(copy);
+    changes.clear();
+    bytes = 0;
+  };
   try {
     for await (const change of watchGroup(context, move.source, move, { after, signal })) {
       if (change.kind === "caught-up") {
+        await send();
         await copies.settle();
         return parsePosition(change.position)!;
       }
@@ -275,10 +284,10 @@ async function follow(
       const { entry } = change.kind === "put" ? change : { entry: null };
       const content = entry === null ? null : { type: entry.type, bytes: entry.bytes() };
       const deadline = entry instanceof KvEntry ? entry.deadline : null;
+      bytes += (content?.bytes.byteLength ?? 0) - (changes.get(key)?.content?.bytes.byteLength ?? 0);
       changes.set(key, { key, version, content, deadline });
-      if (change.more) continue;
-      for (const copy of changes.values()) await copies.add(copy);
-      changes.clear();
+      // Of several changes of a key at one position, only the last may be copied.
+      if (!change.more && (changes.size >= pageKeys || bytes >= changesBytesMax)) await send();
     }
   } catch (error) {
     // The changes have been evicted from the history.
