@@ -135,13 +135,7 @@ export class Resolver {
 
   #examine(entry: Entry): void {
     let isUndecided = false;
-    for (const group of entry.participants) {
-      const replica = this.#options.replicas.replicaOf(group, entry.service);
-      const parked = replica?.parking.find(entry.name);
-      if (parked === undefined) continue;
-      // A message's vote only says that the group has kept the timestamp.
-      if (parked.service === multicastService && this.#options.hasLevel3()) replica!.parking.voteNow(parked);
-    }
+    if (entry.service === multicastService && this.#options.hasLevel3()) this.#voteOnMessage(entry);
     for (const group of entry.participants) {
       const replica = this.#options.replicas.replicaOf(group, entry.service);
       const parked = replica?.parking.find(entry.name);
@@ -152,6 +146,15 @@ export class Resolver {
       else isUndecided ||= parked.outcome === null;
     }
     if (!isUndecided && !entry.isReady && entry.successors !== null) this.#trace(entry);
+  }
+
+  /** A message's vote only says that the group has kept the timestamp. */
+  #voteOnMessage({ participants, name }: Entry): void {
+    for (const group of participants) {
+      const parking = this.#options.replicas.replicaOf(group, multicastService)?.parking;
+      const parked = parking?.find(name);
+      if (parked !== undefined) parking!.voteNow(parked);
+    }
   }
 
   #decide(replica: Replica, parked: Parked, entry: Entry): void {

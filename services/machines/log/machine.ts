@@ -123,7 +123,7 @@ export class LogMachine implements Machine {
     pending: readonly (PendingWrites | null)[],
   ): CertainVote | null {
     if (pending.some((writes) => writes?.change === Infinity)) return null;
-    return this.commitVote(position, reader, null)?.isYes ? { isYes: true } : null;
+    return { isYes: this.commitVote(position, reader, null)?.isYes ?? false };
   }
 
   commit(position: Position, reader: Reader): LogResult {

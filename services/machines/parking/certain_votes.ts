@@ -53,24 +53,30 @@ export class CertainVotes {
   /** Adds the writers to `causes` whose end would make the result more precise. */
   #pending(parked: Parked, claim: Claim, causes: Parked[]): PendingWrites | null {
     const claims = this.#host.claims();
-    const isPending = (writer: Parked): boolean =>
-      comparePositions(writer.position, parked.position) < 0 && mayCommit(writer);
-    const mover = claims.rangeWriters(claim).find(isPending);
+    const mover = claims.rangeWriters(claim).find((writer) =>
+      comparePositions(writer.position, parked.position) < 0 && mayCommit(writer)
+    );
     if (mover !== undefined) {
       causes.push(mover);
-      return { since: mover.position, change: Infinity, mayMove: true };
+      return { since: mover.position, change: Infinity, hasFractions: false, mayMove: true };
     }
+    const { held, writers, irregular, added } = claims.on(claim.from)!;
     let first: Parked | undefined;
-    let change = 0;
-    for (const { owner, claim: { writes, adds = Infinity } } of claims.on(claim.from)) {
-      if (owner === parked) break;
+    let [change, hasFractions] = [0, false];
+    for (const { owner, claim: { writes, adds = Infinity } } of writers > 0 ? held : []) {
+      if (owner === parked || change === Infinity) break;
       if (!writes || !mayCommit(owner)) continue;
-      change += adds;
-      if (first === undefined || change === Infinity) causes.push(owner);
+      if (first === undefined || adds === Infinity) causes.push(owner);
       first ??= owner;
-      if (change === Infinity) break;
+      if (irregular === 0) {
+        // Later writers count too, which errs on the safe side.
+        change = added - (claim.adds ?? 0);
+        break;
+      }
+      change += adds;
+      hasFractions ||= !Number.isInteger(adds);
     }
-    return first === undefined ? null : { since: first.position, change, mayMove: false };
+    return first === undefined ? null : { since: first.position, change, hasFractions, mayMove: false };
   }
 }
 

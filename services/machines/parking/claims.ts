@@ -10,7 +10,7 @@ export interface Claim {
   readonly to: string | null;
   readonly writes: boolean;
   /**
-   * Present if the write only changes an integer by at most this much. For a log it is 0, and means that the write neither
+   * Present if the write only changes a number by at most this much. For a log it is 0, and means that the write neither
    * deletes nor moves it.
    */
   readonly adds?: number;
@@ -58,26 +58,57 @@ interface Held<T> {
   readonly claim: Claim;
 }
 
+/** The claims on one name, with totals that save a search through a long queue. */
+export interface Holders<T> {
+  /** Earliest first. */
+  readonly held: Held<T>[];
+  writers: number;
+  /** The writers that `added` does not cover. */
+  irregular: number;
+  /** The sum of `adds`, as far as it stays exact. */
+  added: number;
+}
+
+/** So large an `adds` for each of the commands that may be parked still has an exact sum. */
+const regularMax = 2 ** 36;
+
+function count(holders: Holders<unknown>, { writes, adds = Infinity }: Claim, sign: 1 | -1): void {
+  if (!writes) return;
+  holders.writers += sign;
+  if (adds <= regularMax && Number.isInteger(adds)) holders.added += sign * adds;
+  else holders.irregular += sign;
+}
+
 /** The claims of the commands that are parked. They must be added in the order of their positions. */
 export class ClaimTable<T> {
-  readonly #single = new Map<string, Held<T>[]>();
+  readonly #single = new Map<string, Holders<T>>();
   #ranges: Held<T>[] = [];
 
   add(owner: T, claims: readonly Claim[]): void {
     for (const claim of claims) {
-      if (claim.to !== null) this.#ranges.push({ owner, claim });
-      else if (!this.#single.get(claim.from)?.push({ owner, claim })) {
-        this.#single.set(claim.from, [{ owner, claim }]);
+      if (claim.to !== null) {
+        this.#ranges.push({ owner, claim });
+        continue;
       }
+      let holders = this.#single.get(claim.from);
+      if (holders !== undefined) holders.held.push({ owner, claim });
+      else {this.#single.set(
+          claim.from,
+          holders = { held: [{ owner, claim }], writers: 0, irregular: 0, added: 0 },
+        );}
+      count(holders, claim, 1);
     }
   }
 
   remove(owner: T, claims: readonly Claim[]): void {
-    for (const { from, to } of claims) {
-      if (to !== null) continue;
-      const list = this.#single.get(from)!;
-      list.splice(list.findIndex((held) => held.owner === owner), 1);
-      if (list.length === 0) this.#single.delete(from);
+    for (const claim of claims) {
+      if (claim.to !== null) continue;
+      const holders = this.#single.get(claim.from)!;
+      const { held } = holders;
+      if (held[0]!.owner === owner) held.shift();
+      else held.splice(held.findIndex((one) => one.owner === owner), 1);
+      count(holders, claim, -1);
+      if (held.length === 0) this.#single.delete(claim.from);
     }
     if (claims.some(({ to }) => to !== null)) {
       this.#ranges = this.#ranges.filter((held) => held.owner !== owner);
@@ -88,8 +119,8 @@ export class ClaimTable<T> {
   conflicts(claims: readonly Claim[]): Set<T> {
     const found = new Set<T>();
     for (const claim of claims) {
-      for (const list of this.#listsOf(claim)) {
-        for (let at = list.length - 1; at >= 0; at--) {
+      for (const { held: list, writers } of this.#holdersOf(claim)) {
+        for (let at = claim.writes || writers > 0 ? list.length - 1 : -1; at >= 0; at--) {
           const { owner, claim: { writes } } = list[at]!;
           if (writes || claim.writes) found.add(owner);
           if (writes) break;
@@ -104,7 +135,7 @@ export class ClaimTable<T> {
 
   /** Owners that write part of the claim, including the earliest. */
   writers(claim: Claim): T[] {
-    const found = this.#listsOf(claim).map((list) => list.find((held) => held.claim.writes));
+    const found = this.#holdersOf(claim).map(({ held }) => held.find(({ claim }) => claim.writes));
     return [...found.flatMap((held) => held === undefined ? [] : [held.owner]), ...this.rangeWriters(claim)];
   }
 
@@ -114,20 +145,23 @@ export class ClaimTable<T> {
       .map(({ owner }) => owner);
   }
 
-  /** The claims on this name alone, earliest first. */
-  on(name: string): readonly Held<T>[] {
-    return this.#single.get(name) ?? [];
+  /** Without the claims on ranges. */
+  on(name: string): Readonly<Holders<T>> | undefined {
+    return this.#single.get(name);
   }
 
   /** Whether any part of the claim is read or written. */
   touches(claim: Claim): boolean {
-    return this.#listsOf(claim).length > 0 || this.#ranges.some((held) => overlaps(claim, held.claim));
+    return this.#holdersOf(claim).length > 0 || this.#ranges.some((held) => overlaps(claim, held.claim));
   }
 
-  #listsOf({ from, to }: Claim): readonly Held<T>[][] {
-    if (to === null) return this.#single.has(from) ? [this.#single.get(from)!] : [];
-    const lists: Held<T>[][] = [];
-    for (const [name, list] of this.#single) if (name >= from && name < to) lists.push(list);
-    return lists;
+  #holdersOf({ from, to }: Claim): readonly Holders<T>[] {
+    if (to === null) {
+      const holders = this.#single.get(from);
+      return holders === undefined ? [] : [holders];
+    }
+    const found: Holders<T>[] = [];
+    for (const [name, holders] of this.#single) if (name >= from && name < to) found.push(holders);
+    return found;
   }
 }

@@ -141,8 +141,9 @@ export interface CertainVote {
 export interface PendingWrites {
   /** The position of the earliest. */
   readonly since: Position;
-  /** The sum of their `Claim.adds`; infinite if one has none. */
+  /** At least the sum of their `Claim.adds`; infinite if one has none. */
   readonly change: number;
+  readonly hasFractions: boolean;
   /** One writes a range, as the steps of a key move do. */
   readonly mayMove: boolean;
 }

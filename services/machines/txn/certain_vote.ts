@@ -2,8 +2,11 @@
 import { comparePositions, type Position } from "../../../core/position.ts";
 import type { PendingWrites } from "../parking/parked.ts";
 import type { Operation } from "./command.ts";
+import { roundedBelow } from "./numbers.ts";
 
 export interface Current {
+  /** Its key or log has moved away, or the log has been deleted. */
+  isElsewhere(operation: Operation): boolean;
   versionOf(key: string): Position | null;
   /** 0 without an entry; null if the replicas do not know the number. */
   numberOf(operation: Operation & { readonly kind: "number" }): number | null;
@@ -14,22 +17,25 @@ export interface Current {
  * operations before it in its transaction.
  */
 export function passesAfter(
-  { since, change, mayMove }: PendingWrites,
+  { since, change, hasFractions, mayMove }: PendingWrites,
   operation: Operation,
   earlier: readonly Operation[],
   current: Current,
 ): boolean | null {
-  if (mayMove) return null;
+  if (mayMove || operation.kind === "append" && change === Infinity) return null;
+  if (current.isElsewhere(operation)) return false;
   switch (operation.kind) {
     case "put":
     case "delete":
-      return true;
     case "append":
-      return change < Infinity || null;
+      return true;
     case "number": {
       const before = current.numberOf(operation);
-      if (before === null || !Number.isInteger(before) || !Number.isInteger(operation.value)) return null;
-      return Math.abs(before) + change + Math.abs(operation.value) <= Number.MAX_SAFE_INTEGER || null;
+      if (before === null) return null;
+      const isWhole = !hasFractions && Number.isInteger(before) && Number.isInteger(operation.value);
+      // Half the range leaves room for the rounding of fractions.
+      const limit = isWhole ? Number.MAX_SAFE_INTEGER : roundedBelow / 2;
+      return Math.abs(before) + change + Math.abs(operation.value) <= limit || null;
     }
     case "check": {
       // A client can know the version of a write that is still parked.

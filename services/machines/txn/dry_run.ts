@@ -27,7 +27,7 @@ export function claimsOf(operations: readonly Operation[]): readonly Claim[] {
   return operations.map((operation) => {
     const { kind, key } = operation;
     if (kind === "append") return logUpdateClaim(key);
-    if (kind === "number" && Number.isInteger(operation.value)) {
+    if (kind === "number") {
       return { from: keyClaim(key).from, to: null, writes: true, adds: Math.abs(operation.value) };
     }
     if ("to" in operation) return rangeClaim({ from: key, to: operation.to }, kind === "erase");

@@ -161,9 +161,10 @@ export class TxnMachine implements Machine {
   ): CertainVote | null {
     const { own, bytesMax } = this.#part(position, reader, memo);
     const rejection = this.validate(position, own);
-    // A move can be cancelled, and that overtakes parked commands.
-    if (own.length === 0 || rejection?.kind === "moved" || rejection?.kind === "gone") return null;
+    if (own.length === 0) return null;
+    const rejectionOf = (operation: Operation) => rejection && this.validate(position, [operation])?.kind;
     const current: Current = {
+      isElsewhere: (operation) => rejectionOf(operation) === "moved" || rejectionOf(operation) === "gone",
       versionOf: (key) => this.kv.versionOf(key),
       numberOf: (operation) => {
         const version = this.kv.versionOf(operation.key);
@@ -173,7 +174,7 @@ export class TxnMachine implements Machine {
     const passes = own.map((operation, index) => {
       const writes = pending[index]!;
       if (writes !== null) return passesAfter(writes, operation, own.slice(0, index), current);
-      return rejection === null || this.validate(position, [operation]) === null;
+      return !rejectionOf(operation);
     });
     if (passes.includes(false)) return { isYes: false };
     if (passes.includes(null)) return null;

@@ -9,7 +9,7 @@ import type { How } from "./command.ts";
 /** From here on, a number is printed with an exponent, and is not mistaken for an exact integer. */
 const exponentFrom = 1e21;
 /** Below this, a double keeps at least three decimal places, and a sum may lose the ones that do not fit. */
-const roundedBelow = 1e12;
+export const roundedBelow = 1e12;
 
 export const exactRange = "integers are exact up to ±9007199254740991 (2^53 - 1), fractions up to 15 digits";
 

@@ -145,6 +145,18 @@ test("transfers among the hot keys of four regions do not queue up", async () =>
   expect(Math.max(...times.filter((_, at) => at % 150 > 25))).toBeLessThan(5 * farMs);
 });
 
+test("a hot key moves without losing or repeating a transfer, and those that it refuses form no queue", async () => {
+  await using cluster = await startRegions(3);
+  const act: Act = (client, pair) => transfer(client, pair).commit();
+  await act(cluster.at(1), [0, 1]);
+  const times = paced(cluster, [[0, 1]], 400, 10, act);
+  await cluster.sleep(300);
+  await cluster.node(1).admin.moveKeys("r2", { prefix: `${prefixOf(1)}n` });
+  expect(Math.max(...await times)).toBeLessThan(2_000);
+  expect(cluster.control(1).config().moves).toEqual([]);
+  expect((await cluster.at(3).kv.get(`${prefixOf(1)}n`))!.text()).toBe("401");
+});
+
 test("a queue of transactions that must fail is refused at once", async () => {
   await using cluster = await startRegions(2);
   const keys = [0, 1].map((region) => `${prefixOf(region)}hot`);
@@ -178,7 +190,7 @@ test("a vote is certain only if every outcome of the earlier writes gives it", a
       one.commit().catch(() => {});
       await cluster.sleep(1);
     }
-    await cluster.sleep(farMs + 10);
+    await cluster.sleep(farMs + 20);
     const { parking } = node.replicas.find(({ name }) => name === "r0")!;
     return [...parking.all].slice(-all.length).map((parked) =>
       parking.certainVotes.of(parked)?.isYes ?? null
@@ -198,10 +210,17 @@ test("a vote is certain only if every outcome of the earlier writes gives it", a
     [txn().put(key("a"), "").get(key("a")), true],
     [txn().sum(key("b"), 1), null],
     [txn().sum(key("n"), 4), true],
-    [txn().sum(key("n"), 1), null],
+    [txn().sum(key("fraction"), 0.25), true],
+    [txn().sum(key("fraction"), 9.99), true],
+    // With a fraction, this might not be exact.
+    [txn().sum(key("fraction"), 1e15), null],
     [txn().append("log", ""), true],
+    // The steps of a move write ranges too.
+    [txn().deleteRange({ prefix: key("range/") }), null],
+    [txn().put(key("range/a"), ""), null],
   ];
   expect(await votesOn(...cases.map(([one]) => one))).toEqual(cases.map(([, vote]) => vote));
+  expect(await votesOn(txn().sum(key("n"), 1))).toEqual([null]);
   const late = votesOn(txn().append("log", ""));
   // The append has a timestamp in the future, so the deletion precedes it.
   await cluster.sleep(5);
@@ -209,13 +228,14 @@ test("a vote is certain only if every outcome of the earlier writes gives it", a
   expect(await late).toEqual([null]);
 });
 
-test("too many fractional sums on one key are refused as an overload, and no group is reported as missing", async () => {
+test("too many transactions that read and write one key are refused as an overload, and no group is reported as missing", async () => {
   await using cluster = await startRegions(3);
   const errors: CarillonError[] = [];
   const sum: Act = (client, [a, b]) =>
-    client.txn().sum(`${prefixOf(a!)}n`, 0.5).sum(`${prefixOf(b!)}n`, 0.5).commit().catch((error) =>
-      errors.push(error)
-    );
+    [a, b].map((region) => `${prefixOf(region!)}n`).reduce(
+      (txn, key) => txn.get(key).sum(key),
+      client.txn() as Txn,
+    ).commit().catch((error) => errors.push(error));
   // The queue takes four seconds.
   const queue = paced(cluster, [[0, 1]], 100, 0, sum);
   await cluster.sleep(3_200);
@@ -227,5 +247,5 @@ test("too many fractional sums on one key are refused as an overload, and no gro
   expect(errors[0]!.message).toContain("faster than their groups can exchange votes");
   await cluster.sleep(500);
   await sum(cluster.at(1), [0, 1]);
-  expect((await cluster.at(1).kv.get(`${prefixOf(0)}n`))!.text()).toBe("50.5");
+  expect((await cluster.at(1).kv.get(`${prefixOf(0)}n`))!.text()).toBe("101");
 });
