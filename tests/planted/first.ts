@@ -19,6 +19,7 @@ export interface Found {
 
 export function knowsAim({ simulator, aim }: Seeds): boolean {
   if (simulator === "test") return aim !== null && existsSync(join(root, aim));
+  if (simulator === "regions") return aim === null || aim === "crossing";
   return aim === null || aim in (simulator === "sim" ? coreAims : aims);
 }
 
@@ -37,7 +38,7 @@ async function first({ simulator, aim }: Seeds, from: number, to: number): Promi
   if (simulator === "test") return from === 1 ? failedIn(aim!) : null;
   for (let seed = from; seed <= to; seed++) {
     if (simulator === "regions") {
-      const { failure } = await runRegionsSeed(seed);
+      const { failure } = await (aim === null ? runRegionsSeed(seed) : runRegionsSeed(seed, true, true));
       if (failure !== null) return { seed, check: failure.check, message: failure.message };
     } else if (simulator === "sim") {
       const { failure } = runCoreSeed(seed, aim === null ? {} : { aim: aim as CoreAim });

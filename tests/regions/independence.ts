@@ -58,11 +58,8 @@ export class Independence {
     const [entries, doomed] = [[entryOf([a, b]), entryOf([a, b])], entryOf([a, c])];
     await Promise.all([this.#warm(doomed, [a, c]), ...entries.map((node) => this.#warm(node, [a, b]))]);
 
-    const all = layout.topology.nodes.map(({ id }) => id);
     regions.logs.get(c)!.downSince = loop.queue.now;
-    if (prng.chance(0.5)) {
-      regions.cuts.add([...pathsBetween(layout.nodesIn(c), all), ...pathsBetween(all, layout.nodesIn(c))]);
-    }
+    if (prng.chance(0.5)) this.#isolate(layout.nodesIn(c));
     void this.#try(doomed, (node) => node.txn().sum(`${a}/probe/lost`).sum(`${c}/probe/lost`).commit());
     void this.#try(doomed, (node) => node.multicast([`g${a}`, `g${c}`], "probe lost"));
     await loop.sleep(regions.roundTripMs + regions.skewMs);
@@ -105,6 +102,8 @@ export class Independence {
       Array.from({ length: prng.pick([1, 4]) }, () => this.#try(entry, write)),
     );
     if (errors.includes(null)) counts.bridged++;
+    // Another node that reaches both must do as well.
+    if (layout.isApart && prng.chance(0.5)) this.#isolate([entry]);
     await loop.sleep(detourMs + this.#boundMs);
     const what = `after a transaction at n${entry} across the cut ${
       paths.map((path) => path.join(">"))
@@ -114,6 +113,11 @@ export class Independence {
         this.#bounded(what, layout.witnessOf(group), ({ kv }) => kv.get(`${group}/probe/cut`))
       ),
     );
+  }
+
+  #isolate(nodes: readonly number[]): void {
+    const all = this.#stage.layout.topology.nodes.map(({ id }) => id);
+    this.#stage.regions.cuts.add([...pathsBetween(nodes, all), ...pathsBetween(all, nodes)]);
   }
 
   /** The first command of a node for some groups has to find their replicas. */
