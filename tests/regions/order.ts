@@ -132,6 +132,10 @@ class GroupLog {
     queue.at(Math.max(queue.now, (stamp - 1_000_000) / 1_000 - this.#skewMs), () => this.whenUp(act));
   }
 
+  hasPassed(stamp: number): boolean {
+    return this.#floor >= stamp;
+  }
+
   promise(stamp: number): void {
     this.#floor = Math.max(this.#floor, stamp);
   }

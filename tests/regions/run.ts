@@ -21,6 +21,7 @@ import { type Call, type Change, checkHistory, type Serial } from "./history.ts"
 import { Independence, type Stage } from "./independence.ts";
 import { type Layout, layoutApart, layoutTogether } from "./layout.ts";
 import { ModelTransport } from "./transport.ts";
+import { Readiness } from "./readiness.ts";
 import { checkRealTime } from "./real_time.ts";
 import { checkResidency } from "./residency.ts";
 import { ModelOrderer, Regions } from "./order.ts";
@@ -105,6 +106,7 @@ class Run implements Stage {
   /** The first ones are those at the witnesses of the groups, in their order. */
   readonly #listeners: Listener[] = [];
   readonly #commitsKept: number;
+  readonly #readiness: Readiness;
   readonly #digests = new Map<string, string>();
   readonly #comparedAt = new Map<Services, string>();
   /** A command may still be reported as blocked shortly after the group is back. */
@@ -124,6 +126,7 @@ class Run implements Stage {
       this.regions.noteLoss = prng.pick([0, 0.02, 0.1]);
       this.regions.noteDuplication = prng.pick([0, 0.1]);
     }
+    this.#readiness = new Readiness(this.regions, (group) => this.#witnessOf(group));
     this.#commitsKept = prng.pick([1, 1, 8]);
     for (const group of isCrossing ? groups : []) {
       for (const node of this.layout.nodesIn(group)) this.regions.homes.set(node, group);
@@ -194,9 +197,11 @@ class Run implements Stage {
     if (this.isHot && isApart) this.#listen(this.#groups.length + 1, prng.sample(this.#groups, 2));
     await loop.sleep(200);
     const thinkMs = prng.pick([5, 40, 150]) + this.regions.distanceMs(1, 2);
+    // Hot users tell each other what they have seen.
+    const versions = this.isHot ? new Map<string, string | null>() : undefined;
     const users = Array.from(
       { length: prng.between(3, 7) + (this.isHot ? 4 : 0) },
-      (_, index) => new User(this, prng.split(`user ${index}`), this.#groups).run(`u${index}`, thinkMs),
+      (_, index) => new User(this, prng.split(`user ${index}`), this.#groups, versions).run(`u${index}`, thinkMs),
     );
     for (const user of users) this.#background(user);
     const end = loop.queue.now + 2_000;
@@ -226,6 +231,7 @@ class Run implements Stage {
         commitsKept: this.#commitsKept,
       },
     });
+    this.#readiness.observe(services);
     this.#nodes.set(node, { orderer, services, endings: new Set() });
   }
 
@@ -422,6 +428,7 @@ class Run implements Stage {
 
   async #check(): Promise<void> {
     this.#compare();
+    this.#readiness.check();
     checkResidency(this.regions, this.#groups);
     const lists = new Map<string, readonly { readonly text: string; readonly position: string }[]>();
     for (const group of this.#groups) {

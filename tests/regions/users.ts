@@ -44,10 +44,10 @@ export class User {
   readonly #prng: Prng;
   readonly #groups: readonly number[];
   /** What this user has last seen of each register. */
-  readonly #versions = new Map<string, string | null>();
+  readonly #versions: Map<string, string | null>;
 
-  constructor(world: Environment, prng: Prng, groups: readonly number[]) {
-    [this.#world, this.#prng, this.#groups] = [world, prng, groups];
+  constructor(world: Environment, prng: Prng, groups: readonly number[], versions: Map<string, string | null> = new Map()) {
+    [this.#world, this.#prng, this.#groups, this.#versions] = [world, prng, groups, versions];
   }
 
   async run(name: string, thinkMs: number): Promise<void> {
