@@ -35,7 +35,11 @@ export class Readiness {
 
   check(): void {
     const chain = this.#suspects.find((names) => names.every((name) => this.#committed.has(name)));
-    demand(chain === undefined, "ready", () => `${chain!.join(" follows ")}, and is decided before that is in all its logs`);
+    demand(
+      chain === undefined,
+      "ready",
+      () => `${chain!.join(" follows ")}, and is decided before that is in all its logs`,
+    );
   }
 
   #trace(decided: Parked): void {
@@ -45,7 +49,9 @@ export class Readiness {
     for (const [command, chain] of chains) {
       for (const group of isReadLock(command) ? [] : command.participants) {
         if (!this.#regions.logs.get(group)!.hasPassed(command.position.major)) this.#suspects.push(chain);
-        const there = this.#witnessOf(group).replicas.find(({ home }) => home === group)!.parking.find(command.name);
+        const there = this.#witnessOf(group).replicas.find(({ home }) => home === group)!.parking.find(
+          command.name,
+        );
         const before = new Set(there?.waitsFor);
         for (const earlier of before) {
           if (seen.has(earlier) || isReadLock(earlier)) continue;

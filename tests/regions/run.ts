@@ -6,6 +6,7 @@
  *
  * A *crossing* seed has more clients, on hot keys, and partial partitions. It ends with the checks in independence.ts.
  */
+import process from "node:process";
 import { CarillonError } from "../../core/errors.ts";
 import { comparePositions, formatPosition, parsePosition } from "../../core/position.ts";
 import { groupById } from "../../core/topology.ts";
@@ -43,6 +44,9 @@ export async function runSeed(
   isCrossing: boolean = seed >= 1_000 && [1, 4].includes(seed % 5),
 ): Promise<Outcome> {
   const run = new Run(seed, isApart, isCrossing);
+  // An assertion may fail in a microtask.
+  const fail = (error: unknown): void => run.loop.fail(error);
+  process.on("unhandledRejection", fail);
   try {
     await run.run();
     return { seed, failure: null, counts: run.counts };
@@ -50,6 +54,8 @@ export async function runSeed(
     const { message, stack = "" } = thrown as Error;
     const check = thrown instanceof Violation ? thrown.oracle : "exception";
     return { seed, failure: { check, message, stack }, counts: run.counts };
+  } finally {
+    process.off("unhandledRejection", fail);
   }
 }
 
@@ -201,7 +207,8 @@ class Run implements Stage {
     const versions = this.isHot ? new Map<string, string | null>() : undefined;
     const users = Array.from(
       { length: prng.between(3, 7) + (this.isHot ? 4 : 0) },
-      (_, index) => new User(this, prng.split(`user ${index}`), this.#groups, versions).run(`u${index}`, thinkMs),
+      (_, index) =>
+        new User(this, prng.split(`user ${index}`), this.#groups, versions).run(`u${index}`, thinkMs),
     );
     for (const user of users) this.#background(user);
     const end = loop.queue.now + 2_000;

@@ -46,7 +46,12 @@ export class User {
   /** What this user has last seen of each register. */
   readonly #versions: Map<string, string | null>;
 
-  constructor(world: Environment, prng: Prng, groups: readonly number[], versions: Map<string, string | null> = new Map()) {
+  constructor(
+    world: Environment,
+    prng: Prng,
+    groups: readonly number[],
+    versions: Map<string, string | null> = new Map(),
+  ) {
     [this.#world, this.#prng, this.#groups, this.#versions] = [world, prng, groups, versions];
   }
 
