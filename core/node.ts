@@ -10,7 +10,7 @@ import { Confirmations } from "./confirm.ts";
 import { Contacts } from "./contacts.ts";
 import type { Context, Standing } from "./context.ts";
 import { Directory } from "./directory.ts";
-import type { Cursor, Effects, Input, JournalRecord } from "./effects.ts";
+import type { Cursor, Effects, Input, JournalRecord, Resume } from "./effects.ts";
 import type { Group, GroupNode } from "./group/group.ts";
 import { Heartbeats } from "./heartbeats.ts";
 import { Hosting } from "./hosting.ts";
@@ -386,6 +386,16 @@ export class CoreNode {
       { kind: "ceiling", stamp: this.#ceiling.stamp },
       ...this.#context.incarnations.records(named),
     ];
+  }
+
+  /** Records after which a restart knows all that is decided now. Call between a drain and the next step. */
+  decidedHints(): JournalRecord[] {
+    return [...this.#groups.values()].flatMap(({ decidedHint }) => decidedHint.unrecorded);
+  }
+
+  /** Whether this node has decided other entries than a checkpoint that ends here was made from. */
+  contradicts({ group, snapshotMetadata }: Resume): boolean {
+    return this.#groups.get(group)?.history.sharesHistory(snapshotMetadata) === false;
   }
 
   /** Cheap while the group has a coordinator. */

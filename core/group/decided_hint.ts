@@ -1,7 +1,9 @@
 /**
  * Periodically records how far the log is decided, so that a restart knows it without waiting for
- * votes. Correctness does not depend on this hint, so it is piggybacked on other writes.
+ * votes. Only a checkpoint depends on this hint (see `unrecorded`), so it is piggybacked on other
+ * writes.
  */
+import type { JournalRecord } from "../effects.ts";
 import type { Instance, Millis } from "../ids.ts";
 import { metaId } from "../topology.ts";
 import type { Group } from "./group.ts";
@@ -21,6 +23,12 @@ export class DecidedHint {
 
   get wakeAt(): Millis {
     return this.#dueAt;
+  }
+
+  /** The hint that is still to be recorded, if any. */
+  get unrecorded(): JournalRecord[] {
+    const { log, id } = this.#group;
+    return log.decided === this.#recorded ? [] : [{ kind: "decided", group: id, upTo: log.decided }];
   }
 
   /** Other journal records already imply the current decided prefix. */

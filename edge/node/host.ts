@@ -13,6 +13,7 @@ import type {
   Miss,
   ReadRequest,
   Refusal,
+  Resume,
 } from "../../core/effects.ts";
 import type { GroupId, Lsn, Micros, Millis, Stamp } from "../../core/ids.ts";
 import type { Timing } from "../../core/group/parts.ts";
@@ -119,6 +120,18 @@ export class Host {
         if (error !== null) this.crash(error);
       });
     });
+  }
+
+  /** Makes the decided entries durable, with the fact that they are decided. Call this between ticks. */
+  syncDecided(): Promise<void> {
+    const hints = this.#stopped ? [] : this.#core.decidedHints();
+    // The journal reports a failure itself.
+    if (hints.length > 0) this.#journal.append(hints, () => {});
+    return this.#journal.sync();
+  }
+
+  contradicts(end: Resume): boolean {
+    return this.#core.contradicts(end);
   }
 
   get stopped(): boolean {

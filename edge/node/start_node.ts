@@ -428,6 +428,9 @@ export class RunningNode {
       disk: this.#parts.disk,
       submit: (input) => host.submit(input),
       rebase: () => this.#parts.journal.whenRebaseFits(() => host.rebase()),
+      // With `sync`, a quorum has every decided entry on disk.
+      syncDecided: () => this.#options.durability === "async" ? host.syncDecided() : Promise.resolve(),
+      contradicts: (end) => host.contradicts(end),
       crash: (error) => host.crash(error),
       send: (to, message) => this.#link?.send({ to: [to], message }),
       isReachable: (peer) => host.view().peers.some(({ node, suspected }) => node === peer && !suspected),

@@ -34,6 +34,8 @@ export interface ClusterOptions extends Pick<Internals, "limits" | "serviceLimit
   readonly delayMs?: (from: NodeId, to: NodeId) => Millis;
   /** Default `memory`. Otherwise each node has a `directory`. */
   readonly durability?: NodeOptions["durability"];
+  /** The nodes' files are in their machines' simulated disks instead of a `directory`, for `cutPower`. */
+  readonly hasPageCache?: boolean;
   readonly options?: (name: string) => Partial<NodeOptions>;
   /** Wraps each node's runtime, to observe what passes through it. */
   readonly runtime?: (runtime: Runtime) => Runtime;
@@ -168,6 +170,15 @@ export class Cluster implements AsyncDisposable {
     for (const node of nodes) this.#simulation!.kill(this.machine(node));
   }
 
+  /** Kills the nodes, which lose everything that they have not synced. Needs `hasPageCache`. */
+  cutPower(...nodes: readonly Node[]): void {
+    this.kill(...nodes);
+    for (const { disk } of nodes.map((node) => this.machine(node))) {
+      disk.faults = { ...disk.faults, torn: 0, whole: 0 };
+      disk.losePower();
+    }
+  }
+
   /** Kills the nodes, and starts them again after `meanwhile`. */
   async restart(nodes: readonly Node[], meanwhile: (directory: string) => unknown = () => {}): Promise<void> {
     this.kill(...nodes);
@@ -255,6 +266,7 @@ export class Cluster implements AsyncDisposable {
     const {
       delayMs: _,
       durability = "memory",
+      hasPageCache,
       options,
       runtime: wrap,
       simulation: __,
@@ -274,7 +286,12 @@ export class Cluster implements AsyncDisposable {
       },
       ...options?.(name),
     };
-    const on = this.#simulation?.runtimeOf(this.machine(id).begin()) ?? runtime;
+    let on = runtime;
+    if (this.#simulation !== null) {
+      const process = this.machine(id).begin();
+      on = this.#simulation.runtimeOf(process);
+      if (hasPageCache) on = { ...on, openDisk: () => Promise.resolve(process.machine.disk.open(process)) };
+    }
     const onRecovered = ({ peers }: RunningNode): void => {
       Object.assign(peers, network?.of(id));
       this.#senders.set(id, peers.send);

@@ -1,5 +1,5 @@
 /** The interface between checkpoints and their node. */
-import type { Input } from "../../../core/effects.ts";
+import type { Input, Resume } from "../../../core/effects.ts";
 import type { Note } from "../../../core/message.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import type { Offer, Piece, Pull, Seek } from "../../../core/message.ts";
@@ -13,6 +13,10 @@ export interface Checkpointing {
   submit(input: Input & { readonly kind: "checkpointed" | "resume" | "hold" }): void;
   /** Schedules a rebase of the journal, so that recovery starts from the current state. */
   rebase(): void;
+  /** Resolves when a power loss can no longer make the cluster forget what this node has decided so far. */
+  syncDecided(): Promise<void>;
+  /** Whether this node has decided other entries than a checkpoint that ends here was made from. */
+  contradicts(end: Resume): boolean;
   /** Stops the node after an unrecoverable error. */
   crash(error: Error): void;
   /** Sends to one peer; the message is lost if there is no connection. */

@@ -497,6 +497,8 @@ export class Checkpoints {
     const release = this.#data.pin(snapshot.files);
     try {
       await this.#data.written(snapshot.files);
+      // Nodes compare their logs, so a write that survived only in a checkpoint would never be rolled back.
+      await this.#options.node.syncDecided();
       const files = snapshot.files.map((file) => file.stored!.id);
       head = {
         cluster: topology.cluster,

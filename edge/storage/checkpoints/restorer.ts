@@ -277,6 +277,14 @@ export class Restorer {
       if (own && tracked.invalidations !== invalidations || this.#isGivenUp(tracked)) {
         return false;
       }
+      // The core runs while checkpoints are read at startup, and a journal may have lost what they cover.
+      if (!this.#started && tracked.members.length > 1 && read.head!.groups.some(node.contradicts)) {
+        this.#options.log(
+          `Checkpoint "${stored.file}" is deleted: it has writes that the journals have lost, and its group has continued without them`,
+        );
+        await store.tryToForget(stored);
+        return false;
+      }
       // Update the core first: everything in the checkpoint is decided, and the core's log must resume after it.
       const { head, before } = tracked;
       Object.assign(tracked, { head: read.head, before: head });

@@ -214,6 +214,10 @@ export class DiskJournal implements Journal {
     this.#pipeline.append(records, done);
   }
 
+  sync(): Promise<void> {
+    return this.#space.unlessWaiting(this.#pipeline.sync());
+  }
+
   whenRebaseFits(rebase: () => void): void {
     this.#rebaseScheduler ??= new RebaseScheduler(this.#options.clock, this.#segments, this.#pipeline);
     this.#rebaseScheduler.ask(rebase);

@@ -57,6 +57,11 @@ export interface Journal {
    */
   append(records: readonly JournalRecord[], done: (error: Error | null) => void): void;
   /**
+   * Resolves when all appended records are durable. It does not wait for a full disk, since the caller may be about to
+   * free space.
+   */
+  sync(): Promise<void>;
+  /**
    * Compacts the journal by restarting it with these records: one `base` per group, and a ceiling. They must
    * summarize all records appended before the call. Appends may continue immediately. `done` is called once the
    * next recovery would start here; after an earlier crash, recovery starts at the previous bases.

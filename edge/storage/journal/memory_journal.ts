@@ -117,6 +117,10 @@ export class MemoryJournal implements Journal {
     return Promise.resolve(entries);
   }
 
+  sync(): Promise<void> {
+    return Promise.resolve();
+  }
+
   reserve(): void {}
 
   makeRoom(): Promise<boolean> {

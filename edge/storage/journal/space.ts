@@ -44,7 +44,7 @@ export class Space {
   /** Segments are created in order, however long one of them waits, because recovery treats a gap as damage. */
   #made: Promise<void> = Promise.resolve();
   #isWaiting = false;
-  readonly #onWaiting: (() => void)[] = [];
+  readonly #onWaiting = new Set<() => void>();
   #cancel: () => void = () => {};
   #endPause: () => void = () => {};
   #hasStoppedWaiting = false;
@@ -120,7 +120,7 @@ export class Space {
         if (!isDiskFull(error)) throw error;
         if (await this.releaseReserve()) continue;
         this.#isWaiting = true;
-        for (const notify of this.#onWaiting.splice(0)) notify();
+        for (const notify of this.#onWaiting) notify();
         if (!await this.#pause()) throw error;
       }
     }
@@ -128,8 +128,11 @@ export class Space {
 
   /** Resolves when `made` does, or as soon as a file has to wait for space. */
   unlessWaiting(made: Promise<void>): Promise<void> {
-    if (this.#isWaiting) return Promise.resolve();
-    return Promise.race([made, new Promise<void>((resolve) => this.#onWaiting.push(resolve))]);
+    return new Promise((resolve, reject) => {
+      if (this.#isWaiting) resolve();
+      else this.#onWaiting.add(resolve);
+      void made.then(resolve, reject).then(() => this.#onWaiting.delete(resolve));
+    });
   }
 
   /** Deletes one reserve file after a write found the disk full. Returns false if none is left. */
