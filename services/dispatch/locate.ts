@@ -1,12 +1,13 @@
 /** Finds where a call runs, from the scope in its operation's record. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { groupsReaching, hasGroup, isOpen, metaId, spanningGroup } from "../../core/topology.ts";
+import { groupsReaching, hasGroup, isOpen, spanningGroup } from "../../core/topology.ts";
 import type { Key, LogSettings, ReadOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { parseGroup, parseGroups } from "../call/parse.ts";
 import { partitionsOf } from "../call/partitions.ts";
 import { groupOfAdded } from "../kv/added.ts";
+import { catalogGroup, hasCatalog } from "../log/catalog_calls.ts";
 import { find, knownLog, withoutConsistency } from "../log/find.ts";
 import { checkNames } from "../log/logs.ts";
 import { defaultGroup } from "../log/placement.ts";
@@ -87,16 +88,6 @@ function groupsOf(context: Context, call: Call, named: GroupId | undefined): Gro
     default:
       return anywhere;
   }
-}
-
-/** Until the catalog has moved to the configuration group, only the replicas of the first group can look up logs. */
-function catalogGroup({ replicas: { catalogs, firstGroup } }: Context): GroupId | undefined {
-  return catalogs.get(metaId)?.machine.hasMoved ? undefined : firstGroup;
-}
-
-function hasCatalog(context: Context): boolean {
-  const group = catalogGroup(context);
-  return group === undefined || context.peers.has(group);
 }
 
 function ofCatalog(context: Context, named?: GroupId): Groups {

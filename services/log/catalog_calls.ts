@@ -2,6 +2,7 @@
  * Reads and changes the catalog in whichever group holds it, including during its move; see catalog_move.ts.
  */
 import { CarillonError } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
 import { metaId } from "../../core/topology.ts";
 import type { CallOptions, IdempotentOptions, ReadOptions } from "../api.ts";
@@ -20,6 +21,16 @@ import { copyCatalog } from "./catalog_move.ts";
  */
 export function hasLeftFirstGroup({ replicas }: Context): boolean {
   return replicas.catalog().machine.hasMoved;
+}
+
+/** Until the catalog has moved to the configuration group, only the replicas of the first group can look up logs. */
+export function catalogGroup({ replicas: { catalogs, firstGroup } }: Context): GroupId | undefined {
+  return catalogs.get(metaId)?.machine.hasMoved ? undefined : firstGroup;
+}
+
+export function hasCatalog(context: Context): boolean {
+  const group = catalogGroup(context);
+  return group === undefined || context.peers.has(group);
 }
 
 /** Returns the catalog once it may serve a read of this consistency. */
