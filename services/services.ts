@@ -26,6 +26,7 @@ import { LogMover } from "./log/mover.ts";
 import { applyRetention } from "./log/retain.ts";
 import type { CarillonCalls } from "./operations/carillon.ts";
 import { commands, deliveries } from "./dispatch/gather/ordered.ts";
+import { LagPoll } from "./call/lag_poll.ts";
 import { Outages } from "./call/outages.ts";
 import { blockedAt, refusalOfPart } from "./call/blocked.ts";
 import { PeerCodec } from "./call/peers/codec.ts";
@@ -195,6 +196,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     outages: new Outages(orderer, requests, options.after),
     commit,
     limits,
+    lagPoll: new LagPoll(options.after, () => peers.lagsAnywhere),
     keySpace: options.keySpace ?? unlimitedKeys,
     readGate: new ReadGate(limits.readBytes, options.after),
     cbor: options,

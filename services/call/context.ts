@@ -4,6 +4,7 @@ import type { Times } from "../../core/timekeeper.ts";
 import type { Activities } from "./activities.ts";
 import type { ServiceLimits } from "../limits.ts";
 import type { KeySpace } from "./key_space.ts";
+import type { LagPoll } from "./lag_poll.ts";
 import type { ReadGate } from "./read_gate.ts";
 import type { Outages } from "./outages.ts";
 import type { Peers } from "./peers/peers.ts";
@@ -21,6 +22,7 @@ export interface Context {
   readonly outages: Outages;
   /** Runs operations at the replicas of groups that this node lacks. */
   readonly peers: Peers;
+  readonly lagPoll: LagPoll;
   /** Orders and decides multi-group commands. */
   readonly commit: AtomicCommit;
   readonly limits: ServiceLimits;

@@ -45,8 +45,15 @@ export interface Watched extends StallOptions {
   readonly after: Position;
   /** The groups have just confirmed `after` as their current position. */
   readonly isCurrent?: boolean;
-  /** Returns null for a group that is read on this node, which is the default. */
-  readonly remote?: (group: GroupId, merger: Merger<KeyChange>) => GroupSource<KeyChange> | null;
+  /**
+   * Returns null for a group that is read on this node, which is the default. `passed`: it has been read here so far, up
+   * to this position.
+   */
+  readonly remote?: (
+    group: GroupId,
+    merger: Merger<KeyChange>,
+    passed?: Position,
+  ) => GroupSource<KeyChange> | null;
 }
 
 /** Streams the changes in this node's replica of one group. Without `owned`, it need not own the keys. */
@@ -79,6 +86,7 @@ export class Changes {
   #feed: Feed<Change> | null = null;
   #cancelHistoryCheck = (): void => {};
   #cancelPoll = (): void => {};
+  #cancelLagPoll = (): void => {};
   /** The number of successive polls that have found the reader waiting for the same event; -1 if it does not wait. */
   #polls = -1;
 
@@ -111,6 +119,9 @@ export class Changes {
         merger.sources.push(source);
       }
       context.remaps.add(this.#checkOwners);
+      if (remote !== undefined && this.#local.length > 0 && !feed.hasEnded) {
+        this.#cancelLagPoll = context.lagPoll.listen(feed.guard(() => this.#leaveLagging()));
+      }
       if (this.#watched.onStalled !== undefined) this.#pollForStall();
       this.#checkOwners();
     })();
@@ -144,7 +155,22 @@ export class Changes {
     this.#context.remaps.delete(this.#checkOwners);
     this.#cancelHistoryCheck();
     this.#cancelPoll();
+    this.#cancelLagPoll();
     this.#merger.stop();
+  }
+
+  /** Continues at another node for each lagging replica that has nothing left to emit. */
+  #leaveLagging(): void {
+    const { after, remote } = this.#watched;
+    const merger = this.#merger;
+    for (const local of [...this.#local]) {
+      if (this.#feed!.hasEnded || local.head !== null || local.isLost || local.hasHandedOver) continue;
+      const source = remote!(local.group, merger, latest(after, local.passed));
+      if (source === null) continue;
+      local.stop();
+      this.#local.splice(this.#local.indexOf(local), 1);
+      merger.sources[merger.sources.indexOf(local)] = source;
+    }
   }
 
   #pollForStall(): void {

@@ -19,7 +19,7 @@ export class LocalTail {
   readonly #context: Context;
   readonly #log: Found;
 
-  /** Null unless this node has a usable replica of the log. `changed` is called inside `apply`. */
+  /** Null unless this node has a usable replica of the log. `changed` is called inside `apply`, and while a replica lags. */
   static open(context: Context, name: string, generation: number, changed: () => void): LocalTail | null {
     const log = knownLog(context, name);
     const hosted = log && context.replicas.logs.get(log.home);
@@ -34,7 +34,8 @@ export class LocalTail {
   private constructor(context: Context, log: Found, changed: () => void) {
     this.#context = context;
     this.#log = log;
-    this.stop = log.machine.watch(log.name, changed);
+    const stops = [log.machine.watch(log.name, changed), context.lagPoll.listen(changed)];
+    this.stop = () => stops.forEach((stop) => stop());
   }
 
   /** Covers all records that have been read. */
@@ -44,9 +45,11 @@ export class LocalTail {
 
   /** The next page, which may be empty. Null if the log has moved, or the replica lags or is behind the reader. */
   read(from: number): LogRecord[] | Promise<LogRecord[]> | null {
-    const { name, home, machine } = this.#log;
+    const { name, replica, machine } = this.#log;
     if (machine.isDeleted(name)) throw deleted(plainName(name));
-    if (machine.isElsewhere(name) || this.#context.peers.lags(home)) return null;
+    if (machine.isElsewhere(name) || replica.groups.some((group) => this.#context.peers.lags(group))) {
+      return null;
+    }
     const { first, next } = machine.extent(name);
     // Another replica has served the last page.
     if (from > next) return null;

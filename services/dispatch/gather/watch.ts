@@ -114,10 +114,11 @@ class Watcher {
       trail: owned.size === 1 ? this.#trail : undefined,
       repeatsCaughtUp: true,
     };
-    const remote: Watched["remote"] = (group, merger) => {
+    const remote: Watched["remote"] = (group, merger, passed) => {
       if (isReadHere(context, group)) return null;
       const args = { keys, owned: owned.get(group)!, readsEntries: isCurrent };
-      return new RemoteSource(context, group, { ...options, merger, stream: changesStream, args });
+      const from = passed && { after: boundary(context, formatPosition(passed)) };
+      return new RemoteSource(context, group, { ...options, ...from, merger, stream: changesStream, args });
     };
     this.#changes = new Changes(context, {
       keys,

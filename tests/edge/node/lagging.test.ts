@@ -74,6 +74,44 @@ function startMirrored(): Promise<Cluster> {
   );
 }
 
+test("an idle tail moves to another replica when its own starts to lag", async () => {
+  await using cluster = await startMirrored();
+  await cluster.sleep(4_000);
+  await cluster.at(1).log("l").create({ group: "low" });
+  const records = cluster.at(2).log("l").tail()[Symbol.asyncIterator]();
+  const next = async () => (await Promise.race([records.next(), cluster.sleep(5_000)]))?.value?.text();
+  const first = next();
+  await cluster.sleep(1_000);
+  const release = withhold(cluster, 1);
+  await cluster.at(1).log("l").append("first");
+  expect(await first).toBe("first");
+  release();
+  await cluster.sleep(10_000);
+  await cluster.at(1).log("l").append("second");
+  expect(await next()).toBe("second");
+});
+
+test("an idle watch moves to another replica when its own starts to lag", async () => {
+  await using cluster = await startMirrored();
+  await cluster.sleep(4_000);
+  const changes = cluster.at(2).kv.watch({ prefix: "" });
+  const seen: string[] = [];
+  void (async () => {
+    for await (const change of changes) if (change.kind === "put") seen.push(change.entry.key);
+  })();
+  const put = async (...keys: string[]): Promise<void> => {
+    for (const key of keys) await cluster.at(1).kv.put(key, "");
+    await cluster.sleep(5_000);
+  };
+  await put("a1", "z1");
+  const release = withhold(cluster, 1);
+  await put("a2", "z2", "a3");
+  expect(seen).toEqual(["a1", "z1", "a2", "z2", "a3"]);
+  release();
+  await put("z3", "a4");
+  expect(seen.slice(5)).toEqual(["z3", "a4"]);
+});
+
 test("a transaction over several groups does not take its numbers from a lagging replica", async () => {
   await using cluster = await startMirrored();
   await cluster.sleep(4_000);
