@@ -73,6 +73,8 @@ export interface ServiceStats {
   readonly waiting: number;
   /** The number of open delivery streams, tails and watches. */
   readonly streams: number;
+  /** The calls and streams that this node has served for other nodes, by name. */
+  readonly peerCalls: ReadonlyMap<string, number>;
   readonly replicas: readonly ReplicaStats[];
 }
 
@@ -194,9 +196,9 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     requests,
     replicas,
     outages: new Outages(orderer, requests, options.after),
+    lagPoll: new LagPoll(options.after, () => peers.lagsAnywhere),
     commit,
     limits,
-    lagPoll: new LagPoll(options.after, () => peers.lagsAnywhere),
     keySpace: options.keySpace ?? unlimitedKeys,
     readGate: new ReadGate(limits.readBytes, options.after),
     cbor: options,
@@ -273,7 +275,12 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     commandLevel: () => upgraded.level,
     onCommandLevel: (listener) => upgraded.onLevel(listener),
     blocked: () => blockedAt(context),
-    stats: () => ({ waiting: requests.count, streams: feeds.size, replicas: replicas.stats() }),
+    stats: () => ({
+      waiting: requests.count,
+      streams: feeds.size,
+      peerCalls: peers.served,
+      replicas: replicas.stats(),
+    }),
     keyBytes: () => [...replicas.kvs.values()].reduce((sum, { machine }) => sum + machine.keyBytes, 0),
     digest: () => replicas.digest(),
     endActivities: () => context.activities.close(options.after),

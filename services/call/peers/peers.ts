@@ -100,6 +100,11 @@ export class Peers {
     for (const exchange of this.#exchanges) exchange.abort();
   }
 
+  /** See `PeerServer.served`. */
+  get served(): ReadonlyMap<string, number> {
+    return this.#server.served;
+  }
+
   /** Whether this node has a replica of the group. */
   has(group: GroupId): boolean {
     const { orderer } = this.#context;

@@ -21,6 +21,8 @@ interface OpenStream {
 }
 
 export class PeerServer {
+  /** The calls and streams that have been run, by name. Only known names are counted. */
+  readonly served = new Map<string, number>();
   readonly #context: Context;
   readonly #codec: PeerCodec;
   readonly #transport: PeerTransport | undefined;
@@ -73,7 +75,7 @@ export class PeerServer {
     const { name, args, groups, timeoutMs } = request;
     this.#checkServes(groups ?? []);
     const options = timeoutMs === undefined ? { signal } : { signal, timeoutMs };
-    return (callNamed(name) ?? unknown(name)).run(this.#context, args as never, options);
+    return this.#counted(callNamed(name) ?? unknown(name)).run(this.#context, args as never, options);
   }
 
   async *#stream(
@@ -87,7 +89,7 @@ export class PeerServer {
     this.#streams.set(id, stream);
     this.#cancelCheck ??= this.#context.after(quorumCheckMs, () => this.#checkQuorums());
     try {
-      const { items, receive } = await (streamNamed(name) ?? unknown(name))
+      const { items, receive } = await this.#counted(streamNamed(name) ?? unknown(name))
         .open(this.#context, args as never, stop.signal);
       stream.receive = receive;
       yield null;
@@ -101,6 +103,11 @@ export class PeerServer {
       this.#streams.delete(id);
       stop.abort();
     }
+  }
+
+  #counted<T extends { readonly name: string }>(operation: T): T {
+    this.served.set(operation.name, (this.served.get(operation.name) ?? 0) + 1);
+    return operation;
   }
 
   /** Throws an error after which the caller tries the next replica. */

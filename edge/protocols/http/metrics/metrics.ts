@@ -296,6 +296,11 @@ function writeMachine(page: Page, { metrics }: Telemetry): void {
   const services = metrics?.services?.();
   page.gauge("carillon_calls_waiting", "Calls waiting for a result.", services?.waiting);
   page.gauge("carillon_streams", "Open streams of deliveries and log tails.", services?.streams);
+  page.counter(
+    "carillon_peer_calls_total",
+    "Calls and streams that this node has served for other nodes.",
+    services && Array.from(services.peerCalls, ([call, count]) => [{ call }, count] as const),
+  );
   const listener = metrics?.listener?.();
   if (listener) {
     const labels = Object.fromEntries(Object.entries(listener).map(([name, value]) => [name, String(value)]));
