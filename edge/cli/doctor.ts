@@ -47,7 +47,7 @@ export async function doctor(call: Call): Promise<number> {
     ...authorityFindings(reports, await authoritiesOf(call, urlsOf(call)), call.clock.unixMs()),
     ...(cluster === null ? [] : [
       ...membershipFindings(cluster),
-      ...configurationFindings(cluster, status),
+      ...configurationFindings(cluster, status, reports),
       ...regionFindings(cluster, status),
       ...writerFindings(cluster, reports.flatMap(({ writes }) => writes ?? [])),
     ]),

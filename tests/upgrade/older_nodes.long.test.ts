@@ -46,6 +46,7 @@ for (const release of ["d04397d", "c2bd5cb"]) {
         text: expect.stringContaining("node n3 is refused"),
         remedy: expect.stringContaining("3731bca9"),
       });
+      expect(JSON.stringify(findings)).not.toContain("carillon recover");
 
       // The older nodes are a quorum of their own.
       await write(n2, "meanwhile");

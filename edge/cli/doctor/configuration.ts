@@ -4,13 +4,21 @@ import type { ClusterStatus } from "../../../services/api.ts";
 import type { ClusterConfig } from "../../cluster/control.ts";
 import { keysCommand, rangeText } from "../../cluster/keys.ts";
 import { criticalRegion } from "../../cluster/placement.ts";
-import { type Finding, fine, warning, wrong } from "./findings.ts";
+import { type Finding, fine, quorumRemedy, type Report, warning, wrong } from "./findings.ts";
 
-export function configurationFindings(cluster: ClusterConfig, status: ClusterStatus): Finding[] {
-  return [...ofGroup(cluster, status), ...ofMoves(cluster)];
+export function configurationFindings(
+  cluster: ClusterConfig,
+  status: ClusterStatus,
+  reports: readonly Report[] = [],
+): Finding[] {
+  return [...ofGroup(cluster, status, reports), ...ofMoves(cluster)];
 }
 
-function ofGroup({ nodes, version }: ClusterConfig, status: ClusterStatus): Finding[] {
+function ofGroup(
+  { nodes, version }: ClusterConfig,
+  status: ClusterStatus,
+  reports: readonly Report[],
+): Finding[] {
   const group = status.configurationGroup;
   if (group === undefined || nodes.length === 1) return [];
   const what = `group ${group.name}`;
@@ -23,7 +31,7 @@ function ofGroup({ nodes, version }: ClusterConfig, status: ClusterStatus): Find
       `the configuration group has no quorum, so the cluster cannot be changed: ${
         away.join(", ")
       } cannot be reached`,
-      `start ${lacking} of these nodes; if they are permanently lost, see: carillon recover`,
+      quorumRemedy(reports, `start ${lacking} of these nodes`),
     )];
   }
   const voters = nodes.filter(({ name }) => acceptors.includes(name));

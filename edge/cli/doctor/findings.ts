@@ -129,11 +129,19 @@ function ofBlocked(reports: readonly Report[]): Finding[] {
     wrong(
       "blocked",
       describeBlocked(blocked),
-      `start or reconnect the acceptors of ${
-        blocked.by.join(", ")
-      }; if they are permanently lost, see: carillon recover`,
+      quorumRemedy(reports, `start or reconnect the acceptors of ${blocked.by.join(", ")}`),
     )
   );
+}
+
+/** A node that is refused for its release seems lost. But it has its data, which a recovery would discard. */
+export function quorumRemedy(reports: readonly Report[], start: string): string {
+  const refused = new Set(reports.flatMap(({ refusals = [] }) => refusals.map(({ name }) => name)));
+  return refused.size === 0
+    ? `${start}; if they are permanently lost, see: carillon recover`
+    : `follow the upgrade steps above first: nodes that are refused for their release (${
+      [...refused].join(", ")
+    }) are not lost`;
 }
 
 function ofClocks(reports: readonly Report[]): Finding[] {

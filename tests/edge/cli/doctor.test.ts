@@ -1,5 +1,8 @@
 /** The findings of `doctor`, from synthetic reports and from three running nodes. */
 import { expect, test } from "bun:test";
+import type { ClusterConfig } from "../../../edge/cluster/control.ts";
+import type { ClusterStatus } from "../../../services/api.ts";
+import { configurationFindings } from "../../../edge/cli/doctor/configuration.ts";
 import { type Finding, findingsOf, type Report } from "../../../edge/cli/doctor/findings.ts";
 import { isDiskFullIn, syncsIn } from "../../../edge/cli/doctor/samples.ts";
 import type { LinkStatus } from "../../../edge/admin/api.ts";
@@ -177,6 +180,25 @@ test("nodes, clocks, disks and keys", () => {
   };
   expect(trouble(report("fra-1", {}, { links: refused }))[0]).toStartWith(
     "! keys: fra-1 has refused 3 connections since its start",
+  );
+});
+
+test("a recovery is suggested for a missing quorum, unless nodes are refused for their release", () => {
+  const nodes = ["n1", "n2", "n3"].map((name) => ({ name, connected: name === "n1" }));
+  const configurationGroup = { name: "+cluster", acceptors: ["n1", "n2", "n3"] };
+  const cluster = { nodes, configurationGroup } as unknown as ClusterConfig & ClusterStatus;
+  const blocked = [{ group: "eu", by: ["us"], commands: 1, sinceMs: 0, keys: [], logs: [], messages: true }];
+  const remedies = (refused: readonly string[]): (string | null)[] => {
+    const refusals = refused.map((name) => ({ name, refusal: `node ${name} is refused. Upgrade it` }));
+    const reports = [report("n1", {}, { refusals, blocked })];
+    return [...findingsOf(reports), ...configurationFindings(cluster, cluster, reports)]
+      .filter(({ level, what }) => level === "wrong" && what !== "release").map(({ remedy }) => remedy);
+  };
+  expect(remedies([])).toEqual(Array(2).fill(expect.stringContaining("carillon recover")));
+  expect(remedies(["n2", "n3"])).toEqual(
+    Array(2).fill(
+      "follow the upgrade steps above first: nodes that are refused for their release (n2, n3) are not lost",
+    ),
   );
 });
 
