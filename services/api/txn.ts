@@ -13,7 +13,10 @@ import type { IdempotentOptions, Key, Value, Version } from "./common.ts";
 export interface Txn<Results extends Outcomes = Outcomes> {
   /** Requires that the key still has this entry or version or, for null, does not exist. */
   check(key: Key, expected: Pick<Entry, "version"> | Version | null): this;
-  /** Requires that the entry has this value and content type, whatever its version. */
+  /**
+   * Requires that the entry has this value and content type, whatever its version. It also fails if the key is written
+   * during the commit, even with the same value.
+   */
   checkValue(key: Key, value: Value): this;
   /**
    * Requires that the range has the same entries as at `since`, usually the `position` of a scan: none was

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Txn, TxnOutcome, TxnResult } from "../../../services/api.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
-import { txnOfJson, type TxnSteps } from "../../protocols/formats/txn_body.ts";
+import { txnOfJson, type TxnSteps, valueCheckAdvice } from "../../protocols/formats/txn_body.ts";
 import { linesOf } from "../../protocols/formats/records.ts";
 import { joined, utf8Chunks } from "../../text.ts";
 import { chunksOf, nameOf } from "../io/input.ts";
@@ -30,7 +30,7 @@ export async function commit(call: Call): Promise<number> {
     const txn = carillon.txn();
     fill(txn);
     const result = await txn.commit(options);
-    if (!result.ok) throw checkFailed(result);
+    if (!result.ok) throw checkFailed(result, valueCheckAdvice(result, fill));
     const { output } = call;
     const { position, results } = result;
     if (output.format !== "text") {
@@ -147,11 +147,14 @@ function rowsOf(name: string, result: TxnOutcome): (string | number)[][] {
   }
 }
 
-function checkFailed({ failed, position }: TxnResult & { readonly ok: false }): CarillonError {
+function checkFailed(
+  { failed, position }: TxnResult & { readonly ok: false },
+  advice: string,
+): CarillonError {
   const told = failed.map(({ check, version }) =>
     `check ${check} found ${version === null ? "no entry" : `version ${version}`}`
   );
-  return new CarillonError("check-failed", `Cannot commit this transaction: ${told.join(", ")}`, {
+  return new CarillonError("check-failed", `Cannot commit this transaction: ${told.join(", ")}${advice}`, {
     facts: { failed, position },
   });
 }

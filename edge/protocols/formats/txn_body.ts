@@ -3,7 +3,7 @@
  * operation, and the fields that it accepts.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Key, KeyBounds, Txn } from "../../../services/api.ts";
+import type { Key, KeyBounds, Txn, TxnResult } from "../../../services/api.ts";
 import { parseDuration } from "../../../services/call/duration.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
 import { fromBase64 } from "../../../services/memory/text.ts";
@@ -18,8 +18,22 @@ import type { Typed } from "./records.ts";
 /** Adds all steps to a transaction. Throws `bad-request`, and the transaction's own errors. */
 export type TxnSteps = (txn: Txn) => void;
 
-/** `readsAndWrites`: it returns entries, and changes something as well. */
-export type ParsedTxn = TxnSteps & { readonly readsAndWrites: boolean };
+export type ParsedTxn = TxnSteps & {
+  /** It returns entries, and changes something as well. */
+  readonly readsAndWrites: boolean;
+  /** Whether the check with this number compares a value. */
+  readonly checksValue: (check: number) => boolean;
+};
+
+/** What to add to the error if a check of a value has failed at a key that may still have this value. */
+export function valueCheckAdvice(
+  { failed }: TxnResult & { readonly ok: false },
+  { checksValue }: TxnSteps & Partial<ParsedTxn>,
+): string {
+  return failed.some(({ check, version }) => version !== null && checksValue?.(check))
+    ? "; a check of a value also fails if the same value is written during the commit, so read the key, and retry if it matches"
+    : "";
+}
 
 export function txnOfJson(body: Uint8Array): ParsedTxn {
   const object = objectOf(body, ["checks", "ops"]);
@@ -69,7 +83,10 @@ function stepsOf(checks: readonly Item[], operations: readonly Item[]): ParsedTx
     for (const check of checks) check.addTo(txn, addCheck);
     for (const operation of operations) operation.addTo(txn, addOperation);
   };
-  return Object.assign(addTo, { readsAndWrites: reads > 0 && reads < operations.length });
+  return Object.assign(addTo, {
+    readsAndWrites: reads > 0 && reads < operations.length,
+    checksValue: (check: number) => checks[check]?.has("range") === false && !checks[check].has("version"),
+  });
 }
 
 const readFields: readonly string[] = ["get", "get64", "list", "list64"];

@@ -70,3 +70,17 @@ test.each(["bob", "tom"])(
     await expect(insert()).rejects.toMatchObject({ code: "key-reused" });
   },
 );
+
+test("a check of a value fails if the same value is written during the commit, and passes when retried", async () => {
+  const { services: [a], orderers: [orderer] } = cluster();
+  await a!.kv.put("anna", "same");
+  const { propose } = orderer!;
+  orderer!.propose = (...args) => {
+    orderer!.propose = propose;
+    void a!.kv.put("anna", "same");
+    return propose.apply(orderer!, args);
+  };
+  const commit = () => a!.txn().checkValue("anna", "same").put("bob", "1").commit();
+  expect(await commit()).toMatchObject({ ok: false, failed: [{ check: 0 }] });
+  expect(await commit()).toMatchObject({ ok: true });
+});

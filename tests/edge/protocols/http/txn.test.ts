@@ -168,3 +168,11 @@ describe("errors name the number of the check or the operation", () => {
     expect((await commit(ops(), { "idempotency-key": "k" })).detail).toContain("it reads");
   });
 });
+
+test("the error of a check of a value says that the value may match nonetheless", async () => {
+  await commit({ ops: [{ put: "advice", text: "a" }] });
+  const detail = async (check: object) => (await commit({ checks: [check], ops: [{ delete: "x" }] })).detail;
+  expect(await detail({ key: "advice", text: "b" })).toEndWith("so read the key, and retry if it matches");
+  expect(await detail({ key: "advice", version: null })).toMatch(/check 0 found version \w+$/);
+  expect(await detail({ key: "advice/none", text: "b" })).toEndWith("check 0 found no entry");
+});

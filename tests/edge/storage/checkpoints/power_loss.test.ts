@@ -35,7 +35,9 @@ async function reopenSlowly(cluster: Cluster): Promise<string[][]> {
   await cluster.node(2).kv.put("last", "1");
   await until("n1 has the last write", () => cluster.node(1).kv.get("last", local).catch(() => null));
   await cluster.sleep(100);
-  const pages = await Promise.all(cluster.ids.map((id) => cluster.node(id).kv.scan({ prefix: "", ...local })));
+  const pages = await Promise.all(
+    cluster.ids.map((id) => cluster.node(id).kv.scan({ prefix: "", ...local })),
+  );
   return pages.map(({ entries }) => entries.map(({ key }) => key));
 }
 
