@@ -216,7 +216,7 @@ test("a vote is certain only if every outcome of the earlier writes gives it", a
     [txn().sum(key("fraction"), 1e15), null],
     [txn().append("log", ""), true],
     // The steps of a move write ranges too.
-    [txn().deleteRange({ prefix: key("range/") }), null],
+    [txn().deleteRange({ prefix: key("range/") }), true],
     [txn().put(key("range/a"), ""), null],
   ];
   expect(await votesOn(...cases.map(([one]) => one))).toEqual(cases.map(([, vote]) => vote));
