@@ -34,7 +34,7 @@ export interface Limits {
   readonly suffixEntries: number;
   /** The bytes of these suffixes in all groups of a node together. With many groups, each has an equal share. */
   readonly suffixesBytes: number;
-  /** The most that one fetch or read returns. */
+  /** The size of a chunk: the most that one `entries` message or read returns. */
   readonly fetchBytes: number;
   /**
    * One in this many instances gets a sparse index entry, and so does the first after this many

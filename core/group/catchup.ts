@@ -1,11 +1,12 @@
 /**
  * Fetches entries that this node has missed. Heartbeats show the other members' progress, and a
- * member that stays behind fetches from one of them in chunks. Also serves such fetches, from
- * memory or from the journal.
+ * member that stays behind fetches from one of them in chunks. Each fetch acknowledges the chunks
+ * before it, and on a long path lets feeds.ts send several more.
  */
-import { type Entry, entryBytes } from "../entry.ts";
+import type { Entry } from "../entry.ts";
 import type { Instance, Millis, NodeId } from "../ids.ts";
 import type { Beat, Entries, Fetch } from "../message.ts";
+import { feedBytesMax, Feeds } from "./feeds.ts";
 import type { Group } from "./group.ts";
 
 /**
@@ -13,17 +14,32 @@ import type { Group } from "./group.ts";
  * entries.
  */
 const noProgressMs = 5_000;
+/** One more chunk may be in flight for each such part of the round trip. With chunks of 1 MiB, that fills a gigabit. */
+const chunkMs = 8;
+const backOffMax = 4;
+
+interface Asked {
+  readonly node: NodeId;
+  readonly from: Instance;
+  readonly at: Millis;
+  /** How many chunks may be in flight. */
+  readonly chunks: number;
+}
 
 export class CatchUp {
   readonly #group: Group;
+  readonly #feeds: Feeds;
   /** The fetch that has not been answered yet. */
-  #asked: { readonly node: NodeId; readonly from: Instance; readonly at: Millis } | null = null;
+  #asked: Asked | null = null;
+  /** Multiplies the timeout. Otherwise repeated fetches would fill a slow path with copies of one chunk. */
+  #backOff = 1;
   /** Since when the log has ended at the same instance while others had more, and that instance. */
   #behindSince: Millis = Infinity;
   #behindAt: Instance = 0;
 
   constructor(group: Group) {
     this.#group = group;
+    this.#feeds = new Feeds(group);
   }
 
   /**
@@ -31,13 +47,18 @@ export class CatchUp {
    * was sent.
    */
   get wakeAt(): Millis {
-    if (!this.#asked) return Infinity;
+    return this.#asked ? this.#asked.at + this.#backOff * this.#timeoutMs(this.#asked.node) : Infinity;
+  }
+
+  #timeoutMs(node: NodeId): Millis {
     const { limits, peers } = this.#group.context;
-    return this.#asked.at + limits.resendMs + 2 * peers.rttMs(this.#asked.node);
+    return limits.resendMs + 2 * peers.rttMs(node);
   }
 
   wake(): void {
-    if (this.#group.context.now >= this.wakeAt) this.#asked = null;
+    if (this.#group.context.now < this.wakeAt) return;
+    this.#asked = null;
+    this.#backOff = Math.min(backOffMax, 2 * this.#backOff);
   }
 
   /** Fetches from the sender of the beat if it is ahead of this node, and stays so. */
@@ -120,50 +141,22 @@ export class CatchUp {
 
   fetchFrom(node: NodeId): void {
     if (this.#asked || node === this.#group.context.self) return;
-    this.#ask(node, this.#group.acceptor.firstMissing(this.#group.beatOf(node)?.logBallot ?? 0));
+    this.#ask(node, this.#group.acceptor.firstMissing(this.#group.beatOf(node)?.logBallot ?? 0), 1);
   }
 
-  #ask(node: NodeId, from: Instance): void {
+  #ask(node: NodeId, from: Instance, chunks: number): void {
     const { context, id } = this.#group;
-    this.#asked = { node, from, at: context.now };
-    context.out.send([node], { kind: "fetch", group: id, from, bytesMax: context.limits.fetchBytes });
+    this.#asked = { node, from, at: context.now, chunks };
+    context.out.send([node], {
+      kind: "fetch",
+      group: id,
+      from,
+      bytesMax: chunks * context.limits.fetchBytes,
+    });
   }
 
   onFetch(from: NodeId, message: Fetch): void {
-    const { log, context, id } = this.#group;
-    if (message.from > log.last || message.from <= log.trimmed) return this.#answer(from, []);
-    const bytesMax = Math.min(message.bytesMax, context.limits.fetchBytes);
-    if (message.from >= log.first) {
-      const entries: Entry[] = [];
-      let bytes = 0;
-      for (let instance = message.from; instance <= log.last; instance++) {
-        const entry = log.get(instance)!;
-        bytes += entryBytes(entry);
-        if (entries.length > 0 && bytes > bytesMax) break;
-        entries.push(entry);
-      }
-      return this.#answer(from, entries);
-    }
-    // Entries that have left memory are decided, so the journal's result stays valid however late it arrives.
-    context.reads.ask(id, message.from, log.first - 1, bytesMax, (entries) => {
-      if (entries.length === 0) this.#group.trimmer.giveUp(message.from);
-      this.#answer(from, entries);
-    });
-  }
-
-  #answer(to: NodeId, entries: readonly Entry[]): void {
-    const { log, context, acceptor, id } = this.#group;
-    context.out.send([to], {
-      kind: "entries",
-      group: id,
-      promised: acceptor.promised,
-      ballot: log.ballot,
-      base: log.base,
-      start: log.start,
-      last: log.last,
-      decided: log.decided,
-      entries,
-    });
+    this.#feeds.onFetch(from, message);
   }
 
   onEntries(from: NodeId, message: Entries): void {
@@ -189,10 +182,28 @@ export class CatchUp {
     }
     election.onEntries(from, message);
     const next = acceptor.firstMissing(message.ballot);
-    // Asks for the next chunk without waiting for a heartbeat.
-    if (asked && next > asked.from && next <= message.last) this.#ask(from, next);
+    if (asked) this.#proceed(asked, message, next);
     // A change of the configuration should not speed up the heartbeats of every region.
     if (!this.#group.shape.isFollower) context.activeUntil = context.now + context.limits.activeMs;
+  }
+
+  /** Asks for more without waiting for a heartbeat. `next`: the first entry that is still missing. */
+  #proceed(asked: Asked, { entries, last }: Entries, next: Instance): void {
+    const { context: { now, limits, peers }, election } = this.#group;
+    if (next > last) this.#backOff = 1;
+    else if (next > asked.from) {
+      if (now - asked.at < this.#timeoutMs(asked.node)) this.#backOff = Math.max(1, this.#backOff / 2);
+      const useful = Math.min(
+        1 + peers.rttMs(asked.node) / chunkMs,
+        feedBytesMax(limits) / limits.fetchBytes,
+      );
+      // A candidate's own fetches would restart the feed, and repeat the whole window each time.
+      const chunks = election.isCandidate ? 1 : Math.max(1, Math.min(asked.chunks + 1, Math.floor(useful)));
+      this.#ask(asked.node, next, chunks);
+    } else if (!election.isCandidate && (entries.at(-1)?.instance ?? Infinity) < asked.from) {
+      // A repeated chunk. The wanted one is queued after it.
+      this.#asked = { ...asked, at: now };
+    }
   }
 
   /** Learns the decided entries of a message, whatever ballot they come from. */

@@ -43,6 +43,10 @@ export class Election {
     });
   }
 
+  get isCandidate(): boolean {
+    return this.#candidacy !== null;
+  }
+
   get wakeAt(): Millis {
     if (this.#group.coordinator.ballot !== 0) return this.#watchAt;
     if (this.#candidacy) return this.#candidacy.deadline;
