@@ -36,6 +36,8 @@ export interface ServiceLimits {
   readonly streamCommands: number;
   /** Their bytes. A command that was requested but has not arrived counts at the maximum size. */
   readonly streamBytes: number;
+  /** The most that a move of keys or logs has in flight. */
+  readonly moveBytes: number;
   /**
    * Summaries that a command stream may buffer for its reader. Streams that share a merge may be this many
    * events apart.
@@ -89,6 +91,7 @@ export const defaultServiceLimits: ServiceLimits = {
   timeoutMsMax: 600_000,
   streamCommands: 64,
   streamBytes: 16 << 20,
+  moveBytes: 8 << 20,
   summaries: 1_024,
   historyBytes: 8 << 20,
   historiesBytes: 128 << 20,

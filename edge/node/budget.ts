@@ -83,10 +83,14 @@ export function budgetOf(memoryMb: number | undefined, groups: number, resources
       // A power of two, so that nodes with about the same budget write identical files.
       dataFilesBytes: Math.min(services.dataFilesBytes, 2 ** Math.round(Math.log2(bytes / 8))),
       streamBytes: share(128, services.streamBytes, 2),
+      // Clients need the rest of the proposer's queue.
+      moveBytes: Math.floor(pendingBytes / 4),
       scanBytes: share(64, services.scanBytes),
       readBytes: share(64, readBytesMax),
     },
     checkpoints: {
+      // Half of a lane.
+      windowBytes: Math.min(checkpoints.windowBytes, pendingBytes),
       cacheBytes: share(16, checkpoints.cacheBytes),
       // One full file must not cause backpressure.
       unwrittenBytes: share(16, checkpoints.unwrittenBytes, 24),

@@ -11,6 +11,7 @@ import type { Context } from "./context.ts";
 import { order } from "./order.ts";
 import type { Step } from "./order_at.ts";
 import { peerCall } from "./peers/operations.ts";
+import { StepPipeline } from "./step_pipeline.ts";
 
 /** The size of one command. */
 const pageBytes = 128 << 10;
@@ -36,6 +37,7 @@ export class IdempotencyCopier {
   readonly #context: Context;
   readonly #source: GroupId;
   readonly #step: Step;
+  readonly #pipeline: StepPipeline;
   /** The idempotency keys of commands before this position have been copied. */
   #next: Position = start;
 
@@ -44,6 +46,7 @@ export class IdempotencyCopier {
     this.#context = context;
     this.#source = source;
     this.#step = step;
+    this.#pipeline = new StepPipeline(context, 1);
   }
 
   /**
@@ -60,10 +63,11 @@ export class IdempotencyCopier {
       page.push(record);
       bytes += keyedRecordBytes(record);
       if (bytes < pageBytes) continue;
-      await this.#send(page);
+      await this.#pipeline.add(bytes, () => this.#send(page));
       [page, bytes] = [[], 0];
     }
-    if (page.length > 0) await this.#send(page);
+    if (page.length > 0) await this.#pipeline.add(bytes, () => this.#send(page));
+    await this.#pipeline.settle();
   }
 
   *#records(from: Position): Generator<KeyedRecord> {
@@ -75,7 +79,7 @@ export class IdempotencyCopier {
 
   async #send(records: readonly KeyedRecord[]): Promise<void> {
     const step = this.#step;
-    const calling = { what: () => step.what, effect: "repeatable" } as const;
+    const calling = { what: () => step.what, effect: "repeatable", isBulk: true } as const;
     const kind = await this.#context.peers.call(rememberCall, [step.group], { step, records }, calling);
     if (kind === null || kind === "moving" || kind === "applied") return;
     throw new CarillonError("in-progress", `Cannot ${step.what}: another node has taken over the move`, {

@@ -16,7 +16,7 @@ export async function orderStep<R extends { readonly kind: string }>(
   isRepeatable: boolean,
 ): Promise<Reply<Exclude<R, BadRequest>>> {
   for (;;) {
-    const reply = await orderAt<R>(context, step, isRepeatable);
+    const reply = await orderAt<R>(context, { ...step, isBulk: true }, isRepeatable);
     if (reply.result.kind !== "early") return reply;
     await beforeRetry(context);
   }

@@ -8,6 +8,8 @@ import { peerCall } from "./peers/operations.ts";
 export interface Step extends Pick<Command, "group" | "service" | "bytes" | "identity"> {
   /** Completes "Cannot …". */
   readonly what: string;
+  /** See `Calling`. Not sent. */
+  readonly isBulk?: boolean;
 }
 
 const stepCall = peerCall(
@@ -27,11 +29,16 @@ const stepCall = peerCall(
 /** Unless the command `isRepeatable`, it fails if it may have reached a replica that does not respond. */
 export async function orderAt<R extends { readonly kind: string }>(
   context: Context,
-  step: Step,
+  { isBulk = false, ...step }: Step,
   isRepeatable: boolean,
   options?: Command["options"],
 ): Promise<Reply<Exclude<R, BadRequest>>> {
-  const calling = { what: () => step.what, options, effect: isRepeatable ? "repeatable" : "write" } as const;
+  const calling = {
+    what: () => step.what,
+    options,
+    isBulk,
+    effect: isRepeatable ? "repeatable" : "write",
+  } as const;
   const args = { ...step, idempotencyKey: options?.idempotencyKey };
   return await context.peers.call(stepCall, [step.group], args, calling) as Reply<Exclude<R, BadRequest>>;
 }

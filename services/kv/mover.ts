@@ -73,7 +73,10 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     ? [encodeStep(opBegin, move), encodeStep(opYield, move)]
     : [opOpen, opHandOver].map((op) => encodeConcurrentStep(op, move, concurrent.settled));
   if ((await step(context, target, open!)).isDone) return;
-  const copies = new Copies(async (copy) => void await step(context, target, encodeAdopt(move, copy)));
+  const copies = new Copies(
+    context,
+    async (copy) => void await step(context, target, encodeAdopt(move, copy)),
+  );
   const renewed = new RenewalCopier(context, move, copies, signal);
   const idempotency = new IdempotencyCopier(context, source, {
     group: target,
@@ -145,13 +148,14 @@ async function syncRange(
   await copies.settle();
   const began = replica.applied;
   await executed(context, replica, rangeClaim(move), began, { signal }, () => what);
+  const listed = new TargetList(context, move);
   for (let from = move.from, more = true; more;) {
     checkNotCancelled(signal, what);
     const { applied } = replica;
     const page = await keysOf(machine, from, move.to, pageKeys);
     more = page.more;
     const end = more ? `${page.entries.at(-1)!.key}\0` : move.to;
-    const copied = await copiesIn(context, move.target, { from, to: end });
+    const copied = await listed.takeUpTo(end);
     for (const entry of page.entries) {
       const copy = copied.get(entry.key);
       copied.delete(entry.key);
@@ -186,20 +190,34 @@ const listCall = peerCall(
   },
 );
 
-/** The entries that the target has of a range. */
-async function copiesIn(
-  context: Context,
-  group: GroupId,
-  { from, to }: KeyRange,
-): Promise<Map<string, Listed>> {
-  const copied = new Map<string, Listed>();
-  for (;;) {
-    const { entries, more } = await context.peers.call(listCall, [group], { group, from, to }, {
-      what: () => what,
-    });
-    for (const entry of entries) copied.set(entry.key, entry);
-    if (!more) return copied;
-    from = `${entries.at(-1)!.key}\0`;
+/** The entries that the target has of the moving range. A first attempt finds none, and so asks only once. */
+class TargetList {
+  readonly #context: Context;
+  readonly #move: KeyMove;
+  /** Listed and not yet taken, in key order. */
+  #entries: readonly Listed[] = [];
+  /** Where the next page begins; null after the last. */
+  #from: string | null;
+
+  constructor(context: Context, move: KeyMove) {
+    this.#context = context;
+    this.#move = move;
+    this.#from = move.from;
+  }
+
+  /** Returns the entries from the previous `end` to this one. */
+  async takeUpTo(end: string | null): Promise<Map<string, Listed>> {
+    const { target: group, to } = this.#move;
+    const isTaken = (key: string): boolean => end === null || key < end;
+    while (this.#from !== null && isTaken(this.#from)) {
+      const range = { group, from: this.#from, to };
+      const page = await this.#context.peers.call(listCall, [group], range, { what: () => what });
+      this.#entries = [...this.#entries, ...page.entries];
+      this.#from = page.more ? `${page.entries.at(-1)!.key}\0` : null;
+    }
+    const taken = this.#entries.filter(({ key }) => isTaken(key));
+    this.#entries = this.#entries.slice(taken.length);
+    return new Map(taken.map((entry) => [entry.key, entry]));
   }
 }
 

@@ -4,11 +4,12 @@
  * restarted move continues where the copy ends.
  */
 import type { GroupId } from "../../core/ids.ts";
-import { type Position, start } from "../../core/position.ts";
+import { comparePositions, type Position, start } from "../../core/position.ts";
 import type { Context } from "../call/context.ts";
 import { IdempotencyCopier } from "../call/idempotency_copier.ts";
 import { checkNotCancelled, orderStep, overtaken } from "../call/move_steps.ts";
 import { passed } from "../call/ready.ts";
+import { StepPipeline } from "../call/step_pipeline.ts";
 import { logMoveService } from "../machines/command.ts";
 import type { Reply } from "../machines/machine.ts";
 import { encodeRehome } from "../machines/log/catalog.ts";
@@ -25,7 +26,7 @@ export const logsPerBatch = 100;
 const commandBytes = 1 << 20;
 const recordsPerItem = 1_000;
 const bytesPerItem = 256 << 10;
-/** The logs are handed over once catching up takes at most this many commands. */
+/** The logs are handed over once catching up takes at most this many commands, or fits into the window. */
 const lastCommands = 2;
 const what = "move logs";
 
@@ -122,9 +123,16 @@ class Copier {
   readonly #logs: readonly command.MovingLog[];
   readonly #signal: AbortSignal;
   readonly #idempotency: IdempotencyCopier;
+  readonly #pipeline: StepPipeline;
   /** What the target has of each log. Null once the move is over there. */
   #copied: readonly Extent[] | null = null;
+  /** The position in the target at which `#copied` was true. */
+  #copiedAt: Position = start;
+  /** A command has overtaken an earlier one, so the target has skipped its records, and skips all later ones. */
+  #hasGap = false;
+  /** The next command, and the offset at which it lets each log's copy end, by index in the batch. */
   #items: Uint8Array[] = [];
+  #ends = new Map<number, number>();
   #bytes = 0;
   #commands = 0;
 
@@ -133,6 +141,7 @@ class Copier {
     this.#task = task;
     this.#logs = logs;
     this.#signal = signal;
+    this.#pipeline = new StepPipeline(context, 1);
     const bytes = command.encodeStep(command.opRemember, {
       ...task,
       other: task.source,
@@ -151,11 +160,12 @@ class Copier {
 
   async copyWhileInUse(): Promise<boolean> {
     await this.#idempotency.copy();
+    const { window } = this.#pipeline;
     do {
       this.#commands = 0;
       await this.#addRecords();
-      await this.#flush();
-    } while (this.#commands > lastCommands && this.#copied !== null);
+      await this.#flushInOrder();
+    } while (this.#commands > Math.max(lastCommands, window.bytes / commandBytes) && this.#copied !== null);
     if (this.#copied !== null) await this.#idempotency.copy();
     return this.#copied !== null;
   }
@@ -171,12 +181,12 @@ class Copier {
     await this.#addRecords();
     for (const { name } of this.#logs) {
       const retention = replicas.retentions.get(source)!.machine.all.get(name);
-      if (retention !== undefined) await this.#add(command.retentionItem(name, retention));
+      if (retention !== undefined) await this.#addInOrder(command.retentionItem(name, retention));
       for (const piece of replicas.queue(source).machine.pieces(name)) {
-        await this.#add(command.queueItem(name, piece));
+        await this.#addInOrder(command.queueItem(name, piece));
       }
     }
-    await this.#flush();
+    await this.#flushInOrder();
     const { machine } = replicas.log(source);
     const isComplete = this.#copied?.every(({ first, next }, index) => {
       const original = machine.extent(this.#logs[index]!.name);
@@ -185,12 +195,24 @@ class Copier {
     if (isComplete === false) throw overtaken(what);
   }
 
-  /** Adds what the target lacks of each log, up to its tail at that time. */
+  /** Adds what the target lacks of each log, up to its tail at that time. All but the last command have been applied. */
   async #addRecords(): Promise<void> {
+    for (;;) {
+      await this.#addUntilGap();
+      await this.#pipeline.settle();
+      if (!this.#hasGap) return;
+      this.#hasGap = false;
+      this.#take();
+      this.#pipeline.window.reset();
+    }
+  }
+
+  async #addUntilGap(): Promise<void> {
     const { machine } = this.#context.replicas.log(this.#task.source);
     for (const [index, { name }] of this.#logs.entries()) {
       const end = machine.extent(name).next;
       for (let copy = this.#copied?.[index]; copy !== undefined && copy.first !== tombstoneOffset;) {
+        if (this.#hasGap) return;
         if (machine.isDeleted(name)) {
           await this.#add(command.deletedItem(name));
           break;
@@ -201,6 +223,7 @@ class Copier {
         if (!isWanted && copy.first >= first) break;
         const records = isWanted ? await machine.read(name, from, recordsPerItem, bytesPerItem) : [];
         await this.#add(command.recordsItem(name, first, records));
+        this.#ends.set(index, from + records.length);
         copy = this.#copied === null ? undefined : { first, next: from + records.length };
       }
     }
@@ -212,19 +235,41 @@ class Copier {
     this.#bytes += item.byteLength;
   }
 
+  /** For the state of queues, whose pieces build on each other. */
+  async #addInOrder(item: Uint8Array): Promise<void> {
+    await this.#add(item);
+    await this.#pipeline.settle();
+  }
+
+  async #flushInOrder(): Promise<void> {
+    await this.#flush();
+    await this.#pipeline.settle();
+  }
+
   async #flush(): Promise<void> {
-    const items = this.#items;
-    [this.#items, this.#bytes] = [[], 0];
+    const { items, ends, bytes } = this.#take();
     if (items.length === 0 || this.#copied === null) return;
     this.#commands++;
     const after = this.#context.replicas.kv(this.#task.source).replica.applied;
-    await this.#send(command.opCopy, { after, items });
+    await this.#pipeline.add(bytes, async () => {
+      const extents = await this.#send(command.opCopy, { after, items });
+      if (extents?.some(({ next }, index) => next < (ends.get(index) ?? 0))) this.#hasGap = true;
+    });
   }
 
-  async #send(op: number, fields: Fields): Promise<void> {
+  #take(): { items: readonly Uint8Array[]; ends: ReadonlyMap<number, number>; bytes: number } {
+    const taken = { items: this.#items, ends: this.#ends, bytes: this.#bytes };
+    [this.#items, this.#ends, this.#bytes] = [[], new Map(), 0];
+    return taken;
+  }
+
+  async #send(op: number, fields: Fields): Promise<readonly Extent[] | null> {
     checkNotCancelled(this.#signal, what);
-    const { result } = await step(this.#context, this.#task, "target", op, fields);
-    this.#copied = result.kind === "copies" ? result.extents : null;
+    const { result, position } = await step(this.#context, this.#task, "target", op, fields);
+    const extents = result.kind === "copies" ? result.extents : null;
+    // Responses may overtake each other too.
+    if (comparePositions(position, this.#copiedAt) >= 0) [this.#copied, this.#copiedAt] = [extents, position];
+    return extents;
   }
 }
 

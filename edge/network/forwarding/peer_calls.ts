@@ -23,14 +23,14 @@ export function peerTransport(
   return {
     nearestFirst,
     serve: (handler) => requests.serveCallsWith((request, signal) => withLengths(handler(request, signal))),
-    async *send(node: NodeId, request, signal, isLongLived) {
+    async *send(node: NodeId, request, signal, isLongLived, isBulk) {
       const replies: Uint8Array[] = [];
       const frames = new FrameReader((reply) => void replies.push(reply), replyBytesMax);
       let body: IncomingBody | null = null;
       let heldBytes = 0;
       try {
         const window = isLongLived ? streamWindowBytes : bodyWindowBytes;
-        body = await requests.call(node, request, window, signal);
+        body = await requests.call(node, request, window, signal, isBulk);
         let chunk = await body.read();
         // A reply is assembled in memory. Until there is room for it, its sender gets no credit.
         const firstBytes = chunk === null ? 0 : readU32(chunk, 0);

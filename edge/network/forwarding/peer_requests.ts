@@ -81,8 +81,10 @@ export class PeerRequests {
     request: Uint8Array,
     window: number,
     signal: AbortSignal,
+    isBulk = false,
   ): Promise<IncomingBody> {
-    const channel = this.#options.link()?.channelTo(peer) ?? await unlessAborted(signal, this.#connect(peer));
+    const channel = this.#options.link()?.channelTo(peer, isBulk) ??
+      await unlessAborted(signal, this.#connect(peer));
     return this.#callerOf(channel).call(request, window, signal);
   }
 

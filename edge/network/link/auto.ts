@@ -42,6 +42,11 @@ const nearRttMs = 5;
 const cleanLossRatio = 0.0002;
 const shortBytes = 8_000;
 const lossyRatio = 0.001;
+/**
+ * The runtimes' HTTP/2 servers accept about 1 MiB of a stream in each round trip. From this RTT on, that limits
+ * bulk data more than UDP's CPU time does.
+ */
+const farRttMs = 20;
 /** While a channel uses UDP, how often one over HTTP/2 is tried. That needs less CPU time per byte. */
 const redialMs = 5_000;
 /** Both drivers use one port number; the system picks one that is free for TCP. */
@@ -59,6 +64,10 @@ interface Choice {
   reason: string;
   /** The path has low latency and low loss: payloads use HTTP/2, everything else UDP. */
   near: boolean;
+  /** The path is long: bulk data uses UDP. */
+  far: boolean;
+  /** The path is not short and loses packets, which slows TCP down: bulk data and calls use UDP. */
+  lossy: boolean;
   /** UDP has worked and then failed. It is used again once it has worked for `settledMs`. */
   fellBack: boolean;
   standbyAt: Millis;
@@ -110,6 +119,8 @@ class AutoLink implements Link {
         driver: "h2",
         reason: "UDP has not responded yet",
         near: false,
+        far: false,
+        lossy: false,
         fellBack: false,
         standbyAt: -Infinity,
         dialedAt: -Infinity,
@@ -147,11 +158,17 @@ class AutoLink implements Link {
     return this.#http2.carries(peer) || !this.#isLost(peer) && this.#udp.carries(peer);
   }
 
-  channelTo(peer: NodeId): Channel | null {
+  channelTo(peer: NodeId, isBulk = false): Channel | null {
+    const choice = this.#choices.get(peer);
+    if (choice?.driver === "udp" && !choice.lost && (choice.lossy || choice.far && isBulk)) {
+      // Opening takes no round trip.
+      void this.#udp.openChannel(peer);
+      const channel = this.#udp.channelTo(peer);
+      if (channel !== null) return channel;
+    }
     const preferred = this.#http2.channelTo(peer);
     if (preferred !== null || this.#isLost(peer)) return preferred;
     const channel = this.#udp.channelTo(peer);
-    const choice = this.#choices.get(peer);
     if (channel !== null && choice !== undefined && this.#now() - choice.dialedAt >= redialMs) {
       choice.dialedAt = this.#now();
       void this.#http2.openChannel(peer);
@@ -225,11 +242,11 @@ class AutoLink implements Link {
     }
   }
 
-  #driverOf({ driver, near }: Choice, receiver: NodeId, message: Message): DriverName {
+  #driverOf({ driver, near, far, lossy }: Choice, receiver: NodeId, message: Message): DriverName {
     if (driver === "h2") return driver;
     const lane = laneOf(message);
     // Odd lanes carry catch-up entries and checkpoints: bulk data that is not urgent.
-    const spares = lane % 2 === 1 || near && lane !== controlLane;
+    const spares = lane % 2 === 1 ? !far && !lossy : near && lane !== controlLane;
     return spares && this.#http2.carries(receiver) ? "h2" : "udp";
   }
 
@@ -257,7 +274,10 @@ class AutoLink implements Link {
         // Until the connection has settled, path MTU discovery is still running.
         if (monitor !== null && this.#hasSettled(peer)) {
           choice.near = choice.near ? !isLossy(monitor) : isNear(monitor);
+          choice.lossy = monitor.rttMinMs >= nearRttMs &&
+            monitor.lossRatio > (choice.lossy ? cleanLossRatio : lossyRatio);
         }
+        if (monitor?.rttMs != null) choice.far = monitor.rttMinMs >= farRttMs;
         this.#choose(peer);
       }
       this.#checkLater();

@@ -28,8 +28,8 @@ export interface Link {
   send(envelope: Envelope): void;
   /** Whether messages to the peer get through now, as far as is known. If so, the peer has proved its key. */
   carries(peer: NodeId): boolean;
-  /** An open channel to the peer, over a driver that works; null if there is none. */
-  channelTo(peer: NodeId): Channel | null;
+  /** An open channel to the peer, over a driver that works; null if there is none. `isBulk`: for a move's data. */
+  channelTo(peer: NodeId, isBulk?: boolean): Channel | null;
   /** Null if no driver works. */
   openChannel(peer: NodeId): Promise<Channel | null>;
   stats(): readonly PeerStats[];

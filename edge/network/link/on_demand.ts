@@ -131,12 +131,12 @@ export class OnDemandLink implements Link {
   }
 
   /** Also opens the link to the peer. */
-  channelTo(peer: NodeId): Channel | null {
-    if (!this.#isOnDemand) return this.#remember(peer, this.#link.channelTo(peer));
+  channelTo(peer: NodeId, isBulk?: boolean): Channel | null {
+    if (!this.#isOnDemand) return this.#remember(peer, this.#link.channelTo(peer, isBulk));
     const open = this.#wake(peer);
     if (open === undefined) return null;
     this.#use(peer, open);
-    return open.quiet >= quietChecks ? null : this.#remember(peer, this.#link.channelTo(peer));
+    return open.quiet >= quietChecks ? null : this.#remember(peer, this.#link.channelTo(peer, isBulk));
   }
 
   async openChannel(peer: NodeId): Promise<Channel | null> {

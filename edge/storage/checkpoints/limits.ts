@@ -29,6 +29,8 @@ export interface CheckpointLimits {
   readonly slackBytes: number;
   /** Rate limit for fetching files from peers and for compacting data files. The rate is lower under client load. */
   readonly bytesPerSecond: number;
+  /** The most that is requested from peers at a time. */
+  readonly windowBytes: number;
   /** Timeout after which a request to a peer is retried or sent to another peer. */
   readonly answerMs: Millis;
   /** Delay before retrying a failed checkpoint installation. */
@@ -53,6 +55,7 @@ export const defaultCheckpointLimits: CheckpointLimits = {
   fullMs: 5_000,
   slackBytes: 192 << 20,
   bytesPerSecond: 128 << 20,
+  windowBytes: 16 << 20,
   answerMs: 2_000,
   retryMs: 1_000,
   scrubEveryMs: 86_400_000,

@@ -2,6 +2,7 @@
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { Offer, Piece, Pull, Seek } from "../../../core/message.ts";
 import type { Position } from "../../../core/position.ts";
+import { TransferWindow } from "../../../services/call/transfer_window.ts";
 import type { Clock } from "../../runtime.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import { pieceBytes } from "./provider.ts";
@@ -18,8 +19,8 @@ export interface Found {
   readonly sources: readonly NodeId[];
 }
 
-/** How many pieces are fetched at a time. */
-const windowPieces = 4;
+/** The least that is requested at a time. */
+const windowBytesMin = 4 * pieceBytes;
 /**
  * Minimum size of a request. On a slow link a whole piece may exceed the response timeout, so it is fetched in
  * parts.
@@ -45,6 +46,8 @@ export class Puller {
     { readonly from: NodeId; readonly reply: (message: Reply | null) => void }
   >();
   readonly #fills = new Set<Promise<boolean>>();
+  /** Shared equally by the files that are being fetched. */
+  readonly #window: TransferWindow;
   /** Functions that end the waits between pieces. */
   readonly #pauses = new Set<() => void>();
   /** Bytes per request: halved after a timeout, and increased by a quarter after a response. */
@@ -54,6 +57,7 @@ export class Puller {
 
   constructor(options: PullerOptions) {
     this.#options = options;
+    this.#window = new TransferWindow({ bytesMin: windowBytesMin, bytesMax: options.limits.windowBytes });
   }
 
   onReply(from: NodeId, message: Reply): void {
@@ -77,6 +81,7 @@ export class Puller {
 
   /** Fetches the rest of the file. Returns false if the transfer was interrupted. */
   async fill(part: PartialFile, found: Found): Promise<boolean> {
+    if (this.#fills.size === 0) this.#window.reset();
     const filled = this.#fill(part, found);
     this.#fills.add(filled);
     return await filled.finally(() => this.#fills.delete(filled));
@@ -90,7 +95,7 @@ export class Puller {
     let quickestMs = Infinity;
     let restedMs = 0;
     for (let asked = before; part.bytes < found.bytes;) {
-      while (coming.length < windowPieces && asked < found.bytes) {
+      while (coming.length < this.#piecesEach && asked < found.bytes) {
         const length = Math.min(pieceBytes, found.bytes - asked);
         coming.push({ piece: this.piece(found, asked, length), askedAt: clock.now().mono });
         asked += length;
@@ -105,10 +110,14 @@ export class Puller {
       // Responses slow down when either node is under client load, so back off by the extra latency.
       const tookMs = clock.now().mono - askedAt;
       quickestMs = Math.min(quickestMs, tookMs);
-      restedMs += Math.min(restMsMax, Math.max(0, tookMs - 2 * quickestMs));
+      if (!this.#window.hasGrown) restedMs += Math.min(restMsMax, Math.max(0, tookMs - 2 * quickestMs));
       await this.#until(began + restedMs + (part.bytes - before) / limits.bytesPerSecond * 1_000);
     }
     return true;
+  }
+
+  get #piecesEach(): number {
+    return Math.max(1, Math.floor(this.#window.bytes / pieceBytes / Math.max(1, this.#fills.size)));
   }
 
   /** Fetches one piece of the file. Returns null on failure. */
@@ -153,14 +162,21 @@ export class Puller {
     offset: number,
     length: number,
   ): Promise<Uint8Array | null> {
+    const { clock } = this.#options;
+    const askedAt = clock.now().mono;
     const reply = await this.#ask(
       node,
       (request) => ({ kind: "pull", request, replica, position, offset, length }),
     );
-    if (reply === null) this.#partBytes = Math.max(partBytesMin, Math.floor(this.#partBytes / 2));
+    if (reply === null) {
+      this.#partBytes = Math.max(partBytesMin, Math.floor(this.#partBytes / 2));
+      this.#window.reset();
+    }
     if (reply?.kind !== "piece") return null;
     const { bytes } = reply;
     if (bytes.byteLength > 0 && (reply.offset !== offset || bytes.byteLength !== length)) return null;
+    // Shorter responses are quicker, and would make whole pieces look delayed.
+    if (bytes.byteLength === pieceBytes) this.#window.answered(pieceBytes, clock.now().mono - askedAt, node);
     this.#partBytes = Math.min(pieceBytes, Math.ceil(this.#partBytes * 1.25));
     return bytes;
   }

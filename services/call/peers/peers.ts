@@ -27,6 +27,8 @@ export interface Calling {
   readonly effect?: Effect;
   /** Go to another replica while the local one lags. Only for callers that do not rely on the local state afterwards. */
   readonly avoidsLag?: boolean;
+  /** Part of a move, which needs throughput more than a quick fail-over. */
+  readonly isBulk?: boolean;
   /** The wait of a long poll, in addition to the timeout. */
   readonly waitMs?: number | undefined;
   /**
@@ -169,6 +171,7 @@ export class Peers {
           alternatives,
           endsIfSilent: effect !== "write",
           isLongLived: false,
+          isBulk: calling.isBulk,
           trail,
         };
         return single(this.#exchange(node, request, exchange)) as Promise<Result>;
@@ -345,7 +348,7 @@ export class Peers {
 
   /** Yields the values of the replies, of which there is at least one. Throws `Broken`, or the serving node's error. */
   async *#exchange(node: NodeId, request: Uint8Array, exchange: Exchange): AsyncGenerator<unknown> {
-    const { stop, alternatives, isLongLived, trail } = exchange;
+    const { stop, alternatives, isLongLived, isBulk, trail } = exchange;
     const unmonitor = this.#liveness.monitor(node, {
       alternatives,
       onSilent: () => exchange.endsIfSilent && stop.abort(),
@@ -360,7 +363,7 @@ export class Peers {
     let reply: PeerReply | undefined;
     if (trail !== undefined) trail.servedBy = undefined;
     try {
-      for await (const bytes of this.#transport!.send(node, request, stop.signal, isLongLived)) {
+      for await (const bytes of this.#transport!.send(node, request, stop.signal, isLongLived, isBulk)) {
         this.#liveness.responded(node);
         reply = this.#codec.decode(bytes) as PeerReply;
         if (trail !== undefined) {
@@ -397,6 +400,7 @@ interface Exchange {
   readonly alternatives: readonly NodeId[];
   readonly endsIfSilent: boolean;
   readonly isLongLived: boolean;
+  readonly isBulk?: boolean | undefined;
   readonly trail?: Trail | undefined;
 }
 

@@ -8,13 +8,14 @@ export interface PeerTransport {
   /**
    * Sends a request and yields its replies, in order and with flow control. Throws `unreachable`, with the outcome `none`
    * if the request has certainly not arrived. The signal cancels the request at both nodes. `isLongLived`: there may be
-   * many such requests, so little is buffered for each.
+   * many such requests, so little is buffered for each. `isBulk`: it may overtake other requests, and be overtaken.
    */
   send(
     node: NodeId,
     request: Uint8Array,
     signal: AbortSignal,
     isLongLived: boolean,
+    isBulk?: boolean,
   ): AsyncIterable<Uint8Array>;
   serve(handler: (request: Uint8Array, signal: AbortSignal) => AsyncIterable<Uint8Array>): void;
   nearestFirst(nodes: readonly NodeId[]): readonly NodeId[];

@@ -329,3 +329,28 @@ test("retention applies in the new group", async () => {
   await moving.a.applyRetention(0, () => 1);
   expect(await log.info()).toMatchObject({ group: "us", first: 2 });
 });
+
+test.each([2, 3, 5])(
+  "a move is complete although every copy number %p is overtaken by the next",
+  async (every) => {
+    await using moving = new Moving();
+    const { a, cluster } = moving;
+    const log = a.log("large");
+    await log.create({ group: "eu" });
+    for (let n = 0; n < 60; n++) await log.append(new Uint8Array(250_000).fill(n));
+    const driver = cluster.orderers[1]!;
+    const propose = driver.propose.bind(driver);
+    let copies = 0;
+    driver.propose = (...args) => {
+      if (args[1].byteLength < 200_000 || ++copies % every > 0) propose(...args);
+      else cluster.timers.after(15, () => propose(...args));
+    };
+    await moving.finish(moving.task(eu, us));
+    const firstBytes: number[] = [];
+    for await (const record of log.tail({ from: 0 })) if (firstBytes.push(record.bytes()[0]!) === 60) break;
+    expect([await groupsOf(a), firstBytes]).toEqual([["us"], Array.from({ length: 60 }, (_, n) => n)]);
+    // Fifteen commands carry the records.
+    expect(copies).toBeGreaterThan(15);
+    expect(copies).toBeLessThanOrEqual(25);
+  },
+);
