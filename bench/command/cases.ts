@@ -34,6 +34,7 @@ export const cases = {
   "journal-bound": "directory size under continuous 1 MiB writes",
   link: "latency and throughput of a link between two nodes",
   lossy: "puts over a long path that loses packets, for each link driver, compared with etcd",
+  transfers: "catch-up, checkpoint transfer, and moves of keys and logs over a long path",
   journal: "durable appends and recovery of the journal alone",
   machine: "CPU time and memory of the state machines alone",
   snapshot: "checkpointing under writes, and restoring",

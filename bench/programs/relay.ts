@@ -17,8 +17,6 @@ export interface Path {
   readonly udpLossPercent?: number | undefined;
   /** A policer drops UDP packets above this rate. */
   readonly udpMegabits?: number | undefined;
-  /** This host neither sends nor receives. */
-  readonly cutHost?: number;
 }
 
 /** One direction between two hosts. */
@@ -72,9 +70,8 @@ function openDevice(name: string): number {
 }
 
 function accept(source: number, length: number): void {
-  const host = buffer[19]!;
-  const line = buffer[0]! >> 4 === 4 ? lines[source]![host - 1] : undefined;
-  if (line === undefined || path.cutHost === host || path.cutHost === source + 1) return;
+  const line = buffer[0]! >> 4 === 4 ? lines[source]![buffer[19]! - 1] : undefined;
+  if (line === undefined) return;
   const now = performance.now();
   const sendMs = (megabits = Infinity): number => length * 8 / megabits / 1_000;
   if (buffer[9] === udpProtocol) {

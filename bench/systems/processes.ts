@@ -86,13 +86,18 @@ export interface Servers {
   ready(endpoint: Endpoint): Promise<boolean>;
 }
 
-/** Starts the servers of a system other than Carillon, and waits until all are ready. */
+export interface Restartable extends System {
+  /** Kills a server. The returned function starts it again, without waiting for it. */
+  kill(index: number): Promise<() => void>;
+}
+
+/** Starts servers from their command lines, and waits until all are ready. */
 export async function startServers(
   { name, directory, commands, endpoints, ready }: Servers,
-): Promise<System> {
-  const processes = commands.map((command) =>
-    Bun.spawn([...command], { stdout: "ignore", stderr: "ignore" })
-  );
+): Promise<Restartable> {
+  const spawn = (command: readonly string[]) =>
+    Bun.spawn([...command], { stdout: "ignore", stderr: "ignore" });
+  const processes = commands.map(spawn);
   const kill = () => {
     for (const process of processes) process.kill("SIGKILL");
   };
@@ -115,7 +120,19 @@ export async function startServers(
     await stop();
     throw error;
   }
-  return { name, pids: processes.map((process) => process.pid), endpoints, stop };
+  return {
+    name,
+    get pids() {
+      return processes.map((process) => process.pid);
+    },
+    endpoints,
+    stop,
+    async kill(index) {
+      processes[index]!.kill("SIGKILL");
+      await processes[index]!.exited;
+      return () => void (processes[index] = spawn(commands[index]!));
+    },
+  };
 }
 
 /** Calls `cleanUp` when this process exits or is interrupted. Returns a function that cancels this. */

@@ -8,9 +8,9 @@ import { until } from "../../tests/harness/until.ts";
 import type { Endpoint } from "../protocols/client.ts";
 import { etcdCommand, isEtcdReady } from "./etcd.ts";
 import type { Network } from "./network.ts";
-import { scratchDirectory, startServers, type System } from "./processes.ts";
+import { type Restartable, scratchDirectory, startServers } from "./processes.ts";
 
-export interface WideSystem extends System {
+export interface WideSystem extends Restartable {
   /** The endpoint of the coordinator, or of etcd's leader. */
   coordinator(): Promise<Endpoint>;
 }

@@ -15,7 +15,9 @@ function adding(keys: readonly string[], bytes = new Uint8Array(0)) {
     return sent.at(-1)!.promise;
   });
   const run = async (): Promise<void> => {
-    for (const key of keys) await copies.add({ key, version: start, content: { type: "", bytes }, deadline: null });
+    for (const key of keys) {
+      await copies.add({ key, version: start, content: { type: "", bytes }, deadline: null });
+    }
     await copies.settle();
   };
   return { sent, ended: run().then(() => "settled", (error: Error) => error.message) };
