@@ -158,7 +158,8 @@ export class RouteCall<G = unknown> {
 
   /** `options` with further ones, and with the time that the body has left. */
   remaining<T>(more?: T): CallOptions & IdempotentOptions & T {
-    return withinDeadline(this.request, { ...this.options, ...more as T }, this.limits);
+    const options = more === undefined ? this.options : { ...this.options, ...more };
+    return withinDeadline(this.request, options as IdempotentOptions & T, this.limits);
   }
 
   /** Counts the request as a long poll. The signal aborts when its client leaves, or its token is revoked. */

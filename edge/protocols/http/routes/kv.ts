@@ -362,7 +362,7 @@ async function putEntry(call: RouteCall<{ readonly ttlMs?: number }>, key: Key):
   const type = contentType(request);
   call.authorize(key);
   const value = { bytes: await readBody(request, limits.valueBytesMax), type };
-  const options = call.remaining(ttlMs === undefined ? {} : { ttlMs });
+  const options = call.remaining(ttlMs === undefined ? undefined : { ttlMs });
   const result = await putUnder(kv, condition, key, value, options);
   if (!result.ok) return conditionFailed(request, "put", key, condition, result);
   return {
