@@ -37,6 +37,8 @@ export class PathModel {
   #round: Round = new Round();
   #roundFromBytes = 0;
   readonly #bytesPerMs: RecentMax = new RecentMax();
+  /** Of all time. */
+  #rttLowestMs: Millis = Infinity;
   #rttConfirmedAt: Millis = Infinity;
   /** The lowest RTT since `#rttConfirmedAt`. */
   #rttCandidateMs: Millis = Infinity;
@@ -56,7 +58,8 @@ export class PathModel {
   }
 
   get isLocal(): boolean {
-    return this.rttMinMs < localMsMax;
+    // Saturated hosts may give no short sample for a long time.
+    return this.#rttLowestMs < localMsMax && this.rttMinMs < localHorizonMs;
   }
 
   /** The time that turns a rate into a BDP. */
@@ -110,6 +113,7 @@ export class PathModel {
 
   #measureRtt({ rttMs, rttMinMs }: Acked, now: Millis): void {
     if (rttMs === Infinity) return;
+    this.#rttLowestMs = rttMinMs;
     this.#rttCandidateMs = Math.min(this.#rttCandidateMs, rttMs);
     // Another flow's probe confirms our minimum too, so flows that share a queue come to probe together.
     if (rttMs >= this.rttMinMs && isQueued(rttMs, rttMinMs)) return;

@@ -3,6 +3,8 @@ import { describe, expect, test } from "bun:test";
 import { LossSignal } from "../../../../../edge/network/link/udp/bbr/loss_signal.ts";
 import { Prng } from "../../../../sim/prng.ts";
 import { Bottleneck } from "../../../../wire/bottleneck.ts";
+import { makeBusy } from "../../../../wire/busy.ts";
+import type { Pair } from "../../../../wire/pair.ts";
 import type { Conditions } from "../../../../wire/path.ts";
 
 const bottlenecks = {
@@ -138,6 +140,52 @@ describe("a link", () => {
     write(2_000_000, 3_000);
     for (let count = 0; count < 200; count += 1) write(100, 100);
     expect(write(2_000_000, 400)).toBeGreaterThan(0.75);
+  });
+
+  test("that has lost heartbeats in an outage fills the path as fast as a new one, but for three rounds", () => {
+    const path = bottleneck({ bytesPerMs: 5_000, queue: 200 });
+    const two = path.link();
+    for (let beat = 0; beat < 60; beat += 1) {
+      path.change({ loss: beat >= 20 && beat < 40 ? 1 : 0 });
+      two.a.connection.datagram(new Uint8Array(50));
+      path.net.turn(two.a.host);
+      path.run(100);
+    }
+    expect(two.a.connection.stats().phase).not.toBe("startup");
+    const link = path.bulk(two);
+    path.run(780);
+    expect(path.run(300, [link]).shares[0]).toBeGreaterThan(0.9);
+  });
+});
+
+describe("on a LAN between hosts that are busy for up to 10 ms at a time, a link", () => {
+  function lan(datagramsMax: number): { readonly path: Bottleneck; readonly two: Pair } {
+    const path = bottleneck({ delayMs: 0.1, bytesPerMs: 25_000, queue: 1_000 });
+    const two = path.link();
+    for (const { host } of [two.a, two.b]) makeBusy(path.net, host, { busyMsMax: 10, freeMsMax: 2, datagramsMax });
+    return { path, two };
+  }
+
+  test.each([150, 3_000])("fills the path, with socket buffers of %d packets", (datagramsMax) => {
+    const { path, two } = lan(datagramsMax);
+    const link = path.bulk(two);
+    path.run(200);
+    expect(path.run(400, [link]).shares[0]).toBeGreaterThan(0.85);
+  });
+
+  test("sends a caller's 100 KB in one burst, also after it has left startup", () => {
+    const { path, two } = lan(3_000);
+    const { connection, host } = two.a;
+    connection.write(3, new Uint8Array(8_000_000));
+    path.net.turn(host);
+    path.run(800);
+    expect(connection.stats().phase).not.toBe("startup");
+    const sentAt: number[] = [];
+    host.onSend = ({ bytes }) => void (bytes.byteLength > 1_000 && sentAt.push(path.net.now));
+    connection.write(2, new Uint8Array(100_000));
+    path.net.turn(host);
+    path.run(100);
+    expect([sentAt.length, new Set(sentAt).size]).toEqual([70, 1]);
   });
 });
 
