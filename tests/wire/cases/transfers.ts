@@ -162,7 +162,7 @@ export const transferCases: readonly Case[] = [
   blackOuts("black-out-30", 30),
   blackOuts("black-out-80", 80),
   blackOuts("black-out-230", 230),
-  besides("loss-1-cubic", 5, { delayMs: 75, loss: 0.01, queue: 200 }),
+  besides("loss-1-cubic", 4, { delayMs: 75, loss: 0.01, queue: 200 }),
   besides("loss-5-cubic", 5, { delayMs: 40, loss: 0.05, queue: 200 }),
   wholly("wan", "whole at 5 % loss, 1 % twice, a tenth up to 20 ms late, 0.1 % damaged", wan, {
     short: 300_000,

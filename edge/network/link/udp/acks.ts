@@ -36,9 +36,10 @@ export class Acks {
     const next = number === this.#largest + 1;
     this.ranges.add(number, number + 1);
     if (this.ranges.count > ackRangesMax) {
-      // Drops the oldest gap: the peer declared its packets lost long ago.
-      this.ranges.starts.shift();
-      this.ranges.ends.shift();
+      // Drops the shorter of the two oldest ranges. If our ACKs have been lost, the peer sends its packets again.
+      const { starts, ends } = this.ranges;
+      const at = ends[0]! - starts[0]! > ends[1]! - starts[1]! ? 1 : 0;
+      this.ranges.remove(starts[at]!, ends[at]!);
     }
     if (number > this.#largest) {
       this.#largest = number;

@@ -174,8 +174,8 @@ export class Recovery {
     if (isSample) this.#measure(newest, frame.delayMs, now);
     if (count > 0) this.probes = 0;
     if (bytes > 0) this.#delivery.acked(bytes, newest.sentAt, now);
-    this.#detect(now);
-    if (bytes === 0) return null;
+    // After an outage, the ACK is mostly of packets from before it, which say nothing about the path now.
+    if (this.#detect(now) === "collapsed" || bytes === 0) return null;
     const flight = this.#delivery.flight(newest.departure, newest.sentAt, now);
     const rttMinMs = this.rtt.minMs;
     const rttMs = isSample ? Math.max(rttMinMs, now - newest.sentAt - frame.delayMs) : Infinity;
@@ -252,7 +252,7 @@ export class Recovery {
   }
 
   /** Detects lost packets and sets the loss timer (RFC 9002 section 6.1). */
-  #detect(now: Millis): void {
+  #detect(now: Millis): "collapsed" | null {
     this.#lossAt = Infinity;
     const { rtt } = this;
     const waitMs = Math.max(this.#reordering.trips * rtt.tripMs, granularityMs);
@@ -282,10 +282,10 @@ export class Recovery {
       longestMs = Math.max(longestMs, packet.sentAt - run.sentAt);
     }
     this.#advance();
-    if (longestMs > rtt.probeMs * persistentProbes) {
-      this.congestion.collapse();
-      rtt.minMs = rtt.latestMs;
-    }
+    if (longestMs <= rtt.probeMs * persistentProbes) return null;
+    this.congestion.collapse();
+    rtt.minMs = rtt.latestMs;
+    return "collapsed";
   }
 
   #advance(): void {

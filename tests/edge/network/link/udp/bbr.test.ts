@@ -162,7 +162,9 @@ describe("on a LAN between hosts that are busy for up to 10 ms at a time, a link
   function lan(datagramsMax: number): { readonly path: Bottleneck; readonly two: Pair } {
     const path = bottleneck({ delayMs: 0.1, bytesPerMs: 25_000, queue: 1_000 });
     const two = path.link();
-    for (const { host } of [two.a, two.b]) makeBusy(path.net, host, { busyMsMax: 10, freeMsMax: 2, datagramsMax });
+    for (const { host } of [two.a, two.b]) {
+      makeBusy(path.net, host, { busyMsMax: 10, freeMsMax: 2, datagramsMax });
+    }
     return { path, two };
   }
 

@@ -1,5 +1,6 @@
 /** Loss recovery and pacing, on packets written by hand: RFC 9002 as numbers. */
 import { describe, expect, test } from "bun:test";
+import { Acks } from "../../../../../edge/network/link/udp/acks.ts";
 import { Bbr } from "../../../../../edge/network/link/udp/bbr/bbr.ts";
 import { Reordering } from "../../../../../edge/network/link/udp/reordering.ts";
 import { Pacer } from "../../../../../edge/network/link/udp/pacer.ts";
@@ -151,6 +152,15 @@ describe("an acknowledgement", () => {
     );
   });
 
+  test("with too many gaps omits short runs rather than a long one, which would all be sent again", () => {
+    const acks = new Acks();
+    for (let number = 0; number < 200; number += number < 100 ? 1 : 2) {
+      acks.received(number, "soon", false, 0);
+    }
+    const { count, starts, ends } = acks.ranges;
+    expect([count, starts[0], ends[0], starts[1], starts.at(-1)]).toEqual([32, 0, 101, 138, 198]);
+  });
+
   test("is counted once, and old packets are forgotten", () => {
     const story = new Story();
     for (let round = 0; round < 1_000; round += 1) {
@@ -214,8 +224,7 @@ describe("congestion control", () => {
     for (let number = 4; number < 8; number += 1) story.send(3_000);
     story.ack(7, 7, 3_050);
     expect(story.told).toEqual(["acked 0", "acked 7", "lost 1", "lost 2", "lost 3", "lost 4"]);
-    // And one more for the packet that came through.
-    expect([story.congestion.windowBytes, story.congestion.phase]).toEqual([4_800 + 1_200, "startup"]);
+    expect([story.congestion.windowBytes, story.congestion.phase]).toEqual([4_800, "startup"]);
   });
 
   test("does not take two losses with something acknowledged in between for a dead path", () => {
