@@ -19,6 +19,7 @@ import {
   type LinkOptions,
   type PeerStats,
 } from "./link.ts";
+import { Trial } from "./trial.ts";
 import { openUdpLink, type UdpLink } from "./udp/driver.ts";
 import type { PathMonitor } from "./udp/path_monitor.ts";
 
@@ -47,6 +48,10 @@ const lossyRatio = 0.001;
  * bulk data more than UDP's CPU time does.
  */
 const farRttMs = 20;
+/** Above this loss, the path may be dropping UDP in particular, so messages use both drivers and the first copy counts. */
+const heavyLossRatio = 0.2;
+/** HTTP/2 gets no copies while this much waits for it. They would delay a fallback. */
+const copiedBytesMax = 2 << 20;
 /** While a channel uses UDP, how often one over HTTP/2 is tried. That needs less CPU time per byte. */
 const redialMs = 5_000;
 /** Both drivers use one port number; the system picks one that is free for TCP. */
@@ -68,6 +73,12 @@ interface Choice {
   far: boolean;
   /** The path is not short and loses packets, which slows TCP down: bulk data and calls use UDP. */
   lossy: boolean;
+  /** Of the current UDP connection. */
+  trial: Trial;
+  /** UDP has lost more than `heavyLossRatio`, and still loses half of that. */
+  heavyLoss: boolean;
+  /** Which messages are also sent over HTTP/2. */
+  copies: "none" | "payloads" | "all";
   /** UDP has worked and then failed. It is used again once it has worked for `settledMs`. */
   fellBack: boolean;
   standbyAt: Millis;
@@ -121,6 +132,9 @@ class AutoLink implements Link {
         near: false,
         far: false,
         lossy: false,
+        trial: new Trial(this.#now()),
+        heavyLoss: false,
+        copies: "none",
         fellBack: false,
         standbyAt: -Infinity,
         dialedAt: -Infinity,
@@ -146,9 +160,7 @@ class AutoLink implements Link {
       if (choice === undefined) continue;
       const driver = this.#driverOf(choice, receiver, message);
       over[driver].push(receiver);
-      if (driver === "udp" && message.kind === "heartbeat" && this.#isStandbyDue(choice)) {
-        over.h2.push(receiver);
-      }
+      if (driver === "udp" && this.#isCopied(choice, message)) over.h2.push(receiver);
     }
     if (over.udp.length > 0) this.#udp.send({ to: over.udp, message });
     if (over.h2.length > 0) this.#http2.send({ to: over.h2, message });
@@ -160,7 +172,7 @@ class AutoLink implements Link {
 
   channelTo(peer: NodeId, isBulk = false): Channel | null {
     const choice = this.#choices.get(peer);
-    if (choice?.driver === "udp" && !choice.lost && (choice.lossy || choice.far && isBulk)) {
+    if (choice !== undefined && callsUseUdp(choice, isBulk)) {
       // Opening takes no round trip.
       void this.#udp.openChannel(peer);
       const channel = this.#udp.channelTo(peer);
@@ -242,11 +254,12 @@ class AutoLink implements Link {
     }
   }
 
-  #driverOf({ driver, near, far, lossy }: Choice, receiver: NodeId, message: Message): DriverName {
+  #driverOf({ driver, near, far, lossy, trial }: Choice, receiver: NodeId, message: Message): DriverName {
     if (driver === "h2") return driver;
     const lane = laneOf(message);
     // Odd lanes carry catch-up entries and checkpoints: bulk data that is not urgent.
-    const spares = lane % 2 === 1 ? !far && !lossy : near && lane !== controlLane;
+    const spares = lane !== controlLane &&
+      (trial.drivers === "h2" || (lane % 2 === 1 ? !far && !lossy : near));
     return spares && this.#http2.carries(receiver) ? "h2" : "udp";
   }
 
@@ -260,6 +273,13 @@ class AutoLink implements Link {
     return openSince !== null && this.#now() - openSince >= settledMs;
   }
 
+  #isCopied(choice: Choice, message: Message): boolean {
+    if (choice.copies === "all" || choice.copies === "payloads" && laneOf(message) !== controlLane) {
+      return true;
+    }
+    return message.kind === "heartbeat" && this.#isStandbyDue(choice);
+  }
+
   #isStandbyDue(choice: Choice): boolean {
     const now = this.#now();
     if (now - choice.standbyAt < standbyMs) return false;
@@ -270,23 +290,45 @@ class AutoLink implements Link {
   #checkLater(): void {
     this.#cancelCheck = this.#options.runtime.clock.wakeAt(this.#now() + checkMs, () => {
       for (const [peer, choice] of this.#choices) {
-        const monitor = this.#udp.monitor(peer);
-        // Until the connection has settled, path MTU discovery is still running.
-        if (monitor !== null && this.#hasSettled(peer)) {
-          choice.near = choice.near ? !isLossy(monitor) : isNear(monitor);
-          choice.lossy = monitor.rttMinMs >= nearRttMs &&
-            monitor.lossRatio > (choice.lossy ? cleanLossRatio : lossyRatio);
-        }
-        if (monitor?.rttMs != null) choice.far = monitor.rttMinMs >= farRttMs;
+        this.#assess(peer, choice);
         this.#choose(peer);
       }
       this.#checkLater();
     }, checkGraceMs);
   }
 
+  #assess(peer: NodeId, choice: Choice): void {
+    const monitor = this.#udp.monitor(peer);
+    if (monitor?.rttMs != null) choice.far = monitor.rttMinMs >= farRttMs;
+    // Until the connection has settled, path MTU discovery is still running.
+    if (monitor === null || !this.#hasSettled(peer)) {
+      choice.trial = new Trial(this.#now());
+      choice.heavyLoss = false;
+      choice.copies = "none";
+      return;
+    }
+    const { rttMinMs, lossRatio, mtuBytes, hasBacklog, carriedBytes } = monitor;
+    choice.near = choice.near ? !isLossy(monitor) : isNear(monitor);
+    choice.lossy = rttMinMs >= nearRttMs && lossRatio > (choice.lossy ? cleanLossRatio : lossyRatio);
+    choice.heavyLoss = monitor.latestLossRatio > (choice.heavyLoss ? heavyLossRatio / 2 : heavyLossRatio);
+    const http2 = (): PeerStats => this.#http2.stats().find((stats) => stats.peer === peer)!;
+    // On loopback or with jumbo frames, a backlog means busy nodes, which copies would make busier.
+    const hasUdpBacklog = hasBacklog && (rttMinMs >= nearRttMs || mtuBytes < shortBytes);
+    choice.trial.check(
+      { hasUdpBacklog, udpBytes: carriedBytes, http2Bytes: () => http2().sentBytes },
+      this.#now(),
+    );
+    const copies = choice.heavyLoss ? "all" : choice.trial.drivers === "both" ? "payloads" : "none";
+    choice.copies = copies === "none" || http2().queuedBytes > copiedBytesMax ? "none" : copies;
+  }
+
   #now(): Millis {
     return this.#options.runtime.clock.now().mono;
   }
+}
+
+function callsUseUdp({ driver, lost, heavyLoss, trial, lossy, far }: Choice, isBulk: boolean): boolean {
+  return driver === "udp" && !lost && !heavyLoss && trial.drivers !== "h2" && (lossy || far && isBulk);
 }
 
 function isNear({ rttMinMs, lossRatio, mtuBytes }: PathMonitor): boolean {
@@ -297,13 +339,19 @@ function isLossy({ lossRatio, mtuBytes }: PathMonitor): boolean {
   return lossRatio > lossyRatio || mtuBytes >= shortBytes;
 }
 
-function both(udp: PeerStats, http2: PeerStats, { driver, reason, near }: Choice): PeerStats {
+function reasonOf({ driver, reason, near, trial, heavyLoss }: Choice): string {
+  if (driver === "h2") return reason;
+  if (trial.drivers === "h2") return `${reason}, and HTTP/2 for payloads: the path throttles UDP`;
+  if (heavyLoss) return `${reason}, and HTTP/2 as well: the path loses many UDP packets`;
+  return near ? `${reason}, and HTTP/2 for payloads: the path has low latency and low loss` : reason;
+}
+
+function both(udp: PeerStats, http2: PeerStats, choice: Choice): PeerStats {
+  const { driver } = choice;
   return {
     ...udp,
     driver,
-    reason: driver === "udp" && near
-      ? `${reason}, and HTTP/2 for payloads: the path has low latency and low loss`
-      : reason,
+    reason: reasonOf(choice),
     sent: udp.sent + http2.sent,
     received: udp.received + http2.received,
     sentBytes: udp.sentBytes + http2.sentBytes,

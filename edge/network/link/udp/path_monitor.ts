@@ -11,6 +11,11 @@ const silentMs = 1_000;
 const silentRtts = 3;
 /** Loss is averaged over about this many packets. */
 const memoryPackets = 2_000;
+/** Heavy loss shows in few packets, and lets few be sent. */
+const shortMemoryPackets = 50;
+/** A backlog is at least this large, and takes this much longer to send than two round trips. */
+const backlogBytes = 64 << 10;
+const backlogMs = 100;
 
 export class PathMonitor {
   silent = false;
@@ -23,26 +28,36 @@ export class PathMonitor {
   mtuBytes = 0;
   /** The recent packet loss ratio. */
   lossRatio = 0;
+  /** The same over far fewer packets. */
+  latestLossRatio = 0;
+  /** All bytes sent so far, without retransmissions. */
+  carriedBytes = 0;
+  /** Whether data waits for the path. */
+  hasBacklog = false;
+  #sampledAt: Millis;
   #received = 0;
   #sentAtLastReceive = 0;
   #sent = 0;
   #lost = 0;
 
   constructor(now: Millis) {
-    this.lastSeenAt = now;
+    this.lastSeenAt = this.#sampledAt = now;
   }
 
-  sample(
-    { receivedPackets, sentPackets, lostPackets, rttMs, rttMinMs, mtuBytes }: ConnectionStats,
-    now: Millis,
-  ): void {
+  sample(stats: ConnectionStats, now: Millis): void {
+    const { receivedPackets, sentPackets, lostPackets, rttMs, rttMinMs, mtuBytes } = stats;
+    const carriedBytes = stats.sentBytes - stats.retransmittedBytes;
+    const bytesPerMs = (carriedBytes - this.carriedBytes) / (now - this.#sampledAt);
+    this.hasBacklog = stats.queuedBytes > Math.max(backlogBytes, bytesPerMs * (2 * rttMinMs + backlogMs));
+    [this.carriedBytes, this.#sampledAt] = [carriedBytes, now];
     this.rttMinMs = rttMinMs;
     this.mtuBytes = mtuBytes;
     if (rttMinMs !== Infinity) this.rttMs = rttMs;
     const sent = sentPackets - this.#sent;
     if (sent > 0) {
-      const weight = sent / (sent + memoryPackets);
-      this.lossRatio += (Math.min(1, (lostPackets - this.#lost) / sent) - this.lossRatio) * weight;
+      const ratio = Math.min(1, (lostPackets - this.#lost) / sent);
+      this.lossRatio += (ratio - this.lossRatio) * (sent / (sent + memoryPackets));
+      this.latestLossRatio += (ratio - this.latestLossRatio) * (sent / (sent + shortMemoryPackets));
     }
     [this.#sent, this.#lost] = [sentPackets, lostPackets];
     if (receivedPackets !== this.#received) {
