@@ -37,10 +37,13 @@ export class Feeds {
     const { log, context } = this.#group;
     const { from } = asked;
     let feed = this.#feeds.get(peer);
-    // After a timeout the peer repeats its fetch, or asks for one chunk. What was in flight may then be lost.
-    if (feed === undefined || from <= feed.asked.from || asked.bytesMax <= context.limits.fetchBytes) {
+    // After a timeout the peer asks for one chunk. What was in flight may then be lost.
+    if (feed === undefined || asked.bytesMax <= context.limits.fetchBytes) {
       feed = { asked, next: from, chunks: [], isReading: false };
       this.#feeds.set(peer, feed);
+    } else if (from <= feed.asked.from) {
+      // The link has duplicated or delayed this fetch.
+      return;
     }
     feed.asked = asked;
     feed.next = Math.max(feed.next, from);

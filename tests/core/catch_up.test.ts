@@ -21,6 +21,8 @@ interface Options {
   readonly limits?: Partial<Limits>;
   /** Replaces a message from or to n3; null loses it. */
   readonly change?: (message: Message) => Message | null;
+  /** Each message from or to n3 arrives again after this time. */
+  readonly againMs?: Millis;
 }
 
 /** n1 and n2 are close to each other, and have decided `missed` entries before n3 starts. */
@@ -103,7 +105,7 @@ class Far {
   }
 
   #post(from: NodeId, to: NodeId, sent: Message): void {
-    const { roundTripMs = 160, chunkMs = 0, change = (same) => same } = this.#options;
+    const { roundTripMs = 160, chunkMs = 0, change = (same) => same, againMs } = this.#options;
     const isFar = from === 3 || to === 3;
     const message = isFar ? change(sent) : sent;
     if (message === null || !this.#nodes.has(to)) return;
@@ -111,11 +113,10 @@ class Far {
     const leavesAt = message.kind === "entries"
       ? this.#freeAt = Math.max(this.now, this.#freeAt) + chunkMs
       : this.now;
-    this.#inputs.push({
-      at: leavesAt + (isFar ? roundTripMs / 2 : 0),
-      to,
-      input: { kind: "receive", from, message },
-    });
+    const at = leavesAt + (isFar ? roundTripMs / 2 : 0);
+    const input = { kind: "receive", from, message } as const;
+    this.#inputs.push({ at, to, input });
+    if (isFar && againMs !== undefined) this.#inputs.push({ at: at + againMs, to, input });
     if (message.kind !== "entries") return;
     this.chunks++;
     const inFlight = this.#inputs.filter(({ input }) =>
@@ -167,4 +168,10 @@ test("a path on which a chunk takes longer than the timeout is not filled with r
   const far = new Far({ chunkMs: 1_000 });
   far.catchUp();
   expect(far.chunks).toBeLessThanOrEqual(missed + 10);
+});
+
+test.each([0, 50, 400])("a link that delivers each message again after %d ms adds few chunks", (againMs) => {
+  const far = new Far({ againMs });
+  expect(far.catchUp()).toBeLessThanOrEqual(17);
+  expect(far.chunks).toBeLessThanOrEqual(missed + 17);
 });
