@@ -10,7 +10,7 @@ import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
 import { Detours, type Sender } from "./detours.ts";
-import { answerFrontierQuery, decodeLevel2, encodeLevel2 } from "./level_2_notes.ts";
+import { answerFrontierQuery, decodeLevel2, encodeForBoth, encodeLevel2 } from "./level_2_notes.ts";
 import type { LocalVotes } from "./local_votes.ts";
 import { GroupProgress } from "./progress.ts";
 import type { Stalls } from "./stalls.ts";
@@ -64,15 +64,15 @@ export class Exchange {
 
   /**
    * Announces the vote once it is certain. The receivers know its predecessors if those address them too. Otherwise it is
-   * announced again when they are ready, so that nothing depends on following.
+   * announced again when they are ready, so that nothing depends on following. Older nodes need that in any case.
    */
   announceVote(group: GroupId, parked: Parked): void {
     const { participants, announced } = parked;
     if (announced === "all" || participants.length === 1) return;
     const status = this.#options.local.statusOf(group, parked, 0);
-    if (!isFinal(status) && (!hasVoted(status) || announced === "vote" || !this.#options.hasLevel3())) return;
+    if (!isFinal(status) && (!hasVoted(status) || announced === "vote")) return;
     const isShared = (earlier: MultiGroupId): boolean =>
-      participants.every((id) => earlier.participants.includes(id));
+      this.#options.hasLevel3() && participants.every((id) => earlier.participants.includes(id));
     parked.announced = (status.predecessors ?? []).every(isShared) ? "all" : "vote";
     this.announce(group, parked, status);
   }
@@ -85,7 +85,6 @@ export class Exchange {
   /** Sends the announcements, in one note for each pair of groups. */
   flush(): void {
     const { orderer, orderer: { topology, self }, hasLevel3 } = this.#options;
-    const encode = hasLevel3() ? encodeNote : encodeLevel2;
     for (const [group, all] of this.#announcements) {
       if (!hasGroup(topology, group)) continue;
       const askers = new Set<GroupId>();
@@ -98,9 +97,12 @@ export class Exchange {
           ? [self]
           : groupById(topology, group).learners;
         const nodes = groupById(topology, asker).learners.filter((node) => !informed.includes(node));
-        if (nodes.length > 0) {
-          sendVotes(asker, group, statuses, (note) => this.#detours.send(asker, nodes, encode(note)));
-        }
+        if (nodes.length === 0) continue;
+        sendVotes(asker, group, statuses, (note) => {
+          for (const bytes of hasLevel3() ? [encodeNote(note)] : encodeForBoth(note)) {
+            this.#detours.send(asker, nodes, bytes);
+          }
+        });
       }
       const followers = this.#followersOf(group);
       if (followers.length > 0) sendVotes(0, group, all, (note) => orderer.tell(followers, encodeNote(note)));
@@ -216,7 +218,7 @@ function sendVotes(
   asker: GroupId,
   group: GroupId,
   all: readonly Reported[],
-  send: (note: Note) => void,
+  send: (note: Note & { readonly kind: "votes" }) => void,
 ): void {
   for (let from = 0; from < all.length; from += itemsMax) {
     send({ kind: "votes", asker, group, statuses: all.slice(from, from + itemsMax) });

@@ -27,7 +27,7 @@ import {
   writeGroups,
   writeReads,
 } from "./vote_notes.ts";
-import { kinds, type VoteStatus } from "./votes.ts";
+import { isFinal, kinds, type VoteStatus } from "./votes.ts";
 
 const [query, votes, frontierQuery, frontierResponse] = [18, 19, 23, 24];
 
@@ -49,6 +49,19 @@ export function encodeLevel2(note: Note): Uint8Array {
     if (kind === "waiting") writeGroups(writer, blockedBy);
   }
   return writer.out;
+}
+
+/**
+ * An announcement for nodes of either release. Votes with predecessors go in a note that the older one ignores. Without
+ * them, upgraded nodes would decide only one command of a queue for each message between the groups.
+ */
+export function encodeForBoth(note: Note & { readonly kind: "votes" }): readonly Uint8Array[] {
+  const final = note.statuses.filter(({ status }) => isFinal(status));
+  const early = note.statuses.filter(({ status }) => !isFinal(status));
+  return [
+    ...final.length > 0 ? [encodeLevel2({ ...note, statuses: final })] : [],
+    ...early.length > 0 ? [encodeNote({ ...note, statuses: early })] : [],
+  ];
 }
 
 /** Null for malformed notes and for other kinds of note. */

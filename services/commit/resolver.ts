@@ -19,7 +19,7 @@ import { Exchange, itemsMax } from "./exchange.ts";
 import { type Entry, Ledger } from "./ledger.ts";
 import { LocalVotes } from "./local_votes.ts";
 import { blockedMs, type Causes, Stalls, type Wait } from "./stalls.ts";
-import { absent, decisionOf, hasVoted, isFinal, isReady, type VoteStatus } from "./votes.ts";
+import { absent, decisionOf, hasVoted, isAbsent, isFinal, isReady, type VoteStatus } from "./votes.ts";
 
 const tickMs = 50;
 /** Votes usually arrive within this time. Asking for a group's clocks earlier would keep all heartbeats frequent. */
@@ -135,14 +135,14 @@ export class Resolver {
 
   #examine(entry: Entry): void {
     let isUndecided = false;
-    if (entry.service === multicastService && this.#options.hasLevel3()) this.#voteOnMessage(entry);
+    if (entry.service === multicastService) this.#voteOnMessage(entry);
     for (const group of entry.participants) {
       const replica = this.#options.replicas.replicaOf(group, entry.service);
       const parked = replica?.parking.find(entry.name);
       if (parked === undefined) continue;
       if (parked.outcome === null && parked.decision === null) this.#decide(replica!, parked, entry);
       if (this.#speaksFor(group)) this.#exchange.announceVote(group, parked);
-      if (isReady(parked)) this.#markReady(entry);
+      if (isReady(parked)) this.#markReady(entry, parked.isVoid);
       else isUndecided ||= parked.outcome === null;
     }
     if (!isUndecided && !entry.isReady && entry.successors !== null) this.#trace(entry);
@@ -162,7 +162,7 @@ export class Resolver {
     if (!this.#isReady(entry, statuses)) return;
     const decision = decisionOf(statuses);
     assert(decision !== null, "Cannot decide a command that is ready");
-    replica.parking.decide(parked, decision, statuses.some(({ kind }) => kind === "absent"));
+    replica.parking.decide(parked, decision, statuses.some(isAbsent));
     if (this.#speaksFor(replica.home)) this.#plan(replica, parked);
   }
 
@@ -172,7 +172,7 @@ export class Resolver {
     const statuses = participants.map((group) => this.#ledger.statusOf(group, entry, 0));
     const others = participants.filter((group) => this.#local.healthy(group, service) === undefined);
     if (others.length === participants.length) { for (const group of others) this.#exchange.follow(group); }
-    if (this.#isReady(entry, statuses)) this.#markReady(entry);
+    if (this.#isReady(entry, statuses)) this.#markReady(entry, statuses.some(isAbsent));
   }
 
   /** If predecessors are not ready, they are examined, and the command is examined again after them. */
@@ -191,7 +191,10 @@ export class Resolver {
     return isReady;
   }
 
-  #markReady(entry: Entry): void {
+  #markReady(entry: Entry, isVoid: boolean): void {
+    // A node of 3731bca9 reports a superseded command as absent, without its predecessors. So the successors wait for a
+    // vote that no longer names it.
+    if (isVoid && !this.#options.hasLevel3()) return;
     entry.isReady = true;
     this.#wakeSuccessors(entry);
   }

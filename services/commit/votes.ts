@@ -57,6 +57,10 @@ export function hasVoted({ kind }: VoteStatus): boolean {
   return kind !== "unknown" && kind !== "waiting";
 }
 
+export function isAbsent({ kind }: VoteStatus): boolean {
+  return kind === "absent";
+}
+
 /** Whether the group has nothing more to tell about the command. */
 export function isFinal(status: VoteStatus): boolean {
   return hasVoted(status) && status.predecessors === undefined;
@@ -100,9 +104,9 @@ function predecessorsOf({ waitsFor }: Parked): readonly Parked[] | null {
   // The set grows during iteration.
   const visited = new Set(waitsFor);
   for (const earlier of visited) {
-    if (earlier.isSpeculated || isReady(earlier)) continue;
+    if (earlier.isSpeculated || isReady(earlier) && !earlier.isVoid) continue;
     // A command of this group alone, or a void one, needs no other log. But those before it may.
-    if (earlier.participants.length > 1 && earlier.outcome === null) found.push(earlier);
+    if (earlier.participants.length > 1 && earlier.outcome === null && !earlier.isVoid) found.push(earlier);
     else for (const before of earlier.waitsFor) visited.add(before);
     if (visited.size > visitedMax || found.length > predecessorsMax) return null;
   }

@@ -44,7 +44,14 @@ export class Speculation {
   /** Discards all speculation and starts over with these commands. */
   restart(commands: readonly Parked[]): void {
     this.#drafts.clear();
-    const unknown = { vote: null, certainVote: null, isInDoubt: false, decision: null, isSpeculated: false };
+    const unknown = {
+      vote: null,
+      certainVote: null,
+      isInDoubt: false,
+      decision: null,
+      isVoid: false,
+      isSpeculated: false,
+    };
     for (const parked of commands) Object.assign(parked, unknown);
     this.advance(commands.toReversed());
   }

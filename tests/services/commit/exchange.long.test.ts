@@ -1,6 +1,7 @@
 /** Who sends commit votes, and which way they take: regions of three nodes, each with its own group, in virtual time. */
 import { expect, spyOn, test } from "bun:test";
 import { HostOrderer } from "../../../edge/node/orderer.ts";
+import { Upgraded } from "../../../services/call/upgraded.ts";
 import { parkingService } from "../../../services/machines/command.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { farMs, nodesOf, prefixOf, regionalTopology, regionOf } from "../../harness/virtual_regions.ts";
@@ -75,4 +76,31 @@ test("later votes take the detour at once", async () => {
   await transfer(cluster);
   await cluster.sleep(2_000);
   expect(await cluster.time(() => transfer(cluster).then(() => balances(cluster)))).toBeLessThan(3.6 * farMs);
+});
+
+/** The cluster behaves as if some other node still ran 3731bca9. */
+function duringUpgrade(): Disposable {
+  return spyOn(Upgraded.prototype, "reached").mockImplementation((level) => level < 3);
+}
+
+test("during an upgrade, a queue of commands does not take one message between the regions each", async () => {
+  using _level = duringUpgrade();
+  await using cluster = await start();
+  const groups = regionalTopology(3).groups.slice(0, 2).map(({ name }) => name);
+  const logs = groups.map((group) => `${group}/l`);
+  for (const [region, group] of groups.entries()) {
+    await cluster.at(nodesOf(region)[0]!).log(logs[region]!).create({ group });
+  }
+  const calls = {
+    message: () => cluster.at(entry).multicast(groups, ""),
+    append: () => cluster.at(entry).append(logs, ["x"]),
+    transfer: () => transfer(cluster),
+  };
+  for (const [name, call] of Object.entries(calls)) {
+    await call();
+    const ms = await cluster.time(() =>
+      Promise.all(Array.from({ length: 20 }, (): Promise<unknown> => call()))
+    );
+    expect(ms, name).toBeLessThan(4 * farMs);
+  }
 });

@@ -1,0 +1,87 @@
+/** When a replica may decide a command whose vote in another group names a predecessor. */
+import { expect, test } from "bun:test";
+import type { NodeId } from "../../../core/ids.ts";
+import { parseTopology } from "../../../core/topology.ts";
+import { encodeLevel2 } from "../../../services/commit/level_2_notes.ts";
+import { Resolver, type ResolverOptions } from "../../../services/commit/resolver.ts";
+import { encodeNote, type Note } from "../../../services/commit/vote_notes.ts";
+import type { VoteStatus } from "../../../services/commit/votes.ts";
+import { txnService } from "../../../services/machines/command.ts";
+import { nameOf, type Parked, readParked } from "../../../services/machines/parking/parked.ts";
+import type { MultiGroupId } from "../../../services/machines/parking/parking.ts";
+import { Reader } from "../../../services/memory/bytes.ts";
+import { IdleOrderer } from "../../harness/idle_orderer.ts";
+
+const topology = parseTopology({
+  nodes: [{ name: "n1" }],
+  groups: [1, 2, 3].map((id) => ({ name: `g${id}` })),
+});
+
+function commandAt(major: number, participants: readonly number[]): MultiGroupId {
+  const id = { position: { major, group: participants.at(-1)!, minor: 0 }, origin: 7 };
+  return { ...id, name: nameOf(id), service: txnService, participants };
+}
+
+const [earlier, later] = [commandAt(10, [2, 3]), commandAt(20, [1, 2])];
+
+/** A node with a replica of group 1, which has voted yes on `later`. Group 2 has voted yes after `earlier`. */
+async function setUp(hasLevel3: boolean) {
+  const taken = {
+    ...later,
+    bytes: new Uint8Array(32).fill(txnService, 0, 1),
+    isShared: false,
+    isDelegated: true,
+  };
+  const parked = Object.assign(readParked(taken, null, new Reader())!, { vote: { isYes: true, result: {} } });
+  const parking = {
+    all: [parked],
+    find: (name: string) => name === later.name ? parked : undefined,
+    certainVotes: { of: ({ vote }: Parked) => vote },
+    commits: { size: 0 },
+    decide: (_: Parked, commits: boolean) => parked.decision = commits,
+  };
+  const replica = { home: 1, withheld: null, applied: later.position, parking };
+  let onNote = (_from: NodeId, _bytes: Uint8Array): void => {};
+  const resolver = new Resolver({
+    orderer: Object.assign(new IdleOrderer(1, topology, 1), {
+      listen: (listener: typeof onNote) => onNote = listener,
+    }),
+    after: () => () => {},
+    replicas: { ofUsers: [replica], replicaOf: (group: number) => group === 1 ? replica : undefined },
+    commitsKept: 1,
+    hasLevel3: () => hasLevel3,
+  } as unknown as ResolverOptions);
+  /** Resolves to the decision on `later`. */
+  const hear = async (group: number, command: MultiGroupId, status: VoteStatus, encode = encodeNote) => {
+    const note: Note = { kind: "votes", asker: 1, group, statuses: [{ ...command, status }] };
+    onNote(2, encode(note));
+    await Promise.resolve();
+    return parked.decision;
+  };
+  resolver.changed(parked);
+  expect(await hear(2, later, { kind: "yes", predecessors: [earlier] })).toBeNull();
+  return hear;
+}
+
+test.each([false, true])(
+  "a command waits for all votes on its predecessor (level 3: %p)",
+  async (hasLevel3) => {
+    const hear = await setUp(hasLevel3);
+    expect(await hear(2, earlier, { kind: "yes" })).toBeNull();
+    expect(await hear(3, earlier, { kind: "no" })).toBe(true);
+  },
+);
+
+test("a void predecessor is ready when the commands before it are", async () => {
+  const [hear, first] = [await setUp(true), commandAt(5, [2, 3])];
+  await hear(3, earlier, { kind: "absent" });
+  expect(await hear(2, earlier, { kind: "absent", predecessors: [first] })).toBeNull();
+  expect(await hear(2, first, { kind: "committed" })).toBe(true);
+});
+
+test("that a node of 3731bca9 calls a predecessor absent says nothing about the commands before it", async () => {
+  const hear = await setUp(false);
+  await hear(3, earlier, { kind: "absent" }, encodeLevel2);
+  expect(await hear(2, earlier, { kind: "absent" }, encodeLevel2)).toBeNull();
+  expect(await hear(2, later, { kind: "yes" }, encodeLevel2)).toBe(true);
+});
