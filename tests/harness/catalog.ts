@@ -12,3 +12,10 @@ export async function catalogMoved({ replicas }: Services): Promise<void> {
     () => sections.some(({ state }) => state instanceof Catalog && state.hasMoved),
   );
 }
+
+/** Whether the node can look up logs without asking another. */
+export function hasCatalog({ replicas }: Services): boolean {
+  return replicas.some(({ home, sections }) =>
+    sections.some(({ state }) => state instanceof Catalog && (home !== metaId || state.hasMoved))
+  );
+}

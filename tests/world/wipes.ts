@@ -10,6 +10,7 @@ import { uncopiedGroups } from "../../edge/cluster/recovery.ts";
 import { setRegion } from "../../edge/cluster/regions/changes.ts";
 import type { RegionPolicy } from "../../edge/cluster/regions/policy.ts";
 import type { Consistency } from "../../services/api/common.ts";
+import { hasCatalog } from "../harness/catalog.ts";
 import { demand } from "../sim/oracle/violation.ts";
 import type { Incarnation } from "./machine.ts";
 import type { World } from "./world.ts";
@@ -72,7 +73,10 @@ export class Wipes {
     if (Object.keys(policy).length > 0) this.counts.policyChanges++;
     await this.#until("the policy to hold", () => all.every((node) => this.#isSettled(node)));
     // The first group can be given up only once the catalog has left it.
-    await this.#until("the catalog", () => this.#at(survivor).services!.logMover.list({ prefix: "" }));
+    await this.#until("the catalog", () => {
+      const services = this.#at(survivor).services!;
+      return hasCatalog(services) && services.logMover.list({ prefix: "" });
+    });
     for (const node of all) await this.#until(`a read at n${node}`, () => this.#read(node, "linearizable"));
     this.#strike(survivor);
     for (const node of nodes) this.#keepReading(node).catch((error) => loop.fail(error));

@@ -1,16 +1,10 @@
 /** Delegated transactions while their keys move between groups that share no node. */
 import { expect, test } from "bun:test";
 import { startRegional } from "../../harness/regional_cluster.ts";
-import { until } from "../../harness/until.ts";
 
 test("each is applied once, and a retry after the move gets the first result", async () => {
   await using cluster = await startRegional();
   const { admin } = await cluster.client("eu1");
-  // A prefix moves with its logs, which eu1 can list once the catalog has left the first group.
-  await until(
-    "eu1 has the catalog",
-    () => cluster.at("eu1").logMover.list({ prefix: "" }).then(() => true, () => false),
-  );
   const node = cluster.node("ap1");
   const send = (turn: number) =>
     node.txn().sum("eu/moving/n").sum("eu/staying").sum("us/n")
