@@ -1,0 +1,194 @@
+/**
+ * A vote that is certain equals the one that follows the earlier decisions. One group gets random commands on a few keys and
+ * logs, with what the simulated regions lack: fractions, overflow, expiry, read limits, moves and deleted logs.
+ */
+import { expect, test } from "bun:test";
+import type { Position } from "../../../core/position.ts";
+import { defaultServiceLimits } from "../../../services/limits.ts";
+import { headerBytes, kvService, logService, stamp, txnService } from "../../../services/machines/command.ts";
+import { IdempotencyTables } from "../../../services/machines/idempotency/tables.ts";
+import * as kvCommand from "../../../services/machines/kv/command.ts";
+import { KvMachine } from "../../../services/machines/kv/machine.ts";
+import { encodeConcurrentStep, opHandOver, opReclaim } from "../../../services/machines/kv/moves.ts";
+import { encodeAppend, encodeDeleteLog } from "../../../services/machines/log/command.ts";
+import { LogMachine } from "../../../services/machines/log/machine.ts";
+import { keyClaim } from "../../../services/machines/parking/claims.ts";
+import { encodeResolve } from "../../../services/machines/parking/command.ts";
+import type { CertainVote, Parked } from "../../../services/machines/parking/parked.ts";
+import { Parking } from "../../../services/machines/parking/parking.ts";
+import { encodeTxn, type Operation } from "../../../services/machines/txn/command.ts";
+import { TxnMachine } from "../../../services/machines/txn/machine.ts";
+import { ReadBudget, readLimitOf } from "../../../services/machines/txn/reads.ts";
+import { Reader } from "../../../services/memory/bytes.ts";
+import { Prng } from "../../sim/prng.ts";
+
+const keys = ["a", "b", "c"];
+const rareOperands = [0.1, -0.25, 1e-9, 4e11, 2 ** 37, 2 ** 52, -(2 ** 52), 2 ** 53 - 1, 1e21];
+
+class Group {
+  readonly kv = new KvMachine();
+  readonly parking: Parking;
+  /** The votes with results, by the timestamp of their command. */
+  readonly votes = new Map<number, CertainVote>();
+  readonly machines;
+  #clock = 0;
+
+  constructor() {
+    const [{ kv }, logs] = [this, new LogMachine(1)];
+    const txn: TxnMachine = new TxnMachine({
+      home: 1,
+      kv,
+      logs,
+      decider: {
+        of: (position, operations) =>
+          txn.validate(position, operations) ??
+            (new ReadBudget(readLimitOf(operations) ?? Infinity).spend(kv, operations)
+              ? null
+              : { kind: "too-large" }),
+        readsFit: () => true,
+      },
+      refusedMax: 100,
+      readBytesMax: 1_000,
+    });
+    this.machines = [kv, logs, null, null, txn];
+    const parking = this.parking = new Parking({
+      home: 1,
+      limits: defaultServiceLimits,
+      machines: this.machines,
+      idempotency: new IdempotencyTables(1, [1], { countMax: 100, ageMax: Infinity }, undefined),
+      isOurs: () => false,
+      run() {},
+      applied() {},
+      answer() {},
+      report(error) {
+        throw error;
+      },
+    });
+    parking.events.onCommitVote = (_, vote) => void this.votes.set(vote.position.major, vote as CertainVote);
+    kv.isHeld = (key) => parking.touches(keyClaim(key));
+  }
+
+  order(service: number, bytes: Uint8Array, isForSeveral: boolean): void {
+    const position = this.#next();
+    const isParked = this.parking.take({
+      position,
+      origin: 7,
+      bytes: stamp(bytes, service, position.major),
+      participants: isForSeveral ? [1, 2] : [],
+      isShared: false,
+      isDelegated: isForSeveral,
+    });
+    if (!isParked) this.machines[service]!.apply(position, new Reader().reset(bytes, headerBytes), false);
+  }
+
+  resolve({ position, origin }: Parked, commits: boolean): void {
+    const bytes = encodeResolve({ decisions: [{ position, origin, commits }], progress: [] });
+    this.parking.apply(this.#next(), new Reader().reset(bytes, headerBytes));
+  }
+
+  #next(): Position {
+    return { major: ++this.#clock, group: 2, minor: 0 };
+  }
+}
+
+function drawContent(prng: Prng) {
+  return { type: "text/plain", bytes: new Uint8Array(prng.int(60)) };
+}
+
+function drawNumber(prng: Prng): number {
+  return prng.chance(0.3) ? prng.pick(rareOperands) : prng.between(-9, 9);
+}
+
+function drawLog(prng: Prng) {
+  return { name: prng.pick(["l", "m"]), home: 1 };
+}
+
+/** The operations on one key, or an append. */
+function drawOperations(prng: Prng, { kv, parking }: Group, key: string): Operation[] {
+  const [head, version] = [{ number: 0, group: 1, key }, kv.versionOf(key)];
+  const micros = prng.pick([0, 0, 3]);
+  const put: Operation = { ...head, kind: "put", micros, content: drawContent(prng) };
+  const get: Operation = { ...head, kind: "get", bytesMax: 60 };
+  const versions = [null, version, version, { major: 1, group: 1, minor: 0 }];
+  const check: Operation = {
+    ...head,
+    kind: "check",
+    version: prng.pick([...versions, ...[...parking.all].map(({ position }) => position)]),
+  };
+  const number: Operation = {
+    ...head,
+    kind: "number",
+    how: prng.pick(["sum", "sum", "sum", "min", "max"] as const),
+    value: drawNumber(prng),
+    // All proposers read the same number at one version.
+    known: version !== null && prng.chance(0.7)
+      ? { version, value: drawNumber(new Prng(version.major)) }
+      : null,
+    exact: { micros },
+  };
+  if (prng.chance(0.5)) return [number];
+  return prng.pick<Operation[]>([
+    [put],
+    [put, get],
+    [number, get],
+    [get],
+    [check],
+    [check, number],
+    [{ ...head, kind: "delete" }],
+    [{ ...head, kind: "append", key: drawLog(prng).name, content: put.content }],
+  ]);
+}
+
+function orderAny(prng: Prng, group: Group): void {
+  if (prng.chance(0.75)) {
+    const operations = prng.sample(keys, prng.between(1, 2)).flatMap((key) =>
+      drawOperations(prng, group, key)
+    );
+    return group.order(txnService, encodeTxn(operations), prng.chance(0.8));
+  }
+  if (prng.chance(0.3)) {
+    return group.order(logService, encodeAppend([drawLog(prng)], [drawContent(prng)], null), true);
+  }
+  if (prng.chance(0.05)) return group.order(logService, encodeDeleteLog(drawLog(prng)), false);
+  const [key, move] = [prng.pick(keys), { from: "c", to: null, number: 1, attempt: 1 }];
+  const bytes = prng.pick([
+    () => kvCommand.encodePutFor(key, "text/plain", drawContent(prng).bytes, "always", 3),
+    () => kvCommand.encodeDelete(key, "always"),
+    () => kvCommand.encodeErase([{ from: key, to: null }]),
+    () => kvCommand.encodeExpire(2 ** 40),
+    () => kvCommand.encodeExpire(2 ** 40),
+    () => encodeConcurrentStep(prng.pick([opHandOver, opReclaim, opReclaim]), move, 0),
+  ])();
+  group.order(kvService, bytes, false);
+}
+
+test("a certain vote is the vote after the earlier decisions, whichever they are", () => {
+  const early = { yes: 0, no: 0 };
+  for (let seed = 1; seed <= 40; seed++) {
+    const [prng, group] = [new Prng(seed), new Group()];
+    const { parking } = group;
+    const certain = new Map<number, CertainVote>();
+    for (let step = 0; step < 200 || !parking.isEmpty; step++) {
+      const open = [...parking.all].filter(({ participants, outcome }) =>
+        participants.length > 0 && outcome === null
+      );
+      for (const parked of open) {
+        const vote = parking.certainVotes.of(parked);
+        if (vote === null || certain.has(parked.position.major)) continue;
+        certain.set(parked.position.major, vote);
+        if (parked.vote === null) early[vote.isYes ? "yes" : "no"]++;
+      }
+      if (step < 200 && prng.int(8) >= open.length) {
+        orderAny(prng, group);
+        continue;
+      }
+      const parked = prng.pick(open.filter(({ position }) => certain.has(position.major)));
+      if (parked.decision !== null) group.resolve(parked, parked.decision);
+      else parking.decide(parked, certain.get(parked.position.major)!.isYes && prng.chance(0.7), false);
+    }
+    const told = (votes: Map<number, CertainVote>) =>
+      [...certain.keys()].map((major) => [major, votes.get(major)?.isYes, votes.get(major)?.reads?.bytes]);
+    expect(told(certain), `seed ${seed}`).toEqual(told(group.votes));
+  }
+  expect(Math.min(early.yes, early.no)).toBeGreaterThan(100);
+});
