@@ -170,8 +170,10 @@ export class Resolver {
   #trace(entry: Entry): void {
     const { participants, service } = entry;
     const statuses = participants.map((group) => this.#ledger.statusOf(group, entry, 0));
-    const others = participants.filter((group) => this.#local.healthy(group, service) === undefined);
-    if (others.length === participants.length) { for (const group of others) this.#exchange.follow(group); }
+    const isForeign = participants.every((group) => this.#local.healthy(group, service) === undefined);
+    // The other replicas get the decisions from their group's log.
+    const speaks = this.#options.replicas.ofUsers.some(({ home }) => this.#speaksFor(home));
+    if (isForeign && speaks) { for (const group of participants) this.#exchange.follow(group); }
     if (this.#isReady(entry, statuses)) this.#markReady(entry, statuses.some(isAbsent));
   }
 
