@@ -1,5 +1,5 @@
 /** The traffic of commands and of idle nodes, by the number of regions. */
-import { measureCosts } from "../../tests/harness/virtual_regions.ts";
+import { measureCosts, type Traffic } from "../../tests/harness/virtual_regions.ts";
 import { flag, parseFlags } from "../command/flags.ts";
 import { printTable, progress } from "../report/results.ts";
 
@@ -7,17 +7,21 @@ const options = parseFlags(
   "traffic",
   { regions: flag.counts("numbers of regions, each at least 2", "3,10,30,100") },
   `Runs three nodes and one group per region on a virtual clock, and counts UDP packets and their bytes. Puts go to the first
-region, and transactions to the first and the last.`,
+region, and transactions to the first and the last. For the last column, every region sends transfers and appends for itself
+and the next, on one key and one log of each. It is skipped above 30 regions.`,
 );
 
 const rows: string[][] = [];
 for (const regions of options.regions) {
   progress(`${regions} regions`);
-  const { put, idle, busiest, elsewhere, involved } = await measureCosts(regions);
-  const cells = [put, idle, busiest].map(({ packets, bytes }) =>
-    `${packets.toFixed(1)} / ${Math.round(bytes)}`
-  );
-  rows.push([String(regions), ...cells, elsewhere.toFixed(1), String(involved.length)]);
+  const { put, idle, busiest, elsewhere, involved, commit } = await measureCosts(regions);
+  rows.push([
+    String(regions),
+    ...[put, idle, busiest].map(show),
+    elsewhere.toFixed(1),
+    String(involved.length),
+    commit === null ? "" : show(commit),
+  ]);
 }
 printTable([
   "regions",
@@ -26,4 +30,9 @@ printTable([
   "busiest idle node, per s",
   "packets per s that 100 puts/s add elsewhere",
   "regions in a transaction",
+  "a two-region command, packets / bytes",
 ], rows);
+
+function show({ packets, bytes }: Traffic): string {
+  return `${packets.toFixed(1)} / ${Math.round(bytes)}`;
+}

@@ -3,6 +3,7 @@ import type { NodeId } from "../../core/ids.ts";
 import { parseTopology, type Topology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
 import type { LinkDriver } from "../../edge/network/link/open.ts";
+import { Prng } from "../sim/prng.ts";
 import { Cluster } from "./cluster.ts";
 
 /** One way. */
@@ -79,6 +80,8 @@ export interface Costs {
   readonly elsewhere: number;
   /** The regions whose nodes receive more while transactions run between the first and the last. */
   readonly involved: readonly number[];
+  /** See `measureCommit`. Null above 30 regions, where it would take minutes. */
+  readonly commit: Traffic | null;
 }
 
 const windowMs = 3_000;
@@ -130,5 +133,43 @@ export async function measureCosts(regions: number): Promise<Costs> {
     put: both((what) => sum((node) => added(loaded, node, what)) / puts),
     elsewhere: Math.max(...cluster.ids.slice(3).map((node) => added(loaded, node, "packets"))) / seconds,
     involved: [...new Set(involved)],
+    commit: regions <= 30 ? await measureCommit(cluster, idle) : null,
   };
+}
+
+/**
+ * What one command for two regions adds to the whole cluster, while every region sends 20 a second for itself and the next.
+ * They write one key and one log of each group, so a chain of conflicts connects all regions.
+ */
+async function measureCommit(cluster: Cluster, idle: ReadonlyMap<NodeId, Traffic>): Promise<Traffic> {
+  const regions = cluster.ids.length / 3;
+  const all = Array.from({ length: regions }, (_, region) => region);
+  const entryOf = (region: number) => cluster.at(nodesOf(region)[0]!);
+  await Promise.all(
+    all.map((region) => entryOf(region).log(`audit${region}`).create({ group: `r${region}` })),
+  );
+  const [each, everyMs] = [30, 50];
+  const prng = new Prng(1);
+  const send = (region: number, index: number): Promise<unknown> => {
+    const next = (region + 1) % regions;
+    return index % 2 === 0
+      ? entryOf(region).append([`audit${region}`, `audit${next}`], ["x"])
+      : entryOf(region).txn().sum(`${prefixOf(region)}hot`, -1).sum(`${prefixOf(next)}hot`, 1).commit();
+  };
+  await Promise.all(all.map((region) => send(region, 0)));
+  const loaded = await trafficDuring(
+    cluster,
+    windowMs,
+    () =>
+      Promise.all(all.flatMap((region) =>
+        Array.from({ length: each }, async (_, index) => {
+          await cluster.sleep((index + prng.unit()) * everyMs);
+          await send(region, index);
+        })
+      )),
+  );
+  const added = (what: keyof Traffic): number =>
+    cluster.ids.reduce((sum, node) => sum + loaded.get(node)![what] - idle.get(node)![what], 0) /
+    (each * regions);
+  return { packets: added("packets"), bytes: added("bytes") };
 }
