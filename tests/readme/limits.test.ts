@@ -118,7 +118,7 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Replication lag": () => [constant("edge/", "readyLagEntries"), constant("edge/", "readyLagMs")],
 
   "Headers": () => [constant("edge/runtime", "headMs")],
-  "Idle connection": () => [constant("edge/runtime", "idleMs")],
+  "Idle connection": () => [constant("edge/runtime/serve.ts", "idleMs")],
   "Idle stream": () => [field("edge/", "defaultHttpLimits", "heartbeatMs")],
   "Client not reading": () => [field("edge/", "defaultHttpLimits", "stallMs")],
   "Quorum unreachable": () => [constant("services/", "outageMs")],
