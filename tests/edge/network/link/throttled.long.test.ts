@@ -5,13 +5,12 @@ import { withMeta } from "../../../../edge/cluster/document.ts";
 import type { Runtime } from "../../../../edge/runtime.ts";
 import { Cluster } from "../../../harness/cluster.ts";
 
-const callers = 16;
 /** A put takes one round trip. */
-const bestPerSecond = callers / 0.08;
+const bestPerCaller = 1 / 0.08;
 const value = new Uint8Array(8_000);
 
-/** Returns the puts per second after `afterMs` of load, and what the link reports then. */
-async function measured(passes: (bytes: number, now: number) => boolean, afterMs: number) {
+/** Returns the puts per second and caller after `afterMs` of load, and what the link reports then. */
+async function measured(passes: (bytes: number, now: number) => boolean, afterMs: number, callers: number) {
   let isImpaired = false;
   const impaired = (runtime: Runtime): Runtime => ({
     ...runtime,
@@ -43,22 +42,31 @@ async function measured(passes: (bytes: number, now: number) => boolean, afterMs
   const { links } = await (await fetch(`${cluster.url("n1")}/v1/links`)).json() as {
     links: { reason: string }[];
   };
-  return { perSecond: puts / 2, reason: links[0]!.reason };
+  return { perCaller: puts / 2 / callers, reason: links[0]!.reason };
 }
 
 test("payloads move to HTTP/2 if a policer passes 300 KB of UDP a second", async () => {
   let freeAt = 0;
-  const { perSecond, reason } = await measured((bytes, now) => {
-    if (freeAt > now + 100) return false;
-    freeAt = Math.max(freeAt, now) + bytes / 300;
-    return true;
-  }, 7_000);
+  const { perCaller, reason } = await measured(
+    (bytes, now) => {
+      if (freeAt > now + 100) return false;
+      freeAt = Math.max(freeAt, now) + bytes / 300;
+      return true;
+    },
+    7_000,
+    16,
+  );
   expect(reason).toBe("UDP works, and HTTP/2 for payloads: the path throttles UDP");
-  expect(perSecond).toBeGreaterThan(0.8 * bestPerSecond);
+  expect(perCaller).toBeGreaterThan(0.8 * bestPerCaller);
 });
 
 test("messages use both drivers within three seconds if two of five datagrams are lost", async () => {
+  // One caller causes no backlog, which would start a trial.
   let count = 0;
-  const { perSecond } = await measured(() => (Math.imul(++count, 0x9e3779b1) >>> 0) / 2 ** 32 > 0.4, 3_000);
-  expect(perSecond).toBeGreaterThan(0.8 * bestPerSecond);
+  const { perCaller } = await measured(
+    () => (Math.imul(++count, 0x9e3779b1) >>> 0) / 2 ** 32 > 0.4,
+    3_000,
+    1,
+  );
+  expect(perCaller).toBeGreaterThan(0.8 * bestPerCaller);
 });
