@@ -100,6 +100,7 @@ export class Oracles {
   restarted(node: NodeId, view: NodeView, disk: JournalState): void {
     this.#claims.get(node)!.restarted();
     this.sessions.restarted(node);
+    if (!this.#remembers) { for (const group of this.groups.values()) group.forgets(`n${node}`); }
     for (const group of view.groups) {
       const kept = disk.groups.get(group.group);
       if (kept === undefined) continue;

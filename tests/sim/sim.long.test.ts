@@ -25,6 +25,7 @@ const regressions: readonly (readonly [seed: number, what: string])[] = [
   [2150, "a hybrid clock stalled while it was ahead of the wall clock"],
   [2349, "a diskless learner followed an older ballot"],
   [20_500, "a response to a node's previous incarnation confirmed a read"],
+  [357_808_789, "the oracle compared with a ballot that only a crashed diskless node had known"],
   [80_260_022, "a coordinator received nothing from the group that its own was merged with"],
   [235_968_031, "commands waited behind skips for ever"],
   [610_004_194, "the simulator crashed the only diskless replica just before its peers trimmed"],

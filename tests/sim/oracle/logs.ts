@@ -38,6 +38,10 @@ interface BallotLog {
   readonly votes: Map<NodeId, Instance>;
   /** Its entries up to here have been compared with what was decided. */
   compared: Instance;
+  /** The nodes that have stored or sent any of it. */
+  readonly holders: Set<string>;
+  /** Its only holder has lost its memory, and no node has stored or sent it since. */
+  isLost: boolean;
 }
 
 export interface Chosen {
@@ -93,6 +97,8 @@ export class GroupOracle {
   /** A node stores or sends this entry as part of the log of `ballot`. */
   inLog(ballot: Ballot, entry: Entry, who: string): void {
     const log = this.#log(ballot);
+    log.holders.add(who);
+    log.isLost = false;
     const known = log.entries.get(entry.instance);
     demand(
       known === undefined || printEntry(known) === printEntry(entry),
@@ -162,6 +168,14 @@ export class GroupOracle {
     }
   }
 
+  /**
+   * A node has lost its memory. With a phase 1 quorum of one, it may have had a ballot that no other node knows. An earlier
+   * ballot can then still decide, which is safe unless that log appears again.
+   */
+  forgets(who: string): void {
+    for (const log of this.#ballots.values()) log.isLost ||= log.holders.size === 1 && log.holders.has(who);
+  }
+
   votedUpTo(node: NodeId, ballot: Ballot): Instance {
     return this.#ballots.get(ballot)?.votes.get(node) ?? 0;
   }
@@ -227,7 +241,7 @@ export class GroupOracle {
         `${formatPosition(this.relied)} on which ${this.#reliedBy} relied`,
     );
     for (const [later, other] of this.#ballots) {
-      if (later <= ballot || instance > this.#votersOf(other).until) continue;
+      if (later <= ballot || other.isLost || instance > this.#votersOf(other).until) continue;
       const there = other.entries.get(instance);
       if (there !== undefined) this.#checkCarried(later, there, chosen, "its log");
       demand(
@@ -290,7 +304,18 @@ export class GroupOracle {
     if (log === undefined) {
       // Until its start entry is seen, assume the current epoch.
       const base = this.#voters.at(-1)!.instance;
-      this.#ballots.set(ballot, log = { start: 0, base, entries: new Map(), votes: new Map(), compared: 0 });
+      this.#ballots.set(
+        ballot,
+        log = {
+          start: 0,
+          base,
+          entries: new Map(),
+          votes: new Map(),
+          compared: 0,
+          holders: new Set(),
+          isLost: false,
+        },
+      );
     }
     return log;
   }
