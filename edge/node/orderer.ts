@@ -64,6 +64,7 @@ export interface OrdererOptions {
   readonly cursor: (subscription: number) => Cursor | null;
   /** Sends a message, bypassing the core. */
   readonly send: (envelope: Envelope) => void;
+  readonly roomBytes: (node: NodeId) => number;
   /** Receives non-fatal errors. Without it, they stop the node. */
   readonly log?: (message: string) => void;
 }
@@ -85,6 +86,7 @@ export class HostOrderer implements Orderer {
   readonly #now: () => number;
   readonly #cursor: (subscription: number) => Cursor | null;
   readonly #send: (envelope: Envelope) => void;
+  readonly #roomBytes: OrdererOptions["roomBytes"];
   readonly #log: OrdererOptions["log"];
   readonly #noteListeners: ((from: NodeId, bytes: Uint8Array) => void)[] = [];
   readonly #missListeners: ((miss: Miss) => void)[] = [];
@@ -108,6 +110,7 @@ export class HostOrderer implements Orderer {
     this.#now = options.now;
     this.#cursor = options.cursor;
     this.#send = options.send;
+    this.#roomBytes = options.roomBytes;
     this.#log = options.log;
   }
 
@@ -152,6 +155,7 @@ export class HostOrderer implements Orderer {
     beforeTick: (callback) => this.#host?.beforeTick(callback),
     timing: (group) => this.#host?.timing(group) ?? null,
     lanes: () => lanesOf(this.topology, this.self),
+    roomBytes: (node) => this.#roomBytes(node),
     clock: () => this.#host?.clock() ?? { mono: this.#now(), stamp: 0 },
     observe: (stamp) => this.#host?.submit({ kind: "observe", stamp }),
   };

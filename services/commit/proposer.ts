@@ -11,7 +11,14 @@
 import { assert } from "../../core/assert.ts";
 import type { Miss } from "../../core/effects.ts";
 import { CarillonError } from "../../core/errors.ts";
-import type { GroupId, Micros, Millis, Origin, Stamp } from "../../core/ids.ts";
+import {
+  type GroupId,
+  type Micros,
+  type Millis,
+  type Origin,
+  originNode,
+  type Stamp,
+} from "../../core/ids.ts";
 import { defaultLimits } from "../../core/limits.ts";
 import { tickMicros } from "../../core/multi_group.ts";
 import { groupName, isOpen } from "../../core/topology.ts";
@@ -93,6 +100,8 @@ const busyBatches = 2;
 const inFlightMax = 64;
 const batchCommands = 256;
 const batchBytes = 256 << 10;
+/** With less room on a link, a busy route waits. */
+const roomBytesMin = 1_500;
 /** An older batch waits for other commands or for a lost group, and no longer counts as in flight. */
 const flightMs: Millis = 1_000;
 /** Added to the round trip, for a group's own work, before it is queried. */
@@ -300,11 +309,20 @@ export class Proposer {
         const contacts = route.groups.map((group) =>
           this.#isOpen(group) ? this.#contacts.usable(group) : null
         );
-        if (contacts.every((contact) => contact !== null)) this.#send(route, contacts, isBusy);
-        else {
+        if (!contacts.every((contact) => contact !== null)) {
           this.#refuseQueued(route);
           break;
         }
+        const rooms = contacts.map((contact) => this.#roomBytes(contact));
+        const room = Math.min(...rooms);
+        // An idle route always sends, so that other traffic on the link cannot starve it.
+        if (room >= roomBytesMin || route.inFlight.size < busyBatches) {
+          this.#send(route, contacts, rooms, isBusy);
+        }
+        if (room === Infinity) continue;
+        // The link has not seen this batch yet, so its room is known again only in the next tick.
+        if (route.queued.size > 0) this.#cancelTick ??= this.#options.after(tickMs, this.#onTick);
+        break;
       }
     }
     this.#options.courier.flush();
@@ -315,6 +333,15 @@ export class Proposer {
     this.#cancelTick = null;
     this.#flushSoon();
   };
+
+  /**
+   * How much a batch may send to a delegate. A link in slow start would hold more until acknowledgements open its window,
+   * and the part would be missed. Half of its room is left for votes, results and other routes.
+   */
+  #roomBytes({ delegate, rttMs }: Contact): number {
+    if (rttMs <= tickMs) return Infinity;
+    return (this.#options.orderer.multiGroup.roomBytes?.(originNode(delegate!)) ?? Infinity) / 2;
+  }
 
   #isOpen(group: GroupId): boolean {
     return isOpen(this.#options.orderer.topology, group);
@@ -351,10 +378,10 @@ export class Proposer {
     return false;
   }
 
-  #send(route: Route, contacts: readonly Contact[], isBusy: boolean): void {
+  #send(route: Route, contacts: readonly Contact[], rooms: readonly number[], isBusy: boolean): void {
     const { orderer } = this.#options;
     const { groups } = route;
-    const commands = take(route).filter((command) => this.#isInTime(command));
+    const commands = take(route, rooms).filter((command) => this.#isInTime(command));
     if (commands.length === 0) return;
     // The header of a direct batch needs two groups.
     const isDirect = groups.length > 1 && contacts.every(({ delegate }) => delegate === orderer.origin);
@@ -442,13 +469,21 @@ export class Proposer {
   }
 }
 
-/** Removes and returns as many queued commands as fit into a batch. A large one goes alone, since it may be refused. */
-function take({ queued }: Route): readonly Command[] {
+/**
+ * Removes and returns as many queued commands as fit into a batch, and into the room for each group. A large one goes
+ * alone, since it may be refused.
+ */
+function take({ queued }: Route, rooms: readonly number[]): readonly Command[] {
   const taken: Command[] = [];
+  const left = [...rooms];
   let bytes = 0;
   for (const command of queued) {
-    for (const { byteLength } of command.parts.values()) bytes += byteLength;
-    if (taken.length === batchCommands || taken.length > 0 && bytes > batchBytes) break;
+    let [index, fits] = [0, true];
+    for (const { byteLength } of command.parts.values()) {
+      bytes += byteLength;
+      if ((left[index++]! -= byteLength) < 0) fits = false;
+    }
+    if (taken.length === batchCommands || taken.length > 0 && (!fits || bytes > batchBytes)) break;
     queued.delete(command);
     taken.push(command);
   }

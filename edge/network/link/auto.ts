@@ -166,6 +166,10 @@ class AutoLink implements Link {
     if (over.h2.length > 0) this.#http2.send({ to: over.h2, message });
   }
 
+  roomBytes(peer: NodeId, ms: Millis): number {
+    return this.#choices.get(peer)?.driver === "udp" ? this.#udp.roomBytes(peer, ms) : Infinity;
+  }
+
   carries(peer: NodeId): boolean {
     return this.#http2.carries(peer) || !this.#isLost(peer) && this.#udp.carries(peer);
   }

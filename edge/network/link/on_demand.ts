@@ -126,6 +126,10 @@ export class OnDemandLink implements Link {
     if (to.length > 0) this.#link.send({ to, message });
   }
 
+  roomBytes(peer: NodeId, ms: Millis): number {
+    return this.#link.roomBytes(peer, ms);
+  }
+
   carries(peer: NodeId): boolean {
     return this.#link.carries(peer);
   }

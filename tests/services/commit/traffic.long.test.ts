@@ -91,6 +91,30 @@ test("no command is missed at any rate, local puts are not delayed, and load sha
   }
 }, 120_000);
 
+test.each([[[1, 4]], [[1, 2, 3, 4, 5, 6]]])(
+  "sudden load on hot keys through nodes %j is not missed",
+  async (nodes) => {
+    await using cluster = await start(["a", "b"], 3);
+    await Promise.all(nodes.map((node) => transaction(cluster, node)));
+    await cluster.sleep(1_000);
+    using misses = spyOn(Outbox.prototype, "miss");
+    // The links are in slow start, and each gets several times its first window in a round trip.
+    const receipt = "x".repeat(100 * nodes.length);
+    const transfer = (node: number) =>
+      cluster.at(node).txn().sum("a/n", -1).sum("b/n", 1).put("a/last", receipt).put("b/last", receipt)
+        .commit();
+    const [callers, turns] = [300, 4];
+    const tookMs = await cluster.time(() =>
+      Promise.all(Array.from({ length: callers }, async (_, caller) => {
+        for (let turn = 0; turn < turns; turn++) await transfer(nodes[caller % nodes.length]!);
+      }))
+    );
+    expect(misses.mock.calls.length).toBe(0);
+    expect(1_000 * callers * turns / tookMs).toBeGreaterThan(1_000);
+  },
+  120_000,
+);
+
 test("a transaction that waits for a lost region does not slow appends between the other two", async () => {
   await using cluster = await start(["a", "b", "c"], 1);
   for (const [index, name] of ["a", "b"].entries()) {

@@ -157,6 +157,10 @@ class Http2Link implements Driver {
     }
   }
 
+  roomBytes(): number {
+    return Infinity;
+  }
+
   carries(peer: NodeId): boolean {
     return this.#peers.get(peer)?.openSince != null;
   }

@@ -5,7 +5,7 @@ import type { Flight } from "./delivery.ts";
 export interface Congestion {
   /** The congestion window: bytes that may be in flight. */
   readonly windowBytes: number;
-  /** For traces. */
+  /** "startup" until the sender has filled the path. The others are only for traces. */
   readonly phase: string;
   /** When the last loss event began. The loss of a packet sent up to this time belongs to that event. */
   readonly recoveringSince: Millis;

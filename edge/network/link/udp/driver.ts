@@ -172,6 +172,10 @@ export class UdpLink implements Driver {
     }
   }
 
+  roomBytes(peer: NodeId, ms: Millis): number {
+    return this.#peers.get(peer)?.connection?.roomBytes(ms) ?? Infinity;
+  }
+
   carries(peer: NodeId): boolean {
     return this.openSince(peer) !== null;
   }

@@ -61,6 +61,12 @@ export class Streams {
     return !this.#lanes.empty || this.#owed.size > 0;
   }
 
+  get unsentBytes(): number {
+    let sum = 0;
+    for (const stream of this.#sending.values()) sum += stream.unsentBytes;
+    return sum;
+  }
+
   /** Bytes written and not acknowledged. */
   get unackedBytes(): number {
     let sum = 0;
