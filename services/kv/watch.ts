@@ -89,6 +89,8 @@ export class Changes {
   #cancelLagPoll = (): void => {};
   /** The number of successive polls that have found the reader waiting for the same event; -1 if it does not wait. */
   #polls = -1;
+  /** The group that the last poll found late, and `#polls` when it was first found so. */
+  #late: { readonly group: GroupId; readonly since: number } | null = null;
 
   constructor(context: Context, watched: Watched) {
     this.#context = context;
@@ -146,6 +148,7 @@ export class Changes {
     const change = merger.take();
     if (change === null) return null;
     this.#polls = -1;
+    this.#late = null;
     if (merger.continues) return Object.assign(change, { more: true as const });
     for (const local of this.#local) local.markEmitted();
     return change;
@@ -192,12 +195,14 @@ export class Changes {
     this.#polls = writers.length === 0 && awaited === undefined ? -1 : this.#polls + 1;
     const forMs = this.#polls * limits.stalledMs;
     const blocked = writers.find(({ blockedBy }) => blockedBy !== null);
+    if (blocked !== undefined || awaited?.isStalled !== false) this.#late = null;
+    else if (this.#late?.group !== awaited.group) this.#late = { group: awaited.group, since: this.#polls };
     if (blocked !== undefined) {
       const key = firstWritten(blocked, keys);
       const group = groupName(topology, blocked.blockedBy![0]!);
       onStalled!({ group, forMs, key: binaryText(key), keyBytes: binaryBytes(key) });
-    } else if (awaited?.isStalled === false && this.#polls >= latePolls) {
-      onStalled!({ group: groupName(topology, awaited.group), forMs });
+    } else if (this.#late !== null && this.#polls - this.#late.since >= latePolls) {
+      onStalled!({ group: groupName(topology, this.#late.group), forMs });
     }
   }
 

@@ -62,6 +62,21 @@ test("a watch names the blocked key of its range and the missing group, until th
   expect(waiting.flatMap(({ stalls }) => stalls)).toEqual([]);
 });
 
+test("a group is not named for the time that a watch has waited for another", async () => {
+  await using cluster = await startThreeRegions("a");
+  const { causes, keys } = follow(cluster.node("a"), { start: "a/w/", end: "c" });
+  await cluster.sleep(1_000);
+  const healC = await block(cluster);
+  await cluster.sleep(5_000);
+  const healB = cluster.isolate(["b"]);
+  healC();
+  await until("the key is readable", () => cluster.node("a").kv.get("a/w/k").then(() => true, () => false));
+  await cluster.sleep(1_200);
+  expect([causes(), keys]).toEqual([["c a/w/k"], ["b/0"]]);
+  healB();
+  await until("the watch continues", () => keys.includes("a/w/later"));
+});
+
 test("a watch that waits for a lost group of its own names no key", async () => {
   await using cluster = await startThreeRegions("a");
   const { causes } = follow(await cluster.client("a"), {});
