@@ -148,12 +148,18 @@ export function reasonOf(error: unknown): string {
   return typeof code === "string" && code !== "" ? code : reason.message.split("\n")[0]!;
 }
 
+function adviceFor(outcome: Outcome): string {
+  return outcome === "unknown"
+    ? "; the write may have been applied, so read before you repeat it, unless it has an idempotency key"
+    : "";
+}
+
 /** A node did not respond in time. */
 export class NoResponse extends CarillonError {
   readonly #ms: number;
 
   constructor(url: string, ms: number, outcome: Outcome, cause?: unknown) {
-    const message = `Cannot wait longer for ${url}: no response in ${ms} ms`;
+    const message = `Cannot wait longer for ${url}: no response in ${ms} ms${adviceFor(outcome)}`;
     super("timeout", message, { outcome, retryable: true, cause });
     this.#ms = ms;
   }
@@ -164,13 +170,15 @@ export class NoResponse extends CarillonError {
 }
 
 export function closed(outcome: Outcome): CarillonError {
-  return new CarillonError("closed", "Cannot finish this request: this client has been closed", { outcome });
+  const message = `Cannot finish this request: this client has been closed${adviceFor(outcome)}`;
+  return new CarillonError("closed", message, { outcome });
 }
 
 export function unreachable(url: string, cause: unknown, unknown: boolean): CarillonError {
   const tls = tlsFailureOf(cause);
-  return new CarillonError("unreachable", `Cannot reach ${url}: ${reasonOf(cause)}`, {
-    outcome: unknown ? "unknown" : "none",
+  const outcome = unknown ? "unknown" : "none";
+  return new CarillonError("unreachable", `Cannot reach ${url}: ${reasonOf(cause)}${adviceFor(outcome)}`, {
+    outcome,
     retryable: true,
     ...tls && { facts: { tls } },
     cause,
@@ -185,8 +193,6 @@ export function foreign(url: string, write: boolean): CarillonError {
 }
 
 export function cancelled(outcome: Outcome, cause: unknown): CarillonError {
-  return new CarillonError("cancelled", "Cannot finish this request: the caller has cancelled it", {
-    outcome,
-    cause,
-  });
+  const message = `Cannot finish this request: the caller has cancelled it${adviceFor(outcome)}`;
+  return new CarillonError("cancelled", message, { outcome, cause });
 }

@@ -19,13 +19,14 @@ test("a redirect is an error, and the other address gets no request", async () =
       call.then(() => null, ({ code, message, outcome }) => [code, message, outcome])
     );
     const message = `Cannot reach ${url}: it redirects to another address, and nodes never do that`;
+    const doubtful = expect.stringContaining(`${message}; the write may have been applied`);
     expect(await Promise.all(failures)).toEqual([["unreachable", message, "none"], [
       "unreachable",
-      message,
+      doubtful,
       "unknown",
     ]]);
     await expect(client.kv.get("a")).rejects.toMatchObject({ message, outcome: "none" });
-    await expect(client.kv.put("a", "v")).rejects.toMatchObject({ message, outcome: "unknown" });
+    await expect(client.kv.put("a", "v")).rejects.toMatchObject({ message: doubtful, outcome: "unknown" });
     expect([...new Set(asked)]).toEqual(["/v1/batch", "/v1/kv/a"]);
   } finally {
     await server.stop(true);
