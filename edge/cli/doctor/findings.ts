@@ -240,7 +240,7 @@ function ofLink(from: string, link: LinkStatus): Finding[] {
         `UDP does not work${since}${
           udp.failure === null ? "" : `: ${udp.failure}`
         }; the link uses HTTP/2 instead`,
-        `allow UDP from ${from} to port ${port} of ${link.peer}`,
+        `allow UDP from ${from} to port ${port} of ${link.peer}, and check that its link.driver is not h2`,
       ),
     );
   }

@@ -139,7 +139,7 @@ test("blocked UDP, and no connection at all", () => {
   } as const;
   const narrow = { lossRatio: null, mtuBytes: null, udp };
   expect(trouble(report("fra-1", { ...narrow, driver: "h2" }))).toEqual([
-    "✗ udp fra-1→sin-1: UDP does not work, for 61.0 s now: no answer in 3 s; the link uses HTTP/2 instead → allow UDP from fra-1 to port 4101 of sin-1",
+    "✗ udp fra-1→sin-1: UDP does not work, for 61.0 s now: no answer in 3 s; the link uses HTTP/2 instead → allow UDP from fra-1 to port 4101 of sin-1, and check that its link.driver is not h2",
   ]);
   expect(trouble(report("fra-1", { ...narrow, connected: false, connectedMs: null, heardMsAgo: 12_345 })))
     .toEqual([
