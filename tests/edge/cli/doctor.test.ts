@@ -290,7 +290,7 @@ test(
       "✗",
       "udp n1→n3",
       expect.stringMatching(/^UDP does not work, .+; the link uses HTTP\/2 instead$/),
-      `allow UDP from n1 to port ${n3!.linkPort} of n3`,
+      `allow UDP from n1 to port ${n3!.linkPort} of n3, and check that its link.driver is not h2`,
     ]);
     expect(code).toBe(1);
     const switched = async (): Promise<string[]> => {
