@@ -10,7 +10,6 @@ import { machine, printLine, printTable, progress } from "../report/results.ts";
 import { percentile } from "../report/statistics.ts";
 import { count, decimal } from "../report/table.ts";
 import { congestionControls, isolate, startNetwork } from "../systems/network.ts";
-import { untilReady } from "../systems/processes.ts";
 import { commandAt, get, startWideCarillon, type WideSystem } from "../systems/wide_area.ts";
 
 const options = parseFlags(
@@ -26,7 +25,7 @@ const options = parseFlags(
     binary: flag.binary,
     dir: flag.directory,
   },
-  `catch-up and checkpoint restart a node that has missed 30 MB and 160 MB, and count from its first response. keys moves 10 000
+  `catch-up and checkpoint restart a node that has missed 30 MB and 160 MB, and include its start. keys moves 10 000
 keys of 1 KB to another node's group, and logs 64 MB of records. Needs what the case lossy needs.`,
 );
 await isolate();
@@ -79,9 +78,8 @@ function missed(megabytes: number, needsCheckpoint: boolean): Transfer {
       }));
       await kv.put("last", "");
       const third = system.endpoints[2]!;
-      restart();
-      await untilReady("n3 responds", async () => (await get(third, "/v1/links")).ok);
       return async () => {
+        restart();
         const hasLast = async (): Promise<boolean> => {
           const response = await get(third, "/v1/kv/last?consistency=local");
           return response.ok && [null, "n3"].includes(response.headers.get("carillon-served-by"));
