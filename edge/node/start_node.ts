@@ -3,7 +3,6 @@ import type { Standing } from "../../core/context.ts";
 import { CarillonError } from "../../core/errors.ts";
 import { type GroupId, type Millis, type NodeId, origin } from "../../core/ids.ts";
 import type { Message, Seek } from "../../core/message.ts";
-import { tickMicros } from "../../core/multi_group.ts";
 import type { CoreNode } from "../../core/node.ts";
 import { groupById, hasGroup, metaId, type Topology } from "../../core/topology.ts";
 import { everyGroup, type NodeView, type PeerView } from "../../core/view.ts";
@@ -119,7 +118,7 @@ export class RunningNode {
       now: () => runtime.clock.now().mono,
       cursor: (subscription) => core.cursor(subscription),
       send: (envelope) => this.#link?.send(envelope),
-      roomBytes: (node) => this.#link?.roomBytes(node, tickMicros / 1_000) ?? Infinity,
+      roomBytes: (node) => this.#link?.roomBytes(node) ?? Infinity,
       log: options.log,
     });
     this.#host = new Host({ core, journal, clock: runtime.clock, outlets: this.#outlets() });

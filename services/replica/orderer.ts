@@ -84,7 +84,7 @@ export interface MultiGroupOrderer {
   timing(group: GroupId): Timing | null;
   /** Where this node's proposed timestamps belong. */
   lanes(): Lanes;
-  /** How many bytes the link to a node would send within a tick, while it is in slow start. Otherwise Infinity, or absent. */
+  /** How many more bytes fit into the window of the link to a node, while that is in slow start. Otherwise Infinity, or absent. */
   roomBytes?(node: NodeId): number;
   /** The monotonic time, and the node's hybrid logical clock. */
   clock(): { readonly mono: Millis; readonly stamp: Stamp };

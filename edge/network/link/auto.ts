@@ -166,8 +166,8 @@ class AutoLink implements Link {
     if (over.h2.length > 0) this.#http2.send({ to: over.h2, message });
   }
 
-  roomBytes(peer: NodeId, ms: Millis): number {
-    return this.#choices.get(peer)?.driver === "udp" ? this.#udp.roomBytes(peer, ms) : Infinity;
+  roomBytes(peer: NodeId): number {
+    return this.#choices.get(peer)?.driver === "udp" ? this.#udp.roomBytes(peer) : Infinity;
   }
 
   carries(peer: NodeId): boolean {

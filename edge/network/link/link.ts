@@ -29,10 +29,10 @@ export interface Link {
   /** Whether messages to the peer get through now, as far as is known. If so, the peer has proved its key. */
   carries(peer: NodeId): boolean;
   /**
-   * While the link to the peer is in slow start: how many more bytes it would send within `ms`. Infinity afterwards, and
+   * While the link to the peer is in slow start: how many more bytes fit into its window. Infinity afterwards, and
    * if the transport does not tell.
    */
-  roomBytes(peer: NodeId, ms: Millis): number;
+  roomBytes(peer: NodeId): number;
   /** An open channel to the peer, over a driver that works; null if there is none. `isBulk`: for a move's data. */
   channelTo(peer: NodeId, isBulk?: boolean): Channel | null;
   /** Null if no driver works. */

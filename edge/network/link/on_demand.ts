@@ -126,8 +126,8 @@ export class OnDemandLink implements Link {
     if (to.length > 0) this.#link.send({ to, message });
   }
 
-  roomBytes(peer: NodeId, ms: Millis): number {
-    return this.#link.roomBytes(peer, ms);
+  roomBytes(peer: NodeId): number {
+    return this.#link.roomBytes(peer);
   }
 
   carries(peer: NodeId): boolean {

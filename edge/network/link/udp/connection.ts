@@ -13,7 +13,7 @@ import { type DatagramOptions, Datagrams } from "./datagrams.ts";
 import { type FrameSink, readFrames } from "./frames.ts";
 import { basePacketBytes, Mtu } from "./mtu.ts";
 import { Outgoing } from "./outgoing.ts";
-import { burstPacketsMin, Pacer } from "./pacer.ts";
+import { Pacer } from "./pacer.ts";
 import type { Address } from "./address.ts";
 import { Paths } from "./paths.ts";
 import type { PacketProtection } from "./protection.ts";
@@ -301,12 +301,10 @@ export class Connection {
   }
 
   /** See `Link.roomBytes`. */
-  roomBytes(ms: Millis): number {
-    const { rtt, congestion, inFlightBytes } = this.#recovery;
+  get roomBytes(): number {
+    const { congestion, inFlightBytes } = this.#recovery;
     if (congestion.phase !== "startup") return Infinity;
-    const pacedBytes = congestion.pacingBytesPerMs(rtt.smoothedMs) * ms;
-    return Math.min(congestion.windowBytes - inFlightBytes, burstPacketsMin * this.#mtu.bytes + pacedBytes) -
-      this.#streams.unsentBytes;
+    return congestion.windowBytes - inFlightBytes - this.#streams.unsentBytes;
   }
 
   stats(): ConnectionStats {

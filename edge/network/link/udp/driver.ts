@@ -172,8 +172,8 @@ export class UdpLink implements Driver {
     }
   }
 
-  roomBytes(peer: NodeId, ms: Millis): number {
-    return this.#peers.get(peer)?.connection?.roomBytes(ms) ?? Infinity;
+  roomBytes(peer: NodeId): number {
+    return this.#peers.get(peer)?.connection?.roomBytes ?? Infinity;
   }
 
   carries(peer: NodeId): boolean {

@@ -3,7 +3,7 @@ import type { Millis } from "../../../../core/ids.ts";
 
 const burstMs = 2;
 const pauseMs = 1;
-export const burstPacketsMin = 10;
+const burstPacketsMin = 10;
 /**
  * A busy event loop wakes the sender late, and it makes up for this much of the delay. Otherwise it would send
  * below the rate, measure that as the path's, and slow down further.
