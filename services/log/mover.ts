@@ -19,7 +19,8 @@ import type { Extent } from "../machines/log/outcome.ts";
 import { tombstoneOffset } from "../machines/log/tombstone.ts";
 import { orderInCatalog } from "./catalog_calls.ts";
 import { removeFromCatalog } from "./delete.ts";
-import { type LogSelection, selectedLogs } from "./selection.ts";
+import { selectedLogs } from "./selected_logs.ts";
+import type { LogSelection } from "./selection.ts";
 
 /** Bounds the size of a step, and the work while clients wait. */
 export const logsPerBatch = 100;

@@ -1,0 +1,58 @@
+/** Looks up the logs of a selection in the catalog. */
+import type { GroupId } from "../../core/ids.ts";
+import type { CallOptions } from "../api.ts";
+import type { Context } from "../call/context.ts";
+import { peerCall } from "../call/peers/operations.ts";
+import { prefixEnd } from "../machines/keys.ts";
+import type { Homed } from "../machines/log/command.ts";
+import { catalogGroup, hasCatalog, readCatalog } from "./catalog_calls.ts";
+import { defaultFailures } from "./names.ts";
+import type { LogSelection } from "./selection.ts";
+
+interface Filter {
+  readonly group?: GroupId | undefined;
+  readonly limit?: number;
+}
+
+const what = (): string => "list logs";
+
+/**
+ * Reads the catalog linearizably, at another node if this one lacks it. Returns about `limit` logs: a queue is not
+ * separated from its dead-letter log.
+ */
+export function selectedLogs(
+  context: Context,
+  selection: LogSelection,
+  filter: Filter = {},
+): Promise<readonly Homed[]> {
+  const args = { ...filter, selection };
+  if (hasCatalog(context)) return select(context, args);
+  return context.peers.call(selectCall, [catalogGroup(context)!], args, { what });
+}
+
+const selectCall = peerCall("log.select", select);
+
+async function select(
+  context: Context,
+  { selection, group, limit = Infinity }: Filter & { readonly selection: LogSelection },
+  options?: CallOptions,
+): Promise<readonly Homed[]> {
+  const catalog = await readCatalog(context, options, what);
+  const names = new Set<string>();
+  const add = (name: string): void => {
+    const home = catalog.home(name);
+    if (home !== undefined && home === (group ?? home)) names.add(name);
+  };
+  if ("name" in selection) {
+    for (const name of [selection.name, defaultFailures(selection.name)]) {
+      add(name);
+    }
+  } else {
+    catalog.walk(selection.prefix, prefixEnd(selection.prefix), (name) => {
+      add(name);
+      if (names.has(name)) add(defaultFailures(name));
+      return names.size < limit;
+    });
+  }
+  return Array.from(names, (name) => catalog.find(name)!);
+}
