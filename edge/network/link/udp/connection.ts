@@ -41,6 +41,8 @@ export interface ConnectionOptions {
   readonly validated: boolean;
   /** The largest packet to probe, in bytes of UDP payload. */
   readonly mtuMax: number;
+  /** A lower limit for an address that the peer migrates to; default none. */
+  readonly packetBytesMax?: ((to: Address) => number) | undefined;
   /** 32 cryptographically secure random bits. */
   readonly random: () => number;
   readonly now: Millis;
@@ -105,6 +107,7 @@ export class Connection {
   readonly #datagrams: Datagrams = new Datagrams();
   readonly #redundancy: Redundancy = new Redundancy();
   readonly #mtu: Mtu;
+  readonly #packetBytesMax: (to: Address) => number;
   readonly #paths: Paths;
   readonly #outgoing: Outgoing;
   readonly #sink: FrameSink;
@@ -138,6 +141,8 @@ export class Connection {
     this.#from = options.address;
     this.#streams = new Streams(events);
     this.#mtu = new Mtu(options.mtuMax, now);
+    const { mtuMax, packetBytesMax } = options;
+    this.#packetBytesMax = (to) => Math.min(mtuMax, packetBytesMax?.(to) ?? Infinity);
     this.#paths = new Paths(options.address, options.validated, random);
     this.#congestion = congestion;
     this.#recovery = new Recovery(congestion(basePacketBytes), {
@@ -386,7 +391,7 @@ export class Connection {
     this.#trace?.({ kind: "migration_state_updated", at: this.#now, host, port });
     if (!path.otherHost) return this.#recovery.revive(this.#now);
     this.#recovery.moved(this.#congestion(basePacketBytes));
-    this.#mtu.reset(this.#now);
+    this.#mtu.moved(this.#packetBytesMax(this.#paths.address), this.#now);
   }
 
   /** On a probe timeout, retransmits the oldest unacknowledged data. */

@@ -282,6 +282,7 @@ export class Endpoint {
         // first packet, which is decrypted before anything is sent.
         validated: true,
         mtuMax: Math.min(datagramBytesMax, side.datagramBytesMax, packetBytesMax?.(address) ?? Infinity),
+        packetBytesMax,
         random: () => new DataView(random(4).buffer).getUint32(0),
         now,
         tripMs,

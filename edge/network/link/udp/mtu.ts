@@ -21,7 +21,7 @@ export class Mtu {
   probeAt: Millis;
   /** The smallest packet found to exceed the MTU since the path last changed; null if there is none. */
   stuckBytes: number | null = null;
-  readonly #max: number;
+  #max: number;
   /** The upper bound of the current search, exclusive. */
   #tooLong: number;
   #probe = 0;
@@ -97,6 +97,12 @@ export class Mtu {
   /** Repeated probe timeouts may be due to the packet size. True if the size has been reduced. */
   unanswered(probes: number, now: Millis): boolean {
     return probes >= triesMax && this.bytes > basePacketBytes && this.reset(now + afterBlackHoleMs);
+  }
+
+  /** The peer has migrated to an address that allows packets up to `max`. */
+  moved(max: number, now: Millis): void {
+    this.#max = Math.max(basePacketBytes, max);
+    this.reset(now);
   }
 
   reset(probeAt: Millis): true {

@@ -25,6 +25,7 @@ export interface NodeOptions {
   readonly listed?: ReadonlyMap<NodeId, readonly Uint8Array[]>;
   /** How far the wall clock is off. */
   readonly skewMicros?: number;
+  readonly packetBytesMax?: (to: Address) => number;
 }
 
 /** Nodes 1 … count, of which each lists all. */
@@ -96,6 +97,7 @@ export class Node {
       now: () => net.now,
       wall: () => startWall + Math.floor(net.now * 1_000) + (options.skewMicros ?? 0),
       datagramBytesMax: 1_472,
+      packetBytesMax: options.packetBytesMax ?? (() => Infinity),
       events: {
         onConnected: (peer) => {
           log(`connected ${peer}`);

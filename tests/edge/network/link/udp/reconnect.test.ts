@@ -252,3 +252,23 @@ describe("a connection", () => {
     ]);
   });
 });
+
+test("packets shrink to the limit of the address that a peer migrates to, and grow when it returns", () => {
+  const cluster = new Cluster();
+  const a = cluster.node(1);
+  const near = { ...a.address };
+  const b = cluster.node(2, { packetBytesMax: ({ host }) => host === near.host ? 1_472 : 1_200 });
+  cluster.net.join(a.host, b.host, { delayMs, bytesPerMs: Infinity });
+  a.connect(b);
+  cluster.pass(1_000);
+  const longestAt = (address: typeof near): number => {
+    const before = b.sent.length;
+    cluster.net.rebind(a.host, address);
+    a.say(b, "from here");
+    cluster.pass(1_000);
+    b.say(a, "x".repeat(5_000));
+    cluster.pass(1_000);
+    return Math.max(...b.sent.slice(before).map(({ bytes }) => bytes.byteLength));
+  };
+  expect([near, { host: "10.0.7.7", port: 5_000 }, near].map(longestAt)).toEqual([1_472, 1_200, 1_472]);
+});
