@@ -10,6 +10,7 @@
 import type { Millis } from "../../../../../core/ids.ts";
 import { type Acked, type Congestion, initialWindowBytes, type Lost } from "../congestion.ts";
 import { Bounds } from "./bounds.ts";
+import { FairShare } from "./fair_share.ts";
 import { LossSignal } from "./loss_signal.ts";
 import { PathModel } from "./path_model.ts";
 
@@ -57,6 +58,7 @@ export class Bbr implements Congestion {
   readonly #loss: LossSignal = new LossSignal();
   #model: PathModel = new PathModel();
   #bounds: Bounds = new Bounds();
+  #share: FairShare = new FairShare();
   #packetBytes: number;
   /** The window before bounds apply. */
   #openBytes: number;
@@ -69,7 +71,7 @@ export class Bbr implements Congestion {
   /** The flight has reached the window in this round. */
   #wasWindowFull = false;
   /** The state before the last loss event, for `undo`. */
-  #before: { readonly bounds: Bounds; readonly phase: Phase } | null = null;
+  #before: { readonly bounds: Bounds; readonly share: FairShare; readonly phase: Phase } | null = null;
 
   /** `random`: 32 random bits. */
   constructor(packetBytes: number, random: () => number) {
@@ -101,11 +103,16 @@ export class Bbr implements Congestion {
   }
 
   lost({ number, sentAt, flight }: Lost, now: Millis): void {
+    const { hasQueue, queueLevel, lastRound } = this.#model;
     if (sentAt > this.recoveringSince) {
       this.recoveringSince = now;
-      this.#before = { bounds: this.#bounds.copy(), phase: this.phase };
+      this.#before = { bounds: this.#bounds.copy(), share: this.#share.copy(), phase: this.phase };
+      this.#share.observe(queueLevel, this.#hasProbeInFlight);
     }
-    const { hasQueue, lastRound } = this.#model;
+    // The flight of a sender that has run out of data says nothing about its share.
+    const flightBytes = flight.isAppLimited ? this.windowBytes : Math.min(flight.bytes, this.windowBytes);
+    this.#share.lost(queueLevel, sentAt, flightBytes, now);
+    if (this.#share.flightBytesMax < this.windowBytes) this.#setWindow();
     this.#loss.lost(number, Math.max(flight.bytes / this.#packetBytes, lastRound.packets), hasQueue);
     if (!this.#loss.isCongested) return;
     if (this.phase === "startup") this.#enter("drain", now);
@@ -120,6 +127,7 @@ export class Bbr implements Congestion {
   undo(): void {
     if (this.#before === null) return;
     this.#bounds = this.#before.bounds;
+    this.#share = this.#before.share;
     if (this.#before.phase === "startup") this.phase = "startup";
     this.#before = null;
     this.#loss.forgetSample();
@@ -128,6 +136,7 @@ export class Bbr implements Congestion {
 
   collapse(): void {
     this.#model = new PathModel();
+    this.#share = new FairShare();
     this.#before = null;
     this.#loss.forgetSample();
     this.#restart(this.recoveringSince);
@@ -152,13 +161,22 @@ export class Bbr implements Congestion {
     return windowPacketsMin * this.#packetBytes;
   }
 
+  get #hasProbeInFlight(): boolean {
+    const { phase } = this;
+    return phase === "startup" || phase === "drain" || phase === "up" ||
+      this.#model.rounds < this.#pause.round + 2;
+  }
+
   #endRound(now: Millis): void {
     const model = this.#model;
     if (this.#loss.isCongested && this.phase !== "refill") {
       // Not twice in a row: the next round loses packets that were sent before this reaction.
       const needsRoom = !model.hasQueue && this.#loss.congestedRounds % 2 === 0;
       this.#bounds.yieldTo(model.lastRound, this.#bytesPerMs, this.windowBytes, needsRoom);
+      // The rate of a burst that a policer let through must not set the pace of the next probe.
+      if (model.isRateRefuted) model.ageRate();
     }
+    this.#share.endRound(this.#packetBytes);
     const isProbing = this.phase !== "cruise" && this.phase !== "probe-rtt" && !model.lastRound.isAppLimited;
     this.#loss.endRound(model.lastRound.packets, !isProbing && !model.hasQueue);
     switch (this.phase) {
@@ -271,6 +289,9 @@ export class Bbr implements Congestion {
 
   #setWindow(): void {
     const boundBytes = this.#bounds.flightBytesMax(this.phase === "cruise");
-    this.windowBytes = Math.max(Math.min(this.#openBytes, boundBytes), this.#leastBytes);
+    this.windowBytes = Math.max(
+      Math.min(this.#openBytes, boundBytes, this.#share.flightBytesMax),
+      this.#leastBytes,
+    );
   }
 }

@@ -6,7 +6,7 @@
 import type { Round } from "./path_model.ts";
 
 /** The most that one round cuts a bound to. It is CUBIC's factor, so that both yield alike. */
-const beta = 0.7;
+export const beta = 0.7;
 /** Between probes, this share of the long-term bound is left for other flows to grow into. */
 const headroom = 0.15;
 

@@ -16,6 +16,8 @@ const localMsMax = 3;
 /** On such a path, the BDP is computed for this time instead of the RTT. */
 const localHorizonMs = 10;
 const burstRounds = 5;
+/** The highest RTT is remembered for one to two periods of this length. */
+const peakRounds = 64;
 /** Keeps a rate finite if the clock has not moved. */
 const tookMsMin = 0.01;
 
@@ -42,6 +44,8 @@ export class PathModel {
   #rttConfirmedAt: Millis = Infinity;
   /** The lowest RTT since `#rttConfirmedAt`. */
   #rttCandidateMs: Millis = Infinity;
+  #rttLatestMs: Millis = 0;
+  readonly #rttPeakMs: RecentMax = new RecentMax();
   readonly #burstBytes: RecentMax = new RecentMax();
   /** Since when ACKs have been ahead of the delivery rate, and the bytes that they have acknowledged. */
   #aheadSince: Millis = 0;
@@ -73,6 +77,18 @@ export class PathModel {
     return lowestMs !== Infinity && isQueued(lowestMs, this.rttMinMs);
   }
 
+  /** The latest queueing delay as a share of its recent peak. On a local path, delay shows only a busy host. */
+  get queueLevel(): number {
+    const { rttMinMs } = this;
+    if (this.isLocal || !isQueued(this.#rttLatestMs, rttMinMs)) return 0;
+    return (this.#rttLatestMs - rttMinMs) / (Math.max(this.#rttPeakMs.value, this.#rttLatestMs) - rttMinMs);
+  }
+
+  /** The last round has delivered less than a quarter of the rate, and no queue explains that. */
+  get isRateRefuted(): boolean {
+    return !this.isLocal && !this.hasQueue && this.lastRound.bytesPerMs < this.bytesPerMs / 4;
+  }
+
   isRttStale(now: Millis): boolean {
     return now - this.#rttConfirmedAt > rttFreshMs;
   }
@@ -96,6 +112,7 @@ export class PathModel {
     this.#round = new Round();
     this.rounds += 1;
     if (this.rounds % burstRounds === 0) this.#burstBytes.age();
+    if (this.rounds % peakRounds === 0) this.#rttPeakMs.age();
     return true;
   }
 
@@ -114,6 +131,8 @@ export class PathModel {
   #measureRtt({ rttMs, rttMinMs }: Acked, now: Millis): void {
     if (rttMs === Infinity) return;
     this.#rttLowestMs = rttMinMs;
+    this.#rttLatestMs = rttMs;
+    this.#rttPeakMs.add(rttMs);
     this.#rttCandidateMs = Math.min(this.#rttCandidateMs, rttMs);
     // Another flow's probe confirms our minimum too, so flows that share a queue come to probe together.
     if (rttMs >= this.rttMinMs && isQueued(rttMs, rttMinMs)) return;

@@ -1,5 +1,6 @@
 /** Congestion control on a simulated bottleneck of 10 Mbit/s and 60 ms. Headers take 5 % of its rate. */
 import { describe, expect, test } from "bun:test";
+import { FairShare } from "../../../../../edge/network/link/udp/bbr/fair_share.ts";
 import { LossSignal } from "../../../../../edge/network/link/udp/bbr/loss_signal.ts";
 import { Prng } from "../../../../sim/prng.ts";
 import { Bottleneck } from "../../../../wire/bottleneck.ts";
@@ -41,7 +42,45 @@ describe.each(Object.entries(bottlenecks))("at %s, a link", (_, conditions) => {
   });
 });
 
+test.each([
+  [10, 60],
+  [40, 200],
+  [40, 40],
+])(
+  "six links at %d Mbit/s and a buffer of %d and two TCP flows each get half their share",
+  (megabits, queue) => {
+    const path = bottleneck({ bytesPerMs: 125 * megabits, queue });
+    const links = Array.from({ length: 6 }, () => path.bulk());
+    const flows = [path.tcp("cubic"), path.tcp("cubic")];
+    path.run(6_000);
+    // As many packets at either rate: a window of ten packets swings widely over a few seconds.
+    const { shares, dropped } = path.run(320_000 / megabits, [...flows, ...links]);
+    const total = shares.reduce((sum, share) => sum + share);
+    expect(total).toBeGreaterThan(0.9);
+    expect(Math.min(...shares)).toBeGreaterThan(total / shares.length / 2);
+    expect(dropped).toBeLessThan(0.02);
+  },
+  60_000,
+);
+
+test("three links share a bottleneck with random loss", () => {
+  const path = bottleneck({ bytesPerMs: 2_500, queue: 60, loss: 0.01 });
+  const links = [path.bulk(), path.bulk(), path.bulk()];
+  path.run(12_000);
+  expect(Math.min(...path.run(8_000, links).shares)).toBeGreaterThan(0.15);
+}, 60_000);
+
 describe("a link", () => {
+  test("does not probe at the rate of a burst that a policer has let through", () => {
+    const policer = { bytesPerMs: 1_250, burstBytes: 1_000_000 };
+    const path = bottleneck({ delayMs: 40, bytesPerMs: 125_000, queue: 1_000, policer });
+    const link = path.bulk();
+    path.run(2_000);
+    const { shares, dropped } = path.run(8_000, [link]);
+    expect(shares[0]).toBeGreaterThan(0.85);
+    expect(dropped).toBeLessThan(0.05);
+  });
+
   test("fills the path within ten round trips", () => {
     const path = bottleneck({ bytesPerMs: 5_000, queue: 200 });
     const link = path.bulk();
@@ -188,6 +227,40 @@ describe("on a LAN between hosts that are busy for up to 10 ms at a time, a link
     path.net.turn(host);
     path.run(100);
     expect([sentAt.length, new Set(sentAt).size]).toEqual([70, 1]);
+  });
+});
+
+describe("the fair share", () => {
+  /** After loss events at these levels of the queue, and a loss at a full one with 100 000 bytes in flight. */
+  function after(levels: readonly number[], hasProbed = false): FairShare {
+    const share = new FairShare();
+    for (const level of levels) share.observe(level, hasProbed);
+    share.lost(1, 50, 100_000, 100);
+    return share;
+  }
+  const overflows: readonly number[] = Array(8).fill(1);
+
+  test("sets no bound for losses at any RTT, or for those of the link's own probes", () => {
+    expect(after(Array.from({ length: 100 }, (_, at) => at % 5 / 4)).flightBytesMax).toBe(Infinity);
+    expect(after(overflows, true).flightBytesMax).toBe(Infinity);
+  });
+
+  test("falls once per round trip, and only at a full queue", () => {
+    const share = after(overflows);
+    share.lost(1, 90, 70_000, 150);
+    share.lost(0.6, 105, 70_000, 160);
+    expect(share.flightBytesMax).toBeCloseTo(70_000);
+    share.lost(1, 110, 70_000, 170);
+    expect(share.flightBytesMax).toBeCloseTo(49_000);
+  });
+
+  test("is lifted when the losses stop, or one comes at a low RTT", () => {
+    const [calm, random] = [after(overflows), after(overflows)];
+    for (let round = 0; round < 32; round += 1) calm.endRound(1_000);
+    expect(calm.flightBytesMax).toBeLessThan(80_000);
+    calm.endRound(1_000);
+    random.observe(0.3, false);
+    expect([calm.flightBytesMax, random.flightBytesMax]).toEqual([Infinity, Infinity]);
   });
 });
 
