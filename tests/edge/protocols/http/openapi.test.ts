@@ -19,6 +19,16 @@ test("it is an OpenAPI document", async () => {
   expect(output).toEqual({ valid: true });
 });
 
+test("every array names its items, which the page /docs and client generators need", async () => {
+  await using cluster = await startNodes({ nodes: [{ name: "n1" }] });
+  const vague: unknown[] = [];
+  JSON.parse(await textOf(cluster.nodes[0]!, "/openapi.json"), (_, part) => {
+    if ([part?.type].flat().includes("array") && part.items === undefined) vague.push(part);
+    return part;
+  });
+  expect(vague).toEqual([]);
+});
+
 /** The schema without room for fields that it does not name. */
 function closed(schema: unknown): unknown {
   if (Array.isArray(schema)) return schema.map(closed);
