@@ -14,6 +14,8 @@ const slowSeconds: Readonly<Record<string, number>> = {
   "tests/sim/sim.long.test.ts": 400,
   "tests/package/installed.long.test.ts": 400,
   "tests/world/world.long.test.ts": 300,
+  "tests/edge/node/genuine.long.test.ts": 250,
+  "tests/services/commit/many_regions.long.test.ts": 150,
   "tests/release/installed.long.test.ts": 150,
   "tests/planted/search.long.test.ts": 150,
   "tests/harness/exhaustive.long.test.ts": 120,

@@ -1,5 +1,5 @@
 /** The traffic of commands and of idle nodes, by the number of regions. */
-import { measureCosts, type Traffic } from "../../tests/harness/virtual_regions.ts";
+import { measureCommit, measureCosts, type Traffic } from "../../tests/harness/virtual_regions.ts";
 import { flag, parseFlags } from "../command/flags.ts";
 import { printTable, progress } from "../report/results.ts";
 
@@ -14,13 +14,13 @@ and the next, on one key and one log of each. It is skipped above 30 regions.`,
 const rows: string[][] = [];
 for (const regions of options.regions) {
   progress(`${regions} regions`);
-  const { put, idle, busiest, elsewhere, involved, commit } = await measureCosts(regions);
+  const { put, idle, busiest, elsewhere, involved } = await measureCosts(regions);
   rows.push([
     String(regions),
     ...[put, idle, busiest].map(show),
     elsewhere.toFixed(1),
     String(involved.length),
-    commit === null ? "" : show(commit),
+    regions > 30 ? "" : show(await measureCommit(regions)),
   ]);
 }
 printTable([

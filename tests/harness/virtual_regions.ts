@@ -80,8 +80,6 @@ export interface Costs {
   readonly elsewhere: number;
   /** The regions whose nodes receive more while transactions run between the first and the last. */
   readonly involved: readonly number[];
-  /** See `measureCommit`. Null above 30 regions, where it would take minutes. */
-  readonly commit: Traffic | null;
 }
 
 const windowMs = 3_000;
@@ -133,7 +131,6 @@ export async function measureCosts(regions: number): Promise<Costs> {
     put: both((what) => sum((node) => added(loaded, node, what)) / puts),
     elsewhere: Math.max(...cluster.ids.slice(3).map((node) => added(loaded, node, "packets"))) / seconds,
     involved: [...new Set(involved)],
-    commit: regions <= 30 ? await measureCommit(cluster, idle) : null,
   };
 }
 
@@ -141,8 +138,9 @@ export async function measureCosts(regions: number): Promise<Costs> {
  * What one command for two regions adds to the whole cluster, while every region sends 20 a second for itself and the next.
  * They write one key and one log of each group, so a chain of conflicts connects all regions.
  */
-async function measureCommit(cluster: Cluster, idle: ReadonlyMap<NodeId, Traffic>): Promise<Traffic> {
-  const regions = cluster.ids.length / 3;
+export async function measureCommit(regions: number): Promise<Traffic> {
+  await using cluster = await startRegions(regions);
+  const idle = await trafficDuring(cluster, windowMs);
   const all = Array.from({ length: regions }, (_, region) => region);
   const entryOf = (region: number) => cluster.at(nodesOf(region)[0]!);
   await Promise.all(

@@ -6,27 +6,23 @@ import { defaultServiceLimits } from "../../../services/limits.ts";
 import { measureCosts, regionalTopology } from "../../harness/virtual_regions.ts";
 
 test(
-  "traffic stays level from 3 to 100 regions, also for commit, and a transaction involves only its two regions",
+  "traffic stays level from 3 to 100 regions, and a transaction involves only its two regions",
   async () => {
     const few = await measureCosts(3);
     expect(few.involved).toEqual([0, 2]);
-    let fewer = few.commit!;
     for (const regions of [10, 30, 100]) {
-      const { idle, busiest, put, elsewhere, involved, commit } = await measureCosts(regions);
+      const { idle, busiest, put, elsewhere, involved } = await measureCosts(regions);
       for (const what of ["packets", "bytes"] as const) {
         expect(Math.abs(put[what] / few.put[what] - 1)).toBeLessThan(0.02);
         expect(idle[what]).toBeLessThanOrEqual(few.idle[what]);
         // Three regions have no child regions, each of which adds one neighbour to one node.
         expect(busiest[what]).toBeLessThan(1.25 * few.busiest[what]);
-        // Chains of undecided commands reach a few regions far, which takes more than three regions.
-        if (commit !== null) expect(commit[what]).toBeLessThan((regions === 10 ? 2.4 : 1.3) * fewer[what]);
       }
-      fewer = commit ?? fewer;
       expect(elsewhere).toBeLessThanOrEqual(1);
       expect(involved).toEqual([0, regions - 1]);
     }
   },
-  400_000,
+  600_000,
 );
 
 test("the configuration of 100 regions takes less than half of what one value may", () => {

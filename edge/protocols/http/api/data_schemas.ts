@@ -218,7 +218,11 @@ export const dataSchemas = {
     "entries?": { ...list("Entry"), description: "For `scan`." },
     "cursor?": orNull(text("For `scan`: null on the last page.")),
     "count?": count("For `count`."),
-    "results?": { type: "array", items: { type: "object" }, description: "For `txn` and `appendTo`: as in their own responses." },
+    "results?": {
+      type: "array",
+      items: { type: "object" },
+      description: "For `txn` and `appendTo`: as in their own responses.",
+    },
     "failed?": {
       type: "array",
       items: { type: "object" },
