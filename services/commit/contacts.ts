@@ -151,6 +151,8 @@ export class Contacts {
       if (isDelegate) contact.delegate = null;
       return;
     }
+    // The response to a delayed copy of a request would overstate the distance.
+    if (from === contact.delegate && sentMs === contact.sentMs) return;
     // The first replica to respond is the nearest, but the coordinator saves a hop.
     if (!isDelegate && originNode(from) !== timing.coordinator && this.#isFresh(contact)) return;
     const rttMs = Math.min(this.#now() - sentMs, rttMsMax);

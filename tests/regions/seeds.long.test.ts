@@ -22,3 +22,7 @@ test("random seeds violate nothing", async () => {
   // Guards against runs that pass because nothing happened.
   expect(Math.min(...Object.values(totals))).toBeGreaterThan(200);
 }, 240_000);
+
+test("a delayed copy of a probe delays no command", async () => {
+  for (const seed of [1001, 3234, 8006]) expect((await runSeed(seed)).failure).toBeNull();
+});
