@@ -318,7 +318,8 @@ class Run implements Stage {
       return log.comeBack();
     }
     const healthy = this.#groups.filter((group) => group !== lost);
-    const own = healthy.map((group) => `${group}/probe`);
+    // The probe of the last outage may still be parked in a group that has only just returned.
+    const own = healthy.map((group) => `${group}/probe-${this.counts.outages}`);
     const probe = async (
       what: string,
       group: number | null,
