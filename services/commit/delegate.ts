@@ -66,8 +66,9 @@ export class Delegate {
     if (request.kind === "query") return this.#onQuery(from, request);
     const state = this.stateOf(group);
     // The entry node's estimate is good while its parts arrive in time, and its probes keep it fresh.
-    const isInTime = request.kind === "part" && request.at >= (state.timing?.earliest ?? Infinity);
-    if (!isInTime) {
+    const needsState = request.kind === "probe" ||
+      request.at < (state.timing?.earliest ?? Infinity) && !this.#isCopy(from, request);
+    if (needsState) {
       this.#options.courier.send(from, { kind: "state", group, sentMs: request.sentMs, ...state });
     }
     if (request.kind === "part") this.#onPart(from, request, state);
@@ -80,6 +81,11 @@ export class Delegate {
     const isRefused = result.isProposedHere && result.replica.parking.find(command.name) === undefined;
     if (isRefused) this.#options.resolver.announceAbsent(vote.group, command);
     this.#sendVote(result);
+  }
+
+  /** A copy that the network has delayed says nothing about the distance. */
+  #isCopy(origin: Origin, { group, groups, at }: Request & { readonly kind: "part" }): boolean {
+    return this.#results.find(group, { position: positionOf(at, groups), origin })?.isProposedHere === true;
   }
 
   #onPart(from: Origin, part: Request & { readonly kind: "part" }, { timing }: GroupState): void {

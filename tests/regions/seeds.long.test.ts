@@ -23,6 +23,6 @@ test("random seeds violate nothing", async () => {
   expect(Math.min(...Object.values(totals))).toBeGreaterThan(200);
 }, 240_000);
 
-test("a delayed copy of a probe delays no command", async () => {
-  for (const seed of [1001, 3234, 8006]) expect((await runSeed(seed)).failure).toBeNull();
+test("a delayed copy of a probe or a part delays no command", async () => {
+  for (const seed of [1001, 3234, 6804, 8006]) expect((await runSeed(seed)).failure).toBeNull();
 });
