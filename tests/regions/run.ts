@@ -114,7 +114,6 @@ class Run implements Stage {
   readonly #commitsKept: number;
   readonly #readiness: Readiness;
   readonly #digests = new Map<string, string>();
-  readonly #comparedAt = new Map<Services, string>();
   /** A command may still be reported as blocked shortly after the group is back. */
   readonly #wereLost = new Set<string>();
   #incarnations = 0;
@@ -419,10 +418,6 @@ class Run implements Stage {
   /** The state of a replica depends on its position alone, parked commands included. */
   #compare(): void {
     for (const [node, { services }] of this.#nodes) {
-      // Hashing is a large share of a run.
-      const positions = services.replicas.map(({ applied }) => formatPosition(applied)).join();
-      if (!this.isClosing && this.#comparedAt.get(services) === positions) continue;
-      this.#comparedAt.set(services, positions);
       const digests = Object.entries(services.digest());
       for (const { name, applied } of services.replicas) {
         const at = `${name} at ${formatPosition(applied)}`;
