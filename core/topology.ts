@@ -54,6 +54,11 @@ export interface GroupSpec extends Quorums {
    * is pending.
    */
   readonly next?: NextLearners;
+  /**
+   * The nodes that should hold a read lease; the group's log names those that do. Each is among `learners` or
+   * `next.learners`, and can hold one only once it is among `learners`. Absent if there are none. Needs command level 3.
+   */
+  readonly leaseHolders?: readonly NodeId[];
   /** The group is being removed; these nodes no longer create logs in it. */
   readonly closed?: readonly NodeId[];
   readonly proposers: readonly NodeId[];
