@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs the programs that the long tests need: from Debian's packages, and kube-apiserver from conda-forge into
-# .programs. Without them those tests are skipped, and in CI they fail.
+# Installs the programs that the long tests need: from Debian's packages, and kube-apiserver and MinIO from
+# conda-forge into .programs. Without them those tests are skipped, and in CI they fail.
 set -u
 cd "$(dirname "$0")/.." || exit
 PATH=$PATH:/usr/sbin
@@ -8,9 +8,10 @@ PATH=$PATH:/usr/sbin
 from_debian() (
   missing=""
   # Each entry is a package, or program:package.
-  for entry in busybox chromium curl dash etcd:etcd-server etcdctl:etcd-client fish git ip:iproute2 \
-    kubectl:kubernetes-client mount nginx:nginx-light nghttp:nghttp2-client openssl patroni ps:procps shellcheck strace \
-    systemd-analyze:systemd unshare:util-linux unzip wget zsh; do
+  for entry in age busybox chromium curl dash etcd:etcd-server etcdctl:etcd-client fish git ip:iproute2 \
+    kubectl:kubernetes-client mount nginx:nginx-light nghttp:nghttp2-client openssl patroni promtool:prometheus \
+    ps:procps shellcheck ssh:openssh-client sshd:openssh-server strace systemd-analyze:systemd unshare:util-linux unzip \
+    wget zsh; do
     command -v "${entry%:*}" >/dev/null 2>&1 || missing="$missing ${entry#*:}"
   done
   ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1 || missing="$missing postgresql"
@@ -36,21 +37,22 @@ from_debian() (
   apt-get install -y -qq --no-install-recommends $missing >/dev/null
 )
 
-# Debian has no kube-apiserver.
+# from_conda_forge PROGRAM PACKAGE, for what Debian lacks.
 from_conda_forge() (
-  [ -x .programs/kube-apiserver ] || command -v kube-apiserver >/dev/null 2>&1 && exit 0
+  [ -x ".programs/$1" ] || command -v "$1" >/dev/null 2>&1 && exit 0
   if ! command -v micromamba >/dev/null 2>&1; then
-    echo "Cannot install kube-apiserver: that needs micromamba. Install it, or put kube-apiserver on the PATH" >&2
+    echo "Cannot install $1: that needs micromamba. Install it, or put $1 on the PATH" >&2
     exit 1
   fi
-  echo "Installing kube-apiserver"
+  echo "Installing $1"
   work=$(mktemp -d)
   trap 'rm -rf "$work"' EXIT
-  micromamba create -q -y -p "$work/env" -c conda-forge --no-deps kubernetes-server=1.34.3 >/dev/null &&
-    mkdir -p .programs && cp "$work/env/bin/kube-apiserver" .programs/
+  micromamba create -q -y -p "$work/env" -c conda-forge --no-deps "$2" >/dev/null &&
+    mkdir -p .programs && cp "$work/env/bin/$1" .programs/
 )
 
 code=0
 from_debian || code=1
-from_conda_forge || code=1
+from_conda_forge kube-apiserver kubernetes-server=1.34.3 || code=1
+from_conda_forge minio minio-server=2025.01.20.14.49.07 || code=1
 exit "$code"
