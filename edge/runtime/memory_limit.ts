@@ -17,10 +17,15 @@ export function memoryLimit(read: ReadText = readIfAllowed): MemoryLimit {
   const kibibytes = /^MemTotal: +(\d+) kB$/m.exec(read("/proc/meminfo") ?? "")?.[1];
   const machine = kibibytes === undefined ? machineBytes() : Number(kibibytes) * 1_024;
   // Without a limit, v2 has "max" and v1 a huge number.
-  const container = Math.min(...limitFiles(read).map((path) => Number(read(path)) || Infinity));
+  const container = Math.min(...limitFiles(read).map((path) => limitIn(read(path)) || Infinity));
   return container < machine
     ? { bytes: container, source: "container" }
     : { bytes: machine, source: "machine" };
+}
+
+/** In v1, `memory.stat` has the lowest limit of all ancestors, also of those that a container cannot see. */
+function limitIn(text: string | null): number {
+  return Number(/^hierarchical_memory_limit (\d+)$/m.exec(text ?? "")?.[1] ?? text);
 }
 
 /**
@@ -36,7 +41,7 @@ function limitFiles(read: ReadText): string[] {
       return ancestors.flatMap((at) => ["max", "high"].map((kind) => `/sys/fs/cgroup${at}/memory.${kind}`));
     }
     return controllers!.split(",").includes("memory")
-      ? ancestors.map((at) => `/sys/fs/cgroup/memory${at}/memory.limit_in_bytes`)
+      ? ancestors.flatMap((at) => ["limit_in_bytes", "stat"].map((kind) => `/sys/fs/cgroup/memory${at}/memory.${kind}`))
       : [];
   });
 }

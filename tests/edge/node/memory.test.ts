@@ -39,6 +39,16 @@ test.each(
       "container",
     ],
     [
+      "v1 with the limit on a pod, which its container cannot see",
+      "4:memory:/kubepods/pod1/c1\n",
+      {
+        "/memory/memory.limit_in_bytes": "9223372036854771712\n",
+        "/memory/memory.stat": "rss 4096\nhierarchical_memory_limit 536870912\nhierarchical_memsw_limit 1024\n",
+      },
+      512,
+      "container",
+    ],
+    [
       "v1 without a limit",
       "4:memory:/\n",
       { "/memory/memory.limit_in_bytes": "9223372036854771712\n" },
