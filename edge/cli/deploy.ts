@@ -101,7 +101,12 @@ export async function deploy(call: Call): Promise<number> {
   const compared = await compareFiles(directory, files, { force: call.on("force"), again, earlier });
   const regrouping = await regroupingNotes(cluster, directory, config);
   // Write the secrets first: a configuration is useless without the private keys that it lists.
-  const hidden = await writeSecrets(directory, [...keys.files, ...tokens.files, ...certificates.files]);
+  const hidden = await writeSecrets(directory, [
+    ...keys.files,
+    ...tokens.files,
+    ...certificates.files,
+    ...cluster.settingFiles,
+  ]);
   const written = [...await writeFiles(directory, compared), ...hidden];
   const notes = [
     ...cluster.notes,

@@ -41,7 +41,9 @@ function limitFiles(read: ReadText): string[] {
       return ancestors.flatMap((at) => ["max", "high"].map((kind) => `/sys/fs/cgroup${at}/memory.${kind}`));
     }
     return controllers!.split(",").includes("memory")
-      ? ancestors.flatMap((at) => ["limit_in_bytes", "stat"].map((kind) => `/sys/fs/cgroup/memory${at}/memory.${kind}`))
+      ? ancestors.flatMap((at) =>
+        ["limit_in_bytes", "stat"].map((kind) => `/sys/fs/cgroup/memory${at}/memory.${kind}`)
+      )
       : [];
   });
 }

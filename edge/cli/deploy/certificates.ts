@@ -106,7 +106,7 @@ function sharingWith(node: Member, { nodes }: Cluster, { seesHostFiles }: Platfo
 }
 
 function hostsOf(node: Member, { label, settings }: Cluster, platform: Platform): string[] {
-  const listed = settings.find(({ key }) => key === "listen.hosts")?.value.split(",") ?? [];
+  const listed = String(settings.find(({ key }) => key === "listen.hosts")?.value ?? "").split(",");
   return [
     new URL(node.http).hostname.replace(/^\[|\]$/g, ""),
     hostOf(node),

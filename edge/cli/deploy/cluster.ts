@@ -12,9 +12,17 @@ import type { TokenCredential } from "../../security/credentials/record.ts";
 import { fileMark, hostName, isThere, joinPath, readTextIfThere } from "../../runtime/system.ts";
 import type { Call } from "../command.ts";
 import { sourcesOf } from "../node/settings.ts";
-import { type ConfigFile, configFile } from "./files.ts";
+import { type Carried, carry, checkEtcd, type FileSetting, settingsIn } from "./carried.ts";
+import { type ConfigFile, configFile, type Secret } from "./files.ts";
 import { listOf, newLayout, placementFlags } from "./layout.ts";
-import { type DeployNode, type Endpoint, ownEndpoint, type Platform, type TlsFiles } from "./platform.ts";
+import {
+  type DeployNode,
+  type Endpoint,
+  machineOf,
+  ownEndpoint,
+  type Platform,
+  type TlsFiles,
+} from "./platform.ts";
 import { checkNoProxy, chooseTls, type TlsChoice, withTls } from "./tls.ts";
 import { runtime } from "#runtime";
 
@@ -29,7 +37,11 @@ interface Source {
   readonly groups: NonNullable<TopologyInput["groups"]>;
   readonly regions: readonly RegionInput[];
   /** Other settings that the file applies to all nodes. */
-  readonly settings: readonly { readonly key: string; readonly value: string }[];
+  readonly settings: readonly FileSetting[];
+  /** The files that they name, unless they are in the directory already. */
+  readonly settingFiles: readonly Secret[];
+  readonly etcd?: Address;
+  readonly memoryMb?: number;
   /** The HTTP listen address of all nodes, if the file sets one and the nodes stay on their machines. */
   readonly listen: Address | null;
   readonly tls: TlsChoice;
@@ -61,19 +73,47 @@ export async function clusterOf(call: Call, platform: Platform, directory: strin
       `--add-region extends the deployment that ${own} describes, and needs that file; --out names its directory`,
     );
   }
-  if (file === null) return newCluster(call, platform, directory);
+  if (file === null) return withBudget(await newCluster(call, platform, directory), platform, own);
   checkNoLayout(call, file);
   const config = loadAsNode(file);
   const before = tlsIn(config);
   const tls = await chooseTls(call, platform, directory, { file, isOwn, tls: before });
   const turnsOn = before === null && tls.files !== null;
   const text = turnsOn && isOwn ? withTls(file, tls.files) : file.text;
-  const cluster = readCluster(config, platform, { file: { ...file, text }, isOwn, tls });
-  if (turnsOn) checkNoProxy(cluster.nodes);
+  const carried = isOwn
+    ? { settings: settingsIn(file), files: [], notes: [] }
+    : await carry(file, { platform, tls, directory, home: call.environment.HOME });
+  const listed = readCluster(config, platform, { file: { ...file, text }, isOwn, tls }, carried);
+  if (turnsOn) checkNoProxy(listed.nodes);
+  checkEtcd(config, listed.nodes, { platform, listen: listed.listen, isTls: tls.files !== null });
+  const cluster = await withBudget(listed, platform, own);
   if (!isOwn || isNamed(call) || own === configFile || !await isThere(configFile)) return cluster;
   const note =
     `${own} takes precedence over ${configFile}: to regenerate it from that file, use --config ${configFile} --force`;
   return { ...cluster, notes: [note, ...cluster.notes] };
+}
+
+/**
+ * Without a budget, each node would count on all of a machine that it shares. A deployment that exists keeps what it
+ * has, because its nodes may already need more than the usual budget. `own` is the path of its configuration.
+ */
+async function withBudget(cluster: Cluster, platform: Platform, own: string): Promise<Cluster> {
+  if (cluster.memoryMb !== undefined) return cluster;
+  const earlier = await readTextIfThere(own);
+  const before = /^\s*(?:node\.)?memoryMb\s*=\s*([\d_]+)/m.exec(earlier ?? "")?.[1]?.replaceAll("_", "");
+  const memoryMb = earlier === null ? platform.memoryMb : before === undefined ? undefined : Number(before);
+  if (memoryMb !== undefined && platform.memoryMb !== undefined) {
+    return {
+      ...cluster,
+      memoryMb,
+      settings: [...cluster.settings, { key: "node.memoryMb", value: memoryMb }],
+    };
+  }
+  const shares = platform.memoryMb !== undefined ||
+    new Set(cluster.nodes.map(machineOf)).size < cluster.nodes.length;
+  const note =
+    `the nodes have no memory budget, so each counts on all of a machine that it shares: set node.memoryMb in ${own}, and run this command with --force`;
+  return shares ? { ...cluster, notes: [...cluster.notes, note] } : cluster;
 }
 
 /** Flags never change the groups of a cluster that may be running. */
@@ -119,13 +159,11 @@ function tlsIn({ tls = {} }: Config): TlsFiles | null {
   return cert === undefined || key === undefined ? null : { ...tls, cert, key };
 }
 
-/** Cluster-wide settings that apply on every platform. */
-const kept = /^(cluster|link|durability)\.|^listen\.(hosts|origins)$/;
-
 function readCluster(
-  { topology, keys, origins, http, credentials = [] }: Config,
+  { topology, keys, origins, http, etcd, memoryMb, credentials = [] }: Config,
   platform: Platform,
   { file, isOwn, tls }: Pick<Source, "file" | "isOwn" | "tls">,
+  carried: Carried,
 ): Cluster {
   const set = origins.filter(({ origin }) => origin.startsWith("file "));
   const staysThere = isOwn || platform.dataOf !== undefined;
@@ -133,8 +171,10 @@ function readCluster(
     name: topology.cluster!,
     groups: topology.groups ?? [],
     regions: topology.regions ?? [],
-    // The trace directory is specific to a machine.
-    settings: set.filter(({ key }) => kept.test(key) && !["cluster.name", "link.trace"].includes(key)),
+    settings: carried.settings,
+    settingFiles: carried.files,
+    ...etcd !== undefined && { etcd },
+    ...memoryMb !== undefined && { memoryMb },
     listen: staysThere && set.some(({ key }) => key === "listen.http") ? http : null,
     tls,
     credentials,
@@ -149,7 +189,7 @@ function readCluster(
   });
   if (isOwn) return { ...cluster, notes };
   const data = set.find(({ key }) => key === "node.data")?.value;
-  return { ...cluster, notes: [...notes, ...toMove(platform, nodes, data)] };
+  return { ...cluster, notes: [...notes, ...carried.notes, ...toMove(platform, nodes, data)] };
 }
 
 /** Nodes that were run in another way store their data elsewhere: in `data`, if the file sets it. */
@@ -165,12 +205,23 @@ async function newCluster(call: Call, platform: Platform, directory: string): Pr
   const suffix = (runtime.entropy() % 36 ** 4).toString(36).padStart(4, "0");
   const name = call.text("name") ?? (platform.namesAreGlobal ? `carillon-${suffix}` : "carillon");
   const hosts = listOf(call, "hosts");
-  const settings = hosts === undefined ? [] : [{ key: "listen.hosts", value: hosts.join() }];
+  const settings = hosts === undefined ? [] : [{ key: "listen.hosts", value: hosts }];
   const tls = await chooseTls(call, platform, directory, { file: null, isOwn: false, tls: null });
   const { nodes, regions } = newLayout(call, platform);
   return place(
     platform,
-    { name, groups: [], regions, settings, listen: null, tls, credentials: [], file: null, isOwn: false },
+    {
+      name,
+      groups: [],
+      regions,
+      settings,
+      settingFiles: [],
+      listen: null,
+      tls,
+      credentials: [],
+      file: null,
+      isOwn: false,
+    },
     nodes.map((node) => ({ ...node, keys: null })),
   );
 }

@@ -13,6 +13,7 @@ import {
 import {
   asHost,
   type Endpoint,
+  etcdPortOf,
   openFiles,
   type Plan,
   type Platform,
@@ -25,6 +26,7 @@ import { namesOf, oneByOne } from "./upgrade.ts";
 
 export const compose: Platform = {
   usual: { nodes: ["n1", "n2", "n3"] },
+  memoryMb: 1_024,
   token: "env:CARILLON_TOKEN",
   tlsDirectory: tlsInVolume,
   targetOf: (index) => `localhost:${publishedPort(index)}`,
@@ -59,6 +61,10 @@ const build = `    # Builds the image that all nodes use.
 
 function composeFile(plan: Plan): string {
   const { label, nodes } = plan;
+  const etcd = etcdPortOf(plan);
+  const memory = plan.memoryMb === undefined
+    ? ""
+    : `  # node.memoryMb in ${configFile}\n  mem_limit: ${plan.memoryMb}m\n`;
   const toExpose = plan.isTls
     ? "To expose this port, add this machine's name to listen.hosts and renew the certificates."
     : "Put a TLS proxy in front before you expose this port.";
@@ -69,7 +75,9 @@ ${index === 0 ? build : ""}    environment:
       CARILLON_NODE_NAME: ${JSON.stringify(node.name)}
     volumes: [{ type: volume, source: ${word(node.name)}, target: ${volume} }]
     # Local clients only. ${toExpose}
-    ports: ["127.0.0.1:${publishedPort(index)}:${portOf(node, plan)}"]
+    ports: ["127.0.0.1:${publishedPort(index)}:${portOf(node, plan)}"${
+      etcd === null ? "" : `, "127.0.0.1:${etcd + index * 10}:${etcd}"`
+    }]
 `
   );
   return `# Nodes on one machine: the cluster survives a process crash, but not the loss of the machine.
@@ -90,7 +98,7 @@ x-node: &node
   # Each connection uses a file descriptor.
   ulimits:
     nofile: ${openFiles}
-  read_only: true
+${memory}  read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

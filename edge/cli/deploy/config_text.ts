@@ -8,6 +8,9 @@ import { hostOf, isBehindProxy, portOf } from "./platform.ts";
 import { keyLine, lines, section } from "../../config/toml_text.ts";
 import { printable, stringLiteral } from "../../escape.ts";
 
+const otherSections = [...new Set(all.map(({ key }) => key.split(".")[0]!))]
+  .filter((title) => !["cluster", "listen", "tls"].includes(title));
+
 /** `token` is the value of `listen.token`: where a node finds the access token. */
 export function configText(
   cluster: Cluster,
@@ -22,9 +25,8 @@ export function configText(
     "# Clients send a token as Authorization: Bearer ... This one is the root token, which may do everything.",
     "[listen]",
     ...lines({ http: httpOf(cluster), token, ...settingsOf(cluster, "listen") }),
-    ...section("[tls]", { ...tls.files }),
-    ...section("[link]", settingsOf(cluster, "link")),
-    ...section("[durability]", settingsOf(cluster, "durability")),
+    ...section("[tls]", { ...tls.files, ...settingsOf(cluster, "tls") }),
+    ...otherSections.flatMap((title) => section(`[${title}]`, settingsOf(cluster, title))),
     "",
     "# Nodes connect to each other over UDP and TCP on the link port. If UDP is blocked, they use HTTP/2.",
     ...nodes.flatMap(({ keys, ...node }) => section("[[nodes]]", { ...node, ...keyLine(keys) })).slice(1),
@@ -48,14 +50,7 @@ export function regionSection({ name, ...region }: RegionInput): string[] {
 
 function settingsOf({ settings }: Cluster, section: string): Record<string, unknown> {
   const own = settings.filter(({ key }) => key.startsWith(`${section}.`));
-  return Object.fromEntries(own.map(({ key, value }) => {
-    const { kind } = all.find((setting) => setting.key === key)!;
-    const names = value.split(",").map((name) => name.trim());
-    return [
-      key.slice(section.length + 1),
-      kind === "number" ? Number(value) : kind === "names" ? names : value,
-    ];
-  }));
+  return Object.fromEntries(own.map(({ key, value }) => [key.slice(section.length + 1), value]));
 }
 
 /** Undefined where each node listens on loopback, at the port of its own `http` or 4100: that is the default. */

@@ -97,7 +97,9 @@ ${copyInvitation(plan, shell)}${
     --volume "$container:${volume}" --env-file secrets/token.env \\
     --env "CARILLON_NODE_NAME=$1" --env "CARILLON_URL=${schemeOf(plan)}://localhost:$port" \\
     --read-only --tmpfs /tmp --cap-drop ALL --security-opt no-new-privileges \\
-    --ulimit nofile=${openFiles} --stop-timeout ${stopSeconds} carillon-node
+    ${
+    plan.memoryMb === undefined ? "" : `--memory ${plan.memoryMb}m `
+  }--ulimit nofile=${openFiles} --stop-timeout ${stopSeconds} carillon-node
 }
 
 status() {

@@ -13,9 +13,13 @@ export const secretPaths = {
   tls: `${secretsDirectory}/tls`,
   ca: `${secretsDirectory}/tls/ca.crt`,
   caKey: `${secretsDirectory}/tls/ca.key`,
+  /** The exception: every node gets these files, in `nodeFilesDirectory`. */
+  node: `${secretsDirectory}/node`,
   app: `${secretsDirectory}/clients/app.token`,
   metrics: `${secretsDirectory}/clients/metrics.token`,
 } as const;
+
+export const nodeFilesDirectory = "/etc/carillon";
 
 export function invitationOf(node: string): string {
   return `${secretsDirectory}/${node}.invitation`;

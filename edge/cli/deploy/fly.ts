@@ -103,8 +103,8 @@ scheduled_snapshots = false
 # Under steady load, Fly throttles a shared CPU to a sixteenth of a core, and the other nodes then suspect this one.
 # Memory holds the keys and a cache (node.cacheMb); values and records are stored on the volume.
 [[vm]]
-size = "performance-1x"
-memory = "2gb"
+size = "performance-${cpusFor(plan)}x"
+memory = "${Math.max(2, Math.ceil((plan.memoryMb ?? 0) / 1_024))}gb"
 
 # "fly deploy" waits until this check passes.
 [checks.ready]
@@ -121,6 +121,11 @@ policy = "always"
 
 # Without a service, only apps in your organization can reach the node; UDP works between them. To expose the node
 ${plan.isTls ? passThrough(port) : throughProxy(port)}`;
+}
+
+/** Fly allows 8 GiB for each CPU, and sizes that are powers of two. */
+function cpusFor({ memoryMb = 0 }: Plan): number {
+  return 2 ** Math.ceil(Math.log2(Math.max(1, memoryMb / 8_192)));
 }
 
 const checkOverTls = `

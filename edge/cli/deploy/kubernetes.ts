@@ -13,6 +13,7 @@ import {
 } from "./kubernetes_regions.ts";
 import {
   type Endpoint,
+  etcdPortOf,
   hostOf,
   ownImage,
   type Plan,
@@ -32,6 +33,7 @@ const domains = ["", ".default", ".default.svc", ".default.svc.cluster.local"];
 
 export const kubernetes: Platform = {
   usual: { nodes: ["0", "1", "2"] },
+  memoryMb: 1_024,
   token: `file:${secretsDirectory}/token`,
   tlsDirectory,
   hostsOf: (node, label) =>
@@ -192,6 +194,7 @@ function manifest(plan: Plan): string {
   const anywhere = { name: label, region: null };
   const labels = labelsOf(label, anywhere);
   const sets = setsOf(plan);
+  const etcd = etcdPortOf(plan);
   const services = [anywhere, ...sets.filter(({ region }) => region !== null)].map((set) =>
     `# For clients: routes to any ready node${set.region === null ? "" : ` in ${set.region}`}.
 apiVersion: v1
@@ -203,7 +206,7 @@ spec:
   selector: ${labelsOf(label, set)}
   ports:
     - { name: http, port: ${ports.http} }
----
+${etcd === null ? "" : `    - { name: etcd, port: ${etcd} }\n`}---
 `
   );
   return `${services.join("")}# For the nodes: gives each pod a stable DNS name.
@@ -256,10 +259,18 @@ function identityScript({ nodes }: StatefulSet): string {
               install -m 600 "${secret}.key" ${volume}/node.key`;
 }
 
+function resources({ memoryMb }: Plan): string {
+  if (memoryMb === undefined) return "            requests: { cpu: 500m, memory: 1Gi }";
+  return `            # node.memoryMb in ${configFile}. With an equal request, the pod is among the last to be evicted.
+            requests: { cpu: 500m, memory: ${memoryMb}Mi }
+            limits: { memory: ${memoryMb}Mi }`;
+}
+
 function statefulSet(plan: Plan, set: StatefulSet): string {
   const { label } = plan;
   const { probe, url, init, mount, volumes } = tlsParts(plan);
   const labels = labelsOf(label, set);
+  const etcd = etcdPortOf(plan);
   return `apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -320,6 +331,7 @@ ${url}          ports:
             - { name: http, containerPort: ${ports.http} }
             - { name: link, containerPort: ${ports.link} }
             - { name: link-udp, containerPort: ${ports.link}, protocol: UDP }
+${etcd === null ? "" : `            - { name: etcd, containerPort: ${etcd} }\n`}\
           # A node replays its journal before it responds. Allow ten minutes for a very large one.
           startupProbe:
             httpGet: { path: /livez, port: http${probe} }
@@ -340,7 +352,7 @@ ${url}          ports:
           # Memory holds the keys and a cache (node.cacheMb); values and records are stored on the volume. Each
           # connection uses a file descriptor, up to the container's limit.
           resources:
-            requests: { cpu: 500m, memory: 1Gi }
+${resources(plan)}
           securityContext:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false

@@ -27,6 +27,10 @@ export interface Plan {
   readonly regions: readonly RegionInput[];
   /** The HTTP listen address of all nodes, if a file sets one. */
   readonly listen: Address | null;
+  /** `listen.etcd`, if it is set. */
+  readonly etcd?: Address;
+  /** `node.memoryMb`, if it is set. It is also the limit of a node's container. */
+  readonly memoryMb?: number;
   /** The command that runs Carillon on this machine, in the directory of the files. */
   readonly command: string;
   /** An existing image; null if the executable is placed next to the files. */
@@ -69,6 +73,8 @@ export interface EndpointOptions {
 export interface Platform {
   /** Defaults for a new cluster. */
   readonly usual: { readonly nodes: readonly string[]; readonly regions?: readonly string[] };
+  /** The memory budget of a new deployment's nodes, if they do not have a machine each. */
+  readonly memoryMb?: number;
   /** Cluster names must be globally unique on this platform. */
   readonly namesAreGlobal?: boolean;
   /** Where a node finds the access token. With `env:`, the token is written as an environment file. */
@@ -101,6 +107,11 @@ export interface Platform {
 
 /** The ports of nodes that have an address of their own. */
 export const ports = { http: 4_100, link: 4_101 } as const;
+
+/** The etcd port, if clients outside a node's container can reach it. */
+export function etcdPortOf({ etcd }: Pick<Plan, "etcd">): number | null {
+  return etcd === undefined || isLoopback(etcd.host) ? null : etcd.port;
+}
 
 /** Each connection uses a file descriptor. */
 export const openFiles = 65_536;

@@ -43,7 +43,8 @@ test.each(
       "4:memory:/kubepods/pod1/c1\n",
       {
         "/memory/memory.limit_in_bytes": "9223372036854771712\n",
-        "/memory/memory.stat": "rss 4096\nhierarchical_memory_limit 536870912\nhierarchical_memsw_limit 1024\n",
+        "/memory/memory.stat":
+          "rss 4096\nhierarchical_memory_limit 536870912\nhierarchical_memsw_limit 1024\n",
       },
       512,
       "container",
