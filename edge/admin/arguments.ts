@@ -134,6 +134,14 @@ export type BackupOptions = Static<typeof BackupOptions>;
 export const BackupOptions = object({
   ...call,
   partial: optional(flag, "Omits the groups that have no quorum instead of failing."),
+  groups: optional(
+    rule("a list of one or more groups", commaList),
+    "Makes a part, which has only these groups' data.",
+  ),
+  at: optional(
+    positive,
+    "Makes a part at this time, in Unix milliseconds and at most a minute ahead. Parts with one time form one backup.",
+  ),
 });
 
 export type TokenTerms = Static<typeof TokenTerms>;

@@ -4,6 +4,7 @@ import { checkDuration } from "../../services/call/duration.ts";
 import { readU32 } from "../../services/memory/bytes.ts";
 import { type BackupOptions, readTimeoutMs } from "../admin/api.ts";
 import {
+  backupAheadMsMax,
   backupType,
   brace,
   firstLine,
@@ -19,19 +20,27 @@ const quietMs = 60_000;
 
 export async function* backupChunks(
   transport: Transport,
-  { partial = false, signal, timeoutMs: given = readTimeoutMs }: BackupOptions,
+  { partial = false, groups, at, signal, timeoutMs: given = readTimeoutMs }: BackupOptions,
 ): AsyncGenerator<Uint8Array> {
   const timeoutMs = checkDuration(given, "timeoutMs", { minMs: 1 });
   const stop = new AbortController();
   const abort = (): void => stop.abort();
   // The node may use the timeout for each of several steps before it responds.
-  let cancelTimer = transport.clock.after(3 * timeoutMs, abort);
+  let cancelTimer = transport.clock.after(
+    3 * timeoutMs + (at === undefined ? 0 : 3 * backupAheadMsMax),
+    abort,
+  );
   if (signal?.aborted) abort();
   signal?.addEventListener("abort", abort);
   let reader: ReadableStreamDefaultReader<Uint8Array> | undefined;
+  const query = new URLSearchParams({
+    ...partial && { partial: "true" },
+    ...groups && { groups: groups.join() },
+    ...at !== undefined && { at: String(at) },
+  }).toString();
   try {
     const response = await transport.forward(
-      new Request(`http://node/v1/backup${partial ? "?partial=true" : ""}`, {
+      new Request(`http://node/v1/backup${query && `?${query}`}`, {
         headers: { "carillon-timeout": `${timeoutMs}ms` },
         signal: stop.signal,
       }),

@@ -9,6 +9,25 @@ import type { Missing } from "./missing.ts";
 export interface BackupOptions extends CallOptions {
   /** Omits unreachable groups instead of failing. */
   readonly partial?: boolean;
+  /** Makes a part: only these groups are read. Default: all. */
+  readonly groups?: readonly string[];
+  /** Makes a part: the time of its position, in Unix milliseconds. Parts with the same one form one backup. */
+  readonly at?: number;
+}
+
+/** What a restore needs to join a part with the others. No part can tell alone where moving data is at the position. */
+export interface Part {
+  /** The groups whose data it has. */
+  readonly groups: readonly string[];
+  /** The numbers of the key moves that these groups had not completed as the target. */
+  readonly arriving: readonly number[];
+  /** The logs that were deleted after a move to these groups. The source may still have a copy. */
+  readonly deletedLogs: readonly { readonly name: string; readonly generation: number }[];
+}
+
+export interface BackedUpEntry extends Entry {
+  /** Only in a part: the group has handed the key over in this move. It is valid only if a part lists that as `arriving`. */
+  readonly move?: number;
 }
 
 export interface Backup {
@@ -17,6 +36,7 @@ export interface Backup {
   readonly groups: readonly string[];
   /** Absent if the backup is complete. */
   readonly missing?: Missing;
+  readonly part?: Part;
   /** Number of entries. */
   readonly keys: number;
   /** The approximate size of all keys, values and records. */
@@ -24,7 +44,7 @@ export interface Backup {
   /** Sorted by name. */
   readonly logs: readonly BackedUpLog[];
   /** Yields the entries in batches, in no particular order. */
-  entries(): AsyncIterable<readonly Entry[]>;
+  entries(): AsyncIterable<readonly BackedUpEntry[]>;
   /** Must always be called: until then, obsolete data files cannot be deleted. */
   close(): void;
 }

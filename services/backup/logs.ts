@@ -14,8 +14,16 @@ import type { GroupView, LogSummary } from "./view.ts";
 
 export interface BackedUpLog
   extends Pick<LogInfo, "name" | "group" | "first" | "next" | "retention">, BackedUpQueue {
+  /** Only in a part. Of a log that is in several parts, the copy with the highest generation, then `moves`, is valid. */
+  readonly copy?: LogCopy;
   /** Yields all records in order, in batches. */
   records(): AsyncIterable<readonly LogRecord[]>;
+}
+
+export interface LogCopy {
+  readonly generation: number;
+  /** How often the log had moved. */
+  readonly moves: number;
 }
 
 export interface Listed {
@@ -50,9 +58,10 @@ export function logsOf(
   { cbor, orderer, times }: Context,
   views: readonly GroupView[],
   listing: Listing,
+  isPart: boolean,
 ): { readonly logs: readonly BackedUpLog[]; readonly absent: readonly Listed[] } {
   const byGroup = new Map(views.filter(({ logs }) => logs !== null).map((one) => [one.group, one]));
-  const locate = locator(orderer.topology, byGroup);
+  const locate = locator(orderer.topology, byGroup, isPart);
   const newest = new Map(listing.before.map((log) => [log.name, locate(log)]));
   // A log may have arrived in a group after the position, and would look empty in that group's view. The views show
   // only the moves up to the position, so the search starts from an earlier group.
@@ -86,7 +95,7 @@ export function logsOf(
   );
   const logs = existing.filter(({ group }) => byGroup.has(group)).map((listed): BackedUpLog => {
     const { name, group, generation } = listed;
-    const { log, queue = { consumers: [] }, retention = listed.retention } = summaryOf(listed) ?? {};
+    const { log, queue = { consumers: [] }, retention = listed.retention, holding } = summaryOf(listed) ?? {};
     return {
       name,
       group,
@@ -94,6 +103,7 @@ export function logsOf(
       first: log?.first ?? 0,
       next: log?.next ?? 0,
       ...queue,
+      ...isPart && { copy: { generation, moves: holding?.moves ?? 0 } },
       async *records() {
         if (log === undefined) return;
         for await (const records of byGroup.get(group)!.records(storedName(name, generation))) {
@@ -105,11 +115,23 @@ export function logsOf(
   return { logs, absent: existing.filter(({ group }) => !byGroup.has(group)) };
 }
 
+export function deletedAfterMove(
+  views: readonly GroupView[],
+): readonly Pick<Listed, "name" | "generation">[] {
+  return views.flatMap(({ logs }) => [...logs ?? []])
+    .filter(([, { log, holding }]) => log?.isDeleted === true && holding !== undefined)
+    .map(([stored]) => ({ name: plainName(stored), generation: generationOf(stored) }));
+}
+
 /**
  * Returns a function that corrects a log's group to the one that had it at the backup position, which the catalog does not
  * tell if the log was moving. It belongs to its source until the target owns it.
  */
-function locator(topology: Topology, views: ReadonlyMap<string, GroupView>): (log: Listed) => Listed {
+function locator(
+  topology: Topology,
+  views: ReadonlyMap<string, GroupView>,
+  isPart: boolean,
+): (log: Listed) => Listed {
   type Held = Holding & { readonly group: string };
   const [holders, former] = [new Map<string, Held>(), new Map<string, Held>()];
   for (const [group, { logs }] of views) {
@@ -126,6 +148,7 @@ function locator(topology: Topology, views: ReadonlyMap<string, GroupView>): (lo
     const other = latest.other === undefined ? undefined : groupName(topology, latest.other);
     // A group without a view may own the log by now.
     if (other !== undefined && !views.has(other)) {
+      if (isPart) return { ...log, group: latest === holder ? latest.group : other };
       return views.has(log.group) ? { ...log, group: other } : log;
     }
     return { ...log, group: holder?.group ?? other! };

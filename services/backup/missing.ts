@@ -104,3 +104,12 @@ export function undecidedIn(topology: Topology, cuts: readonly Cut[]): Undecided
     logs: claims.flatMap(({ group, log }) => log === null ? [] : [{ name: plainName(log), group }]),
   };
 }
+
+export function unionOf(all: readonly Undecided[]): Undecided | null {
+  return all.length === 0 ? null : {
+    by: [...new Set(all.flatMap(({ by }) => by))],
+    keys: all.flatMap(({ keys }) => keys),
+    ranges: all.flatMap(({ ranges }) => ranges),
+    logs: all.flatMap(({ logs }) => logs),
+  };
+}

@@ -1,12 +1,13 @@
 /** A backup as the union of the views of all groups at one position. */
 import { formatPosition, type Position } from "../../core/position.ts";
 import type { Topology } from "../../core/topology.ts";
-import type { Entry, Version } from "../api.ts";
+import type { Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { KvEntry } from "../kv/entry.ts";
-import type { Backup } from "./backup.ts";
+import { contains } from "../machines/keys.ts";
+import type { BackedUpEntry, Backup, Part } from "./backup.ts";
 import { copiesAmong, type MovingEntries } from "./copies.ts";
-import { type BackedUpLog, type Listing, logsOf } from "./logs.ts";
+import { type BackedUpLog, deletedAfterMove, type Listing, logsOf } from "./logs.ts";
 import { type Lack, type Missing, missingKeys } from "./missing.ts";
 import type { GroupView } from "./view.ts";
 
@@ -14,6 +15,7 @@ export class Taken implements Backup {
   readonly position: Version;
   readonly groups: readonly string[];
   readonly missing?: Missing;
+  readonly part?: Part;
   readonly keys: number;
   readonly bytes: number;
   readonly logs: readonly BackedUpLog[];
@@ -29,30 +31,45 @@ export class Taken implements Backup {
     views: readonly GroupView[],
     listing: Listing,
     lack: Lack | null,
+    isPart: boolean,
   ) {
     this.#context = context;
     this.#views = views;
     const moving = views.flatMap(({ keys }) => keys.moving);
-    this.#copies = new Map(
-      views.map((view) => [view, copiesAmong(view.keys.moving, moving)]),
-    );
+    const copies = new Map(views.map((view) => [view, copiesAmong(view.keys.moving, moving)]));
+    // A part keeps what it has handed over, since the target may be in another part and not own it yet.
+    this.#copies = isPart && lack !== null
+      ? new Map(views.map((view) => [view, view.keys.moving.filter(({ isComing }) => isComing)]))
+      : copies;
     const sizes = views.map((view) => view.keys.size(this.#copies.get(view)!));
     const parts = views.flatMap(({ logs }) => [...logs?.values() ?? []]);
     this.position = formatPosition(position);
     this.groups = context.orderer.topology.groups.map(({ name }) => name);
     this.keys = sizes.reduce((sum, { entries }) => sum + entries, 0);
     this.bytes = [...sizes, ...parts].reduce((sum, { bytes }) => sum + bytes, 0);
-    const { logs, absent } = logsOf(context, views, listing);
+    const { logs, absent } = logsOf(context, views, listing, isPart);
     this.logs = logs;
+    if (isPart) {
+      this.part = {
+        groups: views.map(({ group }) => group),
+        arriving: moving.filter(({ isComing }) => isComing).map(({ number = 0 }) => number),
+        deletedLogs: deletedAfterMove(views),
+      };
+    }
     if (lack === null) return;
-    const keys = missingKeys(topology, this.#copies);
+    const keys = missingKeys(topology, copies);
     this.missing = { ...lack, keys, logs: absent.map(({ name, group }) => ({ name, group })) };
   }
 
-  async *entries(): AsyncGenerator<readonly Entry[]> {
+  async *entries(): AsyncGenerator<readonly BackedUpEntry[]> {
     for (const view of this.#views) {
+      const handedOver = this.part === undefined ? [] : view.keys.moving.filter(({ isComing }) => !isComing);
       for await (const entries of view.keys.entries(this.#copies.get(view)!)) {
-        yield entries.map((entry) => new KvEntry(entry, this.#context));
+        yield entries.map((stored) => {
+          const entry = new KvEntry(stored, this.#context);
+          const move = handedOver.find((range) => contains(range, stored.key));
+          return move === undefined ? entry : Object.assign(entry, { move: move.number ?? 0 });
+        });
       }
     }
   }

@@ -7,14 +7,14 @@ import { binaryString } from "../../../services/memory/bytes.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import type { Admin } from "../../admin/api.ts";
 import type { NewEntry } from "../../protocols/formats/entries.ts";
-import { readBackup } from "../../storage/backup/content.ts";
 import { advancingCounter } from "../../storage/backup/etcd_counter.ts";
 import { refusePartial } from "../../storage/backup/missing.ts";
+import { type BackupSource, type Joined, joinParts } from "../../storage/backup/parts.ts";
 import { Restore, type RestoreOptions } from "../../storage/backup/restore.ts";
 import { retriesOn } from "../../storage/backup/retry.ts";
 import { writeEntries, type Written } from "../../storage/backup/write_entries.ts";
 import { isReadOnce } from "../../runtime/pipes.ts";
-import { noteMissing, summaryOf } from "./save.ts";
+import { noteMissing } from "./save.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { undatedNote } from "./import.ts";
@@ -23,10 +23,22 @@ import { interruptible } from "../io/interruptible.ts";
 import { Progress } from "../io/progress.ts";
 import { count } from "../io/units.ts";
 
-export async function restore(call: Call): Promise<number> {
+export function restore(call: Call): Promise<number> {
+  return restoreFrom(
+    call,
+    call.operands.map((path) => ({
+      name: nameOf(path),
+      open: () => chunksOf(call, path),
+      isReadOnce: isReadOnce(path),
+    })),
+  );
+}
+
+/** `sources`: one backup, or its parts. */
+export async function restoreFrom(call: Call, sources: readonly BackupSource[]): Promise<number> {
   const onlyGroup = call.text("group");
   try {
-    return await restoreFile(call);
+    return await restoreParts(call, sources);
   } catch (error) {
     if (onlyGroup === undefined || !(error instanceof CarillonError)) throw error;
     // A suggested command needs the flag too, or it would restore the other groups.
@@ -34,21 +46,18 @@ export async function restore(call: Call): Promise<number> {
   }
 }
 
-async function restoreFile(call: Call): Promise<number> {
-  const path = call.operands[0]!;
+async function restoreParts(call: Call, sources: readonly BackupSource[]): Promise<number> {
   const existing = call.choice("existing", ["keep", "replace"]);
   const partial = call.on("partial");
   return await withNode(call, async (carillon) => {
     // A damaged file is refused before anything is written. A pipe can be read only once.
-    const summary = isReadOnce(path)
-      ? null
-      : await summaryOf(call, readBackup(chunksOf(call, path), nameOf(path)));
-    if (summary !== null && !partial) refusePartial(summary);
+    const backup = await verified(call, sources);
+    if (!partial) refusePartial(backup.head);
     if (existing === undefined) await refuseData(call, carillon, partial);
     const keep = existing !== "replace";
     const options = timeoutOf(call);
     const { groups } = await carillon.status(options);
-    const progress = new Progress(call, summary?.bytes ?? 0);
+    const progress = new Progress(call, backup.head.bytes);
     const write = (entries: readonly NewEntry[], keep: boolean): Promise<Written> =>
       writeEntries(carillon, entries, { keep, clock: call.runtime.clock, ...options });
     const restoring: Restore = new Restore(carillon, {
@@ -70,7 +79,7 @@ async function restoreFile(call: Call): Promise<number> {
       await interruptible(
         call,
         "the restore",
-        () => restoring.run(readBackup(chunksOf(call, path), nameOf(path))),
+        () => restoring.run(backup.sections()),
       );
     } catch (error) {
       throw stopped(error, restoring, keep);
@@ -80,6 +89,15 @@ async function restoreFile(call: Call): Promise<number> {
     await noteMissing(call, restoring.missing);
     return await report(call, restoring);
   });
+}
+
+async function verified(call: Call, sources: readonly BackupSource[]): Promise<Joined> {
+  const progress = new Progress(call, 0);
+  try {
+    return await joinParts(sources, (name, bytes) => progress.show(`verifying ${name}`, bytes));
+  } finally {
+    await progress.clear();
+  }
 }
 
 /** The other groups' part of the backup would bring back what has been deleted there since. */

@@ -32,7 +32,7 @@ export const backupCommands: readonly Command[] = [
   {
     words: ["backup", "restore"],
     summary: "restore a backup into a running cluster, which may have different groups and nodes",
-    operands: [file],
+    operands: [{ name: "FILE", help: "the backup or all its parts, or - for standard input", many: true }],
     flags: [
       {
         ...existing,

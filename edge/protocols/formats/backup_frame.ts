@@ -10,3 +10,5 @@ export const sumBytes = 4;
 export const lineFeed = 10;
 /** An error replaces the next block, as JSON up to the end of the stream. */
 export const brace = 0x7b;
+/** How far ahead the time of a part may be. */
+export const backupAheadMsMax = 60_000;

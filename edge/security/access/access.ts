@@ -238,7 +238,10 @@ function backends(
   });
   const data: Parameters<typeof callerBackends>[0] = {
     ...carillon,
-    backup: backupFiles((options) => carillon.backup(options), () => clusterMs(now().wall, health)),
+    backup: backupFiles((options) => carillon.backup(options), () => clusterMs(now().wall, health), {
+      cluster,
+      credentials,
+    }),
     telemetry: () => Promise.resolve(telemetry()),
   };
   const sources = {

@@ -23,7 +23,10 @@ export function callerBackends(
       ...data,
       backup: (options) =>
         sources.audit.record(
-          auditedRequest(identity, "backup", "", options?.partial ? { partial: true } : {}),
+          auditedRequest(identity, "backup", "", {
+            ...options?.partial && { partial: true },
+            ...options?.groups && { groups: options.groups },
+          }),
           () => data.backup(options),
         ),
       // Most callers never use it.

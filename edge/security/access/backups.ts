@@ -1,15 +1,32 @@
 /** Backups of this node's replicas as files, a limited number at a time. */
 import { CarillonError } from "../../../core/errors.ts";
+import type { Backup, BackupOptions } from "../../../services/backup/backup.ts";
+import { defaultServiceLimits } from "../../../services/limits.ts";
 import type { Services } from "../../../services/services.ts";
+import { readTimeoutMs } from "../../admin/api.ts";
+import type { ClusterControl } from "../../cluster/control.ts";
+import { backupAheadMsMax } from "../../protocols/formats/backup_frame.ts";
 import { writeBackup } from "../../storage/backup/content.ts";
+import { savedLayout, type Settings } from "../../storage/backup/layout.ts";
+import type { CredentialStore } from "../credentials/store.ts";
 import type { Service } from "./service.ts";
 
 /** Each backup keeps old data files on disk, and up to 16 MiB of each group in memory. */
 const backupsMax = 4;
 
-export function backupFiles(take: Services["backup"], nowMs: () => number): Service["backup"] {
+/** What a backup holds besides data. Both are read from this node's replica, so that neither needs a quorum. */
+export interface SettingSources {
+  readonly cluster?: Pick<ClusterControl, "config"> | undefined;
+  readonly credentials: Pick<CredentialStore, "list">;
+}
+
+export function backupFiles(
+  take: Services["backup"],
+  nowMs: () => number,
+  sources: SettingSources,
+): Service["backup"] {
   const running = new Set<symbol>();
-  return async (options) => {
+  return async (options = {}) => {
     if (running.size >= backupsMax) {
       throw new CarillonError(
         "overloaded",
@@ -20,17 +37,51 @@ export function backupFiles(take: Services["backup"], nowMs: () => number): Serv
     const slot = Symbol();
     running.add(slot);
     try {
-      const backup = await take(options);
+      const backup = await take(withWait(options, nowMs()));
       const close = (): void => {
         running.delete(slot);
         backup.close();
       };
-      const at = new Date(nowMs()).toISOString();
-      const isPartial = backup.missing !== undefined;
-      return { position: backup.position, isPartial, chunks: () => writeBackup(backup, at, close), close };
+      const at = new Date(options.at ?? nowMs()).toISOString();
+      const settings = await settingsOf(sources, options.signal);
+      return {
+        position: backup.position,
+        isPartial: lacksRequested(backup, options),
+        chunks: () => writeBackup(backup, at, close, settings),
+        close,
+      };
     } catch (error) {
       running.delete(slot);
       throw error;
     }
   };
+}
+
+/** The wait for `at` does not count against the timeout. */
+function withWait(options: BackupOptions, nowMs: number): BackupOptions {
+  const { at, timeoutMs = readTimeoutMs } = options;
+  if (at === undefined) return options;
+  if (Math.abs(at - nowMs) <= backupAheadMsMax) {
+    const waitMs = Math.max(0, Math.ceil(at - nowMs));
+    return { ...options, timeoutMs: Math.min(timeoutMs + waitMs, defaultServiceLimits.timeoutMsMax) };
+  }
+  throw new CarillonError(
+    "bad-request",
+    `Cannot make a backup at ${at}: the cluster's time is ${Math.round(nowMs)}; choose a time in the next ${
+      backupAheadMsMax / 1_000
+    } seconds, in Unix milliseconds`,
+    { facts: { parameter: "at" } },
+  );
+}
+
+/** Never throws: data without credentials is better than no backup, and whoever reads the file is told. */
+async function settingsOf({ cluster, credentials }: SettingSources, signal?: AbortSignal): Promise<Settings> {
+  const stored = await credentials.list(true, signal).catch(() => undefined);
+  return { ...cluster && { layout: savedLayout(cluster.config()) }, ...stored && { credentials: stored } };
+}
+
+function lacksRequested({ missing, part }: Backup, { groups }: BackupOptions): boolean {
+  if (missing === undefined || groups === undefined) return missing !== undefined;
+  return missing.undecided !== undefined || groups.some((name) => !part!.groups.includes(name)) ||
+    missing.logs.some(({ group }) => groups.includes(group));
 }

@@ -2,14 +2,16 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { parsePosition } from "../../../core/position.ts";
 import type { Delay, Retention } from "../../../services/api.ts";
-import type { Backup } from "../../../services/backup/backup.ts";
+import type { Backup, Part } from "../../../services/backup/backup.ts";
+import type { LogCopy } from "../../../services/backup/logs.ts";
 import type { Missing } from "../../../services/backup/missing.ts";
 import { timeOfMajor } from "../../../services/machines/log/time.ts";
 import type { BackedUpConsumer } from "../../../services/queue/backup.ts";
 import { BlockWriter, readBlocks, tooShort } from "./blocks.ts";
+import type { Settings } from "./layout.ts";
 
 /** The first block, which summarizes the rest. */
-export interface Head {
+export interface Head extends Settings {
   /** Everything ordered up to here is in the backup, and nothing after it. */
   readonly position: string;
   /** When it was made, such as 2026-01-31T12:00:00.000Z. */
@@ -17,6 +19,7 @@ export interface Head {
   readonly groups: readonly string[];
   /** Absent if the backup is complete. */
   readonly missing?: Missing;
+  readonly part?: Part;
   readonly keys: number;
   readonly logs: number;
   /** Approximate size of all keys, values and records. */
@@ -31,6 +34,8 @@ export interface SavedEntry {
   readonly bytes: Uint8Array;
   /** Absent if the entry has no TTL. */
   readonly expiresAtMs?: number;
+  /** See `BackedUpEntry`. */
+  readonly move?: number;
 }
 
 /** The records and consumers that follow belong to this log, until the next one. */
@@ -42,6 +47,8 @@ export interface SavedLog {
   readonly retention?: Retention;
   /** Records whose delivery is delayed; see `Log.delay`. */
   readonly delays?: readonly Delay[];
+  /** See `BackedUpLog`. */
+  readonly copy?: LogCopy;
 }
 
 export interface SavedRecord {
@@ -82,6 +89,7 @@ export async function* writeBackup(
   backup: Backup,
   at: string,
   end: () => void = () => backup.close(),
+  settings: Settings = {},
 ): AsyncGenerator<Uint8Array> {
   const writer = new BlockWriter(backup.missing !== undefined);
   let keys = 0;
@@ -92,22 +100,31 @@ export async function* writeBackup(
     return value;
   };
   try {
-    const { position, groups, missing, logs } = backup;
+    const { position, groups, missing, part, logs } = backup;
     const head: Head = {
       position,
       at,
       groups,
       ...missing && { missing },
+      ...part && { part },
       keys: backup.keys,
       logs: logs.length,
       bytes: backup.bytes,
+      ...settings,
     };
     yield writer.block("head", [head]);
     for await (const entries of pieces(backup.entries())) {
       const content = entries.map((entry): SavedEntry => {
-        const { keyBytes: key, version, type, expiresAtMs } = entry;
+        const { keyBytes: key, version, type, expiresAtMs, move } = entry;
         const expiry = expiresAtMs === undefined ? {} : { expiresAtMs };
-        return { key, version, type, bytes: count(entry.bytes()), ...expiry };
+        return {
+          key,
+          version,
+          type,
+          bytes: count(entry.bytes()),
+          ...expiry,
+          ...move !== undefined && { move },
+        };
       });
       keys += content.length;
       yield writer.block("keys", content);

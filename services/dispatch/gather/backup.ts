@@ -4,6 +4,7 @@
  * if one has passed it already. The views are then streamed through this node, which stores nothing.
  */
 import { CarillonError } from "../../../core/errors.ts";
+import { wallBeginsAtMs } from "../../../core/ids.ts";
 import { latest, type Position } from "../../../core/position.ts";
 import { groupById, type GroupSpec, groupsReaching, metaId, type Topology } from "../../../core/topology.ts";
 import type { Context } from "../../call/context.ts";
@@ -15,7 +16,7 @@ import type { Backup, BackupOptions } from "../../backup/backup.ts";
 import { confirmCatalog, listedNow } from "../../backup/catalog.ts";
 import type { MovingEntries } from "../../backup/copies.ts";
 import { awaitingVotes, invalidated, unavailable, what } from "../../backup/errors.ts";
-import { lackOf, type Undecided } from "../../backup/missing.ts";
+import { lackOf, unionOf } from "../../backup/missing.ts";
 import type { Absence } from "../../backup/reach.ts";
 import {
   appliedIn,
@@ -63,7 +64,9 @@ async function attempt(
 ): Promise<Backup | string> {
   const { topology } = context.orderer;
   const ordinary = (): GroupSpec[] => topology.groups.filter(({ spans }) => spans.length === 0);
-  const groups = ordinary();
+  const groups = selected(ordinary(), options.groups);
+  const fixed = options.at === undefined ? undefined : positionAt(topology, options.at);
+  const isPart = options.groups !== undefined || fixed !== undefined;
   const absences: Absence[] = [];
   const checkAbsences = (hasRest: boolean): void => {
     if (absences.length > 0 && (options.partial !== true || !hasRest)) throw unavailable(absences, hasRest);
@@ -88,7 +91,7 @@ async function attempt(
   const confirmed = sources.map(({ confirmed }) => confirmed.position).reduce(latest);
   const local = sources.filter(({ isLocal }) => isLocal);
   // The replicas on this node get the position in this tick, so they cannot advance in between.
-  const position = local.map(({ group }) => appliedIn(context, group.id))
+  const position = fixed ?? local.map(({ group }) => appliedIn(context, group.id))
     .reduce(latest, local.length < sources.length ? ahead(topology, confirmed, leadMs) : confirmed);
   const views: SourceView[] = [];
   let invalidReason: string | null = null;
@@ -116,17 +119,38 @@ async function attempt(
   const undecided = unionOf(taken.flatMap(({ summary }) => summary.undecided ?? []));
   if (undecided !== null && options.partial !== true) throw awaitingVotes(undecided);
   const listed = taken.find(({ summary }) => summary.listed !== null)?.summary.listed ?? null;
-  const isListed = listed !== null || await confirmCatalog(context, options);
+  // A part needs no other region, so it trusts this node's catalog. Only logs that were never written depend on that.
+  const isListed = listed !== null || isPart || await confirmCatalog(context, options);
   if (!isListed && options.partial !== true) return "the list of logs moved during the backup";
   const ids = (some: readonly GroupSpec[]): string => some.map(({ id }) => id).join();
-  if (ids(ordinary()) !== ids(groups)) return groupsChanged;
-  const listing = listed === null ? { before, after: listedNow(context) } : { before: listed, after: [] };
+  if (!isPart && ids(ordinary()) !== ids(groups)) return groupsChanged;
+  const listing = { before: listed ?? before, after: listed !== null || isPart ? [] : listedNow(context) };
   const absent = topology.groups.filter(({ name, spans }) =>
     spans.length === 0
       ? !taken.some(({ group }) => group === name)
       : absences.some(({ groups }) => groups.includes(name))
   ).map(({ name }) => name);
-  return new Taken(context, topologyBefore, position, taken, listing, lackOf(absent, undecided, isListed));
+  const lack = lackOf(absent, undecided, isListed);
+  return new Taken(context, topologyBefore, position, taken, listing, lack, isPart);
+}
+
+function selected(groups: readonly GroupSpec[], names: readonly string[] | undefined): readonly GroupSpec[] {
+  if (names === undefined) return groups;
+  const known = groups.map(({ name }) => name);
+  if (names.length > 0 && names.every((name) => known.includes(name))) {
+    return groups.filter(({ name }) => names.includes(name));
+  }
+  const why = `the groups that have data are ${known.join(", ")}`;
+  throw new CarillonError("bad-request", `Cannot back up ${JSON.stringify(names.join())}: ${why}`);
+}
+
+/** After every command with this timestamp, so that a multi-group command is on one side of it in all groups. */
+function positionAt({ order }: Topology, unixMs: number): Position {
+  if (order.merge === "ts") return { major: (unixMs - wallBeginsAtMs) * 1_000, group: metaId, minor: 255 };
+  throw new CarillonError(
+    "bad-request",
+    'Cannot make a backup at a given time: that needs cluster.merge = "ts"; make one of all groups, without a time',
+  );
 }
 
 function ahead({ order, skipRate }: Topology, { major }: Position, leadMs: number): Position {
@@ -138,15 +162,6 @@ function ahead({ order, skipRate }: Topology, { major }: Position, leadMs: numbe
 function absenceOf({ requests }: Context, { name }: GroupSpec, error: unknown): Absence {
   if (!isTransient(error) || error.code === "overloaded" || requests.closed) throw error;
   return { groups: [name], isDown: error.code === "no-quorum" || error.code === "unreachable", cause: error };
-}
-
-function unionOf(all: readonly Undecided[]): Undecided | null {
-  return all.length === 0 ? null : {
-    by: [...new Set(all.flatMap(({ by }) => by))],
-    keys: all.flatMap(({ keys }) => keys),
-    ranges: all.flatMap(({ ranges }) => ranges),
-    logs: all.flatMap(({ logs }) => logs),
-  };
 }
 
 /** The stream from one group's replica. */

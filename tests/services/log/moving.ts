@@ -52,10 +52,15 @@ export class Moving implements AsyncDisposable {
   }
 
   /** Lets the third node order this many commands of the move. Returns false if it needed no more. */
-  async begin(task: LogMoveTask, commands: number): Promise<boolean> {
+  begin(task: LogMoveTask, commands: number): Promise<boolean> {
+    return this.interrupted(commands, (driver) => this.#drive(task, driver));
+  }
+
+  /** Like `begin`, for any work of the third node. */
+  async interrupted(commands: number, work: (driver: Services) => Promise<unknown>): Promise<boolean> {
     this.#allowed = commands;
     const stopped = new Promise<boolean>((resolve) => this.#onStopped = () => resolve(true));
-    const driving = this.#drive(task, this.cluster.services[2]!).then(() => false);
+    const driving = work(this.cluster.services[2]!).then(() => false);
     const isStopped = await this.within(Promise.race([stopped, driving]));
     await settled();
     return isStopped;

@@ -1,4 +1,5 @@
 /** /v1/backup: all keys and logs as they are at one position. */
+import type { BackupOptions } from "../../../../services/backup/backup.ts";
 import { toBackUp } from "../../../security/access/intents.ts";
 import { backupType } from "../../../storage/backup/blocks.ts";
 import { guarded } from "../api/failures.ts";
@@ -17,6 +18,12 @@ export const backupRoutes: Routes = {
     query: {
       ...parameter.writing,
       partial: parameter.flag("Omit unreachable groups. The first block lists what is missing."),
+      groups: parameter.commaSeparated("Make a part, which has only these groups' data.", "main"),
+      at: parameter.number(
+        "Make a part at this time, in Unix milliseconds and at most a minute ahead. Parts with one time form one backup.",
+        1_800_000_000_000,
+        1,
+      ),
     },
     headers: parameter.timeoutHeader,
     answers: { 200: { description: "A backup.", headers: ["Carillon-Partial"], body: { bytes: null } } },
@@ -26,13 +33,13 @@ export const backupRoutes: Routes = {
   }),
 };
 
-async function backup(call: RouteCall<{ readonly partial?: true }>): Promise<Reply> {
-  const { server, request, query, service, given: { partial = false } } = call;
+async function backup(call: RouteCall<Pick<BackupOptions, "partial" | "groups" | "at">>): Promise<Reply> {
+  const { server, request, query, service, given } = call;
   const options = readOptions(request, query, server.limits);
   authorize(request, toBackUp.needs);
   const type = { "content-type": backupType };
   if (request.method === "HEAD") return { status: 200, headers: type };
-  const file = await service.backup({ ...options, partial, signal: request.signal });
+  const file = await service.backup({ ...options, ...given, signal: request.signal });
   try {
     const { headers, ...reply } = await streamReply({
       ...streamFor(server, request),

@@ -53,6 +53,7 @@ async function told(what: Described, additions?: Additions): Promise<string> {
 /** An example of the parameter that works with this node. */
 function exampleOf({ operation: { id } }: Described, name: string, { example }: Parameter): string {
   if (id === "listEvents" && (name === "after" || name === "last-event-id")) return real["event"]!;
+  if (id === "getBackup" && name === "at") return String(Date.now() + 200);
   if (id === "listLogs" || id === "revertEntries") return example;
   // Every write needs a key of its own.
   if (name === "idempotency-key") return id;

@@ -1,0 +1,23 @@
+/** What a backup holds besides data: where that was stored, and who had access to it. */
+import type { ClusterConfig, NodeConfig } from "../../cluster/config_view.ts";
+import type { Credential } from "../../security/credentials/record.ts";
+
+/** The configuration without addresses, node keys and changes in progress. */
+export interface Layout
+  extends Omit<ClusterConfig, "nodes" | "configurationGroup" | "moves" | "logMoves" | "pending"> {
+  readonly nodes: readonly Pick<NodeConfig, "name" | "region">[];
+}
+
+/** Backups of earlier releases have neither. */
+export interface Settings {
+  readonly layout?: Layout;
+  /** Hashes of tokens, and issuers. Absent if the node could not read them. */
+  readonly credentials?: readonly Credential[];
+}
+
+export function savedLayout(config: ClusterConfig): Layout {
+  const { configurationGroup: _group, moves: _moves, logMoves: _logMoves, pending: _pending, ...rest } =
+    config;
+  const members = config.nodes.filter(({ state }) => state !== "invited");
+  return { ...rest, nodes: members.map(({ name, region }) => ({ name, region })) };
+}
