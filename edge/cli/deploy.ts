@@ -26,7 +26,7 @@ import { kubernetes } from "./deploy/kubernetes.ts";
 import { layoutNotes, regroupingNotes } from "./deploy/layout_notes.ts";
 import { checkPlainText } from "./deploy/plain_text.ts";
 import type { Plan, Platform } from "./deploy/platform.ts";
-import { prometheusFile } from "./deploy/prometheus.ts";
+import { monitoringFiles } from "./deploy/prometheus.ts";
 import { nodeKeysOf, writeSecrets } from "./deploy/secrets.ts";
 import { systemd } from "./deploy/systemd.ts";
 import { plainHttpNotes } from "./deploy/tls.ts";
@@ -79,7 +79,7 @@ export async function deploy(call: Call): Promise<number> {
   const filesOf = (plan: Plan): Files => ({
     ...platform.files(plan),
     ...plan.regions.length > 0 && { [cliFile]: cliScript(plan, platform), ...addScripts(plan) },
-    ...tokens.hasMetricsToken && { "prometheus.yml": prometheusFile(plan, platform) },
+    ...monitoringFiles(plan, platform, tokens.hasMetricsToken),
     ".gitignore": `# Keys and tokens, and the executable.\n/${secretsDirectory}/\n/carillon\n`,
   });
   const earlier = addition === null ? {} : {

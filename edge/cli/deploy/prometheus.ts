@@ -1,11 +1,25 @@
-/** A scrape configuration for Prometheus, with the token for metrics and the CA. */
+/** The files for monitoring: a scrape configuration and alert rules for Prometheus, and a dashboard for Grafana. */
+import { alertsFile } from "./alerts.ts";
+import { dashboardFile } from "./dashboard.ts";
 import { secretPaths } from "./files.ts";
 import type { Plan, Platform } from "./platform.ts";
 
-export function prometheusFile({ label, nodes, shipsCertificates }: Plan, { targetOf }: Platform): string {
+const alertsName = "alerts.yml";
+
+/** Contents by name. Without a token for metrics, the operator has a scrape configuration of their own. */
+export function monitoringFiles(plan: Plan, platform: Platform, hasToken: boolean): Record<string, string> {
+  return {
+    ...hasToken && { "prometheus.yml": prometheusFile(plan, platform) },
+    [alertsName]: alertsFile(plan.label),
+    "dashboard.json": dashboardFile(plan.label),
+  };
+}
+
+function prometheusFile({ label, nodes, shipsCertificates }: Plan, { targetOf }: Platform): string {
   const urls = nodes.map(({ http }) => new URL(http));
   const targets = urls.map(({ host }, index) => JSON.stringify(targetOf?.(index) ?? host));
   return `# Scrapes every node. Paths are relative to this file; Prometheus needs no other secret.
+rule_files: [${alertsName}]
 scrape_configs:
   - job_name: ${JSON.stringify(label)}
     scheme: ${urls[0]!.protocol.slice(0, -1)}

@@ -10,13 +10,18 @@ import { unixMillis } from "../../../runtime.ts";
 import type { Telemetry } from "../../../security/access/telemetry.ts";
 import type { RequestSeries } from "../context.ts";
 
-export function metricsText(telemetry: Telemetry, requests: Iterable<RequestSeries>): string {
+export function metricsText(
+  telemetry: Telemetry,
+  requests: Iterable<RequestSeries>,
+  isReady: boolean,
+): string {
   const page = new Page();
   const { version, runtime = "", nodeName } = telemetry;
   page.gauge("carillon_build_info", "Always 1; the labels say what is running.", [[
     { version, runtime, node: nodeName },
     1,
   ]]);
+  page.gauge("carillon_ready", "1 while /readyz succeeds.", isReady);
   page.histogram(
     "carillon_http_request_duration_seconds",
     "Time until the response headers are sent.",

@@ -58,7 +58,11 @@ export const healthRoutes: Routes = {
     serve: async ({ server, service }) => ({
       status: 200,
       headers: { "content-type": "text/plain; version=0.0.4; charset=utf-8" },
-      body: metricsText(await service.telemetry(), server.series()),
+      body: metricsText(
+        await service.telemetry(),
+        server.series(),
+        (await server.access.readiness(null)).checks.every(({ ok }) => ok),
+      ),
     }),
   }),
   "GET /problems/{code}": route({

@@ -213,6 +213,8 @@ test("--print writes nothing", async () => {
     ".dockerignore",
     "up.sh",
     "prometheus.yml",
+    "alerts.yml",
+    "dashboard.json",
     ".gitignore",
   ]);
 });

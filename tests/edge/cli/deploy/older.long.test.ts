@@ -25,7 +25,12 @@ needsRelease("c2bd5cb")(
         expect([code, next]).toEqual([4, `${platform} --force`]);
         const { notes, commands } = await deployment(cwd, next!.split(" "));
         expect(kept()).toEqual(before);
-        expect(notes).toEqual([expect.stringContaining(`carillon deploy ${platform} --tls --force`)]);
+        expect(notes).toEqual([
+          ...["compose", "kubernetes"].includes(platform)
+            ? [expect.stringContaining("set node.memoryMb")]
+            : [],
+          expect.stringContaining(`carillon deploy ${platform} --tls --force`),
+        ]);
         expect([...commands, ...Object.values(filesIn(cwd))].filter((text) => /https:|HTTPS/.test(text)))
           .toEqual([]);
 

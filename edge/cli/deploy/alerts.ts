@@ -1,0 +1,178 @@
+/** Prometheus alert rules for a deployed cluster. docs/monitoring.md lists them. */
+
+export interface Alert {
+  readonly name: string;
+  /** `critical`: requests fail or data is at risk. `warning`: that will happen unless an operator acts. */
+  readonly severity: "critical" | "warning";
+  readonly expr: string;
+  /** How long the condition must hold. */
+  readonly for: string;
+  readonly summary: string;
+  readonly action: string;
+}
+
+const node = "{{ $labels.instance }}";
+const group = "{{ $labels.group }}";
+const day = 86_400;
+
+/** `job` is the name of the scrape job. Only `up` needs it, because every job has that metric. */
+export function alertsOf(job: string): readonly Alert[] {
+  const rule =
+    (severity: Alert["severity"]) =>
+    (name: string, expr: string, during: string, summary: string, action: string): Alert => ({
+      name: `Carillon${name}`,
+      severity,
+      expr,
+      for: during,
+      summary,
+      action,
+    });
+  const [critical, warning] = [rule("critical"), rule("warning")];
+  return [
+    warning(
+      "NodeDown",
+      `up{job="${job}"} == 0`,
+      "2m",
+      `${node} does not respond to Prometheus`,
+      "Restart or replace the node. If it runs, check the metrics token and its certificate.",
+    ),
+    critical(
+      "NotReady",
+      "carillon_ready == 0",
+      "2m",
+      `${node} cannot serve requests`,
+      "Run carillon doctor.",
+    ),
+    warning(
+      "PeerUnreachable",
+      "count by (job, peer) (carillon_link_suspected == 1)",
+      "2m",
+      "{{ $value }} nodes do not reach {{ $labels.peer }}",
+      "Restart or replace the node, or repair the network. Another failure may cost a quorum.",
+    ),
+    critical(
+      "GroupBlocked",
+      "max by (job, group, by) (carillon_blocked_seconds) > 10",
+      "1m",
+      `Data of group ${group} is blocked by group {{ $labels.by }}`,
+      "Restore the quorum of the blocking group.",
+    ),
+    warning(
+      "MergeWaiting",
+      "max by (job, group) (carillon_merge_wait_seconds) > 5",
+      "1m",
+      `Deliveries wait for the coordinator of group ${group}`,
+      "Run carillon status.",
+    ),
+    critical(
+      "ReplicasDiffer",
+      "carillon_state_differs == 1",
+      "10m",
+      `The replica of group ${group} at ${node} differs from another one`,
+      "Run carillon doctor. Without a majority that agrees, no replica is repaired.",
+    ),
+    warning(
+      "ReplicasDiffered",
+      "increase(carillon_state_mismatches_total[1h]) > 0",
+      "0m",
+      `${node} has found a mismatch between replicas of group ${group}`,
+      "Run carillon doctor, and check the memory and disk of the diverged node.",
+    ),
+    critical(
+      "DiskFull",
+      "carillon_disk_full == 1",
+      "0m",
+      `${node} refuses writes because its disk is full`,
+      "Delete keys, trim logs or add space.",
+    ),
+    // Not an increase: most damage is found at the start, before the first scrape.
+    warning(
+      "DiskDamaged",
+      "carillon_journal_damaged_records_total > 0",
+      "0m",
+      `The disk of ${node} has returned corrupt data since the node started`,
+      "Replace the disk. The node repairs the data from its peers.",
+    ),
+    warning(
+      "DiskSlow",
+      "histogram_quantile(0.99, rate(carillon_journal_sync_duration_seconds_bucket[5m])) > 0.05",
+      "10m",
+      `Syncs at ${node} take over 50 ms`,
+      "Check what else uses the disk.",
+    ),
+    critical(
+      "KeyIndexFull",
+      "carillon_key_index_full == 1",
+      "0m",
+      `${node} refuses new keys`,
+      "Delete keys, or raise node.memoryMb.",
+    ),
+    warning(
+      "MemoryShort",
+      "carillon_key_index_bytes / carillon_key_index_limit_bytes > 0.8 or avg_over_time(carillon_memory_pressure[5m]) > 0.5",
+      "5m",
+      `${node} has nearly used up its memory budget`,
+      "Delete keys, or raise node.memoryMb.",
+    ),
+    warning(
+      "Overloaded",
+      "rate(carillon_admission_refused_total[5m]) > 0",
+      "10m",
+      `${node} is shedding load`,
+      "Reduce the load or add nodes.",
+    ),
+    warning(
+      "QueueGrowing",
+      "max by (job, group) (deriv(carillon_queue_unfinished[15m])) > 0 and max by (job, group) (carillon_queue_unfinished) > 1000",
+      "30m",
+      `Unfinished records keep accumulating in group ${group}`,
+      "Run carillon queue ls LOG. Add workers, or remove the consumer with carillon queue forget.",
+    ),
+    warning(
+      "HistoryCutShort",
+      "carillon_history_cut_short == 1",
+      "10m",
+      `The history of group ${group} at ${node} is shorter than configured`,
+      "Run carillon doctor.",
+    ),
+    warning(
+      "ClockWrong",
+      "carillon_clock_error_seconds != 0",
+      "5m",
+      `${node} ignores its wrong clock`,
+      "Check its time service.",
+    ),
+    warning(
+      "CertificateExpiring",
+      `carillon_tls_certificate_expiry_timestamp_seconds - time() < ${14 * day}`,
+      "0m",
+      `The certificate of ${node} expires within 14 days`,
+      "Run carillon rollout renew.",
+    ),
+    warning(
+      "AuthorityExpiring",
+      `carillon_tls_ca_expiry_timestamp_seconds - time() < ${60 * day}`,
+      "0m",
+      `A CA in {{ $labels.setting }} of ${node} expires within 60 days`,
+      "Replace the CA, at the clients too.",
+    ),
+  ];
+}
+
+export function alertsFile(job: string): string {
+  const rules = alertsOf(job).map((alert) =>
+    `      - alert: ${alert.name}
+        expr: ${JSON.stringify(alert.expr)}
+        for: ${alert.for}
+        labels: { severity: ${alert.severity} }
+        annotations:
+          summary: ${JSON.stringify(alert.summary)}
+          description: ${JSON.stringify(alert.action)}
+`
+  );
+  return `# Alert rules for Prometheus. After a change: promtool check rules alerts.yml
+groups:
+  - name: ${JSON.stringify(job)}
+    rules:
+${rules.join("")}`;
+}

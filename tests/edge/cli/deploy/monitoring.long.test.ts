@@ -1,0 +1,137 @@
+/** The generated alert rules and dashboard: Prometheus accepts them, each rule fires, and nodes have their metrics. */
+import { afterAll, expect, test } from "bun:test";
+import { readFileSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { alertsOf } from "../../../../edge/cli/deploy/alerts.ts";
+import { open } from "../../../../mod.ts";
+import { testAuthority } from "../../../harness/certificates.ts";
+import { needs } from "../../../harness/prerequisite.ts";
+import { RealCluster } from "../../../harness/real_cluster.ts";
+import { until } from "../../../harness/until.ts";
+import { deployed, newFolder, runHere } from "./kit.ts";
+
+const root = newFolder();
+afterAll(() => rmSync(root, { recursive: true, force: true }));
+await deployed(root, ["compose"]);
+const cwd = join(root, "deploy/compose");
+const alerts = alertsOf("carillon");
+const { panels } = JSON.parse(readFileSync(join(cwd, "dashboard.json"), "utf8")) as {
+  readonly panels: readonly { readonly targets?: readonly { readonly expr: string }[] }[];
+};
+const queries = panels.flatMap(({ targets = [] }) => targets).map(({ expr }) =>
+  expr.replaceAll("$__rate_interval", "5m").replaceAll("$job", "carillon").replaceAll("$instance", ".*")
+);
+const withPromtool = needs("promtool", Bun.which("promtool") !== null);
+
+/** The samples of an hour, one a minute, in promtool's notation: those of a healthy node, and of one in trouble. */
+type Story = readonly (readonly [series: string, healthy: string, troubled: string])[];
+
+const flag = (series: string): Story => [[series, "0x60", "1x60"]];
+const day = 86_400;
+const stories: Readonly<Record<string, Story>> = {
+  // A restart is no reason for an alert.
+  NodeDown: [["up", "1x58 0 0", "0x60"]],
+  NotReady: [["carillon_ready", "1x58 0 0", "0x60"]],
+  PeerUnreachable: flag('carillon_link_suspected{peer="n2"}'),
+  GroupBlocked: [['carillon_blocked_seconds{group="fra",by="sin"}', "2x60", "0+60x60"]],
+  MergeWaiting: [['carillon_merge_wait_seconds{group="fra"}', "1x60", "0+60x60"]],
+  ReplicasDiffer: flag('carillon_state_differs{group="fra"}'),
+  ReplicasDiffered: [['carillon_state_mismatches_total{group="fra"}', "1x60", "0x30 1x29"]],
+  DiskFull: flag("carillon_disk_full"),
+  DiskDamaged: flag("carillon_journal_damaged_records_total"),
+  DiskSlow: [
+    ['carillon_journal_sync_duration_seconds_bucket{le="0.05"}', "0+100x60", "0+90x60"],
+    ['carillon_journal_sync_duration_seconds_bucket{le="0.1"}', "0+100x60", "0+100x60"],
+    ['carillon_journal_sync_duration_seconds_bucket{le="+Inf"}', "0+100x60", "0+100x60"],
+  ],
+  KeyIndexFull: flag("carillon_key_index_full"),
+  MemoryShort: [["carillon_key_index_bytes", "70x60", "90x60"], [
+    "carillon_key_index_limit_bytes",
+    "100x60",
+    "100x60",
+  ]],
+  Overloaded: [["carillon_admission_refused_total", "0x57 9 9 9", "0+9x60"]],
+  QueueGrowing: [['carillon_queue_unfinished{group="fra"}', "9000-100x60", "1000+100x60"]],
+  HistoryCutShort: flag('carillon_history_cut_short{group="fra"}'),
+  ClockWrong: [["carillon_clock_error_seconds", "0x60", "-90x60"]],
+  CertificateExpiring: [[
+    "carillon_tls_certificate_expiry_timestamp_seconds",
+    `${15 * day}x60`,
+    `${13 * day}x60`,
+  ]],
+  AuthorityExpiring: [[
+    'carillon_tls_ca_expiry_timestamp_seconds{setting="tls.ca"}',
+    `${61 * day}x60`,
+    `${59 * day}x60`,
+  ]],
+};
+
+withPromtool("Prometheus accepts the configuration, the rules and the dashboard's queries", () => {
+  expect(runHere(["promtool", "check", "config", "prometheus.yml"], { cwd })).toContain(
+    `${alerts.length} rules found`,
+  );
+  const rules = queries.map((expr, index) => ({ record: `panel:${index}`, expr }));
+  writeFileSync(join(root, "panels.yml"), JSON.stringify({ groups: [{ name: "panels", rules }] }));
+  expect(runHere(["promtool", "check", "rules", "panels.yml"], { cwd: root })).toContain(
+    `${rules.length} rules found`,
+  );
+});
+
+withPromtool("each rule fires alone in its trouble, and none for a healthy node", () => {
+  expect(Object.keys(stories).map((name) => `Carillon${name}`)).toEqual(alerts.map(({ name }) => name));
+  const tests = [null, ...Object.keys(stories)].map((troubled) => ({
+    interval: "1m",
+    input_series: Object.entries(stories).flatMap(([name, story]) =>
+      story.map(([series, healthy, trouble]) => ({
+        series: series.replace(/\{|$/, '{job="carillon",instance="n1",').replace(/,$/, "}"),
+        values: name === troubled ? trouble : healthy,
+      }))
+    ),
+    promql_expr_test: [{
+      expr: 'count by (alertname) (ALERTS{alertstate="firing"})',
+      eval_time: "60m",
+      exp_samples: troubled === null ? [] : [{ labels: `{alertname="Carillon${troubled}"}`, value: 1 }],
+    }],
+  }));
+  writeFileSync(join(cwd, "tests.yml"), JSON.stringify({ rule_files: ["alerts.yml"], tests }));
+  expect(runHere(["promtool", "test", "rules", "tests.yml"], { cwd })).toContain("SUCCESS");
+});
+
+test("docs/monitoring.md lists every alert, with its severity", () => {
+  const page = readFileSync(join(import.meta.dir, "../../../../docs/monitoring.md"), "utf8");
+  expect(
+    [...page.matchAll(/^\| (\*\*)?`(Carillon\w+)`/gm)].map(([, bold, name]) => [name, bold !== undefined]),
+  )
+    .toEqual(alerts.map(({ name, severity }) => [name, severity === "critical"]));
+});
+
+test(
+  "a node has every metric that the rules and the dashboard name, and says when it is not ready",
+  async () => {
+    const tls = await testAuthority();
+    await using cluster = await RealCluster.start({
+      tls,
+      beforeStart: (nodes) =>
+        Promise.resolve(nodes.forEach((node) => node.env = { CARILLON_TLS_CA: tls.ca })),
+    });
+    const [first, ...others] = cluster.nodes;
+    await using carillon = await open(first!.url, { ca: tls.ca });
+    await carillon.kv.put("a", "1");
+    const scrape = async (): Promise<string> =>
+      await (await fetch(`${first!.url}/metrics`, { tls: { ca: tls.ca } })).text();
+    const named = new Set(
+      [...alerts.map(({ expr }) => expr), ...queries].join(" ").match(/\b(carillon|process)_\w+/g),
+    );
+    // This one has samples only while a group is blocked, as in tests/edge/node/lost_quorum.test.ts.
+    named.delete("carillon_blocked_seconds");
+    let absent: string[] = [];
+    await until(() => `the node has ${absent.join(", ")}`, async () => {
+      const page = await scrape();
+      absent = [...named].filter((name) => !new RegExp(`^${name}[ {]`, "m").test(page));
+      return absent.length === 0 && page.includes("\ncarillon_ready 1\n");
+    });
+    await Promise.all(others.map((node) => node.kill()));
+    await until("the node is not ready", async () => (await scrape()).includes("\ncarillon_ready 0\n"));
+  },
+  120_000,
+);
