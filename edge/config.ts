@@ -100,6 +100,8 @@ export interface Config {
   readonly store?: StoreSettings;
   /** How often replicas are compared with those of other nodes; 0: never. */
   readonly stateCheckMs: number;
+  /** Absent unless it is set. */
+  readonly slowRequestMs?: number;
   readonly durability: Durability;
   readonly topology: ClusterInput;
   /** Simulated one-way milliseconds by pair of regions; empty outside experiments. */
@@ -179,6 +181,7 @@ export function loadConfig(sources: ConfigSources): Config {
     ...values.isGiven("node.cacheMb") && { cacheBytes: Math.round(values.get("node.cacheMb") * 2 ** 20) },
     ...storeOf(values),
     stateCheckMs: values.get("node.stateCheck"),
+    ...values.isGiven("node.slowRequest") && { slowRequestMs: values.get("node.slowRequest") },
     durability: values.get("durability.ack"),
     topology,
     delays,

@@ -3,7 +3,7 @@
  * needs neither sockets nor a disk; the edge adds `status` and `fetch`.
  */
 import { CarillonError } from "../core/errors.ts";
-import type { GroupId, Micros, NodeId } from "../core/ids.ts";
+import type { GroupId, Micros, Millis, NodeId } from "../core/ids.ts";
 import { formatPosition } from "../core/position.ts";
 import { Activities } from "./call/activities.ts";
 import type { Blocked, CallOptions, Carillon, Kv, Version } from "./api.ts";
@@ -54,6 +54,8 @@ export interface ServiceOptions {
    * no clock of their own.
    */
   readonly after: (ms: number, callback: () => void) => () => void;
+  /** For the phases of other nodes' requests. Without it, they take no time. */
+  readonly mono?: () => Millis;
   readonly encodeCbor: (value: unknown) => Uint8Array;
   readonly decodeCbor: (bytes: Uint8Array) => unknown;
   readonly limits?: Partial<ServiceLimits>;
@@ -179,7 +181,9 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const replicas = new Replicas(orderer, requests, limits, options.checksum);
   const outcomeQueries = new OutcomeQueries(orderer, replicas.decider, options.after);
   replicas.onBlocked = (group, blocked) => outcomeQueries.ask(group, blocked);
+  const { mono = () => 0 } = options;
   const commit = new AtomicCommit({
+    mono,
     orderer,
     after: options.after,
     codec: new PeerCodec([]),
@@ -208,6 +212,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     readGate: new ReadGate(limits.readBytes, options.after),
     cbor: options,
     after: options.after,
+    mono,
     now: () => orderer.timekeeping.now(),
     times: () => orderer.timekeeping.times(),
     activities: new Activities(options.warn),

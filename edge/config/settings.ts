@@ -72,14 +72,7 @@ const nameList = {
     names,
   ),
 } as const;
-/** Milliseconds; 0 for never. */
-const interval = {
-  kind: "text",
-  schema: refined(name, (value) => {
-    const ms = parseDuration(value) === 0 ? 0 : readDuration(value, { minMs: 100, maxMs: 7 * 86_400_000 });
-    return typeof ms === "number" ? ms : reject(ms.trouble);
-  }),
-} as const;
+const interval = durationFrom(100);
 
 export const settingsByKey = {
   "node.name": setting(text, null, "this node's name in the list of nodes (default: the host name)"),
@@ -119,6 +112,11 @@ export const settingsByKey = {
     interval,
     "5m",
     "interval for comparing changed replicas with other nodes; 0s: never (default: 5m)",
+  ),
+  "node.slowRequest": setting(
+    durationFrom(1),
+    "500ms",
+    "requests for data that take this long are logged with their phases; 0s: none (default: 500ms)",
   ),
   "store.valueKb": setting(
     numeric(valueKb),
@@ -220,6 +218,15 @@ function setting<T, Fallback extends string | number | null>(
   help: string,
 ): Described<T, Fallback> {
   return { ...kind, fallback, help };
+}
+
+/** Milliseconds; 0 for never. */
+function durationFrom(minMs: number): Kind<number> {
+  const schema = refined(name, (value) => {
+    const ms = parseDuration(value) === 0 ? 0 : readDuration(value, { minMs, maxMs: 7 * 86_400_000 });
+    return typeof ms === "number" ? ms : reject(ms.trouble);
+  });
+  return { kind: "text", schema };
 }
 
 function numeric(schema: Schema<number>): Kind<number> {

@@ -64,6 +64,23 @@ export type Happening =
     readonly reason: string;
   }
   | { readonly kind: "slow-reader"; readonly path: string }
+  /**
+   * A request for data has taken `ms`, of which it has spent `phases` waiting. `skipped`: the slow requests since the last
+   * such event that got none, because these events are rate-limited.
+   */
+  | {
+    readonly kind: "slow-request";
+    readonly request: string;
+    readonly status: string;
+    readonly ms: number;
+    readonly phases: {
+      readonly [Phase in "admission" | "forwarding" | "consensus" | "conflict" | "storage"]?: number;
+    };
+    readonly groups: readonly string[];
+    readonly servedBy?: string;
+    readonly traceparent?: string;
+    readonly skipped: number;
+  }
   | { readonly kind: "checkpoint-made"; readonly group: string; readonly bytes: number }
   /** A checkpoint was installed from another node, because no log has the missing entries any longer. */
   | { readonly kind: "checkpoint-installed"; readonly group: string; readonly bytes: number }
@@ -219,6 +236,8 @@ export function describe(event: Happening): string {
       return `reaches node ${event.peer} over ${event.driver === "udp" ? "UDP" : "HTTP/2"}: ${event.reason}`;
     case "slow-reader":
       return `closed a stream of ${event.path}: the client stopped reading`;
+    case "slow-request":
+      return describeSlow(event);
     case "checkpoint-made":
       return `created a checkpoint of group ${event.group}, ${event.bytes} bytes`;
     case "checkpoint-installed":
@@ -273,6 +292,19 @@ export function describe(event: Happening): string {
     default:
       unreachable(event);
   }
+}
+
+function describeSlow(event: Happening & { readonly kind: "slow-request" }): string {
+  const { request, status, ms, phases, groups, servedBy, traceparent, skipped } = event;
+  const longest = Object.entries(phases).filter(([, ms]) => ms >= 0.5).sort(([, a], [, b]) => b - a);
+  return [
+    `took ${Math.round(ms)} ms for ${request} (${status})` +
+    (groups.length === 0 ? "" : ` in ${groups.length === 1 ? "group" : "groups"} ${groups.join(", ")}`) +
+    (servedBy === undefined ? "" : ` at node ${servedBy}`),
+    longest.map(([phase, ms]) => `${phase} ${Math.round(ms)} ms`).join(", "),
+    traceparent === undefined ? "" : `traceparent ${traceparent}`,
+    skipped === 0 ? "" : `${skipped} more since the last one that was logged`,
+  ].filter(Boolean).join("; ");
 }
 
 function damaged(count: number, { files }: { readonly files?: true }): string {

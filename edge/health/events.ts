@@ -4,6 +4,8 @@ import type { Happening, NodeEvent } from "./event.ts";
 import type { Timers } from "../timer.ts";
 
 export const eventsMax = 1_000;
+/** So that a slow node does not evict the events that explain why it is slow. */
+const slowRequestsMax = 100;
 
 export class Events {
   readonly #clock: Timers;
@@ -41,6 +43,10 @@ export class Events {
       ...facts,
     } as NodeEvent;
     this.#kept.push(event);
+    if (kind === "slow-request") {
+      const slow = this.#kept.filter((kept) => kept.kind === kind);
+      if (slow.length > slowRequestsMax) this.#kept.splice(this.#kept.indexOf(slow[0]!), 1);
+    }
     // Dropping half of the buffer at a time keeps the amortized cost constant.
     if (this.#kept.length >= 2 * eventsMax) this.#kept = this.#kept.slice(-eventsMax);
     for (const listener of this.#listeners) listener(event);
@@ -51,7 +57,8 @@ export class Events {
     const kept = this.#kept.slice(-eventsMax);
     const [incarnation, number] = (id ?? "").split("-");
     if (incarnation !== this.#incarnation) return kept;
-    return kept.slice(Math.max(0, kept.length - Math.max(0, this.#count - Number(number))));
+    const isSeen = (event: NodeEvent): boolean => Number(event.id.split("-")[1]) <= Number(number);
+    return kept.slice(kept.findLastIndex(isSeen) + 1);
   }
 
   /** Calls the listener with each new event, until the returned function is called. */

@@ -556,6 +556,7 @@ export class LocalNode implements LocalCarillon {
       limits: this.#resolved.serviceLimits,
       admission: this.#admission,
       writes: this.#writes,
+      slowRequestMs: this.#resolved.slowRequestMs,
       events: this.#events,
       health: this.#health,
       metrics: metricsOf({

@@ -86,6 +86,7 @@ const known: Known<NodeOptions> = {
   readyWithinMs: true,
   memoryMb: true,
   watches: true,
+  slowRequestMs: true,
   checkpoints: nested<typeof checkpoints>("checkpoints", checkpoints),
   store: nested<NonNullable<NodeOptions["store"]>>("store", {
     valueKb: true,

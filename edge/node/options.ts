@@ -71,6 +71,8 @@ export interface NodeOptions {
   readonly memoryMb?: number;
   /** The watches that clients may have open at this node's ports. Default: 1 000 000, fewer in a small memory budget. */
   readonly watches?: number;
+  /** Requests at this node's ports that take this long are reported as `slow-request` events; 0: none. Default 500. */
+  readonly slowRequestMs?: number;
   /** The largest value, and the length of the history. */
   readonly store?: StoreSettings;
   /** Receives every node event, the same as `/v1/events`. */

@@ -6,6 +6,8 @@ import type { NodeSpec, Topology } from "../../core/topology.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
 import { asOrigin } from "../config/origins.ts";
 import { type Address, address, isLoopback, read } from "../config/read.ts";
+import { checkDuration } from "../../services/call/duration.ts";
+import { defaultSlowRequestMs } from "../security/access/latency.ts";
 import { historyMsOf, storeLimits } from "../config/store.ts";
 import { delayBetween } from "../config/tables.ts";
 import type { NodeInfo } from "../cluster/changes.ts";
@@ -30,6 +32,7 @@ export interface ResolvedOptions {
   readonly budget: Budget;
   /** `store.history`; null if it is not set. */
   readonly historyMs: number | null;
+  readonly slowRequestMs: number;
 }
 
 /**
@@ -86,6 +89,7 @@ export function resolveOptions(
     serviceLimits: { ...budget.services, ...store },
     budget,
     historyMs,
+    slowRequestMs: checkDuration(options.slowRequestMs ?? defaultSlowRequestMs, "slowRequestMs"),
   };
 }
 

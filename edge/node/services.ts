@@ -27,6 +27,7 @@ export function servicesOf(
 ): Services {
   const services = createServices(node.orderer, {
     after: runtime.clock.after,
+    mono: () => runtime.clock.mono(),
     encodeCbor,
     decodeCbor,
     checksum: runtime.crc32,

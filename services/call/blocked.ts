@@ -62,7 +62,7 @@ export function until(
   const { requests, orderer } = context;
   let parked: Parked | undefined;
   let poll = (): void => {};
-  return requests.ask<void>({ what, options, write: false }, (request) => {
+  return requests.ask<void>({ what, options, write: false, phase: "conflict" }, (request) => {
     poll = () => {
       parked?.waiters.delete(poll);
       parked = next();

@@ -1,5 +1,5 @@
 /** The state that all services of a node share. */
-import type { Micros } from "../../core/ids.ts";
+import type { Micros, Millis } from "../../core/ids.ts";
 import type { Times } from "../../core/timekeeper.ts";
 import type { Activities } from "./activities.ts";
 import type { ServiceLimits } from "../limits.ts";
@@ -32,6 +32,8 @@ export interface Context {
   /** The command level that all nodes support. */
   readonly upgraded: Upgraded;
   readonly after: (ms: number, callback: () => void) => () => void;
+  /** A monotonic clock, only for measuring waits. */
+  readonly mono: () => Millis;
   /** Locks and consumer loops of the program that embeds this node. */
   readonly activities: Activities;
   /** This node's steady time, which is comparable with timestamps. 0 if it has no clock. */

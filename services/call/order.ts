@@ -11,6 +11,7 @@ import type { Parked } from "../machines/parking/parked.ts";
 import { KeyInUse } from "../machines/parking/errors.ts";
 import { keyedBit, stamp, withKey } from "../machines/command.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
+import { timerOf } from "../phases.ts";
 import { checkStrict, passedByAll } from "./strict.ts";
 import { changedNothing } from "./writes.ts";
 
@@ -66,6 +67,11 @@ export async function orderParts<R extends { readonly kind: string }>(
 
 function propose<T extends Ordered>(context: Context, command: Command, parts: number): Promise<T> {
   checkStrict(context, command.options);
+  const timer = timerOf(command.options);
+  if (timer !== undefined) {
+    if (command.groups === undefined) timer.onWrite(command.group);
+    else for (const group of command.groups) timer.onWrite(group);
+  }
   const { upgraded } = context;
   if (upgraded.reached(currentLevel)) return dispatch(context, command, parts);
   // Every command passes here, so none can reach a replica of an earlier release that would skip it.
@@ -128,7 +134,7 @@ async function sendOnce<T>(context: Context, command: Command, parts: number): P
 
 function pause({ requests, after }: Context, { what, options }: Command, ms: number): Promise<void> {
   let cancel = (): void => {};
-  return requests.ask<void>({ what, options, write: true }, (request) => {
+  return requests.ask<void>({ what, options, write: true, phase: "conflict" }, (request) => {
     cancel = after(ms, () => requests.settle(request, undefined));
   }).finally(() => cancel());
 }

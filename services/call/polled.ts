@@ -12,7 +12,7 @@ export async function polled(
   isMet: () => boolean,
   isWrite = false,
 ): Promise<void> {
-  await requests.ask<void>({ what, options, write: isWrite }, (request) => {
+  await requests.ask<void>({ what, options, write: isWrite, phase: "conflict" }, (request) => {
     const poll = (): void => {
       if (!requests.has(request)) return;
       if (isMet()) requests.settle(request, undefined);

@@ -5,6 +5,7 @@ import type { CallOptions, ReadOptions } from "../api.ts";
 import type { Context } from "./context.ts";
 import { checkHistory } from "./history_check.ts";
 import { parseAfter } from "./parse.ts";
+import { type Phase, timerOf } from "../phases.ts";
 import type { Replica } from "../replica/replica.ts";
 
 /**
@@ -17,6 +18,7 @@ export function ready(
   options: ReadOptions | undefined,
   what: () => string,
 ): Promise<void> {
+  timerOf(options)?.onRead(replica.home);
   const consistency = options?.consistency ?? "linearizable";
   switch (consistency) {
     case "linearizable":
@@ -147,11 +149,12 @@ export async function within<T>(
   what: () => string,
   options: CallOptions | undefined,
   value: T | Promise<T>,
+  phase: Phase = "storage",
 ): Promise<T> {
   if (!(value instanceof Promise)) return value;
   // If the call is rejected immediately, nothing else handles this promise.
   value.catch(() => {});
-  return await context.requests.ask<T>({ what, options, write: false }, (request) => {
+  return await context.requests.ask<T>({ what, options, write: false, phase }, (request) => {
     value.then(
       (found) => context.requests.settle(request, found),
       (error) => context.requests.fail(request, error),

@@ -12,8 +12,9 @@
  */
 import { assert } from "../../core/assert.ts";
 import type { CarillonError } from "../../core/errors.ts";
-import type { GroupId } from "../../core/ids.ts";
+import type { GroupId, Millis } from "../../core/ids.ts";
 import { keyedBit, stamp } from "../machines/command.ts";
+import { roundedMs } from "../phases.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
@@ -28,6 +29,7 @@ import { Tally } from "./tally.ts";
 export interface CommitOptions {
   readonly orderer: Orderer;
   readonly after: (ms: number, callback: () => void) => () => void;
+  readonly mono: () => Millis;
   readonly codec: Codec;
   readonly requests: Requests;
   readonly replicas: Replicas;
@@ -59,7 +61,7 @@ export class AtomicCommit {
   readonly #proposer: Proposer;
 
   constructor(options: CommitOptions) {
-    const { requests, replicas } = options;
+    const { requests, replicas, mono } = options;
     const tally = this.#tally = new Tally(requests);
     const resolver = this.#resolver = new Resolver(options);
     const courier = this.#courier = new Courier(options, (from, message) => {
@@ -74,11 +76,20 @@ export class AtomicCommit {
     });
     const delegate = this.#delegate = new Delegate({ ...options, courier, resolver });
     this.#proposer = new Proposer({ ...options, courier, tally, localState: (id) => delegate.stateOf(id) });
+    const conflictSince = new WeakMap<object, Millis>();
     replicas.parkingEvents = {
-      onCommitVote: (command, vote) =>
-        command.isDelegated
-          ? delegate.onCommitVote(command, vote)
-          : tally.onCommitVote(command.request, vote),
+      onCommitVote(command, vote) {
+        const sinceMs = conflictSince.get(command);
+        if (sinceMs !== undefined) vote = { ...vote, conflictMs: roundedMs(mono() - sinceMs) };
+        if (command.isDelegated) delegate.onCommitVote(command, vote);
+        else tally.onCommitVote(command.request, vote);
+      },
+      onConflict(command) {
+        const { origin, participants, vote, isDelegated, request } = command;
+        if (origin !== options.orderer.origin && !isDelegated) return;
+        if (participants.length === 0) requests.enterPhase(request, "conflict");
+        else if (vote === null) conflictSince.set(command, mono());
+      },
       changed: (command) => resolver.changed(command),
     };
   }

@@ -199,9 +199,9 @@ export class Delegate {
     const { asker } = result;
     if (asker === null) return;
     result.asker = null;
-    const { group, position: { major: stamp }, isYes, reply, reads, error } = result.vote!;
+    const { group, position: { major: stamp }, isYes, reply, reads, error, conflictMs } = result.vote!;
     assert(!isYes || reply !== undefined, "Cannot send a commit vote: a yes has no result");
-    const vote = { kind: "vote", group, stamp, isYes, reads } as const;
+    const vote = { kind: "vote", group, stamp, isYes, reads, conflictMs } as const;
     if (reply === undefined) return courier.send(asker, { ...vote, failure: failureOf(error!) });
     if (reads === undefined || asker === orderer.origin) return courier.send(asker, { ...vote, reply });
     if (reads.bytes >= announcedBytesMin) {

@@ -54,7 +54,7 @@ export type Response =
   & { readonly group: GroupId }
   & (
     | GroupState & { readonly kind: "state"; readonly sentMs: Millis }
-    | Pick<GroupVote, "isYes" | "reply" | "reads"> & {
+    | Pick<GroupVote, "isYes" | "reply" | "reads" | "conflictMs"> & {
       readonly kind: "vote";
       readonly stamp: Stamp;
       readonly failure?: Failure;

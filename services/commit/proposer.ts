@@ -204,7 +204,7 @@ export class Proposer {
       open.dueMs = this.#now() + queryMsMax + response.bytes / bytesPerMs;
       return;
     }
-    const { isYes, reply, reads, failure } = response;
+    const { isYes, reply, reads, conflictMs, failure } = response;
     const { request, route, attempt } = command;
     attempt!.open.delete(group);
     this.#options.orderer.session.follow(stamp);
@@ -214,6 +214,7 @@ export class Proposer {
       position: positionOf(stamp, route.groups),
       isYes,
       reads,
+      conflictMs,
       ...result,
     });
   }

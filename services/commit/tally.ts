@@ -46,6 +46,8 @@ export class Tally {
       return;
     }
     this.#open.delete(request);
+    const conflict = votes.reduce((longest, { conflictMs = 0 }) => Math.max(longest, conflictMs), 0);
+    if (conflict > 0) this.#requests.explain(request, { conflict });
     const error = votes.find((one) => one.error !== undefined)?.error;
     if (error !== undefined) return this.#requests.fail(request, error);
     const replies = repliesOf(votes, open.first);

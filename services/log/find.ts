@@ -15,6 +15,7 @@ import { readable } from "../call/blocked.ts";
 import { logClaim } from "../machines/parking/claims.ts";
 import { ready } from "../call/ready.ts";
 import { logService } from "../machines/command.ts";
+import { timerOf, withTimer } from "../phases.ts";
 import type { Hosted } from "../replica/replicas.ts";
 import { readCatalog } from "./catalog_calls.ts";
 import { asCreated, generationOf, type Homed, plainName } from "../machines/log/command.ts";
@@ -300,7 +301,7 @@ export function withoutConsistency(options: CallOptions | undefined): CallOption
     ...(signal === undefined ? {} : { signal }),
     ...(timeoutMs === undefined ? {} : { timeoutMs }),
   };
-  return carrying(rest, effectsOf(options));
+  return withTimer(carrying(rest, effectsOf(options)), timerOf(options));
 }
 
 export function notFound(name: string): never {

@@ -96,7 +96,7 @@ export class Replicas {
   /** Called with a replica that is made while the node runs, before it starts. */
   onNew: (replica: Replica) => void = () => {};
   /** Receives the parking events of all replicas. */
-  parkingEvents: ParkingEvents = { onCommitVote: () => {}, changed: () => {} };
+  parkingEvents: ParkingEvents = { onCommitVote: () => {}, changed: () => {}, onConflict: () => {} };
   /** Called when a replica is no longer served, with the error that calls get. */
   onWithheld: (error: CarillonError) => void = () => {};
   /** Decides multi-group transactions that have no participants. */
@@ -422,6 +422,7 @@ export class Replicas {
     replica.parking.events = {
       onCommitVote: (command, vote) => this.parkingEvents.onCommitVote(command, vote),
       changed: (command) => this.parkingEvents.changed(command),
+      onConflict: (command) => this.parkingEvents.onConflict(command),
     };
     replica.onWithheld = (reason) => this.onWithheld(withheldError(reason));
     this.all.push(replica);

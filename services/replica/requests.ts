@@ -3,8 +3,9 @@
  * ends in exactly one way: answered, refused, timed out, cancelled, or closed.
  */
 import { CarillonError } from "../../core/errors.ts";
-import type { GroupId } from "../../core/ids.ts";
+import type { GroupId, Millis } from "../../core/ids.ts";
 import type { Position } from "../../core/position.ts";
+import { type Phase, type PhaseTimer, type PhaseTimes, timerOf } from "../phases.ts";
 
 export interface Call {
   /** What the call does, as the end of "Cannot …". Called only for an error. */
@@ -17,6 +18,8 @@ export interface Call {
   /** The replica that a read waits for, and whether it asks a quorum of its groups; see outages.ts. */
   readonly replica?: { readonly groups: readonly GroupId[]; readonly applied: Position };
   readonly asksQuorum?: boolean;
+  /** What the wait counts as. Default: `consensus` for a write or a wait for a replica, otherwise nothing. */
+  readonly phase?: Phase;
 }
 
 interface PendingCall {
@@ -30,6 +33,11 @@ interface PendingCall {
   /** The partial responses so far, by part; null if a single response is expected. */
   readonly gathered: Map<number, unknown> | null;
   readonly unlisten: (() => void) | null;
+  /** Undefined unless the wait is measured. The next three are its arguments for `endWait`. */
+  readonly timer: PhaseTimer | undefined;
+  phase: Phase;
+  beganMs: Millis;
+  within: PhaseTimes | null;
   /** Its neighbours in the queue. */
   older: PendingCall | null;
   newer: PendingCall | null;
@@ -114,6 +122,8 @@ export class Requests {
         signal.addEventListener("abort", abort, { once: true });
         unlisten = () => signal.removeEventListener("abort", abort);
       }
+      const { phase = call.write || call.replica !== undefined ? "consensus" : null } = call;
+      const timer = phase === null ? undefined : timerOf(options);
       const waiting: PendingCall = {
         request,
         call,
@@ -123,6 +133,10 @@ export class Requests {
         reject,
         gathered: (call.parts ?? 1) > 1 ? new Map() : null,
         unlisten,
+        timer,
+        phase: phase ?? "consensus",
+        beganMs: timer?.beginWait() ?? 0,
+        within: null,
         older: queue.newest,
         newer: null,
       };
@@ -141,6 +155,21 @@ export class Requests {
 
   has(request: number): boolean {
     return this.#waiting.has(request);
+  }
+
+  /** The rest of the call's wait counts as another phase. */
+  enterPhase(request: number, phase: Phase): void {
+    const waiting = this.#waiting.get(request);
+    if (waiting?.timer === undefined) return;
+    waiting.timer.endWait(waiting.phase, waiting.beganMs, null);
+    waiting.phase = phase;
+    waiting.beganMs = waiting.timer.beginWait();
+  }
+
+  /** Reports the parts of the call's wait that were other phases. Call it before the call ends. */
+  explain(request: number, within: PhaseTimes | undefined): void {
+    const waiting = this.#waiting.get(request);
+    if (waiting !== undefined) waiting.within = within ?? null;
   }
 
   /** The calls that wait for a replica. */
@@ -205,6 +234,7 @@ export class Requests {
     else newer.older = older;
     waiting.older = waiting.newer = null;
     waiting.unlisten?.();
+    waiting.timer?.endWait(waiting.phase, waiting.beganMs, waiting.within);
   }
 
   #queueFor(wantedMs: number): TimeoutQueue {

@@ -150,6 +150,9 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Acceptors": () => [constant("edge/", "metaAcceptorsMax")],
   "Unfinished key moves": () => [constant("edge/", "openMovesMax")],
   "Unfinished log moves": () => [constant("edge/", "logMovesMax"), constant("services/log", "logsPerBatch")],
+  "Slow requests in the log": () =>
+    ["slowBurst", "slowIntervalMs", "slowRequestsMax"].map((name) => constant("edge/", name)),
+  "Groups in latency metrics": () => [constant("edge/", "latencyGroupsMax")],
   "Writes that a node samples": () =>
     ["writeSamplesMax", "writeSampleMs", "sampledKeyBytesMax"].map((name) =>
       constant("edge/security/access", name)

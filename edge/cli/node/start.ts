@@ -61,6 +61,7 @@ async function run(call: Call): Promise<number> {
     links: config.links,
     ...config.memoryMb !== undefined && { memoryMb: config.memoryMb },
     ...config.watches !== undefined && { watches: config.watches },
+    ...config.slowRequestMs !== undefined && { slowRequestMs: config.slowRequestMs },
     checkpoints: {
       ...config.cacheBytes !== undefined && { cacheBytes: config.cacheBytes },
       stateCheckMs: config.stateCheckMs,

@@ -5,6 +5,7 @@
 import { bodyOf, connectionOf } from "#runtime";
 import type { CarillonError } from "../../../core/errors.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
+import { PhaseTimer } from "../../../services/phases.ts";
 import type { Connection } from "../../runtime.ts";
 import { AbandonedBody, type Arrival } from "../../security/access/admission.ts";
 import type { StreamKind } from "../../security/access/open_streams.ts";
@@ -19,6 +20,7 @@ import { largeBytes, noRoomFor } from "./large_responses.ts";
 import { forwardToNode } from "./named_node.ts";
 import { none, type Query } from "./params.ts";
 import { problemReply, type Reply } from "./reply.ts";
+import { serverTiming } from "./server_timing.ts";
 import { attachSession } from "./sessions.ts";
 import { errorAsEvent } from "./streams/event_source.ts";
 import { withTokenInHeader } from "./url_token.ts";
@@ -37,7 +39,7 @@ export class Exchange implements Arrival {
   readonly #received: Request;
   readonly #method: string;
   readonly #reads: boolean;
-  readonly #started: number;
+  readonly #timer: PhaseTimer;
   #request: Request;
   #session: Session | undefined;
   #query: Query = none;
@@ -48,7 +50,7 @@ export class Exchange implements Arrival {
 
   constructor(server: ServerContext, route: Route, request: Request) {
     this.#server = server;
-    this.#started = server.access.clock.mono();
+    this.#timer = new PhaseTimer(server.access.clock);
     this.#route = route;
     this.#received = this.#request = request;
     this.#method = request.method;
@@ -77,6 +79,7 @@ export class Exchange implements Arrival {
     const session = this.#session;
     if (session === undefined) return;
     attachSession(this.#request, session);
+    session.timer = this.#timer;
     // Forwarding is work like any other, and takes as long as the other node likes.
     if (this.#route.exempt === true && this.#otherNode === undefined) return session.charge();
     const { responses, access, limits } = this.#server;
@@ -136,26 +139,32 @@ export class Exchange implements Arrival {
 
   /** Records the request in the metrics, and releases its admission unless a stream follows. Never throws. */
   finish(reply: Reply | Response): Response {
-    const seconds = (this.#server.access.clock.mono() - this.#started) / 1_000;
-    this.#server.observe(this.#method, this.#route.name, reply.status, seconds);
     const admitted = this.#session?.admitted;
+    const isForData = admitted !== undefined && this.#route.runs?.isStream === false;
+    // It may have failed before its call, such as with a body that never arrived. A named node measures its own.
+    if (isForData && this.#timer.kind === null && this.#otherNode === undefined) {
+      this.#timer.onCall(!this.#reads);
+    }
+    const totalMs = this.#server.access.clock.mono() - this.#timer.startedMs;
+    this.#server.observe(this.#method, this.#route.name, reply.status, totalMs / 1_000);
+    if (admitted?.isLingering === false) this.#observeLatency(reply.status, totalMs);
     if (!this.#isStreaming) admitted?.leave();
     if (reply instanceof Response) return reply;
     // Only a transaction that has changed nothing may be treated like a read.
     const wrote = !this.#reads && reply.status < 400 &&
       !(this.#route.returnsData === true && admitted?.effects.none === true);
     try {
-      return this.respond(reply, seconds, wrote);
+      return this.respond(reply, totalMs, wrote);
     } catch (thrown) {
       // The runtime has refused a header, or a stream could not begin.
       admitted?.leave();
       this.#report(thrown);
-      return this.respond(problemReply(this.#errorOf(thrown)), seconds);
+      return this.respond(problemReply(this.#errorOf(thrown)), totalMs);
     }
   }
 
   /** Adds the headers that all responses have. `wrote`: the result of a write is sent even if there is no room for it. */
-  respond(reply: Reply, seconds: number, wrote = false): Response {
+  respond(reply: Reply, totalMs: number, wrote = false): Response {
     const { access, responses } = this.#server;
     const hasBody = this.#method !== "HEAD";
     const headers = reply.headers ?? {};
@@ -166,7 +175,7 @@ export class Exchange implements Arrival {
       ? access.nodeName
       : access.nameOf(trail.servedBy);
     if (trail?.servedBy !== undefined) headers["carillon-via"] = access.nodeName;
-    headers["server-timing"] = `total;dur=${Math.round(seconds * 100_000) / 100}`;
+    headers["server-timing"] = serverTiming(totalMs, reply.timer ?? this.#timer);
     headers["x-content-type-options"] = "nosniff";
     headers["cache-control"] ??= "no-store";
     // The node will be gone when the next request arrives on this connection.
@@ -186,13 +195,25 @@ export class Exchange implements Arrival {
         if (!responses.hasRoom(bytes.byteLength) && !wrote) {
           return this.respond(
             problemReply(this.#errorOf(access.admission.refuse(noRoomFor(bytes.byteLength)))),
-            seconds,
+            totalMs,
           );
         }
         body = responses.send(bytes, this.#received);
       } else if (hasBody) body = bodyOf(bytes as Uint8Array<ArrayBuffer>);
     }
     return new Response(body, { status: reply.status, headers });
+  }
+
+  #observeLatency(status: number, totalMs: number): void {
+    const { access } = this.#server;
+    if (!access.latency.observe(this.#timer, totalMs)) return;
+    const { servedBy } = this.#session!.trail;
+    access.latency.log(this.#timer, totalMs, {
+      request: `${this.#method} ${this.#route.name}`,
+      status: String(status),
+      traceparent: this.#received.headers.get("traceparent"),
+      servedBy: servedBy === undefined ? undefined : access.nameOf(servedBy),
+    });
   }
 
   #refuseToken(error: CarillonError): Result {

@@ -20,7 +20,7 @@ import { pathOf } from "../formats/path.ts";
 import { badRequest, quote } from "../formats/problems.ts";
 import { didYouMean } from "../../suggest.ts";
 import type { HttpLimits } from "./limits.ts";
-import { admittedOf, traced } from "./sessions.ts";
+import { admittedOf, timed, traced } from "./sessions.ts";
 
 export type Query = ReadonlyMap<string, string>;
 export type Mutable<T> = { -readonly [K in keyof T]: T[K] };
@@ -186,7 +186,7 @@ export function duration(text: string, name: string, minMs: number, maxMs: numbe
 function callOptions(request: Request, query: Query, limits: HttpLimits): Mutable<CallOptions> {
   const fromUrl = query.get("timeout");
   const text = fromUrl ?? request.headers.get("carillon-timeout");
-  const options = traced(request, strictOptions(request.headers.get("carillon-strict")));
+  const options = timed(request, traced(request, strictOptions(request.headers.get("carillon-strict"))));
   if (text === null) return options;
   const timeoutMs = duration(
     text,

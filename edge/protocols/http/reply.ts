@@ -1,5 +1,6 @@
 /** What a route handler returns. `Exchange` turns it into a `Response`. */
 import type { CarillonError } from "../../../core/errors.ts";
+import type { PhaseTimer } from "../../../services/phases.ts";
 import { problemDocument, type Variation } from "../formats/problems.ts";
 export interface Reply {
   readonly status: number;
@@ -9,6 +10,8 @@ export interface Reply {
   readonly body?: string | Uint8Array | ((ended: () => void) => ReadableStream<Uint8Array>) | null;
   /** The position at which the reply is valid. Default: the one up to which this node has delivered. */
   readonly position?: string;
+  /** The phases for `Server-Timing`. Default: those of the request. */
+  readonly timer?: PhaseTimer | undefined;
 }
 
 /** Set on the response to a write that had already been applied under the same Idempotency-Key. */

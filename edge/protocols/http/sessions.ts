@@ -1,5 +1,6 @@
 /** Finds the session of a request, so that it does not have to be passed through every parser. */
 import { withTrail } from "../../../services/call/peers/trail.ts";
+import { withTimer } from "../../../services/phases.ts";
 import type { Admitted } from "../../security/access/admission.ts";
 import type { Need } from "../../security/access/needs.ts";
 import type { Session } from "../../security/access/session.ts";
@@ -29,6 +30,11 @@ export function authorize(request: Request, needs: readonly Need[]): void {
 /** Returns the options of a call, after which the response names the node that has served it. */
 export function traced<T extends object>(request: Request, options: T): T {
   return withTrail(options, sessionOf(request)?.trail);
+}
+
+/** Returns the options of a call that is not a stream. The boundary then need not copy them to measure it. */
+export function timed<T extends object>(request: Request, options: T): T {
+  return withTimer(options, sessionOf(request)?.timer);
 }
 
 /** For an admitted request that may wait: aborts when its client leaves, or its token is revoked. */

@@ -20,6 +20,7 @@ import { callerBackends } from "./backends.ts";
 import { backupFiles } from "./backups.ts";
 import { atAdapter, type Caller } from "./caller.ts";
 import { visibleBlocked } from "./filters.ts";
+import { Latency } from "./latency.ts";
 import type { Need } from "./needs.ts";
 import type { Stages } from "./pipeline.ts";
 import { byGrants, type Policy } from "./policy.ts";
@@ -59,6 +60,8 @@ export interface AccessOptions extends NodeFigures {
   readonly admission?: Admission;
   /** Default: writes are not sampled. */
   readonly writes?: WriteSamples;
+  /** Requests that take this long are reported as events. Default: none are. */
+  readonly slowRequestMs?: number;
   /** True once the node is shutting down. */
   readonly draining?: () => boolean;
   /** The members of the cluster. Default: only this node. */
@@ -103,6 +106,8 @@ export class Access {
   readonly time = (): ReturnType<typeof timeAt> => timeAt(this.now().wall, this.#node.health);
   readonly isDraining: () => boolean;
   readonly sendToNode: SendToNode;
+  /** Adapters report each request here when it has ended. */
+  readonly latency: Latency;
   readonly #node: AccessOptions;
   readonly #stages: Stages;
 
@@ -122,6 +127,11 @@ export class Access {
     this.entropy = entropy;
     this.isDraining = node.draining ?? (() => false);
     this.sendToNode = node.sendToNode ?? (() => Promise.reject(notSent("this node has no links")));
+    const latency = this.latency = new Latency({
+      slowMs: node.slowRequestMs ?? 0,
+      groupName: (group) => node.names.group(group),
+      tell: (event) => node.events?.tell(event),
+    });
     const quotas = new Quotas(clock, credentials);
     const { writes = unsampled } = node;
     this.#stages = {
@@ -140,7 +150,7 @@ export class Access {
       isDraining: this.isDraining,
       writes,
       supports: (...args) => node.carillon.supports?.(...args) ?? true,
-      backendOf: backends(node, { admission, quotas, tokens, credentials, policy, writes }),
+      backendOf: backends(node, { admission, quotas, tokens, credentials, policy, writes, latency }),
     };
   }
 
@@ -220,11 +230,12 @@ export class Access {
 
 type Shared =
   & Pick<Stages, "admission" | "quotas" | "policy" | "writes">
+  & Pick<Access, "latency">
   & Required<Pick<AccessOptions, "tokens" | "credentials">>;
 
 function backends(
   node: AccessOptions,
-  { admission, quotas, policy, tokens, credentials, writes }: Shared,
+  { admission, quotas, policy, tokens, credentials, writes, latency }: Shared,
 ): Stages["backendOf"] {
   const { carillon, nodeName, version, runtime = "", view, now, names, metrics = {}, health = {} } = node;
   const { platform, cluster, events = new Events(platform.clock, nodeName) } = node;
@@ -235,6 +246,7 @@ function backends(
     admission: admission.stats(),
     credentials: quotas.usage,
     eventCounts: events.counts,
+    latency: [...latency.series],
   });
   const data: Parameters<typeof callerBackends>[0] = {
     ...carillon,

@@ -337,6 +337,11 @@ export class Admitted {
     return this.#admission.clock.mono() - this.since;
   }
 
+  /** Whether it is a stream or a long poll, which takes long on purpose. */
+  get isLingering(): boolean {
+    return this.#lingering;
+  }
+
   /** What the request has written. */
   get effects(): Effects {
     return this.#effects ??= new Effects();

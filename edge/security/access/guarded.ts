@@ -14,6 +14,8 @@ import {
   optionsIn,
   type ResultOf,
 } from "../../../services/operations/operation.ts";
+import { timerOf, withTimer } from "../../../services/phases.ts";
+import { type Step, writes } from "../../../services/txn/steps.ts";
 import type { AdminService } from "../../admin/api.ts";
 import { decodeCbor, encodeCbor } from "../../codec/cbor.ts";
 import {
@@ -46,6 +48,7 @@ class Guard implements Invoker {
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
     const pipeline = this.#pipeline;
+    if (!operation.isStream) this.#time(operation, args);
     if (pipeline.cleared !== null) return callOn(this.#select(pipeline.cleared), operation, args);
     if (pipeline.isExempt) {
       args[operation.parameters.length] = withTrail({ ...optionsIn<object>(operation, args) }, {
@@ -58,6 +61,18 @@ class Guard implements Invoker {
     return (operation.isStream
       ? pipeline.stream(intent(), args, run)
       : pipeline.call(intent, args, run, operation.parameters.length)) as Result;
+  }
+
+  #time(operation: Operation, args: unknown[]): void {
+    const options = optionsIn<object>(operation, args);
+    let timer = timerOf(options);
+    if (timer === undefined) {
+      timer = this.#pipeline.timer;
+      if (timer === undefined) return;
+      args[operation.parameters.length] = withTimer({ ...options }, timer);
+    }
+    const isWrite = operation.scope === "steps" ? writes(args[0] as Step[]) : operation.effect !== "read";
+    timer.onCall(isWrite);
   }
 }
 

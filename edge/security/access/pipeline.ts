@@ -3,6 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Watch } from "../../../services/api.ts";
 import { withOutcome } from "../../../services/call/effects.ts";
 import type { ServiceLimits } from "../../../services/limits.ts";
+import type { PhaseTimer } from "../../../services/phases.ts";
 import type { Admission, Admitted } from "./admission.ts";
 import type { Authenticator } from "./authenticator.ts";
 import type { Caller } from "./caller.ts";
@@ -48,6 +49,8 @@ export class Pipeline {
   isPrepaid = false;
   /** Its calls are only authorized. */
   isExempt = false;
+  /** Measures the calls whose options have no timer of their own. */
+  timer: PhaseTimer | undefined;
   readonly #stages: Stages;
   readonly #caller: Caller;
   /** The session is one request, which has been counted towards the caller's rate. */

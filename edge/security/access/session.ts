@@ -1,6 +1,7 @@
 /** What an adapter holds for an authenticated caller. */
 import type { CarillonError } from "../../../core/errors.ts";
 import type { Trail } from "../../../services/call/peers/trail.ts";
+import type { PhaseTimer } from "../../../services/phases.ts";
 import type { Admitted } from "./admission.ts";
 import { atAdapter, type Caller } from "./caller.ts";
 import { GuardedService } from "./guarded.ts";
@@ -33,6 +34,15 @@ export class Session {
 
   get clock(): Timers {
     return this.#stages.admission.clock;
+  }
+
+  /** Set by an adapter that uses one session for each request. It measures all calls on data but streams. */
+  get timer(): PhaseTimer | undefined {
+    return this.#pipeline.timer;
+  }
+
+  set timer(timer: PhaseTimer | undefined) {
+    this.#pipeline.timer = timer;
   }
 
   /** A new session of the same caller, which has not been admitted or authorized for anything. */

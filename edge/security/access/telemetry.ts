@@ -6,6 +6,7 @@ import type { NodeHealth } from "../../health/health.ts";
 import type { HistogramView } from "../../histogram.ts";
 import type { LinkCounts, PeerStats, UdpPath } from "../../network/link/link.ts";
 import type { AdmissionStats } from "./admission.ts";
+import type { LatencySeries } from "./latency.ts";
 import type { CredentialUsage } from "./quotas.ts";
 
 /** What the node provides. */
@@ -30,6 +31,7 @@ export interface Telemetry extends NodeFigures {
   readonly credentials: ReadonlyMap<string, Readonly<CredentialUsage>>;
   /** By kind, since the process started. */
   readonly eventCounts: ReadonlyMap<string, number>;
+  readonly latency: readonly Readonly<LatencySeries>[];
 }
 
 /** Figures of the journal. A journal in memory has only some of them. */

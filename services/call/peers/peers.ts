@@ -6,6 +6,7 @@ import { CarillonError, type ErrorCode } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { groupById, groupName, hasGroup, type Topology } from "../../../core/topology.ts";
 import type { CallOptions } from "../../api.ts";
+import { type PhaseTimes, timerOf, withTimer } from "../../phases.ts";
 import { learns, unreachableGroup } from "../../replica/replicas.ts";
 import type { Context } from "../context.ts";
 import { effectsOf, withOutcome } from "../effects.ts";
@@ -154,6 +155,11 @@ export class Peers {
     const { options = {}, effect = "read", waitMs, trail } = calling;
     if (this.#runsHere(groups, calling)) return await run(this.#context, args, options);
     const { timeoutMs } = options;
+    const timer = timerOf(options);
+    for (const group of groups) {
+      if (effect === "read") timer?.onRead(group);
+      else timer?.onWrite(group);
+    }
     const load = calling.isRenewal || trail?.isExempt ? "exempt" : waitMs ? "waiting" : "working";
     const request = this.#codec.encode(
       {
@@ -163,18 +169,20 @@ export class Peers {
         groups,
         ...timeoutMs !== undefined && { timeoutMs },
         ...trail && { load, token: trail.uncheckedToken },
+        ...timer && { timed: true },
       } satisfies PeerRequest,
     );
     const effects = effect === "read" ? undefined : effectsOf(options);
     effects?.add();
     try {
-      const result = await this.#atNearest(groups, calling, (node, alternatives, stop) => {
+      const result = await this.#atNearest(groups, calling, (node, alternatives, stop, turn) => {
         const exchange = {
           stop,
           alternatives,
           endsIfSilent: effect !== "write",
           isLongLived: false,
           isBulk: calling.isBulk,
+          turn,
           trail,
         };
         return single(this.#exchange(node, request, exchange)) as Promise<Result>;
@@ -277,14 +285,18 @@ export class Peers {
     const withinMs = isValid
       ? Math.min(Math.ceil(timeoutMs * 17 / 16 + waitMs * 9 / 8) + graceMs, limits.timeoutMsMax)
       : timeoutMs;
-    const turn: Turn = { stop: null, isOver: false };
+    const turn: Turn = { stop: null, isOver: false, phases: undefined };
     try {
-      const options = { timeoutMs: withinMs, ...signal && { signal } };
-      return await requests.ask<T>({ what, options, write: effect !== "read" }, (request) => {
-        this.#inTurn(groups, calling, turn, attempt).then(
-          (result) => requests.settle(request, result),
-          (error: CarillonError) => requests.fail(request, error),
-        );
+      const options = withTimer({ timeoutMs: withinMs, ...signal && { signal } }, timerOf(calling.options));
+      const call = { what, options, write: effect !== "read", phase: "forwarding" } as const;
+      return await requests.ask<T>(call, (request) => {
+        this.#inTurn(groups, calling, turn, attempt).then((result) => {
+          requests.explain(request, turn.phases);
+          requests.settle(request, result);
+        }, (error: CarillonError) => {
+          requests.explain(request, turn.phases);
+          requests.fail(request, error);
+        });
       });
     } catch (error) {
       turn.isOver = true;
@@ -314,7 +326,7 @@ export class Peers {
       // If all are silent, one is tried in case it has just returned.
       if (this.#liveness.isSilent(node) && (index > 0 || outage() !== undefined)) continue;
       try {
-        return await attempt(node, nodes.slice(index + 1), turn.stop = new AbortController());
+        return await attempt(node, nodes.slice(index + 1), turn.stop = new AbortController(), turn);
       } catch (error) {
         if (!(error instanceof CarillonError)) throw error;
         cause = error;
@@ -353,7 +365,7 @@ export class Peers {
 
   /** Yields the values of the replies, of which there is at least one. Throws `Broken`, or the serving node's error. */
   async *#exchange(node: NodeId, request: Uint8Array, exchange: Exchange): AsyncGenerator<unknown> {
-    const { stop, alternatives, isLongLived, isBulk, trail } = exchange;
+    const { stop, alternatives, isLongLived, isBulk, trail, turn } = exchange;
     const unmonitor = this.#liveness.monitor(node, {
       alternatives,
       onSilent: () => exchange.endsIfSilent && stop.abort(),
@@ -371,6 +383,7 @@ export class Peers {
       for await (const bytes of this.#transport!.send(node, request, stop.signal, isLongLived, isBulk)) {
         this.#liveness.responded(node);
         reply = this.#codec.decode(bytes) as PeerReply;
+        if (turn !== undefined) turn.phases = reply.phases;
         if (trail !== undefined) {
           trail.servedBy = node;
           trail.position = reply.position ?? trail.position;
@@ -392,12 +405,19 @@ export class Peers {
 }
 
 /** `stop` ends the attempt's request. */
-type Attempt<T> = (node: NodeId, alternatives: readonly NodeId[], stop: AbortController) => Promise<T>;
+type Attempt<T> = (
+  node: NodeId,
+  alternatives: readonly NodeId[],
+  stop: AbortController,
+  turn: Turn,
+) => Promise<T>;
 
 /** The current attempt of a call. */
 interface Turn {
   stop: AbortController | null;
   isOver: boolean;
+  /** Those of the last reply. */
+  phases: PhaseTimes | undefined;
 }
 
 interface Exchange {
@@ -406,6 +426,7 @@ interface Exchange {
   readonly endsIfSilent: boolean;
   readonly isLongLived: boolean;
   readonly isBulk?: boolean | undefined;
+  readonly turn?: Turn;
   readonly trail?: Trail | undefined;
 }
 

@@ -50,6 +50,7 @@ export async function followingRedirects<T>(
       what,
       options,
       new Promise<void>((resolve) => void context.after(pauseMs, resolve)),
+      "forwarding",
     );
   }
 }

@@ -5,6 +5,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { formatPosition } from "../../../core/position.ts";
+import { PhaseTimer, withTimer } from "../../phases.ts";
 import type { Context } from "../context.ts";
 import { prolongedOutage } from "../outages.ts";
 import type { PeerCodec } from "./codec.ts";
@@ -38,7 +39,9 @@ export class PeerServer {
   async *serve(bytes: Uint8Array, signal: AbortSignal): AsyncGenerator<Uint8Array> {
     let reportsPosition = false;
     let leave: (() => void) | undefined;
+    let timer: PhaseTimer | undefined;
     const encode = (reply: PeerReply): Uint8Array => {
+      if (timer !== undefined) reply = { ...reply, phases: timer.times() };
       if (!reportsPosition) return this.#codec.encode(reply);
       reportsPosition = false;
       return this.#codec.encode({ ...reply, position: formatPosition(this.#context.replicas.position()) });
@@ -50,7 +53,8 @@ export class PeerServer {
         reportsPosition = true;
         leave = this.#transport?.admit?.(request.load!, bytes.byteLength);
       }
-      if (request.kind !== "open") yield encode({ value: await this.#respond(request, signal) });
+      if ("timed" in request) timer = new PhaseTimer(this.#context);
+      if (request.kind !== "open") yield encode({ value: await this.#respond(request, signal, timer) });
       else for await (const value of this.#stream(request, signal)) yield encode({ value });
     } catch (thrown) {
       if (signal.aborted) return;
@@ -67,14 +71,18 @@ export class PeerServer {
     for (const { stop } of this.#streams.values()) stop.abort(closing());
   }
 
-  #respond(request: Exclude<PeerRequest, { kind: "open" }>, signal: AbortSignal): unknown {
+  #respond(
+    request: Exclude<PeerRequest, { kind: "open" }>,
+    signal: AbortSignal,
+    timer?: PhaseTimer,
+  ): unknown {
     if (request.kind === "ping") return null;
     if (request.kind === "send") {
       return this.#streams.get(request.stream)?.receive?.(request.message as never);
     }
     const { name, args, groups, timeoutMs } = request;
     this.#checkServes(groups ?? []);
-    const options = timeoutMs === undefined ? { signal } : { signal, timeoutMs };
+    const options = withTimer(timeoutMs === undefined ? { signal } : { signal, timeoutMs }, timer);
     return this.#counted(callNamed(name) ?? unknown(name)).run(this.#context, args as never, options);
   }
 

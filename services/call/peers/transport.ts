@@ -2,6 +2,7 @@
 import type { ErrorCode, ErrorDetails } from "../../../core/errors.ts";
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import type { Version } from "../../api.ts";
+import type { PhaseTimes } from "../../phases.ts";
 
 /** The edge implements this over the encrypted links. */
 export interface PeerTransport {
@@ -49,6 +50,8 @@ export type PeerRequest =
     readonly load?: Load;
     /** See `Trail.uncheckedToken`. 3731bca9 omits and ignores it. */
     readonly token?: string | undefined;
+    /** Asks for `phases` in the reply. 3731bca9 omits and ignores it. */
+    readonly timed?: true;
   }
   | {
     readonly kind: "open";
@@ -69,6 +72,8 @@ export type PeerReply =
   & {
     /** What the serving node has applied. Only in the first reply to a request with a `load`. */
     readonly position?: Version | undefined;
+    /** What the call has waited for at the serving node. */
+    readonly phases?: PhaseTimes | undefined;
   };
 
 type PeerError = { readonly code: ErrorCode; readonly message: string } & ErrorDetails;

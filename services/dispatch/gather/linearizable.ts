@@ -9,6 +9,7 @@ import { before, comparePositions, formatPosition, type Position, start } from "
 import type { CallOptions, KvReadOptions } from "../../api.ts";
 import { executed } from "../../call/blocked.ts";
 import type { Context } from "../../call/context.ts";
+import { timerOf, withTimer } from "../../phases.ts";
 import { orderParts } from "../../call/order.ts";
 import { type Partition, partitionsOf } from "../../call/partitions.ts";
 import { type PeerCall, peerCall } from "../../call/peers/operations.ts";
@@ -255,8 +256,12 @@ export function partsOf({ orderer }: Context, ranges: readonly KeyRange[]): Part
   return ranges.flatMap(({ from, to }) => partitionsOf(orderer.topology).within(from, to, false));
 }
 
-export function limitsOf({ signal, timeoutMs }: CallOptions = {}): CallOptions {
-  return { ...signal && { signal }, ...timeoutMs !== undefined && { timeoutMs } };
+export function limitsOf(options: CallOptions = {}): CallOptions {
+  const { signal, timeoutMs } = options;
+  return withTimer(
+    { ...signal && { signal }, ...timeoutMs !== undefined && { timeoutMs } },
+    timerOf(options),
+  );
 }
 
 function notInTime(what: string, cause?: CarillonError): CarillonError {

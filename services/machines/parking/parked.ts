@@ -168,6 +168,8 @@ export interface GroupVote {
   readonly reply?: Reply<object>;
   readonly error?: CarillonError;
   readonly reads?: Reads | undefined;
+  /** How long the vote has waited for earlier commands. */
+  readonly conflictMs?: number | undefined;
 }
 
 /** What later votes need to know of a key or a log that a parked command is going to change. */

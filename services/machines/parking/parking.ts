@@ -69,6 +69,8 @@ export interface ParkingEvents {
   onCommitVote(command: MultiGroupId & Pick<Parked, "request" | "isDelegated">, vote: GroupVote): void;
   /** The vote, decision or state of a command with participants has changed. */
   changed(command: Parked): void;
+  /** A command has been parked behind earlier ones. */
+  onConflict(command: Parked): void;
 }
 
 export type MultiGroupId = CommandId & Pick<Parked, "name" | "service" | "participants">;
@@ -77,7 +79,7 @@ export type MultiGroupId = CommandId & Pick<Parked, "name" | "service" | "partic
 const readLocksKept = 4_096;
 
 export class Parking implements Machine {
-  events: ParkingEvents = { onCommitVote: () => {}, changed: () => {} };
+  events: ParkingEvents = { onCommitVote: () => {}, changed: () => {}, onConflict: () => {} };
   commits: Commits = new Commits();
   lateWrites: LateWrites = new LateWrites(start);
   readonly certainVotes: CertainVotes = new CertainVotes({
@@ -214,6 +216,7 @@ export class Parking implements Machine {
     machines[kvService]?.hold?.(position, parked.claims, false);
     this.#speculation.advance([parked]);
     if (hasParticipants) this.events.changed(parked);
+    if (waitsFor.size > 0) this.events.onConflict(parked);
     return true;
   }
 

@@ -1,5 +1,6 @@
 /** The etcd port: finds the method of a request, authenticates and admits it, and runs it. */
 import { CarillonError } from "../../../../core/errors.ts";
+import { PhaseTimer } from "../../../../services/phases.ts";
 import type { Admitted } from "../../../security/access/admission.ts";
 import type { Session } from "../../../security/access/session.ts";
 import { formatAddress } from "../../../config/read.ts";
@@ -106,7 +107,9 @@ export class EtcdServer {
       if (!isGrpc && exchange.method !== "POST") return await this.#get(exchange, path);
       const method = (isGrpc ? grpcMethods : gatewayMethods).get(path);
       if (method === undefined) throw unsupported(JSON.stringify(path));
+      const timer = method.kind === "stream" ? undefined : new PhaseTimer(this.#facade.clock);
       const session = (await this.#authenticate(exchange, method)).atAdapter();
+      session.timer = timer;
       const peer: Peer = {
         url: `${this.#scheme}://${exchange.authority}`,
         header: (name) => exchange.header(name),
@@ -174,7 +177,9 @@ export class EtcdServer {
     exchange: Exchange,
   ): Promise<void> {
     const call = new Call(this.#facade, session, timeoutMs);
-    const { limits } = this.#facade.options.access;
+    const { limits, latency, clock } = this.#facade.options.access;
+    const timer = session.timer!;
+    let status = "OK";
     const read = async (hold: (bytes: number) => void): Promise<unknown> => {
       const bytesMax = method.kind === "public" ? smallMessageBytesMax : messageBytesMax;
       const request = await wire.next(method.request, bytesMax, hold);
@@ -200,7 +205,15 @@ export class EtcdServer {
           admitted!.hold(bytes)
         )));
       await wire.reply(method.response, await method.run(call, request, peer));
+    } catch (error) {
+      status = error instanceof ClientGone ? "cancelled" : `gRPC code ${toRpcError(error).code}`;
+      throw error;
     } finally {
+      const totalMs = clock.mono() - timer.startedMs;
+      if (latency.observe(timer, totalMs)) {
+        const traceparent = exchange.header("traceparent");
+        latency.log(timer, totalMs, { request: `etcd ${method.name}`, status, traceparent });
+      }
       admitted?.leave();
       if (admitted !== null) this.#waitingRoom.leave();
     }

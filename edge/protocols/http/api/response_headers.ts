@@ -23,7 +23,9 @@ export const commonHeaders = {
   "Carillon-Served-By": text("The name of the node that served the request."),
   "Carillon-Via": text("The nodes that forwarded the request, in order. Absent if none did."),
   "Carillon-Draining": text("`true` while the node is stopping. Send writes to another one."),
-  "Server-Timing": text("`total;dur=`: the node's processing time in milliseconds."),
+  "Server-Timing": text(
+    "Milliseconds at this node: `total`, and of that `admission`, `forwarding`, `consensus`, `conflict` and `storage`.",
+  ),
 } as const satisfies Record<string, Header>;
 
 export const responseHeaders = {

@@ -3,6 +3,7 @@
  * and statuses, of which there are few; never keys or log names.
  */
 import { ballotNode } from "../../../../core/ids.ts";
+import { phases } from "../../../../services/phases.ts";
 import { writeLinks } from "./links.ts";
 import { Page, seconds } from "./page.ts";
 import { timeAt } from "../../../health/health.ts";
@@ -30,6 +31,7 @@ export function metricsText(
       ({ route, method, code, duration }) => [{ route, method, code }, duration] as const,
     ),
   );
+  writeLatency(page, telemetry);
   writeGroups(page, telemetry);
   writeMerges(page, telemetry);
   writeBlocked(page, telemetry);
@@ -41,6 +43,26 @@ export function metricsText(
   writeMemory(page, telemetry);
   writeHistory(page, telemetry);
   return page.toString();
+}
+
+function writeLatency(page: Page, { latency }: Telemetry): void {
+  page.histogram(
+    "carillon_request_duration_seconds",
+    "Duration of requests for data, of all protocols, without streams and long polls.",
+    latency.map(({ group, kind, duration }) => [{ group, kind }, duration] as const),
+  );
+  page.counter(
+    "carillon_request_phase_seconds_total",
+    "Time that these requests have spent in each phase.",
+    latency.flatMap(({ group, kind, phaseMs }) =>
+      phases.map((phase) => [{ group, kind, phase }, seconds(phaseMs[phase])] as const)
+    ),
+  );
+  page.counter(
+    "carillon_slow_requests_total",
+    "Those that took longer than node.slowRequest, whether or not they were logged.",
+    latency.map(({ group, kind, slow }) => [{ group, kind }, slow] as const),
+  );
 }
 
 function writeGroups(page: Page, { view, names }: Telemetry): void {

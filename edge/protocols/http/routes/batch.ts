@@ -2,6 +2,7 @@
 import type { Consumer, Kv, Taken } from "../../../../services/api.ts";
 import { withOutcome } from "../../../../services/call/effects.ts";
 import { callOn } from "../../../../services/operations/operation.ts";
+import { PhaseTimer, withTimer } from "../../../../services/phases.ts";
 import { needsOf } from "../../../security/access/intents.ts";
 import type { Session } from "../../../security/access/session.ts";
 import { type BatchCall, callsOfCbor, callsOfJson, parseCall } from "../../formats/batch_body.ts";
@@ -59,10 +60,12 @@ async function serve({ server, limits, request, query }: RouteCall): Promise<Rep
   batch.start(calls, results);
   const reply = await results.reply;
   reply.headers!["carillon-batch-calls"] = verbNames;
-  return reply;
+  return { ...reply, timer: batch.lastEnded };
 }
 
 class Batch {
+  /** The phases of the call that has ended last. The headers of the response have waited for no other. */
+  lastEnded: PhaseTimer | undefined;
   readonly #server: ServerContext;
   readonly #request: Request;
   readonly #data: BatchData;
@@ -88,7 +91,7 @@ class Batch {
     this.#defaults = defaults;
     this.#session = session.forCalls();
     this.#kv = this.#session.service.kv;
-    this.#since = session.admitted!.since;
+    this.#since = session.timer!.startedMs;
   }
 
   /** Starts the next calls, in order, as far as the batch's share of the node allows. */
@@ -105,9 +108,12 @@ class Batch {
     let call: BatchCall | undefined;
     let data: Data;
     let status: number;
+    const { access } = this.#server;
+    const timer = new PhaseTimer(access.clock, this.#since);
     this.#running++;
     try {
       call = parseCall(calls[index], this.#server.limits);
+      withTimer(call.options, timer);
       const result = await this.#start(call);
       data = call.verb.name === "take"
         ? await this.#taken(call, index, result as Taken)
@@ -121,18 +127,21 @@ class Batch {
       data = { index, error: problemDocument(error) };
       status = problems[error.code].status;
     }
+    this.lastEnded = timer;
     results.add(data);
     this.#running--;
     // Not directly, because an invalid call ends inside `start`.
     if (this.#started < calls.length) queueMicrotask(() => this.start(calls, results));
     if (call === undefined) return;
     const [method, route, usual] = replaced[call.verb.name] ?? ["POST", `/v1/${call.verb.name}`, 200];
-    this.#server.observe(
-      method,
-      route,
-      status || usual,
-      (this.#server.access.clock.mono() - this.#since) / 1_000,
-    );
+    const totalMs = access.clock.mono() - this.#since;
+    this.#server.observe(method, route, status || usual, totalMs / 1_000);
+    if (!access.latency.observe(timer, totalMs)) return;
+    access.latency.log(timer, totalMs, {
+      request: `${call.verb.name} in POST /v1/batch`,
+      status: String(status || usual),
+      traceparent: this.#request.headers.get("traceparent"),
+    });
   }
 
   #start(call: BatchCall): Promise<unknown> {

@@ -38,7 +38,7 @@ describe("one entry", () => {
     ) {
       expect(response.headers.get("carillon-position")).toMatch(/^[0-9a-f]{20}$/);
       expect(response.headers.get("carillon-served-by")).toBe("n1");
-      expect(response.headers.get("server-timing")).toMatch(/^total;dur=[\d.]+$/);
+      expect(response.headers.get("server-timing")).toMatch(/^total;dur=[\d.]+(, [a-z]+;dur=[\d.]+)*$/);
       expect(response.headers.get("x-content-type-options")).toBe("nosniff");
       expect(response.headers.has("access-control-allow-origin")).toBe(false);
     }
