@@ -32,5 +32,5 @@ export { type LocalCarillon, type NodeOptions, open, type PublicKeys } from "./e
 export { newJoinToken, newNodeKey } from "./edge/node_keys.ts";
 export type { Durability } from "./core/node.ts";
 export type { Shape, TopologyInput } from "./core/topology.ts";
-export type { ClusterInput, RegionInput } from "./edge/cluster/regions/input.ts";
+export type { ClusterInput, GlobalInput, RegionInput } from "./edge/cluster/regions/input.ts";
 export type { Happening, NodeEvent } from "./edge/health/event.ts";

@@ -28,6 +28,7 @@ import {
   checkDelays,
   type NodeInput,
   readDelays,
+  readGlobal,
   readGroups,
   readNodes,
   readRegions,
@@ -139,6 +140,7 @@ export function loadConfig(sources: ConfigSources): Config {
     nodes: members,
     ...(groups === undefined ? {} : { groups }),
     ...(file.regions === undefined ? {} : { regions: readRegions(file.regions) }),
+    ...(file.global === undefined ? {} : { global: readGlobal(file.global) }),
   };
   new Partitions(parseCluster(topology)); // Throws for mistakes now, before anything has started.
   checkDelays(delays, [...new Set(members.map((node) => node.region ?? "local"))]);
@@ -258,7 +260,7 @@ const sections = [...new Set(settings.map((setting) => setting.key.split(".")[0]
 function readFile(file: ConfigSources["file"]): Table {
   if (file === undefined) return {};
   const table = parseToml(file);
-  onlyKeys(table, [...sections, "nodes", "groups", "regions", "tokens", "dev"], file.path);
+  onlyKeys(table, [...sections, "nodes", "groups", "regions", "global", "tokens", "dev"], file.path);
   for (const section of sections) {
     if (table[section] === undefined) continue;
     const written = asTable(table[section], `${file.path}, [${section}]`);

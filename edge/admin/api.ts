@@ -4,7 +4,13 @@
  */
 import type { Carillon } from "../../services/api.ts";
 import type { ClusterConfig } from "../cluster/config_view.ts";
-import type { NewRegion, RegionRemoval, RegionUpdate } from "../cluster/regions/arguments.ts";
+import type {
+  GlobalRemoval,
+  NewGlobal,
+  NewRegion,
+  RegionRemoval,
+  RegionUpdate,
+} from "../cluster/regions/arguments.ts";
 import type { Credential, Identity, IssuerCredential } from "../security/credentials/record.ts";
 import type {
   AdminOptions,
@@ -42,7 +48,7 @@ import type {
 export type * from "../cluster/config_view.ts";
 export type * from "./arguments.ts";
 export type * from "./results.ts";
-export type { NewRegion, RegionRemoval, RegionUpdate };
+export type { GlobalRemoval, NewGlobal, NewRegion, RegionRemoval, RegionUpdate };
 export type { AuditRecord } from "../security/credentials/audit_record.ts";
 export type { Issuer } from "../security/credentials/issuer.ts";
 export type { PublicKey } from "../security/credentials/public_key.ts";
@@ -78,6 +84,13 @@ export interface AdminChanges {
   setRegion(name: string, update: RegionUpdate, options?: ChangeOptions): Promise<ClusterConfig>;
   /** Removes the region's policy and group, but not its nodes. An unknown name is not an error. */
   removeRegion(name: string, removal: RegionRemoval, options?: ChangeOptions): Promise<ClusterConfig>;
+  /**
+   * Makes the keys and logs with a prefix global: they survive the loss of any region, and are read locally in all. All
+   * such prefixes share one group, whose roles the cluster chooses.
+   */
+  addGlobal(prefix: string, global?: NewGlobal, options?: ChangeOptions): Promise<ClusterConfig>;
+  /** Moves the global keys and logs with a prefix back. The group is removed with the last ones. */
+  removeGlobal(prefix: string, removal?: GlobalRemoval, options?: ChangeOptions): Promise<ClusterConfig>;
   /** The new group owns no keys. */
   addGroup(name: string, roles: GroupRoles, options?: ChangeOptions): Promise<ClusterConfig>;
   setGroup(name: string, update: GroupUpdate, options?: ChangeOptions): Promise<ClusterConfig>;

@@ -93,6 +93,10 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
     setRegion: (name, update, options) => change(setRegion(name, update), options),
     removeRegion: async (name, removal, options) =>
       await control(options).removeRegion(name, removal, isDry(options)),
+    addGlobal: async (prefix, global = {}, options) =>
+      await control(options).addGlobal(prefix, global, isDry(options)),
+    removeGlobal: async (prefix, removal = {}, options) =>
+      await control(options).removeGlobal(prefix, removal, isDry(options)),
     addGroup: async (name, roles, options) => await control(options).addGroup(name, roles, isDry(options)),
     setGroup: (name, update, options) => change(setGroup(name, update), options),
     removeGroup: async (name, options) => await control(options).removeGroup(name, isDry(options)),

@@ -9,7 +9,7 @@ export const families: readonly (readonly [title: string, names: readonly string
   ["Start", ["dev", "demo", "init", "cert", "start", "deploy"]],
   ["Data", ["kv", "lock", "log", "queue", "txn", "multicast", "backup", "etcd"]],
   ["Inspect", ["status", "links", "doctor", "events", "config", "journal", "version"]],
-  ["Operate", ["nodes", "regions", "groups", "keys", "recover"]],
+  ["Operate", ["nodes", "regions", "global", "groups", "keys", "recover"]],
   ["Access", ["token", "issuer", "audit"]],
   ["Shell", ["completion"]],
 ];

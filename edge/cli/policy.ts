@@ -1,4 +1,4 @@
-/** Reads `--survive` and `--replicas`, which `regions` and `deploy` share. */
+/** Reads `--survive`, `--replicas` and `--local-reads`, which `regions` and `deploy` share. */
 import type { RegionUpdate } from "../admin/api.ts";
 import type { Call } from "./command.ts";
 
@@ -9,5 +9,6 @@ export function policyIn(call: Call): RegionUpdate {
     replicas: replicas === "home" || replicas === "all"
       ? replicas
       : replicas?.split(",").map((name) => name.trim()),
+    localReads: call.choice("local-reads", ["none", "home", "all"]),
   };
 }

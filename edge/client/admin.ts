@@ -53,6 +53,8 @@ export function remoteAdmin(transport: Transport): Admin {
     addRegion: call("addRegion", configOf),
     setRegion: call("setRegion", configOf),
     removeRegion: call("removeRegion", configOf),
+    addGlobal: call("addGlobal", configOf),
+    removeGlobal: call("removeGlobal", configOf),
     addGroup: call("addGroup", configOf),
     setGroup: call("setGroup", configOf),
     removeGroup: call("removeGroup", configOf),

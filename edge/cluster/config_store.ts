@@ -38,6 +38,8 @@ export interface ConfigStoreOptions {
   readonly view: () => NodeView;
   /** Whether no node is older than 3731bca9, not even one that is down. Default false. */
   readonly isUnmixed?: () => boolean;
+  /** Adds what follows from the rest of a document. Returns the same one if nothing is missing. */
+  readonly complete?: (document: ClusterDocument) => ClusterDocument;
   /** Applies the document to this node. */
   readonly adopt: (document: ClusterDocument) => Promise<void>;
   readonly after: (ms: number, callback: () => void) => () => void;
@@ -68,6 +70,12 @@ export class ConfigStore {
   /** Whether that document has also been adopted completely, so that the next start will find it. */
   get isAdopted(): boolean {
     return this.#adopted === this.#document?.version;
+  }
+
+  /** Whether a change that does nothing else would complete that document. */
+  get isIncomplete(): boolean {
+    const document = this.#document;
+    return document !== null && (this.#options.complete?.(document) ?? document) !== document;
   }
 
   /** The newest known document. It includes changes made through this node, so callers read their own writes. */
@@ -126,7 +134,8 @@ export class ConfigStore {
         );
       }
       const view = this.#options.view();
-      const next = make(withAcceptorsRestored(document, view), silentIn(view));
+      const made = make(withAcceptorsRestored(document, view), silentIn(view));
+      const next = this.#options.complete?.(made) ?? made;
       assertChange(document, next);
       if (next === document || dryRun) return next;
       const version = document.version + 1;

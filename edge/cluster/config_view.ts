@@ -44,7 +44,19 @@ export const GroupConfig = object({
   leadMs: number,
   spans: texts,
   keys,
+  leaseHolders: maybe(texts, "The nodes that should hold a read lease. Absent if there are none."),
 });
+
+const write = object({
+  region: text,
+  roundTripMs: orNull(number, "0 within the region, otherwise measured or estimated, and null if unknown."),
+}, "The farthest region that a write waits for, and the round trip to it.");
+const survives = object(
+  { nodes: count, region: flag },
+  "How many acceptors may fail, and whether any one region may.",
+);
+const storedIn = about(texts, "The regions of the acceptors and learners.");
+const localIn = maybe(texts, "The regions in which linearizable reads are local. Absent if there are none.");
 
 export type RegionConfig = Static<typeof RegionConfig>;
 export const RegionConfig = object(
@@ -56,6 +68,7 @@ export const RegionConfig = object(
         group: text,
         survive: one("node", "region"),
         replicas: about(either(one("home", "all"), texts), "`home`, `all`, or a list of regions."),
+        localReads: maybe(one("home", "all"), "Absent for `none`."),
         state: one("active", "leaving"),
       }),
       "Null unless the region has been added.",
@@ -65,24 +78,25 @@ export const RegionConfig = object(
       "The group of its policy. Without one, the groups whose preferred coordinator is in the region.",
     ),
     keys,
-    write: orNull(
-      object({
-        region: text,
-        roundTripMs: orNull(
-          number,
-          "0 within the region, otherwise measured or estimated, and null if unknown.",
-        ),
-      }),
-      "The farthest region that a write waits for, and the round trip to it.",
-    ),
-    survives: orNull(
-      object({ nodes: count, region: flag }),
-      "How many acceptors may fail, and whether any one region may.",
-    ),
-    storedIn: about(texts, "The regions of the acceptors and learners."),
+    write: orNull(write),
+    survives: orNull(survives),
+    storedIn,
+    localIn,
   },
   "For several groups, `write` and `survives` describe the worst. They are null for a region without a group.",
 );
+
+export type GlobalConfig = Static<typeof GlobalConfig>;
+export const GlobalConfig = object({
+  group: text,
+  state: one("active", "leaving"),
+  keys,
+  home: about(text, "The region of the preferred coordinator, from which `write` is measured."),
+  write,
+  survives,
+  storedIn,
+  localIn,
+});
 
 const progress = {
   source: text,
@@ -124,6 +138,10 @@ export const ClusterConfig = object({
   regions: maybe(
     list(RegionConfig),
     "Every region that has a node or a policy. Absent in responses of earlier releases.",
+  ),
+  global: maybe(
+    GlobalConfig,
+    "The data that survives any region and is read locally in all, if there is any.",
   ),
   pending: about(texts, "One sentence for each change that is committed but not complete."),
 });

@@ -10,6 +10,7 @@ import {
   type Topology,
 } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
+import { currentLevel } from "../../services/call/command_levels.ts";
 import type { Effects } from "../../services/call/effects.ts";
 import { Partitions } from "../../services/call/partitions.ts";
 import { etcdKeys } from "../protocols/facades/etcd/prefix.ts";
@@ -27,11 +28,13 @@ import { formatInvitation } from "./invitation.ts";
 import { checkNotPlaced, groupNamed, isInvited, quote, refuse } from "./refusals.ts";
 import { silentIn } from "./placement.ts";
 import { prefixRange } from "./prefixes.ts";
-import type { NewRegion, RegionRemoval } from "./regions/arguments.ts";
+import type { GlobalRemoval, NewGlobal, NewRegion, RegionRemoval } from "./regions/arguments.ts";
 import { addRegion, removeRegion } from "./regions/changes.ts";
-import { defaultPrefix } from "./regions/policy.ts";
+import { addGlobal, removeGlobal } from "./regions/global.ts";
+import { checkingLeases } from "./regions/leases.ts";
+import { defaultPrefix, isGlobal, titleOf } from "./regions/policy.ts";
 import { placed } from "./regions/roles.ts";
-import { regionConfigs } from "./regions/view.ts";
+import { globalConfig, regionConfigs } from "./regions/view.ts";
 import { hasSettled } from "./voters.ts";
 import {
   checkNamed,
@@ -121,7 +124,8 @@ export class ClusterControl {
 
   /** Resolves when the change is committed; `pending` lists what it still waits for. */
   async change(change: Change, dryRun: boolean): Promise<ClusterConfig> {
-    change = keepingCopies(this.#options.view, change);
+    const { view, commandLevel = () => currentLevel } = this.#options;
+    change = checkingLeases(commandLevel, keepingCopies(view, change));
     if (this.#options.servesEtcd) {
       change = keepingTogether(etcdKeys, "because listen.etcd serves them", change);
     }
@@ -179,6 +183,17 @@ export class ClusterControl {
     const needsHome = removal.to === undefined && !removal.keepGroup;
     const homes = needsHome ? await this.#options.homesOf?.({ prefix: "" }) : [];
     return await this.change(removeRegion(name, removal, homes), dryRun);
+  }
+
+  /** Makes the keys and logs with a prefix global. */
+  async addGlobal(prefix: string, global: NewGlobal, dryRun: boolean): Promise<ClusterConfig> {
+    const homes = await this.#options.homesOf?.({ prefix }) ?? [];
+    return await this.change(addGlobal(prefix, global, homes, this.#incarnations), dryRun);
+  }
+
+  async removeGlobal(prefix: string, removal: GlobalRemoval, dryRun: boolean): Promise<ClusterConfig> {
+    const homes = await this.#options.homesOf?.({ prefix }) ?? [];
+    return await this.change(removeGlobal(prefix, removal, homes), dryRun);
   }
 
   /** Returns a function from a key, as a binary string, to the name of its group; null if it has none. */
@@ -433,10 +448,14 @@ export class ClusterControl {
     const down = silentIn(view);
     const regions = (document.regions ?? []).flatMap((policy) => {
       if (policy.successor !== undefined) {
-        return [`region ${policy.name} is removed as soon as its keys and logs have moved`];
+        return [
+          `${isGlobal(policy) ? "the group for " : ""}${
+            titleOf(policy)
+          } is removed as soon as its keys and logs have moved`,
+        ];
       }
       const isPlaced = document.groups.includes(placed(document, policy, down));
-      return isPlaced ? [] : [`region ${policy.name} is adapting its group to the nodes that have changed`];
+      return isPlaced ? [] : [`${titleOf(policy)} is adapting its group to the nodes that have changed`];
     });
     return [
       ...regions,
@@ -486,6 +505,7 @@ function configOf(document: ClusterDocument): Omit<ClusterConfig, "moves" | "pen
     leadMs: group.leadMicros / 1_000,
     spans: group.spans.map((id) => groupNames.get(id) ?? String(id)),
     keys: group.keys,
+    ...group.leaseHolders && { leaseHolders: named(group.leaseHolders) },
   });
   const config: Omit<ClusterConfig, "moves" | "pending"> = {
     version,
@@ -505,5 +525,7 @@ function configOf(document: ClusterDocument): Omit<ClusterConfig, "moves" | "pen
     // A cluster has no configuration group if a data group uses its id.
     ...document.meta !== undefined && { configurationGroup: { ...groupConfig(document.meta), keys: [] } },
   };
-  return { ...config, regions: regionConfigs(config, document.regions ?? []) };
+  const { regions = [] } = document;
+  const global = globalConfig(config, regions);
+  return { ...config, regions: regionConfigs(config, regions), ...global && { global } };
 }

@@ -86,8 +86,8 @@ export function addGroup(
 
 /** Refuses a change that starts to move only some of these keys, unless they are in several groups already. */
 export function keepingTogether(keys: KeyRange, why: string, change: Change): Change {
-  return (document) => {
-    const changed = change(document);
+  return (document, down) => {
+    const changed = change(document, down);
     const owners = document.groups.filter((group) => group.keys.some((range) => overlap(range, keys)));
     const split = movesOf(changed).find((move) =>
       move.number > (document.moves ?? 0) && overlap(move, keys) && !contains(move, keys)

@@ -80,7 +80,7 @@ export class Reconciler {
       document.groups.some(({ next, closed }) => next !== undefined || closed !== undefined) ||
       document.lostGroups?.some(({ fenced }) => fenced !== undefined) ||
       own?.isDrained || this.#hasNewInfo(document) || this.#maySpread(document) ||
-      this.#keeper.isBusy(document);
+      this.#keeper.isBusy(document) || this.#options.configStore.isIncomplete;
     if (!isBusy || this.#cancel !== null || this.#closing.signal.aborted) return;
     this.#cancel = after(pollMs, () => {
       this.#cancel = null;
@@ -160,7 +160,7 @@ export class Reconciler {
     this.#begin("regions", () => this.#keeper.poll(document));
     const leads = groups.some(({ group, coordinates }) => group === metaId && coordinates !== 0);
     const gone = leads ? this.#unneeded(document) : [];
-    if (gone.length > 0) await configStore.change(dismiss(gone));
+    if (gone.length > 0 || leads && configStore.isIncomplete) await configStore.change(dismiss(gone));
   }
 
   /** Runs a task in the background unless it is already running. The next poll restarts it after a failure. */

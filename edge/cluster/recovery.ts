@@ -20,7 +20,7 @@ import type { ClusterConfig, Emptied, QuorumLoss } from "./config_view.ts";
 import type { ClusterDocument } from "./document.ts";
 import { giveUpGroups, type Survivor } from "./give_up.ts";
 import { namesOf, quote, quoted, refuse as refuseChange } from "./refusals.ts";
-import type { RegionalTopology } from "./regions/policy.ts";
+import { isGlobal, type RegionalTopology } from "./regions/policy.ts";
 import { hasBegun } from "./voters.ts";
 
 const settleMs = 1_000;
@@ -207,7 +207,7 @@ export function uncopiedGroups(
     // A node that has lost one group may have fetched another again.
     if (holders.some((holder) => emptied.nodes.includes(holder)) && !emptied.groups.includes(name)) return [];
     const region = regions.find((one) => "policy" in one ? one.policy?.group === name : one.group === id);
-    return { id, name, keys, label: region?.name ?? name, holders };
+    return { id, name, keys, label: region === undefined || isGlobal(region) ? name : region.name, holders };
   });
 }
 

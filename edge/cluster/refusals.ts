@@ -3,7 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import type { GroupSpec } from "../../core/topology.ts";
 import type { ClusterDocument, ClusterNode } from "./document.ts";
-import { policyOf } from "./regions/policy.ts";
+import { isGlobal, policyOf } from "./regions/policy.ts";
 import { shellWord as quoted } from "../escape.ts";
 
 /** `command`: the command line without the leading `carillon`. */
@@ -41,6 +41,14 @@ export function groupNamed({ groups, regions }: ClusterDocument, name: string): 
 export function checkNotPlaced(document: ClusterDocument, group: GroupSpec, verb: "set" | "remove"): void {
   const policy = policyOf(document, group.id);
   if (policy === undefined) return;
+  if (isGlobal(policy)) {
+    refuse(
+      `group ${
+        quote(group.name)
+      } has the global data, so the cluster chooses its acceptors, learners and quorums`,
+      verb === "remove" ? "global remove" : "global remove --keep-group",
+    );
+  }
   const region = quoted(policy.name);
   const owned = `group ${quote(group.name)} belongs to region ${quote(policy.name)}`;
   if (verb === "remove") refuse(owned, `regions remove ${region}`);

@@ -68,6 +68,7 @@ export function changesNeedingRestart(before: Config, after: Config): string[] {
     ["[[nodes]]", ({ topology }) => topology.nodes],
     ["[groups]", ({ topology }) => topology.groups ?? []],
     ["[regions]", ({ topology }) => topology.regions ?? []],
+    ["[global]", ({ topology }) => topology.global],
     ["[dev]", ({ delays }) => [...delays]],
   ];
   const differ = sections.filter(([, part]) => JSON.stringify(part(before)) !== JSON.stringify(part(after)));

@@ -1,6 +1,6 @@
 /** The lists of a configuration: nodes, groups, regions and, for experiments, simulated distances. */
 import type { TopologyInput } from "../../core/topology.ts";
-import type { RegionInput } from "../cluster/regions/input.ts";
+import type { GlobalInput, RegionInput } from "../cluster/regions/input.ts";
 import {
   either,
   maybe,
@@ -83,6 +83,14 @@ const group = table({
   keys: maybe(keyRanges),
 });
 
+const owned = {
+  // The empty prefix matches every key.
+  prefixes: maybe(oneOrMore(rule(insteadOfValue('a string such as "eu/"'), wellFormed))),
+  keys: maybe(keyRanges),
+  group: maybe(name),
+  id: maybe(anyNumber),
+};
+
 const region = table({
   name,
   survive: maybe(choice("node", "region")),
@@ -92,11 +100,8 @@ const region = table({
       either(one("home", "all"), names),
     ),
   ),
-  // The empty prefix matches every key.
-  prefixes: maybe(oneOrMore(rule(insteadOfValue('a string such as "eu/"'), wellFormed))),
-  keys: maybe(keyRanges),
-  group: maybe(name),
-  id: maybe(anyNumber),
+  localReads: maybe(choice("none", "home", "all")),
+  ...owned,
 });
 
 /** `[[nodes]]` with names inside, or `[nodes.NAME]`. */
@@ -140,6 +145,10 @@ export function readRegions(value: unknown): RegionInput[] {
     }
     return read(region, { ...table, name }, place);
   });
+}
+
+export function readGlobal(value: unknown): GlobalInput {
+  return read(table(owned), asTable(value, "[global]"), "[global]");
 }
 
 /**

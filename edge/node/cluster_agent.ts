@@ -8,6 +8,7 @@ import { ClusterControl } from "../cluster/control.ts";
 import { type ClusterDocument, publicKeysOf } from "../cluster/document.ts";
 import { Reconciler } from "../cluster/reconciler.ts";
 import { isListing } from "../cluster/refusals.ts";
+import { withLeaseHolders } from "../cluster/regions/leases.ts";
 import { save } from "../cluster/config_file.ts";
 import { ConfigStore } from "../cluster/config_store.ts";
 import { nameOf } from "../health/status.ts";
@@ -73,6 +74,7 @@ export class ClusterAgent {
       keys: () => this.#keys,
       view,
       isUnmixed: () => node.releases.clusterLevel > 0,
+      complete: (next) => withLeaseHolders(next, services.commandLevel()),
       adopt: (next) => this.#adopt(next),
       after,
       log,
@@ -135,7 +137,10 @@ export class ClusterAgent {
 
   start(): void {
     const { resolved, checkpoints, services, node } = this.#options;
-    services.onCommandLevel((level) => node.releases.raise(level));
+    services.onCommandLevel((level) => {
+      node.releases.raise(level);
+      this.#followLevel(level);
+    });
     // This node may have exited before freeing the space of a group that it no longer replicates.
     if (resolved.document !== null) void checkpoints.forgetOthers();
     this.#configStore?.start();
@@ -194,6 +199,17 @@ export class ClusterAgent {
         `reached over TCP from here, and this node from there, then repeat the command`,
       { retryable: true },
     );
+  }
+
+  /** A configuration file may ask for local reads while some nodes still run a release without leases. */
+  #followLevel(level: number): void {
+    if (this.#configStore?.document) return this.#reconciler?.wake();
+    const { resolved: { topology }, node, services } = this.#options;
+    const leased = withLeaseHolders(topology, level);
+    if (leased === topology) return;
+    replaceTopology(topology, leased);
+    node.configure();
+    services.remap();
   }
 
   /** Applies a new cluster configuration to all components, and persists it for the next start. */

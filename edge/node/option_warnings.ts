@@ -1,7 +1,7 @@
 /** Checks the arguments with which `open` starts an embedded node: refuses invalid values, and warns about likely mistakes. */
 import type { TopologyInput } from "../../core/topology.ts";
 import { defaultCheckpointLimits } from "../storage/checkpoints/limits.ts";
-import type { ClusterInput, RegionInput } from "../cluster/regions/input.ts";
+import type { ClusterInput, GlobalInput, RegionInput } from "../cluster/regions/input.ts";
 import { type Address, read, refuse } from "../config/read.ts";
 import { mtuBytes, settingsByKey } from "../config/settings.ts";
 import { rootTokens } from "../config/tokens.ts";
@@ -46,11 +46,13 @@ const topology: Known<ClusterInput> = {
     name: true,
     survive: true,
     replicas: true,
+    localReads: true,
     prefixes: true,
     keys,
     group: true,
     id: true,
   }),
+  global: nested<GlobalInput>("global", { prefixes: true, keys, group: true, id: true }),
 };
 const address: Known<Address> = { host: true, port: true };
 const checkpoints = Object.fromEntries(

@@ -17,8 +17,10 @@ export function defaultGroup(context: Context, name: string): GroupId {
 /** A group in which this node is an acceptor, since the writers are probably here; preferably one with a coordinator. */
 function nearest({ orderer, replicas }: Context): GroupId {
   const leaderless = orderer.leaderless();
-  const rank = ({ name, acceptors }: GroupSpec): number =>
-    (acceptors.includes(orderer.self) ? 0 : 2) + (leaderless.includes(name) ? 1 : 0);
+  // The group for global data comes last, since it would copy the log to every region.
+  const rank = ({ name, acceptors, leaseHolders }: GroupSpec): number =>
+    (name === "global" && leaseHolders !== undefined ? 4 : 0) + (acceptors.includes(orderer.self) ? 0 : 2) +
+    (leaderless.includes(name) ? 1 : 0);
   const ordinary = orderer.topology.groups.filter(({ spans, closed }) =>
     spans.length === 0 && closed === undefined
   );

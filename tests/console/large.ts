@@ -29,7 +29,7 @@ export class LargeCluster extends FakeCluster {
         state: "member" as const,
       };
     });
-    const groups = topology.groups.map((group): GroupConfig => ({
+    const groups = topology.groups.map(({ leaseHolders: _, ...group }): GroupConfig => ({
       ...group,
       acceptors: names(group.acceptors),
       learners: names(group.learners),

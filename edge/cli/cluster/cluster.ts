@@ -1,6 +1,7 @@
 /** carillon nodes … and carillon groups …: show and change the cluster's members and roles. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Admin, ChangeOptions, ClusterConfig, GroupUpdate } from "../../admin/api.ts";
+import { isPending } from "../../cluster/move_status.ts";
 import {
   type GroupField,
   groupRemoved,
@@ -235,6 +236,14 @@ export function pendingButMoves({ pending, moves = [], logMoves = [] }: ClusterC
   return pending.filter((sentence) =>
     [...moves, ...logMoves].every(({ description }) => description !== sentence)
   );
+}
+
+/** What is pending, but of the moves only those from and to this group. */
+export function pendingWithMoves(config: ClusterConfig, group: string | undefined): readonly string[] {
+  const own = [...config.moves ?? [], ...config.logMoves ?? []].filter((move) =>
+    (move.source === group || move.target === group) && isPending(move)
+  );
+  return [...new Set([...pendingButMoves(config), ...own.map(({ description }) => description)])];
 }
 
 /** The node that received the change may be the one that leaves. */

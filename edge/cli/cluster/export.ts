@@ -3,6 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Admin } from "../../admin/api.ts";
 import type { ClusterConfig } from "../../cluster/control.ts";
 import { prefixOf } from "../../cluster/prefixes.ts";
+import type { GlobalInput } from "../../cluster/regions/input.ts";
 import { tokenEntry } from "../../config/tokens.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
@@ -32,17 +33,23 @@ async function tokenEntries(admin: Admin): Promise<readonly string[]> {
 
 /** Omits settings that have their default value. */
 function fileOf(config: ClusterConfig): string {
-  const { cluster, merge, turn, skipRate, skipIntervalMs, nodes, regions = [] } = config;
-  const placed = regions.flatMap(({ name, nodes, policy, keys }) => {
-    // A file cannot describe a region without nodes, so its group is listed with its roles.
-    if (policy === null || nodes.length === 0) return [];
-    const { group, survive, replicas } = policy;
-    const { id } = config.groups.find(({ name }) => name === group)!;
+  const { cluster, merge, turn, skipRate, skipIntervalMs, nodes, regions = [], global } = config;
+  const owned = (group: string): GlobalInput & { readonly id: number } => {
+    const { id, keys } = config.groups.find(({ name }) => name === group)!;
     const ranges = keys.filter((range) => prefixOf(range) === null);
     const prefixes = keys.flatMap((range) => prefixOf(range) ?? []);
-    return [{ name, group, id, survive, replicas, prefixes, ...ranges.length > 0 && { keys: ranges } }];
+    return { prefixes, ...ranges.length > 0 && { keys: ranges }, id };
+  };
+  const placed = regions.flatMap(({ name, nodes, policy }) => {
+    // A file cannot describe a region without nodes, so its group is listed with its roles.
+    if (policy === null || nodes.length === 0) return [];
+    const { group, survive, replicas, localReads } = policy;
+    const { id, ...keys } = owned(group);
+    return [{ name, group, id, survive, replicas, ...localReads && { localReads }, ...keys }];
   });
-  const groups = config.groups.filter(({ name }) => placed.every(({ group }) => group !== name));
+  const groups = config.groups.filter(({ name }) =>
+    name !== global?.group && placed.every(({ group }) => group !== name)
+  );
   const everybody = nodes.map(({ name }) => name);
   const unlessAll = (names: readonly string[]): readonly string[] | undefined =>
     everybody.every((name) => names.includes(name)) ? undefined : names;
@@ -58,7 +65,7 @@ function fileOf(config: ClusterConfig): string {
         ...(keys.length === 0 ? {} : keyLine(keys)),
       })
     ),
-    ...groups.flatMap(({ name, learners, proposers, ring, leadMs, spans, keys, ...group }) =>
+    ...groups.flatMap(({ name, learners, proposers, ring, leadMs, spans, keys, leaseHolders: _, ...group }) =>
       section(`[groups.${JSON.stringify(name)}]`, {
         ...group,
         learners: unlessAll(learners),
@@ -70,5 +77,6 @@ function fileOf(config: ClusterConfig): string {
       })
     ),
     ...placed.flatMap(regionSection),
+    ...global === undefined ? [] : section("[global]", { group: global.group, ...owned(global.group) }),
   ].join("\n");
 }

@@ -1,15 +1,14 @@
 /** carillon regions …: show and change where each region's data lives, and what it survives. */
-import type { CarillonWithAdmin, ClusterConfig, RegionConfig } from "../../admin/api.ts";
+import type { CarillonWithAdmin, ClusterConfig, GlobalConfig, RegionConfig } from "../../admin/api.ts";
 import { contains } from "../../cluster/ranges.ts";
-import { isPending } from "../../cluster/move_status.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
 import { defaultPrefix } from "../../cluster/regions/policy.ts";
-import { keysText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
+import { keysText, readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { policyIn } from "../policy.ts";
-import { askMs, change, pendingButMoves, warnOfPolicies } from "./cluster.ts";
+import { askMs, change, pendingWithMoves, warnOfPolicies } from "./cluster.ts";
 import { type Judge, overwritten } from "./cluster_outcomes.ts";
 import { sleep } from "../../timer.ts";
 
@@ -58,8 +57,8 @@ export async function addRegion(call: Call): Promise<number> {
 export function setRegion(call: Call): Promise<number> {
   const [name] = call.operands as [string];
   const update = policyIn(call);
-  if (update.survive === undefined && update.replicas === undefined) {
-    call.fail("specify what to change: --survive or --replicas");
+  if (Object.values(update).every((value) => value === undefined)) {
+    call.fail("specify what to change: --survive, --replicas or --local-reads");
   }
   return change(
     call,
@@ -119,13 +118,7 @@ async function untilJoined(call: Call, carillon: CarillonWithAdmin, name: string
 
 /** Waits for the moves from and to the region's group, and for no others. */
 function withMoves(name: string): (now: ClusterConfig, asked: ClusterConfig) => readonly string[] {
-  return (now, asked) => {
-    const group = regionIn(asked, name)?.policy?.group;
-    const own = [...now.moves ?? [], ...now.logMoves ?? []].filter((move) =>
-      [move.source, move.target].includes(group!) && isPending(move)
-    );
-    return [...new Set([...pendingButMoves(now), ...own.map(({ description }) => description)])];
-  };
+  return (now, asked) => pendingWithMoves(now, regionIn(asked, name)?.policy?.group);
 }
 
 function policyKept(name: string, verb: string): Judge {
@@ -134,28 +127,47 @@ function policyKept(name: string, verb: string): Judge {
     if (!region?.policy || JSON.stringify(region.policy) !== JSON.stringify(regionIn(asked, name)?.policy)) {
       return overwritten(`region ${name}`, "regions");
     }
-    const { keys, storedIn } = region;
+    const { keys, storedIn, localIn } = region;
     return {
       done: `${verb} region ${name}: it owns ${keysText(keys) ?? "no keys"}, survives ${
         survivesText(region)
-      }, and is stored in ${storedIn.join(", ")}`,
+      }, and is stored in ${storedIn.join(", ")}${
+        localIn === undefined ? "" : `; reads are local in ${localIn.join(", ")}`
+      }`,
     };
   };
 }
 
-async function showRegions({ output }: Call, { regions = [] }: ClusterConfig): Promise<void> {
+async function showRegions({ output }: Call, { regions = [], nodes, global }: ClusterConfig): Promise<void> {
+  type Cell = string | number | null;
+  // Scripts count columns, so the newest is their last.
+  const ordered = <T>(before: readonly T[], read: T, after: readonly T[]): T[] =>
+    output.human ? [...before, read, ...after] : [...before, ...after, read];
+  const row = (first: readonly Cell[], placed: RegionConfig | GlobalConfig): Cell[] =>
+    ordered([...first, writeText(placed)], readText(placed, regions.length), [
+      survivesText(placed),
+      storedText(placed, regions.length),
+      keysText(placed.keys),
+    ]);
+  const rows = regions.map((region) =>
+    row([region.name, region.nodes.length, region.groups.join(" ") || null, policyText(region)], region)
+  );
+  // They also treat each row as a region.
+  if (global !== undefined && output.human) {
+    rows.push(
+      row(
+        ["(global)", nodes.length, global.group, global.state === "leaving" ? "leaving" : "global"],
+        global,
+      ),
+    );
+  }
   await output.table(
-    ["REGION", "NODES", "GROUP", "POLICY", "A WRITE TAKES", "SURVIVES", "STORED IN", "KEYS"],
-    regions.map((region) => [
-      region.name,
-      region.nodes.length,
-      region.groups.join(" ") || null,
-      policyText(region),
-      writeText(region),
-      survivesText(region),
-      storedText(region, regions.length),
-      keysText(region.keys),
+    ordered(["REGION", "NODES", "GROUP", "POLICY", "A WRITE TAKES"], "A READ TAKES", [
+      "SURVIVES",
+      "STORED IN",
+      "KEYS",
     ]),
+    rows,
   );
 }
 

@@ -16,6 +16,11 @@ const policy: readonly Flag[] = [
     value: "home|all|REGION,…",
     help: "where its data is stored, besides on its acceptors",
   },
+  {
+    name: "local-reads",
+    value: "none|home|all",
+    help: "where linearizable reads need no round trip; writes then wait for every replica there",
+  },
 ];
 const notes = [
   "The command reports what it is waiting for. It is safe to interrupt and repeat: the cluster continues the change.",
@@ -125,7 +130,8 @@ export const clusterCommands: readonly Command[] = [
   },
   {
     words: ["regions", "ls"],
-    summary: "list the regions: what each owns, what a write costs there, and which failures it survives",
+    summary:
+      "list the regions: what each owns, what writes and reads cost there, and which failures it survives",
     client: true,
     examples: ["regions ls", "regions ls --json | jq '.[].storedIn'"],
     run: async (call) => (await import("../cluster/regions.ts")).regions(call),
@@ -154,11 +160,15 @@ export const clusterCommands: readonly Command[] = [
   },
   {
     words: ["regions", "set"],
-    summary: "change what a region survives, or where its replicas are",
+    summary: "change what a region survives, where its replicas are, or where reads are local",
     operands: [region],
     flags: [...policy, dryRun],
     client: true,
-    examples: ["regions set syd --survive region --dry-run", "regions set syd --replicas sin,nrt"],
+    examples: [
+      "regions set syd --survive region --dry-run",
+      "regions set syd --replicas sin,nrt",
+      "regions set syd --local-reads home",
+    ],
     notes,
     run: async (call) => (await import("../cluster/regions.ts")).setRegion(call),
   },
@@ -175,6 +185,54 @@ export const clusterCommands: readonly Command[] = [
     examples: ["regions remove syd --to sin", "regions remove syd --keep-group"],
     notes,
     run: async (call) => (await import("../cluster/regions.ts")).removeRegion(call),
+  },
+  {
+    words: ["global", "ls"],
+    summary: "list the global prefixes, and what their writes and reads cost",
+    client: true,
+    examples: ["global ls"],
+    run: async (call) => (await import("../cluster/global.ts")).listGlobal(call),
+  },
+  {
+    words: ["global", "add"],
+    summary: "make a prefix survive any region, and be read locally in all",
+    operands: [{ name: "PREFIX", help: "the keys and logs that begin with this" }],
+    flags: [
+      { name: "group", value: "GROUP", help: "take over this group, with its keys (default: global)" },
+      dryRun,
+    ],
+    client: true,
+    examples: ["global add global/", "global add flags/ --dry-run"],
+    notes: [
+      "Every node stores the data and holds a read lease, so a write takes a round trip to the farthest region. The cluster keeps to this as regions come and go.",
+      ...notes,
+    ],
+    run: async (call) => (await import("../cluster/global.ts")).addGlobal(call),
+  },
+  {
+    words: ["global", "remove"],
+    summary: "move a global prefix back to a region",
+    operands: [{
+      name: "PREFIX",
+      help: "the keys and logs that begin with this (default: all)",
+      optional: true,
+    }],
+    flags: [
+      {
+        name: "to",
+        value: "REGION",
+        help: "the region or group that gets them (default: that of the keys around them)",
+      },
+      {
+        name: "keep-group",
+        help: "remove only the policy and the leases, so that groups set can change the group",
+      },
+      dryRun,
+    ],
+    client: true,
+    examples: ["global remove flags/", "global remove flags/ --to sin"],
+    notes,
+    run: async (call) => (await import("../cluster/global.ts")).removeGlobal(call),
   },
   {
     words: ["groups", "ls"],

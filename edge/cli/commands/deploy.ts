@@ -32,6 +32,16 @@ const flags: readonly Flag[] = [
     help: "where each region's data is stored, besides on its acceptors (default: home)",
   },
   {
+    name: "local-reads",
+    value: "none|home|all",
+    help: "where linearizable reads of each region's data need no round trip (default: none)",
+  },
+  {
+    name: "global",
+    value: "PREFIX,…",
+    help: "keys and logs that survive any region, and are read locally in all",
+  },
+  {
     name: "add-region",
     value: "REGION",
     help: "add a region to the running deployment (default: with 3 nodes)",

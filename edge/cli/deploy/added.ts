@@ -141,6 +141,8 @@ invite() {
 
 ${invites.join("\n")}
 sh up.sh ${nodes.map((node) => node.name).join(" ")}
-sh ${cliFile} regions add ${word(name)} --survive ${survive} --replicas ${[replicas].flat().map(word).join()}
+sh ${cliFile} regions add ${word(name)} --survive ${survive} --replicas ${
+    [replicas].flat().map(word).join()
+  }${region.localReads === undefined ? "" : ` --local-reads ${region.localReads}`}
 `;
 }

@@ -3,7 +3,7 @@
  * platform.
  */
 import { parseTopology, type TopologyInput } from "../../../core/topology.ts";
-import type { RegionInput } from "../../cluster/regions/input.ts";
+import type { GlobalInput, RegionInput } from "../../cluster/regions/input.ts";
 import { type Config, loadConfig } from "../../config.ts";
 import { type Address, refuse } from "../../config/read.ts";
 import { readNodes } from "../../config/tables.ts";
@@ -36,6 +36,7 @@ interface Source {
   readonly name: string;
   readonly groups: NonNullable<TopologyInput["groups"]>;
   readonly regions: readonly RegionInput[];
+  readonly global?: GlobalInput | undefined;
   /** Other settings that the file applies to all nodes. */
   readonly settings: readonly FileSetting[];
   /** The files that they name, unless they are in the directory already. */
@@ -121,7 +122,9 @@ function checkNoLayout(call: Call, { path }: ConfigFile): void {
   const ofNodes = call.text("add-region") === undefined ? ["nodes", ...placementFlags] : [];
   const flag = ["name", ...ofNodes, "regions", "hosts"].find((name) => call.text(name) !== undefined);
   if (flag === undefined) return;
-  const remedy = flag === "regions" || placementFlags.includes(flag)
+  const remedy = flag === "global"
+    ? "change it there before the first start; afterwards, use carillon global add"
+    : flag === "regions" || placementFlags.includes(flag)
     ? "change it there before the first start; afterwards, use --add-region or carillon regions"
     : `change ${flag === "hosts" ? "listen.hosts" : "it"} there`;
   call.fail(`--${flag} is for a new cluster, and ${path} describes one: ${remedy}`);
@@ -171,6 +174,7 @@ function readCluster(
     name: topology.cluster!,
     groups: topology.groups ?? [],
     regions: topology.regions ?? [],
+    global: topology.global,
     settings: carried.settings,
     settingFiles: carried.files,
     ...etcd !== undefined && { etcd },
@@ -207,13 +211,14 @@ async function newCluster(call: Call, platform: Platform, directory: string): Pr
   const hosts = listOf(call, "hosts");
   const settings = hosts === undefined ? [] : [{ key: "listen.hosts", value: hosts }];
   const tls = await chooseTls(call, platform, directory, { file: null, isOwn: false, tls: null });
-  const { nodes, regions } = newLayout(call, platform);
+  const { nodes, regions, global } = newLayout(call, platform);
   return place(
     platform,
     {
       name,
       groups: [],
       regions,
+      global,
       settings,
       settingFiles: [],
       listen: null,

@@ -1,6 +1,6 @@
 /** The nodes and regions that the flags ask for. */
-import type { RegionInput } from "../../cluster/regions/input.ts";
-import { defaultPolicy } from "../../cluster/regions/policy.ts";
+import type { GlobalInput, RegionInput } from "../../cluster/regions/input.ts";
+import { defaultPolicy, regionsToSurvive } from "../../cluster/regions/policy.ts";
 import type { Call } from "../command.ts";
 import { policyIn } from "../policy.ts";
 import type { Platform } from "./platform.ts";
@@ -9,10 +9,17 @@ export interface Layout {
   readonly nodes: readonly { readonly name: string; readonly region?: string }[];
   /** Empty for one group of all nodes. */
   readonly regions: readonly RegionInput[];
+  readonly global?: GlobalInput;
 }
 
 /** Each gives every region a group. Without them, the flags describe one group, as they do in earlier releases. */
-export const placementFlags: readonly string[] = ["nodes-per-region", "survive", "replicas"];
+export const placementFlags: readonly string[] = [
+  "nodes-per-region",
+  "survive",
+  "replicas",
+  "local-reads",
+  "global",
+];
 
 /** The fewest that survive the loss of one. */
 export const usualPerRegion = 3;
@@ -26,7 +33,8 @@ export function newLayout(call: Call, { usual }: Platform): Layout {
     call.fail(`--${flag} needs the regions, as in --regions fra,iad,sin`);
   }
   const count = perRegion(call);
-  if (count !== undefined) return evenLayout(call, regions, count);
+  const global = globalIn(call, regions);
+  if (count !== undefined) return { ...evenLayout(call, regions, count), ...global };
   const names = given ?? (regions.length > 1 ? namesFrom(regions) : usual.nodes);
   if (regions.length > 1 && regions.length !== names.length) {
     call.fail(
@@ -37,12 +45,28 @@ export function newLayout(call: Call, { usual }: Platform): Layout {
     const region = regions[index] ?? regions[0];
     return { name, ...(region === undefined ? {} : { region }) };
   });
-  return { nodes, regions: flag === undefined ? [] : withPolicy(call, [...new Set(regions)]) };
+  return { nodes, regions: flag === undefined ? [] : withPolicy(call, [...new Set(regions)]), ...global };
 }
 
 /** The layout of `--add-region`. */
 export function addedLayout(call: Call, region: string): Layout {
+  if (call.text("global") !== undefined) {
+    call.fail(
+      "global data reaches a new region automatically; to add a prefix, run: carillon global add PREFIX",
+    );
+  }
   return evenLayout(call, [region], perRegion(call) ?? listOf(call, "nodes")?.length ?? usualPerRegion);
+}
+
+function globalIn(call: Call, regions: readonly string[]): Pick<Layout, "global"> {
+  const prefixes = listOf(call, "global");
+  if (prefixes === undefined) return {};
+  if (new Set(regions).size < regionsToSurvive) {
+    call.fail(
+      `--global needs ${regionsToSurvive} regions to survive the loss of one, as in --regions fra,iad,sin`,
+    );
+  }
+  return { global: { prefixes } };
 }
 
 function perRegion(call: Call): number | undefined {
@@ -69,8 +93,11 @@ function evenLayout(call: Call, regions: readonly string[], count: number): Layo
 
 /** The defaults are spelled out, so that the file shows them. */
 function withPolicy(call: Call, regions: readonly string[]): RegionInput[] {
-  const { survive = defaultPolicy.survive, replicas = defaultPolicy.replicas } = policyIn(call);
-  return regions.map((name) => ({ name, survive, replicas }));
+  const given = policyIn(call);
+  const { survive = defaultPolicy.survive, localReads } = given;
+  const { replicas = localReads === "all" ? "all" : defaultPolicy.replicas } = given;
+  if (localReads === "all" && replicas !== "all") call.fail("--local-reads all needs --replicas all");
+  return regions.map((name) => ({ name, survive, replicas, ...localReads && { localReads } }));
 }
 
 /** `fra,fra,iad` → `fra-1`, `fra-2`, `iad-1`. */

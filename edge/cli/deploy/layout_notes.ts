@@ -39,7 +39,7 @@ export function layoutNotes(
       `surviving that takes ${usualPerRegion} nodes in the region${otherwise}`,
     ];
   }
-  if (groups.length > 0 || places.length < 2) return [];
+  if (groups.length > 0 || cluster.global !== undefined || places.length < 2) return [];
   const survivesRegion = places.every((place) => 2 * countIn(place) < nodes.length);
   // That layout has a purpose, so its price is shown only to those who have just chosen it.
   if (!namesRegions && survivesRegion && nodes.length <= acceptorsNeeded) return [];

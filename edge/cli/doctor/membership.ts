@@ -16,8 +16,10 @@ export function membershipFindings(cluster: ClusterConfig): Finding[] {
     ...namesIn(cluster, "drained").map((name) =>
       warning(`node ${name}`, "is drained and serves no clients", `carillon nodes drain ${name} --undo`)
     ),
-    // The group of a region is judged by its policy.
-    ...cluster.groups.filter(({ name }) => !cluster.regions?.some(({ policy }) => policy?.group === name))
+    // The group of a region or of global data is judged by its policy.
+    ...cluster.groups.filter(({ name }) =>
+      name !== cluster.global?.group && !cluster.regions?.some(({ policy }) => policy?.group === name)
+    )
       .flatMap((group) => ofGroup(group, namesIn(cluster, "member"))),
   ];
 }

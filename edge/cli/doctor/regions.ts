@@ -11,11 +11,14 @@ import { type Finding, fine, warning } from "./findings.ts";
 const acceptorsNeeded = 5;
 
 export function regionFindings(cluster: ClusterConfig, status: Pick<ClusterStatus, "groups">): Finding[] {
-  const { regions = [], groups } = cluster;
+  const { regions = [], groups, global } = cluster;
   const added = regions.filter(({ policy }) => policy !== null);
-  const manual = groups.filter(({ name }) => added.every(({ policy }) => policy!.group !== name));
+  const manual = groups.filter(({ name }) =>
+    name !== global?.group && added.every(({ policy }) => policy!.group !== name)
+  );
   const findings = [
     ...added.flatMap((region) => [...ofPolicy(cluster, region), ...ofCoordinator(cluster, region, status)]),
+    ...ofGlobal(cluster),
     ...manual.flatMap((group) => ofManual(cluster, group)),
     ...added.length === 0 ? [] : regions.flatMap((region) => ofUnused(cluster, region)),
   ];
@@ -25,9 +28,25 @@ export function regionFindings(cluster: ClusterConfig, status: Pick<ClusterStatu
   ];
 }
 
-/** One warning for each way in which a region's policy does not hold. */
+/** One warning for each way in which a policy does not hold. */
 export function unmetPolicies(cluster: ClusterConfig): Finding[] {
-  return (cluster.regions ?? []).flatMap((region) => region.policy === null ? [] : ofPolicy(cluster, region));
+  const added = (cluster.regions ?? []).filter(({ policy }) => policy !== null);
+  return [...added.flatMap((region) => ofPolicy(cluster, region)), ...ofGlobal(cluster)];
+}
+
+function ofGlobal(cluster: ClusterConfig): Finding[] {
+  const { global } = cluster;
+  if (global === undefined || global.state === "leaving" || global.survives.region) return [];
+  const places = new Set(membersOf(cluster).map(({ region }) => region));
+  return [warning(
+    "global data",
+    `would not survive the loss of every region: that needs acceptors in ${regionsToSurvive} regions. It is stored in ${
+      global.storedIn.join(", ")
+    }`,
+    places.size < regionsToSurvive
+      ? "add nodes in another region, and it spreads automatically: carillon nodes invite --help"
+      : "start or undrain the nodes of the other regions: carillon nodes ls",
+  )];
 }
 
 function ofPolicy(cluster: ClusterConfig, { name, policy, survives, storedIn }: RegionConfig): Finding[] {

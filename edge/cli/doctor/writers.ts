@@ -31,7 +31,8 @@ export function writerFindings(cluster: ClusterConfig, reports: readonly WriteRe
     const region = cluster.nodes.find(({ name }) => name === node)?.region;
     return region === undefined ? [] : prefixes.map((writes) => ({ ...writes, region }));
   });
-  return cluster.groups.flatMap((group) =>
+  // Global data has no home, whoever writes it.
+  return cluster.groups.filter(({ name }) => name !== cluster.global?.group).flatMap((group) =>
     ofGroup(cluster, group, all.filter((one) => one.group === group.name))
   )
     .sort((a, b) => b.writes - a.writes).slice(0, findingsMax).map(({ finding }) => finding);

@@ -172,14 +172,15 @@ export async function show(call: Call): Promise<number> {
   const { config } = await configOf(call, await ownIn(call));
   const { output } = call;
   const origin = call.on("origin");
-  const { regions } = config.topology;
-  const groups = regions === undefined ? config.topology.groups : placedGroups(config);
+  const { regions, global } = config.topology;
+  const groups = (regions ?? global) === undefined ? config.topology.groups : placedGroups(config);
   if (output.format !== "text") {
     await output.json({
       settings: config.origins,
       nodes: config.topology.nodes.map((node) => ({ ...node, keys: config.keys.get(node.name) ?? [] })),
       groups: groups ?? [],
       ...regions !== undefined && { regions },
+      ...global !== undefined && { global },
       delays: Object.fromEntries(config.delays),
     });
     return exits.fine;

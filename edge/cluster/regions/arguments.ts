@@ -1,4 +1,4 @@
-/** The arguments of the calls that change a region. */
+/** The arguments of the calls that change a region or global data. */
 import { commaList, either, flag, nonEmpty, object, one, optional, rule, type Static } from "../../schema.ts";
 
 export type RegionUpdate = Static<typeof RegionUpdate>;
@@ -18,6 +18,11 @@ export const RegionUpdate = object({
     "Where its data is stored besides the acceptors: `home`, `all`, or a list of regions.",
     "home",
   ),
+  localReads: optional(
+    one("none", "home", "all"),
+    "Where linearizable reads are local, through read leases. `all` also sets `replicas` to `all`.",
+    "none",
+  ),
 }, "Omitted fields keep their values.");
 
 export type NewRegion = Static<typeof NewRegion>;
@@ -33,7 +38,7 @@ export const NewRegion = object({
     "An existing group that the region takes over, with its keys and logs, instead of getting a new one.",
     "main",
   ),
-}, "The defaults are `node` and `home`.");
+}, "The defaults are `node`, `home` and `none`.");
 
 export type RegionRemoval = Static<typeof RegionRemoval>;
 export const RegionRemoval = object({
@@ -43,3 +48,22 @@ export const RegionRemoval = object({
     "Removes only the policy. The group keeps its keys and roles, which can then be changed.",
   ),
 }, "A region that has keys or logs needs one of these.");
+
+export type NewGlobal = Static<typeof NewGlobal>;
+export const NewGlobal = object({
+  group: optional(
+    nonEmpty,
+    "An existing group that becomes the one for global data, with its keys and logs. Default: `global`, which is added if it is missing.",
+    "main",
+  ),
+});
+
+export type GlobalRemoval = Static<typeof GlobalRemoval>;
+export const GlobalRemoval = object({
+  to: optional(
+    nonEmpty,
+    "The region or group to which the keys and logs move. Default: the one that has the keys around them.",
+    "eu",
+  ),
+  keepGroup: RegionRemoval.entries.keepGroup,
+});

@@ -14,6 +14,8 @@ import { planRoles } from "./plan.ts";
 import {
   defaultPolicy,
   defaultPrefix,
+  globalPolicy,
+  isGlobal,
   policyOf,
   type RegionPolicy,
   regionsToSurvive,
@@ -25,13 +27,13 @@ import type { NewRegion, RegionRemoval, RegionUpdate } from "./arguments.ts";
 /** `incarnations`: the current incarnation of each reachable node. */
 export function addRegion(name: string, given: NewRegion, incarnations: ReadonlyMap<NodeId, number>): Change {
   return (document, down = []) => {
+    if (name === globalPolicy.name) refuse(`a region cannot be called ${quote(name)}`, "global add --help");
     const known = document.regions?.find((policy) => policy.name === name);
     if (known !== undefined) {
       checkSame(document, known, given);
       return given.prefix === undefined ? document : withPrefix(document, known, given.prefix);
     }
-    const { survive = defaultPolicy.survive, replicas = defaultPolicy.replicas } = given;
-    const wanted = { name, survive, replicas: normalized(name, replicas) };
+    const wanted = updated({ name, ...defaultPolicy }, given, "add");
     checkHome(document, name);
     checkPolicy(document, wanted, "add");
     const adopted = groupToAdopt(document, name, given.group);
@@ -47,9 +49,8 @@ export function addRegion(name: string, given: NewRegion, incarnations: Readonly
 export function setRegion(name: string, update: RegionUpdate): Change {
   return (document, down = []) => {
     const known = policyNamed(document, name);
-    const { survive = known.survive, replicas = known.replicas } = update;
-    const policy = { ...known, survive, replicas: normalized(name, replicas) };
-    if (JSON.stringify(policy) === JSON.stringify(known)) return document;
+    const policy = updated(known, update, "set");
+    if (flagsOf(policy) === flagsOf(known)) return document;
     // What stays as it is need not hold at the moment.
     checkPolicy(document, { name, ...update }, "set");
     return withPolicy(document, policy, down);
@@ -87,11 +88,12 @@ export function removeRegion(
     }
     if (target === undefined || target === group) {
       const other = document.groups.find((one) => one !== group && one.spans.length === 0 && !one.closed);
+      const region = other && policyOf(document, other.id);
       refuse(
         `the keys and logs of region ${quote(name)} need another home`,
         other === undefined
           ? `${command} --keep-group`
-          : `${command} --to ${quoted(policyOf(document, other.id)?.name ?? other.name)}`,
+          : `${command} --to ${quoted(region === undefined || isGlobal(region) ? other.name : region.name)}`,
       );
     }
     if (policyOf(document, target.id)?.successor !== undefined) {
@@ -122,7 +124,7 @@ export function endRegion(name: string): Change {
     // It cannot be removed, so it leaves the region with the keys.
     return withGroupReplaced(
       rest,
-      withRoles(group, { acceptors: target.acceptors, learners: learnersOf(target) }),
+      withRoles(groupOf(rest, policy), { acceptors: target.acceptors, learners: learnersOf(target) }),
     );
   };
 }
@@ -137,18 +139,21 @@ export function withPolicy(
   return withGroupReplaced(next, placed(next, policy, down));
 }
 
-function withGroup(
+/** Adds a group with the roles that the policy asks for. */
+export function withGroup(
   document: ClusterDocument,
   policy: Omit<RegionPolicy, "group">,
   incarnations: ReadonlyMap<NodeId, number>,
+  name: string = policy.name,
 ): ClusterDocument {
   const down = document.nodes.map(({ id }) => id).filter((id) => !incarnations.has(id));
   const roles = planRoles(policy, situationOf(document, { acceptors: [], learners: [] }, down));
   if (roles.acceptors.length === 0) {
-    refuse(`the nodes of region ${quote(policy.name)} cannot be reached, or are drained`, "nodes ls");
+    const whose = isGlobal(policy) ? "the cluster" : `region ${quote(policy.name)}`;
+    refuse(`the nodes of ${whose} cannot be reached, or are drained`, "nodes ls");
   }
   const [acceptors, learners] = [namesOf(document, roles.acceptors), namesOf(document, roles.learners)];
-  return addGroup(policy.name, { acceptors, learners }, incarnations)(document);
+  return addGroup(name, { acceptors, learners }, incarnations)(document);
 }
 
 /** The named group, one that has the region's name, or the cluster's only group if it votes only in the region. */
@@ -165,6 +170,9 @@ function groupToAdopt(
   const group = groupNamed(document, name);
   checkLearnersMutable(document, group);
   const owner = policyOf(document, group.id)?.name;
+  if (owner === globalPolicy.name) {
+    refuse(`group ${quote(group.name)} has the global data`, "global remove --keep-group");
+  }
   // A region that has lost or renamed all its nodes has no use for its group.
   if (owner !== undefined && nodes.some((node) => node.region === owner && !node.isLeaving)) {
     refuse(
@@ -175,7 +183,7 @@ function groupToAdopt(
   return group;
 }
 
-function withPrefix(document: ClusterDocument, policy: RegionPolicy, prefix: string): ClusterDocument {
+export function withPrefix(document: ClusterDocument, policy: RegionPolicy, prefix: string): ClusterDocument {
   const { name, keys } = groupOf(document, policy);
   const range = prefixRange(prefix);
   return keys.some((owned) => contains(owned, range))
@@ -224,27 +232,57 @@ function checkPolicy(
 /** Throws unless adding the region again asks for what it has. */
 function checkSame(document: ClusterDocument, known: RegionPolicy, given: NewRegion): void {
   const { name } = policyNamed(document, known.name);
-  const { survive = known.survive, replicas = known.replicas, group } = given;
+  const { group } = given;
   if (group !== undefined && groupNamed(document, group).id !== known.group) {
     refuse(
       `region ${quote(name)} already has the group ${quote(groupOf(document, known).name)}`,
       "regions ls",
     );
   }
-  const wanted = normalized(name, replicas);
-  if (
-    survive === known.survive && JSON.stringify(wanted) === JSON.stringify(normalized(name, known.replicas))
-  ) return;
+  const wanted = flagsOf(updated(known, given, "set"), known);
+  if (wanted === flagsOf(known)) return;
   refuse(
     `region ${quote(name)} already exists with another policy`,
-    `regions set ${quoted(name)} --survive ${survive} --replicas ${[wanted].flat().map(quoted).join()}`,
+    `regions set ${quoted(name)} ${wanted}`,
   );
+}
+
+/** Returns the policy with the fields that are given. A lease needs a replica, so `all` applies to both. */
+function updated<Policy extends Omit<RegionPolicy, "group">>(
+  known: Policy,
+  update: RegionUpdate,
+  verb: "add" | "set",
+): Policy {
+  const { localReads: before = "none", ...rest } = known;
+  const { survive = known.survive, localReads = before } = update;
+  const { replicas = localReads === "all" ? "all" : known.replicas } = update;
+  if (localReads === "all" && replicas !== "all") {
+    refuse(
+      "reads are local in all regions only with replicas in all",
+      `regions ${verb} ${quoted(known.name)} ${
+        flagsOf({ name: known.name, survive, replicas, localReads: "home" })
+      }`,
+    );
+  }
+  const policy = { ...rest, survive, replicas: normalized(known.name, replicas) } as Policy;
+  return localReads === "none" ? policy : { ...policy, localReads };
+}
+
+/** The flags that turn the policy `before` into this one. */
+function flagsOf(policy: Omit<RegionPolicy, "group">, before: Omit<RegionPolicy, "group"> = policy): string {
+  const { name, survive, replicas, localReads } = policy;
+  const flags = `--survive ${survive} --replicas ${[normalized(name, replicas)].flat().map(quoted).join()}`;
+  return (localReads ?? before.localReads) === undefined
+    ? flags
+    : `${flags} --local-reads ${localReads ?? "none"}`;
 }
 
 /** Throws for a region that has no policy, or is being removed. */
 function policyNamed({ regions }: ClusterDocument, name: string): RegionPolicy {
   const policy = regions?.find((one) => one.name === name);
-  if (policy === undefined) refuse(`region ${quote(name)} has not been added`, `regions add ${quoted(name)}`);
+  if (policy === undefined || isGlobal(policy)) {
+    refuse(`region ${quote(name)} has not been added`, `regions add ${quoted(name)}`);
+  }
   if (policy.successor !== undefined) refuse(`region ${quote(name)} is being removed`, "regions ls");
   return policy;
 }
@@ -259,7 +297,7 @@ function regionsIn(nodes: ClusterDocument["nodes"]): readonly string[] {
   return [...new Set(nodes.filter(canVote).map(({ region }) => region))];
 }
 
-function groupOf({ groups }: ClusterDocument, { group }: RegionPolicy): GroupSpec {
+export function groupOf({ groups }: ClusterDocument, { group }: RegionPolicy): GroupSpec {
   return groups.find(({ id }) => id === group)!;
 }
 
@@ -272,5 +310,9 @@ function replaced({ regions = [] }: ClusterDocument, policy: RegionPolicy): read
 }
 
 function withoutPolicy(document: ClusterDocument, policy: RegionPolicy): ClusterDocument {
-  return { ...document, regions: document.regions!.filter((one) => one !== policy) };
+  const { leaseHolders: _, ...group } = groupOf(document, policy);
+  return withGroupReplaced(
+    { ...document, regions: document.regions!.filter((one) => one !== policy) },
+    group,
+  );
 }

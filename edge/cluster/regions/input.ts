@@ -12,6 +12,10 @@ import { planRoles } from "./plan.ts";
 import {
   defaultPolicy,
   defaultPrefix,
+  globalGroup,
+  globalPolicy,
+  isGlobal,
+  type LocalReads,
   type RegionalTopology,
   type RegionPolicy,
   regionsToSurvive,
@@ -29,6 +33,8 @@ export interface RegionInput {
   readonly survive?: Survive;
   /** Default `home`. */
   readonly replicas?: Replicas;
+  /** Where linearizable reads are local. Default `none`. With `all`, `replicas` is `all`. */
+  readonly localReads?: LocalReads;
   /** Default: its name and a slash. The longest prefix of a key decides. The first region owns the keys without one. */
   readonly prefixes?: readonly string[];
   /** Key ranges that it owns besides. */
@@ -39,21 +45,46 @@ export interface RegionInput {
   readonly id?: number;
 }
 
-/** With `regions`, there is no default group `main`. */
-export interface ClusterInput extends TopologyInput {
-  readonly regions?: readonly RegionInput[];
+/** Data that survives the loss of any region, and is read locally in all. */
+export interface GlobalInput {
+  /** Default `global/`. */
+  readonly prefixes?: readonly string[];
+  /** Key ranges that are global besides. */
+  readonly keys?: NonNullable<GroupInput["keys"]>;
+  /** The name of its group. Default `global`. */
+  readonly group?: string;
+  /** The id of its group. Default: the one after those of `regions`. */
+  readonly id?: number;
 }
 
-/** Like `parseTopology`, with a group and a policy for each region. */
-export function parseCluster({ regions = [], ...input }: ClusterInput): RegionalTopology {
-  if (!Array.isArray(regions)) refuse("regions must be a list");
+/** With `regions` or `global`, there is no default group `main`. */
+export interface ClusterInput extends TopologyInput {
+  readonly regions?: readonly RegionInput[];
+  readonly global?: GlobalInput;
+}
+
+/** Like `parseTopology`, with a group and a policy for each region and for global data. */
+export function parseCluster({ regions: homes = [], global, ...input }: ClusterInput): RegionalTopology {
+  if (!Array.isArray(homes)) refuse("regions must be a list");
+  const regions: readonly RegionInput[] = global === undefined ? homes : [...homes, asRegion(global)];
   if (regions.length === 0) return parseTopology(input);
   const { nodes } = parseTopology({ nodes: input.nodes });
   const given = input.groups ?? [];
   const places = [...new Set(nodes.map(({ region }) => region))];
-  const policies = regions.map((region: RegionInput, index) =>
-    checked(region, given.length + index + 1, places)
-  );
+  const policies = regions.map((region, index): RegionPolicy => {
+    const { id = given.length + index + 1, prefixes = [] } = region;
+    if (!Array.isArray(prefixes) || prefixes.some((prefix) => typeof prefix !== "string")) {
+      const what = index < homes.length ? `region ${JSON.stringify(region.name)}` : "global data";
+      refuse(`the prefixes of ${what} must be a list of strings`);
+    }
+    return index < homes.length ? checked(region, id, places) : { ...globalPolicy, group: id };
+  });
+  if (input.merge === "rr" && policies.some(({ localReads }) => localReads !== undefined)) {
+    refuse('local reads and global data need merge = "ts"');
+  }
+  if (homes.length + given.length === 0 && !global!.prefixes?.includes("")) {
+    refuse('the keys that are not global need regions or groups; the prefix "" makes all keys global');
+  }
   const declared = policies.map(({ name }) => name);
   const twice = declared.find((name, index) => declared.indexOf(name) < index);
   if (twice !== undefined) refuse(`region "${twice}" is listed twice`);
@@ -65,7 +96,9 @@ export function parseCluster({ regions = [], ...input }: ClusterInput): Regional
     const spanning = given.find(({ spans }) => spans?.includes(name));
     if (spanning !== undefined) {
       refuse(
-        `group "${spanning.name}" spans the group of region "${policy.name}", whose replicas could then not move`,
+        `group "${spanning.name}" spans the group of ${
+          isGlobal(policy) ? "global data" : `region "${policy.name}"`
+        }, whose replicas could then not move`,
       );
     }
     const { acceptors, learners } = planRoles(policy, {
@@ -85,8 +118,14 @@ export function parseCluster({ regions = [], ...input }: ClusterInput): Regional
   return { ...parseTopology({ ...input, groups: groups.sort((a, b) => a.id! - b.id!) }), regions: policies };
 }
 
-function checked(region: RegionInput, id: number, places: readonly string[]): RegionPolicy {
-  const { name, survive = defaultPolicy.survive, replicas = defaultPolicy.replicas, prefixes = [] } = region;
+function asRegion(global: GlobalInput): RegionInput {
+  const { group = globalGroup, prefixes = [defaultPrefix(globalGroup)] } = global;
+  return { ...global, name: globalPolicy.name, group, prefixes };
+}
+
+function checked(region: RegionInput, group: number, places: readonly string[]): RegionPolicy {
+  const { name, survive = defaultPolicy.survive, localReads = "none" } = region;
+  const { replicas = localReads === "all" ? "all" : defaultPolicy.replicas } = region;
   const what = `region ${JSON.stringify(name)}`;
   const hint = (unknown: string): string =>
     didYouMean(String(unknown), places) || `; the nodes are in ${places.join(", ")}`;
@@ -110,10 +149,13 @@ function checked(region: RegionInput, id: number, places: readonly string[]): Re
       refuse(`${what} has replicas in "${unknown}", which has no nodes${hint(unknown)}`);
     }
   }
-  if (!Array.isArray(prefixes) || prefixes.some((prefix) => typeof prefix !== "string")) {
-    refuse(`the prefixes of ${what} must be a list of strings`);
+  if (!["none", "home", "all"].includes(localReads)) {
+    refuse(`${what} has localReads = ${JSON.stringify(localReads)}; it is "none", "home" or "all"`);
   }
-  return { name, group: region.id ?? id, survive, replicas };
+  if (localReads === "all" && replicas !== "all") {
+    refuse(`${what} has localReads = "all", which needs replicas = "all"`);
+  }
+  return { name, group, survive, replicas, ...localReads !== "none" && { localReads } };
 }
 
 /** The key ranges of each region. Explicit ranges come before prefixes. */
@@ -132,7 +174,9 @@ function keysOf(regions: readonly RegionInput[], groups: readonly GroupInput[]):
     );
     if (owner !== undefined) {
       refuse(
-        `the prefix "${from}" of region "${name}" is among the keys of "${owner.name}"; leave it out of one of them`,
+        `the prefix "${from}" of ${
+          isGlobal({ name }) ? "global data" : `region "${name}"`
+        } is among the keys of "${owner.name}"; leave it out of one of them`,
       );
     }
   }
@@ -142,7 +186,9 @@ function keysOf(regions: readonly RegionInput[], groups: readonly GroupInput[]):
   bounds.forEach((from, at) => {
     const part = { from, to: bounds[at + 1] ?? null };
     if (explicit.some((range) => contains(range, part))) return;
-    const ranges = owned[claims.find((claim) => contains(claim, part))?.index ?? 0]!;
+    const claim = claims.find((one) => contains(one, part));
+    if (claim === undefined && isGlobal(regions[0]!)) return;
+    const ranges = owned[claim?.index ?? 0]!;
     ranges.push(ranges.at(-1)?.to === from ? { from: ranges.pop()!.from, to: part.to } : part);
   });
   return regions.map((region, index) =>

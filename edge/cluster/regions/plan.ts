@@ -4,7 +4,7 @@
  */
 import type { NodeId } from "../../../core/ids.ts";
 import { clearlyBelow, distanceMs } from "./distances.ts";
-import { type RegionPolicy, regionsToSurvive } from "./policy.ts";
+import { isGlobal, type RegionPolicy, regionsToSurvive } from "./policy.ts";
 
 /** A node that stays in the cluster. */
 export interface Candidate {
@@ -36,6 +36,7 @@ type Policy = Omit<RegionPolicy, "group">;
 
 /** The acceptors are empty only if there are none yet, and no node of the home region can vote. */
 export function planRoles(policy: Policy, situation: Situation): Roles {
+  if (isGlobal(policy)) policy = { ...policy, name: centre(situation) };
   const { nodes, current, isChanging } = situation;
   const kept = planAcceptors(policy, situation, true);
   // A change waits for all of its acceptors, so it avoids the absent ones where it can.
@@ -51,6 +52,26 @@ export function planRoles(policy: Policy, situation: Situation): Roles {
     isWanted(node) && (!node.isAbsent || current.learners.includes(node.id))
   );
   return { acceptors, learners: learners.map(({ id }) => id).sort((a, b) => a - b) };
+}
+
+/**
+ * The region that coordinates global data. A write travels from there to every holder of a lease, so it is the one
+ * whose farthest region is nearest. A failure changes nothing, since nodes that are down keep their roles.
+ */
+function centre({ nodes, current }: Situation): string {
+  const regions = new Set(
+    nodes.filter(({ id, isAbsent }) => !isAbsent || current.learners.includes(id)).map(({ region }) =>
+      region
+    ),
+  );
+  const able = [
+    ...current.acceptors.flatMap((id) => nodes.find((node) => node.id === id) ?? []),
+    ...nodes.filter(({ isAbsent, isDrained }) => !isAbsent && !isDrained),
+  ];
+  const reachMs = (name: string): number =>
+    Math.max(...[...regions].map((other) => distanceMs({ name }, other)));
+  const ranked = [...new Set(able.map(({ region }) => region))].map((name) => ({ name, ms: reachMs(name) }));
+  return ranked.sort((a, b) => a.ms - b.ms)[0]?.name ?? "";
 }
 
 /**

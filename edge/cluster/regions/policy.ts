@@ -1,4 +1,4 @@
-/** A region's placement policy: what its group must survive, and where its data is stored. */
+/** A region's placement policy: what its group must survive, where its data is stored, and where reads are local. */
 import type { GroupId } from "../../../core/ids.ts";
 import type { Topology } from "../../../core/topology.ts";
 
@@ -8,12 +8,17 @@ export type Survive = "node" | "region";
 /** The regions whose nodes have replicas, besides the home region and the acceptors. */
 export type Replicas = "home" | "all" | readonly string[];
 
+/** The regions in which every replica holds a read lease, and so serves linearizable reads by itself. */
+export type LocalReads = "none" | "home" | "all";
+
 export interface RegionPolicy {
-  /** The home region. */
+  /** The home region, or the name of `globalPolicy`. */
   readonly name: string;
   readonly group: GroupId;
   readonly survive: Survive;
   readonly replicas: Replicas;
+  /** Absent for `none`. With `all`, `replicas` is `all` too. */
+  readonly localReads?: Exclude<LocalReads, "none">;
   /** Round trips to the nearest other regions, as the group's coordinator has measured them. */
   readonly roundTrips?: readonly RoundTrip[];
   /** The region's keys are moving to this group. When they have, the policy and its group are removed. */
@@ -31,6 +36,24 @@ export interface RegionalTopology extends Topology {
 }
 
 export const defaultPolicy = { survive: "node", replicas: "home" } as const;
+
+/** The policy of global data. It has no home, so its name is none that a region would have. */
+export const globalPolicy = {
+  name: "+global",
+  survive: "region",
+  replicas: "all",
+  localReads: "all",
+} as const;
+export const globalGroup = "global";
+
+export function isGlobal({ name }: Pick<RegionPolicy, "name">): boolean {
+  return name === globalPolicy.name;
+}
+
+/** What messages call the data of a policy. */
+export function titleOf(policy: Pick<RegionPolicy, "name">): string {
+  return isGlobal(policy) ? "global data" : `region ${policy.name}`;
+}
 
 /** A quorum outlasts any one region only if the acceptors are in this many. */
 export const regionsToSurvive = 3;

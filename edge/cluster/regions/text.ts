@@ -1,25 +1,34 @@
-/** Describes a region in a few words. Shared by the CLI and the console. */
+/** Describes a region, or global data, in a few words. Shared by the CLI and the console. */
 import type { KeyRange } from "../../../core/topology.ts";
-import type { RegionConfig } from "../config_view.ts";
+import type { GlobalConfig, RegionConfig } from "../config_view.ts";
 import { prefixOf } from "../prefixes.ts";
 
 const rangesShown = 3;
 
-export function writeText({ name, write }: RegionConfig): string | null {
+type Placed = RegionConfig | GlobalConfig;
+
+export function writeText(placed: Placed): string | null {
+  const { write } = placed;
   if (write === null) return null;
-  if (write.region === name) return "a local round trip";
-  return write.roundTripMs === null
-    ? `a round trip to ${write.region}`
-    : `${write.roundTripMs} ms to ${write.region}`;
+  if (write.region === ("home" in placed ? placed.home : placed.name)) return "a local round trip";
+  const trip = write.roundTripMs === null ? "a round trip" : `${write.roundTripMs} ms`;
+  return `${trip} ${"home" in placed ? `from ${placed.home} ` : ""}to ${write.region}`;
 }
 
-export function survivesText({ survives }: RegionConfig): string | null {
+/** The cost of a linearizable read. Without a lease, it asks a quorum as a write does. */
+export function readText(placed: Placed, regions: number): string | null {
+  const { localIn } = placed;
+  if (localIn === undefined) return writeText(placed);
+  return `no round trip in ${localIn.length === regions && regions > 1 ? "any region" : localIn.join(" ")}`;
+}
+
+export function survivesText({ survives }: Placed): string | null {
   if (survives === null) return null;
   const nodes = `${survives.nodes} ${survives.nodes === 1 ? "node" : "nodes"}`;
   return survives.region ? `any region or ${nodes}` : survives.nodes === 0 ? "no failure" : nodes;
 }
 
-export function storedText({ storedIn }: RegionConfig, regions: number): string | null {
+export function storedText({ storedIn }: Placed, regions: number): string | null {
   return storedIn.length === regions && regions > 3 ? "all regions" : storedIn.join(" ") || null;
 }
 

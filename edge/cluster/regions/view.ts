@@ -1,11 +1,11 @@
-/** Describes what the roles of groups mean for each region: the cost of a write, and the failures that it survives. */
-import type { ClusterConfig, GroupConfig, RegionConfig } from "../config_view.ts";
+/** Describes what the roles of groups mean for each region: the cost of writes and reads, and the failures that it survives. */
+import type { ClusterConfig, GlobalConfig, GroupConfig, RegionConfig } from "../config_view.ts";
 import { distanceMs, roundTripMs } from "./distances.ts";
-import type { RegionPolicy } from "./policy.ts";
+import { isGlobal, type RegionPolicy } from "./policy.ts";
 
 type Cluster = Pick<ClusterConfig, "nodes" | "groups">;
 
-export interface Layout extends Pick<RegionConfig, "storedIn"> {
+export interface Layout extends Pick<RegionConfig, "storedIn" | "localIn"> {
   /** The region of the preferred coordinator. */
   readonly home: string;
   readonly write: NonNullable<RegionConfig["write"]>;
@@ -15,7 +15,7 @@ export interface Layout extends Pick<RegionConfig, "storedIn"> {
 /** `policies` supply measured round trips. */
 export function layoutOf(
   { nodes }: Pick<Cluster, "nodes">,
-  { acceptors, learners, q1, q2 }: GroupConfig,
+  { acceptors, learners, q1, q2, leaseHolders = [] }: GroupConfig,
   policies: readonly RegionPolicy[] = [],
 ): Layout {
   const regionsOf = (names: readonly string[]): string[] =>
@@ -24,7 +24,11 @@ export function layoutOf(
   const home = voters[0] ?? "";
   const from = policies.find(({ name }) => name === home) ?? { name: home };
   const distance = (region: string): number => region === home ? -1 : distanceMs(from, region);
-  const region = voters.toSorted((a, b) => distance(a) - distance(b))[q2 - 1] ?? home;
+  const nearest = (regions: readonly string[]): string[] =>
+    regions.toSorted((a, b) => distance(a) - distance(b));
+  const localIn = [...new Set(regionsOf(leaseHolders))];
+  // A write waits for a quorum, and for every holder.
+  const region = nearest([nearest(voters)[q2 - 1] ?? home, ...localIn]).at(-1)!;
   const spare = acceptors.length - Math.max(q1, q2);
   const stores = regionsOf(learners);
   const outlasts = (lost: string): boolean =>
@@ -34,13 +38,25 @@ export function layoutOf(
     write: { region, roundTripMs: roundTripMs(from, region) },
     survives: { nodes: spare, region: voters.every(outlasts) },
     storedIn: [...new Set([...voters, ...stores])],
+    ...localIn.length > 0 && { localIn },
   };
 }
 
+/** Undefined if no data is global. */
+export function globalConfig(cluster: Cluster, policies: readonly RegionPolicy[]): GlobalConfig | undefined {
+  const policy = policies.find(isGlobal);
+  const group = cluster.groups.find(({ id }) => id === policy?.group);
+  if (group === undefined) return undefined;
+  const state = policy!.successor === undefined ? "active" : "leaving";
+  return { group: group.name, state, keys: group.keys, ...layoutOf(cluster, group, policies) };
+}
+
 /** Every region that has a policy or a node. */
-export function regionConfigs(cluster: Cluster, policies: readonly RegionPolicy[]): RegionConfig[] {
+export function regionConfigs(cluster: Cluster, stored: readonly RegionPolicy[]): RegionConfig[] {
   const { nodes, groups } = cluster;
-  const placed = groups.filter(({ spans }) => spans.length === 0).map((group) => {
+  const policies = stored.filter((policy) => !isGlobal(policy));
+  const global = stored.find(isGlobal)?.group;
+  const placed = groups.filter(({ id, spans }) => spans.length === 0 && id !== global).map((group) => {
     const layout = layoutOf(cluster, group, policies);
     return { group, layout, home: policies.find((policy) => policy.group === group.id)?.name ?? layout.home };
   });
@@ -59,6 +75,7 @@ export function regionConfigs(cluster: Cluster, policies: readonly RegionPolicy[
         group: own[0]!.group.name,
         survive: policy.survive,
         replicas: policy.replicas,
+        ...policy.localReads && { localReads: policy.localReads },
         state: policy.successor === undefined ? "active" : "leaving",
       },
       groups: own.map(({ group }) => group.name),
@@ -69,6 +86,7 @@ export function regionConfigs(cluster: Cluster, policies: readonly RegionPolicy[
         region: layouts.every(({ survives }) => survives.region),
       },
       storedIn: [...new Set(layouts.flatMap(({ storedIn }) => storedIn))],
+      ...layouts.length === 1 && layouts[0]!.localIn && { localIn: layouts[0]!.localIn },
     };
   });
 }

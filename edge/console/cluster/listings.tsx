@@ -5,7 +5,7 @@ import type { ClusterStatus } from "../../../services/api.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import type { ClusterConfig, GroupConfig } from "../../cluster/config_view.ts";
 import { prefixOf } from "../../cluster/prefixes.ts";
-import { keysText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
+import { keysText, readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
 import { placeOf } from "../../places.ts";
 import { isAlive } from "../api/cluster.ts";
 import { holds } from "../api/placement.ts";
@@ -70,12 +70,43 @@ function regions(state: State): Listing {
         listed(groups, "groups"),
         keysText(keys),
         lost.length > 0 ? "unavailable: no coordinator" : writeText(region),
+        lost.length > 0 ? null : readText(region, all.length),
         survivesText(region),
         storedText(region, all.length),
       ],
     };
   });
-  const headings = ["region", "nodes", "group", "owns", "a write takes", "survives", "stored in"];
+  const { global } = state.config;
+  if (global !== undefined) {
+    const isLost = state.coordinators.get(global.group) === null;
+    rows.push({
+      id: "+global",
+      isBroken: isLost,
+      words: ["global data", global.group],
+      cells: [
+        <span key="name">
+          global data <small>{global.state === "leaving" ? "leaving" : ""}</small>
+        </span>,
+        "all",
+        global.group,
+        keysText(global.keys),
+        isLost ? "unavailable: no coordinator" : writeText(global),
+        isLost ? null : readText(global, all.length),
+        survivesText(global),
+        storedText(global, all.length),
+      ],
+    });
+  }
+  const headings = [
+    "region",
+    "nodes",
+    "group",
+    "owns",
+    "a write takes",
+    "a read takes",
+    "survives",
+    "stored in",
+  ];
   return { name: "regions", title: "Regions", hint: "region, node or group", headings, rows };
 }
 

@@ -192,6 +192,8 @@ function guardedAdmin(pipeline: Pipeline): AdminService {
     addRegion: guard("addRegion", toAdminister),
     setRegion: guard("setRegion", toAdminister),
     removeRegion: guard("removeRegion", toAdminister),
+    addGlobal: guard("addGlobal", toAdminister),
+    removeGlobal: guard("removeGlobal", toAdminister),
     addGroup: guard("addGroup", toAdminister),
     setGroup: guard("setGroup", toAdminister),
     removeGroup: guard("removeGroup", toAdminister),

@@ -287,6 +287,8 @@ describe("a client whose node misbehaves", () => {
     addRegion: ["r", {}],
     setRegion: ["r", { replicas: "all" }],
     removeRegion: ["r", {}],
+    addGlobal: ["p/", {}],
+    removeGlobal: ["p/", {}],
     addGroup: ["g", { acceptors: ["n"] }],
     setGroup: ["g", { q1: 1 }],
     removeGroup: ["g"],

@@ -87,13 +87,13 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     id: "addRegion",
     summary: "Give a region a group and a key prefix",
     details:
-      "Its nodes must have joined. The cluster chooses the group's acceptors and learners from then on. The defaults are `node` and `home`.",
+      "Its nodes must have joined. The cluster chooses the group's acceptors and learners from then on. The defaults are `node`, `home` and `none`.",
     ...creates,
     curl: 'curl -X POST "localhost:4100/v1/regions?name=local&survive=node&replicas=home"',
   },
   "PUT /v1/regions/{region}": {
     id: "setRegion",
-    summary: "Change what a region's group survives, or where its replicas are",
+    summary: "Change what a region's group survives, where its replicas are, or where reads are local",
     ...changes,
     curl: 'curl -X PUT "localhost:4100/v1/regions/local?replicas=all&dry-run"',
   },
@@ -103,6 +103,21 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     details: "Its nodes stay in the cluster. Removing a region that is already removed succeeds.",
     ...changes,
     curl: 'curl -X DELETE "localhost:4100/v1/regions/local?keep-group"',
+  },
+  "PUT /v1/global": {
+    id: "addGlobal",
+    summary: "Make the keys and logs with a prefix global",
+    details:
+      "They survive the loss of any region, and linearizable reads of them are local in all. The cluster chooses the roles of their group.",
+    ...changes,
+    curl: 'curl -X PUT "localhost:4100/v1/global?prefix=global/&dry-run"',
+  },
+  "DELETE /v1/global": {
+    id: "removeGlobal",
+    summary: "Move global keys and logs back to a region",
+    details: "The group is removed with the last ones. A prefix that is not global is not an error.",
+    ...changes,
+    curl: 'curl -X DELETE "localhost:4100/v1/global?prefix=global/"',
   },
   "GET /v1/writes": {
     id: "listWrites",

@@ -28,6 +28,22 @@ function groupsIn(directory: string): Record<string, Record<"votes" | "replicas"
   ]));
 }
 
+test("--global and --local-reads reach the file, and a file's reach another deployment", async () => {
+  const cwd = folder();
+  await deployment(cwd, ["systemd", ...three, "--global", "flags/,users/", "--local-reads", "home"]);
+  await deployment(cwd, ["compose", "--config", "deploy/systemd/carillon.toml"]);
+  for (const platform of ["systemd", "compose"]) {
+    const path = join(cwd, "deploy", platform, "carillon.toml");
+    const { regions, global } = loadAsNode({ path, text: readFileSync(path, "utf8") }).topology;
+    expect([global, regions!.map(({ localReads }) => localReads)])
+      .toEqual([{ prefixes: ["flags/", "users/"] }, ["home", "home", "home"]]);
+  }
+  expect(groupsIn(join(cwd, "deploy", "systemd"))["global"])
+    .toEqual({ votes: "fra,fra,iad,iad,sin", replicas: "fra,iad,sin" });
+  await expect(deployment(folder(), ["systemd", "--regions", "fra,iad", "--global", "a/"])).rejects
+    .toThrow("--global needs 3 regions");
+});
+
 interface Manifest {
   readonly kind: string;
   readonly metadata: { readonly name: string };

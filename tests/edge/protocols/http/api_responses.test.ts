@@ -242,6 +242,8 @@ test("changes of the cluster that cannot be made now", async () => {
       move: wait,
       moveLogs: wait,
       removeRegion: wait,
+      addGlobal: wait,
+      removeGlobal: wait,
       recording: (): object => control,
     };
     await using cluster = await start({ cluster: control as unknown as ClusterControl });

@@ -95,6 +95,7 @@ export function requestFor(
     ...limit,
     // Most test nodes have no root token.
     ...id === "createToken" && { "dry-run": "" },
+    ...id === "addGlobal" && { "dry-run": "" },
     ...id === "revertEntries" && { "dry-run": "" },
     // The only region has no other to which its keys could move.
     ...id === "removeRegion" && additions.query?.["to"] === undefined && { "keep-group": "" },
