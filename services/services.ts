@@ -3,7 +3,7 @@
  * needs neither sockets nor a disk; the edge adds `status` and `fetch`.
  */
 import { CarillonError } from "../core/errors.ts";
-import type { GroupId, Micros, Millis, NodeId } from "../core/ids.ts";
+import type { GroupId, Micros, Millis, NodeId, Now } from "../core/ids.ts";
 import { formatPosition } from "../core/position.ts";
 import { Activities } from "./call/activities.ts";
 import type { Blocked, CallOptions, Carillon, Kv, Version } from "./api.ts";
@@ -13,6 +13,7 @@ import type { Level } from "./call/command_levels.ts";
 import type { CommandEvent, CommandOptions } from "./stream/commands.ts";
 import { barrier, hasLoggedCommits } from "./call/barrier.ts";
 import type { Endable } from "./call/context.ts";
+import { Freshness } from "./call/freshness.ts";
 import { type KeySpace, unlimitedKeys } from "./call/key_space.ts";
 import { ReadGate } from "./call/read_gate.ts";
 import { Expiry } from "./kv/expiry.ts";
@@ -56,6 +57,8 @@ export interface ServiceOptions {
   readonly after: (ms: number, callback: () => void) => () => void;
   /** For the phases of other nodes' requests. Without it, they take no time. */
   readonly mono?: () => Millis;
+  /** Measures staleness. Without it, every read with `maxStalenessMs` asks a quorum. */
+  readonly now?: () => Now;
   readonly encodeCbor: (value: unknown) => Uint8Array;
   readonly decodeCbor: (bytes: Uint8Array) => unknown;
   readonly limits?: Partial<ServiceLimits>;
@@ -205,6 +208,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     requests,
     replicas,
     outages: new Outages(orderer, requests, options.after),
+    freshness: new Freshness(options.now ?? (() => noTime), options.after),
     lagPoll: new LagPoll(options.after, () => peers.lagsAnywhere),
     commit,
     limits,
@@ -301,6 +305,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     close() {
       requests.close();
       context.outages.close();
+      context.freshness.close();
       outcomeQueries.close();
       commit.close();
       upgraded.close();
@@ -314,6 +319,9 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     },
   };
 }
+
+/** No age that is computed from it is within any bound. */
+const noTime: Now = { mono: NaN, wall: NaN };
 
 /** A likely cause of a timeout; "" if this node knows of none. */
 function timeoutCause(groups: readonly string[]): string {

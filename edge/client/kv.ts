@@ -45,7 +45,16 @@ import { defaultServiceLimits } from "../../services/limits.ts";
 import { randomId } from "../timer.ts";
 import { parseOperand } from "../../services/machines/txn/numbers.ts";
 import { batchItem } from "./batch_item.ts";
-import { callOf, headersOf, type Recorded, send, ttlText, withQuery, writeOf } from "./request.ts";
+import {
+  callOf,
+  headersOf,
+  type Recorded,
+  send,
+  stalenessText,
+  ttlText,
+  withQuery,
+  writeOf,
+} from "./request.ts";
 import { remoteRevert } from "./revert.ts";
 import { remoteWatch } from "./watch.ts";
 import {
@@ -112,11 +121,13 @@ class RemoteKv implements Kv {
     resultOf: (entry: Entry | null, position: string) => T,
   ): Promise<T> {
     const binary = parseKey(key, keyBytesMax);
-    const { consistency, after, at } = options;
+    const { consistency, after, at, maxStalenessMs, session } = options;
     const item: Record<string, unknown> = { get: itemKey(key) };
     if (consistency !== undefined) item.consistency = consistency;
     if (consistency === "session" && after !== undefined) item.after = after;
     if (at !== undefined) item.at = momentText(at);
+    if (maxStalenessMs !== undefined) item.maxStaleness = stalenessText(maxStalenessMs);
+    if (session !== undefined) item.session = session;
     const found = (version: string, { type, bytes }: Content, expiresAtMs: number | undefined): Entry => {
       // A node sends this type for a value that has none.
       const content = { type: type === "application/octet-stream" ? "" : type, bytes };
@@ -137,7 +148,7 @@ class RemoteKv implements Kv {
       request: () => ({
         method: "GET",
         path: withQuery(pathOf(binary), item),
-        headers: headersOf(item),
+        headers: headersOf({ after: item.after, maxStalenessMs, session }),
         expected: [404],
       }),
       fromReply(reply) {

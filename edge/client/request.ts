@@ -3,6 +3,7 @@
  * response is turned into the result that a batch would have, so that one function reads both.
  */
 import type { CallOptions, IdempotentOptions, Key } from "../../services/api.ts";
+import { checkDuration } from "../../services/call/duration.ts";
 import { carrying, effectsOf } from "../../services/call/effects.ts";
 import { parseIdempotencyKey } from "../../services/call/idempotency.ts";
 import { checkTtl } from "../../services/kv/ttl.ts";
@@ -111,6 +112,9 @@ const inQuery: Readonly<Record<string, Place>> = {
 
 const inHeaders: Readonly<Record<string, Place>> = {
   after: ["carillon-position", String],
+  // Earlier releases ignore these headers, and read linearizably. They would refuse a query parameter.
+  maxStalenessMs: ["carillon-max-staleness", stalenessText],
+  session: ["carillon-session", String],
   generation: ["carillon-generation", String],
   expect: ["carillon-expect-offset", String],
   ttlMs: ["carillon-ttl", ttlText],
@@ -145,6 +149,11 @@ function bound(key: Key): string {
 /** In seconds. Throws `bad-request`, as a node in this process does. */
 export function ttlText(ttlMs: number): string {
   return (checkTtl(ttlMs) / 1_000_000).toFixed(6);
+}
+
+/** Throws `bad-request`. */
+export function stalenessText(ms: number): string {
+  return duration(checkDuration(ms, "maxStalenessMs"));
 }
 
 /** Returns the request options that all calls share. */

@@ -544,7 +544,8 @@ export class Scheduler {
   }
 }
 
-function isListed({ verb }: Operation<unknown>, verbs: readonly string[]): boolean {
+function isListed({ verb, item }: Operation<unknown>, verbs: readonly string[]): boolean {
+  if ((item?.session ?? item?.maxStaleness) !== undefined && !verbs.includes("session")) return false;
   return verb === undefined || verbs.includes(verb);
 }
 

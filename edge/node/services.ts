@@ -28,6 +28,7 @@ export function servicesOf(
   const services = createServices(node.orderer, {
     after: runtime.clock.after,
     mono: () => runtime.clock.mono(),
+    now: () => runtime.clock.now(),
     encodeCbor,
     decodeCbor,
     checksum: runtime.crc32,

@@ -78,6 +78,7 @@ const harmless: ReadonlySet<string> = new Set([
   "strict",
   "idempotencyKey",
   "consistency",
+  "maxStalenessMs",
   "ttlMs",
   "keysOnly",
   "reverse",

@@ -58,7 +58,8 @@ export interface IdempotentOptions extends CallOptions {
 
 /**
  * - `linearizable` (default): reflects every write acknowledged before the call.
- * - `session`: reflects every write up to `after`. Contacts no other node, and waits only if this one lags.
+ * - `session`: reflects everything that this client has written or read, or every write up to `after`. It is local
+ *   unless the replica lags.
  * - `local`: returns this node's state immediately. It is a prefix of the order, and may be stale.
  */
 export type Consistency = "linearizable" | "session" | "local";
@@ -67,4 +68,11 @@ export interface ReadOptions extends CallOptions {
   readonly consistency?: Consistency;
   /** For `session` consistency: a position returned by an earlier call. */
   readonly after?: Version;
+  /**
+   * The read may miss writes that were acknowledged at most this long before the call. It is local if the replica is
+   * that recent, and otherwise asks a quorum. Not with `local`, `after` or `at`.
+   */
+  readonly maxStalenessMs?: number;
+  /** The read need only reflect the session with this token. `Carillon.session` sets it. */
+  readonly session?: string;
 }

@@ -5,6 +5,7 @@ import { comparePositions, type Position } from "../../core/position.ts";
 import { groupName } from "../../core/topology.ts";
 import type { Blocked, CallOptions, ReadOptions } from "../api.ts";
 import type { Context } from "./context.ts";
+import { isRelaxed, parseWanted } from "./freshness.ts";
 import { plainName } from "../machines/log/command.ts";
 import { binaryText } from "../memory/text.ts";
 import { parseAfter } from "./parse.ts";
@@ -28,6 +29,10 @@ export function readable(
   what: () => string,
 ): Promise<void> | null {
   if (replica.parking.isEmpty) return null;
+  if (isRelaxed(options)) {
+    const needed = context.freshness.neededBy(replica, parseWanted(options));
+    return executed(context, replica, claim, needed, options, what);
+  }
   const consistency = options?.consistency ?? "linearizable";
   if (consistency === "linearizable") {
     return executed(context, replica, claim, replica.applied, options, what);

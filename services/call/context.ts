@@ -3,6 +3,7 @@ import type { Micros, Millis } from "../../core/ids.ts";
 import type { Times } from "../../core/timekeeper.ts";
 import type { Activities } from "./activities.ts";
 import type { ServiceLimits } from "../limits.ts";
+import type { Freshness } from "./freshness.ts";
 import type { KeySpace } from "./key_space.ts";
 import type { LagPoll } from "./lag_poll.ts";
 import type { ReadGate } from "./read_gate.ts";
@@ -20,6 +21,7 @@ export interface Context {
   readonly requests: Requests;
   readonly replicas: Replicas;
   readonly outages: Outages;
+  readonly freshness: Freshness;
   /** Runs operations at the replicas of groups that this node lacks. */
   readonly peers: Peers;
   readonly lagPoll: LagPoll;

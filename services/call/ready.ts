@@ -3,6 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
 import type { CallOptions, ReadOptions } from "../api.ts";
 import type { Context } from "./context.ts";
+import { isRelaxed, parseWanted } from "./freshness.ts";
 import { checkHistory } from "./history_check.ts";
 import { parseAfter } from "./parse.ts";
 import { type Phase, timerOf } from "../phases.ts";
@@ -19,6 +20,7 @@ export function ready(
   what: () => string,
 ): Promise<void> {
   timerOf(options)?.onRead(replica.home);
+  if (isRelaxed(options)) return recent(context, replica, options, what);
   const consistency = options?.consistency ?? "linearizable";
   switch (consistency) {
     case "linearizable":
@@ -73,6 +75,34 @@ async function confirmed(
   } catch (error) {
     cancel();
     throw error;
+  }
+}
+
+/** For a read with `maxStalenessMs` or `session`. It never takes longer than a quorum read. */
+async function recent(
+  context: Context,
+  replica: Replica,
+  options: ReadOptions,
+  what: () => string,
+): Promise<void> {
+  const { freshness, requests, orderer, outages } = context;
+  const { boundMs, after } = parseWanted(options);
+  const isRecent = freshness.isRecent(replica, boundMs) && !orderer.isUnreliable(replica.home);
+  if (isRecent && freshness.hasPassed(replica, after)) return;
+  checkFollows(context, replica, what);
+  const cancels: (() => void)[] = [];
+  try {
+    await requests.ask<void>({ what, options, write: false, replica, asksQuorum: !isRecent }, (request) => {
+      const settle = (): void => requests.settle(request, undefined);
+      if (isRecent) {
+        outages.watch();
+        cancels.push(freshness.onPassed(replica, after, settle));
+      } else outages.beforeQuorum(replica, what);
+      // The position may come from a fast clock, or be forged.
+      cancels.push(freshness.confirm(replica, settle));
+    });
+  } finally {
+    for (const cancel of cancels) cancel();
   }
 }
 

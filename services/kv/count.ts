@@ -1,8 +1,10 @@
 /** Counts one group's entries of a range in the index, without loading values. */
 import type { GroupId } from "../../core/ids.ts";
+import { comparePositions, type Position } from "../../core/position.ts";
 import type { KvReadOptions } from "../api.ts";
-import { executed } from "../call/blocked.ts";
+import { executed, readable } from "../call/blocked.ts";
 import type { Context } from "../call/context.ts";
+import { isRelaxed } from "../call/freshness.ts";
 import { ready } from "../call/ready.ts";
 import type { KeyRange } from "../machines/keys.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
@@ -30,8 +32,12 @@ export async function countGroup(
   await ready(context, replica, waitingFor(options, asked), what);
   await arrived(context, hosted, range, options, what);
   const claim = rangeClaim(range);
-  const position = asked ??
-    (isLocal ? replica.parking.executedUpTo(replica.applied, claim) : replica.applied);
+  if (isRelaxed(options)) await readable(context, replica, claim, options, what);
+  const executedUpTo = (): Position => replica.parking.executedUpTo(replica.applied, claim);
+  // The state before a parked command may be gone, as after a checkpoint was loaded.
+  const skipsParked = isLocal ||
+    isRelaxed(options) && comparePositions(machine.history.oldest, executedUpTo()) <= 0;
+  const position = asked ?? (skipsParked ? executedUpTo() : replica.applied);
   const release = machine.history.keep(position);
   try {
     if (!isLocal) await executed(context, replica, claim, position, options, what);

@@ -43,7 +43,8 @@ export async function readCatalog(
   if (!hasLeftFirstGroup(context)) await ready(context, replicas.catalog().replica, options, what);
   if (hasLeftFirstGroup(context)) {
     // A caller's position refers to the user groups, and implies nothing about the configuration group.
-    const hasPosition = options?.consistency === "session" && options.after !== undefined;
+    const hasPosition = options?.consistency === "session" && options.after !== undefined ||
+      options?.session !== undefined;
     const own = hasPosition ? { ...options, consistency: "linearizable" as const } : options;
     await ready(context, replicas.ownCatalog().replica, own, what);
   }

@@ -11,7 +11,13 @@ export type Names = Readonly<Record<string, true | Rule>>;
 
 export const call: Known<CallOptions> = { signal: true, timeoutMs: true, strict: true };
 export const idempotent: Known<IdempotentOptions> = { ...call, idempotencyKey: true };
-export const read: Known<ReadOptions> = { ...call, consistency: true, after: true };
+export const read: Known<ReadOptions> = {
+  ...call,
+  consistency: true,
+  after: true,
+  maxStalenessMs: true,
+  session: true,
+};
 
 /** The usual reason in `Operation.refusesKey`. */
 export const isIdempotent = "the operation is already idempotent";

@@ -11,6 +11,11 @@ export const after: Flag = {
   value: "POSITION",
   help: "with --consistency session: see at least every write up to this position",
 };
+export const maxStaleness: Flag = {
+  name: "max-staleness",
+  value: "AGE",
+  help: "accept data up to this old, such as 5s, which a nearby replica can serve",
+};
 export const type: Flag = {
   name: "type",
   value: "TYPE",

@@ -8,7 +8,7 @@ import { type Connected, onNode } from "../data/on_node.ts";
 import { preview } from "../io/content.ts";
 import type { Output } from "../io/output.ts";
 import { existing } from "./backup.ts";
-import { after, consistency, idempotencyKey, lines, type, value } from "./data_flags.ts";
+import { after, consistency, idempotencyKey, lines, maxStaleness, type, value } from "./data_flags.ts";
 
 const at: Flag = {
   name: "at",
@@ -41,7 +41,7 @@ export const kvCommands: readonly Command[] = [
     words: ["kv", "get"],
     summary: "print the value of a key",
     operands: [key],
-    flags: [at, consistency, after],
+    flags: [at, consistency, after, maxStaleness],
     examples: [
       "kv get user/ada",
       "kv get user/ada --json  # with its version and content type",
@@ -186,6 +186,7 @@ export const kvCommands: readonly Command[] = [
       at,
       consistency,
       after,
+      maxStaleness,
     ],
     examples: ["kv ls user/", "kv ls --start a --end b --limit 10", "kv ls --keys-only | wc -l"],
     ...onNode(list),
@@ -194,7 +195,7 @@ export const kvCommands: readonly Command[] = [
     words: ["kv", "count"],
     summary: "count keys without reading their values",
     operands: [prefix],
-    flags: [start, end, at, consistency, after],
+    flags: [start, end, at, consistency, after, maxStaleness],
     examples: ["kv count user/", "kv count user/ --json  # with the position"],
     ...onNode(async ({ kv, operands: [prefix], options, output }) => {
       const result = await kv.count({ ...options, prefix });

@@ -6,7 +6,18 @@ import { onNode } from "../data/on_node.ts";
 import { groupsOf } from "../data/operands.ts";
 import { size, timeText } from "../io/content.ts";
 import type { Output } from "../io/output.ts";
-import { after, consistency, group, idempotencyKey, limits, lines, log, type, value } from "./data_flags.ts";
+import {
+  after,
+  consistency,
+  group,
+  idempotencyKey,
+  limits,
+  lines,
+  log,
+  maxStaleness,
+  type,
+  value,
+} from "./data_flags.ts";
 
 const generation: Flag = {
   name: "generation",
@@ -106,6 +117,7 @@ export const logCommands: readonly Command[] = [
       generation,
       consistency,
       after,
+      maxStaleness,
     ],
     client: true,
     examples: ["log read audit", "log read audit --from tail-10", "log read audit --from 7 --limit 1"],

@@ -30,6 +30,7 @@ export function optionsOf(call: Call): DataOptions {
     idempotencyKey: call.text("idempotency-key"),
     consistency: call.choice("consistency", ["linearizable", "session", "local"]),
     after: call.text("after"),
+    maxStalenessMs: call.duration("max-staleness"),
     at: call.text("at"),
     ifVersion: version === "none" ? null : version,
     ttlMs: call.duration("ttl"),

@@ -23,6 +23,8 @@ const allFields: readonly (readonly [name: string, fills: string, kind: Kind])[]
   ["consistency", "consistency", "text"],
   ["after", "after", "text"],
   ["at", "at", "text"],
+  ["maxStaleness", "maxStalenessMs", "duration"],
+  ["session", "session", "text"],
   ["start", "start", "bound"],
   ["start64", "start", "bound64"],
   ["end", "end", "bound"],

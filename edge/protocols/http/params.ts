@@ -12,7 +12,7 @@ import type {
   IdempotentOptions,
   ReadOptions,
 } from "../../../services/api.ts";
-import { readDuration } from "../../../services/call/duration.ts";
+import { durationMsMax, readDuration } from "../../../services/call/duration.ts";
 import { carrying } from "../../../services/call/effects.ts";
 import { parseMoment } from "../../../services/call/moment.ts";
 import { whyNoPosition } from "../../../services/call/parse.ts";
@@ -183,7 +183,7 @@ export function duration(text: string, name: string, minMs: number, maxMs: numbe
 }
 
 /** The timeout of the request, from `?timeout=` or else the header `Carillon-Timeout`, and `Carillon-Strict`. */
-function callOptions(request: Request, query: Query, limits: HttpLimits): Mutable<CallOptions> {
+export function callOptions(request: Request, query: Query, limits: HttpLimits): Mutable<CallOptions> {
   const fromUrl = query.get("timeout");
   const text = fromUrl ?? request.headers.get("carillon-timeout");
   const options = timed(request, traced(request, strictOptions(request.headers.get("carillon-strict"))));
@@ -234,11 +234,18 @@ export function writeOptions(request: Request, query: Query, limits: HttpLimits)
 
 const levels: readonly string[] = ["linearizable", "session", "local"];
 
-/** The timeout, `?consistency=`, and for `session` the position in the header `Carillon-Position`. */
+/** The timeout, `?consistency=`, `?max-staleness=`, and the headers `Carillon-Position` and `Carillon-Session`. */
 export function readOptions(request: Request, query: Query, limits: HttpLimits): Mutable<ReadOptions> {
   const options: Mutable<ReadOptions> = callOptions(request, query, limits);
+  const staleness = query.get("max-staleness") ?? request.headers.get("carillon-max-staleness");
+  if (staleness !== null) options.maxStalenessMs = duration(staleness, "max-staleness", 0, durationMsMax);
   const level = query.get("consistency");
-  if (level === undefined) return options;
+  const session = request.headers.get("carillon-session");
+  // A client sends the header with every request, also with those that choose their state in another way.
+  const isInSession = session !== null && !query.has("at") &&
+    (level === undefined || level === "session" && !request.headers.has("carillon-position"));
+  if (isInSession) options.session = checkedPosition(session, "Carillon-Session");
+  if (level === undefined || isInSession) return options;
   if (!levels.includes(level)) {
     throw badRequest(
       `Cannot use consistency ${quote(level)}: it must be one of ${levels.join(", ")}${

@@ -10,6 +10,7 @@ import type { CallOptions, KvReadOptions } from "../../api.ts";
 import { executed } from "../../call/blocked.ts";
 import type { Context } from "../../call/context.ts";
 import { timerOf, withTimer } from "../../phases.ts";
+import { isRelaxed } from "../../call/freshness.ts";
 import { orderParts } from "../../call/order.ts";
 import { type Partition, partitionsOf } from "../../call/partitions.ts";
 import { type PeerCall, peerCall } from "../../call/peers/operations.ts";
@@ -44,7 +45,8 @@ export async function linearizable<T extends Snapshot>(
   { what, options, ranges, read, covered = () => ranges }: SnapshotRead<T>,
 ): Promise<T> {
   const { orderer, peers, upgraded, limits } = context;
-  const isWanted = options?.at === undefined && (options?.consistency ?? "linearizable") === "linearizable";
+  const isWanted = options?.at === undefined && (options?.consistency ?? "linearizable") === "linearizable" &&
+    !isRelaxed(options);
   const canLock = orderer.topology.order.merge === "ts";
   const all = isWanted && canLock ? byGroup(context, ranges) : null;
   if (all === null || all.size === 0) return await read(options);

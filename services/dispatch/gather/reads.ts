@@ -9,6 +9,7 @@ import { metaId } from "../../../core/topology.ts";
 import type { CallOptions, KvReadOptions, ReadOptions, ScanOptions, Version } from "../../api.ts";
 import { scanBytesOf } from "../../limits.ts";
 import type { Context } from "../../call/context.ts";
+import { isRelaxed } from "../../call/freshness.ts";
 import { parseAfter } from "../../call/parse.ts";
 import { type Partition, type Partitions, partitionsOf } from "../../call/partitions.ts";
 import { type PeerCall, peerCall } from "../../call/peers/operations.ts";
@@ -33,7 +34,7 @@ const readAhead = 8;
 /** Old versions may be evicted between the rounds, which rarely happens repeatedly. */
 const triesMax = 3;
 
-type State = Pick<KvReadOptions, "consistency" | "after" | "at">;
+type State = Pick<KvReadOptions, "consistency" | "after" | "at" | "maxStalenessMs" | "session">;
 
 const positionCall = peerCall(
   "position",
@@ -101,7 +102,8 @@ export async function gatherPage(
       // Each page after a cursor is its own snapshot, and most fill up before they reach the next group.
       const { from, to } = parts[0]!;
       const page = await snapshotPage(context, partitions, { ...scan, from, to }, options);
-      if (page.cursor !== null && (!page.needsCheck || options.consistency === "session")) return page;
+      const isWeak = options.consistency === "session" || isRelaxed(options);
+      if (page.cursor !== null && (!page.needsCheck || isWeak)) return page;
     }
   }
   return await linearizable(context, {
@@ -235,7 +237,9 @@ function readGroup<Args extends { readonly group?: GroupId; readonly state: Stat
 }
 
 function needsSnapshot(parts: readonly Partition[], options: KvReadOptions | undefined): boolean {
-  return parseAt(options) === null && options?.consistency !== "local" && parts.length > 1;
+  // A snapshot waits until every group has passed the latest one's position, so it would not be local.
+  const isPerGroup = options?.consistency === "local" || isRelaxed(options) && options.session === undefined;
+  return parseAt(options) === null && !isPerGroup && parts.length > 1;
 }
 
 /** Calls `read` with options that select the same state in all of the partitions. */
@@ -323,10 +327,12 @@ export async function readParts(
   }
 }
 
-function stateOf({ consistency, after, at }: KvReadOptions = {}): State {
+function stateOf({ consistency, after, at, maxStalenessMs, session }: KvReadOptions = {}): State {
   return {
     ...consistency !== undefined && { consistency },
     ...after !== undefined && { after },
     ...at !== undefined && { at },
+    ...maxStalenessMs !== undefined && { maxStalenessMs },
+    ...session !== undefined && { session },
   };
 }

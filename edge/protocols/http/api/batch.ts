@@ -70,6 +70,8 @@ const call = object({
   "version?": text(`With ${having("version")}: the version of the entry.`),
   "consistency?": { type: "string", enum: ["linearizable", "session", "local"] },
   "after?": text("With the consistency `session`: the position to wait for."),
+  "maxStaleness?": duration(`With ${having("maxStaleness")}: how old the result may be.`),
+  "session?": text(`With ${having("session")}: the token of a session, as in \`Carillon-Session\`.`),
   "at?": text(`With ${having("at")}: the position or time of a snapshot.`),
   "expect?": count(`With ${having("expect")}: the expected offset.`),
   "generation?": count(`With ${having("generation")}: the expected generation of the log.`),

@@ -168,12 +168,19 @@ export function timeout(description: string): Parameter {
 
 export const writing = { timeout: timeout("How long the request may take; 10 s by default.") };
 
+const maxStaleness = plain(
+  "The read may miss writes that were acknowledged at most this long before it. It is local if the replica is that recent. A number with `ms`, `s`, `m`, `h`, `d` or `w`; without a unit it is in seconds.",
+  "5s",
+  { pattern: durationPattern },
+);
+
 export const reading = {
   consistency: plain(
     "`linearizable`: the read reflects every write acknowledged before it began. `session`: it reflects everything up to the position in the header `Carillon-Position`. `local`: the node's current state, which may be stale.",
     "local",
     { enum: ["linearizable", "session", "local"], default: "linearizable" },
   ),
+  "max-staleness": maxStaleness,
   ...writing,
 };
 
@@ -258,6 +265,10 @@ const strictHeader = {
 export const readHeaders = {
   ...strictHeader,
   "carillon-position": position("With `consistency=session`: the position of an earlier response."),
+  "carillon-max-staleness": maxStaleness,
+  "carillon-session": position(
+    "The greatest position that the client has seen. The read need only reflect that, and is local if the replica does.",
+  ),
   ...timeoutHeader,
 };
 

@@ -43,7 +43,9 @@ export const responseHeaders = {
     format: "date-time",
   }),
   "Carillon-Record-Position": text("The position of the record.", { pattern: positionPattern }),
-  "Carillon-Batch-Calls": text("The calls that this node accepts in a batch, separated by commas."),
+  "Carillon-Batch-Calls": text(
+    "The calls that this node accepts in a batch, separated by commas, and `session` if reads have the fields `session` and `maxStaleness`.",
+  ),
   "Idempotent-Replayed": text("`true` if the write was already applied under the same `Idempotency-Key`."),
   "Preference-Applied": text("`return=representation` if `Prefer` asked for the current entry."),
   "Retry-After": offset("Seconds to wait before retrying."),

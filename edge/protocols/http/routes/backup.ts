@@ -4,7 +4,7 @@ import { toBackUp } from "../../../security/access/intents.ts";
 import { backupType } from "../../../storage/backup/blocks.ts";
 import { guarded } from "../api/failures.ts";
 import * as parameter from "../api/parameters.ts";
-import { readOptions } from "../params.ts";
+import { callOptions } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { authorize } from "../sessions.ts";
@@ -35,7 +35,7 @@ export const backupRoutes: Routes = {
 
 async function backup(call: RouteCall<Pick<BackupOptions, "partial" | "groups" | "at">>): Promise<Reply> {
   const { server, request, query, service, given } = call;
-  const options = readOptions(request, query, server.limits);
+  const options = callOptions(request, query, server.limits);
   authorize(request, toBackUp.needs);
   const type = { "content-type": backupType };
   if (request.method === "HEAD") return { status: 200, headers: type };

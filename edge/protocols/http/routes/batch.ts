@@ -21,7 +21,7 @@ import { sessionOf } from "../sessions.ts";
 import { BatchResults } from "../streams/batch_results.ts";
 import { BatchData, type Data } from "./batch_data.ts";
 
-const verbNames = verbs.map(({ name }) => name).join(",");
+const verbNames = [...verbs.map(({ name }) => name), "session"].join(",");
 
 type Counted = readonly [method: Method, route: string, status: number];
 

@@ -1,0 +1,180 @@
+/**
+ * Reads that need no quorum because the replica is recent enough for them: those with `maxStalenessMs` or `session`
+ * (decision 0136). Each falls back to a quorum read, which satisfies any bound and any session.
+ */
+import { CarillonError } from "../../core/errors.ts";
+import type { Millis, Now } from "../../core/ids.ts";
+import { comparePositions, latest, type Position, start } from "../../core/position.ts";
+import type { ReadOptions } from "../api.ts";
+import type { Replica } from "../replica/replica.ts";
+import { checkDuration } from "./duration.ts";
+import { parseAfter } from "./parse.ts";
+
+/** How much slower than real time this node's clock may run. */
+const drift = 0.1;
+/** Tighter bounds are served by the quorum reads of their callers alone. */
+const refreshMsMin = 25;
+/** Refreshing ends this long after the last read that needed it, or after two bounds. */
+const demandMs = 10_000;
+
+/** What a read requires of a replica. */
+export interface Wanted {
+  /** Infinity if the read has no bound. */
+  readonly boundMs: Millis;
+  /** `start` if it has no session. */
+  readonly after: Position;
+}
+
+type Relaxed = ReadOptions & ({ readonly maxStalenessMs: number } | { readonly session: string });
+
+/** Whether a read with these options may be served without a quorum. An explicit `linearizable` never is. */
+export function isRelaxed(options: ReadOptions | undefined): options is Relaxed {
+  return options !== undefined && (options.maxStalenessMs !== undefined || options.session !== undefined) &&
+    options.consistency !== "linearizable";
+}
+
+/** For options that are relaxed. Throws `bad-request` or `bad-position`. */
+export function parseWanted({ consistency, maxStalenessMs, session }: ReadOptions): Wanted {
+  if (consistency !== undefined) {
+    throw new CarillonError(
+      "bad-request",
+      `Cannot combine ${maxStalenessMs === undefined ? "a session token" : "a maximum staleness"} with ` +
+        'consistency "local" or "session", or with a position: leave one of them out',
+    );
+  }
+  return {
+    boundMs: maxStalenessMs === undefined ? Infinity : checkDuration(maxStalenessMs, "maxStalenessMs"),
+    after: session === undefined ? start : parseAfter(session),
+  };
+}
+
+interface Known {
+  /** When the last completed quorum read began. The writes acknowledged by then are at or before `confirmed`. */
+  began: Now | null;
+  confirmed: Position;
+  /** The replica has every command up to here, even if its last one is earlier. */
+  passed: Position;
+  /** The tightest bound that is in demand, and until when. */
+  boundMs: Millis;
+  wantedUntil: Millis;
+  /** Cancels the timer or the quorum read of the next refresh. Null if there is none. */
+  cancel: (() => void) | null;
+  isAsking: boolean;
+}
+
+export class Freshness {
+  readonly #now: () => Now;
+  readonly #after: (ms: number, callback: () => void) => () => void;
+  readonly #known = new WeakMap<Replica, Known>();
+  readonly #refreshing = new Set<Known>();
+  #isClosed = false;
+
+  constructor(now: () => Now, after: (ms: number, callback: () => void) => () => void) {
+    this.#now = now;
+    this.#after = after;
+  }
+
+  /** Whether the replica has all writes that were acknowledged more than `boundMs` ago. Keeps it so for a while. */
+  isRecent(replica: Replica, boundMs: Millis): boolean {
+    if (boundMs === Infinity) return true;
+    const [known, now] = [this.#of(replica), this.#now()];
+    if (boundMs >= refreshMsMin && (boundMs <= known.boundMs || now.mono >= known.wantedUntil)) {
+      const isTighter = boundMs < known.boundMs;
+      known.boundMs = boundMs;
+      known.wantedUntil = now.mono + Math.max(demandMs, 2 * boundMs);
+      if (known.cancel === null || isTighter && !known.isAsking) this.#schedule(replica, known);
+    }
+    return ageMs(known, now) < boundMs;
+  }
+
+  hasPassed(replica: Replica, position: Position): boolean {
+    return comparePositions(replica.applied, position) >= 0 ||
+      comparePositions(this.#of(replica).passed, position) >= 0;
+  }
+
+  /** Calls back once the replica has passed the position, which contacts no quorum. Returns a cancel function. */
+  onPassed(replica: Replica, position: Position, callback: () => void): () => void {
+    return replica.confirm([], () => {
+      const known = this.#of(replica);
+      known.passed = latest(known.passed, position);
+      callback();
+    }, position);
+  }
+
+  /** A quorum read, which is remembered. Returns a cancel function. */
+  confirm(replica: Replica, callback: () => void): () => void {
+    // Not when it ends: the acceptors may have responded long before that, and accepted more since.
+    const began = this.#now();
+    return replica.confirm(replica.groups, () => {
+      const known = this.#of(replica);
+      if (known.began === null || known.began.mono <= began.mono) {
+        known.began = began;
+        known.confirmed = replica.applied;
+      }
+      callback();
+    });
+  }
+
+  /** The position up to which a read has to wait for parked writers, once `ready` has let it pass. */
+  neededBy(replica: Replica, { boundMs, after }: Wanted): Position {
+    if (comparePositions(after, replica.applied) >= 0) return replica.applied;
+    if (boundMs === Infinity) return after;
+    const known = this.#of(replica);
+    return ageMs(known, this.#now()) < boundMs ? latest(known.confirmed, after) : replica.applied;
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const known of this.#refreshing) known.cancel?.();
+  }
+
+  /** Three refreshes for each bound keep reads local while a quorum read takes less than 45 % of the bound. */
+  #schedule(replica: Replica, known: Known): void {
+    if (this.#isClosed) return;
+    known.cancel?.();
+    known.isAsking = false;
+    this.#refreshing.add(known);
+    const everyMs = Math.max(refreshMsMin, known.boundMs / 3);
+    const dueInMs = (): Millis => everyMs - ageMs(known, this.#now());
+    // The read that finds the replica too old asks a quorum itself.
+    const waitMs = ageMs(known, this.#now()) >= known.boundMs ? everyMs : dueInMs();
+    known.cancel = this.#after(Math.max(0, waitMs), () => {
+      if (this.#now().mono >= known.wantedUntil) {
+        known.cancel = null;
+        this.#refreshing.delete(known);
+        return;
+      }
+      known.isAsking = true;
+      const cancelRead = this.confirm(replica, () => this.#schedule(replica, known));
+      // Without a quorum, or once the replica has been dropped, the read would wait for ever.
+      const cancelTimer = this.#after(demandMs, () => this.#schedule(replica, known));
+      known.cancel = () => {
+        cancelRead();
+        cancelTimer();
+      };
+    });
+  }
+
+  #of(replica: Replica): Known {
+    let known = this.#known.get(replica);
+    if (known === undefined) {
+      known = {
+        began: null,
+        confirmed: start,
+        passed: start,
+        boundMs: Infinity,
+        wantedUntil: -Infinity,
+        cancel: null,
+        isAsking: false,
+      };
+      this.#known.set(replica, known);
+    }
+    return known;
+  }
+}
+
+/** An upper bound. The monotonic clock of a suspended machine may stop, and the wall clock may be set back. */
+function ageMs({ began }: Known, now: Now): Millis {
+  if (began === null) return Infinity;
+  return Math.max(now.mono - began.mono, (now.wall - began.wall) / 1_000) / (1 - drift);
+}
