@@ -28,6 +28,11 @@ export class Hash {
     return this;
   }
 
+  /** 53 bits of the digest. */
+  integer(): number {
+    return (finish(this.#a) >>> 11) * 2 ** 32 + finish(this.#b ^ this.#a);
+  }
+
   digest(): string {
     return hex(finish(this.#a)) + hex(finish(this.#b ^ this.#a));
   }

@@ -39,9 +39,11 @@ export interface Calling {
   readonly trail?: Trail | undefined;
   /** See `Operation.isRenewal`. */
   readonly isRenewal?: boolean | undefined;
+  /** It duplicates a request to the nearest replica, and so goes to another one. */
+  readonly isStandby?: boolean | undefined;
 }
 
-export interface Opening extends Pick<Calling, "avoidsLag" | "trail"> {
+export interface Opening extends Pick<Calling, "avoidsLag" | "trail" | "isStandby"> {
   readonly what: () => string;
   /** Ends the stream. It must abort eventually, unless the stream has ended. */
   readonly signal: AbortSignal;
@@ -210,7 +212,7 @@ export class Peers {
     const options = { signal, ...timeoutMs !== undefined && { timeoutMs } };
     const opened = this.#atNearest<PeerConnection<Item, Message>>(
       groups,
-      { what, options },
+      { what, options, isStandby: given.isStandby },
       async (node, alternatives, stop) => {
         const stream = `${this.#context.orderer.origin}/${++this.#lastStream}`;
         const load: Load = trail?.isExempt ? "exempt" : "streaming";
@@ -307,12 +309,14 @@ export class Peers {
 
   async #inTurn<T>(
     groups: readonly GroupId[],
-    { what, effect = "read" }: Calling,
+    { what, effect = "read", isStandby }: Calling,
     turn: Turn,
     attempt: Attempt<T>,
   ): Promise<T> {
     const { orderer } = this.#context;
-    const nodes = this.#liveness.healthyFirst(this.#transport!.nearestFirst(this.#replicasOf(groups)));
+    const nodes = this.#liveness.healthyFirst(this.#transport!.nearestFirst(this.#replicasOf(groups))).slice(
+      isStandby ? 1 : 0,
+    );
     const names = groups.map((group) => groupName(orderer.topology, group));
     const outage = (): CarillonError | undefined =>
       groups.map((group) => prolongedOutage(orderer, group, what())).find((error) => error !== null);

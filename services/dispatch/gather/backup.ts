@@ -2,9 +2,10 @@
  * Takes a backup from the nearest replica of each group. Each must open its view when it is exactly at the backup's position,
  * so none may have passed that position when it learns it. For replicas on other nodes it is chosen with a lead, which grows
  * if one has passed it already. The views are then streamed through this node, which stores nothing.
+ * For a group on other nodes, a second replica opens the same view, and takes over if the first one fails.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import { wallBeginsAtMs } from "../../../core/ids.ts";
+import { type GroupId, wallBeginsAtMs } from "../../../core/ids.ts";
 import { latest, type Position } from "../../../core/position.ts";
 import { groupById, type GroupSpec, groupsReaching, metaId, type Topology } from "../../../core/topology.ts";
 import type { Context } from "../../call/context.ts";
@@ -17,6 +18,7 @@ import { confirmCatalog, listedNow } from "../../backup/catalog.ts";
 import type { MovingEntries } from "../../backup/copies.ts";
 import { awaitingVotes, invalidated, unavailable, what } from "../../backup/errors.ts";
 import { lackOf, unionOf } from "../../backup/missing.ts";
+import { SentKeys } from "../../backup/sent_keys.ts";
 import type { Absence } from "../../backup/reach.ts";
 import {
   appliedIn,
@@ -74,7 +76,8 @@ async function attempt(
   // Read before the quorum checks, so that the groups have every deletion that this list reflects.
   const before = listedNow(context);
   const topologyBefore = { ...topology };
-  const opened = await Promise.all(
+  const standbys = new Map<GroupSpec, Promise<Connection | null>>();
+  const opening = Promise.all(
     groups.map((group) =>
       Connection.open(context, group, options, stop).catch((error: unknown) => {
         absences.push(absenceOf(context, group, error));
@@ -82,7 +85,11 @@ async function attempt(
       })
     ),
   );
-  const sources = opened.filter((source) => source !== null);
+  // Nothing waits for a standby unless it is needed, so a slow or dead one does not delay the backup.
+  for (const group of groups.filter((group) => needsStandby(context, group))) {
+    standbys.set(group, Connection.open(context, group, options, stop, true).catch(() => null));
+  }
+  const sources = (await opening).filter((source) => source !== null);
   // This node may have given up a replica, which another one still has.
   if (absences.length > 0 && topology.groups !== topologyBefore.groups) return groupsChanged;
   absences.push(...sources.flatMap(({ confirmed }) => confirmed.absentLogs ?? []));
@@ -97,9 +104,10 @@ async function attempt(
   let invalidReason: string | null = null;
   await Promise.all(sources.map(async (source, index) => {
     try {
+      const standby = standbys.get(source.group)?.then((one) => one && viewAt(one, position));
       const item = await source.ask({ kind: "take", position });
       if (item.kind === "taken") {
-        views[index] = new SourceView(source, item.summary);
+        views[index] = new SourceView(source, item.summary, standby);
         if (item.absentLogs !== undefined) absences.push(item.absentLogs);
       } else if (item.kind === "invalidated") invalidReason ??= item.why;
     } catch (error) {
@@ -164,6 +172,36 @@ function absenceOf({ requests }: Context, { name }: GroupSpec, error: unknown): 
   return { groups: [name], isDown: error.code === "no-quorum" || error.code === "unreachable", cause: error };
 }
 
+/** A group that others span has logs only on nodes that replicate these too. */
+function groupsNeeded(topology: Topology, group: GroupSpec): readonly GroupId[] {
+  const reaching = groupsReaching(topology, group.id);
+  const hasLogs = group.learners.some((node) =>
+    reaching.every((id) => groupById(topology, id).learners.includes(node))
+  );
+  return hasLogs ? reaching : [group.id];
+}
+
+/** A replica on this node fails only together with the backup. */
+function needsStandby({ orderer: { topology, self }, peers }: Context, group: GroupSpec): boolean {
+  return group.learners.filter((node) => node !== self).length > 1 &&
+    !groupsNeeded(topology, group).every((id) => peers.serves(id));
+}
+
+interface Standby {
+  readonly source: Connection;
+  readonly summary: ViewSummary;
+}
+
+async function viewAt(source: Connection, position: Position): Promise<Standby | null> {
+  const item = await source.ask({ kind: "take", position }).catch(() => null);
+  return item?.kind === "taken" ? { source, summary: item.summary } : null;
+}
+
+/** Views at one position differ only if one lacks the group's logs, or commands that were undecided at the time. */
+function isSameView(a: ViewSummary, b: ViewSummary): boolean {
+  return a.undecided === null && b.undecided === null && (a.logs === null || b.logs !== null);
+}
+
 /** The stream from one group's replica. */
 class Connection {
   readonly group: GroupSpec;
@@ -192,13 +230,9 @@ class Connection {
     group: GroupSpec,
     { partial, timeoutMs }: BackupOptions,
     stop: AbortController,
+    isStandby = false,
   ): Promise<Connection> {
-    // A group that others span has logs only on nodes that replicate these too.
-    const reaching = groupsReaching(topology, group.id);
-    const hasLogs = group.learners.some((node) =>
-      reaching.every((id) => groupById(topology, id).learners.includes(node))
-    );
-    const needed = hasLogs ? reaching : [group.id];
+    const needed = groupsNeeded(topology, group);
     const isLocal = needed.every((id) => peers.serves(id));
     const stream = await peers.open(
       backupStream,
@@ -210,7 +244,7 @@ class Connection {
         ...partial && { partial },
         ...timeoutMs !== undefined && { timeoutMs },
       },
-      { what, signal: stop.signal, timeoutMs, isPinned: true, avoidsLag: true },
+      { what, signal: stop.signal, timeoutMs, isPinned: true, avoidsLag: true, isStandby },
     );
     const source = new Connection(group, isLocal, stream, () => stop.abort());
     source.confirmed = await source.next() as Connection["confirmed"];
@@ -231,9 +265,13 @@ class Connection {
       if (!(error instanceof CarillonError) || error.code !== "unreachable") throw error;
       cause = error;
     }
-    const why = `the replica of group ${this.group.name} that it is read from has failed; start a new backup`;
-    throw new CarillonError("unreachable", `Cannot continue the backup: ${why}`, { retryable: true, cause });
+    throw replicaFailed(this.group.name, cause);
   }
+}
+
+function replicaFailed(group: string, cause?: unknown): CarillonError {
+  const why = `the replica of group ${group} that it is read from has failed; start a new backup`;
+  return new CarillonError("unreachable", `Cannot continue the backup: ${why}`, { retryable: true, cause });
 }
 
 /** No log has this name. */
@@ -244,17 +282,22 @@ class SourceView implements GroupView {
   readonly summary: ViewSummary;
   readonly keys: GroupView["keys"];
   readonly logs: ReadonlyMap<string, LogSummary> | null;
-  readonly #source: Connection;
+  #source: Connection;
+  /** Undefined if there is none, or it has become the source. */
+  #standby: Promise<Standby | null> | undefined;
+  /** Those of the latest request for keys. */
+  #copies: readonly number[] = [];
   /** The sections that have been requested and not read to their end, the next one last. */
   #upcoming: string[] = [];
 
-  constructor(source: Connection, summary: ViewSummary) {
+  constructor(source: Connection, summary: ViewSummary, standby: Promise<Standby | null> | undefined) {
     const { size, moving, logs } = summary;
     const indexesOf = (copies: readonly MovingEntries[]): number[] =>
       moving.flatMap((range, index) => copies.includes(range) ? [index] : []);
     this.group = source.group.name;
     this.summary = summary;
     this.#source = source;
+    this.#standby = standby;
     this.logs = logs && new Map(logs);
     this.keys = {
       moving,
@@ -264,8 +307,9 @@ class SourceView implements GroupView {
           size,
         ),
       entries: (copies) => {
-        this.#request({ kind: "keys", copies: indexesOf(copies) }, [keysSection]);
-        return this.#read<Stored>(keysSection);
+        this.#copies = indexesOf(copies);
+        this.#request([keysSection]);
+        return this.#entries(this.keys.size(copies).entries);
       },
     };
   }
@@ -277,27 +321,69 @@ class SourceView implements GroupView {
         .filter(([stored, { log }]) => log?.isDeleted === false && plainName(stored) > plainName(name))
         .map(([stored]) => stored)
         .sort((a, b) => plainName(a) < plainName(b) ? -1 : 1);
-      this.#request({ kind: "records", logs: [name, ...later] }, [name, ...later]);
+      this.#request([name, ...later]);
     }
-    return this.#read<StoredRecord>(name);
+    return this.#records(name);
   }
 
   close(): void {
     this.#source.close();
   }
 
-  #request(request: SourceRequest, sections: readonly string[]): void {
+  /** The keys, if they are among the sections, come first. */
+  #request(sections: readonly string[]): void {
+    const logs = sections.filter((name) => name !== keysSection);
+    if (logs.length < sections.length) this.#send({ kind: "keys", copies: this.#copies }, [keysSection]);
+    if (logs.length > 0) this.#send({ kind: "records", logs }, logs);
+  }
+
+  #send(request: SourceRequest, sections: readonly string[]): void {
     this.#upcoming = sections.toReversed().concat(this.#upcoming);
     this.#source.send(request);
   }
 
-  /** Skips the sections before it, which the reader has not wanted. */
+  async *#entries(expected: number): AsyncGenerator<readonly Stored[]> {
+    const first = this.#source;
+    const sent = new SentKeys();
+    let count = 0;
+    for await (const batch of this.#read<Stored>(keysSection)) {
+      const entries = this.#source === first ? batch : batch.filter(({ key }) => !sent.has(key));
+      if (this.#standby !== undefined) { for (const { key } of entries) sent.add(key); }
+      count += entries.length;
+      yield entries;
+    }
+    if (this.#source !== first && count !== expected) throw replicaFailed(this.group);
+  }
+
+  async *#records(name: string): AsyncGenerator<readonly StoredRecord[]> {
+    let next = 0;
+    for await (const batch of this.#read<StoredRecord>(name)) {
+      const records = batch.filter(({ offset }) => offset >= next);
+      next = Math.max(next, batch.at(-1)!.offset + 1);
+      yield records;
+    }
+  }
+
+  /** Skips the sections before it, which the reader has not wanted. After a fail-over, the section begins again. */
   async *#read<T>(section: string): AsyncGenerator<readonly T[]> {
     for (;;) {
-      const item = await this.#source.next();
+      const item = await this.#source.next().catch((error: unknown) => this.#failOver(error));
+      if (item === null) continue;
       if (item.kind !== "batch") {
         if (this.#upcoming.pop() === section) return;
       } else if (this.#upcoming.at(-1) === section) yield item.items as readonly T[];
     }
+  }
+
+  /** Asks the standby for all sections that are not complete. Throws the error if there is none. */
+  async #failOver(error: unknown): Promise<null> {
+    const standby = await this.#standby;
+    this.#standby = undefined;
+    if (!standby || !isSameView(this.summary, standby.summary)) throw error;
+    const sections = this.#upcoming.toReversed();
+    this.#source = standby.source;
+    this.#upcoming = [];
+    this.#request(sections);
+    return null;
   }
 }
