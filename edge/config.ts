@@ -8,6 +8,8 @@
 import type { Durability } from "../core/node.ts";
 import { Partitions } from "../services/call/partitions.ts";
 import { type ClusterInput, parseCluster } from "./cluster/regions/input.ts";
+import type { BackupSettings } from "./config/backup.ts";
+import { backupOf } from "./config/backup_values.ts";
 import { checkJoins, type NodeKeys, readKeys, withoutKeys } from "./config/keys.ts";
 import { asOrigin } from "./config/origins.ts";
 import {
@@ -99,6 +101,8 @@ export interface Config {
   readonly watches?: number;
   /** Absent if none of them is set. */
   readonly store?: StoreSettings;
+  /** Absent without a destination. */
+  readonly backup?: BackupSettings;
   /** How often replicas are compared with those of other nodes; 0: never. */
   readonly stateCheckMs: number;
   /** Absent unless it is set. */
@@ -182,6 +186,7 @@ export function loadConfig(sources: ConfigSources): Config {
     ...watches !== null && { watches },
     ...values.isGiven("node.cacheMb") && { cacheBytes: Math.round(values.get("node.cacheMb") * 2 ** 20) },
     ...storeOf(values),
+    ...backupOf(values, sources.home),
     stateCheckMs: values.get("node.stateCheck"),
     ...values.isGiven("node.slowRequest") && { slowRequestMs: values.get("node.slowRequest") },
     durability: values.get("durability.ack"),

@@ -6,6 +6,7 @@ import { checkSafety } from "../config.ts";
 import { isDirectory, joinPath, readTextIfThere } from "../runtime/system.ts";
 import { type Call, exits } from "./command.ts";
 import { type Addition, additionOf, addScripts, withAdded } from "./deploy/added.ts";
+import { restoreCommand, withBackups } from "./deploy/backups.ts";
 import { certificatesOf } from "./deploy/certificates.ts";
 import { cliScript } from "./deploy/cli_script.ts";
 import { type Cluster, clusterOf, loadAsNode } from "./deploy/cluster.ts";
@@ -44,7 +45,7 @@ export async function deploy(call: Call): Promise<number> {
   const name = command.words[1]!;
   const platform = platforms[name]!;
   const directory = call.text("out") ?? `deploy/${name}`;
-  const listed = await clusterOf(call, platform, directory);
+  const listed = await withBackups(call, await clusterOf(call, platform, directory), platform, directory);
   const keys = await nodeKeysOf(listed, directory);
   const tokens = await tokensOf(listed, platform, directory);
   const configured = { ...listed, nodes: keys.nodes, credentials: tokens.credentials };
@@ -125,9 +126,23 @@ export async function deploy(call: Call): Promise<number> {
   ];
   const commands = commandsOf(plan, platform, { program, directory, addition });
   const urls = platform.urlsOf?.(plan) ?? plan.nodes.map(({ http }) => http);
+  const restore = restoreCommand(loaded, cluster, {
+    directory,
+    url: urls[0]!,
+    hasCa: plan.shipsCertificates,
+  });
   if (output.format !== "text") {
     const nodes = cluster.nodes.map(({ keys: _, ...node }) => node);
-    await output.json({ cluster: cluster.name, nodes, directory, files: written, notes, commands, urls });
+    await output.json({
+      cluster: cluster.name,
+      nodes,
+      directory,
+      files: written,
+      notes,
+      commands,
+      urls,
+      ...restore !== null && { restore },
+    });
     return exits.fine;
   }
   await output.note(described(cluster));
@@ -140,6 +155,7 @@ export async function deploy(call: Call): Promise<number> {
   await output.line(commands.join("\n"));
   const inside = (name: string): string => word(joinPath(directory, name));
   if (plan.regions.length > 0) await output.note(`\nto see the regions: sh ${inside(cliFile)} regions ls`);
+  if (restore !== null) await output.note(`\nto restore the latest backup into a new cluster:\n${restore}`);
   const hasApp = cluster.credentials.some(({ name }) => name === "app");
   const needs = [
     ...hasApp ? [`the token in ${inside(secretPaths.app)}`] : [],

@@ -8,6 +8,7 @@ import { configurationFindings } from "./doctor/configuration.ts";
 import { exposureFindings, listenerIn } from "./doctor/exposure.ts";
 import { type Finding, findingsOf, type Report } from "./doctor/findings.ts";
 import { historyFindings } from "./doctor/history.ts";
+import { backupFindings, backupsIn } from "./doctor/backups.ts";
 import { issuerFindings, issuersIn } from "./doctor/issuers.ts";
 import { invitedIn, membershipFindings, withoutExpected } from "./doctor/membership.ts";
 import { memoryFindings } from "./doctor/memory.ts";
@@ -45,6 +46,7 @@ export async function doctor(call: Call): Promise<number> {
     ...historyFindings(reports),
     ...exposureFindings(reports),
     ...issuerFindings(reports),
+    ...backupFindings(reports, call.clock.unixMs()),
     ...certificateFindings(reports, call.clock.unixMs()),
     ...authorityFindings(reports, await authoritiesOf(call, urlsOf(call)), call.clock.unixMs()),
     ...(cluster === null ? [] : [
@@ -107,6 +109,7 @@ async function ask(call: Call, carillon: CarillonWithAdmin, name: string, url: s
     syncs: syncsIn(metrics),
     diskFull: isDiskFullIn(metrics),
     issuers: issuersIn(metrics),
+    backups: backupsIn(metrics),
     listener: listenerIn(metrics),
     certificateExpiresAtMs: certificateExpiryIn(metrics),
     caExpiries: caExpiriesIn(metrics),

@@ -16,6 +16,7 @@ import {
   names,
   orDigits,
 } from "./read.ts";
+import { backupEvery, backupKeep, defaultBackup } from "./backup.ts";
 import { history, historyMb, valueKb } from "./store.ts";
 
 interface Kind<T> {
@@ -133,6 +134,40 @@ export const settingsByKey = {
     null,
     "also retain all changes of this time, such as 24h, as far as memory and disk allow",
   ),
+  "backup.to": setting(
+    text,
+    null,
+    "directory or s3://BUCKET/PREFIX for scheduled backups; {region} is the node's region (default: none)",
+  ),
+  "backup.regions": setting(
+    nameList,
+    null,
+    "destinations of single regions, as REGION=URL, instead of backup.to",
+  ),
+  "backup.every": setting(
+    { kind: "text", schema: backupEvery },
+    defaultBackup.every,
+    "interval of scheduled backups, the same at all nodes (default: 1h)",
+  ),
+  "backup.keep": setting(numeric(backupKeep), defaultBackup.keep, "complete backups to keep (default: 24)"),
+  "backup.recipients": setting(
+    nameList,
+    null,
+    "age public keys that backups are encrypted to (default: no encryption)",
+  ),
+  "backup.endpoint": setting(
+    text,
+    null,
+    "URL of the S3 server, such as https://s3.eu-central-1.amazonaws.com",
+  ),
+  "backup.s3Region": setting(
+    text,
+    null,
+    "S3 region (default: the one in the endpoint's name, else us-east-1)",
+  ),
+  "backup.ca": setting(path, null, "PEM file with the CAs of the S3 server (default: the system's)"),
+  "backup.accessKeyId": setting(secrets, null, "access key ID for S3"),
+  "backup.secretAccessKey": setting(secrets, null, "secret access key for S3"),
   "listen.http": setting(
     hostAndPort,
     "127.0.0.1:4100",

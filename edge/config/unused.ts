@@ -27,6 +27,11 @@ export function unusedSettings(values: Values, listed: NodeInput | undefined, ha
       hasLink && values.get("link.driver") === "h2",
       'it is for UDP, and link.driver is "h2"',
     ],
+    [
+      ["backup.every", "backup.keep", "backup.recipients", "backup.endpoint", "backup.accessKeyId"],
+      !values.isGiven("backup.to") && !values.isGiven("backup.regions"),
+      "no backups are made without backup.to",
+    ],
     [["tls.etcdClientCa"], !values.isGiven("listen.etcd"), "it protects only listen.etcd, which is off"],
   ];
   return [

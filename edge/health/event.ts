@@ -51,6 +51,16 @@ export type Happening =
   }
   /** The certificate files have changed and are invalid. The port keeps the previous certificate. */
   | { readonly kind: "certificate-refused"; readonly reason: string }
+  /** This node has stored a part of a scheduled backup. */
+  | {
+    readonly kind: "backup-stored";
+    readonly backup: string;
+    readonly part: string;
+    readonly to: string;
+    readonly bytes: number;
+  }
+  /** Without `part`, old backups could not be deleted. */
+  | { readonly kind: "backup-failed"; readonly part?: string; readonly reason: string }
   | JoinEvent
   /** The changed configuration is invalid. The node keeps the previous one. */
   | { readonly kind: "config-refused"; readonly reason: string }
@@ -215,6 +225,12 @@ export function describe(event: Happening): string {
       return `serves a new TLS certificate, valid until ${event.expires}`;
     case "certificate-refused":
       return `keeps its current TLS certificate: ${event.reason}`;
+    case "backup-stored":
+      return `stored part ${event.part} of backup ${event.backup} in ${event.to}`;
+    case "backup-failed":
+      return event.part === undefined
+        ? `could not delete old backups: ${event.reason}`
+        : `could not back up ${event.part}, and keeps the earlier backups: ${event.reason}`;
     case "joined":
       return `joined: node ${event.peer} accepted its key`;
     case "key-learned":
@@ -335,6 +351,7 @@ const troubles: readonly Happening["kind"][] = [
   "join-used-twice",
   "config-refused",
   "certificate-refused",
+  "backup-failed",
   "slow-reader",
   "damage-found",
   "differs",

@@ -41,6 +41,14 @@ export interface StateHealth {
   readonly differs: boolean;
 }
 
+export interface BackupStatus {
+  readonly everyMs: number;
+  /** The time of the newest backup that is complete in all regions; 0 if there is none. */
+  readonly lastAtMs: number;
+  /** Whether this node's latest attempt has failed. */
+  readonly isFailing: boolean;
+}
+
 export interface NodeHealth {
   /** Takes time in proportion to the number of parked commands. */
   readonly blocked?: () => readonly Blocked[];

@@ -22,6 +22,7 @@ export interface Measured {
   readonly failed: () => string | null;
   readonly eventLoopDelayMs: () => number;
   readonly issuers: NonNullable<MetricsSources["issuers"]>;
+  readonly backups: NonNullable<MetricsSources["backups"]>;
   readonly listener: NonNullable<MetricsSources["listener"]>;
   /** Null without TLS. */
   readonly certificate: ServedCertificate | null;
@@ -40,6 +41,7 @@ export function metricsOf(
     certificate,
     listener,
     issuers,
+    backups,
   }: Measured,
 ): MetricsSources {
   return {
@@ -62,6 +64,7 @@ export function metricsOf(
     services: () => services.stats(),
     listener,
     issuers,
+    backups,
     ...certificate &&
       {
         certificateExpiresAtMs: () => certificate.current.expiresAtMs,

@@ -41,6 +41,7 @@ import { sleep } from "../timer.ts";
 import type { RunningNode } from "./start_node.ts";
 import { version } from "../version.ts";
 import { keyText } from "../network/link/keys/key.ts";
+import type { NodeBackups } from "./backups.ts";
 import { drainRequests } from "./drain.ts";
 import { type EtcdServer, openEtcdPort } from "./etcd_port.ts";
 import { staggered } from "./gc.ts";
@@ -79,6 +80,7 @@ export interface Parts extends ResolvedOptions {
   readonly certificate: ServedCertificate | null;
   /** The CAs of `tls.ca`, as PEM. */
   readonly ca: string | undefined;
+  readonly backups: NodeBackups | null;
 }
 
 export class LocalNode implements LocalCarillon {
@@ -463,6 +465,7 @@ export class LocalNode implements LocalCarillon {
     this.#etcd?.drain();
     this.#resolved.certificate?.stop();
     this.#audit.close();
+    const backupsClosed = this.#resolved.backups?.close();
     this.#poller.pollNow();
     // Releasing locks and leases needs a node that still works. After a crash they expire.
     const released = this.#services.endActivities();
@@ -473,6 +476,7 @@ export class LocalNode implements LocalCarillon {
     this.#poller.pollNow();
     this.#poller.stop();
     this.#events.close();
+    await backupsClosed;
     await this.#agent.close();
     this.#credentials.close();
     await this.#verifier.close();
@@ -569,6 +573,7 @@ export class LocalNode implements LocalCarillon {
         failed: () => this.#failed?.message ?? null,
         eventLoopDelayMs: () => this.#poller.delayMs,
         certificate: this.#resolved.certificate,
+        backups: () => this.#resolved.backups?.status() ?? null,
         issuers: () => this.#verifier.status(),
         listener: () =>
           this.#server && {

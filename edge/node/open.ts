@@ -9,6 +9,7 @@ import { readSaved, type Saved } from "../cluster/config_file.ts";
 import type { Address } from "../config/read.ts";
 import { checkedTokens, checkRootToken } from "../config/tokens.ts";
 import { type RunningNode, startNode, type StartNodeOptions } from "./start_node.ts";
+import { prepareBackups } from "./backups.ts";
 import { checkMayFound } from "./founding.ts";
 import { OwnIdentity } from "./identity.ts";
 import { LocalNode } from "./node.ts";
@@ -70,6 +71,7 @@ export async function openNode(
   checkAddress("etcd", given.etcd);
   checkRootToken([given.token ?? []].flat(), checkedTokens(given.credentials ?? []));
   const { certificate, ca } = await tlsOf(given);
+  const backups = given.backup ? await prepareBackups(given.backup) : null;
   const saved = await readIfThere(given, runtime) ?? more.invited ?? null;
   const options = saved === null
     ? given
@@ -122,6 +124,7 @@ export async function openNode(
         traces,
         certificate,
         ca,
+        backups,
       },
       node,
     );
@@ -133,6 +136,11 @@ export async function openNode(
     await local.listen();
     local.servePeers();
     local.watch();
+    const { services, access } = local.components;
+    backups?.start(
+      { runtime, topology, self, kv: services.cluster!, tell: (event) => local.tell(event) },
+      access(),
+    );
     const readyWithinMs = options.readyWithinMs ?? (topology.nodes.length === 1 ? aloneReadyWithinMs : 0);
     if (readyWithinMs > 0) await local.ready(readyWithinMs);
     return local;

@@ -4,6 +4,7 @@ import type { CarillonWithAdmin } from "../admin/api.ts";
 import type { CheckpointLimits } from "../storage/checkpoints/limits.ts";
 import type { PublicKeys } from "../cluster/document.ts";
 import type { ClusterInput } from "../cluster/regions/input.ts";
+import type { BackupSettings } from "../config/backup.ts";
 import type { Address } from "../config/read.ts";
 import type { StoreSettings } from "../config/store.ts";
 import type { LinkSettings, TlsSettings } from "../config.ts";
@@ -75,6 +76,8 @@ export interface NodeOptions {
   readonly slowRequestMs?: number;
   /** The largest value, and the length of the history. */
   readonly store?: StoreSettings;
+  /** Scheduled backups. Give all nodes the same. Default: none. */
+  readonly backup?: BackupSettings;
   /** Receives every node event, the same as `/v1/events`. */
   readonly onEvent?: (event: NodeEvent) => void;
   /** Receives log messages for the operator. By default they are discarded. */

@@ -1,5 +1,5 @@
-/** Makes directory entries durable: a name survives a crash only once its directory has been synced. */
-import { mkdir, open } from "node:fs/promises";
+/** Lists, removes and syncs directory entries: a name survives a crash only once its directory has been synced. */
+import { mkdir, open, readdir, rmdir, unlink } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { platform } from "node:process";
 import { withReservedFiles } from "./files.ts";
@@ -35,4 +35,23 @@ export async function makeDirectoryDurably(path: string): Promise<void> {
       if (!notOurs.includes(error.code)) throw error;
     })
   ));
+}
+
+/** Empty if there is no such directory. */
+export function namesIn(directory: string): Promise<string[]> {
+  return readdir(directory).catch((error) => {
+    if (["ENOENT", "ENOTDIR"].includes(error.code)) return [];
+    throw error;
+  });
+}
+
+/** Removes a file or an empty directory, and leaves anything else. */
+export async function removeEntry(path: string): Promise<void> {
+  await rmdir(path).catch((error) => {
+    // Windows reports a file as absent.
+    if (["ENOTDIR", "ENOENT"].includes(error.code)) return unlink(path);
+    throw error;
+  }).catch((error) => {
+    if (!["ENOENT", "ENOTDIR", "ENOTEMPTY", "EEXIST"].includes(error.code)) throw error;
+  });
 }

@@ -60,6 +60,8 @@ const homes: readonly (readonly [name: string, homes: readonly string[]])[] = [
   ["@std/cli", ["edge/cli/"]],
   ["smol-toml", ["edge/config"]],
   ["jose", ["edge/security/jwt/", "edge/security/credentials/key_files.ts"]],
+  ["aws4fetch", ["edge/backups/s3_client.ts"]],
+  ["age-encryption", ["edge/backups/encryption.ts"]],
   ["valibot", ["edge/schema.ts"]],
   ["@valibot/to-json-schema", ["edge/schema.ts"]],
   ["preact", ["edge/console/"]],

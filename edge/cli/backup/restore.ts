@@ -13,25 +13,17 @@ import { type BackupSource, type Joined, joinParts } from "../../storage/backup/
 import { Restore, type RestoreOptions } from "../../storage/backup/restore.ts";
 import { retriesOn } from "../../storage/backup/retry.ts";
 import { writeEntries, type Written } from "../../storage/backup/write_entries.ts";
-import { isReadOnce } from "../../runtime/pipes.ts";
 import { noteMissing } from "./save.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { undatedNote } from "./import.ts";
-import { chunksOf, nameOf } from "../io/input.ts";
+import { withSources } from "./locations.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { Progress } from "../io/progress.ts";
 import { count } from "../io/units.ts";
 
 export function restore(call: Call): Promise<number> {
-  return restoreFrom(
-    call,
-    call.operands.map((path) => ({
-      name: nameOf(path),
-      open: () => chunksOf(call, path),
-      isReadOnce: isReadOnce(path),
-    })),
-  );
+  return withSources(call, (sources) => restoreFrom(call, sources));
 }
 
 /** `sources`: one backup, or its parts. */

@@ -1,5 +1,8 @@
 /** carillon backup save and inspect. */
 import { CarillonError } from "../../../core/errors.ts";
+import { checkRecipients } from "../../backups/encryption.ts";
+import { isS3, regionMark } from "../../backups/location.ts";
+import { formatName, manualSeries, storePart, wholePart } from "../../backups/stored.ts";
 import {
   type BackupSection,
   type Head,
@@ -8,14 +11,16 @@ import {
   type Totals,
 } from "../../storage/backup/content.ts";
 import { describeMissing } from "../../storage/backup/missing.ts";
+import { type BackupSource, joinParts } from "../../storage/backup/parts.ts";
+import { randomId } from "../../timer.ts";
 import { isStandardOutput, newFile } from "../../runtime/large_files.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import { type Call, exits, UsageError } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { size } from "../io/content.ts";
-import { chunksOf, nameOf } from "../io/input.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { Progress } from "../io/progress.ts";
+import { destinationOf, withSources } from "./locations.ts";
 
 /** A backup's metadata, without the keys and records. */
 export interface Summary extends Head, Pick<Totals, "records"> {
@@ -24,6 +29,11 @@ export interface Summary extends Head, Pick<Totals, "records"> {
 
 export async function save(call: Call): Promise<number> {
   const path = call.operands[0]!;
+  const recipients = call.all("recipient");
+  if (isS3(path)) return await saveToBucket(call, path, recipients);
+  if (recipients.length > 0) {
+    call.fail("--recipient is for s3:// URLs; to encrypt a file: carillon backup save - | age -r KEY > FILE");
+  }
   const isOutput = isStandardOutput(path);
   if (isOutput && call.system.isTerminal("stdout")) {
     call.fail("a backup cannot be shown on a terminal; name a file, or send the output to a program");
@@ -51,14 +61,7 @@ export async function save(call: Call): Promise<number> {
       await noteMissing(call, summary.missing);
       return exits.fine;
     } catch (error) {
-      if (!(error instanceof CarillonError) || error.code !== "corrupt" && !("why" in error.facts)) {
-        throw error;
-      }
-      const why = error.facts["why"] ?? "the node stopped before the end";
-      throw new CarillonError("unreachable", `Cannot save this backup: ${why}; nothing was saved`, {
-        retryable: true,
-        cause: error,
-      });
+      return unsaved(error);
     } finally {
       // An older backup of this name is left intact.
       await file.discard();
@@ -66,12 +69,60 @@ export async function save(call: Call): Promise<number> {
   });
 }
 
-export async function inspect(call: Call): Promise<number> {
-  const path = call.operands[0]!;
-  const summary = await summaryOf(call, readBackup(chunksOf(call, path), nameOf(path)));
-  await show(call, summary);
-  await noteMissing(call, summary.missing);
+/** Stores the backup like a scheduled one, so that `ls` and `restore` find it. Retention never deletes it. */
+async function saveToBucket(call: Call, url: string, recipients: readonly string[]): Promise<number> {
+  if (url.includes(regionMark)) {
+    call.fail(`this saves all regions in one file, so the URL cannot have ${regionMark}`);
+  }
+  checkRecipients(recipients, "--recipient");
+  const destination = await destinationOf(call, url);
+  const backup = formatName({ atMs: call.clock.unixMs(), series: manualSeries });
+  const manifest = await withNode(call, async (carillon) => {
+    const { cluster } = await carillon.status(timeoutOf(call));
+    // Two commands in one second must not share a file.
+    const about = {
+      backup,
+      writer: randomId(call.runtime),
+      cluster,
+      part: wholePart,
+      parts: [wholePart],
+      recipients,
+    };
+    const received = carillon.admin.backup({ ...timeoutOf(call), partial: call.on("partial") });
+    return await interruptible(call, "the backup", () => storePart(destination, about, received)).catch(
+      unsaved,
+    );
+  }).finally(() => destination.close());
+  const { keys, logs, bytes, partial } = manifest;
+  if (call.output.format !== "text") await call.output.json({ name: backup, keys, logs, bytes, partial });
+  else await call.output.table(["NAME", "KEYS", "LOGS", "SIZE"], [[backup, keys, logs, size(bytes)]]);
+  if (partial) {
+    await call.output.note(`This backup is partial: "carillon backup inspect" lists what it lacks`);
+  }
   return exits.fine;
+}
+
+/** Throws an error that blames the node if its stream has ended early. */
+function unsaved(error: unknown): never {
+  if (!(error instanceof CarillonError) || error.code !== "corrupt" && !("why" in error.facts)) throw error;
+  const why = error.facts["why"] ?? "the node stopped before the end";
+  throw new CarillonError("unreachable", `Cannot save this backup: ${why}; nothing was saved`, {
+    retryable: true,
+    cause: error,
+  });
+}
+
+export function inspect(call: Call): Promise<number> {
+  return withSources(call, async (sources) => {
+    const [{ open, name }] = sources as [BackupSource];
+    const summary = await summaryOf(
+      call,
+      sources.length === 1 ? readBackup(open(), name) : (await joinParts(sources)).sections(),
+    );
+    await show(call, summary);
+    await noteMissing(call, summary.missing);
+    return exits.fine;
+  });
 }
 
 /** Reads the whole backup, which verifies it. */

@@ -7,14 +7,42 @@ export const existing: Flag = {
   help: "how to handle existing keys",
 };
 
-const file = { name: "FILE", help: "the backup, or - for standard input" };
+const source = {
+  name: "FILE",
+  help:
+    "the backup or all its parts, - for standard input, or the directory or s3:// URL of scheduled backups",
+  many: true,
+};
+const endpoint: Flag = {
+  name: "endpoint",
+  value: "URL",
+  help: "the S3 server (default: $AWS_ENDPOINT_URL), with $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY",
+};
+const sourceFlags: readonly Flag[] = [
+  {
+    name: "backup",
+    value: "NAME",
+    help: "which backup of a directory or URL (default: the latest complete one)",
+  },
+  { name: "identity", value: "FILE", many: true, help: "the age key that decrypts the backup" },
+  endpoint,
+];
 
 export const backupCommands: readonly Command[] = [
   {
     words: ["backup", "save"],
     summary: "save a point-in-time snapshot of all keys and logs to a file",
-    operands: [{ name: "FILE", help: "the file to write, or - for standard output" }],
-    flags: [{ name: "partial", help: "if groups are unavailable, save the others and list what is missing" }],
+    operands: [{ name: "FILE", help: "the file to write, - for standard output, or s3://BUCKET/PREFIX" }],
+    flags: [
+      { name: "partial", help: "if groups are unavailable, save the others and list what is missing" },
+      {
+        name: "recipient",
+        value: "KEY",
+        many: true,
+        help: "for s3://, encrypt the backup to this age public key",
+      },
+      endpoint,
+    ],
     client: true,
     examples: ["backup save monday.carillon", "backup save - | gzip > monday.carillon.gz"],
     notes: [
@@ -23,16 +51,28 @@ export const backupCommands: readonly Command[] = [
     run: async (call) => (await import("../backup/save.ts")).save(call),
   },
   {
+    words: ["backup", "ls"],
+    summary: "list the scheduled backups in a directory or bucket",
+    operands: [{ name: "URL", help: "a directory or s3://BUCKET/PREFIX, as in backup.to", many: true }],
+    flags: [endpoint],
+    examples: [
+      "backup ls /mnt/backups",
+      "backup ls 's3://backups/{region}' --endpoint https://s3.example.com",
+    ],
+    run: async (call) => (await import("../backup/locations.ts")).list(call),
+  },
+  {
     words: ["backup", "inspect"],
     summary: "verify a backup and show its contents",
-    operands: [file],
+    operands: [source],
+    flags: sourceFlags,
     examples: ["backup inspect monday.carillon", "backup inspect monday.carillon --json | jq .logs"],
     run: async (call) => (await import("../backup/save.ts")).inspect(call),
   },
   {
     words: ["backup", "restore"],
     summary: "restore a backup into a running cluster, which may have different groups and nodes",
-    operands: [{ name: "FILE", help: "the backup or all its parts, or - for standard input", many: true }],
+    operands: [source],
     flags: [
       {
         ...existing,
@@ -44,10 +84,12 @@ export const backupCommands: readonly Command[] = [
         value: "GROUP",
         help: "restore only the keys that this group owns, and the logs that it had",
       },
+      ...sourceFlags,
     ],
     client: true,
     examples: [
       "backup restore monday.carillon",
+      "backup restore s3://backups/orders --endpoint https://s3.example.com --identity backup.key",
       "backup restore monday.carillon --existing keep  # resumes an interrupted restore",
     ],
     run: async (call) => (await import("../backup/restore.ts")).restore(call),

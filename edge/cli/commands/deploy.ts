@@ -60,6 +60,21 @@ const flags: readonly Flag[] = [
     help: "serve plain HTTP, for a proxy that terminates TLS (default for a new cluster: TLS)",
   },
   { name: "renew", help: "issue new certificates for all nodes, from the existing CA if there is one" },
+  {
+    name: "backup-to",
+    value: "URL",
+    help: "schedule backups to s3://BUCKET/PREFIX or a directory; {region} is a node's region",
+  },
+  {
+    name: "backup-endpoint",
+    value: "URL",
+    help: "the S3 server; the nodes get $AWS_ACCESS_KEY_ID and $AWS_SECRET_ACCESS_KEY",
+  },
+  { name: "backup-every", value: "DURATION", help: "interval of the backups (default: 1h)" },
+  {
+    name: "backup-encrypt",
+    help: "encrypt the backups to a new key, secrets/backup.key, which no node gets",
+  },
   { name: "out", value: "DIR", help: "output directory (default: deploy/PLATFORM)" },
   { name: "print", help: "print the files instead of writing them" },
   { name: "force", help: "overwrite files that differ from the generated ones" },

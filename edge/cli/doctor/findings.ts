@@ -3,6 +3,7 @@ import type { IssuerStatus, Listener } from "../../security/access/telemetry.ts"
 import type { WriteReport } from "../../admin/api.ts";
 import type { LinkReport, LinkStatus } from "../../admin/api.ts";
 import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
+import type { BackupStatus } from "../../health/health.ts";
 import { exactBytes } from "../../network/link/udp/mtu.ts";
 import { span } from "../io/units.ts";
 import type { Quantiles } from "./samples.ts";
@@ -37,6 +38,7 @@ export interface Report {
   readonly caExpiries?: readonly (readonly [setting: string, atMs: number])[];
   readonly blocked?: readonly Blocked[];
   readonly issuers?: readonly IssuerStatus[];
+  readonly backups?: BackupStatus | null;
   readonly states?: States;
   /** Absent for an older release. */
   readonly memory?: MemoryStatus;

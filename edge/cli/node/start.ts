@@ -67,6 +67,7 @@ async function run(call: Call): Promise<number> {
       stateCheckMs: config.stateCheckMs,
     },
     ...config.store && { store: config.store },
+    ...config.backup && { backup: config.backup },
     token: config.tokens,
     credentials: config.credentials ?? [],
     delays: config.delays,

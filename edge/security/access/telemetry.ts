@@ -2,7 +2,7 @@
 import type { NodeId, Now } from "../../../core/ids.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { ServiceStats } from "../../../services/services.ts";
-import type { NodeHealth } from "../../health/health.ts";
+import type { BackupStatus, NodeHealth } from "../../health/health.ts";
 import type { HistogramView } from "../../histogram.ts";
 import type { LinkCounts, PeerStats, UdpPath } from "../../network/link/link.ts";
 import type { AdmissionStats } from "./admission.ts";
@@ -97,6 +97,8 @@ export interface MetricsSources {
   readonly process?: () => ProcessStats;
   readonly services?: () => ServiceStats;
   readonly issuers?: () => readonly IssuerStatus[];
+  /** Null without scheduled backups. */
+  readonly backups?: () => BackupStatus | null;
   /** Of the certificate that the HTTP port serves, in Unix time. */
   readonly certificateExpiresAtMs?: () => number;
   readonly caExpiries?: () => readonly (readonly [setting: string, atMs: number])[];

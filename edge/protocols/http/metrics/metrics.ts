@@ -363,6 +363,18 @@ function writeMachine(page: Page, { metrics }: Telemetry): void {
     "Usable public keys of each issuer of JWTs.",
     metrics?.issuers?.().map(({ name, state, keys }) => [{ issuer: name, state }, keys]),
   );
+  const backups = metrics?.backups?.();
+  page.gauge(
+    "carillon_backup_last_success_timestamp_seconds",
+    "The time of the newest scheduled backup that is complete in all regions; 0 if there is none.",
+    seconds(backups?.lastAtMs),
+  );
+  page.gauge(
+    "carillon_backup_interval_seconds",
+    "The interval of scheduled backups.",
+    seconds(backups?.everyMs),
+  );
+  page.gauge("carillon_backup_failing", "Whether this node's latest backup has failed.", backups?.isFailing);
   page.gauge(
     "carillon_tls_certificate_expiry_timestamp_seconds",
     "When the first certificate in the HTTP port's chain expires.",

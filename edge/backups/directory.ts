@@ -1,0 +1,65 @@
+/** A directory as a destination. Several nodes may share it, as a network mount. */
+import { CarillonError } from "../../core/errors.ts";
+import { makeDirectoryDurably, namesIn, removeEntry } from "../runtime/directories.ts";
+import { fileChunks, newFile } from "../runtime/large_files.ts";
+import { directoryOf, joinPath } from "../runtime/system.ts";
+import { describeSystemError, isDiskFull } from "../runtime/system_errors.ts";
+import type { Chunks, Destination } from "./destination.ts";
+
+export class Directory implements Destination {
+  readonly name: string;
+
+  constructor(path: string) {
+    this.name = path;
+  }
+
+  list(folder: string): Promise<string[]> {
+    return this.#at("list", folder, namesIn);
+  }
+
+  async *read(file: string): AsyncGenerator<Uint8Array> {
+    const path = joinPath(this.name, file);
+    try {
+      yield* fileChunks(path);
+    } catch (error) {
+      throw failure("read", path, error);
+    }
+  }
+
+  write(file: string, chunks: Chunks): Promise<void> {
+    return this.#at("write", file, async (path) => {
+      await makeDirectoryDurably(directoryOf(path));
+      const written = await newFile(path);
+      try {
+        for await (const chunk of chunks) await written.write(chunk);
+        await written.finish();
+      } finally {
+        await written.discard();
+      }
+    });
+  }
+
+  remove(name: string): Promise<void> {
+    return this.#at("remove", name, removeEntry);
+  }
+
+  close(): Promise<void> {
+    return Promise.resolve();
+  }
+
+  async #at<T>(verb: string, name: string, act: (path: string) => Promise<T>): Promise<T> {
+    const path = joinPath(this.name, name);
+    try {
+      return await act(path);
+    } catch (error) {
+      throw failure(verb, path, error);
+    }
+  }
+}
+
+function failure(verb: string, path: string, cause: unknown): CarillonError {
+  if (cause instanceof CarillonError) return cause;
+  const isAbsent = (cause as { readonly code?: string }).code === "ENOENT";
+  const code = isDiskFull(cause) ? "disk-full" : isAbsent ? "not-found" : "config";
+  return new CarillonError(code, `Cannot ${verb} "${path}": ${describeSystemError(cause)}`, { cause });
+}

@@ -1,0 +1,128 @@
+/** The flags of `deploy` that schedule backups, and the command that restores them. */
+import { identitiesIn, newIdentityFile, recipientsOf } from "../../backups/encryption.ts";
+import { isS3, regionMark } from "../../backups/location.ts";
+import type { Config } from "../../config.ts";
+import { section } from "../../config/toml_text.ts";
+import { joinPath, readTextIfThere } from "../../runtime/system.ts";
+import type { Call } from "../command.ts";
+import { word } from "../failure.ts";
+import type { FileSetting } from "./carried.ts";
+import type { Cluster } from "./cluster.ts";
+import { nodeFilesDirectory, type Secret, secretPaths, secretsDirectory } from "./files.ts";
+import type { Platform } from "./platform.ts";
+
+/** No node gets it. */
+const keyPath = `${secretsDirectory}/backup.key`;
+const credentials = [
+  ["backup.accessKeyId", "AWS_ACCESS_KEY_ID", "backup-access-key-id"],
+  ["backup.secretAccessKey", "AWS_SECRET_ACCESS_KEY", "backup-secret-access-key"],
+] as const;
+
+/** Adds the settings and secrets that the flags ask for. Writes nothing yet. */
+export async function withBackups(
+  call: Call,
+  cluster: Cluster,
+  platform: Platform,
+  directory: string,
+): Promise<Cluster> {
+  const [to, endpoint, every] = ["to", "endpoint", "every"].map((name) => call.text(`backup-${name}`));
+  const encrypts = call.on("backup-encrypt");
+  if (to === undefined) {
+    if (endpoint ?? every ?? encrypts) call.fail("the other --backup flags need --backup-to");
+    return cluster;
+  }
+  if (!isS3(to) && (platform.seesHostFiles !== true || !to.startsWith("/"))) {
+    call.fail(
+      platform.seesHostFiles === true
+        ? "--backup-to must be an s3:// URL, or an absolute path on the nodes' machines"
+        : "--backup-to must be an s3:// URL on this platform, because a directory would be lost with its container",
+    );
+  }
+  if (isS3(to) && endpoint === undefined && !/[?&]endpoint=/.test(to)) {
+    call.fail("--backup-to s3://… needs --backup-endpoint, such as https://s3.eu-central-1.amazonaws.com");
+  }
+  const settings: FileSetting[] = Object.entries({ to, endpoint, every })
+    .flatMap(([name, value]) => value === undefined ? [] : [{ key: `backup.${name}`, value }]);
+  const files: Secret[] = [];
+  const notes: string[] = [];
+  for (const [key, variable, name] of isS3(to) ? credentials : []) {
+    const path = joinPath(directory, secretPaths.node, name);
+    const before = await readTextIfThere(path);
+    const given = call.environment[variable];
+    const text = given
+      ? `${given}\n`
+      : before ?? call.fail(`--backup-to s3://… needs the variable ${variable}`);
+    files.push({ path, text: text === before ? null : text, isRenewed: before !== null, purpose: key });
+    settings.push({ key, value: `file:${nodeFilesDirectory}/${name}` });
+  }
+  if (isS3(to) && call.environment.AWS_SESSION_TOKEN) {
+    call.fail(
+      "AWS_SESSION_TOKEN is set, so these credentials will expire; the nodes need a permanent access key",
+    );
+  }
+  if (encrypts) {
+    const path = joinPath(directory, keyPath);
+    const before = await readTextIfThere(path);
+    const text = before ?? await newIdentityFile();
+    files.push({ path, text: before === null ? text : null, purpose: "decrypts the backups" });
+    settings.push({ key: "backup.recipients", value: await recipientsOf(identitiesIn(text, path)) });
+    notes.push(`keep a copy of ${path} elsewhere: no node has it, and no backup can be restored without it`);
+  }
+  if (!isS3(to)) {
+    notes.push(`mount storage at ${to} that outlasts the machines, writable for the nodes' user`);
+  }
+  const own = cluster.settings.filter(({ key }) => key.startsWith("backup."));
+  const isSet = ({ key, value }: FileSetting): boolean =>
+    own.some((one) => one.key === key && String(one.value) === String(value));
+  if (own.length > 0 && !settings.every(isSet)) {
+    call.fail(`${cluster.file!.path} has other settings in [backup]: change them there`);
+  }
+  const added = own.length > 0 ? [] : settings;
+  const table = Object.fromEntries(added.map(({ key, value }) => [key.slice("backup.".length), value]));
+  return {
+    ...cluster,
+    settings: [...cluster.settings, ...added],
+    settingFiles: [
+      ...cluster.settingFiles.filter(({ path }) => !files.some((one) => one.path === path)),
+      ...files,
+    ],
+    notes: [...cluster.notes, ...notes],
+    // The generated file belongs to the user, so it is only extended.
+    ...cluster.isOwn && added.length > 0 && {
+      file: {
+        ...cluster.file!,
+        text: [cluster.file!.text.trimEnd(), ...section("[backup]", table), ""].join("\n"),
+      },
+    },
+  };
+}
+
+/** Null without scheduled backups. `url`: that of a node, as clients reach it. */
+export function restoreCommand(
+  { backup }: Pick<Config, "backup">,
+  { nodes }: Pick<Cluster, "nodes">,
+  { directory, url, hasCa }: { readonly directory: string; readonly url: string; readonly hasCa: boolean },
+): string | null {
+  if (backup === undefined) return null;
+  const { to, regions = {}, endpoint, s3Region, recipients = [] } = backup;
+  const names = new Set([...nodes.map(({ region = "local" }) => region), ...Object.keys(regions)]);
+  // In a path, the command finds the regions itself, also those that are added later.
+  const isInPath = (text: string): boolean => !/^s3:\/\/[^/]*\{|\?.*\{region/.test(text);
+  const locations = [
+    ...new Set([...names].flatMap((region) => {
+      const text = regions[region] ?? to;
+      return text === undefined ? [] : isInPath(text) ? text : text.replaceAll(regionMark, region);
+    })),
+  ];
+  const inside = (path: string): string => word(joinPath(directory, path));
+  return [
+    `CARILLON_TOKEN=$(cat ${inside(secretPaths.token)})`,
+    ...s3Region === undefined ? [] : [`AWS_REGION=${word(s3Region)}`],
+    "carillon backup restore",
+    ...locations.map(word),
+    ...endpoint === undefined ? [] : [`--endpoint ${word(endpoint)}`],
+    ...recipients.length === 0 ? [] : [`--identity ${inside(keyPath)}`],
+    `--url ${word(url)}`,
+    ...hasCa ? [`--ca ${inside(secretPaths.ca)}`] : [],
+  ].join(" ");
+}

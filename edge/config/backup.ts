@@ -1,0 +1,67 @@
+/** The settings of scheduled backups. */
+import { readDuration } from "../../services/call/duration.ts";
+import { isS3, parseLocation, regionMark } from "../backups/location.ts";
+import type { BackupPlan } from "../backups/plan.ts";
+import { refined, reject } from "../schema.ts";
+import { between, name, read, refuse } from "./read.ts";
+
+export interface BackupCredentials {
+  readonly accessKeyId: string;
+  readonly secretAccessKey: string;
+  readonly sessionToken?: string;
+}
+
+export interface BackupSettings {
+  /** A directory, or `s3://BUCKET/PREFIX`. `{region}` in it stands for the node's region. */
+  readonly to?: string;
+  /** Destinations of single regions, instead of `to`. */
+  readonly regions?: Readonly<Record<string, string>>;
+  /** Default "1h". */
+  readonly every?: string;
+  /** The number of complete backups to keep. Default 24. */
+  readonly keep?: number;
+  /** Public keys of age. Default: backups are not encrypted. */
+  readonly recipients?: readonly string[];
+  /** The URL of the S3 server. There is no default. */
+  readonly endpoint?: string;
+  /** Default: the region in the endpoint's name, else us-east-1. */
+  readonly s3Region?: string;
+  /** The CAs of the S3 server: the path of a PEM file, or PEM text. Default: the system's. */
+  readonly ca?: string;
+  /** Required for S3. A function is called for each request. */
+  readonly credentials?: BackupCredentials | (() => BackupCredentials);
+}
+
+export const defaultBackup = { every: "1h", keep: 24 } as const;
+export const backupKeep = between(1, 10_000);
+/** A backup's name has its time in seconds. */
+export const backupEvery = refined(name, (value) => {
+  const ms = /[a-z]/i.test(value) ? readDuration(value, { minMs: 1_000, maxMs: 31 * 86_400_000 }) : null;
+  return typeof ms === "number" && ms % 1_000 === 0
+    ? value
+    : reject('must be a duration in whole seconds up to 31 days, such as "15m", "1h" or "1d"');
+});
+
+/** Throws `config`. */
+export function backupPlanOf(given: BackupSettings): BackupPlan {
+  const { to, regions = {}, endpoint, s3Region, ca, credentials } = given;
+  const all = [...to === undefined ? [] : [to], ...Object.values(regions)];
+  if (all.length === 0) refuse("the settings of backup: they need backup.to or backup.regions");
+  const defaults = { endpoint, s3Region, endpointName: "backup.endpoint" };
+  for (const text of all) parseLocation(read(name, text, "backup.to"), defaults);
+  if (all.some(isS3) && credentials === undefined) {
+    refuse("backup.to: S3 needs backup.accessKeyId and backup.secretAccessKey");
+  }
+  return {
+    locationOf(region) {
+      const text = Object.hasOwn(regions, region) ? regions[region] : to;
+      if (text === undefined) refuse(`backup.regions: it lacks region "${region}"; add it, or set backup.to`);
+      return parseLocation(text.replaceAll(regionMark, region), defaults);
+    },
+    everyMs: readDuration(read(backupEvery, given.every ?? defaultBackup.every, "backup.every")) as number,
+    keep: read(backupKeep, given.keep ?? defaultBackup.keep, "backup.keep"),
+    recipients: [given.recipients ?? []].flat(),
+    credentials: typeof credentials === "function" ? credentials : () => credentials!,
+    ca,
+  };
+}

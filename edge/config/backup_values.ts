@@ -1,0 +1,47 @@
+/** `[backup]` of a configuration, as the option of a node. */
+import { backupPlanOf, type BackupSettings } from "./backup.ts";
+import { fromHome, refuse } from "./read.ts";
+import type { Values } from "./values.ts";
+
+/** Empty if no destination is set. Throws `config`. */
+export function backupOf(values: Values, home: string | undefined): { readonly backup?: BackupSettings } {
+  const [to, regions] = [values.get("backup.to"), values.get("backup.regions")];
+  if (to === null && regions === null) return {};
+  const [endpoint, s3Region] = [values.get("backup.endpoint"), values.get("backup.s3Region")];
+  const ca = values.get("backup.ca");
+  const recipients = values.get("backup.recipients") ?? [];
+  // `config show` would print a private key.
+  if (!recipients.every((key) => key.startsWith("age1"))) {
+    refuse(
+      `${values.place("backup.recipients")}: each must be an age public key (age1…), never a private one`,
+    );
+  }
+  const entryOf = (text: string): [string, string] => {
+    const [, region, location] = /^([\w.-]+)=(.+)$/.exec(text) ??
+      refuse(`${values.place("backup.regions")}: each must look like "fra=s3://BUCKET/PREFIX"`);
+    return [region!, fromHome(location!, home)];
+  };
+  const secret = (key: "backup.accessKeyId" | "backup.secretAccessKey"): string => {
+    const [first, ...more] = values.secrets(key);
+    return more.length === 0 ? first!.trim() : refuse(`${values.place(key)}: it must be one string`);
+  };
+  const backup: BackupSettings = {
+    ...to !== null && { to: fromHome(to, home) },
+    ...regions !== null && { regions: Object.fromEntries(regions.map(entryOf)) },
+    every: values.get("backup.every"),
+    keep: values.get("backup.keep"),
+    recipients,
+    ...endpoint !== null && { endpoint },
+    ...s3Region !== null && { s3Region },
+    ...ca !== null && { ca },
+    // They are read when they are used: a rotation needs no restart, and commands need no access to them.
+    ...values.isGiven("backup.accessKeyId") && values.isGiven("backup.secretAccessKey") && {
+      credentials: () => ({
+        accessKeyId: secret("backup.accessKeyId"),
+        secretAccessKey: secret("backup.secretAccessKey"),
+      }),
+    },
+  };
+  backupPlanOf(backup);
+  return { backup };
+}

@@ -1,0 +1,43 @@
+/** A node's scheduled backups. Their code and libraries are loaded only if they are configured. */
+import type { Schedule, ScheduleOptions } from "../backups/schedule.ts";
+import { backupPlanOf, type BackupSettings } from "../config/backup.ts";
+import { type BackupStatus, clusterMs } from "../health/health.ts";
+import type { AccessOptions } from "../security/access/access.ts";
+import { backupFiles } from "../security/access/backups.ts";
+
+export interface NodeBackups {
+  start(
+    node: Pick<ScheduleOptions, "runtime" | "topology" | "self" | "kv" | "tell">,
+    access: AccessOptions,
+  ): void;
+  /** Null until it has started. */
+  status(): BackupStatus | null;
+  close(): Promise<void>;
+}
+
+/** Throws `config` for a mistake in the settings. A destination that is down does not keep a node from starting. */
+export async function prepareBackups(settings: BackupSettings): Promise<NodeBackups> {
+  const plan = backupPlanOf(settings);
+  const [{ Schedule }, { checkRecipients }, { loadAuthorities }] = await Promise.all([
+    import("../backups/schedule.ts"),
+    import("../backups/encryption.ts"),
+    import("../security/tls/load.ts"),
+  ]);
+  checkRecipients(plan.recipients, "backup.recipients");
+  plan.credentials();
+  const ca = plan.ca === undefined ? undefined : await loadAuthorities(plan.ca, "backup.ca");
+  let schedule: Schedule | null = null;
+  return {
+    start(node, { carillon, now, health, cluster, credentials }) {
+      const nowMs = (): number => clusterMs(now().wall, health);
+      // Clients' backups have a limit of their own, so they cannot displace these.
+      const take = backupFiles((options) => carillon.backup(options), nowMs, {
+        cluster,
+        credentials: credentials!,
+      });
+      schedule = new Schedule({ ...node, plan, ca, nowMs, take });
+    },
+    status: () => schedule?.status() ?? null,
+    close: async () => await schedule?.close(),
+  };
+}

@@ -1,0 +1,357 @@
+/** Whole nodes that make backups on a schedule, on virtual time. */
+import { afterAll, expect, test } from "bun:test";
+import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { identitiesIn, newIdentityFile, recipientsOf } from "../../../edge/backups/encryption.ts";
+import "../../../edge/backups/schedule.ts";
+import type { NodeEvent } from "../../../edge/health/event.ts";
+import type { NodeOptions } from "../../../mod.ts";
+import type { Cluster } from "../../harness/cluster.ts";
+import { type Ended, runProgram } from "../../harness/program.ts";
+import { type RegionalOptions, startRegional } from "../../harness/regional_cluster.ts";
+import { silence } from "../../harness/server.ts";
+import { until } from "../../harness/until.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+import { awsVariables, credentials, type FakeBucket, s3Error, startBucket } from "./bucket.ts";
+
+onVirtualTime();
+const root = mkdtempSync(join(tmpdir(), "carillon-scheduled-"));
+afterAll(() => rmSync(root, { recursive: true, force: true }));
+
+const everyMs = 4_000;
+type Settings = NonNullable<NodeOptions["backup"]>;
+
+async function start(
+  backup: Settings,
+  regions: Record<string, number>,
+  more: RegionalOptions = {},
+): Promise<Cluster & { readonly events: NodeEvent[] }> {
+  const events: NodeEvent[] = [];
+  const options = (): NodeOptions => ({
+    backup: { every: "4s", ...backup },
+    onEvent: (event) => events.push(event),
+  });
+  return Object.assign(await startRegional({ regions, options, ...more }), { events });
+}
+
+const inBucket = ({ url }: FakeBucket, to = "s3://b/orders"): Settings => ({
+  to,
+  endpoint: url,
+  credentials,
+});
+
+function namesIn({ objects }: FakeBucket, part: string): string[] {
+  return [...objects.keys()].filter((key) => key.endsWith(`/${part}/part.json`)).map((key) =>
+    key.split("/").at(-3)!
+  );
+}
+
+async function metric(cluster: Cluster, node: string, name: string): Promise<number> {
+  const text = await cluster.node(node).admin.metrics();
+  return Number(new RegExp(`^carillon_backup_${name} (\\S+)$`, "m").exec(text)![1]);
+}
+
+/** Resolves when a backup that began after this call is complete. */
+async function nextBackup(cluster: Cluster, node: string): Promise<void> {
+  const nowMs = Date.now();
+  while (await metric(cluster, node, "last_success_timestamp_seconds") * 1_000 <= nowMs) {
+    expect(Date.now() - nowMs).toBeLessThan(4 * everyMs);
+    await cluster.sleep(250);
+  }
+}
+
+function command(cluster: Cluster, bucket: FakeBucket, ...args: string[]): Promise<Ended> {
+  return cluster.carillon(cluster.names[0]!, ["backup", ...args, "--endpoint", bucket.url], {
+    env: awsVariables,
+  });
+}
+
+async function keysOf(cluster: Cluster): Promise<Record<string, string>> {
+  const { entries } = await cluster.node(cluster.names[0]!).kv.scan({});
+  return Object.fromEntries(entries.map((entry) => [entry.key, entry.text()]));
+}
+
+async function doctor(cluster: Cluster, node: string): Promise<string[]> {
+  const { findings } = JSON.parse((await cluster.carillon(node, ["doctor", "--json"])).stdout);
+  return (findings as Record<string, string>[]).filter(({ what }) => what === "backups")
+    .map(({ level, text }) => `${level}: ${text}`);
+}
+
+test("each region stores only its own data in its own directory, and the parts restore as one snapshot", async () => {
+  const to = join(root, "regions", "at-{region}");
+  {
+    await using cluster = await start({ to }, { eu: 1, us: 1 });
+    const node = cluster.node("eu1");
+    await node.kv.put("eu/secret", "stays in Europe");
+    await node.kv.put("us/secret", "stays in America");
+    let isWriting = true;
+    const writer = (async () => {
+      for (let count = 0; isWriting; count++) {
+        await node.txn().put("eu/count", String(count)).put("us/count", String(count)).commit();
+        await cluster.sleep(20);
+      }
+    })();
+    await nextBackup(cluster, "eu1");
+    isWriting = false;
+    await writer;
+    expect(await doctor(cluster, "eu1")).toEqual([
+      expect.stringMatching(/^fine: the last complete backup is /),
+    ]);
+  }
+  const stored = (region: string): string =>
+    readdirSync(to.replace("{region}", region), { recursive: true, withFileTypes: true })
+      .filter((entry) => entry.isFile()).map((entry) =>
+        readFileSync(join(entry.parentPath, entry.name), "latin1")
+      ).join();
+  expect(stored("eu").match(/stays in (Europe|America)/g)).toEqual(["stays in Europe"]);
+  expect(stored("us").match(/stays in (Europe|America)/g)).toEqual(["stays in America"]);
+
+  await using target = await startRegional({ regions: { eu: 1, us: 1 } });
+  const half = await target.carillon("eu1", ["backup", "restore", to.replace("{region}", "eu")]);
+  expect(half.stderr).toContain("lacks us; name the locations of all regions");
+  expect(await target.carillon("eu1", ["backup", "restore", to])).toMatchObject({ code: 0 });
+  const keys = await keysOf(target);
+  expect(Number(keys["eu/count"])).toBeGreaterThan(0);
+  expect(keys).toEqual({
+    "eu/count": keys["eu/count"]!,
+    "us/count": keys["eu/count"]!,
+    "eu/secret": "stays in Europe",
+    "us/secret": "stays in America",
+  });
+});
+
+test("one node of a region stores its part, and another takes over the same backup if that one dies", async () => {
+  await using bucket = await startBucket();
+  await using cluster = await start(inBucket(bucket), { eu: 3, us: 1 });
+  const data = (): string[] => [...bucket.objects.keys()].filter((key) => /\/eu\/.*\.carillon$/.test(key));
+  await cluster.node("eu2").kv.put("eu/a", "before");
+  await nextBackup(cluster, "eu2");
+  await cluster.sleep(1_500);
+  expect(new Set(data().map((key) => key.split("/").at(-1)))).toEqual(new Set(["eu1.carillon"]));
+
+  // A slow writer is not replaced while it shows progress.
+  const stalled = Promise.withResolvers<string>();
+  bucket.intercept = (_, key) =>
+    key.endsWith("/eu1.carillon") ? (stalled.resolve(key), silence()) : undefined;
+  const backup = (await stalled.promise).split("/")[1]!;
+  await cluster.node("eu2").kv.put("eu/a", "after");
+  await cluster.sleep(2_500);
+  expect(data().filter((key) => key.includes(backup))).toEqual([]);
+
+  cluster.kill("eu1");
+  await until("the part is stored", () => namesIn(bucket, "eu").includes(backup));
+  await nextBackup(cluster, "eu2");
+  expect(data().filter((key) => key.includes(backup))).toEqual([`orders/${backup}/eu/eu2.carillon`]);
+  await using target = await startRegional({ regions: { eu: 1, us: 1 } });
+  expect(await command(target, bucket, "restore", `s3://b/orders/${backup}`)).toMatchObject({ code: 0 });
+  expect(await keysOf(target)).toEqual({ "eu/a": "before" });
+});
+
+test("while a region is down, the others store their parts, and no complete backup expires", async () => {
+  await using bucket = await startBucket();
+  await using cluster = await start(
+    { ...inBucket(bucket, "s3://b/{region}"), keep: 2 },
+    { ap: 1, eu: 1, us: 1 },
+    { durability: "sync" },
+  );
+  await cluster.node("eu1").kv.put("us/a", "1");
+  for (let count = 0; count < 3; count++) await nextBackup(cluster, "eu1");
+  await until(
+    "old backups have expired",
+    () => ["eu", "us"].every((part) => namesIn(bucket, part).length === 2),
+  );
+  const complete = namesIn(bucket, "us");
+  const lastAt = await metric(cluster, "eu1", "last_success_timestamp_seconds");
+  cluster.kill("us1");
+  await cluster.sleep(3.5 * everyMs);
+  expect(namesIn(bucket, "eu").slice(0, 2)).toEqual(complete);
+  expect(namesIn(bucket, "eu").length).toBeGreaterThanOrEqual(5);
+  expect(await metric(cluster, "eu1", "last_success_timestamp_seconds")).toBe(lastAt);
+  expect(await doctor(cluster, "eu1")).toEqual([
+    expect.stringMatching(/^wrong: the last complete backup is /),
+  ]);
+  const listed = await command(cluster, bucket, "ls", "s3://b/{region}");
+  expect(listed.stdout.match(/complete|lacks \w+/g)!.slice(0, 4)).toEqual([
+    "complete",
+    "complete",
+    "lacks us",
+    "lacks us",
+  ]);
+  expect((await command(cluster, bucket, "inspect", "s3://b/{region}")).stderr).toBe(
+    `backup ${complete[1]}\n`,
+  );
+
+  await cluster.open("us1");
+  await cluster.ready();
+  for (let count = 0; count < 2; count++) await nextBackup(cluster, "eu1");
+  await until("retention has resumed", () => bucket.objects.size === 2 * 3 * 2);
+  expect([...bucket.objects.keys()].filter((key) => key.includes(complete[1]!))).toEqual([]);
+});
+
+test("a cluster that is started after a disaster neither expires nor hides the backups of the lost one", async () => {
+  await using bucket = await startBucket();
+  const settings = { ...inBucket(bucket), keep: 1 };
+  {
+    await using lost = await start(settings, { eu: 1 });
+    await lost.node("eu1").kv.put("a", "precious");
+    await nextBackup(lost, "eu1");
+  }
+  const good = namesIn(bucket, "eu").at(-1)!;
+  bucket.objects.set("orders/notes.txt", new Uint8Array(1));
+  await using cluster = await start(settings, { eu: 1 });
+  for (let count = 0; count < 3; count++) await nextBackup(cluster, "eu1");
+  const own = (): string[] => namesIn(bucket, "eu").filter((name) => !name.endsWith(good.slice(-8)));
+  await until("its own backups have expired", () => own().length === 1);
+  expect(bucket.objects.has("orders/notes.txt")).toBe(true);
+  const restored = await command(cluster, bucket, "restore", "s3://b/orders");
+  expect(restored).toMatchObject({ code: 0, stderr: expect.stringContaining(`backup ${good}\n`) });
+  expect(await keysOf(cluster)).toEqual({ a: "precious" });
+
+  // Now its backups could as well hold half of a restore.
+  await nextBackup(cluster, "eu1");
+  const again = ["restore", "s3://b/orders", "--existing", "keep"];
+  expect((await command(cluster, bucket, ...again)).stderr).toContain(
+    `Their latest are ${good} (keys: 1) and `,
+  );
+  expect(await command(cluster, bucket, ...again, "--backup", good)).toMatchObject({ code: 0 });
+});
+
+test.each([
+  ["full", () => s3Error(507, "XMinioStorageFull"), "the destination is full"],
+  [
+    "refusing",
+    () => s3Error(403, "SignatureDoesNotMatch"),
+    "check the access key ID and the secret access key",
+  ],
+  ["failing", () => s3Error(503, "SlowDown"), "SlowDown: as tested"],
+  ["silent", silence, "cannot be reached (no response within 20 s)"],
+])("a %s destination is reported, costs no earlier backup, and is used again", async (_, respond, reason) => {
+  await using bucket = await startBucket();
+  await using cluster = await start({ ...inBucket(bucket), keep: 1 }, { eu: 1 });
+  await nextBackup(cluster, "eu1");
+  await cluster.sleep(everyMs / 2);
+  const before = [...bucket.objects.keys()];
+  bucket.intercept = (method) => method === "PUT" ? respond() : undefined;
+  const isReported = (event: NodeEvent): boolean =>
+    event.kind === "backup-failed" && event.reason.includes(reason);
+  for (let waited = 0; !cluster.events.some(isReported); waited++) {
+    expect(waited).toBeLessThan(40);
+    await cluster.sleep(everyMs);
+  }
+  expect([...bucket.objects.keys()]).toEqual(before);
+  expect(await metric(cluster, "eu1", "failing")).toBe(1);
+  expect(await doctor(cluster, "eu1")).toContain("warning: the latest attempt has failed at eu1");
+  expect(JSON.stringify(cluster.events)).not.toContain(credentials.secretAccessKey);
+  bucket.intercept = () => undefined;
+  await cluster.sleep(21_000);
+  await nextBackup(cluster, "eu1");
+  await until("it has recovered", async () => await metric(cluster, "eu1", "failing") === 0);
+});
+
+test("an encrypted backup needs its key, and a damaged one is refused before anything is written", async () => {
+  await using bucket = await startBucket();
+  const [key, other] = [join(root, "backup.key"), join(root, "other.key")];
+  for (const path of [key, other]) writeFileSync(path, await newIdentityFile());
+  const recipients = await recipientsOf(identitiesIn(readFileSync(key, "utf8"), key));
+  {
+    await using cluster = await start({ ...inBucket(bucket), recipients }, { eu: 1 });
+    await cluster.node("eu1").kv.put("a", "confidential".repeat(20_000));
+    for (let count = 0; count < 2; count++) await nextBackup(cluster, "eu1");
+  }
+  for (const bytes of bucket.objects.values()) {
+    expect(Buffer.from(bytes).includes("confidential")).toBe(false);
+  }
+  await using target = await startRegional({ regions: { eu: 1 } });
+  const restore = (...args: string[]): Promise<Ended> =>
+    command(target, bucket, "restore", "s3://b/orders", ...args);
+  expect((await restore()).stderr).toContain("it is encrypted; pass the file of its key as --identity");
+  expect((await restore("--identity", other)).stderr).toContain("it was encrypted to another key than age1");
+  expect((await restore("--identity", import.meta.path)).stderr).toContain(
+    "it must have lines of AGE-SECRET-KEY-1",
+  );
+
+  const [earlier, latest] = namesIn(bucket, "eu").slice(-2);
+  const path = `orders/${latest}/eu/eu1.carillon.age`;
+  const intact = bucket.objects.get(path)!;
+  for (
+    const damaged of [intact.with(150_000, intact[150_000]! ^ 1), intact.slice(0, -16), intact.slice(0, 60)]
+  ) {
+    bucket.objects.set(path, damaged);
+    expect((await restore("--identity", key)).stderr).toContain("it is damaged or incomplete");
+  }
+  bucket.objects.delete(path);
+  expect((await restore("--identity", key)).stderr).toContain("there is no such object");
+  expect(await keysOf(target)).toEqual({});
+  expect(await restore("--identity", other, "--identity", key, "--backup", earlier!)).toMatchObject({
+    code: 0,
+  });
+  expect(Object.keys(await keysOf(target))).toEqual(["a"]);
+});
+
+test("a group in several regions is a part of its own, which outlasts the loss of any one region", async () => {
+  await using bucket = await startBucket();
+  const all = ["ap1", "eu1", "us1"];
+  await using cluster = await start(inBucket(bucket), { ap: 1, eu: 1, us: 1 }, {
+    groups: () => [{ name: "main", acceptors: all, keys: [{ from: "" }] }],
+  });
+  await cluster.node("eu1").kv.put("a", "1");
+  cluster.kill("ap1");
+  await nextBackup(cluster, "eu1");
+  expect([...bucket.objects.keys()].at(-2)).toEndWith("/group.main/eu1.carillon");
+  expect((await command(cluster, bucket, "inspect", "s3://b/orders", "--json")).stdout).toMatch(
+    /"keys": ?1,/,
+  );
+});
+
+test("with the merge rr, one node stores the whole cluster", async () => {
+  await using bucket = await startBucket();
+  await using cluster = await start(inBucket(bucket), { eu: 1, us: 1 }, { topology: { merge: "rr" } });
+  await cluster.node("eu1").kv.put("us/a", "1");
+  await nextBackup(cluster, "eu1");
+  const { backups } = JSON.parse((await command(cluster, bucket, "ls", "s3://b/orders", "--json")).stdout);
+  expect(backups.at(-1)).toMatchObject({ complete: true, parts: ["all"], keys: 1 });
+});
+
+test("a node stops promptly in the middle of an upload, and leaves no backup", async () => {
+  await using bucket = await startBucket();
+  const stalled = Promise.withResolvers<void>();
+  bucket.intercept = () => (stalled.resolve(), silence());
+  await using cluster = await start(inBucket(bucket), { eu: 1 });
+  await stalled.promise;
+  expect(await cluster.time(() => cluster.stop("eu1"))).toBeLessThan(1_000);
+  expect(bucket.objects.size).toBe(0);
+  expect(cluster.events.filter(({ kind }) => kind.startsWith("backup"))).toEqual([]);
+});
+
+test("save stores a backup beside the scheduled ones, which retention leaves alone", async () => {
+  await using bucket = await startBucket();
+  await using cluster = await start({ ...inBucket(bucket), keep: 1 }, { eu: 1 });
+  await cluster.node("eu1").kv.put("a", "1");
+  const { name } = JSON.parse((await command(cluster, bucket, "save", "s3://b/orders", "--json")).stdout);
+  for (let count = 0; count < 3; count++) await nextBackup(cluster, "eu1");
+  await until("old backups have expired", () => namesIn(bucket, "eu").length === 1);
+  expect(namesIn(bucket, "all")).toEqual([name]);
+  expect(await command(cluster, bucket, "inspect", `s3://b/orders/${name}`)).toMatchObject({ code: 0 });
+});
+
+test("commands use no endpoint and no credentials but those that they are given", async () => {
+  await using bucket = await startBucket();
+  let requests = 0;
+  bucket.intercept = () => void requests++;
+  const none = {
+    AWS_ENDPOINT_URL: "",
+    AWS_ENDPOINT_URL_S3: "",
+    AWS_ACCESS_KEY_ID: "",
+    AWS_SECRET_ACCESS_KEY: "",
+  };
+  const ls = (env: object, ...args: string[]): Promise<Ended> =>
+    runProgram(["backup", "ls", "s3://b/orders", ...args], { env: { ...none, ...env } });
+  expect((await ls(awsVariables)).stderr).toContain("it needs --endpoint");
+  expect((await ls({}, "--endpoint", bucket.url)).stderr).toContain(
+    "needs the variables AWS_ACCESS_KEY_ID and",
+  );
+  expect(requests).toBe(0);
+  expect(await ls({ ...awsVariables, AWS_ENDPOINT_URL: bucket.url }))
+    .toMatchObject({ code: 0, stderr: "there are no backups in s3://b/orders\n" });
+});
