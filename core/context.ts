@@ -2,7 +2,7 @@
  * State shared by all parts of one node's core: id, limits, clock, random numbers and the outbox.
  */
 import type { HybridClock } from "./clock.ts";
-import type { GroupId, Millis, NodeId, Stamp } from "./ids.ts";
+import type { GroupId, Micros, Millis, NodeId, Stamp } from "./ids.ts";
 import type { Limits } from "./limits.ts";
 import type { Incarnations } from "./incarnations.ts";
 import type { Outbox } from "./outbox.ts";
@@ -56,6 +56,10 @@ export interface Context {
   open: readonly GroupId[];
   /** Monotonic time of the current step. */
   now: Millis;
+  /** The machine's own wall clock at that step, unchecked. */
+  wall: Micros;
+  /** The node is about to stop, and gives up its read leases. */
+  isStopping: boolean;
   /** Heartbeats stay frequent until this time because of a recent proposal or entry. */
   activeUntil: Millis;
 }

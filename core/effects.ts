@@ -139,6 +139,8 @@ export type Input =
    * with what it has; an operator has accepted the loss of everything else.
    */
   | { readonly kind: "force"; readonly group: GroupId }
+  /** The node is about to stop. It gives up its read leases, so that no write has to wait for them to expire. */
+  | { readonly kind: "stopping" }
   /** Transfers leadership to `to` (0: the best candidate). */
   | { readonly kind: "handover"; readonly group: GroupId; readonly to: NodeId }
   /**

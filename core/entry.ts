@@ -25,8 +25,9 @@ export interface Batch {
  * - `start`: fences the log of a new ballot; holds nothing.
  * - `epoch`: names the acceptors of the entries after it (see epoch.ts); its single batch has no
  *   proposer.
+ * - `roster`: likewise names the holders of read leases (see roster.ts).
  */
-export type EntryKind = "batch" | "skip" | "start" | "epoch";
+export type EntryKind = "batch" | "skip" | "start" | "epoch" | "roster";
 
 export interface Entry {
   readonly instance: Instance;
@@ -41,7 +42,7 @@ export interface Entry {
   readonly count: number;
   /** Slots of the group's log before this entry, both filled and skipped. */
   readonly slotBase: number;
-  /** Slots this entry fills: its commands, the skipped slots, 0 for `start`, or 1 for `epoch`. */
+  /** Slots this entry fills: its commands, the skipped slots, 0 for `start`, or 1 for `epoch` and `roster`. */
   readonly slots: number;
   readonly kind: EntryKind;
   readonly batches: readonly Batch[];

@@ -98,7 +98,7 @@ export class Hosting {
   #isNeeded(group: Group): boolean {
     const { id, epochs, log, spec, proposer, acceptor } = group;
     const { self, topology } = this.#context;
-    if (!proposer.isIdle || group.trimmer.isHeld) return true;
+    if (!proposer.isIdle || group.trimmer.isHeld || group.readLeases.holding.isAwaited) return true;
     if ([...this.#parts.merges].some(({ groups }) => groups.includes(id))) return true;
     // A base record would pass for a complete and durable state.
     if (group.isAcceptor && group.isDurable && (!group.voting || acceptor.durable < log.last)) return true;

@@ -20,6 +20,7 @@ import {
 } from "./ids.ts";
 import type { Started } from "./snapshot_metadata.ts";
 import type { Position } from "./position.ts";
+import { readRoster } from "./roster.ts";
 
 export type Message =
   | Propose
@@ -39,6 +40,7 @@ export type Message =
   | Receipt
   | Reports
   | Noted
+  | LeaseMessage
   | HostMessage;
 
 /**
@@ -364,6 +366,50 @@ export interface Trace {
 /** `forgotten`: the sender no longer has that part of the log. */
 export type TraceOutcome = "asked" | "kept" | "missed" | "forgotten";
 
+/** Only for a group with read leases, which needs command level 3: see group/read_leases. */
+export type LeaseMessage = Enrol | Renew | Grant | Marked | Lapsed | Decided;
+
+/** Asks the coordinator to add the sender to the roster, or to remove it. It has the log of `ballot` up to `upTo`. */
+export interface Enrol extends Acknowledged {
+  readonly kind: "enrol";
+  readonly group: GroupId;
+  readonly holder: Origin;
+  readonly joins: boolean;
+}
+
+/** Asks an acceptor whether its log still names the holder that the entry `since` added. */
+export interface Renew {
+  readonly kind: "renew";
+  readonly group: GroupId;
+  readonly holder: Origin;
+  readonly since: Instance;
+  readonly request: number;
+}
+
+/** It does. There is no response otherwise. */
+export interface Grant extends Omit<Renew, "kind"> {
+  readonly kind: "grant";
+}
+
+/** The holder has the log of `ballot` up to `upTo` in memory, and its reads wait for these entries. */
+export interface Marked extends Acknowledged {
+  readonly kind: "marked";
+  readonly group: GroupId;
+  readonly holder: Origin;
+}
+
+/** The acceptor has voted up to `upTo` in `ballot`, and its grants to the holders removed by then have run out. */
+export interface Lapsed extends Acknowledged {
+  readonly kind: "lapsed";
+  readonly group: GroupId;
+}
+
+/** The coordinator of `ballot` has decided its log up to `upTo`. */
+export interface Decided extends Acknowledged {
+  readonly kind: "decided";
+  readonly group: GroupId;
+}
+
 /** Messages between hosts, for checkpoint transfers and services. The core ignores them. */
 export type HostMessage = Seek | Offer | Pull | Piece | Note;
 
@@ -425,6 +471,8 @@ export function describeEntry(entry: Entry): string {
     ? entry.batches.map(describeBatch).join("+")
     : entry.kind === "skip"
     ? `skip ${entry.slots}`
+    : entry.kind === "roster"
+    ? `roster [${readRoster(entry.batches[0]!.bytes)?.map(({ origin }) => `n${originNode(origin)}`).join(" ")}]`
     : entry.kind;
   return `${entry.instance}@${describeBallot(entry.ballot)} ${body}`;
 }
@@ -495,6 +543,15 @@ export function describe(message: Message): string {
       return `answer g${message.group} #${message.request}`;
     case "release":
       return `release g${message.group} b=${describeBallot(message.ballot)}`;
+    case "enrol":
+      return `enrol g${message.group} ${message.joins ? "joins" : "leaves"}`;
+    case "renew":
+    case "grant":
+      return `${message.kind} g${message.group} since=${message.since} #${message.request}`;
+    case "marked":
+    case "lapsed":
+    case "decided":
+      return `${message.kind} g${message.group} b=${describeBallot(message.ballot)} ≤${message.upTo}`;
     case "trace":
       return `trace g${message.group}/${message.instance} ${message.outcome}`;
     case "seek":

@@ -12,6 +12,7 @@ import type { Context, Standing } from "./context.ts";
 import { Directory } from "./directory.ts";
 import type { Cursor, Effects, Input, JournalRecord, Resume } from "./effects.ts";
 import type { Group, GroupNode } from "./group/group.ts";
+import type { Undelivered } from "./group/read_leases/holding.ts";
 import { Heartbeats } from "./heartbeats.ts";
 import { Hosting } from "./hosting.ts";
 import {
@@ -119,6 +120,8 @@ export class CoreNode {
       full: false,
       open: [],
       now: 0,
+      wall: 0,
+      isStopping: false,
       activeUntil: -Infinity,
       delivered: 0,
     };
@@ -246,6 +249,7 @@ export class CoreNode {
 
   step(input: Input, now: Now): void {
     this.#context.now = now.mono;
+    this.#context.wall = now.wall;
     this.#context.timekeeper.tick(now);
     if (!this.#started) this.#start(now);
     switch (input.kind) {
@@ -294,7 +298,9 @@ export class CoreNode {
       case "watch":
         return this.#contacts.watch(input.nodes);
       case "force":
-        return this.#groups.get(input.group)?.epochs.force();
+        return this.#groups.get(input.group)?.readLeases.force();
+      case "stopping":
+        return void (this.#context.isStopping = true);
       case "handover":
         return this.#groups.get(input.group)?.election.handOver(input.to);
       case "rejoined":
@@ -370,6 +376,14 @@ export class CoreNode {
    */
   cursor(subscription: number): Cursor | null {
     return this.#merges.cursor(subscription);
+  }
+
+  /**
+   * Null unless the subscription is of one group, and this node holds its read lease. Then every command that is delivered anywhere
+   * has been delivered to the subscription, or is in these entries. Call between a drain and the next step.
+   */
+  underLease(subscription: number, now: Now): Undelivered | null {
+    return this.#merges.get(subscription)?.underLease(now) ?? null;
   }
 
   /**

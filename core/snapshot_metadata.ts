@@ -4,6 +4,7 @@
  */
 import type { BegunEpoch } from "./epoch.ts";
 import type { Ballot, Instance, Origin, Stamp } from "./ids.ts";
+import type { Roster } from "./roster.ts";
 
 export interface SnapshotMetadata {
   /**
@@ -24,6 +25,8 @@ export interface SnapshotMetadata {
   readonly seen: readonly SeenBatches[];
   /** The acceptors of the entries after it; absent in the first epoch. */
   readonly epoch?: BegunEpoch;
+  /** The holders of read leases, who must acknowledge the entries after it; absent if there are none. */
+  readonly roster?: Roster;
 }
 
 export interface Started {

@@ -58,6 +58,10 @@ export interface GroupView {
   readonly isUnsettled?: true;
   /** The acceptors, as far as this node knows. */
   readonly acceptors: readonly NodeId[];
+  /** The nodes whose acknowledgement writes need, because they may hold a read lease. Absent if there are none. */
+  readonly leaseHolders?: readonly NodeId[];
+  /** This node can serve linearizable reads under its lease. */
+  readonly holdsLease?: true;
   /** Acceptors that are unreachable or cannot regain their votes, if the others do not form a quorum. */
   readonly missing: readonly NodeId[];
   /** If acceptors are missing: the members that are up but have lost their state. Absent if there are none. */

@@ -21,6 +21,7 @@ import { Learner } from "./learner.ts";
 import { Lease } from "./lease.ts";
 import { Log } from "./log.ts";
 import { Proposer } from "./proposer.ts";
+import { ReadLeases } from "./read_leases/read_leases.ts";
 import { Receipts } from "./receipts.ts";
 import { Rejoining } from "./rejoining.ts";
 import { RepeatedBatches } from "./repeats.ts";
@@ -83,6 +84,7 @@ export class Group {
   readonly proposer: Proposer;
   readonly receipts = new Receipts(this);
   readonly lease: Lease;
+  readonly readLeases: ReadLeases;
   readonly election: Election;
   readonly catchUp: CatchUp;
   readonly shape: Shape;
@@ -113,6 +115,7 @@ export class Group {
     this.coordinator = new Coordinator(this);
     this.proposer = new Proposer(this);
     this.lease = new Lease(this);
+    this.readLeases = new ReadLeases(this);
     this.election = new Election(this);
     this.catchUp = new CatchUp(this);
     this.shape = new Shape(this);
@@ -201,6 +204,13 @@ export class Group {
         return this.catchUp.onEntries(from, message);
       case "release":
         return this.election.onRelease(message.ballot);
+      case "enrol":
+      case "renew":
+      case "grant":
+      case "marked":
+      case "lapsed":
+      case "decided":
+        return this.readLeases.receive(from, message);
       case "heartbeat":
       case "ask":
       case "answer":
@@ -433,6 +443,7 @@ export class Group {
     this.proposer.flush(this.coordinator.proposesSoon);
     this.coordinator.flush();
     this.acceptor.flush();
+    this.readLeases.flush();
     this.shape.flush();
     this.receipts.flush();
     this.decidedHint.flush();
@@ -446,6 +457,7 @@ export class Group {
       this.proposer.wakeAt,
       this.catchUp.wakeAt,
       this.decidedHint.wakeAt,
+      this.readLeases.wakeAt,
     );
   }
 
@@ -456,6 +468,7 @@ export class Group {
     this.acceptor.restored();
     this.replay.restored();
     this.lease.restored();
+    this.readLeases.grants.restored();
   }
 
   view(): GroupView {

@@ -102,13 +102,13 @@ export class Learner {
     return votes;
   }
 
-  /** An entry is decided once q2 acceptors hold it in the ballot of this log. */
+  /** An entry is decided once q2 acceptors hold it in the ballot of this log, and so do all holders of read leases. */
   count(): void {
     const { log, spec } = this.#group;
     if (log.ballot === 0) return;
     const votes: Instance[] = [];
     for (const { ballot, upTo } of this.#votes.values()) if (ballot === log.ballot) votes.push(upTo);
-    this.claimed(reachedByQuorum(votes, spec.q2, 0));
+    this.claimed(this.#group.readLeases.gate.limit(reachedByQuorum(votes, spec.q2, 0)));
   }
 
   /** A member that holds the log of the same ballot knows it decided up to here. */
@@ -136,6 +136,7 @@ export class Learner {
       proposer.learned(entry);
       this.#group.receipts.learned(entry);
       shape.forget(entry);
+      if (entry.kind === "roster") this.#group.readLeases.learned();
       if (entry.kind === "epoch") this.#group.epochs.enter(entry);
     }
     this.evict();

@@ -8,6 +8,7 @@ import { type Entry, entryBytes } from "../entry.ts";
 import type { SnapshotMetadata, SparseIndexEntry } from "../snapshot_metadata.ts";
 import type { Ballot, Instance, Stamp } from "../ids.ts";
 import { defaultLimits, type Limits } from "../limits.ts";
+import { Rosters } from "../roster.ts";
 
 /**
  * An index entry with the bytes of all earlier entries since process start: of this log, and of all
@@ -34,6 +35,7 @@ export class Log {
   start: Instance = 0;
   /** Invariant: decided ≤ last, and it never goes back. */
   decided: Instance = 0;
+  readonly rosters = new Rosters();
 
   #entries: Entry[] = [];
   /** The instance of `#entries[0]`. */
@@ -162,6 +164,7 @@ export class Log {
       `Cannot append ${entry.instance}: slots begin at ${entry.slotBase}, not ${this.slots} (I7)`,
     );
     this.#entries.push(entry);
+    this.rosters.append(entry);
     if (entry.kind === "epoch") this.#epochAt = Math.min(this.#epochAt, entry.instance);
     if (this.#isIndexed(entry.instance)) {
       const { instance, stamp, slotBase } = entry;
@@ -193,6 +196,7 @@ export class Log {
     assert(above >= this.decided, `Cannot drop what is above ${above}: ${this.decided} is decided (I4)`);
     while (this.last > above) this.#bytes -= entryBytes(this.#entries.pop()!);
     while ((this.#sparseIndex.at(-1)?.instance ?? 0) > above) this.#sparseIndex.pop();
+    this.rosters.truncate(above);
     if (this.#epochAt > above) this.#epochAt = Infinity;
   }
 
@@ -257,6 +261,7 @@ export class Log {
     this.#evicted = this.summary(this.#first + count - 1)!;
     this.#entries = this.#entries.slice(count);
     this.#first += count;
+    this.rosters.evict(this.#first - 1);
   }
 
   /**
@@ -294,7 +299,7 @@ export class Log {
    * longer in memory, and nothing follows yet.
    */
   resetTo(
-    { instance, ballot, stamp, slots }: SnapshotMetadata,
+    { instance, ballot, stamp, slots, roster }: SnapshotMetadata,
     sparseIndex: readonly SparseIndexEntry[],
   ): void {
     this.ballot = 0;
@@ -308,6 +313,7 @@ export class Log {
     this.#sparseIndex = sparseIndex.map((indexEntry) => ({ ...indexEntry, bytes: 0, volume: 0 }));
     this.#epochAt = Infinity;
     this.#trimmed = 0;
+    this.rosters.resetTo(roster);
   }
 
   /** The journal has no entries up to here. */

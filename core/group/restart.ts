@@ -126,12 +126,14 @@ export class Restart {
     for (let next = instance + 1; next <= learner.learned; next++) above.push(log.get(next)!);
     const started = frontier.started.filter((start) => start.instance <= instance);
     const epoch = epochs.at(instance);
+    const roster = log.rosters.at(instance);
     const snapshotMetadata = {
       instance,
       ...summary,
       started,
       seen: repeats.before(above),
       ...(epoch === undefined ? {} : { epoch }),
+      ...(roster.length === 0 ? {} : { roster }),
     };
     return { group: this.#group.id, promised: acceptor.promised, snapshotMetadata };
   }

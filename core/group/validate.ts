@@ -9,6 +9,7 @@ import { readEpoch } from "../epoch.ts";
 import { type Ballot, ballotNode, ballotRound, type GroupId, type NodeId, originNode } from "../ids.ts";
 import { readMultiGroup } from "../multi_group.ts";
 import type { Accept, Beat, ConsistencyProbe, Entries, Message } from "../message.ts";
+import { readRoster } from "../roster.ts";
 import type { GroupSpec } from "../topology.ts";
 
 /**
@@ -59,6 +60,15 @@ export function isValid(
     case "entries":
       return areValidEntries(message, spec.id);
     case "release":
+      return isBallotOf(message.ballot, from, coordinators);
+    case "enrol":
+    case "renew":
+    case "marked":
+      return originNode(message.holder) === from;
+    case "grant":
+    case "lapsed":
+      return spec.acceptors.includes(from);
+    case "decided":
       return isBallotOf(message.ballot, from, coordinators);
     case "heartbeat":
     case "ask":
@@ -162,11 +172,11 @@ function isValidEntry(
     instance < 1 || ballot < 1 || ballot > most || stamp < 1 ||
     !areInRange(instance, stamp + count, slotBase + slots)
   ) return false;
-  if (kind === "epoch") {
+  if (kind === "epoch" || kind === "roster") {
     const [batch] = batches;
     return batches.length === 1 && count === 1 && slots === 1 && batch!.count === 1 &&
       isValidBatch(batch!, group) &&
-      readEpoch(batch!.bytes) !== null;
+      (kind === "epoch" ? readEpoch : readRoster)(batch!.bytes) !== null;
   }
   if (kind !== "batch") {
     return batches.length === 0 && count === 1 && (kind === "start" ? slots === 0 : slots >= 1);

@@ -1,6 +1,6 @@
 /** Builds the read-only view of a group: see core/view.ts. */
 import { nodesToStart } from "../founding.ts";
-import type { NodeId } from "../ids.ts";
+import { type NodeId, originNode } from "../ids.ts";
 import { type Position, slotPosition, start } from "../position.ts";
 import type { GroupReport } from "../message.ts";
 import { metaId } from "../topology.ts";
@@ -25,6 +25,7 @@ export function viewOf(group: Group): GroupView {
     epoch: group.epochs.number,
     ...!group.epochs.isSettled && { isUnsettled: true as const },
     acceptors: group.spec.acceptors,
+    ...!log.rosters.areEmptyFrom(log.decided) && leasesOf(group),
     get missing() {
       return missingIn(group);
     },
@@ -62,6 +63,14 @@ export function viewOf(group: Group): GroupView {
     safe: group.trimmer.safe,
     pendingCommands: proposer.pendingCommands + (group.shape.isFollower ? group.node.pendingOutside(id) : 0),
     pendingBytes: proposer.pendingBytes,
+  };
+}
+
+function leasesOf({ log, readLeases, context }: Group): Pick<GroupView, "leaseHolders" | "holdsLease"> {
+  const holders = log.rosters.from(log.decided).flatMap(({ roster }) => roster);
+  return {
+    leaseHolders: [...new Set(holders.map(({ origin }) => originNode(origin)))].sort((a, b) => a - b),
+    ...readLeases.holding.holds({ mono: context.now, wall: context.wall }) && { holdsLease: true },
   };
 }
 

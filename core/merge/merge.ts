@@ -7,7 +7,8 @@ import { assert } from "../assert.ts";
 import type { Context } from "../context.ts";
 import type { Batch, Entry } from "../entry.ts";
 import type { Group } from "../group/group.ts";
-import type { GroupId, Instance, Millis } from "../ids.ts";
+import type { Undelivered } from "../group/read_leases/holding.ts";
+import type { GroupId, Instance, Millis, Now } from "../ids.ts";
 import {
   beginsWithOneOf,
   hasCommitVotes,
@@ -398,6 +399,13 @@ export class Merge {
       }
     }
     return true;
+  }
+
+  /** See `CoreNode.underLease`. */
+  underLease(now: Now): Undelivered | null {
+    if (this.#sources.length !== 1 || this.#lost || this.#waitsForCheckpoint) return null;
+    const { group, head, next } = this.#sources[0]!;
+    return group.readLeases.holding.undelivered(head?.instance ?? next, now);
   }
 
   view(): SubscriptionView {

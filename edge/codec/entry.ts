@@ -11,7 +11,7 @@
 import type { Batch, Entry, EntryKind } from "../../core/entry.ts";
 import { DecodeError, type Reader, type Writer } from "./bytes.ts";
 
-const kinds: readonly EntryKind[] = ["batch", "skip", "start", "epoch"];
+const kinds: readonly EntryKind[] = ["batch", "skip", "start", "epoch", "roster"];
 
 const batchHeaderBytes = 24;
 const multiGroupBit = 0x8000_0000;
@@ -40,7 +40,7 @@ export function readEntry(reader: Reader): Entry {
   const kind = kinds[reader.u8()];
   if (kind === undefined) throw new DecodeError("an entry has an unknown kind");
   const batches = readBatches(reader);
-  if ((batches.length > 0) !== (kind === "batch" || kind === "epoch")) {
+  if ((batches.length > 0) !== (kind === "batch" || kind === "epoch" || kind === "roster")) {
     throw new DecodeError(`an entry of kind ${kind} has ${batches.length} batches`);
   }
   return { instance, ballot, stamp, count, slotBase, slots, kind, batches };

@@ -6,6 +6,7 @@
 import { unreachable } from "../../core/assert.ts";
 import type {
   AcceptorVote,
+  Acknowledged,
   Beat,
   GroupReport,
   Heartbeat,
@@ -52,6 +53,13 @@ const kind = {
   // 23 and 24 are reserved: 3731bca9 decodes them, but no release sends them.
   reports: 25,
   noted: 26,
+  /** These need command level 3. */
+  enrol: 27,
+  renew: 28,
+  grant: 29,
+  marked: 30,
+  lapsed: 31,
+  decided: 32,
 } as const;
 
 const outcomes: readonly TraceOutcome[] = ["asked", "kept", "missed", "forgotten"];
@@ -191,6 +199,27 @@ export function encodeMessage(writer: Writer, message: Message): void {
     case "release":
       writer.u16(message.group);
       writer.u53(message.ballot);
+      return;
+    case "enrol":
+    case "marked":
+      writer.u16(message.group);
+      writer.u53(message.holder);
+      writer.u53(message.ballot);
+      writer.u53(message.upTo);
+      if (message.kind === "enrol") writer.bool(message.joins);
+      return;
+    case "renew":
+    case "grant":
+      writer.u16(message.group);
+      writer.u53(message.holder);
+      writer.u53(message.since);
+      writer.u53(message.request);
+      return;
+    case "lapsed":
+    case "decided":
+      writer.u16(message.group);
+      writer.u53(message.ballot);
+      writer.u53(message.upTo);
       return;
     case "trace":
       writer.u16(message.group);
@@ -364,6 +393,18 @@ function readMessage(reader: Reader): Message {
       return { kind: "trace", group: reader.u16(), instance: reader.u53(), outcome: readOutcome(reader) };
     case kind.release:
       return { kind: "release", group: reader.u16(), ballot: reader.u53() };
+    case kind.enrol:
+      return { kind: "enrol", ...readHolder(reader), ...readPrefix(reader), joins: reader.bool() };
+    case kind.marked:
+      return { kind: "marked", ...readHolder(reader), ...readPrefix(reader) };
+    case kind.renew:
+      return { kind: "renew", ...readHolder(reader), since: reader.u53(), request: reader.u53() };
+    case kind.grant:
+      return { kind: "grant", ...readHolder(reader), since: reader.u53(), request: reader.u53() };
+    case kind.lapsed:
+      return { kind: "lapsed", group: reader.u16(), ...readPrefix(reader) };
+    case kind.decided:
+      return { kind: "decided", group: reader.u16(), ...readPrefix(reader) };
     case kind.seek:
       return { kind: "seek", request: reader.u32(), replica: reader.utf8() };
     case kind.offer:
@@ -395,6 +436,14 @@ function readMessage(reader: Reader): Message {
     default:
       throw new DecodeError(`${tag} is not a known message kind`);
   }
+}
+
+function readHolder(reader: Reader): { readonly group: number; readonly holder: number } {
+  return { group: reader.u16(), holder: reader.u53() };
+}
+
+function readPrefix(reader: Reader): Acknowledged {
+  return { ballot: reader.u53(), upTo: reader.u53() };
 }
 
 function readMany<Thing>(reader: Reader, each: number, read: (reader: Reader) => Thing): Thing[] {

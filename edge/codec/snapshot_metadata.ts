@@ -9,19 +9,27 @@ import type { Reader, Writer } from "./bytes.ts";
  * Set in the count of `start` entries if an epoch follows them. The real count is never this large.
  */
 const withEpoch = 0x8000_0000;
+/** Likewise if holders of read leases follow, after the epoch. */
+const withRoster = 0x4000_0000;
 
 export function writeSnapshotMetadata(writer: Writer, snapshotMetadata: SnapshotMetadata): void {
-  const { epoch, started } = snapshotMetadata;
+  const { epoch, roster, started } = snapshotMetadata;
   writer.u53(snapshotMetadata.instance);
   writer.u53(snapshotMetadata.ballot);
   writer.u53(snapshotMetadata.stamp);
   writer.u53(snapshotMetadata.slots);
-  writer.u32(started.length + (epoch === undefined ? 0 : withEpoch));
+  writer.u32(started.length + (epoch === undefined ? 0 : withEpoch) + (roster === undefined ? 0 : withRoster));
   for (const { ballot, instance } of started) {
     writer.u53(ballot);
     writer.u53(instance);
   }
   if (epoch !== undefined) writeEpoch(writer, epoch);
+  if (roster !== undefined) {
+    writeList(writer, roster, ({ origin, since }) => {
+      writer.u53(origin);
+      writer.u53(since);
+    });
+  }
   writeList(writer, snapshotMetadata.seen, ({ origin, upTo, ahead }) => {
     writer.u53(origin);
     writer.u53(upTo);
@@ -34,13 +42,16 @@ export function readSnapshotMetadata(reader: Reader): SnapshotMetadata {
   const place = { instance: reader.u53(), ballot: reader.u53(), stamp: reader.u53(), slots: reader.u53() };
   const number = reader.u32();
   const started = Array.from(
-    { length: reader.fitting(number % withEpoch, 16) },
+    { length: reader.fitting(number % withRoster, 16) },
     () => ({ ballot: reader.u53(), instance: reader.u53() }),
   );
   return {
     ...place,
     started,
     ...(number < withEpoch ? {} : { epoch: readEpoch(reader) }),
+    ...(number % withEpoch < withRoster
+      ? {}
+      : { roster: readList(reader, 16, () => ({ origin: reader.u53(), since: reader.u53() })) }),
     seen: readList(
       reader,
       20,

@@ -115,6 +115,12 @@ export const messageKinds: readonly Message["kind"][] = [
   "pull",
   "piece",
   "note",
+  "enrol",
+  "renew",
+  "grant",
+  "marked",
+  "lapsed",
+  "decided",
 ];
 
 export function randomMessage(random: Random, kind: Message["kind"] = random.pick(messageKinds)): Message {
@@ -214,6 +220,16 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
       return { kind, upTo: u53(), reports: many(random, 3, () => randomReport(random)) };
     case "noted":
       return { kind, incarnation: random.number(32), upTo: u53() };
+    case "enrol":
+      return { kind, group, holder: u53(), ballot, upTo: u53(), joins: yes() };
+    case "renew":
+    case "grant":
+      return { kind, group, holder: u53(), since: u53(), request: u53() };
+    case "marked":
+      return { kind, group, holder: u53(), ballot, upTo: u53() };
+    case "lapsed":
+    case "decided":
+      return { kind, group, ballot, upTo: u53() };
     case "ask":
       return { kind, group, request: u53() };
     case "answer":

@@ -3,6 +3,7 @@
  * plans make likely. They are still drawn from the seed, so that different seeds explore different runs.
  */
 import { defaultLimits } from "../../core/limits.ts";
+import { driftMax } from "../../core/roster.ts";
 import { parseTopology } from "../../core/topology.ts";
 import type { Plan } from "./plan.ts";
 import type { Prng } from "./prng.ts";
@@ -339,6 +340,39 @@ function sparse(plan: Plan, prng: Prng): Plan {
   return { ...plan, topology, work: { ...plan.work, proposeEveryMs: 40 } };
 }
 
+/** Holders of read leases, with clocks that drift as far as allowed, and faults that outlast a lease. */
+function readLeases(plan: Plan, prng: Prng): Plan {
+  const base = prng.pick([(same: Plan) => same, failovers, reconfiguration, sparse])(plan, prng);
+  const groups = base.topology.groups.map((group) => ({
+    ...group,
+    leaseHolders: group.learners.filter(() => prng.chance(0.8)),
+  }));
+  const rarely = (): number => prng.chance(0.6) ? prng.range(1_500, 6_000) : Infinity;
+  const { changeEveryMs = Infinity, relearnEveryMs = Infinity } = base.faultRates;
+  return {
+    ...base,
+    // Skips, heartbeats and commands are rarer than elsewhere, because the run is longer.
+    topology: { ...base.topology, groups, skipIntervalMs: 60 },
+    limits: { ...base.limits, heartbeatMs: 25, heartbeatIdleMs: 125, leaseMs: 500 },
+    work: { ...base.work, proposeEveryMs: prng.pick([100, 400]), demandEveryMs: 200 },
+    clock: { ...base.clock, drift: prng.pick([0, driftMax, driftMax]) },
+    faultRates: {
+      ...base.faultRates,
+      partitionEveryMs: rarely(),
+      partitionLastsMs: prng.pick([200, 2_000, 4_000]),
+      holdEveryMs: rarely(),
+      crashEveryMs: rarely(),
+      pauseEveryMs: rarely(),
+      pauseMs: prng.pick([150, 2_000, 4_000]),
+      handoverEveryMs: rarely(),
+      changeEveryMs: 8 * changeEveryMs,
+      relearnEveryMs: 8 * relearnEveryMs,
+      reassignEveryMs: rarely(),
+    },
+    safetyMs: prng.range(6_000, 10_000),
+  };
+}
+
 export const aims = {
   failovers,
   "stale-coordinator": staleCoordinator,
@@ -352,4 +386,5 @@ export const aims = {
   "diskless-reconfiguration": disklessReconfiguration,
   "early-crashes": earlyCrashes,
   sparse,
+  "read-leases": readLeases,
 } as const;

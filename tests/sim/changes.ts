@@ -37,6 +37,7 @@ export class Changes {
   readonly #versions: GroupSpec[];
   readonly #everyMs: Millis;
   readonly #relearnEveryMs: Millis;
+  readonly #reassignEveryMs: Millis;
   readonly #replicas: Replicas;
   readonly #queue: EventQueue;
   readonly #prng: Prng;
@@ -57,6 +58,7 @@ export class Changes {
     this.#versions = [...plan.topology.groups];
     this.#everyMs = plan.faultRates.changeEveryMs ?? Infinity;
     this.#relearnEveryMs = plan.faultRates.relearnEveryMs ?? Infinity;
+    this.#reassignEveryMs = plan.faultRates.reassignEveryMs ?? Infinity;
     this.#replicas = replicas;
     replicas.isKnownTo = (host) => host.topology === this.#topology;
     replicas.onReady = (node, group) => this.#ready(node, group);
@@ -69,6 +71,7 @@ export class Changes {
   begin(): void {
     this.#every(this.#everyMs, this.#prng, () => this.#change());
     this.#every(this.#relearnEveryMs, this.#prng.split("learners"), (prng) => this.#relearn(prng));
+    this.#every(this.#reassignEveryMs, this.#prng.split("leases"), (prng) => this.#reassign(prng));
   }
 
   #every(everyMs: Millis, prng: Prng, change: (prng: Prng) => void): void {
@@ -133,6 +136,11 @@ export class Changes {
     this.#replicas.trimmed.relearning(group, learners);
     const members = [...new Set([...group.members, ...learners])];
     this.#tell(prng, { ...group, members, next: { learners, ready: [] } });
+  }
+
+  #reassign(prng: Prng): void {
+    const group = prng.pick(this.#topology.groups);
+    this.#tell(prng, { ...group, leaseHolders: group.learners.filter(() => prng.chance(0.7)) });
   }
 
   /** A new learner reports that it has caught up with the group. */

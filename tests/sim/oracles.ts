@@ -183,7 +183,12 @@ export class Oracles {
       () => `${who} has ${view.pendingBytes} bytes pending`,
     );
     if (view.coordinates !== 0) {
-      const inFlight = view.last - Math.max(view.decided, view.start);
+      const from = Math.max(view.decided, view.start);
+      // The removal of a lease holder must not wait for the entries that wait for the holder.
+      const rosters = view.leaseHolders === undefined
+        ? []
+        : view.suffix.filter(({ instance, kind }) => instance > from && kind === "roster");
+      const inFlight = view.last - from - rosters.length;
       demand(
         inFlight <= this.#limits.windowEntries,
         "bounded",

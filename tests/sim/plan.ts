@@ -29,6 +29,8 @@ export interface FaultRates {
   readonly changeEveryMs?: Millis;
   /** The same for its learners. */
   readonly relearnEveryMs?: Millis;
+  /** The same for the nodes that should hold its read leases. */
+  readonly reassignEveryMs?: Millis;
 }
 
 export interface Work {

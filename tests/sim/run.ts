@@ -95,6 +95,7 @@ function countsOf(world: World): Record<string, number> {
     decided,
     deliveries: world.oracles.deliveries,
     confirmations: world.oracles.confirmations,
+    ...world.leases !== null && { leased: world.leases.reads },
     checkpoints: world.replicas.checkpoints,
     installed: world.replicas.installed,
     trims: world.replicas.trims,

@@ -91,6 +91,7 @@ suite("regressions", () => {
       "multi-group",
       "multi-group-reconfiguration",
       "sparse",
+      "read-leases",
     ] as const
   ) {
     test(`five seeds of ${aim} violate nothing`, () => {

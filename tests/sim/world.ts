@@ -10,6 +10,7 @@ import { Faults } from "./faults.ts";
 import { type Environment, Host } from "./host.ts";
 import { Network } from "./network.ts";
 import { Oracles } from "./oracles.ts";
+import { LeaseOracle } from "./oracle/leases.ts";
 import { printEntry } from "./oracle/print.ts";
 import { Violation } from "./oracle/violation.ts";
 import type { Plan } from "./plan.ts";
@@ -34,6 +35,8 @@ export class World implements Environment {
   readonly replicas: Replicas;
   readonly changes: Changes;
   readonly hosts = new Map<NodeId, Host>();
+  /** Null if no group can have read leases. */
+  readonly leases: LeaseOracle | null;
   events = 0;
   /** Virtual time from healing until all work was complete. */
   healedMs: Millis = 0;
@@ -49,6 +52,8 @@ export class World implements Environment {
       limits: plan.limits,
       remembers: plan.durability !== "memory",
     });
+    const hasLeases = plan.topology.groups.some(({ leaseHolders }) => leaseHolders !== undefined);
+    this.leases = hasLeases ? new LeaseOracle(this.oracles, this.hosts) : null;
     this.network = new Network({
       queue: this.queue,
       prng: prng.split("network"),
@@ -209,6 +214,7 @@ export class World implements Environment {
     }
     this.workload.ticked(host, inputs, effects);
     this.replicas.ticked(host, inputs, effects);
+    this.leases?.ticked(host, this.queue.now);
   }
 
   note(host: Host, line: () => string): void {
