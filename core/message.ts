@@ -472,7 +472,9 @@ export function describeEntry(entry: Entry): string {
     : entry.kind === "skip"
     ? `skip ${entry.slots}`
     : entry.kind === "roster"
-    ? `roster [${readRoster(entry.batches[0]!.bytes)?.map(({ origin }) => `n${originNode(origin)}`).join(" ")}]`
+    ? `roster [${
+      readRoster(entry.batches[0]!.bytes)?.map(({ origin }) => `n${originNode(origin)}`).join(" ")
+    }]`
     : entry.kind;
   return `${entry.instance}@${describeBallot(entry.ballot)} ${body}`;
 }

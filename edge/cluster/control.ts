@@ -1,8 +1,10 @@
 /** Cluster administration on one node: reports the configuration and pending changes, and submits new changes. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
+import { lapsesMs } from "../../core/roster.ts";
 import {
   allGroups,
+  groupById,
   groupName,
   type GroupSpec,
   metaId,
@@ -316,6 +318,11 @@ export class ClusterControl {
     }
     const before = forcedGroups(topology, view());
     for (const group of groups) force(group);
+    // A group with read leases begins its new epoch only when they have run out.
+    const isLeased = (id: GroupId): boolean =>
+      groupById(topology, id).leaseHolders !== undefined ||
+      view().groups.some(({ group, leaseHolders }) => group === id && leaseHolders !== undefined);
+    if (groups.some(isLeased)) await pause(lapsesMs + announcePollMs);
     return allGroups(topology).filter((group) => groups.includes(group.id) || before.includes(group)).map((
       { name },
     ) => name);

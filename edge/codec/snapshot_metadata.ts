@@ -18,7 +18,9 @@ export function writeSnapshotMetadata(writer: Writer, snapshotMetadata: Snapshot
   writer.u53(snapshotMetadata.ballot);
   writer.u53(snapshotMetadata.stamp);
   writer.u53(snapshotMetadata.slots);
-  writer.u32(started.length + (epoch === undefined ? 0 : withEpoch) + (roster === undefined ? 0 : withRoster));
+  writer.u32(
+    started.length + (epoch === undefined ? 0 : withEpoch) + (roster === undefined ? 0 : withRoster),
+  );
   for (const { ballot, instance } of started) {
     writer.u53(ballot);
     writer.u53(instance);

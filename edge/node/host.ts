@@ -17,6 +17,7 @@ import type {
 } from "../../core/effects.ts";
 import type { GroupId, Lsn, Micros, Millis, Stamp } from "../../core/ids.ts";
 import type { Timing } from "../../core/group/parts.ts";
+import type { Undelivered } from "../../core/group/read_leases/holding.ts";
 import type { CoreNode } from "../../core/node.ts";
 import type { Outage } from "../../core/outage.ts";
 import type { Leap, Times } from "../../core/timekeeper.ts";
@@ -70,6 +71,8 @@ export class Host {
   readonly #beforeTick: (() => void)[] = [];
   #scheduled = false;
   #stopped = false;
+  /** The core counts the deliveries of this tick as done, but their subscribers may not have them yet. */
+  #isDelivering = false;
   /** Records handed to the journal, and those known to be durable. */
   #handed: Lsn = 0;
   #durable: Lsn = 0;
@@ -156,6 +159,12 @@ export class Host {
     return this.#core.isUnreliable(group);
   }
 
+  underLease(subscription: number): Undelivered | null {
+    return this.#stopped || this.#isDelivering
+      ? null
+      : this.#core.underLease(subscription, this.#clock.now());
+  }
+
   outage(group: GroupId): Outage | null {
     return this.#core.outage(group);
   }
@@ -214,11 +223,13 @@ export class Host {
     const ticket = this.#step(inputs);
     const effects = this.#core.drain();
     this.#view = null;
+    this.#isDelivering = true;
     this.#send(effects.send);
     this.#persist(effects);
     for (const request of effects.reads) this.#read(request);
     if (this.times.leaps !== this.#leaps) this.#reportLeaps();
     for (const delivery of effects.deliveries) this.#outlets.deliver(delivery);
+    this.#isDelivering = false;
     for (const refusal of effects.refusals) this.#outlets.refuse(refusal);
     for (const miss of effects.misses) this.#outlets.miss(miss);
     for (const confirmation of effects.confirmations) this.#outlets.confirm(confirmation);

@@ -19,6 +19,7 @@ import type {
 import { CarillonError, type ErrorCode, type ErrorDetails } from "../../core/errors.ts";
 import type { GroupId, NodeId, Origin } from "../../core/ids.ts";
 import { groupById, isPartial, metaId, replicates, type Topology } from "../../core/topology.ts";
+import type { Undelivered } from "../../core/group/read_leases/holding.ts";
 import { lanesOf } from "../../core/lanes.ts";
 import type { Position } from "../../core/position.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
@@ -292,6 +293,10 @@ export class HostOrderer implements Orderer {
 
   #cancel(request: number): void {
     if (this.#requests.delete(request)) this.#host?.submit({ kind: "cancel", request });
+  }
+
+  underLease(subscription: Subscription): Undelivered | null {
+    return this.#host?.underLease(this.#number(subscription)) ?? null;
   }
 
   cursor(subscription: Subscription): Cursor | null {

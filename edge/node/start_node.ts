@@ -32,6 +32,8 @@ import { removed } from "./resolve.ts";
 
 /** How long a closing node waits for its leadership transfers. */
 const transferMs: Millis = 300;
+/** Giving up a read lease takes up to two round trips between regions. */
+const releaseMs: Millis = 1_000;
 const transferPollMs: Millis = 2;
 const surveyPollMs: Millis = 10;
 /** A node that responds to heartbeats but does not echo them never gets a round-trip time. */
@@ -101,6 +103,7 @@ export class RunningNode {
   #diskConfirmed: Promise<void> | null = null;
   /** The peers that report this node as removed. */
   readonly #removedBy = new Set<NodeId>();
+  #releasedBy: Millis | null = null;
   #closing: Promise<void> | null = null;
 
   constructor(options: StartNodeOptions, parts: Recovered) {
@@ -270,6 +273,7 @@ export class RunningNode {
   async transferLeadership(): Promise<void> {
     const { runtime: { clock }, self, topology } = this.#options;
     if (this.#host.stopped) return;
+    if (this.#isLeaseHolder()) await this.#releaseLeases();
     const mine = this.wholeView().groups.filter(({ group, coordinates }) =>
       coordinates !== 0 && groupById(topology, group).members.length > 1
     );
@@ -286,6 +290,23 @@ export class RunningNode {
           !groups.has(group) || (coordinator !== 0 && coordinator !== self)
         ),
     );
+  }
+
+  #isLeaseHolder(): boolean {
+    const { self, topology } = this.#options;
+    return topology.groups.some(({ leaseHolders }) => leaseHolders?.includes(self)) || this.#isAwaited();
+  }
+
+  #isAwaited(): boolean {
+    return this.view().groups.some(({ leaseHolders }) => leaseHolders?.includes(this.#options.self));
+  }
+
+  /** Otherwise writes would wait until this node's read leases have expired. */
+  async #releaseLeases(): Promise<void> {
+    const { clock } = this.#options.runtime;
+    const end = this.#releasedBy ??= clock.now().mono + releaseMs;
+    this.#host.submit({ kind: "stopping" });
+    await until(clock, this.#host, transferPollMs, () => clock.now().mono >= end || !this.#isAwaited());
   }
 
   /**

@@ -7,24 +7,30 @@ import { isRelaxed, parseWanted } from "./freshness.ts";
 import { checkHistory } from "./history_check.ts";
 import { parseAfter } from "./parse.ts";
 import { type Phase, timerOf } from "../phases.ts";
+import type { Claim } from "../machines/parking/claims.ts";
 import type { Replica } from "../replica/replica.ts";
 
 /**
  * Resolves once the replica may serve a read of this consistency. Throws `timeout`, `behind`, `no-quorum`,
- * `bad-position`, `bad-request`, `compacted` or `disk-full`.
+ * `bad-position`, `bad-request`, `compacted` or `disk-full`. A caller that names all it `reads` can be served under a read
+ * lease. The replica may then lack acknowledged writes to anything else.
  */
 export function ready(
   context: Context,
   replica: Replica,
   options: ReadOptions | undefined,
   what: () => string,
+  reads?: Reads,
 ): Promise<void> {
   timerOf(options)?.onRead(replica.home);
-  if (isRelaxed(options)) return recent(context, replica, options, what);
+  if (isRelaxed(options)) return recent(context, replica, options, what, reads);
   const consistency = options?.consistency ?? "linearizable";
   switch (consistency) {
-    case "linearizable":
-      return confirmed(context, replica, options, what);
+    case "linearizable": {
+      const marked = underLease(replica, options, reads);
+      if (marked === null) return done;
+      return confirmed(context, replica, options, what, marked === "no-lease" ? undefined : marked);
+    }
     case "local":
       return reliable(context, replica, options, what);
     case "session": {
@@ -45,6 +51,18 @@ export function ready(
 
 const done = Promise.resolve();
 
+/** Called only at a holder of a read lease, so that other reads allocate no claims. */
+type Reads = () => readonly Claim[];
+
+/** The position of a strict read must follow all acknowledged writes, whichever keys they have written. */
+function underLease(
+  replica: Replica,
+  options: CallOptions | undefined,
+  reads: Reads | undefined,
+): ReturnType<Replica["underLease"]> {
+  return reads === undefined || options?.strict === true ? "no-lease" : replica.underLease(reads);
+}
+
 /** A weak read may be stale, but must not come from a replica that has lost the group's history, or has another. */
 function reliable(
   context: Context,
@@ -55,26 +73,35 @@ function reliable(
   return context.orderer.isUnreliable(replica.home) ? confirmed(context, replica, options, what) : done;
 }
 
-/** Gets the current position of each group from a quorum, and waits until the replica has reached it. */
+/**
+ * Gets the current position of each group from a quorum, and waits until the replica has reached it. Under a read lease, it is
+ * enough to pass the `marked` writes. That usually comes first, unless the node has lost touch with the coordinator.
+ */
 async function confirmed(
   context: Context,
   replica: Replica,
   options: CallOptions | undefined,
   what: () => string,
+  marked?: Position,
 ): Promise<void> {
   checkFollows(context, replica, what);
   let cancel = () => {};
+  let cancelMarked: (() => void) | undefined;
   try {
     await context.requests.ask<void>(
       { what, options, write: false, replica, asksQuorum: true },
       (request) => {
         context.outages.beforeQuorum(replica, what);
-        cancel = replica.confirm(replica.groups, () => context.requests.settle(request, undefined));
+        const settle = (): void => context.requests.settle(request, undefined);
+        cancel = replica.confirm(replica.groups, settle);
+        if (marked === undefined) return;
+        context.requests.enterPhase(request, "conflict");
+        cancelMarked = replica.confirm([], settle, marked);
       },
     );
-  } catch (error) {
+  } finally {
     cancel();
-    throw error;
+    cancelMarked?.();
   }
 }
 
@@ -84,11 +111,12 @@ async function recent(
   replica: Replica,
   options: ReadOptions,
   what: () => string,
+  reads: Reads | undefined,
 ): Promise<void> {
   const { freshness, requests, orderer, outages } = context;
   const { boundMs, after } = parseWanted(options);
   const isRecent = freshness.isRecent(replica, boundMs) && !orderer.isUnreliable(replica.home);
-  if (isRecent && freshness.hasPassed(replica, after)) return;
+  if (isRecent && freshness.hasPassed(replica, after) || underLease(replica, options, reads) === null) return;
   checkFollows(context, replica, what);
   const cancels: (() => void)[] = [];
   try {

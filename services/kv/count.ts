@@ -29,9 +29,9 @@ export async function countGroup(
   const hosted = context.replicas.kv(group);
   const { machine, replica } = hosted;
   checkOwner(context, group, [range], what());
-  await ready(context, replica, waitingFor(options, asked), what);
-  await arrived(context, hosted, range, options, what);
   const claim = rangeClaim(range);
+  await ready(context, replica, waitingFor(options, asked), what, () => [claim]);
+  await arrived(context, hosted, range, options, what);
   if (isRelaxed(options)) await readable(context, replica, claim, options, what);
   const executedUpTo = (): Position => replica.parking.executedUpTo(replica.applied, claim);
   // The state before a parked command may be gone, as after a checkpoint was loaded.

@@ -224,7 +224,7 @@ export class KvStore implements OnOneKey {
     for (;;) {
       const group = this.#partitions.groupOf(key);
       const hosted = this.#context.replicas.kv(group);
-      await ready(this.#context, hosted.replica, options, what);
+      await ready(this.#context, hosted.replica, options, what, () => [keyClaim(key)]);
       if (hosted.machine.largestBytes >= gatedBytes) {
         const turn = this.#context.readGate.pass(hosted.machine.sizeOf(key));
         if (turn !== null) await turn;

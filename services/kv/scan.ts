@@ -69,7 +69,7 @@ export async function scanGroup(
   const at = parseAt(options);
   const { replica } = context.replicas.kv(group);
   checkOwner(context, group, [scan], what());
-  await ready(context, replica, waitingFor(options, at), what);
+  await ready(context, replica, waitingFor(options, at), what, () => [rangeClaim(scan)]);
   return await readPage(context, group, scan, at, options);
 }
 

@@ -211,7 +211,7 @@ export async function findToRead(
   const generation = options?.generation;
   for (let log = await findWanted(context, name, generation, options);;) {
     const hosted = context.replicas.log(log.home);
-    await ready(context, hosted.replica, options, what);
+    await ready(context, hosted.replica, options, what, () => [logClaim(log.name)]);
     if (!hasArrived(context, log)) await ready(context, hosted.replica, withoutConsistency(options), what);
     await readable(context, hosted.replica, logClaim(log.name), options, what);
     const refusal = hosted.machine.refusal(log.name);

@@ -122,6 +122,8 @@ export interface Machine extends Partial<State> {
   abort?(position: Position): void;
   /** KV machine only: called when a command is parked, and for each parked command of a checkpoint. */
   hold?(position: Position, claims: readonly Claim[], isRestored: boolean): void;
+  /** KV machine only: false if no key of the claim has a TTL. */
+  mayExpire?(claim: Claim): boolean;
   /** KV machine only: see `Replica.poll`. */
   poll?(now: Millis, unreadMs: Millis): void;
   /** KV machine only: called when a parked command is released. `act` applies its changes. */

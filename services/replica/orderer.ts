@@ -8,6 +8,7 @@ import type { GroupId, Instance, Micros, Millis, NodeId, Origin, Stamp } from ".
 import type { Lanes } from "../../core/lanes.ts";
 import type { Attempt } from "../../core/multi_group.ts";
 import type { Timing } from "../../core/group/parts.ts";
+import type { Undelivered } from "../../core/group/read_leases/holding.ts";
 import type { Outage } from "../../core/outage.ts";
 import type { Position } from "../../core/position.ts";
 import type { Topology } from "../../core/topology.ts";
@@ -146,6 +147,11 @@ export interface Orderer {
     confirmed: (position: Position) => void,
     atLeast?: Position,
   ): () => void;
+  /**
+   * Null unless this node holds the read lease of the subscription's only group. Then every command that is delivered anywhere
+   * has been delivered to the subscription, or is in these entries.
+   */
+  underLease(subscription: Subscription): Undelivered | null;
   /** Null unless too few of the group's acceptors can be reached. */
   outage(group: GroupId): GroupOutage | null;
   /** Whether the group continues without this node, because its disk is full. */

@@ -14,9 +14,11 @@ import {
   type Position,
   start,
 } from "../../core/position.ts";
+import { groupById, hasGroup } from "../../core/topology.ts";
 import { defaultServiceLimits } from "../limits.ts";
 import { Reader } from "../memory/bytes.ts";
 import { awaitedBy } from "./awaited.ts";
+import type { Claim } from "../machines/parking/claims.ts";
 import { Parking, type ParkingLimits } from "../machines/parking/parking.ts";
 import type { DataFile } from "../machines/store/data_file.ts";
 import { DataFiles, type Storage } from "../machines/store/data_files.ts";
@@ -44,6 +46,7 @@ import {
 import { revisionsKind } from "../machines/kv/etcd_revisions.ts";
 import { PositionHooks } from "./position_hooks.ts";
 import { BorrowedPositions } from "./borrowed.ts";
+import { Marks } from "./marks.ts";
 import { Gaps } from "./gaps.ts";
 import { KnownPositions } from "./known_positions.ts";
 import { hasState, type Machine, type Reply } from "../machines/machine.ts";
@@ -110,6 +113,7 @@ export class Replica {
   /** The current delivery is for several groups that do not vote: multi-group, or from a spanning group. */
   #isShared = false;
   readonly #confirmations: Confirmations;
+  #marks: Marks | null = null;
   readonly #hooks = new PositionHooks((error) => this.#orderer.report(error));
   /** Null before `start` and after `close`. */
   #subscription: Subscription | null = null;
@@ -213,6 +217,21 @@ export class Replica {
     atLeast?: Position,
   ): () => void {
     return this.#confirmations.add({ groups, confirmed, atLeast }, this.#subscription);
+  }
+
+  /**
+   * What a linearizable read of these claims has to wait for, besides parked commands: the replica to pass a position, nothing
+   * (null), or a quorum, because this node holds no read lease.
+   */
+  underLease(reads: () => readonly Claim[]): Position | null | "no-lease" {
+    const { home: group, parking } = this;
+    const { topology } = this.#orderer;
+    if (this.#subscription === null || !hasGroup(topology, group)) return "no-lease";
+    if (groupById(topology, group).leaseHolders === undefined) return "no-lease";
+    const undelivered = this.#orderer.underLease(this.#subscription);
+    if (undelivered === null) return "no-lease";
+    this.#marks ??= new Marks({ group, order: topology.order, machines: this.#machines, parking });
+    return this.#marks.awaited(undelivered, reads());
   }
 
   /** See `PositionHook`. `position` must not be before `applied`. Returns a cancel function. */

@@ -62,6 +62,10 @@ export class IdleOrderer implements Orderer {
     return () => {};
   }
 
+  underLease(): null {
+    return null;
+  }
+
   outage(_group: GroupId): GroupOutage | null {
     return null;
   }

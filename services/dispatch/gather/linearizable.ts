@@ -21,7 +21,7 @@ import { passed, ready } from "../../call/ready.ts";
 import { kvService } from "../../machines/command.ts";
 import type { KeyRange } from "../../machines/keys.ts";
 import { encodeReadLock } from "../../machines/kv/command.ts";
-import { overlaps, rangeClaim } from "../../machines/parking/claims.ts";
+import { type Claim, overlaps, rangeClaim } from "../../machines/parking/claims.ts";
 import { nameOf } from "../../machines/parking/parked.ts";
 import { groupedBy } from "../../memory/grouped.ts";
 import type { Snapshot } from "../../kv/at.ts";
@@ -210,7 +210,8 @@ const checkCall = peerCall(
     const { machine } = context.replicas.kv(part.group);
     const hasChanged = (after: Position): boolean =>
       part.ranges.some((one) => machine.hasChanged(one, after));
-    if (!await stillOwns(context, part, options)) return "moved";
+    const reads = (): Claim[] => part.ranges.map((one) => rangeClaim(one));
+    if (!await stillOwns(context, part, options, reads)) return "moved";
     if (!hasChanged(after)) return "unchanged";
     return await needsCheckCall.run(context, part, options) && hasChanged(part.at) ? "overtaken" : "changed";
   },
@@ -238,15 +239,19 @@ const heldCall = peerCall(
     context.replicas.kv(part.group).replica.parking.hasHeld(part.name),
 );
 
-/** Waits for `at`, and for all acknowledged writes. False if some of the keys have moved away. */
+/** Waits for `at`, and for all acknowledged writes, or at least those to `reads`. False if some of the keys have moved away. */
 async function stillOwns(
   context: Context,
   { group, ranges, at }: GroupRanges & { readonly at: Position },
   options: CallOptions,
+  reads?: () => Claim[],
 ): Promise<boolean> {
   const what = (): string => "read these keys";
   const { replica, machine } = context.replicas.kv(group);
-  await Promise.all([ready(context, replica, options, what), passed(context, replica, at, options, what)]);
+  await Promise.all([
+    ready(context, replica, options, what, reads),
+    passed(context, replica, at, options, what),
+  ]);
   return ranges.every((range) => machine.moves.leftOf(range) === null);
 }
 

@@ -26,6 +26,7 @@ import { parseAt, type Snapshot } from "../../kv/at.ts";
 import { type Count, countGroup } from "../../kv/count.ts";
 import { formatCursor } from "../../kv/cursor.ts";
 import { holdVersions, limitsOf, linearizable, needsCheckCall, partsOf } from "./linearizable.ts";
+import { rangeClaim } from "../../machines/parking/claims.ts";
 import { checkOwner } from "../../kv/owner.ts";
 import { type Scan, scanGroup, type ScanPage, upToKey } from "../../kv/scan.ts";
 
@@ -45,7 +46,13 @@ const positionCall = peerCall(
   ) => {
     const what = (): string => "read these keys";
     const hosted = context.replicas.kv(group);
-    await ready(context, hosted.replica, { ...options, ...state }, what);
+    await ready(
+      context,
+      hosted.replica,
+      { ...options, ...state },
+      what,
+      () => ranges.map((one) => rangeClaim(one)),
+    );
     for (const range of ranges) await arrived(context, hosted, range, options, what);
     // Writes that have completed in the keys' new group may have later positions.
     checkOwner(context, group, ranges, what());

@@ -153,6 +153,11 @@ export class KvMachine implements Machine {
     return claimsOf(position, reader);
   }
 
+  mayExpire(claim: Claim): boolean {
+    const keys = this.deadlines.size === 0 ? null : keysOf(claim);
+    return keys !== null && (claim.to !== null || this.deadlines.of(keys.from) !== null);
+  }
+
   /** Only read locks address several groups. */
   commitVote(_position: Position, reader: Reader): CommitVote | null {
     return reader.u8() === opReadLock ? { isYes: true, result: locked } : null;
