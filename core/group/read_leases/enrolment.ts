@@ -78,12 +78,12 @@ export class Enrolment {
     return this.#group.spec.leaseHolders?.includes(node) === true;
   }
 
-  #isAlive(process: Origin, graceMs: Millis): boolean {
+  #isAlive(holder: Origin, graceMs: Millis): boolean {
     const { self, incarnation, peers, now } = this.#group.context;
-    const node = originNode(process);
-    if (node === self) return process === origin(self, incarnation);
+    const node = originNode(holder);
+    if (node === self) return holder === origin(self, incarnation);
     const known = peers.incarnationOf(node);
-    return (known === 0 || process === origin(node, known)) && now <= peers.overdueAt(node) + graceMs;
+    return (known === 0 || holder === origin(node, known)) && now <= peers.overdueAt(node) + graceMs;
   }
 
   #ban(node: NodeId): void {
