@@ -126,7 +126,7 @@ test("one group becomes regions, which follow their policies, and one of them is
   await stop();
   await until("the removed node has exited", () => !sin.running);
   expect(await succeed(second, "regions ls")).toBe(
-    "fra\t2\tmain\tregion, home\ta local round trip\tno failure\tfra iad\tall keys\niad\t1\t\t\t\t\t\t\n",
+    "fra\t2\tmain\tregion, home\ta local round trip\tno failure\tfra iad\tall keys\ta local round trip\niad\t1\t\t\t\t\t\t\t\n",
   );
   expect((await carillon(second, "doctor")).stdout).toContain(
     "is set to survive the loss of a region, but would not",
