@@ -1,4 +1,5 @@
 /** carillon global …: the prefixes that survive any region, and are read locally in all. */
+import type { CarillonError } from "../../../core/errors.ts";
 import type { ClusterConfig, GlobalConfig } from "../../admin/api.ts";
 import { prefixOf, prefixRange } from "../../cluster/prefixes.ts";
 import { contains, overlap } from "../../cluster/ranges.ts";
@@ -35,7 +36,11 @@ export function addGlobal(call: Call): Promise<number> {
   };
   return change(
     call,
-    (admin, options) => admin.addGlobal(prefix, { group: call.text("group") }, options),
+    (admin, options) =>
+      admin.addGlobal(prefix, { group: call.text("group") }, options).catch((error: CarillonError) => {
+        if (error.code !== "not-found") throw error;
+        return call.fail("the node runs an earlier release, which has no global data; upgrade all nodes");
+      }),
     judge,
     showGlobal,
     (now, asked) => pendingWithMoves(now, asked.global?.group),

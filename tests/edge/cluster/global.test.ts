@@ -1,6 +1,7 @@
 /** Local reads and global data: in the file, in changes of the stored configuration, and in running clusters. */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
+import { readFileSync } from "node:fs";
 import {
   announce,
   type Change,
@@ -10,7 +11,13 @@ import {
   removeNode,
   setGroup,
 } from "../../../edge/cluster/changes.ts";
-import { type ClusterDocument, movesOf, withMeta } from "../../../edge/cluster/document.ts";
+import {
+  type ClusterDocument,
+  documentKey,
+  movesOf,
+  readDocument,
+  withMeta,
+} from "../../../edge/cluster/document.ts";
 import { assertChange } from "../../../edge/cluster/invariants.ts";
 import { advanceMove, endMove, switchKeys } from "../../../edge/cluster/keys.ts";
 import { markReady } from "../../../edge/cluster/learners.ts";
@@ -210,6 +217,14 @@ describe("global data", () => {
   });
 });
 
+test("a stored configuration with local reads and global data keeps its meaning", () => {
+  const stored = readDocument(
+    JSON.parse(readFileSync(`${import.meta.dir}/../../data/global_1.json`, "utf8")),
+  )!;
+  expect(apply(stored, kept(), adds("global/"))).toEqual(stored);
+  expect([holders(stored, "fra"), holders(stored)]).toEqual(["fra-1", "fra-1 iad-1 sin-1"]);
+});
+
 describe("a running cluster", () => {
   async function start(counts: Record<string, number>, input: Omit<ClusterInput, "nodes">) {
     const cluster = await Cluster.start(withMeta(parseCluster({ nodes: nodesIn(counts), ...input })));
@@ -275,6 +290,24 @@ describe("a running cluster", () => {
     await started.cluster.sleep(5_000);
     await sin.log("jobs").create();
     expect((await sin.logs()).map(({ group }) => group)).toEqual(["sin"]);
+  });
+
+  test("a configuration that was stored before the upgrade was complete gets its holders", async () => {
+    const input = { regions, global: {} };
+    await using started = await start({ fra: 1, iad: 1, sin: 1 }, input);
+    const { cluster } = started;
+    const { admin } = cluster.node("sin-1");
+    await admin.setRegion("sin", { replicas: "all" });
+    const store = cluster.at("sin-1").cluster!;
+    const { groups, version } = await until("the change is complete", async () => {
+      const config = await admin.config();
+      return config.pending.length === 0 && config;
+    });
+    const stored = (await store.get(documentKey))!.json<ClusterDocument>();
+    const without = stored.groups.map(({ leaseHolders: _, ...group }) => group);
+    await store.put(documentKey, { json: { ...stored, version: version + 1, groups: without } });
+    await until("a node has completed it", async () => (await admin.config()).version > version + 1);
+    expect((await admin.config()).groups).toEqual(groups);
   });
 
   test("a file's leases need no stored configuration, and two regions get a warning", async () => {
