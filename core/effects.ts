@@ -113,6 +113,8 @@ export type Input =
     readonly kind: "checkpointed";
     readonly groups: readonly { readonly group: GroupId; readonly instance: Instance }[];
   }
+  /** Trims every log to its present end as soon as checkpoints allow, without retaining entries for slow readers. */
+  | { readonly kind: "purge" }
   /**
    * The node resumes from a checkpoint, its own or a peer's. Everything that the checkpoint covers
    * is decided, and those entries are no longer needed.

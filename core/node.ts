@@ -284,6 +284,8 @@ export class CoreNode {
           this.#groups.get(group)?.trimmer.checkpointed(instance);
         }
         return;
+      case "purge":
+        return this.#groups.forEach(({ trimmer }) => trimmer.purge());
       case "resume":
         for (const from of input.from) this.#groups.get(from.group)?.restart.resume(from);
         return;

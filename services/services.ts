@@ -155,6 +155,7 @@ export interface Services
   blocked(): readonly Blocked[];
   stats(): ServiceStats;
   /** The history of each group of which this node has a store. */
+  readonly movingMachines: Pick<Replicas, "kvs" | "logMoves">;
   histories(): ReadonlyMap<GroupId, History>;
   /** The estimated memory of all key indexes. */
   keyBytes(): number;
@@ -297,6 +298,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
       peerCalls: peers.served,
       replicas: replicas.stats(),
     }),
+    movingMachines: replicas,
     histories: () => new Map(Array.from(replicas.kvs, ([group, { machine }]) => [group, machine.history])),
     keyBytes: () => [...replicas.kvs.values()].reduce((sum, { machine }) => sum + machine.keyBytes, 0),
     digest: () => replicas.digest(),

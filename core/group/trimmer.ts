@@ -25,6 +25,8 @@ export class Trimmer {
    * resume.
    */
   readonly #holds = new Map<number, { readonly peer: NodeId; readonly instance: Instance }>();
+  /** The instances up to which nothing is to be retained, ascending. */
+  #purges: Instance[] = [];
 
   constructor(group: Group) {
     this.#group = group;
@@ -51,6 +53,8 @@ export class Trimmer {
   /** Invalidates this node's checkpoints, because they belong to a diverged history. */
   forget(): void {
     this.safe = 0;
+    // Its log may be replaced by a shorter one.
+    this.#purges = [];
   }
 
   checkpointed(instance: Instance): void {
@@ -93,10 +97,21 @@ export class Trimmer {
     context.out.trim({ group: id, upTo: log.trimmed });
   }
 
+  /** See the input `purge`. */
+  purge(): void {
+    this.#purges.push(this.#group.learner.learned);
+    this.trimAgreed();
+  }
+
   /** Trims what is possible after a node has reported its checkpoints. */
   trimAgreed(): void {
     const { log, context, learner, repeats, node, id } = this.#group;
     const upTo = Math.min(this.agreed, node.multiGroup.firstNeeded(this.#group) - 1);
+    if (this.#purges.length > 0) {
+      // `cut` does not wait for this node's own replicas.
+      const allowed = Math.min(upTo, learner.durable, this.#group.isLearner ? this.safe : Infinity);
+      while (this.#purges.length > 0 && this.#purges[0]! <= allowed) this.cut(this.#purges.shift()!);
+    }
     const retained = context.full ? { retainBytes: 0, retainEntries: 0 } : context.limits;
     if (upTo <= log.trimmed || !log.trim(upTo, learner.delivered, retained)) return;
     node.forgetting();

@@ -141,6 +141,8 @@ export type Happening =
     readonly reachMs: number | null;
   }
   | { readonly kind: "history-back"; readonly group: string }
+  /** No file of the node has the values that had moved away `afterMs` ago. */
+  | { readonly kind: "erased"; readonly afterMs: number }
   | { readonly kind: "disk-full" }
   | { readonly kind: "space-back"; readonly afterMs: number };
 
@@ -301,6 +303,8 @@ export function describe(event: Happening): string {
       return `drops history of group ${event.group} early: ${cutShortText[event.by]}`;
     case "history-back":
       return `retains the history of group ${event.group} as configured again`;
+    case "erased":
+      return `has erased moved values from its files, ${seconds(event.afterMs)} after the move`;
     case "disk-full":
       return "refuses writes: its disk is full";
     case "space-back":

@@ -49,7 +49,20 @@ export interface BackupStatus {
   readonly isFailing: boolean;
 }
 
+/** An erasure of moved values that is not complete. */
+export interface ErasureHealth {
+  readonly forMs: number;
+  readonly waitsFor:
+    | "watches"
+    | "history"
+    | "data files"
+    | "checkpoints"
+    | "backups or transfers"
+    | "checkpoints of other nodes";
+}
+
 export interface NodeHealth {
+  readonly erasure?: () => ErasureHealth | null;
   /** Takes time in proportion to the number of parked commands. */
   readonly blocked?: () => readonly Blocked[];
   readonly states?: () => readonly StateHealth[];

@@ -21,6 +21,7 @@ export function healthOf(
   return {
     fileRepairs,
     states: () => checkpoints.states(),
+    erasure: () => checkpoints.erasure(),
     data: () => checkpoints.stats().data,
     checkpoints: () =>
       checkpoints.stats().replicas.map(({ replica, ...rest }) => ({ group: replica, ...rest })),

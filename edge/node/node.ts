@@ -202,6 +202,7 @@ export class LocalNode implements LocalCarillon {
       ...resolved,
       node: node.checkpointing,
       replicas: this.#services.replicas,
+      machines: this.#services.movingMachines,
       clock: runtime.clock,
       hash: (key, data) => runtime.cryptography.hmacSha256(key, data),
       crc32: runtime.crc32,

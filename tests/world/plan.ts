@@ -298,6 +298,7 @@ function drawCheckpoints(prng: Prng): CheckpointLimits {
     answerMs: prng.pick([200, 2_000]),
     stateCheckMs: prng.split("state checks").pick([100, 500, defaultCheckpointLimits.stateCheckMs]),
     wantedMs: prng.split("wanted").pick([200, 2_000]),
+    eraseAfterMs: prng.split("erasure").chance(0.25) ? 200 : defaultCheckpointLimits.eraseAfterMs,
     cacheBytes: prng.split("cache").pick([0, 3_000, defaultCheckpointLimits.cacheBytes]),
   };
 }

@@ -214,6 +214,7 @@ export function change(
       return exits.precondition;
     }
     if (output.format === "text") await output.line(outcome.done);
+    if (outcome.note !== undefined) await output.note(outcome.note);
     return exits.fine;
   });
 }

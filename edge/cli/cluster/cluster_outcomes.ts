@@ -10,14 +10,17 @@ import type { MoveStatus } from "../../cluster/config_view.ts";
 import { quote } from "../../cluster/refusals.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";
 
-/** `failed`: why the cluster is not as requested. */
-export type Outcome = { readonly done: string } | { readonly failed: string };
+/** `failed`: why the cluster is not as requested. `note` goes to standard error. */
+export type Outcome = { readonly done: string; readonly note?: string } | { readonly failed: string };
 
 /** `asked`: the configuration when the change was committed. `now`: when it was complete. */
 export type Judge = (now: ClusterConfig, asked: ClusterConfig) => Outcome;
 
 /** Whether the command is about this move. */
 export type IsOwn = (move: MoveStatus, config: ClusterConfig) => boolean;
+
+export const erasureNote: string =
+  "Old copies remain on disk at the source, which erases them within 30 minutes (plus store.history, if that is set)";
 
 type Group = ClusterConfig["groups"][number];
 
@@ -91,7 +94,10 @@ export function groupRemoved(name: string, done: string): Judge {
 }
 
 export function keysMoved(range: KeyRange, group: string): Judge {
-  return (now) => owning(now, range, group, `The keys now belong to group ${group}`);
+  return (now, asked) => {
+    const outcome = owning(now, range, group, `The keys now belong to group ${group}`);
+    return "done" in outcome && asked.moves?.length ? { ...outcome, note: erasureNote } : outcome;
+  };
 }
 
 export function movesCancelled(group: string, isOwn: IsOwn): Judge {

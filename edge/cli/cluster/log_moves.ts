@@ -7,7 +7,7 @@ import { groupCalled } from "../../cluster/regions/view.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
 import { change } from "./cluster.ts";
-import type { Outcome } from "./cluster_outcomes.ts";
+import { erasureNote, type Outcome } from "./cluster_outcomes.ts";
 
 export function moveLogs(call: Call): Promise<number> {
   const [group] = call.operands as [string];
@@ -75,7 +75,9 @@ export async function logsMoved(call: Call, group: string, logs: MovedLogs): Pro
     left = logMovesTo(config, group, logs).find(({ state }) => state === "moving");
     return exits.fine;
   });
-  if (left === undefined) return { done: `Moved ${logsText(selectionOf(logs))} to group ${group}` };
+  if (left === undefined) {
+    return { done: `Moved ${logsText(selectionOf(logs))} to group ${group}`, note: erasureNote };
+  }
   return {
     failed:
       `Some of the logs are still in group ${left.source}: the move was cancelled, or they are new; carillon log ls shows them`,

@@ -10,9 +10,11 @@ import type { Disk } from "../../runtime.ts";
 export interface Checkpointing {
   /** Null for a node without a disk. */
   readonly disk: Disk | null;
-  submit(input: Input & { readonly kind: "checkpointed" | "resume" | "hold" }): void;
+  submit(input: Input & { readonly kind: "checkpointed" | "purge" | "resume" | "hold" }): void;
   /** Schedules a rebase of the journal, so that recovery starts from the current state. */
   rebase(): void;
+  /** As `Journal.retire`. */
+  retireSegments(): number;
   /** Resolves when a power loss can no longer make the cluster forget what this node has decided so far. */
   syncDecided(): Promise<void>;
   /** Whether this node has decided other entries than a checkpoint that ends here was made from. */

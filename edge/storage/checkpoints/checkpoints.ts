@@ -8,7 +8,7 @@ import { comparePositions } from "../../../core/position.ts";
 import type { Topology } from "../../../core/topology.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 import type { Happening } from "../../health/event.ts";
-import type { DataHealth, StateHealth } from "../../health/health.ts";
+import type { DataHealth, ErasureHealth, StateHealth } from "../../health/health.ts";
 import { Integrity } from "../integrity/integrity.ts";
 import { Quarantine } from "../integrity/quarantine.ts";
 import type { Clock } from "../../runtime.ts";
@@ -18,10 +18,19 @@ import type { Crc32, Hash } from "../data/table.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import type { Head } from "./blocks.ts";
 import { isDue, isDueAgain } from "./due.ts";
+import { Erasure } from "./erasure.ts";
 import { Exchange } from "./exchange.ts";
+import type { MovingMachines } from "./leftovers.ts";
 import { type CheckpointLimits, defaultCheckpointLimits } from "./limits.ts";
 import { JournalWatch } from "./journal_watch.ts";
-import { type ReplicaCheckpoint, safeEnds, sameEnds, track, type TrackedReplica } from "./tracked.ts";
+import {
+  holdsBack,
+  type ReplicaCheckpoint,
+  safeEnds,
+  sameEnds,
+  track,
+  type TrackedReplica,
+} from "./tracked.ts";
 import { memoryFiles } from "./memory_files.ts";
 import { Reclaim } from "./reclaim.ts";
 import { reservedFiles } from "./reserved_files.ts";
@@ -49,6 +58,8 @@ export interface CheckpointStats {
 export interface CheckpointOptions {
   readonly node: Checkpointing;
   readonly replicas: readonly Replica[];
+  /** Their machines, whose moved values are erased. */
+  readonly machines?: MovingMachines;
   readonly topology: Topology;
   readonly self: NodeId;
   readonly clock: Clock;
@@ -60,7 +71,7 @@ export interface CheckpointOptions {
   readonly collectGarbage?: (() => void) | undefined;
   /** Whether history has been dropped for disk space. Compaction then proceeds as on a full disk. */
   readonly isReclaiming?: () => boolean;
-  /** Receives the events of state checks. */
+  /** Receives the events of state checks and erasures. */
   readonly tell?: (event: Happening) => void;
   /** Receives log messages for the operator. */
   readonly log: (message: string) => void;
@@ -73,6 +84,7 @@ export class Checkpoints {
   readonly #data: DataStore;
   readonly #maintenance: Maintenance;
   readonly #reclaim: Reclaim;
+  readonly #erasure: Erasure;
   readonly #exchange: Exchange;
   readonly #restorer: Restorer;
   readonly #quarantine: Quarantine;
@@ -137,6 +149,14 @@ export class Checkpoints {
       data: this.#data,
     });
     this.#reclaim = new Reclaim(this.#store, this.#data, this.#limits);
+    this.#erasure = new Erasure({
+      ...options,
+      machines: options.machines ?? { kvs: new Map(), logMoves: new Map() },
+      tell: options.tell ?? (() => {}),
+      limits: this.#limits,
+      data: this.#data,
+      tracked: this.#tracked,
+    });
     this.#journal = new JournalWatch({
       node,
       clock,
@@ -209,6 +229,7 @@ export class Checkpoints {
       this.#data.noteDamage(id, "it is missing or empty");
     }
     await this.#restorer.start();
+    await this.#erasure.open();
   }
 
   /** Starts writing checkpoints and restoring lost replicas. */
@@ -228,6 +249,7 @@ export class Checkpoints {
         part.close()
       ),
     );
+    await this.#erasure.close();
     await this.#fullDiskRecovery.close();
     await this.#round;
   }
@@ -256,6 +278,10 @@ export class Checkpoints {
     return this.#integrity.health();
   }
 
+  erasure(): ErasureHealth | null {
+    return this.#erasure.health();
+  }
+
   /** Starts checkpointing the replica. */
   add(replica: Replica): void {
     const { topology, clock } = this.#options;
@@ -275,6 +301,7 @@ export class Checkpoints {
   forgetOthers(): Promise<void> {
     const { replicas } = this.#options;
     return this.#round = this.#round.then(async () => {
+      if (this.#tracked.some(({ replica }) => !replicas.includes(replica))) this.#erasure.begin();
       this.#tracked.splice(0, Infinity, ...this.#tracked.filter(({ replica }) => replicas.includes(replica)));
       this.#integrity.update();
       await this.#store.keepOnly(replicas.map(({ name }) => name));
@@ -337,6 +364,7 @@ export class Checkpoints {
       if (tracked.replica.isLost || tracked.isInvalid) this.#restorer.take(tracked);
       tracked.replica.poll(clock.now().mono, 2.5 * this.#limits.reclaimMs);
     }
+    this.#erasure.poll();
     if (node.isDiskFull()) this.#fullDiskRecovery.poll();
     // On a full disk, each compaction must free its space before the next one takes more.
     const mayWrite = (): boolean =>
@@ -492,8 +520,10 @@ export class Checkpoints {
     if (made === null) return;
     const { snapshot, cursor } = made;
     const { filled, newest: { liveBytes } } = replica.files;
+    // Other nodes may need to trim the log after the older checkpoint, however short it is.
+    const isOld = holdsBack(tracked) && clock.now().mono - tracked.madeAt >= this.#limits.everyMs;
     if (
-      tracked.head !== null && !tracked.isStale && sameEnds(tracked.head.groups, cursor.groups) &&
+      tracked.head !== null && !isOld && !tracked.isStale && sameEnds(tracked.head.groups, cursor.groups) &&
       !isDueAgain(tracked, this.#limits, this.#journal.isQuiet) && !this.#freesSpace(tracked)
     ) {
       snapshot.close();
@@ -504,6 +534,7 @@ export class Checkpoints {
     let head: Head;
     const release = this.#data.pin(snapshot.files);
     try {
+      await this.#erasure.notice();
       await this.#data.written(snapshot.files);
       // Nodes compare their logs, so a write that survived only in a checkpoint would never be rolled back.
       await this.#options.node.syncDecided();

@@ -35,6 +35,8 @@ export interface CheckpointLimits {
   readonly answerMs: Millis;
   /** Delay before retrying a failed checkpoint installation. */
   readonly retryMs: Millis;
+  /** Time after a move before its values are erased from the files. */
+  readonly eraseAfterMs: Millis;
   /** Interval between scrubs, which read every file to detect damage before it is needed. */
   readonly scrubEveryMs: Millis;
   /** Interval at which a changed replica is compared with its peers. 0 disables state checks. */
@@ -58,6 +60,7 @@ export const defaultCheckpointLimits: CheckpointLimits = {
   windowBytes: 16 << 20,
   answerMs: 2_000,
   retryMs: 1_000,
+  eraseAfterMs: 300_000,
   scrubEveryMs: 86_400_000,
   stateCheckMs: 300_000,
   cacheBytes: 64 << 20,

@@ -242,6 +242,10 @@ export class DiskJournal implements Journal {
     });
   }
 
+  retire(): number {
+    return this.#segments.retire();
+  }
+
   trim(group: GroupId, upTo: Instance): void {
     assert(this.#recovered, "Cannot trim the journal: it has not been recovered");
     if (upTo <= this.#index.trimmedTo(group)) return;
@@ -321,6 +325,7 @@ export class DiskJournal implements Journal {
       entries: this.#index.entries,
       bytesSinceRebase: this.#bytesSinceRebaseBefore + bytesWritten - this.#bytesAtRebase,
       oldestSegment: this.#segments.oldest,
+      baseSegment: this.#options.superblock.state.base,
       trims: this.#trims,
       damages: this.#damages,
       scrubbedBytes: this.#scrub.bytes,

@@ -69,6 +69,8 @@ export interface Journal {
   rebase(records: readonly JournalRecord[], done: (error: Error | null) => void): void;
   /** Calls `rebase` when it would not block writes. Calls made while one is pending are ignored. */
   whenRebaseFits(rebase: () => void): void;
+  /** No existing segment will be recycled, so their contents are gone once they are released. Returns the number of the last. */
+  retire(): number;
   /** Drops the group's entries up to `upTo`. They become unreadable immediately, and their space is freed later. */
   trim(group: GroupId, upTo: Instance): void;
   /** Returns the oldest readable instance, or the next one to be appended if there is none. */

@@ -84,6 +84,11 @@ export class MemoryJournal implements Journal {
     done(null);
   }
 
+  /** It has no files. */
+  retire(): number {
+    return -1;
+  }
+
   trim(group: GroupId, upTo: Instance): void {
     if (upTo <= this.#index.trimmedTo(group)) return;
     this.#trims++;
@@ -141,6 +146,7 @@ export class MemoryJournal implements Journal {
       entries: this.#index.entries,
       bytesSinceRebase: 0,
       oldestSegment: this.#units.keys().next().value ?? 0,
+      baseSegment: 0,
       trims: this.#trims,
       damages: 0,
       scrubbedBytes: 0,

@@ -42,6 +42,8 @@ export class Segments {
   readonly #all = new Map<number, Segment>();
   /** The creation of each segment that has not been opened yet. */
   readonly #making = new Map<number, Promise<void>>();
+  /** Segments up to this number are not recycled. */
+  #retired = 0;
 
   constructor(disk: Disk, space: Space, bytes: number) {
     this.#disk = disk;
@@ -135,12 +137,18 @@ export class Segments {
     return await this.#disk.open(segmentName(number));
   }
 
+  /** See `Journal.retire`. */
+  retire(): number {
+    this.#space.dropSpares();
+    return this.#retired = Math.max(0, ...this.#all.keys());
+  }
+
   /** Unregisters a segment. Call the returned function to release its file once the superblock no longer lists it. */
   forget(number: number): () => Promise<void> {
     const isUsual = this.capacity(number) === this.#bytes;
     this.#all.delete(number);
     const file = segmentName(number);
-    return () => isUsual ? this.#space.recycle(file) : this.#disk.remove(file);
+    return () => isUsual && number > this.#retired ? this.#space.recycle(file) : this.#disk.remove(file);
   }
 
   /** Waits for the segments that are being created. */

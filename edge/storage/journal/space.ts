@@ -161,6 +161,10 @@ export class Space {
     if (this.full || this.#closed || !this.#spares.keep(file)) await this.#options.disk.remove(file);
   }
 
+  dropSpares(): void {
+    void this.#spares.clear();
+  }
+
   /** Stops waiting for space. Files that do not fit now are not created. */
   stopWaiting(): void {
     this.#hasStoppedWaiting = true;

@@ -15,6 +15,8 @@ export interface JournalStats {
   readonly bytesSinceRebase: number;
   /** Number of the oldest file or slab that is kept. */
   readonly oldestSegment: number;
+  /** Number of the file at which recovery starts. */
+  readonly baseSegment: number;
   /** Number of trims. */
   readonly trims: number;
   /** Number of durable locations found unreadable. */

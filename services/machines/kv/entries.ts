@@ -234,3 +234,9 @@ export function optional<T>(read: Promise<T>): Promise<T> {
   read.catch(() => {});
   return read;
 }
+
+/** `head` is after the item's service number. */
+export function keyOfItem(head: Reader): string {
+  head.skip(positionBytes);
+  return head.binary(head.left);
+}

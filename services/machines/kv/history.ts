@@ -126,14 +126,36 @@ export class History {
   /** Evicts the oldest changes, whatever keeps them, until `bytes` are freed. Returns the bytes freed. */
   shed(bytes: number): number {
     const freed = this.#evictor.force("shed", this.#changes.end, bytes);
-    // Steps assume a history as long as its bounds, so a quiet watch may no longer be able to resume from its last position.
-    if (comparePositions(this.oldest, this.#remindedAt) > 0) {
-      this.#remindedAt = this.newest;
-      this.#steps += quietSteps;
-      this.#remind();
-      this.#listeners.callDue();
-    }
+    this.#remindOfEviction();
     return freed;
+  }
+
+  /** The position of the last retained change of these keys; `start` if there is none. */
+  lastChangeOf(range: KeyRange): Position {
+    let last = start;
+    // For a single key, `each` visits only the oldest change.
+    const to = range.to === `${range.from}\0` ? `${range.to}\0` : range.to;
+    this.#changes.each(start, { from: range.from, to }, (run, record) => {
+      last = latest(last, run.position(record));
+    });
+    return last;
+  }
+
+  /** Evicts the changes up to a position, unless they are kept by time or by `keep`. Returns whether they are gone. */
+  evictThrough(position: Position): boolean {
+    if (comparePositions(position, start) === 0) return true;
+    if (!this.#evictor.evictThrough(position)) return false;
+    this.#remindOfEviction();
+    return true;
+  }
+
+  /** Steps assume a history as long as its bounds, so a quiet watch may no longer be able to resume from its last position. */
+  #remindOfEviction(): void {
+    if (comparePositions(this.oldest, this.#remindedAt) <= 0) return;
+    this.#remindedAt = this.newest;
+    this.#steps += quietSteps;
+    this.#remind();
+    this.#listeners.callDue();
   }
 
   /** Lets an idle history shrink to its bounds. A large command counts once no cursor has read it for `unreadMs`. */

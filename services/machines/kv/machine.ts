@@ -461,6 +461,11 @@ export class KvMachine implements Machine {
     return hash.digest();
   }
 
+  /** See `MoveSteps.departures`. */
+  get departures(): number {
+    return this.#steps.departures;
+  }
+
   get isBlank(): boolean {
     return this.#isKeyless && this.#entries.index.size === 0 && this.moves.isEmpty;
   }

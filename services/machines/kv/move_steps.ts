@@ -34,6 +34,8 @@ const changesOwner: readonly number[] = [opOpen, opHandOver, opOwn, opReclaim];
 export class MoveSteps {
   /** When the group last adopted an entry or took ownership of a range. No watch can resume from before that. */
   changedAt: Position = start;
+  /** Counts the steps that have deleted keys of another group. */
+  departures = 0;
   /** `entry` ends with the value. */
   onAdopt: (position: Position, key: string, version: Position, entry: Uint8Array) => void = () => {};
   readonly #moves: Moves;
@@ -132,6 +134,7 @@ export class MoveSteps {
     if (!moves.hasCopies(move)) return taken;
     const more = this.#deleteSome(move, entries);
     if (!more) moves.dropCopies(move);
+    this.departures++;
     return { kind: "moving", more };
   }
 
@@ -141,8 +144,10 @@ export class MoveSteps {
    */
   #clear(move: Move, entries: Entries): KvResult {
     const moves = this.#moves;
-    const overtaken = moves.hasLeft(move.from) && !moves.areComing(move) ? null : moves.check(move);
+    const hasLeft = moves.hasLeft(move.from) && !moves.areComing(move);
+    const overtaken = hasLeft ? null : moves.check(move);
     if (overtaken !== null) return overtaken;
+    if (hasLeft) this.departures++;
     return { kind: "moving", more: this.#deleteSome(move, entries) };
   }
 

@@ -12,8 +12,8 @@ export interface Retention {
   readonly after: Micros | null;
 }
 
-/** Why changes were evicted: a bound, `shed`, or a data file that cannot be read. */
-export type EvictedBy = "bytes" | "index" | "shed" | "damage";
+/** Why changes were evicted: a bound, `shed`, a data file that cannot be read, or the erasure of moved keys. */
+export type EvictedBy = "bytes" | "index" | "shed" | "damage" | "erasure";
 
 export interface HistoryStats {
   readonly bytes: number;
@@ -125,6 +125,14 @@ export class Evictor {
     while (changes.first < end && before - changes.bytes < bytes) this.#shift(cause, null);
     this.#mark();
     return before - changes.bytes;
+  }
+
+  /** See `History.evictThrough`. */
+  evictThrough(position: Position): boolean {
+    const kept = this.#keptAfter();
+    if (kept !== null && comparePositions(position, kept) > 0) return false;
+    this.force("erasure", this.#changes.endOf(position));
+    return true;
   }
 
   /** `end`: the first record that stays in any case. `next`: the large command after the present one. */

@@ -26,7 +26,7 @@ import {
 } from "./command.ts";
 import { tombstone, tombstoneOffset } from "./tombstone.ts";
 import { type Extent, logOutcomes, type LogResult, type Offsets, type Refusal } from "./outcome.ts";
-import { Records, type Run } from "./records.ts";
+import { Records, type Run, runOfItem } from "./records.ts";
 import type { LogView } from "./view.ts";
 import { firstKept } from "./retention.ts";
 import { LogLoader, type LogState, OldLogLoader } from "./restore.ts";
@@ -356,9 +356,8 @@ export class LogMachine implements Machine {
   }
 
   moved(head: Reader, from: number, to: number): boolean {
-    const first = head.u53();
-    head.skip(22);
-    return this.#logs.get(head.binary(head.left))?.moved(first, from, to) ?? false;
+    const { log, first } = runOfItem(head);
+    return this.#logs.get(log)?.moved(first, from, to) ?? false;
   }
 
   #replace({ files, logs, names }: LogState): void {

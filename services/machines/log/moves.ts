@@ -70,6 +70,8 @@ const conflict = { kind: "conflict" } as const;
 const claiming: readonly number[] = [command.opHandOver, command.opOwn, command.opClear, command.opReclaim];
 
 export class LogMoves implements Machine {
+  /** Counts the steps that have deleted logs of another group. */
+  departures = 0;
   readonly #machines: MovedMachines;
   #state: MoveState = noMoves();
   /** Derived: the batch of each log that is in one. */
@@ -237,6 +239,7 @@ export class LogMoves implements Machine {
 
   /** Frees the logs. Without a record of where they are, a node with a stale catalog would take them for empty. */
   #leave({ logs, other }: Batch, moved: 0 | 1): void {
+    this.departures++;
     for (const { name, moves } of logs) {
       this.#state.residences.set(name, { moves: moves + moved, other });
       this.#machines.logs.drop(name);

@@ -332,3 +332,10 @@ function writeHead(to: Writer, name: string, run: Omit<Run, "address">): Writer 
 export function bodyAt(bytes: Uint8Array, at = 0): number {
   return at + 2 + (bytes[at]! | bytes[at + 1]! << 8);
 }
+
+/** `head` is after the item's service number. */
+export function runOfItem(head: Reader): { readonly log: string; readonly first: number } {
+  const first = head.u53();
+  head.skip(22);
+  return { log: head.binary(head.left), first };
+}

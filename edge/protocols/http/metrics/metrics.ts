@@ -229,6 +229,12 @@ function writeHealth(page: Page, { health }: Telemetry): void {
     "Checkpoints installed from other nodes.",
     ({ installed }) => installed,
   );
+  const erasure = health?.erasure?.() ?? null;
+  page.each(erasure === null ? [] : [erasure], ({ waitsFor }) => ({ waits_for: waitsFor })).gauge(
+    "carillon_erasure_pending_seconds",
+    "Time since the oldest move whose values are still in this node's files.",
+    ({ forMs }) => seconds(forMs),
+  );
   const states = page.each(health?.states?.(), ({ group }) => ({ group }));
   states.counter("carillon_state_checks_total", "Comparisons with other replicas.", (state) => state.checks);
   states.counter(

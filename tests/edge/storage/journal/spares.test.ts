@@ -139,3 +139,19 @@ test("a read that overlaps the recycling of its segment returns nothing of anoth
   expect(await read).toEqual([]);
   expect(damage).toEqual([]);
 });
+
+test("retired segments are deleted, not recycled", async () => {
+  const { journal, disk, made, last } = await busy();
+  const retired = journal.retire();
+  await settled();
+  expect(segmentNumbers(await disk.list()).filter((number) => number < journal.stats().oldestSegment))
+    .toEqual([]);
+  while (journal.stats().baseSegment <= retired + 1) {
+    await rebase(journal, base(1, last));
+    await settled();
+  }
+  // The first two that are new must be created, since every segment released before them is retired.
+  expect(made.mock.calls.map(([name]) => name)).toEqual(
+    expect.arrayContaining([segmentName(retired + 1), segmentName(retired + 2)]),
+  );
+});
