@@ -71,6 +71,8 @@ interface Watched {
   readonly prefix: string;
   readonly after: string | null;
   readonly changes: Change[];
+  /** The events of a command that an eviction has interrupted. */
+  unfinished: readonly Change[];
   /** The position of its last `caught-up` event. */
   upTo: string;
 }
@@ -370,7 +372,7 @@ class Run implements Stage {
   }
 
   #watch(node: number, prefix: string, after: string | null): void {
-    const watched: Watched = { prefix, after, changes: [], upTo: "" };
+    const watched: Watched = { prefix, after, changes: [], unfinished: [], upTo: "" };
     this.#watches.push(watched);
     /** The number of changes before the command whose last event is still to come. */
     let complete = 0;
@@ -403,7 +405,7 @@ class Run implements Stage {
         const isEvicted = error.code === "compacted" && !this.#isRoomy;
         if (!isEvicted && !isUnchecked || this.#isWitness(node)) throw error;
         // The eviction may come between two events of a command, and `more` has told the reader so.
-        if (isEvicted) watched.changes.length = complete;
+        if (isEvicted) watched.unfinished = watched.changes.splice(complete);
       }),
     );
   }
@@ -534,7 +536,7 @@ class Run implements Stage {
 }
 
 /** A watch must deliver the serial changes of its keys in order, without gaps. */
-function checkWatch({ prefix, after, changes, upTo }: Watched, serial: Serial): void {
+function checkWatch({ prefix, after, changes, unfinished, upTo }: Watched, serial: Serial): void {
   const all = serial.changes.filter(({ key }) => key.startsWith(prefix));
   const text = ({ position, key, value }: Change): string => `${position} ${key}=${value}`;
   const fail = (expected: readonly Change[]) => () =>
@@ -542,6 +544,17 @@ function checkWatch({ prefix, after, changes, upTo }: Watched, serial: Serial): 
       expected.map(text)
     }`;
   const last = changes.reduce((last, { position }) => position > last ? position : last, upTo);
+  // Before a watch has caught up, they are existing entries. Otherwise they belong to the next command.
+  const later = all.filter(({ position }) => position > last && position > (after ?? ""));
+  const next = later.map(({ position }) => position).sort()[0];
+  const possible = after === null && upTo === "" ? all : later.filter(({ position }) => position === next);
+  const shown = unfinished.map(text);
+  demand(
+    new Set(shown).size === shown.length &&
+      shown.every((one) => possible.some((change) => text(change) === one)),
+    "watch",
+    () => `an evicted watch of "${prefix}" ends with ${shown}; serial execution gives ${possible.map(text)}`,
+  );
   if (after === null) {
     // The watch started with the existing entries, so only the resulting state can be compared, once it has caught up.
     const sum = (some: readonly Change[]): string =>
