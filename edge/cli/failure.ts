@@ -165,11 +165,13 @@ function resumeCommand(
   const command = words.join(" ");
   const flags = facts["partial"] === true ? ["--partial"] : [];
   if (typeof facts["onlyGroup"] === "string") flags.push("--group", word(facts["onlyGroup"]));
+  if (Array.isArray(facts["flags"])) flags.push(...facts["flags"].map(word));
   const again = `carillon ${[command, ...operands.map(word), ...flags].join(" ")}`;
   const isResumable = code === "cancelled" || outcome === "unknown" && code !== "corrupt";
   switch (command) {
     case "backup restore":
       if ("missing" in facts) return `${again}   (restores what the backup contains)`;
+      if ("differences" in facts) return "carillon backup restore --help   (describes --layout)";
       if (code === "check-failed") {
         return `${again} --existing keep   (keeps existing keys; "replace" overwrites them)`;
       }

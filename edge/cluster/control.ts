@@ -494,7 +494,7 @@ export class ClusterControl {
   }
 }
 
-function configOf(document: ClusterDocument): Omit<ClusterConfig, "moves" | "pending"> {
+export function configOf(document: ClusterDocument): Omit<ClusterConfig, "moves" | "pending"> {
   const { version, cluster, order, skipRate, skipIntervalMs, nodes, groups } = document;
   const nodeNames = new Map(nodes.map(({ id, name }) => [id, name]));
   const groupNames = new Map(groups.map(({ id, name }) => [id, name]));

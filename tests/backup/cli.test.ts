@@ -138,7 +138,10 @@ test("a backup is restored into a cluster of another shape, also after an interr
     expect(restored).toEqual({
       code: 0,
       stdout: "",
-      stderr: `restored ${keyCount} keys, and 1267 records in 3 logs\n`,
+      stderr: expect.stringMatching(
+        `^This cluster's layout differs from the backup's:\n  group eu is absent.*\n(  .*\n)+` +
+          `restored ${keyCount} keys, and 1267 records in 3 logs\n$`,
+      ),
     });
     expect(await contentOf(target)).toEqual(before);
     const { jobs } = await target.cluster.at(1).log("a").consumer("worker").take({ limit: 51 });
@@ -170,7 +173,7 @@ test("a backup is restored into a cluster of another shape, also after an interr
   await other.cluster.at(1).log("a").create();
   await other.cluster.at(1).log("a").appendAll(["x", "y"]);
   const partly = await other.carillon(["backup", "restore", "all.carillon", "--existing", "keep"]);
-  expect([partly.code, partly.stderr.split("\n")[0]]).toEqual([
+  expect([partly.code, partly.stderr.match(/^✗.*/m)?.[0]]).toEqual([
     4,
     '✗ Cannot write record 1234 of log "a": it has other records, and its next offset is 2. ' +
     `Everything else was restored: ${keyCount} keys, and 0 records`,

@@ -1,18 +1,22 @@
 /** carillon backup restore: restores a backup into a running cluster of any topology. */
 import { CarillonError, restated } from "../../../core/errors.ts";
+import type { KeyRange } from "../../../core/topology.ts";
 import type { Carillon } from "../../../services/api.ts";
 import { contains } from "../../../services/machines/keys.ts";
 import { counterKey } from "../../../services/machines/kv/etcd_layout.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
 import { textBinary } from "../../../services/memory/text.ts";
-import type { Admin } from "../../admin/api.ts";
+import type { Admin, CarillonWithAdmin } from "../../admin/api.ts";
+import { prefixRange } from "../../cluster/prefixes.ts";
 import type { NewEntry } from "../../protocols/formats/entries.ts";
 import { advancingCounter } from "../../storage/backup/etcd_counter.ts";
 import { refusePartial } from "../../storage/backup/missing.ts";
 import { type BackupSource, type Joined, joinParts } from "../../storage/backup/parts.ts";
-import { Restore, type RestoreOptions } from "../../storage/backup/restore.ts";
+import { Restore, type RestoreOptions, type Selection } from "../../storage/backup/restore.ts";
 import { retriesOn } from "../../storage/backup/retry.ts";
 import { writeEntries, type Written } from "../../storage/backup/write_entries.ts";
+import { type CredentialsMode, restoreCredentials } from "./restore_credentials.ts";
+import { type LayoutMode, restoreLayout } from "./restore_layout.ts";
 import { noteMissing } from "./save.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
@@ -28,59 +32,143 @@ export function restore(call: Call): Promise<number> {
 
 /** `sources`: one backup, or its parts. */
 export async function restoreFrom(call: Call, sources: readonly BackupSource[]): Promise<number> {
-  const onlyGroup = call.text("group");
+  const request = requestOf(call);
+  // A suggested command needs these too, or it would restore something else.
+  const flags = ["backup", "identity", "endpoint", "prefix", "layout", "credentials"].flatMap((name) =>
+    [call.text(name) ?? call.all(name)].flat().flatMap((value) => [`--${name}`, value])
+  );
+  if (call.on("dry-run")) flags.push("--dry-run");
   try {
-    return await restoreParts(call, sources);
+    return await withNode(call, (carillon) => restoreInto(call, carillon, sources, request, flags));
   } catch (error) {
-    if (onlyGroup === undefined || !(error instanceof CarillonError)) throw error;
-    // A suggested command needs the flag too, or it would restore the other groups.
-    throw restated(error, error.message, { facts: { onlyGroup } });
+    const onlyGroup = call.text("group");
+    if (!(error instanceof CarillonError)) throw error;
+    throw restated(error, error.message, {
+      facts: { ...onlyGroup && { onlyGroup }, ...flags.length > 0 && { flags } },
+    });
   }
 }
 
-async function restoreParts(call: Call, sources: readonly BackupSource[]): Promise<number> {
-  const existing = call.choice("existing", ["keep", "replace"]);
-  const partial = call.on("partial");
-  return await withNode(call, async (carillon) => {
-    // A damaged file is refused before anything is written. A pipe can be read only once.
-    const backup = await verified(call, sources);
-    if (!partial) refusePartial(backup.head);
-    if (existing === undefined) await refuseData(call, carillon, partial);
-    const keep = existing !== "replace";
-    const options = timeoutOf(call);
-    const { groups } = await carillon.status(options);
-    const progress = new Progress(call, backup.head.bytes);
-    const write = (entries: readonly NewEntry[], keep: boolean): Promise<Written> =>
-      writeEntries(carillon, entries, { keep, clock: call.runtime.clock, ...options });
-    const restoring: Restore = new Restore(carillon, {
-      keep,
-      partial,
-      only: await selection(call, carillon.admin),
-      groups: groups.filter(({ spans }) => spans.length === 0).map(({ name }) => name),
-      writeEntries: existing === undefined
-        ? advancingCounter(carillon, write)
-        : (entries) => write(entries, keep),
-      withRetries: retriesOn(call.runtime.clock),
-      ...options,
-      onProgress() {
-        const { keys, records, bytes } = restoring.counts;
-        return progress.show(`${keys} keys, ${records} records`, bytes);
-      },
-    });
-    try {
-      await interruptible(
-        call,
-        "the restore",
-        () => restoring.run(backup.sections()),
-      );
-    } catch (error) {
-      throw stopped(error, restoring, keep);
-    } finally {
-      await progress.clear();
-    }
-    await noteMissing(call, restoring.missing);
-    return await report(call, restoring);
+interface Request {
+  readonly existing: "keep" | "replace" | undefined;
+  readonly layout: LayoutMode | undefined;
+  readonly credentials: CredentialsMode | undefined;
+  readonly partial: boolean;
+}
+
+function requestOf(call: Call): Request {
+  const layout = call.choice("layout", ["restore", "exact", "keep"]);
+  const hasGroup = call.text("group") !== undefined;
+  if (hasGroup && call.text("prefix") !== undefined) call.fail("give --group or --prefix, not both");
+  if (hasGroup && (layout ?? "keep") !== "keep") {
+    call.fail("--group restores into the layout that the cluster has");
+  }
+  return {
+    existing: call.choice("existing", ["keep", "replace"]),
+    layout: hasGroup ? "keep" : layout,
+    credentials: call.choice("credentials", ["add", "replace", "skip"]),
+    partial: call.on("partial"),
+  };
+}
+
+/** Layout first, so that no value touches a disk in another region. Credentials last, so that no application starts early. */
+async function restoreInto(
+  call: Call,
+  carillon: CarillonWithAdmin,
+  sources: readonly BackupSource[],
+  request: Request,
+  flags: string[],
+): Promise<number> {
+  const { existing, partial } = request;
+  // A damaged file is refused before anything is written. A pipe can be read only once.
+  const backup = await verified(call, sources);
+  const { head } = backup;
+  if (!partial) refusePartial(head);
+  const only = await selection(call, carillon.admin);
+  let found: Promise<string | null> | undefined;
+  // With --existing, a group that is down must not stop the restore of the others.
+  const hasData = (): Promise<boolean> =>
+    (found ??= someData(call, carillon)).then(
+      (one) => one !== null,
+      (error) => existing !== undefined || Promise.reject(error),
+    );
+  if (existing === undefined && await hasData()) {
+    const where = call.text("prefix") === undefined ? "" : " with this prefix";
+    throw new CarillonError(
+      "check-failed",
+      `Cannot restore into this cluster: it has data${where}, such as ${await found}; nothing was written`,
+      { facts: partial ? { partial } : {} },
+    );
+  }
+  // In a cluster that is in use, a credential that is absent may have been revoked.
+  const addsCredentials = request.credentials === undefined && only === undefined &&
+    Boolean(head.credentials?.length) && !await hasData();
+  if (addsCredentials) flags.push("--credentials", "add");
+  const layout = await interruptible(call, "the restore", () =>
+    restoreLayout(call, carillon, {
+      saved: head.layout,
+      ranges: only?.ranges,
+      logs: backup.logs?.filter((log) => only?.hasLog(log) ?? true),
+      mode: request.layout,
+      mayHaveData: existing !== undefined,
+      hasData,
+    }));
+  const restoring = call.on("dry-run")
+    ? null
+    : await restoreData(call, carillon, backup, request, only, layout.homes);
+  await noteMissing(call, head.missing);
+  const mode = addsCredentials ? "add" : request.credentials ?? (only === undefined ? "report" : "skip");
+  const credentials = await restoreCredentials(call, carillon.admin, head, mode);
+  const { changes, relocations, differences } = layout;
+  const settings = {
+    ...changes.length + relocations.length + differences.length > 0 &&
+      { layout: { changes, relocations, differences } },
+    ...credentials && { credentials },
+  };
+  if (restoring !== null) return await report(call, restoring, settings);
+  if (call.output.format !== "text") await call.output.json({ dryRun: true, ...settings });
+  else await call.output.note("Nothing was changed (dry run)");
+  return exits.fine;
+}
+
+async function restoreData(
+  call: Call,
+  carillon: Carillon,
+  backup: Joined,
+  { existing, partial }: Request,
+  only: Selection | undefined,
+  homes: RestoreOptions["homes"],
+): Promise<Restore> {
+  const keep = existing !== "replace";
+  const options = timeoutOf(call);
+  const { groups } = await carillon.status(options);
+  const progress = new Progress(call, backup.head.bytes);
+  const write = (entries: readonly NewEntry[], keep: boolean): Promise<Written> =>
+    writeEntries(carillon, entries, { keep, clock: call.runtime.clock, ...options });
+  const restoring: Restore = new Restore(carillon, {
+    keep,
+    partial,
+    only,
+    homes,
+    groups: groups.filter(({ spans }) => spans.length === 0).map(({ name }) => name),
+    writeEntries: existing === undefined
+      ? advancingCounter(carillon, write)
+      : (entries) => write(entries, keep),
+    withRetries: retriesOn(call.runtime.clock),
+    ...options,
+    onProgress() {
+      const { keys, records, bytes } = restoring.counts;
+      return progress.show(`${keys} keys, ${records} records`, bytes);
+    },
   });
+  try {
+    await interruptible(call, "the restore", () => restoring.run(backup.sections()));
+  } catch (error) {
+    throw stopped(error, restoring, keep);
+  } finally {
+    await progress.clear();
+  }
+  return restoring;
 }
 
 async function verified(call: Call, sources: readonly BackupSource[]): Promise<Joined> {
@@ -92,9 +180,13 @@ async function verified(call: Call, sources: readonly BackupSource[]): Promise<J
   }
 }
 
-/** The other groups' part of the backup would bring back what has been deleted there since. */
-async function selection(call: Call, admin: Admin): Promise<RestoreOptions["only"]> {
-  const group = call.text("group");
+/** The rest of the backup would bring back what has been deleted elsewhere since. */
+async function selection(
+  call: Call,
+  admin: Admin,
+): Promise<Selection & { readonly ranges: readonly KeyRange[] } | undefined> {
+  const [group, prefix] = [call.text("group"), call.text("prefix")];
+  if (prefix !== undefined) return within([prefixRange(prefix)], ({ name }) => name.startsWith(prefix));
   if (group === undefined) return undefined;
   const { groups } = await admin.config(timeoutOf(call));
   const keys = groups.find(({ name }) => name === group)?.keys;
@@ -105,32 +197,32 @@ async function selection(call: Call, admin: Admin): Promise<RestoreOptions["only
       `Cannot restore group ${JSON.stringify(group)}: the groups are ${names}; nothing was written`,
     );
   }
-  const ranges = keys.map(({ from, to }) => ({
+  return within(keys, (log) => log.group === group);
+}
+
+function within(
+  ranges: readonly KeyRange[],
+  hasLog: Selection["hasLog"],
+): Selection & { readonly ranges: readonly KeyRange[] } {
+  const binary = ranges.map(({ from, to }) => ({
     from: textBinary(from),
     to: to === null ? null : textBinary(to),
   }));
-  return { group, hasKey: (key) => ranges.some((range) => contains(range, binaryString(key))) };
+  return { ranges, hasLog, hasKey: (key) => binary.some((range) => contains(range, binaryString(key))) };
 }
 
-/** Guards against mixing the data of two clusters by mistake. */
-async function refuseData(call: Call, carillon: Carillon, partial: boolean): Promise<void> {
+/** Names a key or log, within `--prefix`. It guards against mixing the data of two clusters by mistake. */
+async function someData(call: Call, carillon: Carillon): Promise<string | null> {
   const options = timeoutOf(call);
+  const prefix = call.text("prefix");
   const [page, logs] = await Promise.all([
-    carillon.kv.scan({ limit: 2, keysOnly: true, ...options }),
-    carillon.logs({ limit: 1, ...options }),
+    carillon.kv.scan({ limit: 2, keysOnly: true, ...prefix !== undefined && { prefix }, ...options }),
+    carillon.logs({ ...prefix === undefined && { limit: 1 }, ...options }),
   ]);
   const entry = page.entries.find(({ key }) => key !== counterKey);
-  const found = entry !== undefined
-    ? `key ${JSON.stringify(entry.key)}`
-    : logs[0] !== undefined
-    ? `log "${logs[0].name}"`
-    : null;
-  if (found === null) return;
-  throw new CarillonError(
-    "check-failed",
-    `Cannot restore into this cluster: it has data, such as ${found}; nothing was written`,
-    { facts: partial ? { partial } : {} },
-  );
+  if (entry !== undefined) return `key ${JSON.stringify(entry.key)}`;
+  const log = logs.find(({ name }) => name.startsWith(prefix ?? ""));
+  return log === undefined ? null : `log "${log.name}"`;
 }
 
 /** Adds the progress so far to the error. */
@@ -147,7 +239,11 @@ function stopped(error: unknown, { counts: { keys, records }, missing }: Restore
   });
 }
 
-async function report({ output }: Call, { counts, problems, missing }: Restore): Promise<number> {
+async function report(
+  { output }: Call,
+  { counts, problems, missing }: Restore,
+  settings: object,
+): Promise<number> {
   const { keys, records, logs, existing, ended, trimmed, undated } = counts;
   const written = `${count(keys, "key")}, and ${count(records, "record")}`;
   if (problems.size > 0) {
@@ -166,6 +262,7 @@ async function report({ output }: Call, { counts, problems, missing }: Restore):
       existing,
       ...Object.fromEntries(others),
       ...missing && { missing },
+      ...settings,
     });
     return exits.fine;
   }

@@ -85,12 +85,33 @@ export const backupCommands: readonly Command[] = [
         help: "restore only the keys that this group owns, and the logs that it had",
       },
       ...sourceFlags,
+      {
+        name: "prefix",
+        value: "PREFIX",
+        help: "restore only the keys and logs with this prefix, and their placement",
+      },
+      {
+        name: "layout",
+        value: "restore|exact|keep",
+        help:
+          "recreate regions, groups and key ranges (default if there is no data); exact refuses any difference",
+      },
+      {
+        name: "credentials",
+        value: "add|replace|skip",
+        help: "how to restore tokens and issuers (default: add, if the cluster has no data)",
+      },
+      {
+        name: "dry-run",
+        help: "verify the backup and show the changes of the layout, without changing anything",
+      },
     ],
     client: true,
     examples: [
       "backup restore monday.carillon",
       "backup restore s3://backups/orders --endpoint https://s3.example.com --identity backup.key",
       "backup restore monday.carillon --existing keep  # resumes an interrupted restore",
+      "backup restore monday.carillon --prefix tenant/42/ --existing replace",
     ],
     run: async (call) => (await import("../backup/restore.ts")).restore(call),
   },

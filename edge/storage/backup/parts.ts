@@ -19,6 +19,8 @@ export interface BackupSource {
 export interface Joined {
   /** Its `missing` names the groups that no part has. */
   readonly head: Head;
+  /** Absent for a pipe. */
+  readonly logs?: readonly SavedLog[];
   /** Begins with `head`. For a pipe, it may be called once. */
   sections(): AsyncIterable<BackupSection>;
 }
@@ -61,7 +63,8 @@ export async function joinParts(sources: readonly BackupSource[], onProgress?: O
     bytes: sum((one) => one.head.bytes),
   };
   const isValid = ({ move }: SavedEntry): boolean => move === undefined || arriving.has(move);
-  return { head, sections: () => sectionsOf(head, surveys, isValid, owners) };
+  const logs = surveys.flatMap((one) => one.logs.filter(({ name }) => owners.get(name) === one));
+  return { head, logs, sections: () => sectionsOf(head, surveys, isValid, owners) };
 }
 
 async function fromPipe({ name, open }: BackupSource, hasOthers: boolean): Promise<Joined> {

@@ -12,14 +12,21 @@ import { noRecords } from "./write_log.ts";
 /** Number of key blocks written concurrently. */
 const concurrentBlocks = 4;
 
+/** The keys and logs to restore. */
+export interface Selection {
+  hasKey(key: Uint8Array): boolean;
+  hasLog(log: Pick<SavedLog, "name" | "group">): boolean;
+}
+
 export interface RestoreOptions {
   /** Keep existing keys, retention settings and consumers unchanged. */
   readonly keep: boolean;
   /** The cluster's groups that can have logs. */
   readonly groups: readonly string[];
   readonly writeEntries: (entries: readonly SavedEntry[]) => Promise<Written>;
-  /** Restores only these keys, and the logs that the backup has in this group. */
-  readonly only?: { readonly group: string; readonly hasKey: (key: Uint8Array) => boolean } | undefined;
+  /** The group for the logs of each saved group. Default: the one of the same name, or else any. */
+  readonly homes?: ReadonlyMap<string, string> | undefined;
+  readonly only?: Selection | undefined;
   /** Accept a backup that is partial. */
   readonly partial?: boolean;
   readonly timeoutMs?: number;
@@ -55,7 +62,7 @@ export class Restore {
   constructor(target: Pick<Carillon, "log">, options: RestoreOptions) {
     this.#target = target;
     this.#options = options;
-    this.#groups = new Map(options.groups.map((name) => [name, name]));
+    this.#groups = new Map(options.homes ?? options.groups.map((name) => [name, name]));
   }
 
   /** After a failure, running it again with the same parts completes the restore. */
@@ -110,7 +117,7 @@ export class Restore {
 
   async #openLog(saved: SavedLog): Promise<void> {
     const { keep, timeoutMs, only } = this.#options;
-    if (only !== undefined && only.group !== saved.group) return;
+    if (only?.hasLog(saved) === false) return;
     this.#log = new LogRestore(this.#target.log(saved.name), saved, {
       keep,
       counts: this.counts,

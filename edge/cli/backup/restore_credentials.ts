@@ -1,0 +1,106 @@
+/** Restores the tokens and issuers of a backup, and names each that it does not. */
+import { CarillonError, restated } from "../../../core/errors.ts";
+import type { Admin, Credential } from "../../admin/api.ts";
+import type { Settings } from "../../storage/backup/layout.ts";
+import { retriesOn } from "../../storage/backup/retry.ts";
+import type { Call } from "../command.ts";
+import { timeoutOf } from "../connect.ts";
+import { count } from "../io/units.ts";
+
+export type CredentialsMode = "add" | "replace" | "skip";
+
+export interface CredentialsResult {
+  readonly restored: readonly string[];
+  readonly skipped: readonly { readonly name: string; readonly why: string }[];
+}
+
+/** `report` changes nothing, and names those that the cluster lacks. Returns undefined if there is nothing to tell. */
+export async function restoreCredentials(
+  call: Call,
+  admin: Admin,
+  { layout, credentials: saved }: Settings,
+  mode: CredentialsMode | "report",
+): Promise<CredentialsResult | undefined> {
+  if (mode === "skip" || saved?.length === 0) return undefined;
+  if (saved === undefined) {
+    if (layout !== undefined || mode !== "report") await call.output.note("! This backup has no credentials");
+    return undefined;
+  }
+  const retry = retriesOn(call.clock);
+  const reasons = new Map<Credential, string>();
+  let wanted = saved;
+  try {
+    const { credentials: stored, configured } = await retry(() => admin.credentials(timeoutOf(call)));
+    const known = new Set([...stored, ...configured].map(canonical));
+    wanted = saved.filter((one) => !known.has(canonical(one))).filter((one) => {
+      const why = obstacle(one, stored, configured, mode);
+      if (why !== null) reasons.set(one, why);
+      return why === null;
+    });
+    const existing = mode === "replace" ? "replace" : "keep";
+    const options = { ...timeoutOf(call), existing, dryRun: call.on("dry-run") } as const;
+    if (wanted.length > 0) await retry(() => admin.importCredentials(wanted, options));
+  } catch (error) {
+    if (!(error instanceof CarillonError)) throw error;
+    if (!["bad-request", "forbidden", "too-large", "not-found"].includes(error.code)) {
+      throw restated(error, `${error.message}; the data was restored, but the credentials may not be`, {
+        outcome: "unknown",
+      });
+    }
+    for (const one of wanted) reasons.set(one, error.message);
+    wanted = [];
+  }
+  const skipped = Array.from(reasons, ([{ name }, why]) => ({ name, why }));
+  if (wanted.length > 0) {
+    await call.output.note(
+      `${call.on("dry-run") ? "would restore" : "restored"} ${count(wanted.length, "credential")}`,
+    );
+  }
+  for (const why of new Set(reasons.values())) {
+    const names = skipped.filter((one) => one.why === why).map(({ name }) => name);
+    await call.output.note(
+      `! ${names.length === 1 ? "Credential" : "Credentials"} ${names.join(", ")} not restored: ${why}`,
+    );
+  }
+  return wanted.length + skipped.length === 0
+    ? undefined
+    : { restored: wanted.map(({ name }) => name), skipped };
+}
+
+/** Why a credential that the cluster does not have in this form stays out; null if nothing speaks against it. */
+function obstacle(
+  { name, hash, issuer }: Credential,
+  stored: readonly Credential[],
+  configured: readonly Credential[],
+  mode: CredentialsMode | "report",
+): string | null {
+  if (configured.some((one) => one.name === name)) {
+    return "the node's configuration file has another of this name";
+  }
+  const twin = [...stored, ...configured].find((one) =>
+    one.name !== name &&
+    (issuer === undefined
+      ? one.hash === hash
+      : one.issuer?.iss === issuer.iss && one.issuer.aud === issuer.aud)
+  );
+  if (twin !== undefined) return `the cluster has it as ${twin.name}`;
+  if (stored.some((one) => one.name === name)) {
+    return mode === "replace"
+      ? null
+      : "the cluster has another of this name; --credentials replace overwrites it";
+  }
+  return mode === "report"
+    ? "the cluster is in use, and may have revoked it; --credentials add restores it"
+    : null;
+}
+
+/** JSON with sorted fields, since the two sides have passed through different encodings. */
+function canonical(credential: Credential): string {
+  return JSON.stringify(
+    credential,
+    (_, value: unknown) =>
+      typeof value === "object" && value !== null && !Array.isArray(value)
+        ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => a < b ? -1 : 1))
+        : value,
+  );
+}

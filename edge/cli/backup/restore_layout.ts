@@ -1,0 +1,174 @@
+/** Recreates the layout of a backup before its data is written, and reports how the cluster still differs. */
+import { CarillonError, restated } from "../../../core/errors.ts";
+import type { CarillonWithAdmin, ClusterConfig } from "../../admin/api.ts";
+import type { Layout } from "../../storage/backup/layout.ts";
+import { type Plan, planLayout, type Scope, type Step } from "../../storage/backup/plan.ts";
+import { retriesOn } from "../../storage/backup/retry.ts";
+import { sleep } from "../../timer.ts";
+import type { Call } from "../command.ts";
+import { timeoutOf } from "../connect.ts";
+
+export type LayoutMode = "restore" | "exact" | "keep";
+
+export interface LayoutRequest extends Pick<Scope, "ranges" | "logs"> {
+  readonly saved: Layout | undefined;
+  /** Default: `restore` unless `hasData`. */
+  readonly mode: LayoutMode | undefined;
+  readonly mayHaveData: boolean;
+  hasData(): Promise<boolean>;
+}
+
+export interface LayoutResult extends Pick<Plan, "relocations" | "differences"> {
+  readonly changes: readonly string[];
+  readonly homes?: Plan["homes"];
+}
+
+/** For one change. It is longer only if a node is down, or if much existing data has to move. */
+const settleMs = 120_000;
+const pollMs = 100;
+/** A cluster allows 256 unfinished moves. */
+const movesMax = 100;
+/** The cluster will not make this change, however often it is asked. The last two come from earlier releases. */
+const refusals: readonly string[] = ["bad-request", "forbidden", "config", "not-found"];
+
+export async function restoreLayout(
+  call: Call,
+  carillon: CarillonWithAdmin,
+  request: LayoutRequest,
+): Promise<LayoutResult> {
+  const { saved, mode, ranges, logs } = request;
+  if (saved === undefined) {
+    return await uncompared(call, mode, "the backup is from an earlier release, and has no layout");
+  }
+  let config: ClusterConfig;
+  try {
+    config = await carillon.admin.config(timeoutOf(call));
+  } catch (error) {
+    if (!isRefusal(error)) throw error;
+    return await uncompared(call, mode, `the cluster's layout cannot be read (${error.message})`);
+  }
+  const planned = async (isAllowed: (step: Step) => boolean): Promise<Plan> => {
+    const existing = request.mayHaveData && logs?.length !== 0 ? await carillon.logs(timeoutOf(call)) : [];
+    const existingLogs = new Map(existing.map(({ name, group }) => [name, group]));
+    return planLayout(saved, config, { ranges, logs, existingLogs, isForced: mode !== undefined }, isAllowed);
+  };
+  let plan = await planned(() => mode !== "keep");
+  // The layout may have been changed on purpose since the backup, and changing it back would move live data.
+  if (mode === undefined && plan.steps.length > 0 && await request.hasData()) {
+    const kept = await planned(() => false);
+    if (kept.relocations.some((line) => !plan.relocations.includes(line))) throw undecided(kept);
+    await call.output.note(
+      "The cluster has data, so it keeps its layout. --layout restore recreates the backup's.",
+    );
+    plan = kept;
+  }
+  if (mode === "exact") refuseDifferences(plan, false);
+
+  const isDry = call.on("dry-run");
+  const changes = isDry ? plan.steps.map(({ text }) => text) : [];
+  for (const text of changes) await call.output.note(`layout: would ${text}`);
+  const tried = new Set<string>();
+  const failures: string[] = [];
+  while (!isDry && plan.steps.length > 0) {
+    const first = plan.steps[0]!;
+    let version = config.version;
+    for (
+      const step of first.isMove ? plan.steps.filter(({ isMove }) => isMove).slice(0, movesMax) : [first]
+    ) {
+      tried.add(step.text);
+      try {
+        ({ version } = await retriesOn(call.clock)(() => step.run(carillon.admin, timeoutOf(call))));
+      } catch (error) {
+        if (!isRefusal(error)) throw unfinished(error);
+        failures.push(`could not ${step.text}: ${error.message}`);
+        continue;
+      }
+      changes.push(step.text);
+      await call.output.note(`layout: ${step.text}`);
+    }
+    config = await settled(call, carillon, config, version);
+    plan = await planned(({ text }) => !tried.has(text));
+  }
+
+  const result = { ...plan, changes, differences: [...failures, ...plan.differences] };
+  if (mode === "exact") refuseDifferences(result, changes.length > 0);
+  await list(call, "This cluster's layout differs from the backup's:", result.differences);
+  await list(call, "This layout stores data in regions where it was not:", result.relocations);
+  return result;
+}
+
+/** Waits until the changes up to `version` are complete. What was pending `before` is not the restore's concern. */
+async function settled(
+  call: Call,
+  { admin }: CarillonWithAdmin,
+  before: ClusterConfig,
+  version: number,
+): Promise<ClusterConfig> {
+  const unrelated = openIn(before);
+  const endMs = call.clock.mono() + settleMs;
+  for (;;) {
+    const config = await retriesOn(call.clock)(() => admin.config(timeoutOf(call)));
+    const open = config.version < version
+      ? ["this node has not received the change"]
+      : openIn(config).filter((sentence) => !unrelated.includes(sentence));
+    if (open.length === 0) return config;
+    if (call.clock.mono() > endMs) {
+      const message = `Cannot recreate the layout within ${settleMs / 1_000} s: ${open.join("; ")}`;
+      throw unfinished(new CarillonError("timeout", message, { retryable: true }));
+    }
+    await sleep(call.clock, pollMs);
+  }
+}
+
+function openIn({ pending, moves = [], logMoves = [] }: ClusterConfig): readonly string[] {
+  return [...new Set([...pending, ...[...moves, ...logMoves].map(({ description }) => description)])];
+}
+
+async function uncompared(call: Call, mode: LayoutMode | undefined, why: string): Promise<LayoutResult> {
+  const difference = `placement is not checked, because ${why}`;
+  const result = { changes: [], relocations: [], differences: [difference] };
+  if (mode === "exact") refuseDifferences(result, false);
+  await call.output.note(
+    `! This cluster's layout decides in which regions the data is stored; ${difference}`,
+  );
+  return result;
+}
+
+async function list({ output }: Call, title: string, lines: readonly string[]): Promise<void> {
+  if (lines.length === 0) return;
+  await output.note([output.paint("yellow", title, "stderr"), ...lines].join("\n  "));
+}
+
+function isRefusal(error: unknown): error is CarillonError {
+  return error instanceof CarillonError && refusals.includes(error.code);
+}
+
+function unfinished(error: unknown): unknown {
+  if (!(error instanceof CarillonError)) return error;
+  return restated(
+    error,
+    `${error.message}; no data was written, and repeating the command continues the restore`,
+  );
+}
+
+function undecided({ relocations }: Plan): CarillonError {
+  return new CarillonError(
+    "check-failed",
+    `Cannot restore without --layout: the cluster has data, and its layout would store some of the backup in other regions (${
+      relocations.join("; ")
+    }). Nothing was written; --layout restore first moves the existing data too, and --layout keep accepts this`,
+    { facts: { differences: relocations } },
+  );
+}
+
+function refuseDifferences(plan: Pick<Plan, "relocations" | "differences">, hasChanged: boolean): void {
+  const differences = [...plan.relocations, ...plan.differences];
+  if (differences.length === 0) return;
+  throw new CarillonError(
+    "check-failed",
+    `Cannot recreate the layout exactly: ${differences.join("; ")}; ${
+      hasChanged ? "the layout was changed in part, and no data" : "nothing"
+    } was written`,
+    { facts: { differences } },
+  );
+}

@@ -1,0 +1,271 @@
+/** A restore recreates the cluster: regions, global data, groups, key ranges, the groups of logs, and credentials. */
+import { afterAll, beforeAll, expect, test } from "bun:test";
+import { readdirSync, readFileSync } from "node:fs";
+import { cp, mkdtemp, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { withMeta } from "../../edge/cluster/document.ts";
+import { type ClusterInput, parseCluster } from "../../edge/cluster/regions/input.ts";
+import { dataGrants } from "../../edge/security/credentials/record.ts";
+import { BlockWriter } from "../../edge/storage/backup/blocks.ts";
+import { nodesIn } from "../edge/cluster/regional.ts";
+import { Cluster } from "../harness/cluster.ts";
+import { failure } from "../harness/failure.ts";
+import type { Ended } from "../harness/program.ts";
+import { settled } from "../harness/regional_cluster.ts";
+import { onVirtualTime } from "../harness/virtual_time.ts";
+
+onVirtualTime();
+
+const root = "root-token-of-the-tests";
+const secret = "ONLY-IN-SINGAPORE";
+const three = { fra: 1, iad: 1, sin: 1 };
+const regions = { regions: [{ name: "fra" }, { name: "iad" }, { name: "sin" }] };
+
+let directory: string;
+let appToken: string;
+let saved: unknown;
+
+function run(cluster: Cluster, command: string, input?: Uint8Array): Promise<Ended> {
+  const options = { cwd: directory, env: { CARILLON_TOKEN: root }, ...input && { input } };
+  return cluster.carillon(1, command.split(" "), options);
+}
+
+async function must(cluster: Cluster, command: string): Promise<string[]> {
+  const { code, stderr } = await run(cluster, command);
+  expect([command, code, stderr]).toEqual([command, 0, stderr]);
+  return stderr.trimEnd().split("\n");
+}
+
+/** `prefix` gives the nodes other names. */
+async function start(
+  counts: Record<string, number>,
+  input: Omit<ClusterInput, "nodes"> = {},
+  prefix = "",
+): Promise<Cluster> {
+  const nodes = nodesIn(counts).map(({ name, region }) => ({ name: prefix + name, region }));
+  const cluster = await Cluster.start(withMeta(parseCluster({ nodes, ...input })), {
+    durability: "sync",
+    options: () => ({ token: root }),
+  });
+  await Promise.all(cluster.names.map((name) => settled(cluster, name)));
+  return cluster;
+}
+
+/** Everything that a restore promises, without the names of nodes. */
+async function stateOf(cluster: Cluster): Promise<unknown> {
+  const [{ kv, logs }, { admin }] = [cluster.at(1), cluster.node(1)];
+  const config = await admin.config();
+  const where = (names: readonly string[]): string[] =>
+    names.map((name) => config.nodes.find((node) => node.name === name)!.region).sort();
+  return {
+    groups: Object.fromEntries(config.groups.map(({ name, keys, acceptors, learners }) => [
+      name,
+      { keys, acceptors: where(acceptors), learners: where(learners) },
+    ])),
+    policies: Object.fromEntries(config.regions!.map(({ name, policy }) => [name, policy])),
+    global: config.global?.keys,
+    keys: (await Array.fromAsync(kv.list())).map((entry) => [entry.key, entry.text()]),
+    logs: (await logs()).map(({ name, group, next }) => [name, group, next]),
+    credentials: (await admin.credentials()).credentials,
+  };
+}
+
+/** The nodes that have the secret in any file. */
+function holders(cluster: Cluster): string[] {
+  const found: string[] = [];
+  for (const name of cluster.names) {
+    const files = readdirSync(cluster.directory(name), { recursive: true, withFileTypes: true });
+    const paths = files.filter((file) => file.isFile()).map((file) => join(file.parentPath, file.name));
+    if (paths.some((path) => readFileSync(path).includes(secret))) found.push(name);
+  }
+  return found;
+}
+
+beforeAll(async () => {
+  directory = await mkdtemp(join(tmpdir(), "carillon-layout-"));
+  await using source = await start(three, regions);
+  await must(source, "keys move sin --prefix tenant/42/");
+  await must(source, "regions set iad --survive region");
+  await must(source, "regions set fra --local-reads home");
+  await must(source, "global add flags/");
+  await must(source, "groups add pair --acceptors iad-1,sin-1 --learners iad-1,sin-1");
+  await must(source, "keys move pair --from p --before q5");
+  const [{ kv, log }, { admin }] = [source.at(1), source.node(1)];
+  for (const key of ["flags/dark", "fra/a", "iad/a", "pair", "tenant/4/a", "tenant/43/a"]) {
+    await kv.put(key, key);
+  }
+  await kv.put("tenant/42/a", secret);
+  await log("tenant/42/jobs").create({ consumers: ["worker"] });
+  await log("tenant/42/jobs").append(secret);
+  await log("audit").create({ group: "sin" });
+  await log("audit").append(secret);
+  appToken = (await admin.createToken("app", { grants: [...dataGrants] })).token!;
+  await admin.createToken("ci", { grants: [...dataGrants], rate: 5 });
+  saved = await stateOf(source);
+  await must(source, "backup save all");
+  const at = Date.now() + 100;
+  const parts = { fra: ["fra", "global"], iad: ["iad", "pair"], sin: ["sin"] };
+  await Promise.all(
+    Object.entries(parts).map(async ([name, groups]) => {
+      const chunks = await Array.fromAsync(source.node(`${name}-1`).admin.backup({ groups, at }));
+      await writeFile(join(directory, name), Buffer.concat(chunks));
+    }),
+  );
+});
+afterAll(() => rm(directory, { recursive: true, force: true }));
+
+test("a cluster that starts from its first files is as before, and no value touches another region", async () => {
+  await using target = await start(three, regions);
+  const empty = await stateOf(target);
+  const planned = await must(target, "backup restore all --dry-run");
+  expect(await stateOf(target)).toEqual(empty);
+  const said = await must(target, "backup restore all --layout exact");
+  const changes = [
+    "set region fra to --survive node --replicas home --local-reads home",
+    "set region iad to --survive region --replicas home",
+    'make the prefix "flags/" global',
+    "add group pair on iad-1, sin-1",
+    "move keys tenant/42/* to group sin",
+    'move all keys from "p" before "q5" to group pair',
+  ];
+  expect(planned).toEqual(expect.arrayContaining(changes.map((change) => `layout: would ${change}`)));
+  expect(said).toEqual([
+    ...changes.map((change) => `layout: ${change}`),
+    "restored 2 credentials",
+    "restored 7 keys, and 2 records in 2 logs",
+  ]);
+  expect(await stateOf(target)).toEqual(saved);
+  expect(holders(target)).toEqual(["sin-1"]);
+  expect((await (await target.client(2, appToken)).kv.get("fra/a"))!.text()).toBe("fra/a");
+  expect(await must(target, "backup restore all --existing keep --layout exact")).toEqual([
+    "restored 0 keys, and 0 records in 2 logs; 9 keys and records already existed",
+  ]);
+});
+
+test("parts restore nodes of other names, which have no regions yet, and a missing part is named", async () => {
+  await using target = await start(three, { groups: [{ name: "fra", keys: [{}] }] }, "new-");
+  const refused = await run(target, "backup restore fra iad");
+  expect([refused.code, refused.stderr.split("\n")[0]]).toEqual([
+    4,
+    '✗ Cannot restore this backup without --partial: it lacks group sin; keys from "sin/" before "sin0" (sin); ' +
+    'keys from "tenant/42/" before "tenant/420" (sin); logs audit (sin), tenant/42/jobs (sin); nothing was written',
+  ]);
+  await must(target, "backup restore sin iad fra --layout exact");
+  expect(await stateOf(target)).toEqual(saved);
+  expect(holders(target)).toEqual(["new-sin-1"]);
+});
+
+test("without its region, data is named before it is written elsewhere, and --layout exact refuses", async () => {
+  await using target = await start({ fra: 1, iad: 1 }, { regions: regions.regions.slice(0, 2) });
+  const empty = await stateOf(target);
+  const refused = await run(target, "backup restore all --layout exact");
+  expect([refused.code, refused.stderr]).toEqual([4, expect.stringContaining("; nothing was written")]);
+  expect(await stateOf(target)).toEqual(empty);
+  expect(await must(target, "backup restore all")).toEqual([
+    "layout: set region fra to --survive node --replicas home --local-reads home",
+    'layout: make the prefix "flags/" global',
+    // The one region of its group that is left.
+    'layout: move all keys from "p" before "q5" to group iad',
+    "This cluster's layout differs from the backup's:",
+    "  region iad has --survive node --replicas home; it had --survive region --replicas home",
+    "  region sin has no nodes; it had --survive node --replicas home",
+    "  group pair is absent; it had acceptors in iad (1), sin (1) and replicas in iad, sin",
+    '  all keys from "p" before "q5": in group iad, formerly in group pair',
+    "This layout stores data in regions where it was not:",
+    "  keys sin/*, keys tenant/42/*: in fra (group fra), formerly only in sin",
+    "  logs audit, tenant/42/jobs: in fra (group fra), formerly only in sin",
+    "restored 2 credentials",
+    "restored 7 keys, and 2 records in 2 logs",
+  ]);
+  expect((await target.node(1).kv.get("tenant/42/a"))!.text()).toBe(secret);
+  expect((await target.node(1).log("audit").info()).next).toBe(1);
+});
+
+test("a pipe restores the layout too", async () => {
+  await using target = await start(three, regions);
+  expect((await run(target, "backup restore -", readFileSync(join(directory, "all")))).code).toBe(0);
+  expect(await stateOf(target)).toEqual(saved);
+  expect(holders(target)).toEqual(["sin-1"]);
+});
+
+test("--prefix brings one tenant back into a cluster that is in use, and nothing else", async () => {
+  await using target = await start(three, regions);
+  const [{ kv, log }, { admin }] = [target.at(1), target.node(1)];
+  await kv.put("tenant/43/a", "newer");
+  await log("other").create();
+  const before = await admin.config();
+  expect(await must(target, "backup restore all --prefix tenant/42/")).toEqual([
+    "layout: move keys tenant/42/* to group sin",
+    "restored 1 key, and 1 record in 1 log",
+  ]);
+  expect(await stateOf(target)).toMatchObject({
+    policies: Object.fromEntries(before.regions!.map(({ name, policy }) => [name, policy])),
+    global: undefined,
+    keys: [["tenant/42/a", secret], ["tenant/43/a", "newer"]],
+    logs: [["other", "fra", 0], ["tenant/42/jobs", "sin", 1]],
+    credentials: [],
+  });
+  expect(await log("tenant/42/jobs").consumers()).toMatchObject([{ name: "worker", waiting: 1 }]);
+  expect(holders(target)).toEqual(["sin-1"]);
+  const again = await run(target, "backup restore all --prefix tenant/42/");
+  expect([again.code, again.stderr]).toEqual([
+    4,
+    expect.stringContaining("try: carillon backup restore all --prefix tenant/42/ --existing keep"),
+  ]);
+});
+
+test("a cluster that is in use changes its layout and credentials only on request", async () => {
+  await using target = await start(three, regions);
+  const [{ kv, log }, { admin }] = [target.at(1), target.node(1)];
+  await kv.put("tenant/42/new", "1");
+  await log("audit").create({ group: "fra" });
+  const own = (await admin.createToken("app", { grants: [...dataGrants] })).token!;
+  const before = await stateOf(target);
+  const refused = await run(target, "backup restore all --existing keep");
+  expect([refused.code, refused.stderr]).toEqual([
+    4,
+    expect.stringContaining("Cannot restore without --layout"),
+  ]);
+  expect(await stateOf(target)).toEqual(before);
+
+  expect((await must(target, "backup restore all --existing keep --layout restore")).slice(-3)).toEqual([
+    "! Credential app not restored: the cluster has another of this name; --credentials replace overwrites it",
+    "! Credential ci not restored: the cluster is in use, and may have revoked it; --credentials add restores it",
+    "restored 7 keys, and 2 records in 2 logs",
+  ]);
+  expect(holders(target)).toEqual(["sin-1"]);
+  const name = async (token: string): Promise<string> =>
+    (await (await target.client(1, token)).admin.whoami()).name;
+  expect(await must(target, "backup restore all --existing keep --credentials add")).toContain(
+    "restored 1 credential",
+  );
+  expect([await name(own), (await failure(name(appToken))).code]).toEqual(["app", "unauthenticated"]);
+  await must(target, "backup restore all --existing keep --credentials replace");
+  await kv.delete("tenant/42/new");
+  expect(await stateOf(target)).toEqual(saved);
+});
+
+test("the stored parts of 0.2.0 restore the same cluster", async () => {
+  await using target = await start(three, regions);
+  await cp(join(import.meta.dir, "../data/backup-parts"), join(directory, "stored"), { recursive: true });
+  await must(target, "backup restore stored/fra stored/iad stored/sin --layout exact");
+  const credentials = [{ name: "app" }, { name: "ci", rate: 5 }];
+  expect(await stateOf(target)).toMatchObject({ ...saved as object, credentials });
+});
+
+test("a backup of an earlier release is restored with a note", async () => {
+  await using target = await start({ fra: 1 });
+  const writer = new BlockWriter();
+  const counts = { keys: 0, logs: 0, bytes: 0 };
+  const head = writer.block("head", [{ position: "0".repeat(20), at: "then", groups: ["main"], ...counts }]);
+  await writeFile(
+    join(directory, "old"),
+    Buffer.concat([head, writer.block("end", [{ ...counts, records: 0 }])]),
+  );
+  expect(await must(target, "backup restore old")).toEqual([
+    expect.stringContaining("the backup is from an earlier release, and has no layout"),
+    "restored 0 keys, and 0 records in 0 logs",
+  ]);
+  expect((await run(target, "backup restore old --layout exact")).code).toBe(4);
+});

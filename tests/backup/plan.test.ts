@@ -1,0 +1,94 @@
+/** What a restore changes in a cluster whose operator has laid it out in another way. */
+import { expect, test } from "bun:test";
+import { configOf } from "../../edge/cluster/control.ts";
+import { savedLayout } from "../../edge/storage/backup/layout.ts";
+import { planLayout, type Scope } from "../../edge/storage/backup/plan.ts";
+import { founded } from "../edge/cluster/regional.ts";
+
+type Founding = Parameters<typeof founded>;
+
+function plan(before: Founding, now: Founding, scope: Partial<Scope> = {}): string[] {
+  const config = (founding: Founding) => ({ ...configOf(founded(...founding)), pending: [] });
+  const all = { ranges: undefined, logs: [], existingLogs: new Map(), isForced: false, ...scope };
+  const { steps, relocations, differences } = planLayout(
+    savedLayout(config(before)),
+    config(now),
+    all,
+    () => true,
+  );
+  return [
+    ...steps.map(({ text }) => `do: ${text}`),
+    ...relocations.map((line) => `leaves: ${line}`),
+    ...differences,
+  ];
+}
+
+const regions = (...names: string[]) => ({ regions: names.map((name) => ({ name })) });
+
+test("the same layout needs nothing", () => {
+  const cluster: Founding = [{ fra: 3, iad: 3, sin: 3 }, { ...regions("fra", "iad", "sin"), global: {} }];
+  expect(plan(cluster, cluster)).toEqual([]);
+});
+
+test("the backup of one node does not shrink a group", () => {
+  expect(plan([{ fra: 1 }], [{ fra: 3 }])).toEqual([
+    "group main has acceptors in fra (3) and replicas in fra; it had acceptors in fra (1) and replicas in fra",
+  ]);
+});
+
+test("a group that had grown grows again", () => {
+  const groups = [{ name: "main", acceptors: ["fra-1"], keys: [{}] }];
+  expect(plan([{ fra: 3 }], [{ fra: 3 }, { groups }])).toEqual([
+    "do: give group main acceptors in fra (3) and replicas in fra",
+  ]);
+});
+
+test("one group is restored into regions, unless the operator insists on it", () => {
+  const counts = { fra: 1, sin: 1 };
+  expect(plan([counts], [counts, regions("fra", "sin")])).toEqual([
+    "group main is absent; it had acceptors in fra (1), sin (1) and replicas in fra, sin",
+    'all keys before "sin/", all keys from "sin0": in group fra, formerly in group main',
+    "keys sin/*: in group sin, formerly in group main",
+  ]);
+  expect(plan([counts], [counts, regions("fra", "sin")], { isForced: true })).toEqual([
+    "do: add group main on fra-1, sin-1",
+    'do: move all keys before "sin/" to group main',
+    'do: move all keys from "sin0" to group main',
+    "do: move keys sin/* to group main",
+  ]);
+});
+
+test("a new region keeps its prefix, and a tenant still returns to its own region", () => {
+  const before = { regions: [{ name: "fra" }, { name: "sin", prefixes: ["sin/", "tenant/"] }] };
+  expect(plan([{ fra: 1, sin: 1 }, before], [{ fra: 1, iad: 1, sin: 1 }, regions("fra", "iad", "sin")]))
+    .toEqual([
+      "do: move keys tenant/* to group sin",
+      "leaves: keys iad/*: in iad (group iad), formerly only in fra",
+    ]);
+});
+
+test("groups are matched by their region, not by their name", () => {
+  const owning = (first: string, second: string) => ({
+    regions: [{ name: first, group: "main" }, { name: second }],
+  });
+  const counts = { fra: 1, sin: 1 };
+  expect(plan([counts, owning("fra", "sin")], [counts, owning("sin", "fra")])).toEqual([
+    'do: move all keys before "fra/" to group fra',
+    'do: move all keys from "fra0" before "sin/" to group fra',
+    'do: move all keys from "sin0" to group fra',
+  ]);
+});
+
+test("a node name that is now in another region gets no role", () => {
+  const groups = [{ name: "main", keys: [{ to: "m" }] }, {
+    name: "b",
+    acceptors: ["sin-1"],
+    learners: ["sin-1"],
+    keys: [{ from: "m" }],
+  }];
+  const nodes = [{ name: "sin-1", region: "fra" }, { name: "fra-1", region: "sin" }];
+  expect(plan([{ fra: 1, sin: 1 }, { groups }], [{}, { nodes } as Founding[1]])).toEqual([
+    "do: add group b on fra-1",
+    'do: move all keys from "m" to group b',
+  ]);
+});
