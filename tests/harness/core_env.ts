@@ -4,7 +4,8 @@
  */
 import { assert } from "../../core/assert.ts";
 import type { Cursor, Effects, Envelope, Input, JournalRecord } from "../../core/effects.ts";
-import type { GroupId, Instance, Lsn, Millis, NodeId } from "../../core/ids.ts";
+import type { Entry } from "../../core/entry.ts";
+import type { GroupId, Instance, Lsn, Millis, NodeId, Now } from "../../core/ids.ts";
 import { defaultLimits, type Limits } from "../../core/limits.ts";
 import { describe, describeBallot, describeEntry, type Message } from "../../core/message.ts";
 import type { Durability } from "../../core/node.ts";
@@ -40,15 +41,19 @@ class Node {
   checkpoint: Cursor | null = null;
   /** Groups for which the core has requested a checkpoint. */
   behind = new Set<GroupId>();
+  /** Its clocks show `offset + rate · now`. The monotonic one lacks the time for which the machine was suspended. */
+  clock = { rate: 1, offset: 0, suspendedMs: 0 };
 }
 
 const steps = 20_000;
+const wallStart = 40_000_000_000_000;
 
 export class CoreEnv {
   /** Nodes start with this one. */
   topology: Topology;
   now: Millis = 1_000;
   showsReports = false;
+  showsRenewals = false;
   readonly nodes = new Map<NodeId, Node>();
   /** What has happened since the last `take`. */
   #lines: string[] = [];
@@ -203,11 +208,44 @@ export class CoreEnv {
   }
 
   get #wall(): number {
-    return 40_000_000_000_000 + Math.floor(this.now * 1_000);
+    return wallStart + Math.floor(this.now * 1_000);
   }
 
   confirm(id: NodeId, groups: readonly GroupId[]): void {
     this.#step(id, { kind: "confirm", request: ++this.#requests, subscription: 1, groups });
+  }
+
+  /** The entries that a read under the node's lease may have to wait for; null if it holds none. */
+  marked(id: NodeId, subscription = 1): readonly Entry[] | null {
+    const undelivered = this.#node(id).core!.underLease(subscription, this.#clocksOf(id));
+    if (undelivered === null) return null;
+    const { first, log } = undelivered;
+    return Array.from({ length: log.last + 1 - first }, (_, index) => log.get(first + index)!);
+  }
+
+  showLease(id: NodeId): void {
+    const marked = this.marked(id)?.map(describeEntry);
+    if (marked === undefined) return this.#tell(`n${id} holds no lease, and reads through a quorum`);
+    this.#tell(`n${id} reads locally${marked.length === 0 ? "" : `, but for ${marked.join(", ")}`}`);
+  }
+
+  /** From now on, the node's clocks run at this rate. */
+  drift(id: NodeId, rate: number): void {
+    const { clock } = this.#node(id);
+    clock.offset += (clock.rate - rate) * this.now;
+    clock.rate = rate;
+  }
+
+  /** Time passes for the others, while the node's monotonic clock stands still. It must be cut off. */
+  suspend(id: NodeId, ms: Millis): void {
+    this.tick(ms, undefined, (node) => node !== id);
+    this.#node(id).clock.suspendedMs += ms;
+  }
+
+  #clocksOf(id: NodeId): Now {
+    const { rate, offset, suspendedMs } = this.#node(id).clock;
+    const shown = offset + rate * this.now;
+    return { mono: shown - suspendedMs, wall: wallStart + Math.floor(shown * 1_000) };
   }
 
   /** What the node knows of the other nodes, and of the groups that it does not host. */
@@ -358,6 +396,7 @@ export class CoreEnv {
 
   /** Such messages travel only while time passes, and are not logged. */
   #isBackground({ kind }: Message): boolean {
+    if (kind === "renew" || kind === "grant") return !this.showsRenewals;
     return kind === "heartbeat" || !this.showsReports && (kind === "reports" || kind === "noted");
   }
 
@@ -370,7 +409,7 @@ export class CoreEnv {
   #step(id: NodeId, ...inputs: Input[]): void {
     const node = this.#node(id);
     if (node.core === null) return;
-    const now = { mono: this.now, wall: this.#wall };
+    const now = this.#clocksOf(id);
     for (const input of inputs) node.core.step(input, now);
     this.#carryOut(id, node, node.core.drain());
   }
@@ -424,7 +463,8 @@ export class CoreEnv {
       if (!node.behind.has(group)) this.#tell(`n${id} needs a checkpoint: nobody has the rest of g${group}`);
       node.behind.add(group);
     }
-    node.wakeAt = effects.wakeAt;
+    const { rate, offset, suspendedMs } = node.clock;
+    node.wakeAt = (effects.wakeAt + suspendedMs - offset) / rate;
   }
 
   #release(id: NodeId, node: Node): void {

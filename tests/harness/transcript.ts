@@ -4,6 +4,7 @@
  *
  *   cluster nodes=3 shape=ring merge=ts durability=sync groups=2 [acceptors=n1,n2] [turn=2 rate=10 interval=50] [limits]
  *                                [learners=n1,n2]; [reports=shown]: they travel like other messages, not like heartbeats
+ *                                [leases=n1,n2]: these nodes should hold read leases; renewals travel like heartbeats
  *   propose n3 g1[,g2] ship 42   proposes; nothing travels yet
  *   part n1 g1 2.5 a b           as a delegate, proposes a batch of commands whose timestamp is 2.5 ms ahead
  *   defer n1 g1 text             proposes a command that can wait for the next entry
@@ -22,6 +23,8 @@
  *   take n3 n1                   n3 restores n1's checkpoint
  *   cut n1>n2 …   partition n1 | n2 n3   deaf n1   mute n1   heal
  *   confirm n3 g1 g2             a linearizable read
+ *   read n3                      whether n3 can read under a lease, and which entries it has marked
+ *   stopping n3                  n3 is about to stop
  *   others n4                    what n4 knows of other nodes and groups
  *   show n1   log n1 g1   flight
  */
@@ -177,6 +180,12 @@ class Story {
       case "show":
         for (const word of words) this.env.show(nodeOf(word));
         return false;
+      case "read":
+        for (const word of words) this.env.showLease(nodeOf(word));
+        return false;
+      case "stopping":
+        this.env.input(nodeOf(words[0]), { kind: "stopping" });
+        return false;
       case "others":
         this.env.showOthers(nodeOf(words[0]));
         return false;
@@ -221,7 +230,9 @@ class Story {
         [key, value],
       ) => [key, Number(value)]),
     );
-    this.#env = new CoreEnv(topology, durability, limits);
+    const leaseHolders = options.get("leases")?.split(",").map(nodeOf);
+    const specs = topology.groups.map((group) => ({ ...group, ...leaseHolders && { leaseHolders } }));
+    this.#env = new CoreEnv({ ...topology, groups: specs }, durability, limits);
     this.env.showsReports = options.has("reports");
     for (const id of this.env.nodes.keys()) this.env.start(id);
     this.env.tick(Number(options.get("settle") ?? 1_000));

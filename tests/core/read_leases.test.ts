@@ -1,0 +1,238 @@
+/** The rules of read leases (R21 to R24), each in the story that needs it. No holder may lack an entry that is decided anywhere. */
+import { expect, test } from "bun:test";
+import type { Millis, NodeId } from "../../core/ids.ts";
+import type { Limits } from "../../core/limits.ts";
+import { lapsesMs } from "../../core/roster.ts";
+import { type GroupSpec, parseTopology } from "../../core/topology.ts";
+import { CoreEnv } from "../harness/core_env.ts";
+
+const all = [1, 2, 3, 4];
+
+/** n1 coordinates n1, n2 and n3. n4 has no vote, and holds the only lease. */
+function start(limits: Partial<Limits> = {}, acceptors = ["n1", "n2", "n3"]): CoreEnv {
+  const topology = parseTopology({
+    nodes: all.map((id) => ({ name: `n${id}` })),
+    groups: [{ name: "g1", acceptors }],
+  });
+  const groups = [{ ...topology.groups[0]!, leaseHolders: [4] }];
+  const env = new CoreEnv({ ...topology, groups, changes: true }, "sync", limits);
+  for (const id of all) env.start(id);
+  env.tick(1_500);
+  expect(env.marked(4)).toEqual([]);
+  return env;
+}
+
+function configure(env: CoreEnv, change: Partial<GroupSpec>, nodes: readonly NodeId[] = all): void {
+  env.topology = { ...env.topology, groups: [{ ...env.topology.groups[0]!, ...change }] };
+  for (const id of nodes) env.input(id, { kind: "configure", topology: env.topology });
+}
+
+function cut(env: CoreEnv, node: NodeId, others: readonly NodeId[] = all): void {
+  for (const other of others) {
+    env.cut(node, other);
+    env.cut(other, node);
+  }
+}
+
+function expectNoStaleLease(env: CoreEnv): void {
+  const holder = env.view(4, 1);
+  if (holder === null || env.marked(4) === null) return;
+  for (const { suffix, decided } of all.flatMap((id) => env.view(id, 1) ?? [])) {
+    const newest = suffix.find(({ instance }) => instance === decided);
+    if (newest === undefined || decided <= holder.decided) continue;
+    expect(env.marked(4)).toContainEqual(newest);
+  }
+}
+
+/** Lets time pass, and checks the lease after every step. */
+function run(env: CoreEnv, ms: Millis): void {
+  env.tick(ms, () => (expectNoStaleLease(env), false));
+  expectNoStaleLease(env);
+}
+
+const delivers = (env: CoreEnv, text: string): boolean =>
+  env.take().some((line) => line.includes(`delivers g1 "${text}"`));
+
+/** Writes while n4 is unreachable. The write has to complete, but only after the lease. */
+function expectWriteAfterLease(env: CoreEnv, at: NodeId = 1): void {
+  env.propose(at, 1, "write");
+  run(env, 3_000);
+  expect(delivers(env, "write")).toBe(true);
+}
+
+test("no node decides an entry before a holder that is cut off has lost its lease", () => {
+  const env = start();
+  cut(env, 4);
+  expectWriteAfterLease(env);
+});
+
+test("that holds if the holder's clock is slow and the acceptors' are fast, as far as allowed", () => {
+  const env = start();
+  for (const id of all) env.drift(id, id === 4 ? 0.9 : 1.1);
+  run(env, 1_000);
+  cut(env, 4);
+  expectWriteAfterLease(env);
+});
+
+test("a holder whose monotonic clock stood still notices by its wall clock", () => {
+  const env = start();
+  cut(env, 4);
+  env.propose(1, 1, "write");
+  env.suspend(4, 2_500);
+  expect([delivers(env, "write"), env.marked(4)]).toEqual([true, null]);
+});
+
+test("a lease counts from its request, however late the grants arrive", () => {
+  const env = start();
+  env.showsRenewals = true;
+  const renewal = () => env.flight.some(({ message }) => message.kind === "renew");
+  for (env.now += 375; !renewal(); env.now += 1) env.input(4, { kind: "wake" });
+  env.deliver(({ message }) => message.kind === "renew");
+  const grants = env.flight.filter(({ message }) => message.kind === "grant");
+  cut(env, 4);
+  env.propose(1, 1, "write");
+  run(env, 1_000);
+  for (const { from, message } of grants) env.input(4, { kind: "receive", from, message });
+  run(env, 2_000);
+  expect([grants.length, delivers(env, "write")]).toEqual([3, true]);
+});
+
+test("one acceptor that has missed the removal cannot keep a lease alive", () => {
+  const env = start();
+  for (const id of [3, 4]) cut(env, id, [1, 2]);
+  expectWriteAfterLease(env);
+});
+
+test("one acceptor that the holder has not reached for a while cannot end its lease", () => {
+  const env = start();
+  env.cut(4, 3);
+  run(env, 2_000);
+  cut(env, 4);
+  expectWriteAfterLease(env);
+});
+
+test("acceptors grant nothing once they have the removal, so a holder that gets no entries loses its lease", () => {
+  const env = start();
+  env.propose(1, 1, "write");
+  // Neither entries nor fetches reach n4, but its renewals succeed as long as they can.
+  for (let step = 0; step < 300; step++) {
+    env.drop(({ to, message }) => to === 4 && message.kind !== "grant");
+    env.tick(10, () => {
+      env.drop(({ to, message }) => to === 4 && message.kind !== "grant");
+      expectNoStaleLease(env);
+      return false;
+    });
+  }
+  expect(delivers(env, "write")).toBe(true);
+});
+
+test("an acceptor that has restarted assumes that it has just granted a lease", () => {
+  const env = start();
+  cut(env, 4);
+  for (const id of [1, 2, 3]) env.crash(id);
+  for (const id of [1, 2, 3]) env.start(id);
+  expectWriteAfterLease(env);
+});
+
+test("a holder stops serving when it receives its removal, before that is decided", () => {
+  const env = start();
+  configure(env, { leaseHolders: [] }, [1]);
+  env.deliver(({ from, to }) => from === 1 && to === 4 || from === 4);
+  cut(env, 4);
+  env.propose(1, 1, "write");
+  run(env, 10);
+  expect(delivers(env, "write")).toBe(true);
+});
+
+test("an acknowledgement does not count for another ballot's entry at the same instance", () => {
+  const env = start();
+  // Only n4 gets these entries. n2 gets its acknowledgement, as the proposer.
+  for (const text of ["a", "b", "c"]) {
+    env.propose(2, 1, text);
+    env.deliver(({ to, message }) => to === 4 || message.kind === "propose" || message.kind === "marked");
+    env.now += 5;
+  }
+  env.drop(() => true);
+  env.crash(1);
+  env.input(2, { kind: "unreachable", node: 1 });
+  env.input(3, { kind: "unreachable", node: 1 });
+  cut(env, 4);
+  expectWriteAfterLease(env, 2);
+});
+
+test("a holder that has restarted is another holder, because it may have lost entries that it has acknowledged", () => {
+  const env = start();
+  env.holdDisk(4);
+  env.propose(1, 1, "write");
+  env.deliver();
+  expect(delivers(env, "write")).toBe(true);
+  env.crash(4);
+  env.showsRenewals = true;
+  env.start(4);
+  env.deliver();
+  expect(env.marked(4)).toBeNull();
+});
+
+test("an entry stays marked until it is delivered", () => {
+  const env = start();
+  env.input(4, { kind: "subscribe", subscription: 2, groups: [1], after: "now", demand: 0 });
+  env.propose(1, 1, "write");
+  env.deliver();
+  expect(env.marked(4, 2)?.at(-1)?.kind).toBe("batch");
+  env.input(4, { kind: "demand", subscription: 2, commands: 1 });
+  expect(env.marked(4, 2)).toEqual([]);
+});
+
+test("a node that installs a checkpoint knows the holders", () => {
+  const env = start({ sparseIndexEvery: 2, retainBytes: 0, retainEntries: 0 });
+  cut(env, 3);
+  for (const text of ["a", "b", "c", "d"]) {
+    env.propose(1, 1, text);
+    env.deliver();
+  }
+  env.checkpoint(1);
+  env.takeOver(3, 1);
+  expect(env.view(3, 1)).toMatchObject({ suffix: [], leaseHolders: [4] });
+});
+
+test("a holder is removed although the window is full of entries that wait for it", () => {
+  const env = start({ windowEntries: 1 });
+  cut(env, 4);
+  expectWriteAfterLease(env);
+});
+
+test("acceptors change although a holder has just failed, and a holder gets a new lease from the new ones", () => {
+  const env = start();
+  const founders = { acceptors: [1, 2, 3], q1: 2, q2: 2 };
+  const quorums = { acceptors: [2], q1: 1, q2: 1 };
+  cut(env, 4);
+  configure(env, { ...quorums, founders, epoch: { number: 1, ...quorums } });
+  expectWriteAfterLease(env, 2);
+  env.mend();
+  run(env, 2_000);
+  expect([env.view(4, 1)!.epoch, env.marked(4)]).toEqual([1, []]);
+});
+
+test("a forced epoch waits for the leases that its survivor has granted", () => {
+  const env = start({}, ["n1", "n2"]);
+  env.crash(2);
+  run(env, 3_000);
+  expect(env.marked(4)).not.toBeNull();
+  cut(env, 4);
+  env.input(1, { kind: "force", group: 1 });
+  run(env, lapsesMs + 100);
+  expect(env.view(1, 1)).toMatchObject({ epoch: 1, acceptors: [1] });
+  expectWriteAfterLease(env);
+});
+
+test("a holder with a full disk gives up its lease, and takes a new one when it has space", () => {
+  const env = start();
+  env.input(4, { kind: "space", full: true });
+  env.deliver();
+  env.propose(1, 1, "write");
+  env.deliver();
+  expect([delivers(env, "write"), env.marked(4)]).toEqual([true, null]);
+  env.input(4, { kind: "space", full: false });
+  run(env, 1_500);
+  expect(env.marked(4)).toEqual([]);
+});
