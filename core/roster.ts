@@ -85,7 +85,7 @@ export class Rosters {
 
   append({ kind, instance, batches }: Entry): void {
     if (kind === "roster") this.#changes.push({ instance, roster: readRoster(batches[0]!.bytes)! });
-    // Only a forced epoch can follow a roster that is not empty.
+    // No removal can be proposed after it, and the new acceptors know nothing of the old ones' grants.
     else if (kind === "epoch" && this.newest.length > 0) this.#changes.push({ instance, roster: nobody });
   }
 

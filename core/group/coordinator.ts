@@ -7,7 +7,7 @@ import { type Batch, batchOverheadBytes, type Entry, entryBytes, type EntryKind 
 import { packEpoch } from "../epoch.ts";
 import type { Ballot, Instance, Micros, Millis, NodeId, Origin, Stamp } from "../ids.ts";
 import { tickMicros } from "../multi_group.ts";
-import { packRoster, type Roster } from "../roster.ts";
+import { packRoster } from "../roster.ts";
 import { isOpen, metaId } from "../topology.ts";
 import type { Group } from "./group.ts";
 import { Schedule } from "./schedule.ts";
@@ -242,8 +242,6 @@ export class Coordinator {
     if (wanted === null || log.isClosed || log.decided < this.#start) return;
     if (this.#flightEntries >= limits.windowEntries) return;
     if (!wanted.acceptors.every((node) => node === self || this.#isCaughtUp(node))) return;
-    // No holder could be removed after the entry, and leases are granted by the acceptors of one epoch.
-    if (log.rosters.newest.length > 0) this.#proposeRoster([]);
     const lives = wanted.acceptors.map((node) => node === self ? incarnation : peers.incarnationOf(node));
     const bytes = packEpoch({ ...wanted, lives });
     // It fills a slot, so that a read which passes all slots of the old epoch notices that there is a new one.
@@ -255,11 +253,8 @@ export class Coordinator {
     const { log, readLeases, context: { limits } } = this.#group;
     const mayGrow = log.decided >= this.#start && this.#flightEntries < limits.windowEntries;
     const roster = readLeases.enrolment.next(mayGrow);
-    if (roster !== null) this.#proposeRoster(roster);
-  }
-
-  #proposeRoster(roster: Roster): void {
-    const batch = { origin: 0, sequence: this.#group.log.last + 1, count: 1, bytes: packRoster(roster) };
+    if (roster === null) return;
+    const batch = { origin: 0, sequence: log.last + 1, count: 1, bytes: packRoster(roster) };
     this.#propose("roster", [batch], 1, 1);
   }
 

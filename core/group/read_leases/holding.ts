@@ -127,7 +127,8 @@ export class Holding {
     for (let instance = from + 1; instance <= upTo; instance++) {
       for (const { origin } of log.get(instance)!.batches) to.add(originNode(origin));
     }
-    const waiting = shape.others.filter((node) => to.has(node));
+    // The coordinator ends with its epoch, and cannot announce that.
+    const waiting = shape.others.filter((node) => to.has(node) || log.isClosed);
     const { self } = this.#group.context;
     readLeases.tell([...waiting, self], { kind: "marked", group, holder: this.#origin, ballot, upTo });
   }
