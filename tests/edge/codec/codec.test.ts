@@ -6,9 +6,12 @@ import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { AssertionError } from "../../../core/assert.ts";
 import type { Message } from "../../../core/message.ts";
+import { packRoster, readRoster } from "../../../core/roster.ts";
 import { DecodeError, Reader, Writer } from "../../../edge/codec/bytes.ts";
+import { readEntry } from "../../../edge/codec/entry.ts";
 import { decodeMessage, encodeMessage } from "../../../edge/codec/message.ts";
 import { decodeRecord, encodeRecord } from "../../../edge/codec/record.ts";
+import { readSnapshotMetadata, writeSnapshotMetadata } from "../../../edge/codec/snapshot_metadata.ts";
 import { messageKinds, Random, randomMessage, randomRecord, recordKinds } from "../../fuzz/random.ts";
 
 function encoded(message: Message): Uint8Array<ArrayBuffer> {
@@ -225,6 +228,24 @@ test("the messages between nodes without a common group keep their encoding", ()
     expect(Buffer.from(encoded(message)).toString("hex")).toBe(hex);
     expect(decodeMessage(Buffer.from(hex, "hex"))).toEqual(message);
   }
+});
+
+test("the messages of read leases, and the roster in entries and snapshot metadata, keep their encoding", () => {
+  const file = new URL("../../data/read_leases_1.json", import.meta.url);
+  const { messages, roster, entry, metadata } = JSON.parse(readFileSync(file, "utf8"));
+  expect(messages).toHaveLength(6);
+  for (const { message, hex } of messages) {
+    expect(Buffer.from(encoded(message)).toString("hex")).toBe(hex);
+    expect(decodeMessage(Buffer.from(hex, "hex"))).toEqual(message);
+  }
+  const { kind, batches } = readEntry(new Reader(Buffer.from(entry, "hex")));
+  expect([kind, readRoster(batches[0]!.bytes)]).toEqual(["roster", roster]);
+  expect([...packRoster(roster)]).toEqual([...batches[0]!.bytes]);
+  const read = readSnapshotMetadata(new Reader(Buffer.from(metadata, "hex")));
+  expect(read).toMatchObject({ roster, epoch: { acceptors: [1] }, started: [{ instance: 1 }] });
+  const writer = new Writer();
+  writeSnapshotMetadata(writer, read);
+  expect(Buffer.from(writer.copy()).toString("hex")).toBe(metadata);
 });
 
 test("a clock reading keeps its layout: a beat that earlier releases ignore", () => {
