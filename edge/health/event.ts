@@ -14,6 +14,8 @@ export type Happening =
   | { readonly kind: "follows"; readonly group: string; readonly coordinator: string }
   /** The group has no known coordinator. `lost` is the previous one, which may be this node. */
   | { readonly kind: "leaderless"; readonly group: string; readonly lost: string; readonly why: RoleReason }
+  /** The holders of the group's read leases have changed. Only its coordinator reports this. */
+  | { readonly kind: "lease-holders"; readonly group: string; readonly holders: readonly string[] }
   /** `silentMs`: time since the last message from the peer; null if there has been none since this node started. */
   | { readonly kind: "suspected"; readonly peer: string; readonly silentMs: number | null }
   | { readonly kind: "returned"; readonly peer: string; readonly afterMs: number | null }
@@ -180,6 +182,10 @@ export function describe(event: Happening): string {
       return `follows ${event.coordinator} in group ${event.group}`;
     case "leaderless":
       return `lost the coordinator of group ${event.group}, ${event.lost}: ${reasons[event.why]}`;
+    case "lease-holders":
+      return event.holders.length === 0
+        ? `has ended the read leases of group ${event.group}`
+        : `lets ${event.holders.join(", ")} hold the read leases of group ${event.group}`;
     case "suspected":
       return event.silentMs === null
         ? `has not reached node ${event.peer} yet`

@@ -37,6 +37,7 @@ export class Observer {
   readonly #emit: (event: Happening) => void;
   /** For each group, the number of the newest change reported, and the coordinator since then. */
   readonly #roles = new Map<GroupId, { number: number; coordinator: NodeId }>();
+  readonly #leaseHolders = new Map<GroupId, string>();
   readonly #suspected = new Map<NodeId, { readonly lastSeenAt: number }>();
   /** The groups that are reported as stalled, and since when they have been. */
   readonly #stalls = new Map<GroupId, number>();
@@ -65,6 +66,7 @@ export class Observer {
     const view = this.#observed.view();
     for (const group of view.groups) {
       this.#checkRoles(group);
+      this.#checkLeases(group);
       this.#checkHistory(group);
     }
     this.#checkDuplicates(view);
@@ -100,6 +102,14 @@ export class Observer {
       seen.coordinator = coordinator;
     }
     this.#roles.set(id, seen);
+  }
+
+  #checkLeases({ group: id, leaseHolders = [], coordinates }: GroupView): void {
+    if (leaseHolders.join() === (this.#leaseHolders.get(id) ?? "")) return;
+    this.#leaseHolders.set(id, leaseHolders.join());
+    if (coordinates === 0) return;
+    const { names } = this.#observed;
+    this.#emit({ kind: "lease-holders", group: names.group(id), holders: leaseHolders.map(names.node) });
   }
 
   #checkHistory({ group: id, divergent, abandoned }: GroupView): void {

@@ -204,6 +204,7 @@ function groupStatus(
     roles: rolesOf(self, group, seen),
     lag: lag + (seen?.behind?.entries ?? 0),
     lagMs: seen === undefined ? null : lagMsOf(group, seen, now),
+    ...seen?.leaseHolders && { leaseHolders: seen.leaseHolders.map(names.node) },
   };
 }
 

@@ -20,6 +20,8 @@ export interface GroupStatus {
    * with `cluster.merge = "rr"`.
    */
   readonly lagMs: number | null;
+  /** The nodes that writes wait for, because they hold read leases. Absent if the responding node knows of none. */
+  readonly leaseHolders?: readonly string[];
 }
 
 /** A merge of `groups` on the responding node, which is waiting for the group `on`. */

@@ -39,6 +39,7 @@ const Group = object({
   roles: texts,
   lag: about(count, "Entries that this node has not delivered yet."),
   lagMs: orNull(number),
+  leaseHolders: maybe(texts, "The nodes that writes wait for, because they hold read leases."),
 });
 const Node = object({
   id: count,

@@ -89,6 +89,16 @@ function writeGroups(page: Page, { view, names }: Telemetry): void {
     "Bytes of commands proposed by this node that are not yet decided.",
     (group) => group.pendingBytes,
   );
+  each.gauge(
+    "carillon_group_lease_holders",
+    "Nodes that writes wait for, because they hold read leases.",
+    (group) => group.leaseHolders?.length ?? 0,
+  );
+  each.gauge(
+    "carillon_group_lease_held",
+    "1 while this node serves linearizable reads under a read lease.",
+    (group) => group.holdsLease ? 1 : 0,
+  );
   page.gauge(
     "carillon_group_coordinator",
     "1 for the node that coordinates the group, as far as this node knows.",
