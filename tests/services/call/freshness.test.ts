@@ -2,6 +2,9 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
+import { SnapshotRead, SnapshotReadOutput } from "../../../edge/protocols/facades/deno/messages.ts";
+import * as pb from "../../../edge/protocols/facades/protobuf.ts";
+import { packed } from "../../edge/protocols/facades/deno/kit.ts";
 import type { ReadOptions } from "../../../services/api.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
@@ -117,7 +120,6 @@ test("a bounded read waits for a parked transaction only if that may be older th
 
 test("a bounded read sees an acknowledged transaction that is still parked at its replica", async () => {
   await using cluster = await start();
-  await cluster.node(1).kv.put("a", "older");
   for (const text of ["1", "2", "3"]) {
     await cluster.node(4).txn().put("a", text).put("z", text).commit();
     await cluster.sleep(2);
@@ -142,6 +144,29 @@ test("a bound reaches the replica through HTTP, batches, the CLI and a node with
   expect(count).toBe(2);
   expect((await cluster.carillon(4, ["kv", "get", "a", "--max-staleness", "1m"])).stdout).toBe("old");
   expect(await (await fetch(`${cluster.url(4)}/v1/kv/a?max-staleness=1m`)).text()).toBe("old");
+});
+
+test("Deno's eventual endpoint is local, and at most five seconds old", async () => {
+  await using cluster = await start();
+  const base = `${cluster.url(3)}/v1/deno/app`;
+  const { endpoints } = await (await fetch(base, { method: "POST", body: '{"supportedVersions":[3]}' }))
+    .json();
+  expect(endpoints.map(({ consistency }: ReadOptions) => consistency)).toEqual(["strong", "eventual"]);
+  const ranges = ["a", "b"].map((key) => ({ start: packed(key), end: packed(`${key}z`), limit: 9 }));
+  const read = async (): Promise<unknown> => {
+    const url = `${new URL(endpoints[1].url, base)}/snapshot_read`;
+    const response = await fetch(url, { method: "POST", body: pb.encode(SnapshotRead, { ranges }) });
+    if (!response.ok) return response.status;
+    return pb.decode(SnapshotReadOutput, await response.bytes()).ranges.map(({ values }) => values.length);
+  };
+  await cluster.node(1).kv.put("deno/app/\x02a\0", "1");
+  expect(await read()).toEqual([1, 0]);
+  cluster.partition([3]);
+  await cluster.node(1).kv.put("deno/app/\x02b\0", "1");
+  await cluster.sleep(4_000);
+  expect(await read()).toEqual([1, 0]);
+  await cluster.sleep(1_000);
+  expect(await read()).toBe(503);
 });
 
 test("a bound is refused where it would be ignored", async () => {

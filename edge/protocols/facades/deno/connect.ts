@@ -13,6 +13,8 @@ import type { Platform } from "../../../timer.ts";
 /** Version 1 has no relative endpoints, and a node behind a proxy does not know its URL. */
 const versions: readonly number[] = [3, 2];
 const metadataValidMs = 3_600_000;
+/** A read does not state its consistency, so eventual ones have their own endpoint. No database has such a name. */
+const eventualSuffix = "~eventual";
 
 export type Answer =
   | { readonly type: string; readonly body: string | Uint8Array }
@@ -34,13 +36,17 @@ export interface Call {
 
 export async function answer(platform: Platform, service: Service, call: Call): Promise<Answer> {
   const { method, body } = call;
-  const prefix = new TextEncoder().encode(databasePrefix(call.database));
+  // `@deno/kv` also opens its watches there.
+  const isEventual = method !== undefined && call.database.endsWith(eventualSuffix);
+  const database = isEventual ? call.database.slice(0, -eventualSuffix.length) : call.database;
+  const prefix = new TextEncoder().encode(databasePrefix(database));
   const type = "application/x-protobuf";
   switch (method) {
     case undefined:
-      return { type: "application/json", body: metadata(call) };
+      // The client may reach any node through a load balancer, and earlier releases lack the eventual endpoint.
+      return { type: "application/json", body: metadata(call, await hasLevel3(service)) };
     case "snapshot_read":
-      return { type, body: await snapshotRead(service, prefix, body) };
+      return { type, body: await snapshotRead(service, prefix, body, isEventual) };
     case "atomic_write":
       return { type, body: await atomicWrite(platform, service, prefix, body, call.nowMs) };
     case "watch":
@@ -54,7 +60,15 @@ export async function answer(platform: Platform, service: Service, call: Call): 
   }
 }
 
-function metadata({ database, token, body, nowMs }: Call): string {
+async function hasLevel3(service: Service): Promise<boolean> {
+  try {
+    return await service.supports(3, { timeoutMs: 1_000 });
+  } catch {
+    return false;
+  }
+}
+
+function metadata({ database, token, body, nowMs }: Call, hasEventual: boolean): string {
   let offered: unknown;
   try {
     offered = JSON.parse(new TextDecoder().decode(body))?.supportedVersions;
@@ -69,7 +83,10 @@ function metadata({ database, token, body, nowMs }: Call): string {
   return JSON.stringify({
     version,
     databaseId: digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-"),
-    endpoints: [{ url: `./${database}`, consistency: "strong" }],
+    endpoints: [
+      { url: `./${database}`, consistency: "strong" },
+      ...hasEventual ? [{ url: `./${database}${eventualSuffix}`, consistency: "eventual" }] : [],
+    ],
     // Clients refuse an empty token.
     token: token || "none",
     expiresAt: new Date(nowMs + metadataValidMs).toISOString(),

@@ -26,7 +26,15 @@ export interface Found {
 
 export type Read = (options: KvReadOptions) => Promise<Found>;
 
-export async function snapshotRead(store: Store, prefix: Uint8Array, body: Uint8Array): Promise<Uint8Array> {
+/** KV Connect names no bound. With this one, reads are local at any distance, and last through a fail-over. */
+const eventual: KvReadOptions = { maxStalenessMs: 5_000 };
+
+export async function snapshotRead(
+  store: Store,
+  prefix: Uint8Array,
+  body: Uint8Array,
+  isEventual: boolean,
+): Promise<Uint8Array> {
   const { ranges } = pb.decode(SnapshotRead, body);
   checkCount(ranges.length, denoRangesMax, "ranges in a read");
   if (ranges.some(({ limit }) => limit < 1)) throw badRequest("Cannot read a range with a limit below 1");
@@ -42,17 +50,18 @@ export async function snapshotRead(store: Store, prefix: Uint8Array, body: Uint8
         reverse,
       })
     ),
+    isEventual ? eventual : {},
   );
   return pb.encode(SnapshotReadOutput, {
     ranges: found.map(({ entries }) => ({ values: entries.map((entry) => entryMessage(prefix, entry)) })),
-    isStronglyConsistent: true,
+    isStronglyConsistent: !isEventual,
     status: success,
   });
 }
 
 /**
- * Runs the reads as one linearizable read. Each runs alone first, which shows the keys that it depends on. If one group has
- * all of these, the latest of the reads' positions usually serves them all.
+ * Runs the reads as one, which is linearizable unless it may be stale. Each runs alone first, which shows the keys that it
+ * depends on. If one group has all of these, the latest of the reads' positions usually serves them all.
  */
 export async function snapshot(
   store: Store,
@@ -65,9 +74,11 @@ export async function snapshot(
       if (found.length === 1 && found[0]!.pages === 1) return found;
       for (let ranges = found.map(({ covered }) => covered);;) {
         const candidate = found.reduce((latest, { position }) => position > latest ? position : latest, "");
-        const at = await positionFor(store, ranges, candidate, options) ?? candidate;
+        const at = options.maxStalenessMs === undefined
+          ? await positionFor(store, ranges, candidate, options) ?? candidate
+          : candidate;
         found = await Promise.all(
-          found.map((one, index) => one.position === at ? one : reads[index]!({ ...options, at })),
+          found.map((one, index) => one.position === at ? one : reads[index]!(optionsAt(at, options))),
         );
         if (found.every(({ covered }, index) => isWithin(covered, ranges[index]!))) return found;
         // Keys have been deleted, so a read has reached further.
@@ -80,6 +91,10 @@ export async function snapshot(
       if (!isCompacted(error) || tries === triesMax) throw error;
     }
   }
+}
+
+function optionsAt(at: Version, { maxStalenessMs: _, ...options }: KvReadOptions): KvReadOptions {
+  return { ...options, at };
 }
 
 function isWithin(inner: Keys, outer: Keys): boolean {
@@ -129,8 +144,7 @@ function readRange(kv: Kv, range: Range): Read {
       );
       page = await kv.scan({
         ...range,
-        ...options,
-        at,
+        ...optionsAt(at, options),
         cursor: page.cursor,
         limit: range.limit - entries.length,
       });

@@ -50,7 +50,7 @@ test("@deno/kv on Node reads, lists, commits, sums and watches", async () => {
     const oks = [(await commit()).ok, (await commit()).ok];
     const listed = [];
     for await (const { value } of kv.list({ prefix: [] }, { reverse: true, batchSize: 2 })) listed.push(String(value.value ?? value));
-    const missing = (await kv.get(["aa"])).value;
+    const missing = (await kv.get(["aa"], { consistency: "eventual" })).value;
     console.log(JSON.stringify([first, a.value, oks, listed, missing, (await events.read()).value[0].value]));
     process.exit(0);`,
   ]);
