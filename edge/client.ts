@@ -7,18 +7,12 @@
  */
 import { CarillonError } from "../core/errors.ts";
 import type {
-  Appended,
   CallOptions,
   Carillon,
   ClusterStatus,
   DeliveryEvent,
   IdempotentOptions,
-  Kv,
-  Log,
-  LogInfo,
-  LogsOptions,
   Multicasted,
-  Txn,
   Value,
 } from "../services/api.ts";
 import { checkDuration } from "../services/call/duration.ts";
@@ -48,6 +42,7 @@ import { type Pass, passByFetch, type Send, sendBy } from "./client/send.ts";
 import { parseToken, type TokenFunction } from "./client/token.ts";
 import { Transport } from "./client/transport.ts";
 import { RemoteTransaction } from "./client/txn.ts";
+import { type Calls, TrackedSession } from "./sessions.ts";
 import type { Platform } from "./timer.ts";
 
 export interface ConnectOptions<Token extends string | TokenFunction = string> {
@@ -123,8 +118,7 @@ export function connect(
   });
 }
 
-class RemoteCarillon implements CarillonWithAdmin {
-  readonly kv: Kv;
+class RemoteCarillon extends TrackedSession implements CarillonWithAdmin {
   readonly admin: Admin;
   readonly #transport: Transport;
   readonly #onClose: (() => Promise<void>) | undefined;
@@ -134,7 +128,7 @@ class RemoteCarillon implements CarillonWithAdmin {
     const { token, send, quietMs, onClose, backOff = true } = options;
     // A program's own transport may expect exactly one request for each call.
     const { batch, nearest = send === undefined } = options;
-    this.#transport = new Transport({
+    const transport = new Transport({
       platform: path.platform,
       urls: bases,
       send: send ?? sendBy(pass),
@@ -145,7 +139,18 @@ class RemoteCarillon implements CarillonWithAdmin {
       nearest,
       backOff,
     });
-    this.kv = clientKv(this.#transport);
+    const calls: Calls = {
+      kv: clientKv(transport),
+      txn: () => new RemoteTransaction(transport),
+      log: (name) => new ClientLog(transport, name),
+      logs: (options = {}) => listLogs(transport, options),
+      append: (logs, values, options = {}) =>
+        tracked(options, (options) => appendToSeveral(transport, logs, values, options)),
+      multicast: (groups, value, options) =>
+        tracked(options, (options) => multicast(transport, groups, value, options)),
+    };
+    super(calls, path.platform, "client");
+    this.#transport = transport;
     const admin = validated(remoteAdmin(this.#transport));
     const owned = <T>(stream: AsyncIterable<T>): AsyncIterable<T> =>
       this.#transport.owned(stream as AsyncGenerator<T>);
@@ -155,50 +160,6 @@ class RemoteCarillon implements CarillonWithAdmin {
       backup: (...given) => owned(admin.backup(...given)),
     };
     this.#onClose = onClose;
-  }
-
-  txn(): Txn {
-    return new RemoteTransaction(this.#transport);
-  }
-
-  log(name: string): Log {
-    return new ClientLog(this.#transport, name);
-  }
-
-  logs(options: LogsOptions = {}): Promise<readonly LogInfo[]> {
-    return listLogs(this.#transport, options);
-  }
-
-  append(
-    logs: readonly string[],
-    values: readonly Value[],
-    options: IdempotentOptions = {},
-  ): Promise<readonly Appended[]> {
-    return tracked(options, (options) => appendToSeveral(this.#transport, logs, values, options));
-  }
-
-  multicast(groups: readonly string[], value: Value, options?: IdempotentOptions): Promise<Multicasted> {
-    return tracked(options, (options) => this.#multicast(groups, value, options));
-  }
-
-  async #multicast(
-    groups: readonly string[],
-    value: Value,
-    options: IdempotentOptions,
-  ): Promise<Multicasted> {
-    const content = contentOf(value);
-    const path = `/v1/multicast?groups=${namesOf(groups)}`;
-    // The route has its own rules for an empty list and for repeated names.
-    const isPlain = groups.length > 0 && new Set(groups).size === groups.length;
-    const item = isPlain ? withContent({ multicast: [...groups] }, content) : null;
-    return await send(this.#transport, carillonOperations.multicast, options, {
-      method: "POST",
-      path,
-      content: () => ({ headers: typeHeader(content), body: content.bytes }),
-      batched: { item, bytes: path.length + content.bytes.byteLength },
-      lane: laneOfAll(groups),
-      result: (result) => ({ position: textOf(result, "position"), ...replayedOf(result) }),
-    });
   }
 
   deliveries(...given: Parameters<Carillon["deliveries"]>): AsyncGenerator<DeliveryEvent> {
@@ -252,6 +213,27 @@ class RemoteCarillon implements CarillonWithAdmin {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
   }
+}
+
+async function multicast(
+  transport: Transport,
+  groups: readonly string[],
+  value: Value,
+  options: IdempotentOptions,
+): Promise<Multicasted> {
+  const content = contentOf(value);
+  const path = `/v1/multicast?groups=${namesOf(groups)}`;
+  // The route has its own rules for an empty list and for repeated names.
+  const isPlain = groups.length > 0 && new Set(groups).size === groups.length;
+  const item = isPlain ? withContent({ multicast: [...groups] }, content) : null;
+  return await send(transport, carillonOperations.multicast, options, {
+    method: "POST",
+    path,
+    content: () => ({ headers: typeHeader(content), body: content.bytes }),
+    batched: { item, bytes: path.length + content.bytes.byteLength },
+    lane: laneOfAll(groups),
+    result: (result) => ({ position: textOf(result, "position"), ...replayedOf(result) }),
+  });
 }
 
 function namesOf(groups: readonly string[]): string {

@@ -9,7 +9,7 @@ import type { Outcome } from "../core/errors.ts";
 import type { CallOptions, IdempotentOptions, Value, Version } from "./api/common.ts";
 import type { Kv } from "./api/kv.ts";
 import type { Appended, Log, LogInfo, LogsOptions } from "./api/log.ts";
-import type { NewTxn } from "./api/txn.ts";
+import type { NewTxn, Transaction } from "./api/txn.ts";
 import type { ClusterStatus } from "./api/status.ts";
 
 export type * from "./api/common.ts";
@@ -58,6 +58,20 @@ export interface Carillon extends AsyncDisposable {
   log(name: string): Log;
   /** Starts building a transaction. Nothing is read or written until `commit` is called. */
   txn(): NewTxn;
+  /**
+   * Runs `body` as a strictly serializable transaction, and resolves to its result. If what it has read changes before
+   * the commit, it runs again after a pause, so it should have no other effects. Its writes are applied at most once.
+   * If it throws on a consistent view, nothing is written and this call throws the same. `timeoutMs` covers all runs, and
+   * is 30 000 by default.
+   */
+  transact<T>(body: (tx: Transaction) => T | Promise<T>, options?: CallOptions): Promise<T>;
+  /**
+   * Starts a session, such as for one end user, or resumes the one with this token. It needs no request and no closing.
+   * Throws `bad-position` for a malformed token.
+   */
+  session(token?: string | null): Session;
+  /** What this handle has written and read so far, as 20 hex digits. `session` resumes from it, in any process. */
+  sessionToken(): string;
   /** Lists the logs, sorted by name. */
   logs(options?: LogsOptions): Promise<readonly LogInfo[]>;
   /**
@@ -108,6 +122,15 @@ export interface Carillon extends AsyncDisposable {
   /** Releases locks, ends job leases, and stops all pending calls, streams and timers. */
   close(): Promise<void>;
 }
+
+/**
+ * A handle whose reads have the consistency `session` by default: they reflect what the session has written and read, and
+ * are local if the replica does.
+ */
+export type Session = Pick<
+  Carillon,
+  "kv" | "log" | "txn" | "transact" | "logs" | "append" | "multicast" | "sessionToken"
+>;
 
 /** Whether a write that threw was applied. Re-exported so that clients need not import `core`. */
 export type { Outcome };

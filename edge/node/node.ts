@@ -1,19 +1,10 @@
 /** A complete node in this process: starts its components, serves clients, and shuts down in the right order. */
 import { CarillonError } from "../../core/errors.ts";
 import { metaId } from "../../core/topology.ts";
-import type {
-  Appended,
-  Carillon,
-  ClusterStatus,
-  DeliveryEvent,
-  Log,
-  LogInfo,
-  Multicasted,
-  ReadOptions,
-  Txn,
-} from "../../services/api.ts";
+import type { Carillon, ClusterStatus, DeliveryEvent } from "../../services/api.ts";
 import type { Services } from "../../services/services.ts";
 import { checkDuration } from "../../services/call/duration.ts";
+import { TrackedSession } from "../sessions.ts";
 import type { Admin } from "../admin/api.ts";
 import { audited } from "../admin/audited.ts";
 import { embeddedAdmin } from "../admin/embedded.ts";
@@ -89,6 +80,7 @@ export class LocalNode implements LocalCarillon {
   readonly #clock: Runtime["clock"];
   readonly #node: RunningNode;
   readonly #services: Services;
+  readonly #session: TrackedSession;
   readonly #checkpoints: Checkpoints;
   readonly #admission: Admission;
   readonly #shared: HttpOptions;
@@ -153,6 +145,7 @@ export class LocalNode implements LocalCarillon {
       this.#memory.indexes,
       { admission: this.#admission, tokens: this.#tokens },
     );
+    this.#session = new TrackedSession(this.#services, runtime, "node");
     this.#credentials = new CredentialStore(runtime.clock, {
       kv: this.#services.cluster,
       isReplayed: () =>
@@ -279,7 +272,7 @@ export class LocalNode implements LocalCarillon {
   }
 
   get kv(): Carillon["kv"] {
-    return this.#services.kv;
+    return this.#session.kv;
   }
 
   get admin(): Admin {
@@ -380,25 +373,14 @@ export class LocalNode implements LocalCarillon {
     }
   }
 
-  txn(): Txn {
-    return this.#services.txn();
-  }
-
-  log(name: string): Log {
-    return this.#services.log(name);
-  }
-
-  logs(options?: ReadOptions): Promise<readonly LogInfo[]> {
-    return this.#services.logs(options);
-  }
-
-  append(...args: Parameters<Carillon["append"]>): Promise<readonly Appended[]> {
-    return this.#services.append(...args);
-  }
-
-  multicast(...args: Parameters<Carillon["multicast"]>): Promise<Multicasted> {
-    return this.#services.multicast(...args);
-  }
+  readonly txn: Carillon["txn"] = (...args) => this.#session.txn(...args);
+  readonly transact: Carillon["transact"] = (...args) => this.#session.transact(...args);
+  readonly session: Carillon["session"] = (...args) => this.#session.session(...args);
+  readonly sessionToken: Carillon["sessionToken"] = (...args) => this.#session.sessionToken(...args);
+  readonly log: Carillon["log"] = (...args) => this.#session.log(...args);
+  readonly logs: Carillon["logs"] = (...args) => this.#session.logs(...args);
+  readonly append: Carillon["append"] = (...args) => this.#session.append(...args);
+  readonly multicast: Carillon["multicast"] = (...args) => this.#session.multicast(...args);
 
   deliveries(...args: Parameters<Carillon["deliveries"]>): AsyncIterable<DeliveryEvent> {
     return this.#services.deliveries(...args);

@@ -4,7 +4,7 @@
  */
 import type * as api from "../../services/api.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
-import { InvokedKv, kvOperations } from "../../services/operations/kv.ts";
+import { bounds, InvokedKv, kvOperations } from "../../services/operations/kv.ts";
 import {
   consumerOperations,
   InvokedConsumer,
@@ -33,9 +33,24 @@ const handles = {
 } satisfies Record<string, Signature>;
 
 const status: Signature = { label: "status", method: "status", parameters: [], options: call };
+const transact: Signature = { label: "transact", method: "transact", parameters: ["other"], options: call };
 const commit: Signature = { ...carillonOperations.commit, label: "txn.commit", parameters: [] };
 
 export function checked(carillon: CarillonWithAdmin): CarillonWithAdmin {
+  const checker = new Checker(carillon, null);
+  return {
+    ...checkedSession(carillon),
+    session: (token) => checkedSession(carillon.session(token)),
+    deliveries: (...args) => checker.invoke(carillonOperations.deliveries, args),
+    status: (...args) => checkedCall(carillon, status, args),
+    admin: carillon.admin,
+    fetch: carillon.fetch,
+    close: () => carillon.close(),
+    [Symbol.asyncDispose]: () => carillon[Symbol.asyncDispose](),
+  };
+}
+
+function checkedSession(carillon: api.Session): api.Session {
   const checker = new Checker(carillon, null);
   return {
     kv: bound(new InvokedKv(new Checker(carillon.kv, null)), kvOperations),
@@ -51,12 +66,13 @@ export function checked(carillon: CarillonWithAdmin): CarillonWithAdmin {
     logs: (...args) => checker.invoke(carillonOperations.logs, args),
     append: (...args) => checker.invoke(carillonOperations.append, args),
     multicast: (...args) => checker.invoke(carillonOperations.multicast, args),
-    deliveries: (...args) => checker.invoke(carillonOperations.deliveries, args),
-    status: (...args) => checkedCall(carillon, status, args),
-    admin: carillon.admin,
-    fetch: carillon.fetch,
-    close: () => carillon.close(),
-    [Symbol.asyncDispose]: () => carillon[Symbol.asyncDispose](),
+    async transact(body, options) {
+      // The function may delete.
+      refuseIgnored(transact.label, options, transact.options);
+      const run = typeof body === "function" ? (tx: api.Transaction) => body(checkedTransaction(tx)) : body;
+      return await checkedCall(carillon, transact, [run, options]);
+    },
+    sessionToken: () => carillon.sessionToken(),
   };
 }
 
@@ -145,6 +161,29 @@ function checkedTxn(txn: api.Txn, deferred: Error | null): api.NewTxn {
     },
   };
   return checked;
+}
+
+const scanned: Known<api.TransactionScan> = { ...bounds, limit: true, reverse: true, keysOnly: true };
+const getMany: Signature = { ...steps.get, label: "txn.getMany", method: "getMany" };
+const scan: Signature = { label: "txn.scan", method: "scan", parameters: [], options: scanned };
+
+/** A write refuses what it would ignore, such as a condition. */
+function checkedTransaction(tx: api.Transaction): api.Transaction {
+  const write = (step: Signature) => (...args: unknown[]): void => {
+    refuseAllIgnored(step, args);
+    checkedCall(tx, step, args);
+  };
+  return {
+    get: (...args) => checkedCall(tx, steps.get, args),
+    getMany: (...args) => checkedCall(tx, getMany, args),
+    scan: (...args) => checkedCall(tx, scan, args),
+    put: write(steps.put),
+    delete: write(steps.delete),
+    deleteRange: write(steps.deleteRange),
+    add: write(steps.add),
+    increment: write(steps.increment),
+    append: write(steps.append),
+  };
 }
 
 /** Warns about the options that the method ignores, and calls it with copies of the arguments. */

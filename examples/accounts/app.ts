@@ -57,13 +57,14 @@ export async function accounts(carillon: Carillon, region: string): Promise<Hono
   app.post("/users", limited, async (c) => {
     const { name, password } = await credentialsOf(c);
     const user: User = { home: region, passwordHash: await hashPassword(password) };
-    // Two groups commit all of this or nothing. With an idempotency key, the client retries through a failover.
-    const { ok } = await carillon.txn()
-      .check(`global/users/${name}`, null)
-      .put(`global/users/${name}`, { json: user })
-      .append(audit, { json: { name, action: "sign-up" } satisfies AuditEvent })
-      .append(mails, { json: { to: name, text: `Welcome to ${region}` } satisfies Mail })
-      .commit({ idempotencyKey: randomUUID() });
+    // Two groups commit all of this or nothing. It runs again if the name is taken meanwhile, and is never applied twice.
+    const ok = await carillon.transact(async (tx) => {
+      if (await tx.get(`global/users/${name}`) !== null) return false;
+      tx.put(`global/users/${name}`, { json: user });
+      tx.append(audit, { json: { name, action: "sign-up" } satisfies AuditEvent });
+      tx.append(mails, { json: { to: name, text: `Welcome to ${region}` } satisfies Mail });
+      return true;
+    });
     return ok ? c.json({ name, home: region }, 201) : c.json({ error: "this name is taken" }, 409);
   });
 
@@ -74,6 +75,7 @@ export async function accounts(carillon: Carillon, region: string): Promise<Hono
       return c.json({ error: "wrong name or password" }, 401);
     }
     const token = `${region}.${randomUUID()}`;
+    // With an idempotency key, the client retries through a failover.
     await carillon.txn()
       .put(sessionKey(token), name, { ttlMs: sessionMs })
       .append(audit, { json: { name, action: "log-in" } satisfies AuditEvent })

@@ -56,6 +56,30 @@ export interface Txn<Results extends Outcomes = Outcomes> {
   commit(options?: IdempotentOptions): Promise<TxnResult<Results>>;
 }
 
+/**
+ * What the function of `Carillon.transact` reads and writes with. Reads are checked at the commit. Writes take effect only
+ * then, so reading a key after writing it throws `bad-request`. They are those of `Txn`, and have its limits.
+ */
+export interface Transaction {
+  /** A second get of a key returns the same entry. */
+  get(key: Key): Promise<Entry | null>;
+  getMany(keys: readonly Key[]): Promise<(Entry | null)[]>;
+  /** The entries of a range in key order: all, or the first `limit`. An entry that is inserted among them is a conflict. */
+  scan(range?: TransactionScan): Promise<Entry[]>;
+  put(key: Key, value: Value, options?: Expiring): void;
+  delete(key: Key): void;
+  deleteRange(range: DeletedRange): void;
+  add(prefix: Key, value: Value, options?: Expiring & { readonly suffix?: Key }): void;
+  increment(key: Key, by?: number | bigint, options?: Expiring): void;
+  append(log: string, value: Value): void;
+}
+
+export interface TransactionScan extends KeyBounds {
+  readonly limit?: number;
+  readonly reverse?: boolean;
+  readonly keysOnly?: boolean;
+}
+
 /** A transaction without operations. Any `Txn` is assignable to it, since the marker is optional. */
 export type NewTxn = Txn<Outcomes & { readonly isEmpty?: never }>;
 

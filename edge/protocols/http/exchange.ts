@@ -4,6 +4,7 @@
  */
 import { bodyOf, connectionOf } from "#runtime";
 import type { CarillonError } from "../../../core/errors.ts";
+import { isPosition } from "../../../services/call/moment.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
 import { PhaseTimer } from "../../../services/phases.ts";
 import type { Connection } from "../../runtime.ts";
@@ -169,7 +170,14 @@ export class Exchange implements Arrival {
     const hasBody = this.#method !== "HEAD";
     const headers = reply.headers ?? {};
     const trail = this.#session?.trail;
-    headers["carillon-position"] = reply.position ?? trail?.position ?? access.position();
+    const position = headers["carillon-position"] = reply.position ?? trail?.position ?? access.position();
+    // The headers of a batch precede its results, and a refusal may be reused for other clients.
+    if (this.#session !== undefined && this.#route.isBatch !== true) {
+      const token = this.#received.headers.get("carillon-session");
+      if (token !== null) {
+        headers["carillon-session"] = isPosition(token) && token > position ? token : position;
+      }
+    }
     // The reply of a named node has these already.
     headers["carillon-served-by"] ??= trail?.servedBy === undefined
       ? access.nodeName

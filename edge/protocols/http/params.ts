@@ -4,7 +4,7 @@
  */
 import { tryDecodeURIComponent } from "hono/utils/url";
 import { CarillonError, restated } from "../../../core/errors.ts";
-import { parsePosition } from "../../../core/position.ts";
+import { formatPosition, parsePosition, start } from "../../../core/position.ts";
 import type {
   CallOptions,
   Consistency,
@@ -244,7 +244,11 @@ export function readOptions(request: Request, query: Query, limits: HttpLimits):
   // A client sends the header with every request, also with those that choose their state in another way.
   const isInSession = session !== null && !query.has("at") &&
     (level === undefined || level === "session" && !request.headers.has("carillon-position"));
-  if (isInSession) options.session = checkedPosition(session, "Carillon-Session");
+  if (isInSession) {
+    options.session = session === "new"
+      ? formatPosition(start)
+      : checkedPosition(session, "Carillon-Session");
+  }
   if (level === undefined || isInSession) return options;
   if (!levels.includes(level)) {
     throw badRequest(

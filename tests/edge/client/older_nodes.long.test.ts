@@ -56,4 +56,18 @@ needsRelease("3731bca9")("a node of 3731bca9 gets in batches only the calls that
   const single = ["txn", "kv", "count", "records", "append", "take"].flatMap((path) => [path, path]);
   expect(paths).toEqual(["jobs", "batch", ...single, "batch"]);
   expect([(await client.kv.get("n"))!.text(), (await log.info()).next]).toEqual(["2", 8]);
+
+  // It ignores bounds and sessions in headers, and would refuse them in a batch.
+  for (const options of [{ maxStalenessMs: 1_000 }, { consistency: "session" }] as const) {
+    const [entries, page] = await Promise.all([
+      client.kv.getMany(["n", "n"], options),
+      client.kv.scan(options),
+    ]);
+    expect([...entries, ...page.entries].map((entry) => entry!.text())).toEqual(["2", "2", "2"]);
+    expect((await log.read(options)).tail).toBe(8);
+  }
+  await client.transact(async (tx) =>
+    tx.put("m", `${(await tx.get("n"))!.text()} ${(await tx.scan()).length}`)
+  );
+  expect((await client.kv.get("m"))!.text()).toBe("2 1");
 }, 120_000);

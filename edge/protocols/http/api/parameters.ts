@@ -266,8 +266,9 @@ export const readHeaders = {
   ...strictHeader,
   "carillon-position": position("With `consistency=session`: the position of an earlier response."),
   "carillon-max-staleness": maxStaleness,
-  "carillon-session": position(
-    "The greatest position that the client has seen. The read need only reflect that, and is local if the replica does.",
+  "carillon-session": plain(
+    "The token from the last response, or `new`. The read need only reflect what the session has written and read.",
+    "new",
   ),
   ...timeoutHeader,
 };

@@ -20,6 +20,9 @@ export const commonHeaders = {
   "Carillon-Position": text("The position in the total order that the response reflects.", {
     pattern: positionPattern,
   }),
+  "Carillon-Session": text("If the request has this header: the token for the session's next request.", {
+    pattern: positionPattern,
+  }),
   "Carillon-Served-By": text("The name of the node that served the request."),
   "Carillon-Via": text("The nodes that forwarded the request, in order. Absent if none did."),
   "Carillon-Draining": text("`true` while the node is stopping. Send writes to another one."),

@@ -1,0 +1,138 @@
+/** Sessions. n1 alone votes in `eu` and n2 in `us`. n3 and n4 replicate both, 200 ms away. */
+import { expect, test } from "bun:test";
+import { parseTopology } from "../../core/topology.ts";
+import { withMeta } from "../../edge/cluster/document.ts";
+import { open } from "../../mod.ts";
+import { Cluster } from "../harness/cluster.ts";
+import { failure } from "../harness/failure.ts";
+
+async function start(): Promise<Cluster> {
+  const learners = ["n1", "n2", "n3", "n4"];
+  const topology = withMeta(parseTopology({
+    nodes: learners.map((name) => ({ name })),
+    groups: [
+      { name: "eu", keys: [{ to: "m" }], acceptors: ["n1"], learners },
+      { name: "us", keys: [{ from: "m" }], acceptors: ["n2"], learners },
+    ],
+  }));
+  const delayMs = (from: number, to: number): number => from > 2 === to > 2 ? 1 : 200;
+  const cluster = await Cluster.start(topology, { delayMs });
+  await cluster.settled();
+  await cluster.node(1).txn().put("a", "old").put("z", "old").commit();
+  await cluster.sleep(1_000);
+  return cluster;
+}
+
+const session = { consistency: "session" } as const;
+
+test("a client that fails over reads its own write, without passing a position", async () => {
+  await using cluster = await start();
+  await using client = await open([cluster.url(2), cluster.url(3)], { nearest: false });
+  await client.kv.put("a", "new");
+  cluster.kill(2);
+  expect((await cluster.node(3).kv.get("a", { consistency: "local" }))?.text()).toBe("old");
+  expect((await client.kv.get("a", session))?.text()).toBe("new");
+});
+
+test("a token carries every kind of write to every kind of read elsewhere", async () => {
+  await using cluster = await start();
+  await cluster.node(1).log("audit").create({ group: "eu" });
+  for (const far of [cluster.node(3), await cluster.client(3)]) {
+    const user = (await cluster.client(1)).session();
+    const there = () => far.session(user.sessionToken());
+    await user.kv.put("b", "1");
+    expect((await there().kv.get("b"))?.text()).toBe("1");
+    await user.kv.delete("b");
+    expect(await there().kv.getMany(["b", "c"])).toEqual([null, null]);
+    await user.txn().put("b", "2").put("y", "2").commit();
+    expect((await there().kv.scan()).entries.map(({ key }) => key)).toEqual(["a", "b", "y", "z"]);
+    await user.transact((tx) => tx.delete("b"));
+    expect((await there().kv.count({ end: "m" })).count).toBe(1);
+    await user.kv.deleteRange({ prefix: "y" });
+    expect((await Array.fromAsync(there().kv.list({ limit: 1 }))).map(({ key }) => key)).toEqual(["a", "z"]);
+    const [appended] = await user.append(["audit"], ["one"]);
+    expect((await there().log("audit").read()).tail).toBe(appended!.next);
+    const name = `new-${appended!.next}`;
+    await user.log(name).create({ group: "eu" });
+    expect((await there().log(name).info()).name).toBe(name);
+  }
+});
+
+test("a session does not go back behind a deletion that it has read", async () => {
+  await using cluster = await start();
+  const user = cluster.node(1).session();
+  await cluster.node(1).kv.delete("a");
+  expect(await user.kv.get("a")).toBeNull();
+  expect(await cluster.node(3).session(user.sessionToken()).kv.get("a")).toBeNull();
+});
+
+test("a session sees its transaction while that is still parked at the replica", async () => {
+  await using cluster = await start();
+  const user = cluster.node(3).session();
+  for (const text of ["1", "2", "3"]) {
+    await user.txn().put("a", text).put("z", text).commit();
+    for (const node of [3, 1]) {
+      expect((await cluster.node(node).session(user.sessionToken()).kv.get("a"))?.text()).toBe(text);
+    }
+  }
+});
+
+test("a read is local once the replica has the session, and other sessions do not hold it up", async () => {
+  await using cluster = await start();
+  const [far, user] = [cluster.node(3), cluster.node(1).session()];
+  await user.kv.put("a", "new");
+  const resumed = far.session(user.sessionToken());
+  await resumed.kv.getMany(["a", "z"]);
+  cluster.partition([3]);
+  await cluster.sleep(3_000);
+  expect(await cluster.time(() => resumed.kv.getMany(["a", "z"]))).toBe(0);
+  await user.kv.put("a", "newer");
+  expect(await cluster.time(() => Promise.all([resumed.kv.get("a"), far.session().kv.get("a")]))).toBe(0);
+  expect((await failure(far.session(user.sessionToken()).kv.get("a"))).code).toBe("no-quorum");
+  expect((await failure(resumed.kv.get("a", { consistency: "linearizable" }))).code).toBe("no-quorum");
+  expect((await failure(resumed.kv.get("a", { maxStalenessMs: 1_000 }))).code).toBe("no-quorum");
+});
+
+test("a read does not wait for the group of the position, which is down and had a fast clock", async () => {
+  await using cluster = await start();
+  cluster.machine(2).clock.step(800);
+  const user = cluster.node(2).session();
+  cluster.isolate([2]);
+  await user.kv.put("z", "new");
+  cluster.kill(2);
+  const { kv } = cluster.node(1).session(user.sessionToken());
+  expect(await cluster.time(() => Promise.all([kv.get("a"), kv.scan({ end: "m" })]))).toBe(0);
+});
+
+test("a forged token costs a quorum read, and moves no clock", async () => {
+  await using cluster = await start();
+  const forged = "0fffffffffffff000100";
+  for (const node of [cluster.node(3), await cluster.client(3)]) {
+    const { kv } = node.session(forged);
+    expect(await cluster.time(() => kv.get("a"))).toBeLessThan(410);
+    expect(await cluster.time(() => kv.scan())).toBeLessThan(1_000);
+    expect((await kv.add("b/", "1")).version < "01").toBe(true);
+    expect(() => node.session("cookie")).toThrow("as a position");
+  }
+});
+
+test("plain HTTP keeps a session by sending back one header", async () => {
+  await using cluster = await start();
+  let token = "new";
+  const send = async (node: number, key: string, init: RequestInit = {}): Promise<string> => {
+    const headers = { "carillon-session": token };
+    const response = await fetch(`${cluster.url(node)}/v1/kv/${key}`, { ...init, headers });
+    token = response.headers.get("carillon-session")!;
+    return response.ok ? await response.text() : String(response.status);
+  };
+  expect(await cluster.time(() => send(3, "a"))).toBeLessThan(10);
+  await send(1, "a", { method: "PUT", body: "new" });
+  const written = token;
+  // The last command of this group is older than the session.
+  expect([await send(2, "z"), token]).toEqual(["old", written]);
+  expect(await send(3, "a")).toBe("new");
+  await send(1, "a", { method: "DELETE" });
+  expect(await send(4, "a?consistency=session")).toBe("404");
+  token = "cookie";
+  expect(await send(1, "z")).toBe("400");
+});
