@@ -1,9 +1,7 @@
 /** The settings of scheduled backups. */
 import { readDuration } from "../../services/call/duration.ts";
-import { isS3, parseLocation, regionMark } from "../backups/location.ts";
-import type { BackupPlan } from "../backups/plan.ts";
 import { refined, reject } from "../schema.ts";
-import { between, name, read, refuse } from "./read.ts";
+import { between, name } from "./read.ts";
 
 export interface BackupCredentials {
   readonly accessKeyId: string;
@@ -41,27 +39,3 @@ export const backupEvery = refined(name, (value) => {
     ? value
     : reject('must be a duration in whole seconds up to 31 days, such as "15m", "1h" or "1d"');
 });
-
-/** Throws `config`. */
-export function backupPlanOf(given: BackupSettings): BackupPlan {
-  const { to, regions = {}, endpoint, s3Region, ca, credentials } = given;
-  const all = [...to === undefined ? [] : [to], ...Object.values(regions)];
-  if (all.length === 0) refuse("the settings of backup: they need backup.to or backup.regions");
-  const defaults = { endpoint, s3Region, endpointName: "backup.endpoint" };
-  for (const text of all) parseLocation(read(name, text, "backup.to"), defaults);
-  if (all.some(isS3) && credentials === undefined) {
-    refuse("backup.to: S3 needs backup.accessKeyId and backup.secretAccessKey");
-  }
-  return {
-    locationOf(region) {
-      const text = Object.hasOwn(regions, region) ? regions[region] : to;
-      if (text === undefined) refuse(`backup.regions: it lacks region "${region}"; add it, or set backup.to`);
-      return parseLocation(text.replaceAll(regionMark, region), defaults);
-    },
-    everyMs: readDuration(read(backupEvery, given.every ?? defaultBackup.every, "backup.every")) as number,
-    keep: read(backupKeep, given.keep ?? defaultBackup.keep, "backup.keep"),
-    recipients: [given.recipients ?? []].flat(),
-    credentials: typeof credentials === "function" ? credentials : () => credentials!,
-    ca,
-  };
-}

@@ -1,6 +1,9 @@
-/** `[backup]` of a configuration, as the option of a node. */
-import { backupPlanOf, type BackupSettings } from "./backup.ts";
-import { fromHome, refuse } from "./read.ts";
+/** Turns `[backup]` of a configuration into the option of a node, and that into a checked plan. */
+import { readDuration } from "../../services/call/duration.ts";
+import { isS3, parseLocation, regionMark } from "../backups/location.ts";
+import type { BackupPlan } from "../backups/plan.ts";
+import { backupEvery, backupKeep, type BackupSettings, defaultBackup } from "./backup.ts";
+import { fromHome, name, read, refuse } from "./read.ts";
 import type { Values } from "./values.ts";
 
 /** Empty if no destination is set. Throws `config`. */
@@ -44,4 +47,28 @@ export function backupOf(values: Values, home: string | undefined): { readonly b
   };
   backupPlanOf(backup);
   return { backup };
+}
+
+/** Throws `config`. */
+export function backupPlanOf(given: BackupSettings): BackupPlan {
+  const { to, regions = {}, endpoint, s3Region, ca, credentials } = given;
+  const all = [...to === undefined ? [] : [to], ...Object.values(regions)];
+  if (all.length === 0) refuse("the settings of backup: they need backup.to or backup.regions");
+  const defaults = { endpoint, s3Region, endpointName: "backup.endpoint" };
+  for (const text of all) parseLocation(read(name, text, "backup.to"), defaults);
+  if (all.some(isS3) && credentials === undefined) {
+    refuse("backup.to: S3 needs backup.accessKeyId and backup.secretAccessKey");
+  }
+  return {
+    locationOf(region) {
+      const text = Object.hasOwn(regions, region) ? regions[region] : to;
+      if (text === undefined) refuse(`backup.regions: it lacks region "${region}"; add it, or set backup.to`);
+      return parseLocation(text.replaceAll(regionMark, region), defaults);
+    },
+    everyMs: readDuration(read(backupEvery, given.every ?? defaultBackup.every, "backup.every")) as number,
+    keep: read(backupKeep, given.keep ?? defaultBackup.keep, "backup.keep"),
+    recipients: [given.recipients ?? []].flat(),
+    credentials: typeof credentials === "function" ? credentials : () => credentials!,
+    ca,
+  };
 }

@@ -1,6 +1,7 @@
 /** A node's scheduled backups. Their code and libraries are loaded only if they are configured. */
 import type { Schedule, ScheduleOptions } from "../backups/schedule.ts";
-import { backupPlanOf, type BackupSettings } from "../config/backup.ts";
+import type { BackupSettings } from "../config/backup.ts";
+import { backupPlanOf } from "../config/backup_values.ts";
 import { type BackupStatus, clusterMs } from "../health/health.ts";
 import type { AccessOptions } from "../security/access/access.ts";
 import { backupFiles } from "../security/access/backups.ts";
@@ -30,11 +31,10 @@ export async function prepareBackups(settings: BackupSettings): Promise<NodeBack
   return {
     start(node, { carillon, now, health, cluster, credentials }) {
       const nowMs = (): number => clusterMs(now().wall, health);
-      // Clients' backups have a limit of their own, so they cannot displace these.
-      const take = backupFiles((options) => carillon.backup(options), nowMs, {
-        cluster,
-        credentials: credentials!,
-      });
+      const sources = { cluster, credentials: credentials! };
+      // The limit on clients' backups does not apply: the schedule takes each part once at a time.
+      const take: ScheduleOptions["take"] = (options) =>
+        backupFiles((options) => carillon.backup(options), nowMs, sources)(options);
       schedule = new Schedule({ ...node, plan, ca, nowMs, take });
     },
     status: () => schedule?.status() ?? null,
