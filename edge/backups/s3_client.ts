@@ -49,6 +49,8 @@ const refusals: Readonly<Record<string, readonly [ErrorCode, string]>> = {
   RequestTimeTooSkewed: ["config", "the clock of this machine differs from the server's"],
   AuthorizationHeaderMalformed: ["config", "check the S3 region"],
   PermanentRedirect: ["config", "the bucket is at another endpoint"],
+  // MinIO reports this if its disk fills up during a request.
+  IncompleteBody: ["unreachable", "it did not take all of the data; check whether its disk is full"],
   QuotaExceeded: ["disk-full", makeRoom],
   XMinioStorageFull: ["disk-full", makeRoom],
   XMinioAdminBucketQuotaExceeded: ["disk-full", makeRoom],
@@ -107,7 +109,11 @@ export class S3Client {
         : reasonOf(cause);
       const message =
         `Cannot ${action}: ${origin} cannot be reached (${why}); check the endpoint and the network`;
-      throw new CarillonError("unreachable", message, { retryable: true, cause });
+      throw new CarillonError("unreachable", message, {
+        retryable: true,
+        facts: { endpoint: origin },
+        cause,
+      });
     } finally {
       cancelTimer();
       signal?.removeEventListener("abort", end);
@@ -118,7 +124,7 @@ export class S3Client {
     if (response.ok && (root === undefined || new TextDecoder().decode(bytes).includes(`<${root}`))) {
       return { headers: response.headers, bytes };
     }
-    throw refusal(`Cannot ${action}: ${origin} responds with`, status, bytes);
+    throw refusal(action, origin, status, bytes);
   }
 
   async #sign(
@@ -164,15 +170,19 @@ export function elements(xml: Uint8Array, name: string): string[] {
   );
 }
 
-function refusal(start: string, status: number, body: Uint8Array): CarillonError {
+function refusal(action: string, endpoint: string, status: number, body: Uint8Array): CarillonError {
+  const start = `Cannot ${action}: ${endpoint} responds with`;
+  const facts = { endpoint };
   const [name] = elements(body, "Code");
   const known = refusals[name ?? ""] ?? (status === 507 ? refusals["QuotaExceeded"] : undefined);
-  if (known !== undefined) return new CarillonError(known[0], `${start} ${name ?? status}: ${known[1]}`);
+  if (known !== undefined) {
+    return new CarillonError(known[0], `${start} ${name ?? status}: ${known[1]}`, { facts });
+  }
   const retryable = status >= 500 || status === 429 || name === "RequestTimeout" || name === "InternalError";
   const what = name === undefined
     ? `status ${status}${retryable ? "" : ", and not as S3 does; check the endpoint"}`
     : `${name}: ${elements(body, "Message")[0]?.slice(0, 200) ?? `status ${status}`}`;
-  return new CarillonError(retryable ? "unreachable" : "config", `${start} ${what}`, { retryable });
+  return new CarillonError(retryable ? "unreachable" : "config", `${start} ${what}`, { retryable, facts });
 }
 
 /** Redirects are not followed. The client for nodes streams its bodies, but S3 needs their length. */

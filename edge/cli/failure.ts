@@ -69,13 +69,16 @@ export function failureOf(
     const next = resumeCommand(error, words, operands) ?? named ?? verifyCommand(words, operands);
     return { exit: exits.unknown, message: `${reason}${doubt}`, next };
   }
-  const next = resumeCommand(error, words, operands) ?? named ?? nextFor(error, words, operands) ?? help;
+  // For a damaged backup, the message names a command if there are earlier ones.
+  const resume = error.code === "corrupt" && named ? null : resumeCommand(error, words, operands);
+  const next = resume ?? named ?? nextFor(error, words, operands) ?? help;
   return { exit: exitOf[error.code] ?? exits.failed, message: reason, next };
 }
 
 function nextFor(error: CarillonError, words: readonly string[], operands: readonly string[]): string | null {
   switch (error.code) {
     case "unreachable":
+      if ("endpoint" in error.facts) return null;
       return nextForTls(error) ?? "carillon dev   (or connect to a running node with --url http://host:4100)";
     case "unauthenticated":
     case "forbidden":
@@ -203,7 +206,7 @@ function resumeCommand(
 function nextForConfig(message: string, verb = ""): string {
   const port = /port is in use/.test(message);
   const directory = /another process is using it|it belongs to|it was copied|as data directory/.test(message);
-  if (verb === "init" || verb === "deploy" || verb === "cert") return `carillon ${verb} --help`;
+  if (["init", "deploy", "cert", "backup"].includes(verb)) return `carillon ${verb} --help`;
   if (/^Cannot use (tls\.|--ca|CARILLON_CA)/.test(message)) {
     return "carillon cert --help   (creates a CA and certificates)";
   }

@@ -1,5 +1,5 @@
 /** What the operands of the backup commands name: files, or the directories and buckets of scheduled backups. */
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, restated } from "../../../core/errors.ts";
 import { latestOf, listBackups, type StoredBackup } from "../../backups/catalog.ts";
 import type { Destination } from "../../backups/destination.ts";
 import { decrypted, identitiesIn } from "../../backups/encryption.ts";
@@ -11,8 +11,12 @@ import { isDirectory } from "../../runtime/system.ts";
 import { loadAuthorities } from "../../security/tls/load.ts";
 import type { BackupSource } from "../../storage/backup/parts.ts";
 import { type Call, exits } from "../command.ts";
+import { word } from "../failure.ts";
 import { size } from "../io/content.ts";
 import { bytesOf, chunksOf, nameOf } from "../io/input.ts";
+
+/** `backup`: the name of the backup that was chosen in a directory or bucket. */
+type Use<T> = (sources: readonly BackupSource[], backup?: string) => Promise<T>;
 
 /** The beginning of an encrypted file. */
 const ageMark = "age-";
@@ -58,10 +62,7 @@ export async function list(call: Call): Promise<number> {
 }
 
 /** Calls `use` with the files that the operands name, or with the parts of one backup in these locations. */
-export async function withSources<T>(
-  call: Call,
-  use: (sources: readonly BackupSource[]) => Promise<T>,
-): Promise<T> {
+export async function withSources<T>(call: Call, use: Use<T>): Promise<T> {
   const { operands } = call;
   const identities = await identitiesOf(call);
   const source = (name: string, open: () => AsyncIterable<Uint8Array>): BackupSource => ({
@@ -82,13 +83,26 @@ export async function withSources<T>(
   if (other !== undefined) {
     call.fail(`"${other}" is not a directory or an s3:// URL, as the other locations are`);
   }
+  const endpoint = call.text("endpoint") === undefined ? [] : ["--endpoint", call.text("endpoint")!];
+  const ls = `carillon backup ls ${[...operands, ...endpoint].map(word).join(" ")}`;
+  const atDestination = (error: unknown): never => {
+    throw error instanceof CarillonError ? restated(error, `${error.message}; try: ${ls}`) : error;
+  };
   return await withDestinations(call, async (destinations, named) => {
-    const { name, parts } = await chosen(call, destinations, call.text("backup") ?? named);
+    const { name, parts } = await chosen(call, destinations, call.text("backup") ?? named).catch(
+      atDestination,
+    );
     await call.output.note(`backup ${name}`);
-    return await use(parts.map(({ destination, part, file }) => {
+    const sources = parts.map(({ destination, part, file }) => {
       const path = `${name}/${part}/${file}`;
       return source(`"${destination.name}/${path}"`, () => destination.read(path));
-    }));
+    });
+    return await use(sources, name).catch((error: unknown) => {
+      if (error instanceof CarillonError && ["corrupt", "not-found"].includes(error.code)) {
+        atDestination(error);
+      }
+      throw error;
+    });
   });
 }
 
@@ -111,7 +125,7 @@ async function chosen(
   throw new CarillonError(
     "not-found",
     `Cannot find ${name === undefined ? "a backup" : `the backup ${name}`} in ${placesOf(call)}; ` +
-      'name the location that backup.to has, and see what is there with "carillon backup ls"',
+      "name the location that backup.to has",
   );
 }
 

@@ -27,16 +27,22 @@ import { Progress } from "../io/progress.ts";
 import { count } from "../io/units.ts";
 
 export function restore(call: Call): Promise<number> {
-  return withSources(call, (sources) => restoreFrom(call, sources));
+  return withSources(call, (sources, name) => restoreFrom(call, sources, name));
 }
 
 /** `sources`: one backup, or its parts. */
-export async function restoreFrom(call: Call, sources: readonly BackupSource[]): Promise<number> {
+export async function restoreFrom(
+  call: Call,
+  sources: readonly BackupSource[],
+  name?: string,
+): Promise<number> {
   const request = requestOf(call);
   // A suggested command needs these too, or it would restore something else.
-  const flags = ["backup", "identity", "endpoint", "prefix", "layout", "credentials"].flatMap((name) =>
+  const flags = ["identity", "endpoint", "prefix", "layout", "credentials"].flatMap((name) =>
     [call.text(name) ?? call.all(name)].flat().flatMap((value) => [`--${name}`, value])
   );
+  // By then, another scheduled backup may be the latest.
+  if (name !== undefined) flags.push("--backup", name);
   if (call.on("dry-run")) flags.push("--dry-run");
   try {
     return await withNode(call, (carillon) => restoreInto(call, carillon, sources, request, flags));
