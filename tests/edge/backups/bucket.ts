@@ -11,6 +11,10 @@ export const credentials = { accessKeyId: "tester", secretAccessKey: "not-a-real
 export const awsVariables = {
   AWS_ACCESS_KEY_ID: credentials.accessKeyId,
   AWS_SECRET_ACCESS_KEY: credentials.secretAccessKey,
+  // A developer's own must not reach the commands.
+  AWS_SESSION_TOKEN: "",
+  AWS_CA_BUNDLE: "",
+  AWS_REGION: "",
 };
 
 export function s3Error(status: number, code: string): Response {

@@ -293,12 +293,18 @@ test("a group in several regions is a part of its own, which outlasts the loss o
   await using bucket = await startBucket();
   const all = ["ap1", "eu1", "us1"];
   await using cluster = await start(inBucket(bucket), { ap: 1, eu: 1, us: 1 }, {
-    groups: () => [{ name: "main", acceptors: all, keys: [{ from: "" }] }],
+    // More parts than a node sends to clients at a time.
+    groups: () =>
+      ["main", "b", "c", "d", "e"].map((name, at) => ({
+        name,
+        acceptors: all,
+        keys: at === 0 ? [{ from: "" }] : [],
+      })),
   });
   await cluster.node("eu1").kv.put("a", "1");
   cluster.kill("ap1");
   await nextBackup(cluster, "eu1");
-  expect([...bucket.objects.keys()].at(-2)).toEndWith("/group.main/eu1.carillon");
+  expect([...bucket.objects.keys()].join()).toContain("/group.main/eu1.carillon");
   expect((await command(cluster, bucket, "inspect", "s3://b/orders", "--json")).stdout).toMatch(
     /"keys": ?1,/,
   );
@@ -354,4 +360,23 @@ test("commands use no endpoint and no credentials but those that they are given"
   expect(requests).toBe(0);
   expect(await ls({ ...awsVariables, AWS_ENDPOINT_URL: bucket.url }))
     .toMatchObject({ code: 0, stderr: "there are no backups in s3://b/orders\n" });
+});
+
+test("a suggested command names the same backup, and a failure points to the destination", async () => {
+  await using bucket = await startBucket();
+  await using cluster = await start(inBucket(bucket), { eu: 1 });
+  await cluster.node("eu1").kv.put("a", "1");
+  await nextBackup(cluster, "eu1");
+  const name = namesIn(bucket, "eu").at(-1)!;
+  const next = async (...args: string[]): Promise<string | undefined> =>
+    /try: (.*)/.exec((await command(cluster, bucket, "restore", "s3://b/orders", ...args)).stderr)?.[1];
+  expect(await next()).toStartWith(
+    `carillon backup restore s3://b/orders --endpoint ${bucket.url} --backup ${name} --existing keep`,
+  );
+  const ls = `carillon backup ls s3://b/orders --endpoint ${bucket.url}`;
+  expect(await next("--backup", "absent")).toStartWith(ls);
+  bucket.objects.set(`orders/${name}/eu/eu1.carillon`, new Uint8Array(9));
+  expect(await next("--backup", name)).toStartWith(ls);
+  bucket.intercept = () => s3Error(503, "SlowDown");
+  expect(await next()).toStartWith(ls);
 });

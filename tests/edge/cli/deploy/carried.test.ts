@@ -66,7 +66,9 @@ test.each(["systemd", "docker", "compose", "kubernetes", "fly"])(
       !named.includes(key) && !Bun.deepEquals(now[key], values[key])
     );
     // The token moves to secrets/, and only systemd's nodes can read a file where it is.
-    expect(changed).toEqual(["listen.token", ...platform === "systemd" ? [] : ["tls.etcdClientCa"]]);
+    expect(changed).toEqual(
+      platform === "systemd" ? ["listen.token"] : ["backup.ca", "listen.token", "tls.etcdClientCa"],
+    );
     expect(named).toContain("[dev]");
     expect(named.filter((key) => /^store\.|etcd|denoKv|Mb$|watches|stateCheck/.test(key))).toEqual([]);
     if (platform === "systemd") return;
