@@ -9,6 +9,7 @@ import { kvCommands } from "./commands/kv.ts";
 import { logCommands, multicastCommands } from "./commands/log.ts";
 import { nodeCommands } from "./commands/nodes.ts";
 import { queueCommands } from "./commands/queue.ts";
+import { rolloutCommands } from "./commands/rollout.ts";
 import { shellCommands } from "./commands/shell.ts";
 import { tokenCommands } from "./commands/tokens.ts";
 import { txnCommands } from "./commands/txn.ts";
@@ -16,6 +17,7 @@ import { txnCommands } from "./commands/txn.ts";
 export const commands: readonly Command[] = [
   ...nodeCommands,
   ...deployCommands,
+  ...rolloutCommands,
   ...kvCommands,
   ...logCommands,
   ...multicastCommands,

@@ -28,6 +28,7 @@ import { layoutNotes, regroupingNotes } from "./deploy/layout_notes.ts";
 import { checkPlainText } from "./deploy/plain_text.ts";
 import type { Plan, Platform } from "./deploy/platform.ts";
 import { monitoringFiles } from "./deploy/prometheus.ts";
+import { scriptsOf } from "./deploy/scripts.ts";
 import { nodeKeysOf, writeSecrets } from "./deploy/secrets.ts";
 import { systemd } from "./deploy/systemd.ts";
 import { plainHttpNotes } from "./deploy/tls.ts";
@@ -38,7 +39,7 @@ import { word } from "./failure.ts";
 /** Contents by name. */
 type Files = Readonly<Record<string, string>>;
 
-const platforms: Readonly<Record<string, Platform>> = { systemd, docker, compose, kubernetes, fly };
+export const platforms: Readonly<Record<string, Platform>> = { systemd, docker, compose, kubernetes, fly };
 
 export async function deploy(call: Call): Promise<number> {
   const { command, output } = call;
@@ -73,13 +74,17 @@ export async function deploy(call: Call): Promise<number> {
     ...cluster,
     command: commandHere(program),
     image: call.text("image") ?? null,
+    backupDirectories: [loaded.backup?.to ?? "", ...Object.values(loaded.backup?.regions ?? {})]
+      .filter((to) => to.startsWith("/")).map((to) => to.replace(/\/[^/]*\{region\}.*/, "") || "/"),
     isTls,
     shipsCertificates: cluster.tls.certificates !== "elsewhere",
   };
   checkPlainText(plan);
   const filesOf = (plan: Plan): Files => ({
     ...platform.files(plan),
-    ...plan.regions.length > 0 && { [cliFile]: cliScript(plan, platform), ...addScripts(plan) },
+    ...platform.runOnNode === undefined
+      ? scriptsOf(plan)
+      : plan.regions.length > 0 && { [cliFile]: cliScript(plan, platform), ...addScripts(plan) },
     ...monitoringFiles(plan, platform, tokens.hasMetricsToken),
     ".gitignore": `# Keys and tokens, and the executable.\n/${secretsDirectory}/\n/carillon\n`,
   });

@@ -6,7 +6,7 @@ import { commands } from "./commands.ts";
 import type { Output } from "./io/output.ts";
 
 export const families: readonly (readonly [title: string, names: readonly string[]])[] = [
-  ["Start", ["dev", "demo", "init", "cert", "start", "deploy"]],
+  ["Start", ["dev", "demo", "init", "cert", "start", "deploy", "rollout"]],
   ["Data", ["kv", "lock", "log", "queue", "txn", "multicast", "backup", "etcd"]],
   ["Inspect", ["status", "links", "doctor", "events", "config", "journal", "version"]],
   ["Operate", ["nodes", "regions", "global", "groups", "keys", "recover"]],

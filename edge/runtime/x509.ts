@@ -1,7 +1,8 @@
 /** Reads certificate files, and inspects certificates and keys with the runtime's own parser. */
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { readFile, stat } from "node:fs/promises";
-import { createSecureContext } from "node:tls";
+import { isIP } from "node:net";
+import { connect, createSecureContext } from "node:tls";
 import type { PemPair } from "../runtime.ts";
 import { pipedBytes } from "./pipes.ts";
 
@@ -65,4 +66,21 @@ export function isSignedBy(certificate: X509Certificate, ca: string): boolean {
   } catch {
     return false;
   }
+}
+
+/** The certificate that an https:// URL serves. It is not verified, so nothing is sent. */
+export function servedFacts(url: string): Promise<CertificateFacts> {
+  const { hostname, port } = new URL(url);
+  const host = hostname.replace(/^\[|\]$/g, "");
+  const options = { host, port: Number(port || 443), ...isIP(host) === 0 && { servername: host } };
+  return new Promise((resolve, reject) => {
+    const socket = connect({ ...options, rejectUnauthorized: false }, () => {
+      const { raw } = socket.getPeerCertificate();
+      socket.destroy();
+      if (raw === undefined) reject(new Error("it has sent no certificate"));
+      else resolve(factsOf(new X509Certificate(raw).toString()));
+    });
+    socket.on("error", reject);
+    socket.setTimeout(5_000, () => socket.destroy(new Error("it has not responded within 5 s")));
+  });
 }

@@ -79,6 +79,10 @@ const flags: readonly Flag[] = [
   { name: "print", help: "print the files instead of writing them" },
   { name: "force", help: "overwrite files that differ from the generated ones" },
 ];
+/** Those that describe an added region. */
+export const regionFlags: readonly Flag[] = flags.filter(({ name }) =>
+  ["nodes", "nodes-per-region", "survive", "replicas", "local-reads"].includes(name)
+);
 const image: Flag = {
   name: "image",
   value: "IMAGE",

@@ -11,7 +11,7 @@ set -eu
 cd "$(dirname "$0")"
 node=\${VIA:-${nodes[0]!.name}}
 
-${platform.runOnNode(plan)}
+${platform.runOnNode!(plan)}
 `;
 }
 

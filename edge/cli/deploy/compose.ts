@@ -1,15 +1,6 @@
 /** Docker Compose: all nodes on one machine, each in a container with a volume of its own. */
 import { configFile } from "./files.ts";
-import {
-  copyCertificate,
-  copyInvitation,
-  dockerfile,
-  dockerignore,
-  keepKey,
-  tlsInVolume,
-  volume,
-  withConfig,
-} from "./image.ts";
+import { dockerfile, dockerignore, tlsInVolume, volume, withSecrets } from "./image.ts";
 import {
   asHost,
   type Endpoint,
@@ -22,7 +13,6 @@ import {
   schemeOf,
   stopSeconds,
 } from "./platform.ts";
-import { namesOf, oneByOne } from "./upgrade.ts";
 
 export const compose: Platform = {
   usual: { nodes: ["n1", "n2", "n3"] },
@@ -39,15 +29,13 @@ export const compose: Platform = {
   }),
   files: (plan) => ({
     "compose.yaml": composeFile(plan),
-    Dockerfile: dockerfile(plan, withConfig),
+    Dockerfile: dockerfile(plan, withSecrets),
     ".dockerignore": dockerignore("carillon", configFile),
-    "up.sh": upScript(plan),
   }),
   steps: ({ nodes: [first] }) => [
     "sh up.sh",
     `docker compose exec ${first!.name} carillon kv put hello world`,
   ],
-  runOnNode: () => 'exec docker compose exec -T "$node" carillon "$@"',
 };
 
 function publishedPort(index: number): number {
@@ -113,27 +101,4 @@ ${nodes.map(({ name }) => `  ${word(name)}:\n`).join("")}`;
 /** Quotes names that YAML would read as numbers or booleans, such as `on` and `1`. */
 function word(name: string): string {
   return /^[a-z]+-?\d+$/i.test(name) ? name : JSON.stringify(name);
-}
-
-function upScript(plan: Plan): string {
-  const shell = 'docker compose run --rm --no-deps -T --entrypoint sh "$1"';
-  return `#!/bin/sh
-# Starts the cluster. Run it again after an upgrade or a change to ${configFile}: it performs a rolling restart,
-# without downtime. For selected nodes only: sh up.sh NODE
-set -eu
-cd "$(dirname "$0")"
-${namesOf(plan)}
-
-up() {
-  # Copy the node's private key into its volume, unless the volume already has one.
-  if [ -f "secrets/$1.key" ]; then
-    ${shell} -c '${keepKey}' < "secrets/$1.key"
-  fi
-${copyInvitation(plan, shell)}${copyCertificate(plan, shell)}  docker compose up --detach --no-deps "$1"
-}
-
-status() { docker compose exec -T "$1" carillon status --ndjson; }
-
-docker compose build
-${oneByOne("docker compose logs $2")}`;
 }

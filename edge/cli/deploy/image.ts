@@ -1,6 +1,6 @@
 /** The container image of a node, which runs as an unprivileged user on a read-only root file system. */
-import { configFile, invitationOf, secretPaths } from "./files.ts";
-import { hasInvited, type Plan, ports, schemeOf, tlsFilesIn } from "./platform.ts";
+import { configFile } from "./files.ts";
+import { type Plan, ports, schemeOf } from "./platform.ts";
 
 /** Where the volume of a node is mounted. It has the node's key, and the data below `data`. */
 export const volume = "/var/lib/carillon";
@@ -33,6 +33,19 @@ export const withConfig: readonly string[] = [
   "",
   "# up.sh rebuilds the image after a configuration change.",
   `COPY --chmod=644 ${configFile} ${configDirectory}/`,
+];
+
+export const secretsInVolume: string = `${volume}/secrets`;
+
+/** The same, but the files of `secrets/node`, which the configuration names in its own directory, are in the volume. */
+export const withSecrets: readonly string[] = [
+  "",
+  `# A rollout copies the files of secrets/node into the volume, and rebuilds the image after a configuration change.`,
+  "USER root",
+  `RUN rm -rf ${configDirectory} && ln -s ${secretsInVolume} ${configDirectory}`,
+  `USER ${user}:${user}`,
+  `COPY --chmod=644 ${configFile} /usr/local/etc/`,
+  `ENV CARILLON_CONFIG=/usr/local/etc/${configFile}`,
 ];
 
 const ready =
@@ -79,32 +92,3 @@ export const keepKey: string = `[ -s ${volume}/node.key ] || { umask 077; cat > 
 /** Reads an invitation from standard input into the data directory. A node ignores it once it has joined. */
 export const storeInvitation: string =
   `umask 077; mkdir -p ${volume}/data && cat > ${volume}/data/join.token`;
-
-/** The lines of `up NODE` that copy an added node's invitation into its volume. `shell` starts a shell with that volume. */
-export function copyInvitation(plan: Plan, shell: string): string {
-  return !hasInvited(plan)
-    ? ""
-    : `  # A node of an added region has an invitation instead, and creates its own key.
-  if [ -f "${invitationOf("$1")}" ]; then
-    ${shell} \\
-      -c '${storeInvitation}' < "${invitationOf("$1")}"
-  fi
-`;
-}
-
-/**
- * The lines of `up NODE` that copy the node's certificate into its volume. `shell` is the command that starts a shell
- * with that volume. Each file is replaced atomically, because a running node reloads it.
- */
-export function copyCertificate({ shipsCertificates }: Plan, shell: string): string {
-  if (!shipsCertificates) return "";
-  const { cert, key, ca } = tlsFilesIn(tlsInVolume);
-  return `  # Copy the node's certificate and TLS key. The CA's key stays on this machine.
-  # shellcheck disable=SC2016
-  store='umask 077; mkdir -p ${tlsInVolume} && cat > "$0.new" && mv "$0.new" "$0"'
-  for pair in "ca.crt:${ca}" "$1.key:${key}" "$1.crt:${cert}"; do
-    ${shell} \\
-      -c "$store" "\${pair#*:}" < "${secretPaths.tls}/\${pair%%:*}"
-  done
-`;
-}

@@ -31,6 +31,8 @@ export interface Plan {
   readonly etcd?: Address;
   /** `node.memoryMb`, if it is set. It is also the limit of a node's container. */
   readonly memoryMb?: number;
+  /** The directories to which nodes write backups. */
+  readonly backupDirectories?: readonly string[];
   /** The command that runs Carillon on this machine, in the directory of the files. */
   readonly command: string;
   /** An existing image; null if the executable is placed next to the files. */
@@ -100,7 +102,7 @@ export interface Platform {
   /** With regions, `up.sh` replaces the steps, and these commands precede it. They run outside the directory. */
   stepsBefore?(plan: Plan, directory: string): readonly string[];
   /** Lines of a script that run `carillon` with the script's arguments on the node `$node`. */
-  runOnNode(plan: Plan): string;
+  runOnNode?(plan: Plan): string;
   /** Warnings about what the platform cannot provide. */
   notesOf?(plan: Plan): readonly string[];
 }

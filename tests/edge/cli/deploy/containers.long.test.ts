@@ -48,12 +48,19 @@ async function startAndUpgrade(
   const { done, writes } = await underLoad(machine, {
     urls,
     token: readFileSync(join(written, "secrets/token.env"), "utf8").trim().split("=")[1]!,
-    script: "sh up.sh",
+    script: "echo '# changed' >> carillon.toml && sh up.sh",
     directory,
   });
   expect([done.code, done.stderr]).toEqual([0, ""]);
   expect(writes).toBeGreaterThan(5);
   expect(await keys()).toBe(rotated);
+  const renewal = urls[0]!.startsWith("https:") ? "carillon rollout renew &&" : "";
+  const later = await machine.run(
+    `${renewal} sh up.sh && printf new | sh cli.sh kv put flags - && sh cli.sh kv get flags`,
+    { directory },
+  );
+  expect([later.code, later.stderr, restarts(later)]).toEqual([0, "", []]);
+  expect(later.stdout).toEndWith("new");
   return restarts(done);
 }
 

@@ -1,15 +1,6 @@
 /** carillon deploy: what it writes, what it leaves alone, and what it refuses. */
 import { afterAll, describe, expect, test } from "bun:test";
-import {
-  chmodSync,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from "node:fs";
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { checkSafety, type Config, loadConfig } from "../../../../edge/config.ts";
 import { blocksOf } from "../../../readme/console.ts";
@@ -212,6 +203,7 @@ test("--print writes nothing", async () => {
     "Dockerfile",
     ".dockerignore",
     "up.sh",
+    "cli.sh",
     "prometheus.yml",
     "alerts.yml",
     "dashboard.json",
@@ -279,24 +271,5 @@ test("invalid input is refused before anything is written", async () => {
   writeFileSync(join(place, "carillon.toml"), '[[nodes]]\nname = "a"\n');
   expect(await complaint("compose", "--nodes", "b")).toContain(
     "--nodes is for a new cluster, and carillon.toml describes one",
-  );
-});
-
-test("systemd: a machine gets the keys of its node, and no other", () => {
-  const folder = join(written, "deploy/systemd");
-  const bin = join(root, "ssh");
-  mkdirSync(bin);
-  writeFileSync(join(folder, "carillon"), "");
-  writeFileSync(join(bin, "ssh"), `#!/bin/sh\n[ "$1" = -t ] && echo "$3" || tar -tf - | sed "s/^/$1 /"\n`);
-  chmodSync(join(bin, "ssh"), 0o755);
-  const said = check(["env", `PATH=${bin}:${process.env["PATH"]}`, "sh", "up.sh"], folder).trim().split("\n");
-  rmSync(join(folder, "carillon"));
-  expect(said.filter((line) => /secrets|install.sh /.test(line))).toEqual(
-    ["fra-1", "iad-1", "sin-1"].flatMap((node) => [
-      ...["token", `${node}.key`, "tls/ca.crt", `tls/${node}.crt`, `tls/${node}.key`].map((name) =>
-        `${node} secrets/${name}`
-      ),
-      `sh carillon-install/install.sh ${node} && rm -r carillon-install`,
-    ]),
   );
 });

@@ -218,6 +218,8 @@ function service(name: string): Wanted {
 
 const valued = [
   "--format",
+  "--filter",
+  "--memory",
   "--tag",
   "--entrypoint",
   "--volume",
@@ -245,10 +247,16 @@ else if (verb === "inspect") {
   if (image === undefined) process.exit(1);
   console.log(inside(words[0]!, image.health, "ignore") === 0 ? "healthy" : "unhealthy");
 } else if (verb === "container") process.exit(existsSync(join(home, `${rest[1]}.container`)) ? 0 : 1);
-else if (verb === "ps") console.log(existsSync(join(home, `${words[0]}.container`)) ? words[0] : "");
+else if (verb === "ps") {
+  const name = words[0] ?? /^name=\^\/\?(.*)\$$/.exec(all("--filter")[0]!)![1];
+  const container = load<Container | null>(`${name}.container`, null);
+  console.log(container === null ? "" : existsSync(`/proc/${container.pid}/root/etc`) ? "running" : "exited");
+} else if (verb === "volume") run("rm", ["-rf", join(home, "volumes", rest.at(-1)!)]);
 else if (verb === "stop") stop(words[0]!);
-else if (verb === "rm") run("rm", [join(home, `${words[0]}.container`)]);
-else if (verb === "exec") process.exit(inside(words[0]!, words.slice(1), "inherit"));
+else if (verb === "rm") {
+  if (isCompose) stop(words[0]!);
+  run("rm", [join(home, `${words[0]}.container`)]);
+} else if (verb === "exec") process.exit(inside(words[0]!, words.slice(1), "inherit"));
 else if (verb === "up") {
   stop(words[0]!);
   connect(words[0]!);

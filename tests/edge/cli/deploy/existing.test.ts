@@ -2,6 +2,8 @@
 import { afterAll, expect, test } from "bun:test";
 import { appendFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { loadAsNode } from "../../../../edge/cli/deploy/cluster.ts";
+import { portOf } from "../../../../edge/cli/deploy/platform.ts";
 import { parseToml } from "../../../../edge/config/toml.ts";
 import { deployment, newFolder } from "./kit.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
@@ -74,7 +76,12 @@ test("nodes keep their listen addresses and allowed origins", async () => {
       unknown
     >;
     expect(written["origins"]).toEqual(["https://app.example", "https://b.example"]);
-    const [, port] = /fra-1\) port=(\d+) /.exec(readFileSync(join(folder, "deploy/docker/up.sh"), "utf8"))!;
+    const { topology: { nodes }, http: address, origins } = loadAsNode({
+      path,
+      text: readFileSync(path, "utf8"),
+    });
+    const isSet = origins.some(({ key, origin }) => key === "listen.http" && origin.startsWith("file "));
+    const port = String(portOf({ http: nodes[0]!.http! }, { listen: isSet ? address : null, isTls: false }));
     return [written["http"], port];
   };
   const proxy = "https://fra-1.example";

@@ -5,6 +5,7 @@
 import { afterAll, expect, test } from "bun:test";
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { keepKey } from "../../../../edge/cli/deploy/image.ts";
 import { deployed, newFolder, runHere } from "./kit.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 
@@ -41,9 +42,8 @@ function keysAfter(
   return [first, run()];
 }
 
-test.each(["compose", "docker"])("%s", async (platform) => {
-  const [, script] = /--entrypoint sh .*?-c '(.+?)'/s.exec(await written(platform, "up.sh"))!;
-  expect(keysAfter(platform, script!)).toEqual(["first\n", "changed\n"]);
+test("docker and compose", () => {
+  expect(keysAfter("containers", keepKey)).toEqual(["first\n", "changed\n"]);
 });
 
 test("kubernetes", async () => {

@@ -6,10 +6,11 @@ import { builtCommand } from "../../../harness/real_cluster.ts";
 import { runProgram } from "../../../harness/program.ts";
 import type { Done, Machine } from "./machine.ts";
 
-/** The program `docker` of a machine. */
-export const dockerOfTheTest = `#!/bin/sh\nexec "${process.execPath}" "${
-  join(import.meta.dir, "docker.ts")
-}" "$@"\n`;
+/** The program `docker` of a machine. Containers get their addresses one at a time. */
+export const dockerOfTheTest = `#!/bin/sh
+if [ "$1 $2" = "compose up" ]; then turn="flock --close /run/docker.lock"; fi
+exec $turn "${process.execPath}" "${join(import.meta.dir, "docker.ts")}" "$@"
+`;
 
 export function newFolder(): string {
   return mkdtempSync(join(tmpdir(), "carillon-deploy-"));
@@ -104,7 +105,7 @@ export async function underLoad(
 
 /** The nodes that up.sh has restarted, in this order. */
 export function restarts({ stdout }: Done): string[] {
-  return [...stdout.matchAll(/^restarting (\S+)/gm)].map(([, name]) => name!);
+  return [...stdout.matchAll(/^restarting ([\w.-]+)/gm)].map(([, name]) => name!);
 }
 
 /** The configuration of three nodes on one machine, as the README has it, and where users reach them. */

@@ -45,7 +45,7 @@ test("nine generated nodes form three regions, each of which outlasts a node", a
     const node = new RealNode(name, [Number(new URL(url).port), 0], cwd, command, ca);
     mkdirSync(node.directory);
     copyFileSync(inside(`secrets/${name}.key`), node.keyFile);
-    // In place of the paths to which install.sh copies the secrets.
+    // In place of the paths to which a rollout copies the secrets.
     node.args = Object.entries({
       config: inside("carillon.toml"),
       "node.name": name,
@@ -95,10 +95,10 @@ async function grow(machine: Machine, platform: string, cwd: string, urls: reado
   };
   bring(machine, written, directory);
   await run(
-    "sh up.sh && until sh cli.sh status --quiet; do sleep 0.5; done && sh cli.sh kv put syd/early kept",
+    "sh up.sh && sh cli.sh kv put syd/early kept",
   );
 
-  await deployed(cwd, [platform, "--add-region", "syd", "--nodes", "syd-1,syd-2"]);
+  await deployed(cwd, [platform, "--add-region", "syd", "--nodes", "syd-1,syd-2,syd-3"]);
   if (platform !== "compose") {
     await onLoopback(join(written, "added.toml"));
     await deployed(cwd, [platform, "--force"]);
@@ -106,15 +106,22 @@ async function grow(machine: Machine, platform: string, cwd: string, urls: reado
   bringFiles(machine, written, directory);
   const token = (await run("cat secrets/clients/app.token")).trim();
   const { done, writes } = await underLoad(machine, { urls, token, script: "sh add-syd.sh", directory });
-  expect([done.code, done.stdout + done.stderr]).toEqual([0, expect.stringContaining("it owns syd/*")]);
+  expect([done.code, done.stdout + done.stderr]).toEqual([0, expect.stringContaining("adding region syd")]);
   expect(restarts(done).filter((name) => !name.startsWith("syd-"))).toEqual([]);
   expect(writes).toBeGreaterThan(0);
   const regions = JSON.parse(await run("VIA=syd-1 sh cli.sh regions ls --json")) as RegionConfig[];
   expect(regions.map(({ storedIn }) => storedIn)).toEqual([["fra"], ["iad"], ["sin"], ["syd"]]);
 
-  // A repetition restarts the nodes, whose invitations have been used.
-  expect(await run("sh add-syd.sh")).toContain("restarting syd-1");
+  expect(await run("sh add-syd.sh")).not.toMatch(/starting|inviting|adding/);
+  // The nodes' invitations have been used.
+  expect(await run("sh up.sh --restart syd-1")).toContain("restarting syd-1");
   expect(await run("VIA=syd-1 sh cli.sh kv get syd/early")).toBe("kept");
+
+  // An added node loses its key with its disk.
+  await run(platform === "compose" ? "docker stop syd-2" : "systemctl stop carillon@syd-2");
+  expect(await run("./carillon rollout replace syd-2")).toContain("inviting syd-2");
+  await run(`until sh cli.sh groups ls | grep -q '^syd.syd-. syd-. syd-.'; do sleep 0.5; done`);
+  expect(await run("VIA=syd-2 sh cli.sh kv get syd/early")).toBe("kept");
 }
 
 withMachine("Compose: a fourth region joins under load", async () => {
@@ -142,15 +149,6 @@ withMachine("systemd: a fourth region joins under load", async () => {
 
 /** By platform: a program in place of its tool, which logs what starts a node. */
 const tools: Readonly<Record<string, readonly [name: string, script: string, log: readonly string[]]>> = {
-  docker: [
-    "docker",
-    `case $1-$2 in
-      exec-*) shift 2; exec "$@" ;;
-      run---rm) case "$*" in *join.token*) echo "$5 gets $(cat)" >> "$LOG" ;; esac ;;
-      run---detach) echo "start $4" >> "$LOG"; touch "$LOG.up" ;;
-    esac`,
-    ["carillon-syd-1:/var/lib/carillon gets ci1_secret", "start carillon-syd-1"],
-  ],
   fly: [
     "fly",
     `case $1-$2 in

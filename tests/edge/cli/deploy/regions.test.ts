@@ -95,10 +95,7 @@ describe.each([
     const files = filesIn(directory);
     expect(files).toMatchObject(Object.fromEntries(kept));
     expect(Object.keys(files).filter((path) => /^secrets\/.*syd.*\.crt$/.test(path))).toHaveLength(3);
-    expect(files["add-syd.sh"]).toEndWith("regions add syd --survive region --replicas home\n");
-    expect(() => runHere(["sh", "up.sh"], { cwd: directory })).toThrow(
-      "not been invited; run: sh add-syd.sh",
-    );
+    expect(files["added.toml"]).toEndWith('[regions."syd"]\nsurvive = "region"\nreplicas = "home"\n');
   });
 });
 

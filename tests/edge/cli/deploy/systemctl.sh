@@ -1,19 +1,25 @@
 #!/bin/sh
-# As much of systemd as install.sh needs: runs units of the form NAME@NODE as they say.
+# As much of systemd as a rollout needs: runs units of the form NAME@NODE as they say.
 set -eu
+for last; do :; done
+name=${last%@*} node=${last#*@}
+unit=/etc/systemd/system/$name@.service pid=/run/$name-$node.pid
+setting() { sed -n "s/^$1=//p" "$unit" | sed "s/%i/$node/g"; }
+stop() {
+  [ -f "$pid" ] || return 0
+  kill "$(cat "$pid")" 2>/dev/null || true
+  tail --sleep-interval 0.1 --pid "$(cat "$pid")" -f /dev/null
+}
 case $1 in
-  daemon-reload | enable) ;;
+  daemon-reload | enable | disable) ;;
+  show) if [ -f "$pid" ] && kill -0 "$(cat "$pid")" 2>/dev/null; then echo SubState=running; else echo SubState=dead; fi ;;
+  stop) stop ;;
   restart)
-    name=${2%@*} node=${2#*@}
-    unit=/etc/systemd/system/$name@.service pid=/run/$name-$node.pid
-    setting() { sed -n "s/^$1=//p" "$unit" | sed "s/%i/$node/g"; }
+    stop
     user=$(setting User)
-    if [ -f "$pid" ]; then
-      kill "$(cat "$pid")" 2>/dev/null || true
-      tail --pid "$(cat "$pid")" -f /dev/null
-    fi
     install -d -o "$user" -g "$user" -m "$(setting StateDirectoryMode)" "/var/lib/$(setting StateDirectory)"
     ulimit -n "$(setting LimitNOFILE)" 2>/dev/null || true
+    cd /
     # shellcheck disable=SC2046
     setsid setpriv --reuid "$user" --regid "$user" --init-groups --no-new-privs $(setting ExecStart) \
       >>"/var/log/$name-$node.log" 2>&1 </dev/null &

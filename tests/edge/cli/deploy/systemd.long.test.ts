@@ -22,18 +22,18 @@ withMachine(
       const [written, directory] = [join(folder, "deploy/systemd"), "/root/deploy"];
       bring(machine, written, directory);
       machine.write("/usr/local/bin/systemctl", systemctl, 0o755);
-      expect(await machine.run(commands.slice(-4).join("\n"), { directory })).toMatchObject({
+      expect(await machine.run(commands.slice(-3).join("\n"), { directory })).toMatchObject({
         code: 0,
         stderr: "",
       });
 
       const toSecure = await deployed(folder, ["systemd", "--tls", "--force"]);
       bringFiles(machine, written, directory);
-      const secured = await machine.run(toSecure.slice(-4).join("\n"), { directory });
+      const secured = await machine.run(toSecure.slice(-3).join("\n"), { directory });
       expect([secured.code, secured.stderr, restarts(secured)]).toEqual([0, "", ["a", "b", "c"]]);
       await expectSecured(machine, directory, urls[1]!);
 
-      // Root writes the file, and only install.sh gives it to the node's user.
+      // Root writes the file, and only a rollout gives it to the node's user.
       const rotated = await machine.run(
         "carillon init --rotate --config /etc/carillon/carillon.toml --node.name a --node.data /var/lib/carillon/a",
       );
@@ -48,7 +48,7 @@ withMachine(
       const { done, writes } = await underLoad(machine, {
         urls,
         token: readFileSync(join(written, "secrets/token"), "utf8").trim(),
-        script: "sh up.sh",
+        script: "echo '# changed' >> carillon.toml && sh up.sh",
         directory,
       });
       expect([done.code, done.stderr, restarts(done)]).toEqual([0, "", ["a", "b", "c"]]);
@@ -72,24 +72,42 @@ withMachine(
         "carillon",
       ]);
 
-      // A lost machine: the same files bring back its node, which gets its data from the others. Its
-      // certificate is renewed on the way.
-      await deployed(folder, ["systemd", "--renew"]);
-      bringFiles(machine, written, directory);
-      const lost = await machine.run(
-        `kill $(cat /run/carillon-c.pid); tail --pid $(cat /run/carillon-c.pid) -f /dev/null
-      rm -r /var/lib/carillon/c && sh up.sh c`,
-        { directory },
+      const run = async (script: string): Promise<string> => {
+        const { code, stdout, stderr } = await machine.run(script, { directory });
+        expect([script, code, stderr]).toEqual([script, 0, ""]);
+        return stdout;
+      };
+      expect(await run("sh up.sh")).toBe("up to date and ready: a, b, c\n");
+      const served = (): Promise<string> => run(`carillon rollout served --url ${urls[0]}`);
+      const earlier = await served();
+      expect((await run("carillon rollout renew")).match(/serves its new certificate/g)).not.toBeNull();
+      expect(await served()).not.toBe(earlier);
+      expect(await pids()).toBe(after);
+      await run("cmp secrets/tls/a.crt /etc/carillon/tls/tls.crt");
+
+      await run("printf new | sh cli.sh kv put flags -");
+      expect(await run("VIA=b sh cli.sh kv get flags")).toBe("new");
+      expect((await machine.run('sh cli.sh kv get "it\'s missing"', { directory })).code).toBe(3);
+
+      // A lost disk: the same files bring back its node, which gets its data from the others.
+      const kill = (node: string): string =>
+        `kill -9 $(cat /run/carillon-${node}.pid); tail --pid $(cat /run/carillon-${node}.pid) -f /dev/null`;
+      await run(`${kill("c")}; rm -r /var/lib/carillon/c && sh install.sh c`);
+      expect(await run("VIA=c sh cli.sh kv get hello --consistency local")).toBe("world");
+
+      // A lost machine, whose node gets another address.
+      await run(`${kill("b")}; carillon rollout replace b --host 127.0.0.2`);
+      expect(await run("VIA=b sh cli.sh kv get hello --consistency local")).toBe("world");
+      expect(await run("cat prometheus.yml; sh cli.sh nodes ls")).toMatch(
+        /"127\.0\.0\.2:[^]*\t127\.0\.0\.2:/,
       );
-      expect([lost.code, lost.stderr]).toEqual([0, ""]);
-      expect(await machine.run("cmp secrets/tls/a.crt /etc/carillon/tls/tls.crt", { directory }))
-        .toMatchObject({ code: 0 });
-      const got = await machine.run(
-        `export CARILLON_TOKEN=$(cat secrets/token) CARILLON_URL=${urls[2]} CARILLON_CA=secrets/tls/ca.crt
-      until carillon status --quiet 2>/dev/null; do sleep 0.1; done; carillon kv get hello --consistency local`,
-        { directory },
-      );
-      expect(got).toEqual({ code: 0, stdout: "world", stderr: "" });
+      after = await pids();
+      await run("carillon rollout replace b --host 127.0.0.2");
+      expect(await pids()).toBe(after);
+
+      // The cluster removes a node, and the directory still lists it.
+      await run(`sh cli.sh nodes drain c 2>&1 && ${kill("c")}; sh cli.sh nodes remove c 2>&1`);
+      expect(await run("sh up.sh --restart")).toMatch(/^skipping c: [^]*^up to date and ready: a, b$/m);
 
       // No node could start with this file, so none is stopped.
       after = await pids();
@@ -103,53 +121,3 @@ withMachine(
   },
   300_000,
 );
-
-/** The program that install.sh asks, for the nodes of nodes.sh. On this machine runs the node a. */
-const asked = `#!/bin/sh
-case "$1 $2" in
-  "config show")
-    printf 'listen.http\\t[::]:4100\\n'
-    for node in a b c; do printf '%s\\tlocal\\t%s:4101\\thttp://%s:4100\\tkey\\n' $node $node $node; done
-    ;;
-  "status --url")
-    host=\${3#http://} && host=\${host%:*}
-    if [ "$host" = localhost ]; then host=a; fi
-    nodes status "$host"
-    ;;
-esac
-`;
-
-withMachine("install.sh stops a node only when all others report ready", async () => {
-  await using machine = await Machine.make();
-  const folder = newFolder();
-  try {
-    await deployed(folder, ["systemd", "--nodes", "a,b,c", "--no-tls"]);
-    const directory = "/root/deploy";
-    bringFiles(machine, join(folder, "deploy/systemd"), directory);
-    machine.write(`${directory}/carillon`, asked, 0o755);
-    machine.write("/usr/local/bin/nodes", readFileSync(join(import.meta.dir, "nodes.sh"), "utf8"), 0o755);
-    machine.write(
-      "/usr/local/bin/systemctl",
-      '#!/bin/sh\nif [ "$1" = restart ]; then nodes up "${2#*@}"; fi\n',
-      0o755,
-    );
-    /** `nodes`: those that run, and how often each responds before it is ready. */
-    const installed = async (nodes: Readonly<Record<string, number>>): Promise<string[]> => {
-      const files = Object.entries(nodes).map(([name, left]) => `echo ${left} >/state/node-${name}; `).join(
-        "",
-      );
-      const { code, stdout, stderr } = await machine.run(
-        `rm -rf /state && mkdir /state; ${files} sh install.sh a >/dev/null && cat /state/log`,
-        { directory, env: { STATE: "/state" } },
-      );
-      expect([code, stderr]).toEqual([0, ""]);
-      return stdout.trim().split("\n");
-    };
-    expect(await installed({})).toEqual(["up a"]);
-    expect(await installed({ a: 0, b: 0, c: 2 })).toEqual(["ready c", "up a", "ready a"]);
-    // The next node may stop only when the missing one is back.
-    expect(await installed({ b: 0, c: 0 })).toEqual(["up a", "ready a"]);
-  } finally {
-    rmSync(folder, { recursive: true, force: true });
-  }
-}, 60_000);

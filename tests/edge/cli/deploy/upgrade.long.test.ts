@@ -1,7 +1,6 @@
-/** The order in which up.sh restarts nodes. In place of Docker, Fly and ssh it finds programs of the test. */
+/** The order in which up.sh restarts nodes. In place of Fly it finds a program of the test. */
 import { afterAll, describe, expect, test } from "bun:test";
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { hostname } from "node:os";
 import { join } from "node:path";
 import { deployed, newFolder, runHere } from "./kit.ts";
 
@@ -16,21 +15,6 @@ function program(bin: string, name: string, script: string): void {
 
 /** By platform: the program that its up.sh calls. */
 const programs: Readonly<Record<string, readonly [name: string, script: string]>> = {
-  compose: [
-    "docker",
-    `for last; do :; done
-    case $2 in
-      up) nodes up "$last" ;;
-      exec) nodes status "$4" ;;
-    esac`,
-  ],
-  docker: [
-    "docker",
-    `case $1-$2 in
-      run---detach) nodes up "\${4#carillon-}" ;;
-      exec-*) nodes status "\${2#carillon-}" ;;
-    esac`,
-  ],
   fly: [
     "fly",
     `case $1 in
@@ -125,44 +109,4 @@ test("fly: the first run creates apps and waits for no node; the next one deploy
       node,
     ) => [...certificate(node), `deploy --app orders-${node} --config ${node}.toml --ha=false`]),
   );
-});
-
-test("systemd: copied to another machine, up.sh still installs the node on its own", async () => {
-  const folder = join(root, "copied");
-  const cwd = join(folder, "deploy/systemd");
-  mkdirSync(folder);
-  await deployed(folder, ["systemd"]);
-  writeFileSync(join(cwd, "install.sh"), "echo installed here\n");
-  writeFileSync(join(cwd, "carillon"), "");
-  const bin = join(folder, "bin");
-  program(bin, "ssh", '[ "$1" = -t ] && echo "installed on $2" || cat >/dev/null');
-  expect(runHere(["sh", "up.sh"], { cwd, bin })).toBe("installed here\n");
-  program(bin, "uname", "echo laptop");
-  program(bin, "hostname", "echo laptop");
-  expect(runHere(["sh", "up.sh"], { cwd, bin })).toBe(`installed on ${hostname().toLowerCase()}\n`);
-});
-
-test("docker: each node is started on its machine, also at an IPv6 address", async () => {
-  const folder = join(root, "addresses");
-  const cwd = join(folder, "deploy/docker");
-  mkdirSync(folder);
-  writeFileSync(
-    join(folder, "carillon.toml"),
-    '[[nodes]]\nname = "a"\nlink = "localhost:4101"\n[[nodes]]\nname = "b"\nlink = "[fd00::1]:4101"\n',
-  );
-  await deployed(folder, ["docker"]);
-  const bin = join(folder, "bin");
-  program(
-    bin,
-    "docker",
-    `case $1 in
-      build) echo "built at \${DOCKER_HOST-here}" ;;
-      exec) echo '"notReady":[]' ;;
-    esac`,
-  );
-  const said = runHere(["sh", "up.sh"], { cwd, bin, env: { DOCKER_HOST: "" } });
-  expect(said.match(/^built at .*/gm)).toEqual([
-    "built at here",
-    "built at ssh://[fd00::1]",
-  ]);
 });

@@ -1,0 +1,80 @@
+/** carillon rollout: applies the files of `carillon deploy` to the machines. */
+import type { Command, Flag } from "../command.ts";
+import { regionFlags } from "./deploy.ts";
+
+const dir: Flag = {
+  name: "dir",
+  value: "DIR",
+  help: "directory of the deployment (default: the current one, else the only one in ./deploy)",
+};
+const flags: readonly Flag[] = [
+  dir,
+  { name: "dry-run", help: "show the steps without changing anything" },
+  {
+    name: "wait",
+    value: "TIME",
+    help: "limit of each wait, such as for a node to become ready (default: 10m)",
+  },
+  { name: "take-over", value: "OWNER", help: "ignore the lock of this rollout, which must have ended" },
+];
+const repeatable = "It is safe to interrupt and repeat. A check that cannot be made stops it.";
+
+export const rolloutCommands: readonly Command[] = [
+  {
+    words: ["rollout", "up"],
+    summary: "install or upgrade the nodes of a deployment, and apply changed settings",
+    operands: [{ name: "NODE", help: "names of the nodes (default: all)", optional: true, many: true }],
+    flags: [
+      ...flags,
+      { name: "restart", help: "also restart nodes whose files have not changed" },
+      { name: "here", help: "systemd: install the one NODE on this machine, without ssh" },
+    ],
+    examples: ["rollout up", "rollout up --dry-run", "rollout up fra-1 --dir deploy/systemd"],
+    notes: [
+      "It starts the nodes that are down together. Then it restarts those whose files differ, one at a time, each when every group has a quorum without it.",
+      repeatable,
+    ],
+    run: async (call) => (await import("../rollout.ts")).up(call),
+  },
+  {
+    words: ["rollout", "renew"],
+    summary: "give the nodes new certificates from the deployment's CA, without a restart",
+    flags,
+    examples: ["rollout renew"],
+    notes: [repeatable],
+    run: async (call) => (await import("../rollout.ts")).renew(call),
+  },
+  {
+    words: ["rollout", "replace"],
+    summary: "run a node on a new or wiped machine, where it gets its data from the others",
+    operands: [{ name: "NODE", help: "name of the node, which it keeps" }],
+    flags: [{ name: "host", value: "HOST", help: "the new machine (default: the same host name)" }, ...flags],
+    examples: ["rollout replace fra-2", "rollout replace fra-2 --host fra-4"],
+    notes: [repeatable],
+    run: async (call) => (await import("../rollout.ts")).replace(call),
+  },
+  {
+    words: ["rollout", "add-region"],
+    summary: "add a region to a running deployment, without restarting its nodes",
+    operands: [{ name: "REGION", help: "name of the region" }],
+    flags: [...regionFlags, ...flags],
+    examples: ["rollout add-region syd", "rollout add-region syd --nodes a,b,c --survive region"],
+    notes: [repeatable],
+    run: async (call) => (await import("../rollout.ts")).addRegion(call),
+  },
+  {
+    words: ["rollout", "run"],
+    summary: "run a carillon command on a node of a deployment, with the root token",
+    operands: [{ name: "WORD", help: "the command, after --", optional: true, many: true }],
+    flags: [dir, { name: "via", value: "NODE", help: "the node (default: $VIA, else the first that runs)" }],
+    examples: ["rollout run -- regions ls", "rollout run --via sin-1 -- kv get hello"],
+    run: async (call) => (await import("../rollout.ts")).run(call),
+  },
+  {
+    words: ["rollout", "served"],
+    summary: "show the certificate that a node serves, without verifying it",
+    client: true,
+    examples: ["rollout served --url https://fra-1:4100"],
+    run: async (call) => (await import("../rollout.ts")).served(call),
+  },
+];

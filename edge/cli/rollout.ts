@@ -1,0 +1,192 @@
+/** carillon rollout …: applies a directory that `carillon deploy` has generated. The steps are in `rollout/`. */
+import { CarillonError, restated } from "../../core/errors.ts";
+import { isAlive } from "../runtime/subprocess.ts";
+import { hostName, processId } from "../runtime/system.ts";
+import { describeSystemError } from "../runtime/system_errors.ts";
+import { servedFacts } from "../runtime/x509.ts";
+import { type Call, exits } from "./command.ts";
+import { regionFlags } from "./commands/deploy.ts";
+import { urlsOf } from "./connect.ts";
+import { type DeployNode, hostOf } from "./deploy/platform.ts";
+import { word } from "./failure.ts";
+import { renew as renewCertificates } from "./rollout/certificates.ts";
+import { Directory } from "./rollout/directory.ts";
+import type { Driver } from "./rollout/driver.ts";
+import { drivers } from "./rollout/drivers.ts";
+import { vacate } from "./rollout/replace.ts";
+import { type Records, Rollout } from "./rollout/rollout.ts";
+import { SystemdDriver } from "./rollout/systemd.ts";
+import { namesOf, up as bringUp } from "./rollout/up.ts";
+import { quote, Workspace } from "./rollout/workspace.ts";
+
+/** A node replays its journal before it is ready, which can take minutes. */
+const usualLimitMs = 600_000;
+
+export async function up(call: Call): Promise<number> {
+  const directory = await Directory.of(call);
+  const nodes = [...new Set(call.operands)].map((name) => nodeNamed(call, directory, name));
+  const options = { ...nodes.length > 0 && { nodes, mayWait: true }, restartsAll: call.on("restart") };
+  if (!call.on("here")) return await running(call, directory, (rollout) => bringUp(rollout, options));
+  if (directory.platform !== "systemd" || nodes.length !== 1) {
+    call.fail("--here takes one node of a systemd deployment");
+  }
+  // This machine need not have ssh access to the others. Their nodes are asked over HTTP, like members that no file lists.
+  const driver = new SystemdDriver(new Workspace(directory.path, directory.plan), true);
+  // An invitation has been copied here with the other files.
+  const { isInvited: _, ...node } = nodes[0]!;
+  const records: Records = {
+    label: directory.label,
+    nodes: [node],
+    regions: [],
+    hasInvitation: (name) => directory.hasInvitation(name),
+    saveInvitation: (name, invitation) => directory.saveInvitation(name, invitation),
+    serialOf: (name) => directory.serialOf(name),
+  };
+  return await running(call, directory, (rollout) => bringUp(rollout, { ...options, nodes: [node] }), {
+    driver,
+    records,
+  });
+}
+
+export async function renew(call: Call): Promise<number> {
+  const directory = await Directory.of(call);
+  await directory.checkAuthority();
+  return await running(call, directory, (rollout) => renewCertificates(rollout, () => directory.issue()));
+}
+
+export async function replace(call: Call): Promise<number> {
+  const before = await Directory.of(call);
+  const node = nodeNamed(call, before, call.operands[0]!);
+  const host = call.text("host")?.toLowerCase().replace(/^\[|\]$/g, "");
+  if (host !== undefined && !["systemd", "docker"].includes(before.platform)) {
+    call.fail(`--host is for systemd and docker; on ${before.platform}, the platform chooses the machine`);
+  }
+  if (host !== undefined && !/^(\w[\w.-]*|[\da-f]*:[\da-f]*:[\da-f:.]*)$/.test(host)) {
+    call.fail(`--host must be a host name or an IP address, without a user or a port, not "${host}"`);
+  }
+  const move = host === undefined || host === hostOf(node) ? null : await before.moving(node, host);
+  await running(call, before, async (rollout) => {
+    // A mistyped host must not cost the old node.
+    if (move !== null) await rollout.driver.stateOf(move.node);
+    await vacate(rollout, node, move !== null);
+    const change = `the address of ${node.name} to ${host}`;
+    if (move !== null && rollout.begins(`changing ${change}`, `change ${change}`)) await move.apply();
+    if (rollout.isDryRun) rollout.say(`would install ${node.name}, and restart the nodes whose files differ`);
+  });
+  if (call.on("dry-run")) return exits.fine;
+  const after = await Directory.of(call);
+  // The other nodes of the file need a new address in it. Nothing else concerns them.
+  const nodes = host !== undefined && !node.isInvited ? {} : { nodes: [nodeNamed(call, after, node.name)] };
+  return await running(call, after, (rollout) => bringUp(rollout, nodes));
+}
+
+export async function addRegion(call: Call): Promise<number> {
+  const [region] = call.operands as [string];
+  const before = await Directory.of(call);
+  const given = new Map(regionFlags.flatMap(({ name }) => {
+    const value = call.text(name);
+    return value === undefined ? [] : [[name, value] as const];
+  }));
+  if (call.on("dry-run") && !before.nodes.some((node) => node.region === region)) {
+    await call.output.line(
+      `would add ${region} to ${before.path}, then invite, install and start its nodes, and add the region`,
+    );
+    return exits.fine;
+  }
+  if (!call.on("dry-run")) await before.addRegion(region, given);
+  const directory = await Directory.of(call);
+  const nodes = directory.nodes.filter((node) => node.region === region);
+  return await running(call, directory, (rollout) => bringUp(rollout, { nodes, region }));
+}
+
+/** Runs a command beside a node, because a platform's network is often closed to the operator's machine. */
+export async function run(call: Call): Promise<number> {
+  const directory = await Directory.of(call);
+  const driver = driverOf(call, directory);
+  const via = call.text("via") ?? (call.environment.VIA || undefined);
+  const node = via === undefined ? await firstRunning(driver, directory) : nodeNamed(call, directory, via);
+  const script = `exec carillon ${call.operands.map(quote).join(" ")}`;
+  const { code, stderr } = await driver.exec(node, script, { isAttached: true });
+  if (stderr !== "") await call.output.note(stderr);
+  return code;
+}
+
+export async function served(call: Call): Promise<number> {
+  const url = urlsOf(call)[0]!;
+  if (!url.startsWith("https:")) {
+    throw new CarillonError("unreachable", `Cannot get a certificate from ${url}: it has no TLS`);
+  }
+  const { serial, expiresAtMs } = await servedFacts(url).catch((cause: unknown): never => {
+    throw new CarillonError("unreachable", `Cannot reach ${url}: ${describeSystemError(cause)}`, { cause });
+  });
+  const expires = new Date(expiresAtMs).toISOString();
+  if (call.output.format === "text") await call.output.table(["SERIAL", "EXPIRES"], [[serial, expires]]);
+  else await call.output.json({ serial, expires });
+  return exits.fine;
+}
+
+async function running(
+  call: Call,
+  directory: Directory,
+  steps: (rollout: Rollout) => Promise<void>,
+  { driver, records }: { readonly driver: Driver; readonly records: Records } = {
+    driver: driverOf(call, directory),
+    records: directory,
+  },
+): Promise<number> {
+  const { output } = call;
+  const here = `${hostName()}:`;
+  const rollout = new Rollout({
+    driver,
+    records,
+    owner: {
+      name: `${here}${processId}`,
+      hasEnded: (name) =>
+        name === call.text("take-over") || name.startsWith(here) && !isAlive(Number(name.slice(here.length))),
+    },
+    clock: call.clock,
+    limitMs: call.duration("wait", { minMs: 1_000 }) ?? usualLimitMs,
+    isDryRun: call.on("dry-run"),
+    say: (line) =>
+      void (output.format === "text" ? output.line(line) : output.line(JSON.stringify({ progress: line }))),
+  });
+  try {
+    await steps(rollout);
+    return exits.fine;
+  } catch (error) {
+    if (!(error instanceof CarillonError) || error.message.includes("; try: ")) throw error;
+    const flags = (call.command.flags ?? []).flatMap(({ name }) => {
+      const value = name === "dir" ? directory.path : call.text(name);
+      return value !== undefined ? [`--${name}`, word(value)] : call.on(name) ? [`--${name}`] : [];
+    });
+    const again = [...call.command.words, ...call.operands.map(word), ...flags].join(" ");
+    throw restated(
+      error,
+      `${error.message}; try: carillon ${again}   (continues where this run has stopped)`,
+    );
+  } finally {
+    await rollout.end();
+  }
+}
+
+function driverOf(call: Call, { platform, path, plan }: Directory): Driver {
+  return drivers[platform]?.(new Workspace(path, plan)) ?? call.fail(`there is no driver for ${platform}`);
+}
+
+function nodeNamed(call: Call, { nodes }: Directory, name: string): DeployNode {
+  return nodes.find((node) => node.name === name) ??
+    call.fail(`there is no node ${name}; the directory lists ${namesOf(nodes)}`);
+}
+
+async function firstRunning(driver: Driver, { nodes, path }: Directory): Promise<DeployNode> {
+  let failure: unknown = null;
+  for (const node of nodes) {
+    const state = await driver.stateOf(node).catch((error: unknown) => void (failure ??= error));
+    if (state === "running") return node;
+  }
+  throw failure ??
+    new CarillonError(
+      "unreachable",
+      `Cannot run the command: no node is running; try: carillon rollout up --dir ${word(path)}`,
+    );
+}

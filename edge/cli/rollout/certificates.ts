@@ -1,0 +1,67 @@
+/** Gives running nodes the certificates of the directory, without a restart, and checks that they serve them. */
+import { CarillonError } from "../../../core/errors.ts";
+import { exits } from "../command.ts";
+import type { DeployNode } from "../deploy/platform.ts";
+import { allOf } from "./lock.ts";
+import type { Rollout } from "./rollout.ts";
+import { documentIn, isDown, type Survey } from "./survey.ts";
+import { complaintOf } from "./workspace.ts";
+
+/** `issue` replaces the certificates in the directory. It also works if the nodes' certificates have expired. */
+export async function renew(rollout: Rollout, issue: () => Promise<void>): Promise<void> {
+  const members = ({ config }: Survey): readonly DeployNode[] =>
+    rollout.records.nodes.filter(({ name }) => config?.nodes.some((node) => node.name === name) ?? true);
+  const found = await rollout.lookAlone((found) =>
+    members(found).filter(({ name }) => {
+      const sighting = found.seen.get(name)!;
+      // Without the members, an unreachable machine may be that of a removed node. It must not keep the others expired.
+      return found.config !== null && !(sighting.kind === "failed" && sighting.error.facts["certificate"]);
+    })
+  );
+  const running = members(found).filter(({ name }) => !isDown(found.seen.get(name)));
+  const names = running.map(({ name }) => name).join(", ") || "no running node";
+  if (!rollout.begins("issuing certificates", `issue certificates, and send them to ${names}`)) return;
+  await issue();
+  await serveCertificates(rollout, running);
+  for (const { name } of members(found).filter((node) => !running.includes(node))) {
+    rollout.say(`${name} is not running; it gets its certificate from: carillon rollout up`);
+  }
+}
+
+export async function serveCertificates(rollout: Rollout, nodes: readonly DeployNode[]): Promise<void> {
+  await allOf(nodes.map(async (node) => {
+    const { name } = node;
+    const wanted = await rollout.records.serialOf(name);
+    if (wanted === null) return;
+    const before = await servedBy(rollout, node);
+    if (before.serial === wanted) return;
+    if (!rollout.begins(`sending ${name} its certificate`, `send ${name} its certificate`)) return;
+    await rollout.driver.sendCertificate(node);
+    if (before.isOlder) {
+      return rollout.say(`${name} runs an earlier release, which cannot report what it serves`);
+    }
+    await rollout.until(`${name} serves its new certificate`, async () => {
+      const { serial, expires, reason } = await servedBy(rollout, node);
+      if (serial !== wanted) return reason ?? `it serves the one with the serial number ${serial}`;
+      rollout.say(`${name} serves its new certificate, valid until ${expires}`);
+      return null;
+    }, node);
+  }));
+}
+
+interface Served {
+  readonly serial?: string;
+  readonly expires?: string;
+  /** Why the node's port could not be asked. */
+  readonly reason?: string;
+  readonly isOlder?: boolean;
+}
+
+async function servedBy({ driver }: Rollout, node: DeployNode): Promise<Served> {
+  const ran = await driver.exec(node, "carillon rollout served --ndjson");
+  const said = documentIn(ran) as Served | null;
+  if (said !== null && ran.code === exits.fine) return said;
+  if (said !== null && ran.code === exits.usage) return { isOlder: true };
+  if (said !== null && ran.code === exits.unavailable) return { reason: complaintOf(ran) };
+  throw new CarillonError("internal", `Cannot check the certificate of ${node.name}: ${complaintOf(ran)}`);
+}

@@ -1,0 +1,227 @@
+/** The drivers for Docker and Compose. A node's secrets are in its volume, because the image is shared and may be pushed. */
+import { isOwnHost, type Ran, type RunOptions } from "../../runtime/subprocess.ts";
+import { configFile, invitationOf, secretPaths } from "../deploy/files.ts";
+import { keepKey, secretsInVolume, storeInvitation, tlsInVolume, volume } from "../deploy/image.ts";
+import {
+  type DeployNode,
+  inUrl,
+  machineOf,
+  openFiles,
+  portOf,
+  schemeOf,
+  stopSeconds,
+  tlsFilesIn,
+} from "../deploy/platform.ts";
+import type { Driver, NodeState } from "./driver.ts";
+import { allOf } from "./lock.ts";
+import { commandMs, outputOf, slowMs, type Workspace } from "./workspace.ts";
+
+const tls = tlsFilesIn(tlsInVolume);
+/** The digest of the files from which the node's container was created. */
+const startedPath = `${volume}/started`;
+const sources = ["carillon", configFile, "Dockerfile", "compose.yaml", secretPaths.tokenEnv];
+
+abstract class ContainerDriver implements Driver {
+  protected readonly workspace: Workspace;
+
+  constructor(workspace: Workspace) {
+    this.workspace = workspace;
+  }
+
+  abstract prepare(nodes: readonly DeployNode[]): Promise<void>;
+  abstract retire(node: DeployNode): Promise<void>;
+  abstract logOf(node: DeployNode): string;
+  /** The arguments of `docker` that print the container's state, and nothing if there is none. */
+  protected abstract stateArguments(node: DeployNode): string[];
+  /** Those that run a program in the container, with standard input. */
+  protected abstract execArguments(node: DeployNode): string[];
+  /** Those that run `sh` in a new container with the node's volume. */
+  protected abstract shellArguments(node: DeployNode): string[];
+  protected abstract recreate(node: DeployNode): Promise<void>;
+  /** The environment that selects the node's Docker host. */
+  protected abstract variablesOf(node: DeployNode): Record<string, string>;
+
+  async stateOf(node: DeployNode): Promise<NodeState> {
+    const state = (await this.must(node, "check", this.stateArguments(node))).trim();
+    return state === "" ? "absent" : state === "running" || state === "paused" ? "running" : "stopped";
+  }
+
+  async isCurrent(node: DeployNode): Promise<boolean> {
+    const said = outputOf(
+      `check ${node.name}`,
+      await this.exec(node, `cat ${startedPath} 2>/dev/null || true`),
+    );
+    return said.trim() === await this.workspace.digestOf(sources);
+  }
+
+  async install(node: DeployNode): Promise<void> {
+    const identity = await this.workspace.read(
+      node.isInvited ? invitationOf(node.name) : `secrets/${node.name}.key`,
+    );
+    if (identity !== null) await this.#inVolume(node, node.isInvited ? storeInvitation : keepKey, identity);
+    for (const name of await this.workspace.nodeSecrets()) {
+      await this.#store(node, `${secretPaths.node}/${name}`, `${secretsInVolume}/${name}`);
+    }
+    await this.sendCertificate(node);
+    // If the node could not start, the running one is not stopped.
+    await this.#inVolume(node, `rm -f ${startedPath} && carillon config check`);
+  }
+
+  async restart(node: DeployNode): Promise<void> {
+    await this.recreate(node);
+    await this.#inVolume(node, `cat > ${startedPath}`, await this.workspace.digestOf(sources));
+  }
+
+  async sendCertificate(node: DeployNode): Promise<void> {
+    if (!this.workspace.plan.shipsCertificates) return;
+    const own = `${secretPaths.tls}/${node.name}`;
+    await this.#store(node, secretPaths.ca, tls.ca);
+    await this.#store(node, `${own}.key`, tls.key);
+    await this.#store(node, `${own}.crt`, tls.cert);
+  }
+
+  exec(node: DeployNode, script: string, { isAttached = false } = {}): Promise<Ran> {
+    return this.#docker(node, [...this.execArguments(node), "sh", "-c", script], { isAttached });
+  }
+
+  protected async must(
+    node: DeployNode,
+    action: string,
+    words: readonly string[],
+    options?: RunOptions,
+  ): Promise<string> {
+    return outputOf(`${action} ${node.name}`, await this.#docker(node, words, options));
+  }
+
+  #docker(node: DeployNode, words: readonly string[], options?: RunOptions): Promise<Ran> {
+    return this.workspace.run(["docker", ...words], {
+      variables: this.variablesOf(node),
+      limitMs: commandMs,
+      ...options,
+    });
+  }
+
+  /** Replaces the file atomically, because a running node reloads it. */
+  async #store(node: DeployNode, source: string, target: string): Promise<void> {
+    await this.workspace.require(`install ${node.name}`, [source]);
+    const script = 'umask 077; mkdir -p "${0%/*}" && cat > "$0.new" && mv "$0.new" "$0"';
+    await this.#inVolume(node, script, (await this.workspace.read(source))!, target);
+  }
+
+  async #inVolume(node: DeployNode, script: string, input: string = "", ...words: string[]): Promise<void> {
+    await this.must(node, "install", [...this.shellArguments(node), "-c", script, ...words], { input });
+  }
+}
+
+const image = "carillon-node";
+
+export class DockerDriver extends ContainerDriver {
+  async prepare(nodes: readonly DeployNode[]): Promise<void> {
+    const oneEach = new Map(nodes.map((node) => [machineOf(node), node])).values();
+    const build = ["build", "--tag", image, "."];
+    await allOf(
+      [...oneEach].map((node) => this.must(node, "build the image for", build, { limitMs: slowMs })),
+    );
+  }
+
+  async retire(node: DeployNode): Promise<void> {
+    await this.#remove(node);
+    await this.must(node, "retire", ["volume", "rm", "--force", containerOf(node)]);
+  }
+
+  logOf(node: DeployNode): string {
+    const { DOCKER_HOST } = this.variablesOf(node);
+    return `docker ${DOCKER_HOST === undefined ? "" : `--host ${DOCKER_HOST} `}logs ${containerOf(node)}`;
+  }
+
+  protected stateArguments(node: DeployNode): string[] {
+    const name = containerOf(node).replaceAll(".", "\\.");
+    return ["ps", "--all", "--format", "{{.State}}", "--filter", `name=^/?${name}$`];
+  }
+
+  protected execArguments(node: DeployNode): string[] {
+    return ["exec", "--interactive", containerOf(node)];
+  }
+
+  protected shellArguments(node: DeployNode): string[] {
+    return ["run", "--rm", "--interactive", ...this.#settingsOf(node), "--entrypoint", "sh", image];
+  }
+
+  protected async recreate(node: DeployNode): Promise<void> {
+    const { memoryMb } = this.workspace.plan;
+    await this.#remove(node);
+    await this.must(node, "start", [
+      ...["run", "--detach", "--name", containerOf(node), "--restart", "unless-stopped"],
+      // NAT could change the UDP ports of the nodes.
+      ...["--network", "host", ...this.#settingsOf(node)],
+      ...["--read-only", "--tmpfs", "/tmp", "--cap-drop", "ALL", "--security-opt", "no-new-privileges"],
+      ...memoryMb === undefined ? [] : ["--memory", `${memoryMb}m`],
+      ...["--ulimit", `nofile=${openFiles}`, "--stop-timeout", String(stopSeconds), image],
+    ]);
+  }
+
+  protected variablesOf(node: DeployNode): Record<string, string> {
+    const machine = machineOf(node);
+    return isOwnHost(machine) ? {} : { DOCKER_HOST: `ssh://${inUrl(machine)}` };
+  }
+
+  #settingsOf(node: DeployNode): string[] {
+    const { plan } = this.workspace;
+    return [
+      ...["--volume", `${containerOf(node)}:${volume}`, "--env-file", secretPaths.tokenEnv],
+      ...["--env", `CARILLON_NODE_NAME=${node.name}`],
+      ...["--env", `CARILLON_URL=${schemeOf(plan)}://localhost:${portOf(node, plan)}`],
+    ];
+  }
+
+  /** Stops the node gracefully, so that it transfers its leadership first. */
+  async #remove(node: DeployNode): Promise<void> {
+    if (await this.stateOf(node) === "absent") return;
+    await this.must(node, "stop", ["stop", containerOf(node)]);
+    await this.must(node, "stop", ["rm", containerOf(node)]);
+  }
+}
+
+function containerOf({ name }: DeployNode): string {
+  return `carillon-${name}`;
+}
+
+export class ComposeDriver extends ContainerDriver {
+  async prepare(): Promise<void> {
+    await this.workspace.must("build the image", ["docker", "compose", "build"], { limitMs: slowMs });
+    // Concurrent commands would each create the project's network.
+    const [first] = this.workspace.plan.nodes;
+    await this.must(first!, "prepare", [...this.shellArguments(first!), "-c", "true"]);
+  }
+
+  async retire(node: DeployNode): Promise<void> {
+    await this.must(node, "retire", ["compose", "rm", "--stop", "--force", node.name]);
+    // The volume's name depends on the project's, which the environment can change.
+    const script = `find ${volume} -mindepth 1 -delete`;
+    await this.must(node, "retire", [...this.shellArguments(node), "-c", script]);
+  }
+
+  logOf({ name }: DeployNode): string {
+    return `docker compose --project-directory ${this.workspace.directory} logs ${name}`;
+  }
+
+  protected stateArguments({ name }: DeployNode): string[] {
+    return ["compose", "ps", "--all", "--format", "{{.State}}", name];
+  }
+
+  protected execArguments({ name }: DeployNode): string[] {
+    return ["compose", "exec", "-T", name];
+  }
+
+  protected shellArguments({ name }: DeployNode): string[] {
+    return ["compose", "run", "--rm", "--no-deps", "-T", "--entrypoint", "sh", name];
+  }
+
+  protected async recreate(node: DeployNode): Promise<void> {
+    await this.must(node, "start", ["compose", "up", "--detach", "--no-deps", "--force-recreate", node.name]);
+  }
+
+  protected variablesOf(): Record<string, string> {
+    return {};
+  }
+}

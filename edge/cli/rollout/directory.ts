@@ -1,0 +1,192 @@
+/** A deployment directory as a rollout finds, reads and updates it. */
+import { refuse } from "../../config/read.ts";
+import { namesIn } from "../../runtime/subprocess.ts";
+import {
+  isThere,
+  joinPath,
+  makeReadable,
+  readTextIfThere,
+  removeTree,
+  replacePrivateText,
+} from "../../runtime/system.ts";
+import { factsOf } from "../../runtime/x509.ts";
+import { Call } from "../command.ts";
+import { deployCommands } from "../commands/deploy.ts";
+import { deploy, platforms } from "../deploy.ts";
+import { withAdded } from "../deploy/added.ts";
+import { certificatesOf } from "../deploy/certificates.ts";
+import { type Cluster, clusterOf } from "../deploy/cluster.ts";
+import { addedFile, configFile, invitationOf, secretPaths, secretsDirectory } from "../deploy/files.ts";
+import { type DeployNode, hostOf, inUrl, machineOf, type Plan } from "../deploy/platform.ts";
+import { writeSecrets } from "../deploy/secrets.ts";
+import { word } from "../failure.ts";
+import { Output } from "../io/output.ts";
+import type { Records } from "./rollout.ts";
+import { certificateHolder } from "./systemd.ts";
+
+/** A platform, and a file that none of the later ones has. */
+const marks: readonly (readonly [platform: string, file: string])[] = [
+  ["systemd", "carillon@.service"],
+  ["compose", "compose.yaml"],
+  ["kubernetes", "kustomization.yaml"],
+  ["fly", "start.sh"],
+  ["docker", "Dockerfile"],
+];
+
+export class Directory implements Records {
+  readonly path: string;
+  readonly platform: string;
+  readonly plan: Plan;
+  readonly label: string;
+  readonly nodes: readonly DeployNode[];
+  readonly regions: Plan["regions"];
+  readonly #call: Call;
+  readonly #cluster: Cluster;
+
+  private constructor(call: Call, path: string, platform: string, cluster: Cluster) {
+    this.#call = call;
+    this.path = path;
+    this.platform = platform;
+    this.#cluster = cluster;
+    ({ label: this.label, nodes: this.nodes, regions: this.regions } = cluster);
+    const { files, certificates } = cluster.tls;
+    const tls = { isTls: files !== null, shipsCertificates: certificates !== "elsewhere" };
+    this.plan = { ...cluster, ...tls, command: "carillon", image: null };
+  }
+
+  /** Reads the one that `--dir` names, else the current one, else the only one in ./deploy. */
+  static async of(call: Call): Promise<Directory> {
+    const path = call.text("dir") ?? await onlyDeployment(call);
+    const platform = await platformIn(path) ??
+      call.fail(`${path} has no files of "carillon deploy"`);
+    if (!await isThere(joinPath(path, secretsDirectory))) {
+      call.fail(
+        `there is no ${joinPath(path, secretsDirectory)}: copy it from where the files were first generated`,
+      );
+    }
+    const listed = await clusterOf(deployCall(call, platform, path), platforms[platform]!, path);
+    return new Directory(call, path, platform, await withAdded(listed, path));
+  }
+
+  hasInvitation(node: string): Promise<boolean> {
+    return isThere(joinPath(this.path, invitationOf(node)));
+  }
+
+  saveInvitation(node: string, invitation: string | null): Promise<void> {
+    const path = joinPath(this.path, invitationOf(node));
+    return invitation === null ? removeTree(path) : replacePrivateText(path, `${invitation}\n`);
+  }
+
+  async serialOf(name: string): Promise<string | null> {
+    const node = this.platform === "systemd"
+      ? certificateHolder(this.nodes.find((one) => one.name === name)!, this.plan)
+      : name;
+    const cert = await readTextIfThere(joinPath(this.path, secretPaths.tls, `${node}.crt`));
+    return cert === null || !this.plan.shipsCertificates ? null : factsOf(cert).serial;
+  }
+
+  /** Throws unless the directory can issue certificates that today's clients trust. */
+  async checkAuthority(): Promise<void> {
+    if (!this.plan.shipsCertificates) {
+      this.#call.fail(`the nodes use no certificates from ${secretPaths.tls}`);
+    }
+    for (const path of [secretPaths.ca, secretPaths.caKey].map((name) => joinPath(this.path, name))) {
+      if (!await isThere(path)) this.#call.fail(`issuing certificates needs ${path}`);
+    }
+  }
+
+  /** Replaces the certificates of these nodes, and of those that share their files. */
+  async issue(nodes: readonly DeployNode[] = this.nodes): Promise<void> {
+    const members = nodes.map((node) => ({ ...node, keys: [] }));
+    const { files } = await certificatesOf({ ...this.#cluster, nodes: members }, platforms[this.platform]!, {
+      directory: this.path,
+      renews: true,
+      toRenew: `carillon deploy ${this.platform} --out ${word(this.path)} --renew`,
+    });
+    await writeSecrets(this.path, files);
+  }
+
+  /** The node on another host, and the step that writes its address into every file. Throws if that is not possible. */
+  async moving(
+    node: DeployNode,
+    host: string,
+  ): Promise<{ readonly node: DeployNode; apply(): Promise<void> }> {
+    const to = inUrl(host);
+    const url = new URL(node.http);
+    const link = `${to}:${node.link.split(":").at(-1)}`;
+    // Another host in the URL is that of a proxy.
+    const isOwn = url.hostname === inUrl(hostOf(node));
+    const http = isOwn ? node.http.replace(/\/\/(\[.*\]|[^:/]*)/, `//${to}`) : node.http;
+    const taken = this.nodes.find((other) => other !== node && other.link === link);
+    if (taken !== undefined) this.#call.fail(`${taken.name} has the address ${link}`);
+    const file = joinPath(this.path, node.isInvited ? addedFile : configFile);
+    const text = await readTextIfThere(file) ?? "";
+    const moved = swapped(swapped(text, node.link, link), node.http, http);
+    if (moved === text) refuse(`${file}: it has no link = "${node.link}" for ${node.name}; add that line`);
+    if (this.plan.shipsCertificates) await this.checkAuthority();
+    const apply = async (): Promise<void> => {
+      const neighbours = this.nodes.filter((other) =>
+        other !== node && machineOf(other) === machineOf({ link })
+      );
+      if (this.plan.shipsCertificates) await this.issue([...neighbours, { ...node, link, http }]);
+      const scrapes = joinPath(this.path, "prometheus.yml");
+      const targets = await readTextIfThere(scrapes);
+      if (targets !== null) await replaceText(scrapes, swapped(targets, url.host, new URL(http).host));
+      // This comes last, so that a repetition after an interruption does all of it again.
+      await replaceText(file, moved);
+    };
+    return { node: { ...node, link, http }, apply };
+  }
+
+  /** Does what `deploy --add-region` does, without its advice. */
+  async addRegion(region: string, flags: ReadonlyMap<string, string>): Promise<void> {
+    await deploy(deployCall(this.#call, this.platform, this.path, [["add-region", region], ...flags]));
+  }
+}
+
+function swapped(text: string, before: string, after: string): string {
+  return text.replaceAll(`"${before}"`, `"${after}"`).replaceAll(`'${before}'`, `'${after}'`);
+}
+
+async function replaceText(path: string, text: string): Promise<void> {
+  await replacePrivateText(path, text);
+  await makeReadable(path);
+}
+
+/** A silent `carillon deploy` for the directory. No variable may name another configuration. */
+function deployCall(
+  { system }: Call,
+  platform: string,
+  path: string,
+  flags: readonly (readonly [string, string])[] = [],
+): Call {
+  return new Call({
+    command: deployCommands.find(({ words }) => words[1] === platform)!,
+    operands: [],
+    flags: new Map([["out", path], ...flags]),
+    output: new Output("text", "never", {}, { ...system, write: () => Promise.resolve() }),
+    environment: {},
+    system,
+  });
+}
+
+async function platformIn(path: string): Promise<string | null> {
+  const names = await namesIn(path);
+  if (!names.includes(configFile)) return null;
+  return marks.find(([, file]) => names.includes(file))?.[0] ?? null;
+}
+
+async function onlyDeployment(call: Call): Promise<string> {
+  const found: string[] = [];
+  // A project may have a Dockerfile and a carillon.toml of its own.
+  if (await isThere(secretsDirectory) && await platformIn(".") !== null) return ".";
+  for (const name of await namesIn("deploy")) {
+    if (await platformIn(joinPath("deploy", name)) !== null) found.push(joinPath("deploy", name));
+  }
+  if (found.length === 1) return found[0]!;
+  call.fail(
+    found.length === 0
+      ? 'there is no deployment here or in ./deploy; name its directory with --dir, or create one with "carillon deploy"'
+      : `choose one of ${found.join(", ")} with --dir`,
+  );
+}

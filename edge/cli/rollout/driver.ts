@@ -1,0 +1,37 @@
+/**
+ * What a rollout needs from a platform. A driver translates each call into the platform's commands, and decides nothing:
+ * the order, the checks and the waits are the engine's. Every call is safe to repeat, and throws if it fails. Calls for
+ * different nodes may overlap.
+ */
+import type { Ran } from "../../runtime/subprocess.ts";
+import type { DeployNode } from "../deploy/platform.ts";
+
+/** `absent`: it was never installed, or was retired. `stopped` includes a node that is pending or keeps crashing. */
+export type NodeState = "absent" | "stopped" | "running";
+
+export interface Driver {
+  /** Throws if the platform cannot be asked: that says nothing about the node. */
+  stateOf(node: DeployNode): Promise<NodeState>;
+  /** Whether the running node was started from the directory's present files. Its certificate does not count. */
+  isCurrent(node: DeployNode): Promise<boolean>;
+  /**
+   * Work that the nodes share, such as building an image or applying manifests. It precedes `install` of these nodes, and
+   * is repeated after nodes were invited. It may start nodes that are absent, but must not stop any.
+   */
+  prepare?(nodes: readonly DeployNode[]): Promise<void>;
+  /** Gives the node its files, for its next start. It keeps a key that the node has, and leaves a running node running. */
+  install(node: DeployNode): Promise<void>;
+  /** Stops the node gracefully if it runs, and starts it. Returns once the old process has ended, not when the new one is ready. */
+  restart(node: DeployNode): Promise<void>;
+  /** Replaces the certificate and TLS key of a running node, which reloads them. They also apply to later starts. */
+  sendCertificate(node: DeployNode): Promise<void>;
+  /**
+   * Runs a shell script beside the node. There, `carillon` reaches that node with its root token, and `${TMPDIR:-/tmp}` is
+   * writable. A failure is returned, not thrown. `isAttached`: the script gets this process's input and output, and no time limit.
+   */
+  exec(node: DeployNode, script: string, options?: { readonly isAttached?: boolean }): Promise<Ran>;
+  /** Stops the node permanently, and takes its data away, so that the next `install` and `restart` give an empty node. */
+  retire(node: DeployNode): Promise<void>;
+  /** The command that shows the node's log. */
+  logOf(node: DeployNode): string;
+}

@@ -1,0 +1,11 @@
+/** The platforms that a rollout can drive. */
+import { ComposeDriver, DockerDriver } from "./containers.ts";
+import type { Driver } from "./driver.ts";
+import { SystemdDriver } from "./systemd.ts";
+import type { Workspace } from "./workspace.ts";
+
+export const drivers: Readonly<Record<string, (workspace: Workspace) => Driver>> = {
+  systemd: (workspace) => new SystemdDriver(workspace),
+  docker: (workspace) => new DockerDriver(workspace),
+  compose: (workspace) => new ComposeDriver(workspace),
+};

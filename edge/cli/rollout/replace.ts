@@ -1,0 +1,86 @@
+/**
+ * Gives a node another machine, or its wiped one. It keeps its name, so its unit, certificate and scrape target follow. A node
+ * of the configuration file also keeps its key and roles, and fetches its data like any node that has lost its disk. An
+ * added node created its key on the old machine, so the cluster removes it and invites it again.
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import type { ClusterConfig } from "../../cluster/config_view.ts";
+import { addedFile } from "../deploy/files.ts";
+import type { DeployNode } from "../deploy/platform.ts";
+import { dependingOn } from "./quorum.ts";
+import type { Rollout } from "./rollout.ts";
+import { reaches, type Survey, troubleOf } from "./survey.ts";
+
+/**
+ * Takes the node off its old machine, after which `up` installs it. `moves`: it gets another host. Otherwise a node that
+ * responds stays as it is, because it may be the result of an earlier run.
+ */
+export async function vacate(rollout: Rollout, node: DeployNode, moves: boolean): Promise<void> {
+  const { name } = node;
+  const found = await rollout.lookAlone(() => moves ? [] : [node]);
+  const { config, seen } = found;
+  if (config === null) {
+    const [other] = [...seen].filter(([other]) => other !== name);
+    refuse(
+      name,
+      `no node reports the cluster's members${other ? `; ${other[0]} ${troubleOf(other[1])}` : ""}`,
+    );
+  }
+  const state = config.nodes.find((one) => one.name === name)?.state;
+  if (!node.isInvited && (state === undefined || state === "leaving")) {
+    refuse(name, `the cluster has removed it. List a machine under a new name in ${addedFile}`, "rollout up");
+  }
+  const old = seen.get(name)!;
+  if (!moves && old.kind === "responds" && state !== undefined) {
+    return rollout.say(`${name} responds, so it keeps its data; to empty it, stop it first`);
+  }
+  const needing = dependingOn(name, config);
+  // A group that is down to two acceptors during a removal still completes it.
+  if (needing.length > 0 && state !== "leaving") {
+    refuse(name, `${needing.join(", ")} cannot continue without its data`, "recover");
+  }
+  if (!rollout.begins(`retiring the old ${name}`, `retire the old ${name}, and set its data aside`)) return;
+  await rollout.untilSpared(node);
+  await retire(rollout, node, old.kind === "failed");
+  if (!node.isInvited) return;
+  if (state !== undefined && state !== "invited") {
+    for (const line of manualRoles(name, config)) rollout.say(line);
+    rollout.say(`removing the old ${name} from the cluster`);
+    await rollout.command(["nodes", "remove", name]);
+  }
+  await rollout.records.saveInvitation(name, null);
+}
+
+async function retire(rollout: Rollout, node: DeployNode, isUnreachable: boolean): Promise<void> {
+  if (!isUnreachable) return await rollout.driver.retire(node);
+  const { name } = node;
+  // Two processes must never run as one node.
+  await rollout.until(`the old ${name} is gone`, async () => {
+    const witness = witnessOf(name, await rollout.look());
+    return witness === undefined ? null : `its machine cannot be reached, but ${witness} is connected to it`;
+  });
+  rollout.say(`the old machine of ${name} cannot be reached; never start it again with its disk`);
+}
+
+function witnessOf(name: string, { seen }: Survey): string | undefined {
+  return [...seen.keys()].find((other) => other !== name && reaches(seen.get(other), name));
+}
+
+/** Only the policy of a region gives its roles back to an invited node. */
+function manualRoles(name: string, config: ClusterConfig): string[] {
+  const placed = config.regions?.map(({ policy }) => policy?.group) ?? [];
+  return config.groups.filter((group) => group.acceptors.includes(name) && !placed.includes(group.name)).map((
+    group,
+  ) =>
+    `${name} loses its vote in ${group.name}; afterwards, run: carillon groups set ${group.name} --acceptors ${group.acceptors.join()}`
+  );
+}
+
+function refuse(name: string, reason: string, next?: string): never {
+  throw new CarillonError(
+    "check-failed",
+    `Cannot replace ${name}: ${reason}. Nothing was changed${
+      next === undefined ? "" : `; try: carillon ${next}`
+    }`,
+  );
+}

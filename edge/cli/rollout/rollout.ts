@@ -1,0 +1,166 @@
+/** One run of a rollout: what it is given, and the checks, waits and commands that its steps share. It does no I/O itself. */
+import { CarillonError } from "../../../core/errors.ts";
+import { sleep, type Timers } from "../../timer.ts";
+import type { DeployNode, Plan } from "../deploy/platform.ts";
+import { span } from "../io/units.ts";
+import type { Driver } from "./driver.ts";
+import { Lock, type Owner } from "./lock.ts";
+import { obstacleTo } from "./quorum.ts";
+import { documentIn, sight, type Sighting, type Survey, survey, troubleOf } from "./survey.ts";
+import { complaintOf, quote } from "./workspace.ts";
+
+/** What the steps read and write in the deployment directory. */
+export interface Records extends Pick<Plan, "label" | "nodes" | "regions"> {
+  hasInvitation(node: string): Promise<boolean>;
+  /** Null deletes it. */
+  saveInvitation(node: string, invitation: string | null): Promise<void>;
+  /** The serial number of the node's certificate; null if the directory has none for it. */
+  serialOf(node: string): Promise<string | null>;
+}
+
+export interface RolloutOptions {
+  readonly driver: Driver;
+  readonly records: Records;
+  readonly owner: Owner;
+  readonly clock: Pick<Timers, "mono" | "after">;
+  /** The limit of each wait. */
+  readonly limitMs: number;
+  /** The steps only report what they would do. */
+  readonly isDryRun: boolean;
+  say(line: string): void;
+}
+
+const pollMs = 1_000;
+/** A check may fail for a moment: ssh drops a connection, or a node has yet to reload its token. */
+const attemptsMax = 5;
+/** A wait is reported once it has lasted this long, and then at most at this interval. */
+const reportMs = 5_000;
+const renewLockMs = 60_000;
+
+export class Rollout {
+  readonly driver: Driver;
+  readonly records: Records;
+  readonly clock: RolloutOptions["clock"];
+  readonly isDryRun: boolean;
+  readonly say: (line: string) => void;
+  readonly #limitMs: number;
+  readonly #lock: Lock;
+  #locked: readonly DeployNode[] = [];
+  #lockedAt = 0;
+
+  constructor({ driver, records, owner, clock, limitMs, isDryRun, say }: RolloutOptions) {
+    this.driver = driver;
+    this.records = records;
+    this.clock = clock;
+    this.isDryRun = isDryRun;
+    this.say = say;
+    this.#limitMs = limitMs;
+    this.#lock = new Lock(driver, owner, records.label);
+  }
+
+  /** Must follow the last step, also after an error. */
+  end(): Promise<void> {
+    return this.#lock.release();
+  }
+
+  /** Throws if one of the nodes that `needed` picks cannot be checked. The others then merely do not count as ready. */
+  look(needed: (found: Survey) => readonly DeployNode[] = () => []): Promise<Survey> {
+    return this.#retried(async () => {
+      const found = await survey(this.driver, this.records.nodes);
+      for (const { name } of needed(found)) checked(found.seen.get(name)!);
+      return found;
+    });
+  }
+
+  /** Like `look`, but no other rollout is at work from before the survey. */
+  async lookAlone(needed?: (found: Survey) => readonly DeployNode[]): Promise<Survey> {
+    const first = await this.look(needed);
+    if (this.isDryRun || first.responding.length === 0) return first;
+    await this.#hold(first.responding);
+    return await this.look(needed);
+  }
+
+  /** Throws if the node cannot be checked. */
+  lookAt(node: DeployNode): Promise<Sighting> {
+    return this.#retried(async () => checked(await sight(this.driver, node)));
+  }
+
+  /** Polls until `obstacle` returns null. `what` completes "waiting until". At the limit, throws `timeout`. */
+  async until(what: string, obstacle: () => Promise<string | null>, node?: DeployNode): Promise<void> {
+    const start = this.clock.mono();
+    for (let toldAt = start, told = "";; await sleep(this.clock, pollMs)) {
+      const reason = await obstacle();
+      if (reason === null) return;
+      const now = this.clock.mono();
+      if (now - start >= this.#limitMs) {
+        const log = node === undefined ? "" : `. Its log: ${this.driver.logOf(node)}`;
+        throw new CarillonError(
+          "timeout",
+          `Cannot wait longer than ${span(this.#limitMs)} until ${what}: ${reason}${log}`,
+        );
+      }
+      if (now - toldAt >= (reason === told ? 6 : 1) * reportMs) {
+        this.say(`waiting until ${what} (${span(now - start)} of ${span(this.#limitMs)}): ${reason}`);
+        [toldAt, told] = [now, reason];
+      }
+      if (now - this.#lockedAt >= renewLockMs) await this.#hold(this.#locked);
+    }
+  }
+
+  untilReady(node: DeployNode): Promise<void> {
+    return this.until(`${node.name} is ready`, async () => {
+      const trouble = troubleOf(await this.lookAt(node));
+      return trouble === null ? null : `it ${trouble}`;
+    }, node);
+  }
+
+  /** Returns when every group can do without the node, and this rollout alone may use that. */
+  async untilSpared(node: DeployNode, needed?: (found: Survey) => readonly DeployNode[]): Promise<void> {
+    await this.until(`the cluster can spare ${node.name}`, async () => {
+      await this.#hold(this.#locked);
+      const found = await this.look(needed);
+      const isLocked = found.responding.every((one) => this.#locked.includes(one));
+      return obstacleTo(node.name, isLocked ? found : await this.lookAlone(needed));
+    });
+  }
+
+  /** Runs a `carillon` command on a node that is in service, and returns its result. */
+  async command(words: readonly string[]): Promise<unknown> {
+    const [via] = (await this.look()).responding;
+    const action = `run "carillon ${words.join(" ")}"`;
+    if (via === undefined) throw new CarillonError("unreachable", `Cannot ${action}: no node responds`);
+    const script = `carillon ${words.map(quote).join(" ")} --ndjson`;
+    const ran = await this.driver.exec(via, script);
+    const said = documentIn(ran) as { error?: { message: string } } | null;
+    if (ran.code === 0) return said;
+    const reason = said?.error?.message ?? complaintOf({ ...ran, stdout: "" });
+    throw new CarillonError("internal", `Cannot ${action} on ${via.name}: ${reason}`);
+  }
+
+  /** Announces a step. False in a dry run, which must skip it. */
+  begins(doing: string, would: string): boolean {
+    this.say(this.isDryRun ? `would ${would}` : doing);
+    return !this.isDryRun;
+  }
+
+  async #hold(nodes: readonly DeployNode[]): Promise<void> {
+    this.#locked = await this.#lock.hold(nodes);
+    this.#lockedAt = this.clock.mono();
+  }
+
+  async #retried<T>(check: () => Promise<T>): Promise<T> {
+    for (let attempt = 1;; attempt++) {
+      try {
+        return await check();
+      } catch (error) {
+        if (attempt === attemptsMax) throw error;
+        await sleep(this.clock, pollMs);
+      }
+    }
+  }
+}
+
+function checked(sighting: Sighting): Sighting {
+  if (sighting.kind === "failed") throw sighting.error;
+  return sighting;
+}

@@ -1,0 +1,119 @@
+/** Asks the nodes how they are, and the cluster who its members are. A check that fails is never taken for a node that is down. */
+import { CarillonError } from "../../../core/errors.ts";
+import type { ClusterStatus } from "../../../services/api.ts";
+import type { ClusterConfig } from "../../cluster/config_view.ts";
+import type { Ran } from "../../runtime/subprocess.ts";
+import { exits } from "../command.ts";
+import type { DeployNode } from "../deploy/platform.ts";
+import type { Driver } from "./driver.ts";
+import { complaintOf, quote } from "./workspace.ts";
+
+export type Sighting =
+  | { readonly kind: "responds"; readonly status: ClusterStatus }
+  /** It runs, or may run, but does not respond: it is starting, frozen, or listens elsewhere. */
+  | { readonly kind: "silent"; readonly reason: string }
+  | { readonly kind: "absent" | "stopped" }
+  | { readonly kind: "failed"; readonly error: CarillonError };
+
+export interface Survey {
+  /** The nodes of the directory, and the members that it does not list. */
+  readonly seen: ReadonlyMap<string, Sighting>;
+  /** Null if no node has reported it. */
+  readonly config: ClusterConfig | null;
+  /** The nodes of the directory that respond, those in service first. */
+  readonly responding: readonly DeployNode[];
+}
+
+const flags = "--timeout 5s --ndjson";
+
+export async function survey(driver: Driver, nodes: readonly DeployNode[]): Promise<Survey> {
+  const seen = new Map(
+    await Promise.all(nodes.map(async (node) => [node.name, await sight(driver, node)] as const)),
+  );
+  const troubles = ({ name }: DeployNode): number => Number(troubleOf(seen.get(name)) !== null);
+  // A node that is not ready may have missed changes of the cluster.
+  const responding = nodes.filter(({ name }) => seen.get(name)!.kind === "responds")
+    .sort((one, other) => troubles(one) - troubles(other));
+  for (const via of responding) {
+    const ran = await driver.exec(via, `carillon nodes ls ${flags}`);
+    const config = ran.code === 0 ? documentIn(ran) as ClusterConfig | null : null;
+    if (config === null) continue;
+    await Promise.all(
+      config.nodes.filter(({ name }) => !seen.has(name)).map(async ({ name, http }) => {
+        const asked = await driver.exec(via, `carillon status --url ${quote(http)} ${flags}`);
+        seen.set(name, sightingIn(name, asked));
+      }),
+    );
+    return { seen, config, responding };
+  }
+  return { seen, config: null, responding };
+}
+
+export async function sight(driver: Driver, node: DeployNode): Promise<Sighting> {
+  try {
+    const sighting = sightingIn(node.name, await driver.exec(node, `carillon status ${flags}`));
+    if (sighting.kind === "responds") return sighting;
+    const state = await driver.stateOf(node);
+    return state === "running" ? sighting : { kind: state };
+  } catch (error) {
+    if (!(error instanceof CarillonError)) throw error;
+    return { kind: "failed", error };
+  }
+}
+
+function sightingIn(name: string, ran: Ran): Sighting {
+  const said = documentIn(ran) as
+    | Partial<ClusterStatus & { error: { message: string; tls?: string } }>
+    | null;
+  if (said?.notReady !== undefined && said.node === name) {
+    return { kind: "responds", status: said as ClusterStatus };
+  }
+  if (ran.code === exits.unavailable && said?.error !== undefined && said.error.tls === undefined) {
+    return { kind: "silent", reason: said.error.message };
+  }
+  const reason = said?.node === undefined
+    ? said?.error?.message ?? complaintOf(ran)
+    : `${said.node} responds in its place`;
+  const code = ran.code === exits.forbidden ? "forbidden" : "internal";
+  const facts = said?.error?.tls === undefined ? {} : { certificate: true };
+  const next = said?.error?.tls === "expired" ? "; try: carillon rollout renew" : "";
+  return {
+    kind: "failed",
+    error: new CarillonError(code, `Cannot check ${name}: ${reason}${next}`, { facts }),
+  };
+}
+
+/** The last line of JSON that a command has printed. A login script may print before it. */
+export function documentIn({ stdout }: Ran): unknown {
+  try {
+    return JSON.parse(stdout.split("\n").findLast((line) => line.startsWith("{")) ?? "null");
+  } catch {
+    return null;
+  }
+}
+
+/** Why the others cannot rely on the node; null if they can. A drained node still votes and has its data. */
+export function troubleOf(sighting: Sighting | undefined): string | null {
+  switch (sighting?.kind) {
+    case "responds": {
+      const reason = sighting.status.notReady.find((one) => !one.startsWith("this node is drained: "));
+      return reason === undefined ? null : `is not ready (${reason})`;
+    }
+    case "silent":
+      return `does not respond (${sighting.reason})`;
+    case "failed":
+      return `could not be checked (${sighting.error.message})`;
+    default:
+      return "is not running";
+  }
+}
+
+export function isDown(sighting: Sighting | undefined): boolean {
+  return sighting?.kind === "absent" || sighting?.kind === "stopped";
+}
+
+/** Whether the node that was seen reports a connection to `peer`. */
+export function reaches(sighting: Sighting | undefined, peer: string): boolean {
+  return sighting?.kind === "responds" &&
+    sighting.status.nodes.some(({ name, connected }) => name === peer && connected);
+}

@@ -1,0 +1,226 @@
+/** The driver for systemd: shell commands on the node's machine, over ssh unless it is this one. */
+import { formatAddress, isLoopback } from "../../config/read.ts";
+import { isOwnHost, type Ran, type RunOptions } from "../../runtime/subprocess.ts";
+import { configFile, invitationOf, nodeFilesDirectory, secretPaths } from "../deploy/files.ts";
+import { type DeployNode, machineOf, type Plan, portOf, schemeOf, tlsFilesIn } from "../deploy/platform.ts";
+import { configPath, dataPath, tlsDirectory, tokenPath, unitFile } from "../deploy/systemd.ts";
+import type { Driver, NodeState } from "./driver.ts";
+import { commandMs, outputOf, quote, slowMs, type Workspace } from "./workspace.ts";
+
+const programs = "/usr/local/bin";
+const tls = tlsFilesIn(tlsDirectory);
+/** For each node, what its process was started with: NODE.digest of the files, and NODE.url, which a new file may change. */
+const startedPath = `${dataPath}/.started`;
+const shared = ["carillon", configFile, unitFile, secretPaths.token];
+/** Checks run concurrently, so nothing may prompt. */
+const ssh = ["ssh", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=10"];
+
+export class SystemdDriver implements Driver {
+  readonly #workspace: Workspace;
+  readonly #isHere: boolean;
+  /** By machine, the last installation. Nodes on one machine share their files. */
+  readonly #turns = new Map<string, Promise<unknown>>();
+
+  /** `isHere`: every node that it is given runs on this machine, whatever its address. */
+  constructor(workspace: Workspace, isHere: boolean = false) {
+    this.#workspace = workspace;
+    this.#isHere = isHere;
+  }
+
+  async stateOf(node: DeployNode): Promise<NodeState> {
+    const script = `systemctl show --property SubState ${unitOf(node)} &&
+if [ -d ${dataOf(node)} ]; then echo installed; fi`;
+    const said = outputOf(`check ${node.name} on ${machineOf(node)}`, await this.#run(node, script));
+    return /^SubState=(running|reload|stop)/m.test(said)
+      ? "running"
+      : /^installed$/m.test(said)
+      ? "stopped"
+      : "absent";
+  }
+
+  async isCurrent(node: DeployNode): Promise<boolean> {
+    const said = await this.#must(
+      node,
+      "check",
+      `cat ${startedPath}/${node.name}.digest 2>/dev/null || true`,
+    );
+    return said.includes(await this.#workspace.digestOf(shared));
+  }
+
+  async install(node: DeployNode): Promise<void> {
+    const { name } = node;
+    const [data, key, invitation] = [dataOf(node), `secrets/${name}.key`, invitationOf(name)];
+    const pair = this.#pairOf(node);
+    const secrets = (await this.#workspace.nodeSecrets()).map((file) => `${secretPaths.node}/${file}`);
+    const flags = pair.length === 0 ? "" : ` --tls.ca ${pair[0]} --tls.key ${pair[1]} --tls.cert ${pair[2]}`;
+    const identity = await this.#workspace.present([key, invitation]);
+    // A node gets no other node's key, and not the CA's.
+    await this.#send(node, "install", [...shared, ...identity, ...pair, ...secrets], [
+      `id carillon >/dev/null 2>&1 ||
+  useradd --system --user-group --home-dir ${dataPath} --no-create-home --shell /usr/sbin/nologin carillon`,
+      `install -d -m 755 ${nodeFilesDirectory} ${dataPath} ${startedPath}`,
+      `install -d -m 700 ${data}`,
+      // An existing key is kept, because "carillon init --rotate" may have changed it.
+      `if [ -f ${key} ] && [ ! -s ${data}/node.key ]; then install -m 600 ${key} ${data}/node.key; fi`,
+      `if [ -f ${invitation} ]; then install -m 600 ${invitation} ${data}/join.token; fi`,
+      // Also for files from elsewhere: a key that root has created, or the data of a node that was run in another way.
+      // A running node may delete a file meanwhile.
+      `chown -R carillon:carillon ${data} || chown -R carillon:carillon ${data}`,
+      `[ -f ${data}/node.key ] || [ -f ${data}/join.token ] ||
+  { echo "its private key is missing; copy node.key from its data directory to ${key}" >&2; exit 1; }`,
+      ...secrets.map((path) => put(path, `${nodeFilesDirectory}/${path.split("/").at(-1)}`, 640)),
+      // If the node could not start, nothing that it runs on is replaced.
+      "chmod 755 carillon",
+      `./carillon config check --config ${configFile} --node.name ${name} --node.data ${data} --listen.token file:${secretPaths.token}${flags}`,
+      `rm -f ${startedPath}/${name}.digest`,
+      put(secretPaths.token, tokenPath, 640),
+      ...this.#putPair(node),
+      put("carillon", `${programs}/carillon`, 755),
+      put(configFile, configPath, 640),
+      put(unitFile, `/etc/systemd/system/${unitFile}`, 644),
+      "systemctl daemon-reload",
+      `systemctl enable ${unitOf(node)}`,
+    ]);
+  }
+
+  async restart(node: DeployNode): Promise<void> {
+    const record = `${startedPath}/${node.name}`;
+    const script = `umask 022 && systemctl restart ${unitOf(node)} && echo ${
+      quote(this.#urlOf(node))
+    } > ${record}.url &&
+echo ${await this.#workspace.digestOf(shared)} > ${record}.digest`;
+    await this.#must(node, "start", script);
+  }
+
+  sendCertificate(node: DeployNode): Promise<void> {
+    return this.#send(node, "renew the certificate of", this.#pairOf(node), this.#putPair(node));
+  }
+
+  /** The token is never an argument, because every user of a machine can read those. */
+  async exec(node: DeployNode, script: string, { isAttached = false } = {}): Promise<Ran> {
+    const setUp = `export PATH=${programs}:$PATH CARILLON_TOKEN CARILLON_URL
+CARILLON_URL=$(cat ${startedPath}/${node.name}.url 2>/dev/null) || CARILLON_URL=${quote(this.#urlOf(node))}
+${this.#workspace.plan.shipsCertificates ? `[ ! -f ${tls.ca} ] || export CARILLON_CA=${tls.ca}` : ""}`;
+    if (!isAttached) {
+      // Until it is installed again, a node has its previous token.
+      const rooted = `${setUp}\nCARILLON_TOKEN=$(cat ${tokenPath}); export TMPDIR=/run\n${script}`;
+      return await this.#run(node, this.#asRoot(node, rooted), { limitMs: commandMs });
+    }
+    // An operator's command needs no root. `read` leaves the rest of the input to it.
+    const input = `${(await this.#workspace.read(secretPaths.token))?.trim() ?? ""}\n`;
+    return await this.#run(node, `${setUp}\nread -r CARILLON_TOKEN\n${script}`, { input, isAttached });
+  }
+
+  async retire(node: DeployNode): Promise<void> {
+    const [unit, data] = [unitOf(node), dataOf(node)];
+    const script = `set -e
+if [ -f /etc/systemd/system/${unitFile} ]; then systemctl stop ${unit}; systemctl disable ${unit}; fi
+rm -f ${startedPath}/${node.name}.digest ${startedPath}/${node.name}.url
+if [ -d ${data} ]; then mv ${data} ${data}.retired-$(date +%Y%m%d%H%M%S); fi`;
+    await this.#must(node, "retire", script);
+  }
+
+  logOf(node: DeployNode): string {
+    return `${this.#isLocal(node) ? "" : `ssh ${machineOf(node)} `}journalctl --unit ${unitOf(node)}`;
+  }
+
+  /** The CA, the TLS key and the certificate, if they come from the directory. */
+  #pairOf(node: DeployNode): string[] {
+    const own = `${secretPaths.tls}/${
+      this.#isHere ? node.name : certificateHolder(node, this.#workspace.plan)
+    }`;
+    return this.#workspace.plan.shipsCertificates ? [secretPaths.ca, `${own}.key`, `${own}.crt`] : [];
+  }
+
+  #putPair(node: DeployNode): string[] {
+    const [ca, key, cert] = this.#pairOf(node);
+    if (ca === undefined) return [];
+    return [
+      `install -d -m 755 ${tlsDirectory}`,
+      put(ca, tls.ca, 644),
+      put(key!, tls.key, 640),
+      put(cert!, tls.cert, 644),
+    ];
+  }
+
+  /** Where the node's machine reaches it. A certificate from a public CA does not list localhost. */
+  #urlOf(node: DeployNode): string {
+    const { plan } = this.#workspace;
+    const { isTls, shipsCertificates, listen } = plan;
+    const isBound = listen !== null && !["", "::", "0.0.0.0"].includes(listen.host);
+    if (isTls && (!shipsCertificates || isBound)) return node.http;
+    const { hostname } = new URL(node.http);
+    const loopback = isLoopback(hostname.replace(/^\[|\]$/g, "")) ? hostname : "localhost";
+    return `${schemeOf(plan)}://${isBound ? formatAddress(listen) : `${loopback}:${portOf(node, plan)}`}`;
+  }
+
+  /** Runs the steps as root, in a temporary directory with the files. /tmp may forbid executables. */
+  async #send(
+    node: DeployNode,
+    action: string,
+    files: readonly string[],
+    steps: readonly string[],
+  ): Promise<void> {
+    await this.#workspace.require(`${action} ${node.name}`, files);
+    const script = [
+      "set -eu",
+      `here=$(mktemp -d ${programs}/.carillon.XXXXXX)`,
+      `trap 'rm -rf "$here"' EXIT; trap 'exit 1' HUP INT TERM PIPE`,
+      'cd "$here"',
+      "tar -xof -",
+      ...steps,
+    ].join("\n");
+    const receive = this.#commandFor(node, this.#asRoot(node, script));
+    const pipeline = `tar -chf - ${files.map(quote).join(" ")} | ${receive.map(quote).join(" ")}`;
+    const machine = machineOf(node);
+    const turn = (this.#turns.get(machine) ?? Promise.resolve()).then(() =>
+      this.#workspace.run(["sh", "-c", pipeline], { limitMs: slowMs })
+    );
+    this.#turns.set(machine, turn);
+    outputOf(`${action} ${node.name} on ${machine}`, await turn);
+  }
+
+  async #must(node: DeployNode, action: string, script: string): Promise<string> {
+    const ran = await this.#run(node, this.#asRoot(node, script), { limitMs: commandMs });
+    return outputOf(`${action} ${node.name} on ${machineOf(node)}`, ran);
+  }
+
+  #run(node: DeployNode, script: string, options?: RunOptions): Promise<Ran> {
+    return this.#workspace.run(this.#commandFor(node, script), options);
+  }
+
+  /** Only on this machine can sudo ask for a password. */
+  #asRoot(node: DeployNode, script: string): string {
+    const sudo = this.#isLocal(node) ? "sudo" : "sudo -n";
+    return `set -- sh -c ${quote(script)}; [ "$(id -u)" = 0 ] || set -- ${sudo} "$@"; exec "$@"`;
+  }
+
+  #commandFor(node: DeployNode, script: string): string[] {
+    return this.#isLocal(node) ? ["sh", "-c", script] : [...ssh, machineOf(node), `sh -c ${quote(script)}`];
+  }
+
+  #isLocal(node: DeployNode): boolean {
+    return this.#isHere || isOwnHost(machineOf(node));
+  }
+}
+
+/** Nodes on one machine read the same certificate. That of the last one was issued for the names of all. */
+export function certificateHolder(node: DeployNode, { nodes }: Plan): string {
+  return nodes.findLast((other) => machineOf(other) === machineOf(node))!.name;
+}
+
+function unitOf({ name }: DeployNode): string {
+  return `carillon@${name}`;
+}
+
+function dataOf({ name }: DeployNode): string {
+  return `${dataPath}/${name}`;
+}
+
+/** Replaces a file atomically: a running node reloads some, and keeps the executable that it was started with. */
+function put(source: string, target: string, mode: 640 | 644 | 755): string {
+  const next = quote(`${target}.new`);
+  return `install -o root -g ${mode === 640 ? "carillon" : "root"} -m ${mode} ${
+    quote(source)
+  } ${next}; mv ${next} ${quote(target)}`;
+}

@@ -1,0 +1,298 @@
+/**
+ * Brings the nodes to what the directory describes. Each step follows from what the nodes and the cluster report, and
+ * none from a record of earlier runs, so a repetition continues an interrupted run.
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import type { RegionInput } from "../../cluster/regions/input.ts";
+import { defaultPolicy } from "../../cluster/regions/policy.ts";
+import { addedFile } from "../deploy/files.ts";
+import type { DeployNode } from "../deploy/platform.ts";
+import { serveCertificates } from "./certificates.ts";
+import { allOf } from "./lock.ts";
+import { dependingOn } from "./quorum.ts";
+import type { Rollout } from "./rollout.ts";
+import { isDown, reaches, type Survey, troubleOf } from "./survey.ts";
+
+export interface UpOptions {
+  /** Default: all that the directory lists. */
+  readonly nodes?: readonly DeployNode[];
+  /** Succeed if they have started, but wait for nodes that were not chosen, as in a first installation node by node. */
+  readonly mayWait?: boolean;
+  /** Also restart nodes that are current. */
+  readonly restartsAll?: boolean;
+  /** A region that must get its group, and whose nodes are invited even if the cluster has removed them all. */
+  readonly region?: string;
+}
+
+/** Longer than any election. A cluster in which no node becomes ready in this time is not serving. */
+const stalledMs = 20_000;
+
+export async function up(rollout: Rollout, options: UpOptions = {}): Promise<void> {
+  await new Up(rollout, options).run();
+}
+
+class Up {
+  readonly #rollout: Rollout;
+  readonly #options: UpOptions;
+  readonly #chosen: readonly DeployNode[];
+  /** The nodes that this run has started or restarted. */
+  readonly #started = new Set<DeployNode>();
+
+  constructor(rollout: Rollout, options: UpOptions) {
+    this.#rollout = rollout;
+    this.#options = options;
+    this.#chosen = options.nodes ?? rollout.records.nodes;
+  }
+
+  async run(): Promise<void> {
+    const rollout = this.#rollout;
+    let found = await rollout.lookAlone(this.#members);
+    const isNew = rollout.records.nodes.every(({ name, isInvited }) =>
+      isInvited || found.seen.get(name)!.kind === "absent"
+    );
+    if (!rollout.isDryRun) await rollout.driver.prepare?.(this.#members(found));
+    found = await this.#startDown(found);
+    // Only a node that runs can tell which of the added ones are members.
+    if (found.config !== null && !rollout.isDryRun) found = await this.#startDown(found);
+    const newcomers = await this.#newcomers(found, isNew);
+    this.#reportOthers(found, newcomers);
+
+    const members = this.#members(found);
+    await this.#restartOutdated(members, found);
+    if (!rollout.isDryRun && !await this.#settle(members)) return;
+    await serveCertificates(rollout, members.filter((node) => !this.#started.has(node)));
+    await this.#admit(newcomers);
+    await this.#addRegions(found, newcomers);
+    if (rollout.isDryRun) rollout.say("dry run; nothing was changed");
+    else rollout.say(`up to date and ready: ${namesOf([...members, ...newcomers]) || "no node"}`);
+  }
+
+  /** The chosen nodes that belong to the cluster. Until it has changed at runtime, the file decides. */
+  readonly #members = ({ config, seen }: Survey): readonly DeployNode[] =>
+    this.#chosen.filter(({ name, isInvited }) => {
+      if (config === null) return !isInvited || !["absent", "failed"].includes(seen.get(name)!.kind);
+      if (config.version === 0) return !isInvited;
+      const state = config.nodes.find((node) => node.name === name)?.state;
+      return state === "member" || state === "drained" || state === "invited" && !isInvited;
+    });
+
+  /** Starts them together, because they may need each other to become ready. Returns once the members are known. */
+  async #startDown(before: Survey): Promise<Survey> {
+    const rollout = this.#rollout;
+    const down = this.#members(before).filter((node) =>
+      isDown(before.seen.get(node.name)) && !this.#started.has(node)
+    );
+    await this.#start(down);
+    if (rollout.isDryRun || down.length === 0 && before.config !== null) return before;
+    if (down.length === 0 && [...before.seen.values()].every(isDown)) {
+      throw new CarillonError(
+        "unreachable",
+        "Cannot invite a node: the cluster is not running; try: carillon rollout up",
+      );
+    }
+    let found = before;
+    await rollout.until("the nodes respond", async () => {
+      found = await rollout.look(this.#members);
+      const members = this.#members(found);
+      const late = (found.config === null ? members : down).find((node) =>
+        members.includes(node) && !found.responding.includes(node)
+      );
+      if (late === undefined) return found.config === null ? "no node reports the cluster's members" : null;
+      return `${late.name} ${troubleOf(found.seen.get(late.name))}. Its log: ${rollout.driver.logOf(late)}`;
+    });
+    return before.responding.length === 0 ? await rollout.lookAlone(this.#members) : found;
+  }
+
+  async #start(nodes: readonly DeployNode[]): Promise<void> {
+    const { driver } = this.#rollout;
+    if (nodes.length === 0) return;
+    for (const node of nodes) this.#started.add(node);
+    if (!this.#rollout.begins(`installing ${namesOf(nodes)}`, `install and start ${namesOf(nodes)}`)) return;
+    await allOf(nodes.map((node) => driver.install(node)));
+    this.#rollout.say(`starting ${namesOf(nodes)}`);
+    await allOf(nodes.map((node) => driver.restart(node)));
+  }
+
+  /** The added nodes that have yet to join. One that has an invitation, and that the cluster does not list, was removed. */
+  async #newcomers({ config }: Survey, isNew: boolean): Promise<readonly DeployNode[]> {
+    const { records, isDryRun } = this.#rollout;
+    const stateOf = ({ name }: DeployNode): string | undefined =>
+      config?.nodes.find((node) => node.name === name)?.state;
+    const { region } = this.#options;
+    const isRegionGone = region !== undefined && config?.nodes.every((node) => node.region !== region);
+    const newcomers: DeployNode[] = [];
+    for (const node of records.nodes.filter(({ isInvited }) => isInvited)) {
+      // The invitation is from an earlier cluster, which these files also described.
+      const isVoid = stateOf(node) === undefined &&
+        (isNew || config?.version === 0 || isRegionGone === true && node.region === region);
+      if (isVoid && !isDryRun) await records.saveInvitation(node.name, null);
+      const isOutside = stateOf(node) === undefined && (isVoid || !await records.hasInvitation(node.name));
+      if (this.#chosen.includes(node) && (isOutside || stateOf(node) === "invited")) newcomers.push(node);
+    }
+    return newcomers;
+  }
+
+  #reportOthers(found: Survey, newcomers: readonly DeployNode[]): void {
+    const { records, say } = this.#rollout;
+    if (found.config === null) return;
+    const kept = [...this.#members(found), ...newcomers];
+    for (const { name } of this.#chosen.filter((node) => !kept.includes(node))) {
+      say(`skipping ${name}: the cluster has removed it`);
+    }
+    if (this.#options.nodes !== undefined) return;
+    for (const { name } of found.config.nodes) {
+      if (records.nodes.some((node) => node.name === name)) continue;
+      say(
+        `skipping ${name}: it is a member, but the directory does not list it; see ${addedFile} in the manual`,
+      );
+    }
+  }
+
+  async #restartOutdated(members: readonly DeployNode[], found: Survey): Promise<void> {
+    const rollout = this.#rollout;
+    const { driver } = rollout;
+    const running = members.filter((node) => !this.#started.has(node));
+    const current = await allOf(
+      running.map(async (node) => !this.#options.restartsAll && await driver.isCurrent(node)),
+    );
+    const outdated = running.filter((_, index) => !current[index]);
+    if (outdated.length > 0 && await this.#isStalled(found)) {
+      rollout.say("no node is ready, so there is no quorum to keep");
+      return await this.#start(outdated);
+    }
+    // A node that is not ready may need the change, and the others may need that node.
+    const isWell = ({ name }: DeployNode): boolean => troubleOf(found.seen.get(name)) === null;
+    const ordered = outdated.toSorted((one, other) => Number(isWell(one)) - Number(isWell(other)));
+    for (const [index, node] of ordered.entries()) {
+      this.#started.add(node);
+      const { name } = node;
+      const pausing = found.config === null ? [] : dependingOn(name, found.config);
+      const pause = pausing.length === 0 ? "" : `; this pauses ${pausing.join(", ")}, which cannot spare it`;
+      if (
+        !rollout.begins(`installing ${name} (${index + 1} of ${ordered.length})`, `restart ${name}${pause}`)
+      ) {
+        continue;
+      }
+      // Copying takes long, so it comes before the check.
+      await driver.install(node);
+      await rollout.untilSpared(node, this.#members);
+      rollout.say(`restarting ${name}${pause}`);
+      await driver.restart(node);
+      if (isWell(node)) await rollout.untilReady(node);
+      else {
+        await rollout.until(`${name} responds`, async () => {
+          const sighting = await rollout.lookAt(node);
+          return sighting.kind === "responds" ? null : `it ${troubleOf(sighting)}`;
+        }, node);
+      }
+    }
+  }
+
+  /** Only what the nodes say themselves counts: one that does not respond may be serving. */
+  async #isStalled(first: Survey): Promise<boolean> {
+    const rollout = this.#rollout;
+    const isDead = ({ seen }: Survey): boolean =>
+      [...seen.values()].every((one) => isDown(one) || one.kind === "responds" && troubleOf(one) !== null);
+    if (rollout.isDryRun || !isDead(first)) return false;
+    const end = rollout.clock.mono() + stalledMs;
+    let isStalled = true;
+    await rollout.until("a node is ready", async () => {
+      isStalled = isDead(await rollout.look(this.#members));
+      return isStalled && rollout.clock.mono() < end ? "none is" : null;
+    });
+    return isStalled;
+  }
+
+  /** Waits until the nodes are ready and connected. False if they have started, but need nodes that were not chosen. */
+  async #settle(nodes: readonly DeployNode[]): Promise<boolean> {
+    const rollout = this.#rollout;
+    const end = rollout.clock.mono() + stalledMs;
+    let missing: readonly string[] = [];
+    await rollout.until("all nodes are ready", async () => {
+      const { seen, config } = await rollout.look(() => nodes);
+      const late = nodes.find(({ name }) => troubleOf(seen.get(name)) !== null);
+      if (late === undefined) return unconnected(nodes, seen);
+      const away = config?.nodes.map(({ name }) =>
+        name
+      ).filter((name) => seen.get(name)?.kind !== "responds" && !nodes.some((node) => node.name === name)) ??
+        [];
+      const isWaiting = this.#options.mayWait && seen.get(late.name)!.kind === "responds";
+      // A new cluster has no ready node before the last one is installed.
+      const isFounding = [...seen.values()].every((one) =>
+        troubleOf(one) !== null
+      );
+      if (
+        isWaiting && away.length > 0 && config?.version === 0 && (isFounding || rollout.clock.mono() >= end)
+      ) {
+        missing = away;
+        return null;
+      }
+      return `${late.name} ${troubleOf(seen.get(late.name))}. Its log: ${rollout.driver.logOf(late)}`;
+    });
+    if (missing.length > 0) rollout.say(`started, but not ready yet: ${missing.join(", ")} must start too`);
+    return missing.length === 0;
+  }
+
+  async #admit(nodes: readonly DeployNode[]): Promise<void> {
+    const rollout = this.#rollout;
+    if (nodes.length === 0) return;
+    if (!rollout.begins(`inviting ${namesOf(nodes)}`, `invite, install and start ${namesOf(nodes)}`)) return;
+    // Change the cluster only if the machines can be reached.
+    await allOf(nodes.map((node) => rollout.driver.stateOf(node)));
+    for (const { name, region, link, http } of nodes) {
+      const words = ["nodes", "invite", name, "--region", region!, "--link", link, "--http", http];
+      const { invitation } = await rollout.command(words) as { invitation: string };
+      await rollout.records.saveInvitation(name, invitation);
+    }
+    await rollout.driver.prepare?.(nodes);
+    await this.#start(nodes);
+    for (const node of nodes) await rollout.untilReady(node);
+    await rollout.until("the cluster lists them as members", async () => {
+      const { config, seen } = await rollout.look(() => nodes);
+      const late = nodes.filter(({ name }) =>
+        config?.nodes.find((node) => node.name === name)?.state !== "member"
+      );
+      return late.length === 0 ? unconnected(nodes, seen) : `${namesOf(late)} must still join`;
+    });
+  }
+
+  /** A region whose policy an operator has removed keeps its nodes. It gets its group again only on request. */
+  async #addRegions({ config }: Survey, newcomers: readonly DeployNode[]): Promise<void> {
+    const rollout = this.#rollout;
+    for (const region of rollout.records.regions) {
+      const { name } = region;
+      const own = rollout.records.nodes.filter((node) => node.region === name);
+      if (!own.every(({ isInvited }) => isInvited)) continue;
+      const known = config?.regions?.find((one) => one.name === name);
+      const isWanted = name === this.#options.region;
+      // Adding it again would undo `regions set`.
+      if (known?.policy) {
+        if (isWanted) rollout.say(`region ${name} has its group ${known.policy.group}`);
+      } else if (isWanted || own.length > 0 && own.every((node) => newcomers.includes(node))) {
+        if (rollout.begins(`adding region ${name}`, `add region ${name}`)) {
+          await rollout.command(addition(region));
+        }
+      } else if (known !== undefined && this.#options.nodes === undefined) {
+        rollout.say(`region ${name} has no group; to give it one: carillon rollout add-region ${name}`);
+      }
+    }
+  }
+}
+
+function addition(region: RegionInput): string[] {
+  const { name, survive = defaultPolicy.survive, replicas = defaultPolicy.replicas } = region;
+  const reads = region.localReads === undefined ? [] : ["--local-reads", region.localReads];
+  return ["regions", "add", name, "--survive", survive, "--replicas", [replicas].flat().join(), ...reads];
+}
+
+function unconnected(nodes: readonly DeployNode[], seen: Survey["seen"]): string | null {
+  for (const { name } of nodes) {
+    const peer = nodes.find((other) => !reaches(seen.get(name), other.name));
+    if (peer !== undefined) return `${name} has no connection to ${peer.name}`;
+  }
+  return null;
+}
+
+export function namesOf(nodes: readonly DeployNode[]): string {
+  return nodes.map(({ name }) => name).join(", ");
+}

@@ -1,0 +1,93 @@
+/** What drivers work with: the files of a deployment directory, and tools that run in it. */
+import { CarillonError } from "../../../core/errors.ts";
+import { printable } from "../../escape.ts";
+import { fileDigest, namesIn, type Ran, type RunOptions, runTool } from "../../runtime/subprocess.ts";
+import { isThere, joinPath, readTextIfThere } from "../../runtime/system.ts";
+import { hashOf } from "../../security/credentials/secret.ts";
+import { secretPaths } from "../deploy/files.ts";
+import type { Plan } from "../deploy/platform.ts";
+
+/** The limit for a command that builds an image or copies the executable. */
+export const slowMs: number = 15 * 60_000;
+/** The limit for `Driver.exec`. A change of the cluster reports its result within three minutes. */
+export const commandMs: number = 4 * 60_000;
+
+/** Paths are relative to the directory. */
+export class Workspace {
+  readonly directory: string;
+  /** Its `image` is null: the generated files name the image. */
+  readonly plan: Plan;
+  readonly #digests = new Map<string, Promise<string>>();
+
+  constructor(directory: string, plan: Plan) {
+    this.directory = directory;
+    this.plan = plan;
+  }
+
+  /** Null if there is no such file. */
+  read(path: string): Promise<string | null> {
+    return readTextIfThere(joinPath(this.directory, path));
+  }
+
+  /** Those of the paths that exist. */
+  async present(paths: readonly string[]): Promise<string[]> {
+    const found = await Promise.all(paths.map((path) => isThere(joinPath(this.directory, path))));
+    return paths.filter((_, index) => found[index]);
+  }
+
+  /** Throws an error that begins with "Cannot `action`" if one of the files is missing. */
+  async require(action: string, paths: readonly string[]): Promise<void> {
+    const present = await this.present(paths);
+    const missing = paths.find((path) => !present.includes(path));
+    if (missing === undefined) return;
+    const what = missing === "carillon" ? "; put the executable for Linux there" : "";
+    throw new CarillonError(
+      "config",
+      `Cannot ${action}: there is no ${joinPath(this.directory, missing)}${what}`,
+    );
+  }
+
+  /** The names of the files in `secrets/node`, which every node gets. */
+  nodeSecrets(): Promise<string[]> {
+    return namesIn(joinPath(this.directory, secretPaths.node));
+  }
+
+  /** A word that changes with any of these files that exist, with the CA, and with the files in `secrets/node`. */
+  async digestOf(paths: readonly string[]): Promise<string> {
+    const shared = (await this.nodeSecrets()).map((name) => `${secretPaths.node}/${name}`);
+    const lines = (await this.present([...paths, secretPaths.ca, ...shared])).map(async (path) => {
+      if (!this.#digests.has(path)) this.#digests.set(path, fileDigest(joinPath(this.directory, path)));
+      return `${path} ${await this.#digests.get(path)}`;
+    });
+    return hashOf((await Promise.all(lines)).join("\n")).replace(/\W/g, "").slice(-32);
+  }
+
+  /** Runs a tool in the directory. Never throws. */
+  run(command: readonly string[], options: RunOptions = {}): Promise<Ran> {
+    return runTool(command, { directory: this.directory, ...options });
+  }
+
+  /** Returns what the tool prints. If it fails, throws an error that begins with "Cannot `action`". */
+  async must(action: string, command: readonly string[], options?: RunOptions): Promise<string> {
+    return outputOf(action, await this.run(command, options));
+  }
+}
+
+export function outputOf(action: string, ran: Ran): string {
+  if (ran.code === 0) return ran.stdout;
+  // 2 is what `config check` and other commands return for invalid input.
+  throw new CarillonError(ran.code === 2 ? "config" : "internal", `Cannot ${action}: ${complaintOf(ran)}`);
+}
+
+/** The end of what a failed tool has printed, as one line. */
+export function complaintOf({ code, stdout, stderr }: Ran): string {
+  const lines = (stderr.trim() || stdout).split("\n").map((line) => line.trim()).filter((line) =>
+    line !== ""
+  );
+  return printable(lines.slice(-5).join(" / ")) || `exit code ${code}`;
+}
+
+/** One word for any POSIX shell, also if the text has line breaks. */
+export function quote(text: string): string {
+  return /^[\w./:@%+=-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+}
