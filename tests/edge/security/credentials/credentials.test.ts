@@ -11,6 +11,7 @@ import { checkSafety, loadConfig } from "../../../../edge/config.ts";
 import { tokenEntry } from "../../../../edge/config/tokens.ts";
 import { AuditTrail } from "../../../../edge/security/credentials/audit.ts";
 import { hashOf, newToken } from "../../../../edge/security/credentials/secret.ts";
+import { readBackup } from "../../../../edge/storage/backup/content.ts";
 import { credentialsKey } from "../../../../edge/security/credentials/store.ts";
 import { grantsOfSubject } from "../../../../edge/security/credentials/subjects.ts";
 import { openNode } from "../../../../edge/node/open.ts";
@@ -151,7 +152,11 @@ describe("administration", () => {
       expect(await statusOf(send(`GET ${path}?groups=%2Bcluster&after=start`))).toBe(404);
     }
     expect(await statusOf(send("POST /v1/multicast?groups=%2Bcluster", "x"))).toBe(404);
-    expect(await (await send("GET /v1/backup")).text()).not.toContain("shop");
+    // A backup has credentials, but not as keys, and only for those who may export them.
+    const [head, ...rest] = await Array.fromAsync(readBackup(node.admin.backup(), "it"));
+    expect(head!.content).toMatchObject({ keys: 0, credentials: [{ name: "shop" }] });
+    expect([JSON.stringify(head).includes(token), rest.map(({ kind }) => kind)]).toEqual([false, ["end"]]);
+    expect(await statusOf(sender(node, token)("GET /v1/backup"))).toBe(403);
     await send(`PUT /v1/kv/${credentialsKey}`, '{"format":1,"credentials":[]}');
     expect(await lastItem(await send("GET /v1/order?after=start&limit=1"))).toMatchObject({ group: "main" });
     expect(await statusOf(sender(node, token)("DELETE /v1/kv?everything"))).toBe(200);
