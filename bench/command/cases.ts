@@ -26,6 +26,7 @@ export const cases = {
   "call-path": "CPU time of local and forwarded puts, gets and watch events",
   "many-regions": "CPU time of a put with 1, 3 and 10 regions of real nodes",
   "cross-region": "cost of commands for two regions, and local latency during them, on nine real nodes",
+  reads: "leased, bounded and session reads in three regions, and what leases cost writers",
   outage: "a ten-minute outage of one region",
   footprint: "start-up time, idle CPU time and memory",
   start: "start-up time and memory, with and without the etcd port, and of another build",
