@@ -1,14 +1,11 @@
 /**
  * Plans the demo's cluster: its nodes, ports, groups and distances. Each region has a group of its own nodes, which owns
- * the keys `region/…`. With three regions or more, the group `global` owns `global/…` and survives the loss of any one.
+ * the keys `region/…`. With three regions or more, `global/…` survives the loss of any one, and is read locally in all.
  */
-import { prefixRange } from "../../cluster/prefixes.ts";
 import { parseCluster } from "../../cluster/regions/input.ts";
-import { defaultPrefix, regionsToSurvive } from "../../cluster/regions/policy.ts";
+import { defaultPrefix, globalGroup, regionsToSurvive } from "../../cluster/regions/policy.ts";
 import { section } from "../../config/toml_text.ts";
 import { roundTripMs } from "./distances.ts";
-
-const globalGroup = "global";
 
 export interface DemoNode {
   readonly name: string;
@@ -80,7 +77,7 @@ export function layOut(options: DemoOptions): DemoLayout {
   }
   const { groups: placed } = parseCluster({
     nodes: nodes.map(({ name, region }) => ({ name, region })),
-    groups: globalOf({ regions, nodes }),
+    ...hasGlobal({ regions }) && { global: {} },
     regions: regions.map((name, index) => ({ name, id: index + 1, replicas })),
   });
   const groups = placed.map(({ name, acceptors, keys }): DemoGroup => ({
@@ -91,23 +88,8 @@ export function layOut(options: DemoOptions): DemoLayout {
   return { regions, nodes, groups, replicas, delays };
 }
 
-/**
- * The group `global`, if there can be one. It has the last id, so that a new log prefers the group of its region. It votes
- * on the last node of a region, which a fail-over in the region leaves running.
- */
-function globalOf(
-  { regions, nodes }: Pick<DemoLayout, "regions" | "nodes">,
-): (DemoGroup & { readonly id: number })[] {
-  if (regions.length < regionsToSurvive || regions.includes(globalGroup)) return [];
-  const acceptors = regions.slice(0, regionsToSurvive).map((region) =>
-    nodes.findLast((node) => node.region === region)!.name
-  );
-  return [{
-    name: globalGroup,
-    id: regions.length + 1,
-    acceptors,
-    keys: [prefixRange(defaultPrefix(globalGroup))],
-  }];
+export function hasGlobal({ regions }: Pick<DemoLayout, "regions">): boolean {
+  return regions.length >= regionsToSurvive && !regions.includes(globalGroup);
 }
 
 /** The configuration file of one node. */
@@ -133,10 +115,8 @@ export function configText(
         http: `http://${loopback(httpPort)}`,
       })
     ),
-    ...globalOf(layout).flatMap(({ name, ...group }) =>
-      section(`[groups.${name}]`, { ...group, learners: replicas === "home" ? group.acceptors : undefined })
-    ),
     ...regions.flatMap((region, index) => section(`[regions.${region}]`, { id: index + 1, replicas })),
+    ...hasGlobal(layout) ? section("[global]", { prefixes: [defaultPrefix(globalGroup)] }) : [],
     ...section("[dev]", { delays: delays.size > 0 ? Object.fromEntries(delays) : undefined }),
     "",
   ].join("\n");

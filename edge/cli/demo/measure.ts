@@ -1,6 +1,7 @@
 /** Measures client latency in each region, over the HTTP API of the region's first running node. */
+import type { Kv } from "../../../services/api.ts";
 import { open } from "../../open.ts";
-import type { DemoLayout, DemoNode } from "./layout.ts";
+import { type DemoLayout, type DemoNode, hasGlobal } from "./layout.ts";
 import { timed } from "./users.ts";
 
 /** A call that takes longer is waiting for a missing node. */
@@ -19,6 +20,9 @@ export interface RegionTimes {
   readonly farPutMs: number | null;
   readonly farRegion: string | null;
   readonly worldMs: number | null;
+  /** A write and a linearizable read of global data; null also if the demo has none. */
+  readonly globalPutMs: number | null;
+  readonly globalGetMs: number | null;
 }
 
 /** `running`: names of the running nodes; without it, all nodes count as running. */
@@ -28,7 +32,33 @@ export async function measure(layout: DemoLayout, running?: ReadonlySet<string>)
   const near: Near[] = [];
   for (const region of layout.regions) near.push(await measureNear(region, living));
   // These calls mostly wait for simulated delays, so all regions can be measured concurrently.
-  return await Promise.all(near.map((one) => measureFar(layout, one, living)));
+  const far = await Promise.all(near.map(async (one) => {
+    const [times, globalPutMs] = await Promise.all([
+      measureFar(layout, one, living),
+      measureGlobal(layout, one, 3, (kv, key) => kv.put(key, "measured", { timeoutMs })),
+    ]);
+    return { ...times, globalPutMs };
+  }));
+  // These come last, because the nodes of a new cluster take a moment to get their read leases.
+  const all: RegionTimes[] = [];
+  for (const one of far) {
+    all.push({
+      ...one,
+      globalGetMs: await measureGlobal(layout, one, 9, (kv, key) => kv.get(key, { timeoutMs })),
+    });
+  }
+  return all;
+}
+
+async function measureGlobal(
+  layout: DemoLayout,
+  { region, url }: Near,
+  rounds: number,
+  call: (kv: Kv, key: string) => Promise<unknown>,
+): Promise<number | null> {
+  if (url === null || !hasGlobal(layout)) return null;
+  await using carillon = await open(url);
+  return await medianMs(rounds, () => call(carillon.kv, `global/demo/${region}`));
 }
 
 type Near = Pick<RegionTimes, "region" | "url" | "ownPutMs" | "ownGetMs">;
@@ -48,7 +78,7 @@ async function measureFar(
   { regions }: DemoLayout,
   near: Near,
   living: readonly DemoNode[],
-): Promise<RegionTimes> {
+): Promise<Omit<RegionTimes, "globalPutMs" | "globalGetMs">> {
   const order = [
     ...regions.slice(regions.indexOf(near.region) + 1),
     ...regions.slice(0, regions.indexOf(near.region)),

@@ -5,7 +5,7 @@ import { columns } from "../../runtime/system.ts";
 import { align, type Output } from "../io/output.ts";
 import { count } from "../io/units.ts";
 import type { Action } from "./controls.ts";
-import type { DemoLayout } from "./layout.ts";
+import { type DemoLayout, hasGlobal } from "./layout.ts";
 import { type RegionTimes, urlOf } from "./measure.ts";
 
 /** A progress line on the terminal, replaced in place. */
@@ -45,6 +45,7 @@ export function headline(output: Output, layout: DemoLayout, readyMs: number): s
 export async function table(output: Output, times: readonly RegionTimes[]): Promise<void> {
   const ms = (value: number | null): string =>
     value === null ? "-" : `${value < 10 ? value.toFixed(1) : Math.round(value)} ms`;
+  const isGlobal = times.some(({ globalPutMs, globalGetMs }) => (globalPutMs ?? globalGetMs) !== null);
   const rows = times.map((
     one,
   ) => [
@@ -54,8 +55,10 @@ export async function table(output: Output, times: readonly RegionTimes[]): Prom
     ms(one.ownGetMs),
     one.farRegion === null ? "-" : `${ms(one.farPutMs)} (${one.farRegion})`,
     ms(one.worldMs),
+    ...isGlobal ? [ms(one.globalPutMs), ms(one.globalGetMs)] : [],
   ]);
   const headings = ["region", "URL", "own write", "own read", "write elsewhere", "message to all"];
+  if (isGlobal) headings.push("global write", "global read");
   const [heading, ...lines] = align(headings, rows, Infinity).map((line) => `  ${line}`);
   await output.line([output.paint("dim", heading!), ...lines].join("\n"));
 }
@@ -79,6 +82,13 @@ export function pasteable(layout: DemoLayout): string[] {
   return [
     ...lines,
     "",
+    ...hasGlobal(layout)
+      ? [
+        `curl -X PUT ${host(home)}/v1/kv/global/price -d 42`,
+        `curl -i ${host(away)}/v1/kv/global/price   # never stale, and yet local`,
+        "",
+      ]
+      : [],
     `curl ${host(home)}/v1/txn -d '{"ops":[{"sum":"${home}/eur","by":-10},{"sum":"${away}/eur","by":10}]}'`,
     "",
     `curl -N '${host(home)}/v1/deliveries?groups=${layout.regions.join(",")}'   # the same order here …`,

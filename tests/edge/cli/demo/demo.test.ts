@@ -24,13 +24,13 @@ function layout(
 }
 
 describe("layout", () => {
-  test("a group per region at home, and one with a voter in each of three regions", () => {
+  test("a group per region at home, and one that votes in three regions", () => {
     const { groups, delays } = layout(["sin", "fra", "iad"], 3);
     expect(groups.map(({ name, acceptors }) => [name, acceptors])).toEqual([
       ["sin", ["sin-1", "sin-2", "sin-3"]],
       ["fra", ["fra-1", "fra-2", "fra-3"]],
       ["iad", ["iad-1", "iad-2", "iad-3"]],
-      ["global", ["sin-3", "fra-3", "iad-3"]],
+      ["global", ["fra-1", "fra-2", "iad-1", "iad-2", "sin-1"]],
     ]);
     for (const regions of [["fra", "iad"], ["fra", "global", "iad"]]) {
       expect(layout(regions).groups.map(({ name }) => name)).toEqual(regions);
@@ -93,7 +93,7 @@ describe("layout", () => {
     const keys = new Map(plan.nodes.map(({ name }) => [name, newNodeKey().publicKey]));
     for (const node of plan.nodes) {
       const text = configText(plan, node, { data: `/tmp/"odd"/${node.name}`, durability: "sync", keys });
-      expect(Object.keys(parse(text))).toContain("groups");
+      expect(Object.keys(parse(text))).toContain("global");
       const config = loadConfig({
         file: { path: "demo.toml", text },
         environment: {},
@@ -111,7 +111,7 @@ describe("layout", () => {
       checkSafety(config, false);
       expect(parseCluster(config.topology).groups.map(({ name, learners }) => [name, learners.length]))
         .toEqual(
-          ["fra", "iad", "sin", "global"].map((name) => [name, copies]),
+          [...["fra", "iad", "sin"].map((name) => [name, copies]), ["global", 9]],
         );
     }
   });

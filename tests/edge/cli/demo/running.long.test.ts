@@ -41,7 +41,8 @@ test(
     let times = facts.times;
     for (
       let tries = 0;
-      tries < 20 && !times.every(({ ownPutMs, ownGetMs }) => ownPutMs < 80 && ownGetMs < 80);
+      tries < 20 &&
+      !times.every(({ ownPutMs, ownGetMs, globalGetMs }) => Math.max(ownPutMs, ownGetMs, globalGetMs) < 80);
       tries++
     ) {
       times = await measure(plan) as Times[];
@@ -125,6 +126,8 @@ interface Times {
   readonly ownGetMs: number;
   readonly farPutMs: number;
   readonly worldMs: number;
+  readonly globalPutMs: number;
+  readonly globalGetMs: number;
 }
 
 /**
@@ -136,7 +139,8 @@ function expectLatencies(times: readonly Times[]): void {
   expect(by.get("fra")!.farPutMs).toBeGreaterThan(88);
   expect(by.get("iad")!.farPutMs).toBeGreaterThan(221);
   expect(by.get("sin")!.farPutMs).toBeGreaterThan(158);
-  for (const { region, ownPutMs, ownGetMs, worldMs } of times) {
+  for (const { region, ownPutMs, ownGetMs, worldMs, globalPutMs, globalGetMs } of times) {
+    expect([region, globalPutMs > 158, globalGetMs > 0 && globalGetMs < 80]).toEqual([region, true, true]);
     expect([region, ownPutMs < 80, ownGetMs < 80, worldMs > 80]).toEqual([region, true, true, true]);
   }
 }
