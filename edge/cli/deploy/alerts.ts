@@ -142,6 +142,20 @@ export function alertsOf(job: string): readonly Alert[] {
       `${node} ignores its wrong clock`,
       "Check its time service.",
     ),
+    critical(
+      "BackupStale",
+      "time() - (max by (job) (carillon_backup_last_success_timestamp_seconds) > 0) > 3 * max by (job) (carillon_backup_interval_seconds)",
+      "5m",
+      "The newest complete backup is more than three intervals old",
+      "Run carillon doctor.",
+    ),
+    warning(
+      "BackupFailing",
+      "carillon_backup_failing == 1",
+      "10m",
+      `${node} cannot store its backup`,
+      "Run carillon doctor, and check the destination and its credentials.",
+    ),
     warning(
       "CertificateExpiring",
       `carillon_tls_certificate_expiry_timestamp_seconds - time() < ${14 * day}`,

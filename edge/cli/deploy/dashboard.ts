@@ -21,10 +21,14 @@ const rows: Readonly<Record<string, readonly Panel[]>> = {
       `sum by (code) (${rate("carillon_http_request_duration_seconds_count")})`,
       "{{code}}",
     ]],
-    ["HTTP latency, p99", "s", [
-      p99("carillon_http_request_duration_seconds", "method, route"),
-      "{{method}} {{route}}",
+    ["Latency, p99", "s", [p99("carillon_request_duration_seconds", "group, kind"), "{{group}} {{kind}}"]],
+    ["Mean time of a request, by phase", "s", [
+      `sum by (group, phase) (${
+        rate("carillon_request_phase_seconds_total")
+      }) / ignoring (phase) group_left sum by (group) (${rate("carillon_request_duration_seconds_count")})`,
+      "{{group}} {{phase}}",
     ]],
+    ["Slow requests", "reqps", [`sum by (group) (${rate("carillon_slow_requests_total")})`, "{{group}}"]],
     ["Refused for overload", "reqps", byNode(rate("carillon_admission_refused_total"))],
   ],
   Groups: [

@@ -1,6 +1,6 @@
 /** carillon deploy --config loses no setting without naming it, and gives nodes that share a machine a budget. */
 import { afterAll, expect, test } from "bun:test";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { settingsIn } from "../../../../edge/cli/deploy/carried.ts";
 import { type Setting, type SettingKey, settings } from "../../../../edge/config/settings.ts";
@@ -62,13 +62,14 @@ test.each(["systemd", "docker", "compose", "kubernetes", "fly"])(
     const { notes } = await deployment(folder, [platform, "--config", "carillon.toml"]);
     const named = notes.flatMap((note) => /^(\S+) is not carried over: /.exec(note)?.[1] ?? []);
     const now = generated(folder, platform);
+    // The token moves to secrets/, and a file is copied for the nodes.
+    const isCopied = (key: string): boolean =>
+      values[key] === file &&
+      existsSync(join(folder, "deploy", platform, String(now[key]).replace("/etc/carillon", "secrets/node")));
     const changed = Object.keys(values).filter((key) =>
-      !named.includes(key) && !Bun.deepEquals(now[key], values[key])
+      !named.includes(key) && !Bun.deepEquals(now[key], values[key]) && !isCopied(key)
     );
-    // The token moves to secrets/, and only systemd's nodes can read a file where it is.
-    expect(changed).toEqual(
-      platform === "systemd" ? ["listen.token"] : ["backup.ca", "listen.token", "tls.etcdClientCa"],
-    );
+    expect(changed).toEqual(["listen.token"]);
     expect(named).toContain("[dev]");
     expect(named.filter((key) => /^store\.|etcd|denoKv|Mb$|watches|stateCheck/.test(key))).toEqual([]);
     if (platform === "systemd") return;
@@ -78,6 +79,25 @@ test.each(["systemd", "docker", "compose", "kubernetes", "fly"])(
     );
   },
 );
+
+test("secrets move into files that every node gets", async () => {
+  const folder = folderWith({
+    "backup.to": "s3://bucket/prefix",
+    "backup.endpoint": "https://s3.example",
+    "backup.accessKeyId": "written-out",
+    "backup.secretAccessKey": `file:${file}`,
+  });
+  await deployment(folder, ["kubernetes"]);
+  expect(generated(folder, "kubernetes")).toMatchObject({
+    "backup.to": "s3://bucket/prefix",
+    "backup.accessKeyId": "file:/etc/carillon/backup-access-key-id",
+    "backup.secretAccessKey": "file:/etc/carillon/backup-secret-access-key",
+  });
+  expect(filesIn(join(folder, "deploy/kubernetes/secrets/node"))).toEqual({
+    "backup-access-key-id": "written-out\n",
+    "backup-secret-access-key": "the contents\n",
+  });
+});
 
 test("the etcd port and the budget reach the platform", async () => {
   const folder = folderWith({ "listen.etcd": ":2379", "node.memoryMb": 9_000 }, node("a") + node("b"));
@@ -116,6 +136,8 @@ test("a setting that cannot work on the platform is refused by name", async () =
   );
   expect(await complaint("docker", { "listen.etcd": ":2379" }, node("a", "box:1") + node("b", "box:2")))
     .toMatch(/listen\.etcd .* several nodes on box/);
+  expect(await complaint("docker", { "backup.regions": ["fra=/mnt/backups"] }))
+    .toMatch(/backup\.regions: .* cannot keep backups in \/mnt\/backups/);
   expect(await complaint("fly", { "tls.cert": file, "tls.key": file, "tls.etcdClientCa": "absent.crt" }))
     .toMatch(/tls\.etcdClientCa: .* absent\.crt, which cannot be read/);
 });

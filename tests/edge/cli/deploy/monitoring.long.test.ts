@@ -54,6 +54,12 @@ const stories: Readonly<Record<string, Story>> = {
   QueueGrowing: [['carillon_queue_unfinished{group="fra"}', "9000-100x60", "1000+100x60"]],
   HistoryCutShort: flag('carillon_history_cut_short{group="fra"}'),
   ClockWrong: [["carillon_clock_error_seconds", "0x60", "-90x60"]],
+  // 0 means that the first backup is still to come.
+  BackupStale: [
+    ["carillon_backup_last_success_timestamp_seconds", "0x40 2400+60x19", "60x60"],
+    ["carillon_backup_interval_seconds", "600x60", "600x60"],
+  ],
+  BackupFailing: flag("carillon_backup_failing"),
   CertificateExpiring: [[
     "carillon_tls_certificate_expiry_timestamp_seconds",
     `${15 * day}x60`,
@@ -112,7 +118,11 @@ test(
     await using cluster = await RealCluster.start({
       tls,
       beforeStart: (nodes) =>
-        Promise.resolve(nodes.forEach((node) => node.env = { CARILLON_TLS_CA: tls.ca })),
+        Promise.resolve(
+          nodes.forEach((node) =>
+            node.env = { CARILLON_TLS_CA: tls.ca, CARILLON_BACKUP_TO: join(root, "backups") }
+          ),
+        ),
     });
     const [first, ...others] = cluster.nodes;
     await using carillon = await open(first!.url, { ca: tls.ca });
