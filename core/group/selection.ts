@@ -149,6 +149,8 @@ export class Selection {
       }
       entries.push(entry);
     }
+    // A response to `CatchUp` has overtaken the one that begins with the last decided entry.
+    if (!agrees && (message.entries[0]?.instance ?? 0) > log.decided) return;
     if (agrees && log.fits(log.decided, entries)) this.#outcome.win(entries);
     else this.#outcome.retire();
   }
