@@ -408,6 +408,8 @@ export interface Lapsed extends Acknowledged {
 export interface Decided extends Acknowledged {
   readonly kind: "decided";
   readonly group: GroupId;
+  /** The ballot that first proposed the entry `upTo`. It lets a member recognize that entry in an earlier ballot's log. */
+  readonly entryBallot: Ballot;
 }
 
 /** Messages between hosts, for checkpoint transfers and services. The core ignores them. */

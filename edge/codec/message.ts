@@ -220,6 +220,7 @@ export function encodeMessage(writer: Writer, message: Message): void {
       writer.u16(message.group);
       writer.u53(message.ballot);
       writer.u53(message.upTo);
+      if (message.kind === "decided") writer.u53(message.entryBallot);
       return;
     case "trace":
       writer.u16(message.group);
@@ -404,7 +405,7 @@ function readMessage(reader: Reader): Message {
     case kind.lapsed:
       return { kind: "lapsed", group: reader.u16(), ...readPrefix(reader) };
     case kind.decided:
-      return { kind: "decided", group: reader.u16(), ...readPrefix(reader) };
+      return { kind: "decided", group: reader.u16(), ...readPrefix(reader), entryBallot: reader.u53() };
     case kind.seek:
       return { kind: "seek", request: reader.u32(), replica: reader.utf8() };
     case kind.offer:

@@ -236,3 +236,43 @@ test("a holder with a full disk gives up its lease, and takes a new one when it 
   run(env, 1_500);
   expect(env.marked(4)).toEqual([]);
 });
+
+test("a holder acknowledges a new ballot without a fetch, although it has missed the last decision of the old one", () => {
+  const env = start();
+  env.propose(2, 1, "write");
+  env.deliver(({ to, message }) => to !== 4 || message.kind === "accept");
+  env.drop(() => true);
+  env.input(1, { kind: "handover", group: 1, to: 2 });
+  env.deliver();
+  const { start: fence, decided, coordinates } = env.view(2, 1)!;
+  expect([coordinates > 0, decided]).toEqual([true, fence]);
+});
+
+test("an announcement does not decide another entry at the same instance", () => {
+  const env = start();
+  env.propose(1, 1, "lost");
+  env.deliver(({ to }) => to === 4);
+  const { last: upTo, decided, logBallot } = env.view(4, 1)!;
+  const ballot = logBallot + 1;
+  const message = { kind: "decided", group: 1, ballot, upTo, entryBallot: ballot } as const;
+  env.input(4, { kind: "receive", from: 2, message });
+  expect(env.view(4, 1)!.decided).toBe(decided);
+});
+
+test("a candidate that lacks the last entry wins, although a response to its catch-up overtakes its own fetch", () => {
+  const env = start();
+  env.propose(1, 1, "write");
+  env.deliver(({ to }) => to === 3);
+  env.drop(() => true);
+  env.crash(1);
+  const { last, logBallot, promised } = env.view(3, 1)!;
+  env.input(2, { kind: "receive", from: 1, message: { kind: "release", group: 1, ballot: logBallot } });
+  env.input(3, { kind: "receive", from: 2, message: { kind: "fetch", group: 1, from: last, bytesMax: 1 } });
+  const overtaking = env.flight.at(-1)!.message;
+  env.drop(({ message }) => message === overtaking);
+  env.deliver(({ message }) => message.kind === "prepare" || message.kind === "promise");
+  expect(env.view(2, 1)!.promised).toBeGreaterThan(promised);
+  env.input(2, { kind: "receive", from: 3, message: overtaking });
+  env.deliver();
+  expect(env.view(2, 1)!.coordinates).not.toBe(0);
+});

@@ -228,8 +228,9 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
     case "marked":
       return { kind, group, holder: u53(), ballot, upTo: u53() };
     case "lapsed":
-    case "decided":
       return { kind, group, ballot, upTo: u53() };
+    case "decided":
+      return { kind, group, ballot, upTo: u53(), entryBallot: u53() };
     case "ask":
       return { kind, group, request: u53() };
     case "answer":

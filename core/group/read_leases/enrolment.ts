@@ -71,7 +71,10 @@ export class Enrolment {
     if (owing.length === 0 || this.#owed.at < this.#group.coordinator.ledAt) {
       this.#owed = { upTo: log.last, at: now };
     }
-    return owing.filter(({ origin }) => now > this.#owed.at + graceMs + peers.rttMs(originNode(origin)));
+    // In a new ballot, a holder may first have to notice a gap, and fetch.
+    const trips = log.decided < log.start ? 3 : 1;
+    const waitedMs = now - this.#owed.at;
+    return owing.filter(({ origin }) => waitedMs > graceMs + trips * peers.rttMs(originNode(origin)));
   }
 
   #isWanted(node: NodeId): boolean {

@@ -2,8 +2,8 @@
  * Keeps an entry undecided until every holder of a read lease has it (R22). Deliveries, frontiers, receipts, checkpoints and
  * what peers are told all follow the decided prefix, so none of them can show a write of which a holder is unaware.
  */
-import type { Instance, NodeId, Origin } from "../../ids.ts";
-import type { Acknowledged, Lapsed, Marked } from "../../message.ts";
+import type { Ballot, Instance, NodeId, Origin } from "../../ids.ts";
+import type { Acknowledged, Decided, Lapsed, Marked } from "../../message.ts";
 import { reachedByQuorum } from "../../quorum.ts";
 import { type Holder, names } from "../../roster.ts";
 import type { Group } from "../group.ts";
@@ -13,7 +13,8 @@ export class Gate {
   /** The newest report of each holder, and of each acceptor. */
   readonly #marked = new Map<Origin, Acknowledged>();
   readonly #lapsed = new Map<NodeId, Acknowledged>();
-  /** While this node coordinates: the members know the log to be decided up to here. */
+  /** The ballot that this node coordinated at the last flush, or 0, and its decided prefix then. */
+  #announcedIn: Ballot = 0;
   #announced: Instance = 0;
 
   constructor(group: Group) {
@@ -26,6 +27,13 @@ export class Gate {
 
   onLapsed(from: NodeId, { ballot, upTo }: Lapsed): void {
     this.#note(this.#lapsed, from, { ballot, upTo });
+  }
+
+  onDecided({ ballot, upTo, entryBallot }: Decided): void {
+    const { log, acceptor } = this.#group;
+    if (upTo <= log.decided || ballot !== log.ballot && log.ballotAt(upTo) !== entryBallot) return;
+    acceptor.conclude(ballot);
+    this.#group.advance(upTo);
   }
 
   #note(reports: Map<number, Acknowledged>, of: number, report: Acknowledged): void {
@@ -73,12 +81,18 @@ export class Gate {
     for (const origin of this.#marked.keys()) if (!named.includes(origin)) this.#marked.delete(origin);
   }
 
-  /** Holders report only to the coordinator and the proposers, so the other members cannot count for themselves. */
+  /**
+   * Holders report only to the coordinator and the proposers, so the other members cannot count for themselves. A new ballot is
+   * announced too: a holder that does not know its base to be decided would have to fetch entries that it has, while writes wait.
+   */
   flush(): void {
     const { id: group, log, coordinator: { ballot }, shape, context: { out } } = this.#group;
-    if (ballot !== 0 && log.decided > this.#announced && !log.rosters.areEmptyFrom(this.#announced)) {
-      out.send(shape.others, { kind: "decided", group, ballot, upTo: log.decided });
+    const isNews = ballot !== this.#announcedIn || log.decided > this.#announced;
+    if (ballot !== 0 && isNews && !log.rosters.areEmptyFrom(this.#announced)) {
+      const [upTo, entryBallot] = [log.decided, log.ballotAt(log.decided)!];
+      out.send(shape.others, { kind: "decided", group, ballot, upTo, entryBallot });
     }
+    this.#announcedIn = ballot;
     this.#announced = log.decided;
   }
 }

@@ -33,7 +33,6 @@ export class ReadLeases {
   }
 
   receive(from: NodeId, message: LeaseMessage): void {
-    const { log, acceptor } = this.#group;
     switch (message.kind) {
       case "enrol":
         return this.enrolment.onEnrol(message);
@@ -46,9 +45,7 @@ export class ReadLeases {
       case "lapsed":
         return this.gate.onLapsed(from, message);
       case "decided":
-        if (message.ballot === log.ballot && message.ballot >= acceptor.promised) {
-          this.#group.advance(message.upTo);
-        }
+        return this.gate.onDecided(message);
     }
   }
 
