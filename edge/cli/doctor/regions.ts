@@ -19,6 +19,7 @@ export function regionFindings(cluster: ClusterConfig, status: Pick<ClusterStatu
   const findings = [
     ...added.flatMap((region) => [...ofPolicy(cluster, region), ...ofCoordinator(cluster, region, status)]),
     ...ofGlobal(cluster),
+    ...groups.flatMap((group) => ofLeases(group, status)),
     ...manual.flatMap((group) => ofManual(cluster, group)),
     ...added.length === 0 ? [] : regions.flatMap((region) => ofUnused(cluster, region)),
   ];
@@ -113,6 +114,21 @@ function ofCoordinator(
     `region ${name}`,
     `is coordinated by ${away.name}, so its writes travel to ${away.region} first`,
     `it returns automatically once an acceptor in ${name} is up, caught up and not drained: carillon nodes ls`,
+  )];
+}
+
+/** Only a replica of the group knows who holds its leases. */
+function ofLeases(
+  { name, leaseHolders = [] }: GroupConfig,
+  { groups }: Pick<ClusterStatus, "groups">,
+): Finding[] {
+  const seen = groups.find((group) => group.name === name);
+  const lacking = leaseHolders.filter((node) => !seen?.leaseHolders?.includes(node));
+  if (lacking.length === 0 || !seen?.roles.includes("learner")) return [];
+  return [warning(
+    `group ${name}`,
+    `has no read lease on ${lacking.join(", ")}, so linearizable reads there ask a quorum`,
+    "a node gets its lease within a minute once it is up, caught up and has disk space: carillon status",
   )];
 }
 
