@@ -30,7 +30,7 @@ import type {
 } from "./api.ts";
 import { createToken, type CredentialSources, importCredentials, revokeCredential } from "./credentials.ts";
 import { skipLostRevisions } from "./lost_revisions.ts";
-import { byPrefix, type WriteSample } from "./writes.ts";
+import { byPrefix, type WriteSample } from "./usage.ts";
 
 /** Admission control does not limit followers, because events must stay readable on an overloaded node. */
 const followersMax = 256;

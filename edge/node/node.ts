@@ -53,7 +53,7 @@ import { clusterStatus, nameOf } from "../health/status.ts";
 import type { ServedCertificate } from "../security/tls/served.ts";
 import type { Traces } from "./traces.ts";
 import { Access, type AccessOptions } from "../security/access/access.ts";
-import { WriteSamples } from "../security/access/write_samples.ts";
+import { WriteSamples } from "../security/access/key_samples.ts";
 import { adminGrants } from "../security/access/rights.ts";
 
 const pollMs = 2;

@@ -29,7 +29,7 @@ import { Quotas } from "./quotas.ts";
 import { Session } from "./session.ts";
 import type { NodeFigures, Telemetry } from "./telemetry.ts";
 import { Tokens } from "./tokens.ts";
-import { WriteSamples } from "./write_samples.ts";
+import { WriteSamples } from "./key_samples.ts";
 import { clusterMs, timeAt } from "../../health/health.ts";
 import type { Platform, Timers } from "../../timer.ts";
 

@@ -13,7 +13,7 @@ import { forbidden, type Need } from "./needs.ts";
 import type { Policy } from "./policy.ts";
 import type { Quotas } from "./quotas.ts";
 import type { Backend, Service } from "./service.ts";
-import type { WriteSamples } from "./write_samples.ts";
+import type { WriteSamples } from "./key_samples.ts";
 
 /** What the pipelines of all callers share. */
 export interface Stages {

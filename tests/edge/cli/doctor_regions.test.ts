@@ -2,9 +2,9 @@
 import { expect, test } from "bun:test";
 import { needsOf } from "../../../edge/security/access/intents.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
-import { WriteSamples } from "../../../edge/security/access/write_samples.ts";
+import { WriteSamples } from "../../../edge/security/access/key_samples.ts";
 import type { ClusterConfig, WriteReport } from "../../../edge/admin/api.ts";
-import { byPrefix } from "../../../edge/admin/writes.ts";
+import { byPrefix } from "../../../edge/admin/usage.ts";
 import { warnOfPolicies } from "../../../edge/cli/cluster/cluster.ts";
 import type { Call } from "../../../edge/cli/command.ts";
 import type { Finding } from "../../../edge/cli/doctor/findings.ts";

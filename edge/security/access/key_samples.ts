@@ -4,7 +4,7 @@
  */
 import { Prng } from "../../../core/prng.ts";
 import type { Millis } from "../../../core/ids.ts";
-import type { WriteSample } from "../../admin/writes.ts";
+import type { WriteSample } from "../../admin/usage.ts";
 import type { Need } from "./needs.ts";
 
 const writeSamplesMax = 1_024;
