@@ -24,6 +24,7 @@ export const cases = {
   "replace-node": "time to replace a lost node that held gigabytes",
   traffic: "packets and bytes per put and idle node with 3 to 100 regions, on a virtual clock",
   "call-path": "CPU time of local and forwarded puts, gets and watch events",
+  phases: "CPU time that timing the phases and sampling the keys adds to a put",
   "many-regions": "CPU time of a put with 1, 3 and 10 regions of real nodes",
   "cross-region": "cost of commands for two regions, and local latency during them, on nine real nodes",
   reads: "leased, bounded and session reads in three regions, and what leases cost writers",

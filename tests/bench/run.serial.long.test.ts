@@ -70,3 +70,10 @@ test("the call-path case measures each call at both nodes", async () => {
   expect(measured.length).toBe(8);
   for (const row of measured) expect(parseFloat(row[2]!)).toBeGreaterThan(0);
 }, 120_000);
+
+test("the phases case compares the measuring steps with a put", async () => {
+  const rows = await run("phases", "--calls", "50", "--rounds", "3");
+  const steps = rows.find(([name]) => name === "the measuring steps alone")!;
+  const put = rows.find(([name]) => name === "a put in this process")!;
+  for (const row of [steps, put]) expect(parseFloat(row[1]!)).toBeGreaterThan(0);
+}, 120_000);
