@@ -18,6 +18,7 @@ import { type KeySpace, unlimitedKeys } from "./call/key_space.ts";
 import { ReadGate } from "./call/read_gate.ts";
 import { Expiry } from "./kv/expiry.ts";
 import { clearKeys, discardKeys, type KeyMove, moveKeys, reclaimKeys } from "./kv/mover.ts";
+import { type RangeSize, rangeSizes } from "./kv/sizes.ts";
 import type { Move } from "./machines/kv/moves.ts";
 import { checkServiceLimits, defaultServiceLimits, type ServiceLimits } from "./limits.ts";
 import { CatalogMove } from "./log/catalog_move.ts";
@@ -154,8 +155,9 @@ export interface Services
   /** The commands at this node's replicas that are blocked by other groups. */
   blocked(): readonly Blocked[];
   stats(): ServiceStats;
-  /** The history of each group of which this node has a store. */
+  rangeSizes(): readonly RangeSize[];
   readonly movingMachines: Pick<Replicas, "kvs" | "logMoves">;
+  /** The history of each group of which this node has a store. */
   histories(): ReadonlyMap<GroupId, History>;
   /** The estimated memory of all key indexes. */
   keyBytes(): number;
@@ -299,6 +301,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
       replicas: replicas.stats(),
     }),
     movingMachines: replicas,
+    rangeSizes: () => rangeSizes(context),
     histories: () => new Map(Array.from(replicas.kvs, ([group, { machine }]) => [group, machine.history])),
     keyBytes: () => [...replicas.kvs.values()].reduce((sum, { machine }) => sum + machine.keyBytes, 0),
     digest: () => replicas.digest(),

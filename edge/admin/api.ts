@@ -42,6 +42,7 @@ import type {
   LinkReport,
   Readiness,
   RecoveryStatus,
+  UsageReport,
   WriteReport,
 } from "./results.ts";
 
@@ -142,6 +143,8 @@ export interface AdminService extends AdminChanges, CredentialChanges {
   links(options?: AdminOptions): Promise<LinkReport>;
   /** Which keys clients write through this node, from a sample. Empty while all nodes are in one region. */
   writes(options?: AdminOptions): Promise<WriteReport>;
+  /** The size of each key range, and the ranges and prefixes that clients use through this node, from a sample. */
+  usage(options?: AdminOptions): Promise<UsageReport>;
   events(options?: EventsOptions): Promise<EventPage>;
   /** The retained events, then new ones as they happen. Throws `cancelled` when the signal aborts. */
   followEvents(options?: Pick<EventsOptions, "after" | "signal">): AsyncIterable<DescribedEvent>;

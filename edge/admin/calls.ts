@@ -124,6 +124,7 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
   revokeCredential: call("DELETE /v1/credentials/{credential}", { name: credentialName }, args.RevokeOptions),
   links: call("GET /v1/links"),
   writes: call("GET /v1/writes"),
+  usage: call("GET /v1/usage"),
   events: call("GET /v1/events", {}, args.EventsOptions),
   followEvents: call(null, {}, object({ after, signal })),
   readiness: call(null),

@@ -3,6 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { KeyRange } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { Carillon } from "../../services/api.ts";
+import type { RangeSize } from "../../services/kv/sizes.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { parseLogName } from "../../services/log/names.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
@@ -30,7 +31,7 @@ import type {
 } from "./api.ts";
 import { createToken, type CredentialSources, importCredentials, revokeCredential } from "./credentials.ts";
 import { skipLostRevisions } from "./lost_revisions.ts";
-import { byPrefix, type WriteSample } from "./usage.ts";
+import { byPrefix, type KeySample, usageOf } from "./usage.ts";
 
 /** Admission control does not limit followers, because events must stay readable on an overloaded node. */
 const followersMax = 256;
@@ -40,10 +41,12 @@ export interface AdminSources extends CredentialSources {
   readonly audit: AuditTrail;
   /** Absent if the node is not part of a cluster. */
   readonly cluster?: ClusterControl;
-  readonly carillon: Pick<Carillon, "status"> & Partial<Pick<Carillon, "kv">>;
+  readonly carillon: Pick<Carillon, "status"> & Partial<Pick<Carillon, "kv">> & {
+    rangeSizes?(): readonly RangeSize[];
+  };
   readonly view: () => NodeView;
   readonly events: Events;
-  readonly writes?: { recent(): readonly WriteSample[] };
+  readonly samples?: { recent(): readonly KeySample[] } | null;
   readonly metrics?: {
     readonly links?: () => readonly (Partial<LinkStatus> & Pick<LinkStatus, "peer">)[];
     readonly linkCounts?: () => LinkReport["counts"];
@@ -144,9 +147,15 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
 
     links: () => linkReport(sources),
     async writes() {
-      const { carillon, cluster, writes } = sources;
+      const { carillon, cluster, samples } = sources;
+      const { node, nodes } = await carillon.status();
+      if (!cluster || nodes.every(({ region }) => region === nodes[0]!.region)) return { node, prefixes: [] };
+      return { node, prefixes: byPrefix(samples?.recent() ?? [], cluster.groupsOfKeys()) };
+    },
+    async usage() {
+      const { carillon, samples } = sources;
       const { node } = await carillon.status();
-      return { node, prefixes: cluster && writes ? byPrefix(writes.recent(), cluster.groupsOfKeys()) : [] };
+      return { node, ...usageOf(samples?.recent() ?? [], carillon.rangeSizes?.() ?? []) };
     },
     events({ after, limit } = {}) {
       const page = sources.events.after(after ?? null).slice(0, limit);

@@ -42,6 +42,36 @@ export const PrefixWrites = object({
 export type WriteReport = Static<typeof WriteReport>;
 export const WriteReport = object({ node: text, prefixes: list(PrefixWrites, "The most written first.") });
 
+const load = {
+  reads: about(count, "Keys read in the last ten minutes. A scan or count is one read of its first key."),
+  writes: about(count, "Keys that calls have tried to write or delete."),
+  conflicts: about(count, "Calls whose condition or check failed, or that waited for another command."),
+};
+
+export type RangeUsage = Static<typeof RangeUsage>;
+export const RangeUsage = object({
+  from: text,
+  to: orNull(text, "Exclusive. Null for no end."),
+  group: text,
+  keys: orNull(count, "Null if this node has no current replica."),
+  bytes: orNull(count, "Of keys and values. An estimate if the group has several large ranges."),
+  ...load,
+});
+
+export type PrefixUsage = Static<typeof PrefixUsage>;
+export const PrefixUsage = object({
+  prefix: about(text, "Keys up to one of their first four `/` or `:`, or a whole key."),
+  groups: texts,
+  ...load,
+});
+
+export type UsageReport = Static<typeof UsageReport>;
+export const UsageReport = object({
+  node: text,
+  ranges: list(RangeUsage, "In the order of their keys."),
+  prefixes: list(PrefixUsage, "The most used, and those with the most conflicts."),
+}, "The load is estimated from a sample of this node's own clients.");
+
 export type RecoveryStatus = Static<typeof RecoveryStatus>;
 export const RecoveryStatus = object({
   losses: list(QuorumLoss, "Empty while every group of the node has a quorum."),

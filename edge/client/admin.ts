@@ -12,6 +12,7 @@ import {
   type Identity,
   type LinkReport,
   type RecoveryStatus,
+  type UsageReport,
   type WriteReport,
 } from "../admin/api.ts";
 import { adminCalls, type AdminMethod, fieldsOf, optionsAt, valueIn } from "../admin/calls.ts";
@@ -90,6 +91,7 @@ export function remoteAdmin(transport: Transport): Admin {
     revokeCredential: call("revokeCredential", ({ existed }) => ({ existed: existed === true })),
     links: call("links", withLists<LinkReport>("links")),
     writes: call("writes", withLists<WriteReport>("prefixes")),
+    usage: call("usage", withLists<UsageReport>("ranges", "prefixes")),
     events: call("events", (document) => ({
       events: documentsOf(document, "events").map(eventOf),
       next: textOf(document, "next"),

@@ -53,7 +53,7 @@ import { clusterStatus, nameOf } from "../health/status.ts";
 import type { ServedCertificate } from "../security/tls/served.ts";
 import type { Traces } from "./traces.ts";
 import { Access, type AccessOptions } from "../security/access/access.ts";
-import { WriteSamples } from "../security/access/key_samples.ts";
+import { KeySamples } from "../security/access/key_samples.ts";
 import { adminGrants } from "../security/access/rights.ts";
 
 const pollMs = 2;
@@ -86,10 +86,7 @@ export class LocalNode implements LocalCarillon {
   readonly #shared: HttpOptions;
   readonly #memory: NodeMemory;
   readonly #history: HistoryKeeper;
-  readonly #writes = new WriteSamples(
-    () => this.#clock.mono(),
-    () => this.#resolved.topology.nodes.some(({ region }, _, [first]) => region !== first!.region),
-  );
+  readonly #samples = new KeySamples(() => this.#clock.mono());
   readonly #tokens: Tokens;
   readonly #credentials: CredentialStore;
   readonly #audit: AuditTrail;
@@ -542,7 +539,7 @@ export class LocalNode implements LocalCarillon {
       },
       limits: this.#resolved.serviceLimits,
       admission: this.#admission,
-      writes: this.#writes,
+      samples: this.#samples,
       slowRequestMs: this.#resolved.slowRequestMs,
       events: this.#events,
       health: this.#health,

@@ -153,8 +153,8 @@ const expected: Readonly<Record<string, () => readonly number[]>> = {
   "Slow requests in the log": () =>
     ["slowBurst", "slowIntervalMs", "slowRequestsMax"].map((name) => constant("edge/", name)),
   "Groups in latency metrics": () => [constant("edge/", "latencyGroupsMax")],
-  "Writes that a node samples": () =>
-    ["writeSamplesMax", "writeSampleMs", "sampledKeyBytesMax"].map((name) =>
+  "Reads, and writes, that a node samples": () =>
+    ["sampledCallsMax", "samplePeriodMs", "sampleWindowMs", "sampledKeyBytesMax"].map((name) =>
       constant("edge/security/access", name)
     ),
   "Access tokens": () => [constant("edge/config", "secretsMax")],

@@ -281,6 +281,25 @@ export const clusterCommands: readonly Command[] = [
     run: async (call) => (await import("../cluster/key_ranges.ts")).keys(call),
   },
   {
+    words: ["keys", "stats"],
+    summary: "show the size, reads, writes and conflicts of each key range",
+    client: true,
+    examples: ["keys stats"],
+    run: async (call) => (await import("../cluster/key_usage.ts")).keyStats(call),
+  },
+  {
+    words: ["keys", "top"],
+    summary: "show the hottest prefixes and keys of the last ten minutes",
+    flags: [{
+      name: "by",
+      value: "COLUMN",
+      help: "sort by reads, writes or conflicts (default: reads and writes together)",
+    }],
+    client: true,
+    examples: ["keys top", "keys top --by conflicts"],
+    run: async (call) => (await import("../cluster/key_usage.ts")).topKeys(call),
+  },
+  {
     words: ["keys", "move"],
     summary: "move a key range to another group, without downtime",
     operands: [{ name: "GROUP", help: "the target group or region" }],

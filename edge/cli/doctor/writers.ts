@@ -9,6 +9,8 @@ import { type Finding, warning } from "./findings.ts";
 const shareMin = 0.8;
 /** Fewer samples could be chance. */
 const samplesMin = 20;
+/** Fewer writes are not worth a move. */
+const writesMin = 80;
 /** A prefix is named instead of those below it if there are more of them. */
 const partsMax = 4;
 const findingsMax = 10;
@@ -80,7 +82,7 @@ function ofGroup(
 
 /** The prefixes at or below `prefix` to move. They are as specific as the sample allows, so that few other keys move. */
 function search(group: GroupConfig, home: string, prefix: string, writes: readonly Writes[]): Dominated[] {
-  if (sum(writes, "samples") < samplesMin) return [];
+  if (isTooFew(writes)) return [];
   const below = new Map<string, Writes[]>();
   for (const one of writes) {
     const segment = /^[^/:]*[/:]/.exec(one.prefix.slice(prefix.length))?.[0];
@@ -100,12 +102,16 @@ function search(group: GroupConfig, home: string, prefix: string, writes: readon
 }
 
 function dominated(prefix: string, writes: readonly Writes[]): Dominated | null {
-  if (sum(writes, "samples") < samplesMin) return null;
+  if (isTooFew(writes)) return null;
   const byRegion = new Map<string, number>();
   for (const one of writes) byRegion.set(one.region, (byRegion.get(one.region) ?? 0) + one.writes);
   const [region, most] = [...byRegion].reduce((a, b) => b[1] > a[1] ? b : a);
   const share = most / sum(writes, "writes");
   return share < shareMin ? null : { prefix, region, writes: most, share };
+}
+
+function isTooFew(writes: readonly Writes[]): boolean {
+  return sum(writes, "samples") < samplesMin || sum(writes, "writes") < writesMin;
 }
 
 function moveCommand({ regions = [], groups }: ClusterConfig, { region, prefix }: Dominated): string {

@@ -29,7 +29,7 @@ import { Quotas } from "./quotas.ts";
 import { Session } from "./session.ts";
 import type { NodeFigures, Telemetry } from "./telemetry.ts";
 import { Tokens } from "./tokens.ts";
-import { WriteSamples } from "./key_samples.ts";
+import type { KeySamples } from "./key_samples.ts";
 import { clusterMs, timeAt } from "../../health/health.ts";
 import type { Platform, Timers } from "../../timer.ts";
 
@@ -39,7 +39,7 @@ export interface AccessOptions extends NodeFigures {
   readonly carillon:
     & Pick<Carillon, "kv" | "log" | "logs" | "append" | "multicast" | "deliveries" | "status">
     & Pick<Services, "commit" | "commands" | "linearizablePosition" | "backup">
-    & Partial<Pick<Services, "commandLevel" | "supports">>;
+    & Partial<Pick<Services, "commandLevel" | "supports" | "rangeSizes">>;
   /** The furthest position that any replica of this node has applied. */
   readonly position: () => Version;
   /** Absent if the node is not part of a cluster. */
@@ -58,8 +58,8 @@ export interface AccessOptions extends NodeFigures {
   readonly policy?: Policy;
   /** Shared by everything that serves this node. */
   readonly admission?: Admission;
-  /** Default: writes are not sampled. */
-  readonly writes?: WriteSamples;
+  /** Default: keys are not sampled. */
+  readonly samples?: KeySamples;
   /** Requests that take this long are reported as events. Default: none are. */
   readonly slowRequestMs?: number;
   /** True once the node is shutting down. */
@@ -84,9 +84,6 @@ export interface Credentials {
   /** Returns the client's IP address, if that is known. It grants nothing, and only keeps floods from other callers. */
   readonly address?: () => string | null;
 }
-
-/** It never takes a sample, so all nodes of a process can share it. */
-const unsampled = new WriteSamples(() => 0, () => false);
 
 export class Access {
   readonly nodeName: string;
@@ -133,7 +130,7 @@ export class Access {
       tell: (event) => node.events?.tell(event),
     });
     const quotas = new Quotas(clock, credentials);
-    const { writes = unsampled } = node;
+    const { samples = null } = node;
     this.#stages = {
       nodeName,
       limits: this.limits,
@@ -148,9 +145,9 @@ export class Access {
       policy,
       admission,
       isDraining: this.isDraining,
-      writes,
+      samples,
       supports: (...args) => node.carillon.supports?.(...args) ?? true,
-      backendOf: backends(node, { admission, quotas, tokens, credentials, policy, writes, latency }),
+      backendOf: backends(node, { admission, quotas, tokens, credentials, policy, samples, latency }),
     };
   }
 
@@ -182,7 +179,7 @@ export class Access {
     // runs, since it serves the internal entries on its own HTTP port.
     const mayBeAdapter = this.#node.carillon.commandLevel?.() === 2;
     // That node has sampled the request's writes itself.
-    return new Session({ ...this.#stages, writes: unsampled }, mayBeAdapter ? atAdapter(caller) : caller);
+    return new Session({ ...this.#stages, samples: null }, mayBeAdapter ? atAdapter(caller) : caller);
   }
 
   get requiresToken(): boolean {
@@ -229,13 +226,13 @@ export class Access {
 }
 
 type Shared =
-  & Pick<Stages, "admission" | "quotas" | "policy" | "writes">
+  & Pick<Stages, "admission" | "quotas" | "policy" | "samples">
   & Pick<Access, "latency">
   & Required<Pick<AccessOptions, "tokens" | "credentials">>;
 
 function backends(
   node: AccessOptions,
-  { admission, quotas, policy, tokens, credentials, writes, latency }: Shared,
+  { admission, quotas, policy, tokens, credentials, samples, latency }: Shared,
 ): Stages["backendOf"] {
   const { carillon, nodeName, version, runtime = "", view, now, names, metrics = {}, health = {} } = node;
   const { platform, cluster, events = new Events(platform.clock, nodeName) } = node;
@@ -267,7 +264,7 @@ function backends(
     tokens,
     credentials,
     audit,
-    writes,
+    samples,
     ...cluster && { cluster },
   };
   return callerBackends(data, sources, policy);

@@ -14,7 +14,7 @@ import {
   optionsIn,
   type ResultOf,
 } from "../../../services/operations/operation.ts";
-import { timerOf, withTimer } from "../../../services/phases.ts";
+import { type PhaseTimer, timerOf, withTimer } from "../../../services/phases.ts";
 import { type Step, writes } from "../../../services/txn/steps.ts";
 import type { AdminService } from "../../admin/api.ts";
 import { decodeCbor, encodeCbor } from "../../codec/cbor.ts";
@@ -47,8 +47,15 @@ class Guard implements Invoker {
   }
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
+    if (operation.isStream) return this.#pass(operation, args);
+    const timer = this.#time(operation, args);
+    const result = this.#pass(operation, args);
+    if (this.#log === "") this.#pipeline.samples?.note(operation, args, result as Promise<unknown>, timer);
+    return result;
+  }
+
+  #pass<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
     const pipeline = this.#pipeline;
-    if (!operation.isStream) this.#time(operation, args);
     if (pipeline.cleared !== null) return callOn(this.#select(pipeline.cleared), operation, args);
     if (pipeline.isExempt) {
       args[operation.parameters.length] = withTrail({ ...optionsIn<object>(operation, args) }, {
@@ -63,7 +70,7 @@ class Guard implements Invoker {
       : pipeline.call(intent, args, run, operation.parameters.length)) as Result;
   }
 
-  #time(operation: Operation, args: unknown[]): void {
+  #time(operation: Operation, args: unknown[]): PhaseTimer | undefined {
     const options = optionsIn<object>(operation, args);
     let timer = timerOf(options);
     if (timer === undefined) {
@@ -73,6 +80,7 @@ class Guard implements Invoker {
     }
     const isWrite = operation.scope === "steps" ? writes(args[0] as Step[]) : operation.effect !== "read";
     timer.onCall(isWrite);
+    return timer;
   }
 }
 
@@ -208,6 +216,7 @@ function guardedAdmin(pipeline: Pipeline): AdminService {
     whoami: guard("whoami", toIdentify),
     credentials: guard("credentials", toInspectAccess),
     writes: guard("writes", toInspectAccess),
+    usage: guard("usage", toInspectAccess),
     audit: guard("audit", toInspectAccess),
     createToken: guard("createToken", toAdminister),
     importCredentials: guard("importCredentials", toAdminister),

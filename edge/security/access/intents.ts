@@ -19,7 +19,7 @@ export interface Intent {
 /**
  * - `monitor`: exempt from admission control, so that operators can inspect an overloaded node.
  * - `write`: refused while the node is draining.
- * - `cleanup`: a write that stores nothing, and is left out of the samples of writes.
+ * - `cleanup`: a write that stores nothing, which the sample of keys counts as a deletion.
  */
 export type CallKind = "monitor" | "read" | "write" | "cleanup";
 

@@ -13,7 +13,7 @@ import { forbidden, type Need } from "./needs.ts";
 import type { Policy } from "./policy.ts";
 import type { Quotas } from "./quotas.ts";
 import type { Backend, Service } from "./service.ts";
-import type { WriteSamples } from "./key_samples.ts";
+import type { KeySamples } from "./key_samples.ts";
 
 /** What the pipelines of all callers share. */
 export interface Stages {
@@ -24,7 +24,8 @@ export interface Stages {
   readonly policy: Policy;
   readonly admission: Admission;
   readonly isDraining: () => boolean;
-  readonly writes: WriteSamples;
+  /** Null if the calls are not sampled. */
+  readonly samples: KeySamples | null;
   readonly backendOf: (caller: Caller) => Backend;
   readonly supports: Service["supports"];
 }
@@ -43,7 +44,7 @@ type Run<T> = (backend: Backend, args: readonly unknown[]) => T;
 export class Pipeline {
   /** Set once an adapter has admitted a whole request. Until then, each call is admitted separately. */
   admitted: Admitted | undefined;
-  /** The backend, once no step is left that could refuse, sample or change a call. */
+  /** The backend, once no step is left that could refuse or change a call. */
   cleared: Backend | null = null;
   /** The next call has been counted towards the caller's rate, as the request that holds it. */
   isPrepaid = false;
@@ -68,6 +69,10 @@ export class Pipeline {
     return this.#stages.limits;
   }
 
+  get samples(): KeySamples | null {
+    return this.#stages.samples;
+  }
+
   get supports(): Service["supports"] {
     return this.#stages.supports;
   }
@@ -84,15 +89,11 @@ export class Pipeline {
 
   admit(writes: boolean, bytes: number, isRenewal: boolean): Admitted {
     this.charge(isRenewal);
-    const { policy, writes: samples, backendOf } = this.#stages;
+    const { policy, backendOf } = this.#stages;
     const caller = this.#caller;
     this.admitted = this.#enter(writes, bytes, isRenewal);
     // Nothing can narrow the rights of a caller without a credential.
-    if (
-      caller.credential === null && policy.allowsAll?.(caller) === true && !(writes && samples.isWanted())
-    ) {
-      this.cleared = backendOf(caller);
-    }
+    if (caller.credential === null && policy.allowsAll?.(caller) === true) this.cleared = backendOf(caller);
     return this.admitted;
   }
 
@@ -179,7 +180,6 @@ export class Pipeline {
     const { isRenewal = false } = intent;
     if (!this.isExempt) this.#charge(isRenewal);
     this.#authorize(intent.needs);
-    if (intent.kind === "write") this.#stages.writes.note(intent.needs);
     if (this.admitted !== undefined || this.isExempt || intent.kind === "monitor") return undefined;
     const admitted = this.#enter(isWrite(intent.kind), 0, isRenewal);
     try {

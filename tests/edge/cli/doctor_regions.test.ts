@@ -1,8 +1,5 @@
 /** What `doctor` and `regions ls` make of layouts, and of where writes enter. */
 import { expect, test } from "bun:test";
-import { needsOf } from "../../../edge/security/access/intents.ts";
-import { kvOperations } from "../../../services/operations/kv.ts";
-import { WriteSamples } from "../../../edge/security/access/key_samples.ts";
 import type { ClusterConfig, WriteReport } from "../../../edge/admin/api.ts";
 import { byPrefix } from "../../../edge/admin/usage.ts";
 import { warnOfPolicies } from "../../../edge/cli/cluster/cluster.ts";
@@ -34,13 +31,10 @@ function reportOf(
   node: string,
   writes: Readonly<Record<string, number>>,
 ): WriteReport {
-  const samples = new WriteSamples(() => 0, () => true);
-  for (const [prefix, count] of Object.entries(writes)) {
-    for (let index = 0; index < count; index++) {
-      samples.note(needsOf(kvOperations.put, [`${prefix}${index}`]));
-    }
-  }
-  return { node, prefixes: byPrefix(samples.recent(), controlOf(document).groupsOfKeys()) };
+  const samples = Object.entries(writes).flatMap(([prefix, count]) =>
+    Array.from({ length: count }, (_, index) => ({ kind: "write", key: prefix + index, count: 1 } as const))
+  );
+  return { node, prefixes: byPrefix(samples, controlOf(document).groupsOfKeys()) };
 }
 
 const written = (document: ClusterDocument, byNode: Record<string, Record<string, number>>): string[] =>
@@ -118,20 +112,6 @@ test("a group whose writers are at another of its acceptors should be coordinate
   expect(written(founded({ fra: 1, iad: 1, sin: 1 }), { "sin-1": { "": 300 } })).toEqual([
     "group main is coordinated in fra, but 100 % of its writes come from sin → carillon groups set main --acceptors sin-1,fra-1,iad-1",
   ]);
-});
-
-test("the sample is bounded, keeps proportions, and forgets", () => {
-  let now = 0;
-  const samples = new WriteSamples(() => now, () => true);
-  const scopes = ["a/", "a/", "a/", `b/${"x".repeat(500)}`].map((key) => needsOf(kvOperations.put, [key]));
-  for (let index = 0; index < 200_000; index++) samples.note(scopes[index % 4]!);
-  expect(samples.recent().length).toBeLessThanOrEqual(1_024);
-  expect(Math.max(...samples.recent().map(({ key }) => key.length))).toBe(128);
-  const [a, b] = byPrefix(samples.recent(), () => "main");
-  expect(a!.writes / 150_000).toBeCloseTo(1, 0.5);
-  expect(b!.writes / 50_000).toBeCloseTo(1, 0.5);
-  now = 10 * 60_000 + 1;
-  expect(samples.recent()).toEqual([]);
 });
 
 test("a command warns of the policies that it breaks, and of no others", async () => {

@@ -127,6 +127,14 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     errors: guarded,
     curl: "curl localhost:4100/v1/writes",
   },
+  "GET /v1/usage": {
+    id: "getUsage",
+    summary: "Get the size and load of key ranges, and the hottest prefixes",
+    details: "The load is that of this node's clients. Ask every node with `node`, and add it up.",
+    answers: { 200: { description: "Ranges and prefixes.", body: { json: "Usage" } } },
+    errors: guarded,
+    curl: "curl localhost:4100/v1/usage",
+  },
   "POST /v1/groups": {
     id: "addGroup",
     summary: "Add a group",

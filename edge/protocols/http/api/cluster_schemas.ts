@@ -7,6 +7,7 @@ import {
   LinkStatus,
   Readiness,
   RecoveryStatus,
+  UsageReport,
   WriteReport,
 } from "../../../admin/results.ts";
 import { ClusterConfig, keyRange } from "../../../cluster/config_view.ts";
@@ -80,6 +81,7 @@ export const clusterSchemas = {
   Nodes: object({ nodes: list(Node), position }),
   Config: ClusterConfig,
   Writes: WriteReport,
+  Usage: UsageReport,
   Losses: RecoveryStatus,
   Recovered: object({ groups: texts }),
   Invitation: InviteResult,

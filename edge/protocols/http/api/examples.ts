@@ -147,6 +147,20 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   Config: config,
   Invitation: { ...config, invitation: "ci1_…" },
   Writes: { node: "n1", prefixes: [{ prefix: "tenant/42/", group: "main", writes: 5_120, samples: 640 }] },
+  Usage: {
+    node: "n1",
+    ranges: [{
+      from: "",
+      to: null,
+      group: "main",
+      keys: 90,
+      bytes: 8_100,
+      reads: 70,
+      writes: 20,
+      conflicts: 3,
+    }],
+    prefixes: [{ prefix: "tenant/42/", groups: ["main"], reads: 60, writes: 18, conflicts: 3 }],
+  },
   Losses: {
     losses: [{
       group: "main",
