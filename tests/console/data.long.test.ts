@@ -242,3 +242,21 @@ inChromium("a hidden page sends no requests", async () => {
     await eventually(async () => await served() > before + 4);
   }
 }, 120_000);
+
+inChromium("on a phone, long keys are shown whole, and the hottest are listed with their load", async () => {
+  await using own = await open({ http: { host: "127.0.0.1", port: 0 } });
+  await using writer = await open(own.url!);
+  const key = "fra/tenant/acme-corporation/orders/2026-12-29/with-a-distinctive-end";
+  for (let count = 0; count < 3; count++) await writer.kv.insert(key, "tea", { ttlMs: 600_000 });
+  await using phone = await Browser.open(own.url!, { width: 390, height: 700 });
+  await phone.show("#/keys");
+  await phone.shows(".rows", key);
+  const isCut = "[...document.querySelectorAll('.rows a')].some((one) => one.scrollWidth > one.clientWidth)";
+  expect([await phone.value<boolean>(isCut), await phone.clipped()]).toEqual([false, []]);
+  await phone.show("#/cluster?show=load");
+  await phone.shows(
+    ".load",
+    new RegExp(`${key}\\s+main\\s+0\\s+3\\s+2\\s[^]*all keys\\s+main\\s+1\\s+\\d+ B`),
+  );
+  expect([await phone.clipped(), phone.errors]).toEqual([[], []]);
+}, 60_000);

@@ -1,31 +1,39 @@
 /**
- * The cluster view: changes in progress, and a table each of regions, members, groups and key ranges. It asks only the node
- * that served the page.
+ * The cluster view: changes in progress, and a table each of regions, members, groups and key ranges. For these it asks only
+ * the node that served the page.
  */
 import type { JSX } from "preact";
 import type { ClusterConfig } from "../../cluster/config_view.ts";
 import type { Cluster } from "../api/cluster.ts";
 import { usePoll } from "../api/live.ts";
+import { usePermissions } from "../api/rights.ts";
 import { Curl } from "../parts/curl.tsx";
 import { Empty, ProblemAlert } from "../parts/states.tsx";
 import { Table } from "../parts/table.tsx";
 import { tabIn, Tabs } from "../parts/tabs.tsx";
 import { listingsOf } from "./listings.tsx";
+import { Load } from "./load.tsx";
 
 const pollMs = 2_000;
+const loadTab = { name: "load", title: "Load", hint: "key or prefix" };
 
 export function ClusterView(
-  { cluster: { status }, of }: { readonly cluster: Cluster; readonly of: URLSearchParams },
+  { cluster, of }: { readonly cluster: Cluster; readonly of: URLSearchParams },
 ): JSX.Element {
+  const { status } = cluster;
+  const { isAdmin } = usePermissions();
   const { value: config, problem } = usePoll<ClusterConfig>("/v1/config", pollMs);
   if (config === null || status === null) return <Empty>{problem?.message ?? "Loading…"}</Empty>;
   const filter = of.get("filter") ?? "";
-  const tabs = listingsOf(config, status).map((one) => ({
+  const listings = listingsOf(config, status).map((one) => ({
     ...one,
     title: `${one.title} (${one.rows.length})`,
   }));
+  // The prefixes are user data.
+  const tabs = isAdmin ? [...listings, loadTab] : listings;
   const open = tabIn(of, tabs);
-  const rows = open.rows.filter(({ words, owns }) =>
+  const listing = listings.find((one) => one === open);
+  const rows = (listing?.rows ?? []).filter(({ words, owns }) =>
     words.some((word) => word.toLowerCase().includes(filter.toLowerCase())) || owns?.(filter)
   );
   return (
@@ -35,9 +43,11 @@ export function ClusterView(
         <ProblemAlert problem={problem} />
         <Changes config={config} />
         <Tabs page="cluster" tabs={tabs} open={open} filter={filter} hint={open.hint} />
-        <Table headings={open.headings} rows={rows} empty={`Nothing matches “${filter}”.`} />
+        {listing === undefined
+          ? <Load cluster={cluster} filter={filter} />
+          : <Table headings={listing.headings} rows={rows} empty={`Nothing matches “${filter}”.`} />}
       </section>
-      <Curl path="/v1/config" />
+      <Curl path={listing === undefined ? "/v1/usage" : "/v1/config"} />
     </main>
   );
 }

@@ -5,10 +5,10 @@ import type { ClusterStatus } from "../../../services/api.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import type { ClusterConfig, GroupConfig } from "../../cluster/config_view.ts";
 import { prefixOf } from "../../cluster/prefixes.ts";
-import { keysText, readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
+import { readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
 import { placeOf } from "../../places.ts";
 import { isAlive } from "../api/cluster.ts";
-import { holds } from "../api/placement.ts";
+import { holds, ownedText } from "../api/placement.ts";
 import type { TableRow } from "../parts/table.tsx";
 import type { Tab } from "../parts/tabs.tsx";
 
@@ -68,7 +68,7 @@ function regions(state: State): Listing {
         </span>,
         nodeNames(state, nodes),
         listed(groups, "groups"),
-        keysText(keys),
+        ownedText(state.config, keys, name),
         lost.length > 0 ? "unavailable: no coordinator" : writeText(region),
         lost.length > 0 ? null : readText(region, all.length),
         survivesText(region),
@@ -89,7 +89,7 @@ function regions(state: State): Listing {
         </span>,
         "all",
         global.group,
-        keysText(global.keys),
+        ownedText(state.config, global.keys),
         isLost ? "unavailable: no coordinator" : writeText(global),
         isLost ? null : readText(global, all.length),
         survivesText(global),
@@ -153,9 +153,11 @@ function groups(state: State): Listing {
         nodeNames(state, acceptors),
         `${up} up, ${q2} needed`,
         learners.length === nodes.length && nodes.length > 1 ? "all nodes" : nodeNames(state, learners),
-        group === configurationGroup
-          ? "the configuration"
-          : keysText(keys) ?? (spans.length > 0 ? `spans ${spans.join(", ")}` : null),
+        group === configurationGroup ? "the configuration" : ownedText(
+          state.config,
+          keys,
+          state.config.regions?.find(({ policy }) => policy?.group === name)?.name,
+        ) ?? (spans.length > 0 ? `spans ${spans.join(", ")}` : null),
       ],
     };
   });
@@ -191,7 +193,7 @@ function ranges({ config, coordinators }: State): Listing {
 }
 
 /** The end is exclusive. */
-function rangeText(range: KeyRange): string {
+export function rangeText(range: KeyRange): string {
   const prefix = prefixOf(range);
   if (prefix !== null) return prefix === "" ? "all keys" : `${prefix}*`;
   const [from, to] = [JSON.stringify(range.from), JSON.stringify(range.to)];
