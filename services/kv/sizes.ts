@@ -18,8 +18,8 @@ interface Size {
   readonly bytes: number;
 }
 
-/** Walking more would stall the node. */
-const measuredKeysMax = 10_000;
+/** Of one group, shared by its ranges. Walking more would stall the node. */
+const measuredKeysMax = 20_000;
 
 /** In the order of their keys. */
 export function rangeSizes({ orderer: { topology }, replicas, peers }: Context): RangeSize[] {
@@ -39,18 +39,19 @@ export function rangeSizes({ orderer: { topology }, replicas, peers }: Context):
 
 /** Large ranges share the bytes that the small ones leave, in the proportion that their first entries suggest. */
 function sizesIn(machine: KvMachine, ranges: readonly KeyRange[]): Size[] {
+  const limit = Math.ceil(measuredKeysMax / ranges.length);
   const sizes = ranges.map((range): Size => {
     const keys = machine.count(range);
-    const first = machine.sizes(range, measuredKeysMax);
+    const first = machine.sizes(range, limit);
     const bytes = first.reduce((sum, [key, bytes]) => sum + key.length + bytes, 0);
-    return { keys, bytes: keys <= measuredKeysMax ? bytes : Math.round(bytes * keys / first.length) };
+    return { keys, bytes: keys <= limit ? bytes : Math.round(bytes * keys / first.length) };
   });
   const whole = machine.stats();
   const sum = (some: readonly Size[], name: keyof Size): number =>
     some.reduce((sum, one) => sum + one[name], 0);
   // During a move, the replica also has keys that its group does not own.
   if (sum(sizes, "keys") !== whole.entries) return sizes;
-  const large = sizes.filter(({ keys }) => keys > measuredKeysMax);
+  const large = sizes.filter(({ keys }) => keys > limit);
   const scale = 1 + (whole.bytes - sum(sizes, "bytes")) / sum(large, "bytes");
   return sizes.map((size) =>
     large.includes(size) ? { ...size, bytes: Math.round(size.bytes * scale) } : size
