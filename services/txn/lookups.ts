@@ -111,7 +111,7 @@ export async function awaitMove(
   if (context.peers.serves(group)) return await remapped(context, partitions, move);
   const { requests, after } = context;
   const ranges = [{ from: key, to: `${key}\0` }];
-  await requests.ask<void>({ what, options, write: isDone }, (request) => {
+  await requests.ask<void>({ what, options, write: isDone, phase: "conflict" }, (request) => {
     const poll = async (): Promise<void> => {
       const isAway = requests.has(request) && partitions.groupOf(key) === group &&
         await askMoved(context, { group, ranges }, what, options) !== null;

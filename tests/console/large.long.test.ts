@@ -54,10 +54,10 @@ inChromium("the cluster view lists everything, and works from the keyboard", asy
   expect((await rows()).map((text) => text.slice(0, 3))).toEqual([...regions]);
   await page.shows(
     ".facts",
-    /iad Ashburn\s+iad-1\s*iad-2\s*iad-3\s+iad\s+iad\/\*\s+a local round trip\s+1 node\s+iad/,
+    /iad Ashburn\s+iad-1\s*iad-2\s*iad-3\s+iad\s+iad\/\*(\s+a local round trip){2}\s+1 node\s+iad/,
   );
   await page.shows(".facts", "fra/* and everything else");
-  await page.shows(".facts", /lhr\/\*\s+\d+ ms to (cdg|ams)\s+any region or 2 nodes/);
+  await page.shows(".facts", /lhr\/\*(\s+\d+ ms to (cdg|ams)){2}\s+any region or 2 nodes/);
   await page.rendered();
   await page.press("[");
   await page.shows(".tabs [aria-current]", "Load");
