@@ -160,6 +160,7 @@ export async function deploy(call: Call): Promise<number> {
   await output.line(commands.join("\n"));
   const inside = (name: string): string => word(joinPath(directory, name));
   if (plan.regions.length > 0) await output.note(`\nto see the regions: sh ${inside(cliFile)} regions ls`);
+  await output.note(`\nlater:\n${laterCommands(plan, directory).join("\n")}`);
   if (restore !== null) await output.note(`\nto restore the latest backup into a new cluster:\n${restore}`);
   const hasApp = cluster.credentials.some(({ name }) => name === "app");
   const needs = [
@@ -170,6 +171,17 @@ export async function deploy(call: Call): Promise<number> {
     `\nclients connect to${needs.length === 0 ? "" : ` this, with ${needs.join(" and ")}`}:\n${urls.join()}`,
   );
   return exits.fine;
+}
+
+/** Words in capitals are placeholders. */
+function laterCommands({ shipsCertificates, regions }: Plan, directory: string): string[] {
+  const rollout = (words: string): string => `carillon rollout ${words} --dir ${word(directory)}`;
+  return [
+    "  to upgrade:              run the commands above with the new release",
+    ...shipsCertificates ? [`  to renew certificates:   ${rollout("renew")}`] : [],
+    `  to replace a machine:    ${rollout("replace NODE")}`,
+    ...regions.length > 0 ? [`  to add a region:         ${rollout("add-region REGION")}`] : [],
+  ];
 }
 
 function differing(files: Files, earlier: Files): Files {
