@@ -1,7 +1,14 @@
 /** Finds the backups in some destinations, and chooses the one to restore. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Destination } from "./destination.ts";
-import { type BackupName, type Manifest, manualSeries, parseName, readManifest } from "./stored.ts";
+import {
+  type BackupName,
+  type Manifest,
+  manifestFile,
+  manualSeries,
+  parseName,
+  readManifest,
+} from "./stored.ts";
 
 export interface StoredPart extends Manifest {
   readonly destination: Destination;
@@ -9,9 +16,8 @@ export interface StoredPart extends Manifest {
 
 export interface StoredBackup extends BackupName {
   readonly name: string;
-  /** At least one. */
   readonly parts: readonly StoredPart[];
-  /** The names of the parts that none of the destinations has. */
+  /** The names of the parts that none of the destinations has, or only with a damaged manifest. */
   readonly missing: readonly string[];
   readonly isComplete: boolean;
 }
@@ -23,17 +29,20 @@ export async function listBackups(
   destinations: readonly Destination[],
   only?: string,
 ): Promise<StoredBackup[]> {
-  const found = new Map<string, Map<string, StoredPart>>();
+  /** By backup and part. Null stands for a damaged manifest. */
+  const found = new Map<string, Map<string, StoredPart | null>>();
   for (const destination of destinations) {
     const names = (await destination.list("")).filter((name) => parseName(name) && name === (only ?? name));
     const work = async (): Promise<void> => {
       for (let name = names.pop(); name !== undefined; name = names.pop()) {
         for (const part of await destination.list(name)) {
           const manifest = await readManifest(destination, name, part);
-          if (manifest === null) continue;
+          if (manifest === null && !(await destination.list(`${name}/${part}`)).includes(manifestFile)) {
+            continue;
+          }
           const parts = found.get(name) ?? new Map();
           // Of several copies, the one at the first destination is used.
-          if (!parts.has(part)) found.set(name, parts.set(part, { ...manifest, destination }));
+          found.set(name, parts.set(part, parts.get(part) ?? (manifest && { ...manifest, destination })));
         }
       }
     };
@@ -41,8 +50,9 @@ export async function listBackups(
   }
   return [...found.keys()].sort().map((name) => {
     const byName = found.get(name)!;
-    const parts = [...byName.keys()].sort().map((part) => byName.get(part)!);
-    const missing = [...new Set(parts.flatMap(({ parts }) => parts))].filter((part) => !byName.has(part));
+    const parts = [...byName.keys()].sort().flatMap((part) => byName.get(part) ?? []);
+    const expected = new Set([...byName.keys(), ...parts.flatMap(({ parts }) => parts)]);
+    const missing = [...expected].filter((part) => !byName.get(part));
     const isComplete = missing.length === 0 && !parts.some(({ partial }) => partial);
     return { name, ...parseName(name)!, parts, missing, isComplete };
   });

@@ -59,7 +59,7 @@ export class Directory implements Destination {
 
 function failure(verb: string, path: string, cause: unknown): CarillonError {
   if (cause instanceof CarillonError) return cause;
-  const isAbsent = (cause as { readonly code?: string }).code === "ENOENT";
+  const isAbsent = ["ENOENT", "ENOTDIR"].includes((cause as { readonly code?: string }).code ?? "");
   const code = isDiskFull(cause) ? "disk-full" : isAbsent ? "not-found" : "config";
   return new CarillonError(code, `Cannot ${verb} "${path}": ${describeSystemError(cause)}`, { cause });
 }

@@ -39,7 +39,7 @@ export const manualSeries = "manual";
 /** The only part of a backup that is not divided. */
 export const wholePart = "all";
 
-const manifestFile = "part.json";
+export const manifestFile: string = "part.json";
 
 export function formatName({ atMs, series }: BackupName): string {
   return `${new Date(atMs).toISOString().replace(/:|\.\d+/g, "")}-${series}`;

@@ -14,6 +14,7 @@ import { type Call, exits } from "../command.ts";
 import { word } from "../failure.ts";
 import { size } from "../io/content.ts";
 import { bytesOf, chunksOf, nameOf } from "../io/input.ts";
+import { count } from "../io/units.ts";
 
 /** `backup`: the name of the backup that was chosen in a directory or bucket. */
 type Use<T> = (sources: readonly BackupSource[], backup?: string) => Promise<T>;
@@ -31,7 +32,7 @@ export async function list(call: Call): Promise<number> {
     return {
       name,
       at: new Date(atMs).toISOString(),
-      cluster: parts[0]!.cluster,
+      cluster: parts[0]?.cluster ?? "",
       complete: isComplete,
       parts: parts.map(({ part }) => part),
       missing,
@@ -92,7 +93,6 @@ export async function withSources<T>(call: Call, use: Use<T>): Promise<T> {
     const { name, parts } = await chosen(call, destinations, call.text("backup") ?? named).catch(
       atDestination,
     );
-    await call.output.note(`backup ${name}`);
     const sources = parts.map(({ destination, part, file }) => {
       const path = `${name}/${part}/${file}`;
       return source(`"${destination.name}/${path}"`, () => destination.read(path));
@@ -121,7 +121,19 @@ async function chosen(
   name?: string,
 ): Promise<StoredBackup> {
   const backups = await listBackups(destinations, name);
-  if (backups.length > 0) return name === undefined ? latestOf(backups, placesOf(call)) : backups[0]!;
+  if (backups.length > 0) {
+    const backup = name === undefined ? latestOf(backups, placesOf(call)) : backups[0]!;
+    if (backup.parts.length === 0) {
+      throw new CarillonError(
+        "corrupt",
+        `Cannot read the backup ${name}: its manifest is damaged; use another backup`,
+      );
+    }
+    const newer = backups.length - 1 - backups.indexOf(backup);
+    const skipped = newer === 0 ? "" : `; skipped ${count(newer, "newer backup")}, incomplete or empty`;
+    await call.output.note(`backup ${backup.name}${skipped}`);
+    return backup;
+  }
   throw new CarillonError(
     "not-found",
     `Cannot find ${name === undefined ? "a backup" : `the backup ${name}`} in ${placesOf(call)}; ` +

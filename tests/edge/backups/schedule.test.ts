@@ -5,9 +5,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { identitiesIn, newIdentityFile, recipientsOf } from "../../../edge/backups/encryption.ts";
 import "../../../edge/backups/schedule.ts";
+import { withMeta } from "../../../edge/cluster/document.ts";
+import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import type { NodeEvent } from "../../../edge/health/event.ts";
 import type { NodeOptions } from "../../../mod.ts";
-import type { Cluster } from "../../harness/cluster.ts";
+import { Cluster } from "../../harness/cluster.ts";
 import { type Ended, runProgram } from "../../harness/program.ts";
 import { type RegionalOptions, startRegional } from "../../harness/regional_cluster.ts";
 import { silence } from "../../harness/server.ts";
@@ -108,6 +110,8 @@ test("each region stores only its own data in its own directory, and the parts r
   expect(stored("us").match(/stays in (Europe|America)/g)).toEqual(["stays in America"]);
 
   await using target = await startRegional({ regions: { eu: 1, us: 1 } });
+  const at = to.replace("{region}", "eu");
+  for (const name of readdirSync(at)) writeFileSync(join(at, name, ".DS_Store"), "");
   const half = await target.carillon("eu1", ["backup", "restore", to.replace("{region}", "eu")]);
   expect(half.stderr).toContain("lacks us; name the locations of all regions");
   expect(await target.carillon("eu1", ["backup", "restore", to])).toMatchObject({ code: 0 });
@@ -178,8 +182,8 @@ test("while a region is down, the others store their parts, and no complete back
     "lacks us",
     "lacks us",
   ]);
-  expect((await command(cluster, bucket, "inspect", "s3://b/{region}")).stderr).toBe(
-    `backup ${complete[1]}\n`,
+  expect((await command(cluster, bucket, "inspect", "s3://b/{region}")).stderr).toStartWith(
+    `backup ${complete[1]}; skipped `,
   );
 
   await cluster.open("us1");
@@ -205,7 +209,7 @@ test("a cluster that is started after a disaster neither expires nor hides the b
   await until("its own backups have expired", () => own().length === 1);
   expect(bucket.objects.has("orders/notes.txt")).toBe(true);
   const restored = await command(cluster, bucket, "restore", "s3://b/orders");
-  expect(restored).toMatchObject({ code: 0, stderr: expect.stringContaining(`backup ${good}\n`) });
+  expect(restored).toMatchObject({ code: 0, stderr: expect.stringContaining(`backup ${good}; skipped `) });
   expect(await keysOf(cluster)).toEqual({ a: "precious" });
 
   // Now its backups could as well hold half of a restore.
@@ -282,6 +286,11 @@ test("an encrypted backup needs its key, and a damaged one is refused before any
   }
   bucket.objects.delete(path);
   expect((await restore("--identity", key)).stderr).toContain("there is no such object");
+  bucket.objects.set(`orders/${latest}/eu/part.json`, new Uint8Array(9));
+  expect((await restore("--backup", latest!)).stderr).toContain("its manifest is damaged");
+  expect((await restore()).stderr).toStartWith(
+    `backup ${earlier}; skipped 1 newer backup, incomplete or empty\n`,
+  );
   expect(await keysOf(target)).toEqual({});
   expect(await restore("--identity", other, "--identity", key, "--backup", earlier!)).toMatchObject({
     code: 0,
@@ -379,4 +388,37 @@ test("a suggested command names the same backup, and a failure points to the des
   expect(await next("--backup", name)).toStartWith(ls);
   bucket.intercept = () => s3Error(503, "SlowDown");
   expect(await next()).toStartWith(ls);
+});
+
+test("a backup of regions with policies restores their placement and the global data", async () => {
+  await using bucket = await startBucket();
+  const names = ["fra", "iad", "sin"];
+  const nodes = names.map((region) => ({ name: region, region }));
+  const regions = names.map((name) => ({ name }));
+  {
+    const options = (): NodeOptions => ({ backup: { ...inBucket(bucket, "s3://b/{region}"), every: "4s" } });
+    const surviving = [{ name: "fra", survive: "region" } as const, ...regions.slice(1)];
+    const topology = withMeta(parseCluster({ nodes, regions: surviving, global: {} }));
+    await using cluster = await Cluster.start(topology, { options });
+    await cluster.settled();
+    for (const key of ["fra/a", "global/a", "sin/a"]) await cluster.node("fra").kv.put(key, "1");
+    await nextBackup(cluster, "fra");
+  }
+  const { backups } = JSON.parse(
+    (await runProgram(["backup", "ls", "s3://b/{region}", "--endpoint", bucket.url, "--json"], {
+      env: awsVariables,
+    })).stdout,
+  );
+  expect(backups.at(-1)).toMatchObject({
+    complete: true,
+    parts: ["fra", "group.global", "iad", "sin"],
+    keys: 3,
+  });
+  await using target = await Cluster.start(withMeta(parseCluster({ nodes, regions })));
+  await target.settled();
+  expect(await command(target, bucket, "restore", "s3://b/{region}")).toMatchObject({ code: 0 });
+  expect(Object.keys(await keysOf(target))).toEqual(["fra/a", "global/a", "sin/a"]);
+  const config = await target.node("fra").admin.config();
+  expect(config.global?.group).toBe("global");
+  expect(config.regions?.[0]?.policy?.survive).toBe("region");
 });
