@@ -17,6 +17,7 @@ import { createServices, type Services } from "../../services/services.ts";
 import { demand, Violation } from "../sim/oracle/violation.ts";
 import { Prng } from "../sim/prng.ts";
 import { Loop } from "../world/loop.ts";
+import { jumpingClock } from "./clock.ts";
 import { drawPaths } from "./cuts.ts";
 import { type Call, type Change, checkHistory, type Serial } from "./history.ts";
 import { Independence, type Stage } from "./independence.ts";
@@ -107,6 +108,7 @@ class Run implements Stage {
   };
   isClosing = false;
   readonly isHot: boolean;
+  readonly isRelaxed: boolean;
   readonly #prng: Prng;
   readonly #groups: readonly number[];
   readonly regions: Regions;
@@ -128,6 +130,8 @@ class Run implements Stage {
 
   constructor(seed: number, isApart: boolean, isCrossing: boolean) {
     this.isHot = isCrossing;
+    // Planted bugs and regression tests name other seeds.
+    this.isRelaxed = seed >= 20_000 && seed % 3 !== 2;
     this.#isRoomy = seed % 3 === 0;
     const prng = this.#prng = new Prng(seed).split("regions");
     const groups = this.#groups = Array.from(
@@ -234,6 +238,7 @@ class Run implements Stage {
     const orderer = new ModelOrderer(this.regions, node, ++this.#incarnations);
     const { queue } = this.loop;
     const services = createServices(orderer, {
+      now: jumpingClock(this.loop, this.#prng.split(`clock ${this.#incarnations}`)),
       after(ms, callback) {
         const event = queue.after(ms, () => orderer.isAlive && callback());
         return () => queue.cancel(event);

@@ -1,10 +1,12 @@
 /** Simulated clients. They share few keys, logs and groups, so that most calls conflict. */
 import { CarillonError } from "../../core/errors.ts";
+import { TrackedSession } from "../../edge/sessions.ts";
 import type { CallOptions, KvReadOptions, Txn, TxnOutcome } from "../../services/api.ts";
 import type { Services } from "../../services/services.ts";
 import { demand } from "../sim/oracle/violation.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Loop } from "../world/loop.ts";
+import { outsideClock } from "../world/runtime.ts";
 import type { Call, Step } from "./history.ts";
 
 /** The keys of group N begin with "N/". Those under "N/r" are registers, and "N/s" holds a sum. */
@@ -20,6 +22,8 @@ interface Plan {
   readonly isRead?: true;
   /** The read need not see writes that completed before it was called. */
   readonly isPast?: true;
+  /** The same, for those that completed at most this long before. */
+  readonly boundMs?: number;
   /** It needs no replica on its node. */
   readonly isDelegable?: true;
   /** May take an idempotency key. */
@@ -33,6 +37,8 @@ export interface Environment {
   readonly isClosing: boolean;
   /** Most calls are transactions on one hot key of each group, or messages. */
   readonly isHot: boolean;
+  /** Some calls are bounded reads, session reads and transaction functions. */
+  readonly isRelaxed: boolean;
   /** Nodes that take a call for these groups. One that cannot be delegated uses only the first. */
   entryNodes(groups: readonly number[], isDelegable: boolean): readonly number[];
   /** Rejects with outcome `unknown` if the node crashes during the call. */
@@ -75,6 +81,7 @@ export class User {
       this.#scan,
       this.#single,
       this.#single,
+      ...world.isRelaxed ? [this.#relaxed, this.#relaxed, this.#transact] : [],
       ...world.isHot
         ? [
           this.#transfer,
@@ -93,7 +100,7 @@ export class User {
       id,
       steps,
       isRead,
-      calledAt: plan.isPast ? 0 : world.loop.queue.now,
+      calledAt: plan.isPast ? 0 : world.loop.queue.now - (plan.boundMs ?? 0),
       answeredAt: Infinity,
       outcome: "none",
       position: null,
@@ -244,6 +251,49 @@ export class User {
           position,
           results: keys.map((key) => entries.find((entry) => entry.key === key)?.text() ?? null),
         };
+      },
+    };
+  }
+
+  /** The session has seen every response so far, so its read must be linearizable. */
+  #relaxed(_id: string, [group]: readonly number[]): Plan {
+    const name = this.#prng.pick(registersOf(group!));
+    const boundMs = this.#prng.pick([undefined, undefined, 30, 200, 600]);
+    const session = this.#world.calls.reduce(
+      (latest, { position }) => position !== null && position > latest ? position : latest,
+      "0".repeat(20),
+    );
+    return {
+      steps: [{ kind: "get", name }],
+      isRead: true,
+      ...boundMs !== undefined && { boundMs },
+      run: async ({ kv }, options) => {
+        const relaxed = boundMs === undefined ? { session } : { maxStalenessMs: boundMs };
+        const { entry, position } = await kv.read(name, { ...options, ...relaxed });
+        return { position, results: [entry?.text() ?? null] };
+      },
+    };
+  }
+
+  /** Its steps are those of the function's last run. */
+  #transact(id: string, groups: readonly number[]): Plan {
+    const names = groups.map((group) => this.#prng.pick(registersOf(group)));
+    const puts = [names[0]!, markOf(groups[0]!, id)].map((name): Step => ({ kind: "put", name, value: id }));
+    const steps: Step[] = [...puts];
+    const platform = { clock: outsideClock(this.#world.loop), entropy: () => this.#prng.next() };
+    return {
+      steps,
+      isDelegable: true,
+      run: async (services, options) => {
+        const session = new TrackedSession(services, platform, "user");
+        await session.transact(async (tx) => {
+          const checks = (await tx.getMany(names)).map((entry, at): Step => (
+            { kind: "check", name: names[at]!, version: entry?.version ?? null }
+          ));
+          steps.splice(0, Infinity, ...checks, ...puts);
+          for (const { name } of puts) tx.put(name, id);
+        }, options);
+        return { position: session.sessionToken() };
       },
     };
   }

@@ -11,6 +11,7 @@ import { withLogMoves } from "./log_moves.ts";
 import { addressOf } from "./network.ts";
 import { groupRemoval, membershipChanges, membershipWithDiskLoss } from "./membership_plans.ts";
 import type { LearnerChange, Plan } from "./plan.ts";
+import { withRelaxedReads } from "./read_plans.ts";
 import { sparseScans } from "./scan_plans.ts";
 import { skewed, withWrongClocks } from "./clock_plans.ts";
 import { sparse, sparseCalls, sparseCrossing, sparseLarge, sparseWipes } from "./sparse_plans.ts";
@@ -473,6 +474,9 @@ export const aims = {
   "sparse-skew": (plan: Plan, prng: Prng): Plan => skewed(sparse(plan, prng), prng),
   /** Watches and reads from far back, across restarts, checkpoint transfers, lost disks and moves. */
   history,
+  /** Sessions, bounded reads and transaction functions: in general plans, while keys move, and where no node has all groups. */
+  "relaxed-reads": (plan: Plan, prng: Prng): Plan =>
+    withRelaxedReads([plan, aims["key-moves"](plan, prng), sparse(plan, prng)][plan.seed % 3]!, prng),
   /** Two partitions on three nodes, of which each lags behind the others in one of them. */
   lagging: (plan: Plan, prng: Prng): Plan => {
     const work = { ...plan.work, registers: 4, watchers: 2, keys: 2, thinkMs: 5 };

@@ -19,7 +19,10 @@ import { outsideClock } from "./runtime.ts";
 import type { World } from "./world.ts";
 
 /** The calls that every front has. */
-export type Api = Pick<Carillon, "kv" | "txn" | "log" | "logs" | "append" | "multicast" | "deliveries">;
+export type Api = Pick<
+  Carillon,
+  "kv" | "txn" | "transact" | "session" | "log" | "logs" | "append" | "multicast" | "deliveries"
+>;
 
 export const ports = { http: 4100, etcd: 2379 } as const;
 const tokens = {

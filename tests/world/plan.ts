@@ -54,6 +54,8 @@ export interface Work {
   readonly sequenceUsers?: number;
   /** Pairs of clients that write keys, and watch or read their past; default none. */
   readonly historyUsers?: number;
+  /** Clients with sessions, bounded reads and transaction functions; default none. */
+  readonly relaxedUsers?: number;
   /** Clients that create and delete logs; default none. */
   readonly catalog?: CatalogWork;
   /** Clients that take backups; default none. */

@@ -25,6 +25,7 @@ import { Outcomes } from "./outcomes.ts";
 import { Queues } from "./queues.ts";
 import { Ranges } from "./ranges.ts";
 import { Registers } from "./registers.ts";
+import { RelaxedReads } from "./relaxed_reads.ts";
 import { CatalogUsers } from "./catalog.ts";
 import { Restores } from "./restores.ts";
 import { Sequences } from "./sequences.ts";
@@ -48,6 +49,7 @@ export type Kind =
   | "ranges"
   | "sequences"
   | "history"
+  | "relaxed reads"
   | "outcomes"
   | "the catalog"
   | "backups"
@@ -75,6 +77,7 @@ export class Workload implements Kit {
   readonly ranges: Ranges;
   readonly sequences: Sequences;
   readonly history: History;
+  readonly relaxedReads: RelaxedReads;
   readonly queues: Queues;
   readonly logDeletions: LogDeletions;
   readonly expiring: ExpiringEntries;
@@ -103,6 +106,7 @@ export class Workload implements Kit {
     this.ranges = new Ranges(this, this.versions);
     this.sequences = new Sequences(this);
     this.history = new History(this);
+    this.relaxedReads = new RelaxedReads(this);
     this.queues = new Queues(this);
     this.logDeletions = new LogDeletions(this);
     this.expiring = new ExpiringEntries(this, this.versions);
@@ -170,7 +174,7 @@ export class Workload implements Kit {
   }
 
   #kinds(): (readonly [Kind, Users])[] {
-    const { consumers = 0, sequenceUsers = 0, historyUsers = 0 } = this.world.plan.work;
+    const { consumers = 0, sequenceUsers = 0, historyUsers = 0, relaxedUsers = 0 } = this.world.plan.work;
     const all: (readonly [Kind, Users])[] = [
       ["registers", this.registers],
       ["logs", this.logs],
@@ -186,6 +190,7 @@ export class Workload implements Kit {
       ["a restore", this.restores],
       ...sequenceUsers > 0 ? [["sequences", this.sequences]] as const : [],
       ...historyUsers > 0 ? [["history", this.history]] as const : [],
+      ...relaxedUsers > 0 ? [["relaxed reads", this.relaxedReads]] as const : [],
       ["durations", this.durations],
       ...consumers > 0
         ? [
