@@ -255,7 +255,7 @@ export function riskWarnings(config: Config): string[] {
 function ofCluster(file: Table, own: ConfigSources["own"]): Table {
   if (own === undefined || file.nodes === undefined) return file;
   if (readNodes(file.nodes).some(({ name }) => name === own.name)) return file;
-  const { nodes: _nodes, groups: _groups, regions: _regions, dev: _dev, ...rest } = file;
+  const { nodes: _nodes, groups: _groups, regions: _regions, global: _global, dev: _dev, ...rest } = file;
   return rest;
 }
 

@@ -104,3 +104,8 @@ test("kv count passes on --at, and cluster commands --timeout", async () => {
     expect([code, stderr]).toEqual([0, expect.stringContaining("--timeout does not end")]);
   }
 });
+
+test("an added node ignores the global data of a file that does not list it", () => {
+  const file = '[[nodes]]\nname = "a"\nregion = "fra"\n[regions.fra]\n[global]\nprefixes = ["global/"]\n';
+  expect(load(file, { own: { name: "b", link: "b.example:4101" } }).topology.groups).toHaveLength(1);
+});
