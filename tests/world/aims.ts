@@ -419,7 +419,13 @@ export const aims = {
     const work = { ...plan.work, ...others, transferUsers: 2, backupUsers: 2, thinkMs: 20, timeoutMs: 4_000 };
     return { ...base, learnerChanges: [], work };
   },
-  /** The last backup of such a cluster is restored into one with different groups, whose nodes crash and restart. */
+  /** The same, or log moves, with backups that are joined from parts. */
+  "backup-parts": (plan: Plan, prng: Prng): Plan => {
+    const base: Plan = aims.backups(plan, prng);
+    const saving = { ...base, work: { ...base.work, savesParts: true } };
+    return plan.seed % 6 === 1 ? withLogMoves(saving, prng) : saving;
+  },
+  /** The last backup of a cluster of `backups` is restored into one with different groups, whose nodes crash and restart. */
   restores: (plan: Plan, prng: Prng): Plan => {
     const source: Plan = {
       ...aims.backups({ ...plan, safetyMs: 1_000 }, prng.split("source")),

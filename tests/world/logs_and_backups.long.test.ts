@@ -8,6 +8,7 @@ test.each(
   [
     ["catalog", 3, { logsCreated: 1, deletionsRepeated: 1, callsInOutage: 1 }],
     ["backups", 4, { backups: 1, partialBackups: 1, backupsWithUndecided: 1 }],
+    ["backup-parts", 2, { backupsInParts: 1 }],
     ["log-moves", 3, { logMoves: 1, backups: 1 }],
     ["restores", 2, { restoresBegun: 1 }],
   ] as const,

@@ -60,6 +60,8 @@ export interface Work {
   readonly catalog?: CatalogWork;
   /** Clients that take backups; default none. */
   readonly backupUsers?: number;
+  /** They take some backups as one part for each group. */
+  readonly savesParts?: boolean;
   /** A backup that an operator restores. */
   readonly restore?: BackupFile;
   /** The only kinds of clients that run, also in the final checks; default all. */

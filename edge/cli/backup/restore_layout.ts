@@ -147,7 +147,7 @@ function unfinished(error: unknown): unknown {
   if (!(error instanceof CarillonError)) return error;
   return restated(
     error,
-    `${error.message}; no data was written, and repeating the command continues the restore`,
+    `${error.message}; no data was written, so repeat the command, or add --layout keep`,
   );
 }
 

@@ -11,7 +11,7 @@ import { observeTakes } from "../check/takes.ts";
 import type { Client, Reply } from "../client.ts";
 import type { Api } from "../fronts.ts";
 import { type Kit, newValue, type Users } from "./kit.ts";
-import { type BackupFile, read, save, type Saved, textOf } from "./saved.ts";
+import { type BackupFile, read, save, type Saved, saveInParts, textOf } from "./saved.ts";
 import { accounts } from "./transfers.ts";
 
 /** Each transaction adds one to both, and appends a record. */
@@ -37,7 +37,7 @@ interface Write {
 }
 
 export class Backups implements Users {
-  readonly counts = { backups: 0, partialBackups: 0, backupsWithUndecided: 0 };
+  readonly counts = { backups: 0, partialBackups: 0, backupsWithUndecided: 0, backupsInParts: 0 };
   /** The last complete backup. */
   file: BackupFile | null = null;
   readonly #kit: Kit;
@@ -62,12 +62,13 @@ export class Backups implements Users {
     if (this.#users === 0) return [];
     return Array.from({ length: this.#users + writers }, async (_, index) => {
       const client = this.#kit.client(`saver ${index + 1}`);
+      let saves = 0;
       const { thinkMs } = this.#kit.world.plan.work;
       while (!client.closing && !await this.#create(client)) await client.pause(20);
       while (!client.closing) {
         await client.pause(index < writers ? thinkMs : 100);
         if (index < writers) await this.#write(client);
-        else await this.#save(client, client.prng.chance(0.4));
+        else await this.#save(client, client.prng.chance(0.4), ++saves % 3 === 0);
       }
     });
   }
@@ -216,15 +217,19 @@ export class Backups implements Users {
     this.#writes.push({ position, answeredAt, what: `the record ${text.slice(0, 24)}`, isIn });
   }
 
-  async #save(client: Client, partial: boolean): Promise<boolean> {
+  async #save(client: Client, partial: boolean, mayUseParts = false): Promise<boolean> {
+    const { topology, work } = this.#kit.world.plan;
+    const inParts = mayUseParts && work.savesParts === true && topology.order.merge === "ts";
+    const spanning = topology.groups.filter(({ spans }) => spans.length > 0).map(({ name }) => name);
     // A partial backup continues after one timeout.
+    const options = { partial, timeoutMs: client.timeoutMs / 4 };
     const reply = await client.askEmbedded(({ components: { services } }) =>
-      save(services, { partial, timeoutMs: client.timeoutMs / 4 })
+      inParts ? saveInParts(services, spanning, options) : save(services, options)
     );
     if (!reply.ok) return false;
     const saved = await read(reply.value);
     const { missing } = saved.head;
-    demand(partial || missing === undefined, "backup", () => `${client.name} has got a partial backup`);
+    demand(partial || missing === undefined, "backup", () => `${client.name} has got a partial backup: ${JSON.stringify(missing)}`);
     this.#taken.push({
       saved,
       calledAt: reply.calledAt,
@@ -232,6 +237,7 @@ export class Backups implements Users {
       who: `${client.name} at n${reply.node}`,
     });
     this.counts.backups++;
+    if (inParts) this.counts.backupsInParts++;
     if (missing === undefined) this.file = reply.value;
     else this.counts.partialBackups++;
     if (missing?.undecided !== undefined) this.counts.backupsWithUndecided++;

@@ -1,4 +1,6 @@
 /** Backups in the simulator: the bytes of a file, and their parsed content. */
+import { parsePosition } from "../../../core/position.ts";
+import { BlockWriter } from "../../../edge/storage/backup/blocks.ts";
 import {
   type Head,
   readBackup,
@@ -8,8 +10,12 @@ import {
   type SavedRecord,
   writeBackup,
 } from "../../../edge/storage/backup/content.ts";
+import { joinParts } from "../../../edge/storage/backup/parts.ts";
 import type { BackupOptions } from "../../../services/backup/backup.ts";
+import { timeOfMajor } from "../../../services/machines/log/time.ts";
 import type { Services } from "../../../services/services.ts";
+
+const partsLeadMs = 300;
 
 export type BackupFile = readonly Uint8Array[];
 
@@ -26,6 +32,28 @@ export const textOf = (bytes: Uint8Array): string => new TextDecoder().decode(by
 
 export async function save(services: Services, options: BackupOptions): Promise<BackupFile> {
   return await Array.fromAsync(writeBackup(await services.backup(options), ""));
+}
+
+/** Takes one part for each group, shortly after the present position, and joins them into one file. */
+export async function saveInParts(
+  services: Services,
+  spanning: readonly string[],
+  options: BackupOptions,
+): Promise<BackupFile> {
+  const present = await services.backup(options);
+  present.close();
+  const groups = present.groups.filter((name) => !spanning.includes(name));
+  const at = timeOfMajor(parsePosition(present.position)!.major) + partsLeadMs;
+  const results = await Promise.allSettled(groups.map((group) => save(services, { ...options, groups: [group], at })));
+  const parts = results.map((result) => {
+    if (result.status === "rejected") throw result.reason;
+    return { name: "a part", open: () => chunksOf(result.value) };
+  });
+  const joined = await joinParts(parts);
+  // A group has been added meanwhile.
+  if (joined.head.groups.length !== present.groups.length) return await save(services, options);
+  const writer = new BlockWriter(joined.head.missing !== undefined);
+  return await Array.fromAsync(joined.sections(), ({ kind, content }) => writer.block(kind, [content].flat()));
 }
 
 export async function* chunksOf(file: BackupFile): AsyncGenerator<Uint8Array> {
