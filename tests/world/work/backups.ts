@@ -229,7 +229,11 @@ export class Backups implements Users {
     if (!reply.ok) return false;
     const saved = await read(reply.value);
     const { missing } = saved.head;
-    demand(partial || missing === undefined, "backup", () => `${client.name} has got a partial backup: ${JSON.stringify(missing)}`);
+    demand(
+      partial || missing === undefined,
+      "backup",
+      () => `${client.name} has got a partial backup: ${JSON.stringify(missing)}`,
+    );
     this.#taken.push({
       saved,
       calledAt: reply.calledAt,

@@ -44,7 +44,9 @@ export async function saveInParts(
   present.close();
   const groups = present.groups.filter((name) => !spanning.includes(name));
   const at = timeOfMajor(parsePosition(present.position)!.major) + partsLeadMs;
-  const results = await Promise.allSettled(groups.map((group) => save(services, { ...options, groups: [group], at })));
+  const results = await Promise.allSettled(
+    groups.map((group) => save(services, { ...options, groups: [group], at })),
+  );
   const parts = results.map((result) => {
     if (result.status === "rejected") throw result.reason;
     return { name: "a part", open: () => chunksOf(result.value) };
@@ -53,7 +55,10 @@ export async function saveInParts(
   // A group has been added meanwhile.
   if (joined.head.groups.length !== present.groups.length) return await save(services, options);
   const writer = new BlockWriter(joined.head.missing !== undefined);
-  return await Array.fromAsync(joined.sections(), ({ kind, content }) => writer.block(kind, [content].flat()));
+  return await Array.fromAsync(
+    joined.sections(),
+    ({ kind, content }) => writer.block(kind, [content].flat()),
+  );
 }
 
 export async function* chunksOf(file: BackupFile): AsyncGenerator<Uint8Array> {
