@@ -13,7 +13,7 @@ import { renew as renewCertificates } from "./rollout/certificates.ts";
 import { Directory } from "./rollout/directory.ts";
 import type { Driver } from "./rollout/driver.ts";
 import { drivers } from "./rollout/drivers.ts";
-import { vacate } from "./rollout/replace.ts";
+import { announceMove, currentBeside, vacate } from "./rollout/replace.ts";
 import { type Records, Rollout } from "./rollout/rollout.ts";
 import { SystemdDriver } from "./rollout/systemd.ts";
 import { namesOf, up as bringUp } from "./rollout/up.ts";
@@ -65,19 +65,24 @@ export async function replace(call: Call): Promise<number> {
     call.fail(`--host must be a host name or an IP address, without a user or a port, not "${host}"`);
   }
   const move = host === undefined || host === hostOf(node) ? null : await before.moving(node, host);
+  let current: readonly string[] = [];
   await running(call, before, async (rollout) => {
     // A mistyped host must not cost the old node.
     if (move !== null) await rollout.driver.stateOf(move.node);
     await vacate(rollout, node, move !== null);
+    if (move !== null) current = await currentBeside(rollout, node);
     const change = `the address of ${node.name} to ${host}`;
     if (move !== null && rollout.begins(`changing ${change}`, `change ${change}`)) await move.apply();
-    if (rollout.isDryRun) rollout.say(`would install ${node.name}, and restart the nodes whose files differ`);
+    if (rollout.isDryRun) rollout.say(`would install and start ${node.name}`);
   });
   if (call.on("dry-run")) return exits.fine;
   const after = await Directory.of(call);
-  // The other nodes of the file need a new address in it. Nothing else concerns them.
-  const nodes = host !== undefined && !node.isInvited ? {} : { nodes: [nodeNamed(call, after, node.name)] };
-  return await running(call, after, (rollout) => bringUp(rollout, nodes));
+  const moved = nodeNamed(call, after, node.name);
+  return await running(call, after, async (rollout) => {
+    await bringUp(rollout, { nodes: [moved] });
+    // An added node is in no file that nodes read.
+    if (host !== undefined && !node.isInvited) await announceMove(rollout, moved, current);
+  });
 }
 
 export async function addRegion(call: Call): Promise<number> {

@@ -1,5 +1,5 @@
 /** Runs a tool such as ssh or docker to its end, and collects what it prints. */
-import { spawn } from "node:child_process";
+import { spawn, spawnSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { createReadStream } from "node:fs";
 import { readdir } from "node:fs/promises";
@@ -66,12 +66,17 @@ export function isAlive(pid: number): boolean {
   }
 }
 
+let fullName: string | undefined;
+
 /** Whether this machine has the name or address. */
 export function isOwnHost(host: string): boolean {
   const addresses = Object.values(networkInterfaces()).flatMap((list) => list ?? []).map(({ address }) =>
     address
   );
-  return ["localhost", hostname().toLowerCase(), ...addresses].includes(host.toLowerCase());
+  fullName ??= spawnSync("hostname", ["-f"], { encoding: "utf8", timeout: 5_000 }).stdout?.trim() ?? "";
+  return ["localhost", hostname(), fullName, ...addresses].some((own) =>
+    own.toLowerCase() === host.toLowerCase()
+  );
 }
 
 /** The SHA-256 of a file, in hexadecimal. */

@@ -23,6 +23,8 @@ export interface Driver {
   install(node: DeployNode): Promise<void>;
   /** Stops the node gracefully if it runs, and starts it. Returns once the old process has ended, not when the new one is ready. */
   restart(node: DeployNode): Promise<void>;
+  /** Gives a current node a configuration file whose changes need no restart. The node stays current. */
+  amend?(node: DeployNode): Promise<void>;
   /** Replaces the certificate and TLS key of a running node, which reloads them. They also apply to later starts. */
   sendCertificate(node: DeployNode): Promise<void>;
   /**

@@ -7,9 +7,11 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { ClusterConfig } from "../../cluster/config_view.ts";
 import { addedFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
+import { allOf } from "./lock.ts";
 import { dependingOn } from "./quorum.ts";
 import type { Rollout } from "./rollout.ts";
 import { reaches, type Survey, troubleOf } from "./survey.ts";
+import { up } from "./up.ts";
 
 /**
  * Takes the node off its old machine, after which `up` installs it. `moves`: it gets another host. Otherwise a node that
@@ -49,6 +51,41 @@ export async function vacate(rollout: Rollout, node: DeployNode, moves: boolean)
     await rollout.command(["nodes", "remove", name]);
   }
   await rollout.records.saveInvitation(name, null);
+}
+
+/** The names of the other nodes that run on the directory's present files. */
+export async function currentBeside(rollout: Rollout, node: DeployNode): Promise<string[]> {
+  const others = (await rollout.look()).responding.filter(({ name }) => name !== node.name);
+  const current = await allOf(others.map((other) => rollout.driver.isCurrent(other)));
+  return others.filter((_, index) => current[index]).map(({ name }) => name);
+}
+
+/**
+ * Tells the other nodes the new address of a node of the configuration file, which is running there. `current`: the nodes
+ * whose file differs in nothing else. If an interruption has lost that knowledge, the next `up` restarts them.
+ */
+export async function announceMove(
+  rollout: Rollout,
+  node: DeployNode,
+  current: readonly string[],
+): Promise<void> {
+  const { driver, records, say } = rollout;
+  if ((await rollout.lookAlone()).config?.version === 0) {
+    say(
+      "the cluster has never been changed at runtime, so the other nodes read the new address only when they start",
+    );
+    return await up(rollout);
+  }
+  await rollout.until(`the cluster has the new address of ${node.name}`, async () => {
+    const link = (await rollout.look()).config?.nodes.find(({ name }) => name === node.name)?.link;
+    return link === node.link ? null : `it lists ${link ?? "none"}`;
+  }, node);
+  await allOf(
+    records.nodes.filter(({ name }) => current.includes(name)).map(async (other) =>
+      await driver.amend?.(other)
+    ),
+  );
+  say(`the cluster has the new address of ${node.name}`);
 }
 
 async function retire(rollout: Rollout, node: DeployNode, isUnreachable: boolean): Promise<void> {

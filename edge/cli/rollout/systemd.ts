@@ -92,6 +92,11 @@ echo ${await this.#workspace.digestOf(shared)} > ${record}.digest`;
     await this.#must(node, "start", script);
   }
 
+  async amend(node: DeployNode): Promise<void> {
+    const record = `echo ${await this.#workspace.digestOf(shared)} > ${startedPath}/${node.name}.digest`;
+    await this.#send(node, "update", [configFile], [put(configFile, configPath, 640), record]);
+  }
+
   sendCertificate(node: DeployNode): Promise<void> {
     return this.#send(node, "renew the certificate of", this.#pairOf(node), this.#putPair(node));
   }

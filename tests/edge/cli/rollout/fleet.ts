@@ -1,0 +1,310 @@
+/** Machines and a cluster in memory, behind the `Driver` interface. It records every outage that a rollout causes. */
+import { CarillonError } from "../../../../core/errors.ts";
+import type { DeployNode } from "../../../../edge/cli/deploy/platform.ts";
+import type { Driver, NodeState } from "../../../../edge/cli/rollout/driver.ts";
+import { type Records, Rollout } from "../../../../edge/cli/rollout/rollout.ts";
+import type { Ran } from "../../../../edge/runtime/subprocess.ts";
+import { later, sleep } from "../../../../edge/timer.ts";
+
+const clock = { mono: (): number => performance.now(), after: later };
+
+export interface Box {
+  state: NodeState;
+  /** The release that is installed, and the one that runs. */
+  installed: number;
+  runs: number;
+  startedAt: number;
+  serial: string;
+  invitation?: string | undefined;
+  mark?: string | undefined;
+  /** It runs, but reports this. */
+  notReady?: string | undefined;
+  /** What every command on it returns. */
+  failure?: Ran | undefined;
+  /** The same, for `carillon status` only. */
+  statusFailure?: Ran | undefined;
+}
+
+export const noSsh: Ran = { code: 255, stdout: "", stderr: "ssh: connect to host: No route to host" };
+const startMs = 3_000;
+
+export function nodesOf(region: string, more: Partial<DeployNode> = {}): DeployNode[] {
+  return [1, 2, 3].map((number) => {
+    const name = `${region}-${number}`;
+    return { name, region, link: `${name}:4101`, http: `https://${name}:4100`, ...more };
+  });
+}
+
+export class Fleet implements Driver, Records {
+  readonly label = "c";
+  nodes: DeployNode[];
+  regions: { name: string }[];
+  /** What the directory has. */
+  release = 1;
+  serial = "first";
+  readonly invitations = new Map<string, string>();
+
+  readonly boxes = new Map<string, Box>();
+  version = 0;
+  readonly members = new Map<string, { region: string; state: string; invitation?: string }>();
+  /** Acceptors by group. */
+  readonly groups = new Map<string, string[]>();
+  pending: string[] = [];
+  /** A release whose nodes never become ready. */
+  brokenRelease = 0;
+  #isFounded = false;
+
+  readonly actions: string[] = [];
+  readonly said: string[] = [];
+  readonly outages: string[] = [];
+  /** The rollout dies at this call of the driver, before or after its effect. */
+  diesAt: { call: number; isAfter: boolean } | null = null;
+  calls = 0;
+
+  constructor(regions: readonly string[]) {
+    this.nodes = regions.flatMap((region) => nodesOf(region));
+    this.regions = regions.map((name) => ({ name }));
+    this.found();
+  }
+
+  /** Forgets the cluster, and wipes all machines. */
+  found(): void {
+    for (const map of [this.boxes, this.members, this.groups]) map.clear();
+    [this.version, this.#isFounded] = [0, false];
+    for (const { name, region } of this.nodes.filter(({ isInvited }) => !isInvited)) {
+      this.members.set(name, { region: region!, state: "member" });
+      this.groups.set(region!, [...this.groups.get(region!) ?? [], name]);
+    }
+  }
+
+  box(name: string): Box {
+    if (!this.boxes.has(name)) this.wipe(name);
+    return this.boxes.get(name)!;
+  }
+
+  wipe(name: string): void {
+    this.boxes.set(name, { state: "absent", installed: 0, runs: 0, startedAt: 0, serial: "" });
+  }
+
+  remove(name: string): void {
+    this.version++;
+    this.members.delete(name);
+    for (const [group, acceptors] of this.groups) {
+      this.groups.set(
+        group,
+        acceptors.filter((one) => one !== name),
+      );
+    }
+  }
+
+  node(name: string): DeployNode {
+    return this.nodes.find((node) => node.name === name)!;
+  }
+
+  async run(
+    steps: (rollout: Rollout) => Promise<void>,
+    { owner = "me", isDryRun = false, ended = "" } = {},
+  ): Promise<void> {
+    const rollout = new Rollout({
+      driver: this,
+      records: this,
+      owner: { name: owner, hasEnded: (name) => name === ended },
+      clock,
+      limitMs: 60_000,
+      isDryRun,
+      say: (line) => void this.said.push(line),
+    });
+    try {
+      await steps(rollout);
+    } finally {
+      await rollout.end();
+    }
+  }
+
+  isReady(name: string): boolean {
+    return this.#responds(name) && this.#reasons(name).length === 0;
+  }
+
+  hasInvitation(node: string): Promise<boolean> {
+    return Promise.resolve(this.invitations.has(node));
+  }
+
+  saveInvitation(node: string, invitation: string | null): Promise<void> {
+    return this.#call(() =>
+      void (invitation === null ? this.invitations.delete(node) : this.invitations.set(node, invitation))
+    );
+  }
+
+  serialOf(): Promise<string> {
+    return Promise.resolve(this.serial);
+  }
+
+  stateOf({ name }: DeployNode): Promise<NodeState> {
+    return this.#on(name, (box) => box.state);
+  }
+
+  isCurrent({ name }: DeployNode): Promise<boolean> {
+    return this.#on(name, (box) => box.runs === this.release);
+  }
+
+  install({ name }: DeployNode): Promise<void> {
+    return this.#on(name, (box) => {
+      Object.assign(box, {
+        installed: this.release,
+        serial: this.serial,
+        invitation: this.invitations.get(name),
+      });
+      if (box.state === "absent") box.state = "stopped";
+    });
+  }
+
+  restart({ name }: DeployNode): Promise<void> {
+    return this.#on(name, (box) => {
+      this.#stop(name, box.state === "running" ? "restart" : "start");
+      Object.assign(box, {
+        state: "running",
+        runs: box.installed,
+        startedAt: clock.mono(),
+        notReady: undefined,
+      });
+      const member = this.members.get(name);
+      if (member?.state !== "invited" || member.invitation !== box.invitation) return;
+      member.state = "member";
+      this.groups.get(member.region)?.push(name);
+    });
+  }
+
+  amend({ name }: DeployNode): Promise<void> {
+    return this.#on(name, (box) => {
+      this.actions.push(`amend ${name}`);
+      box.installed = box.runs = this.release;
+    });
+  }
+
+  sendCertificate({ name }: DeployNode): Promise<void> {
+    return this.#on(name, (box) => {
+      this.actions.push(`certificate ${name}`);
+      const { serial } = this;
+      later(2_000, () => Object.assign(box, { serial, statusFailure: undefined }));
+    });
+  }
+
+  retire({ name }: DeployNode): Promise<void> {
+    return this.#on(name, () => {
+      this.#stop(name, "retire");
+      this.wipe(name);
+    });
+  }
+
+  logOf({ name }: DeployNode): string {
+    return `log ${name}`;
+  }
+
+  exec({ name }: DeployNode, script: string): Promise<Ran> {
+    return this.#call(() => {
+      const box = this.box(name);
+      if (box.failure !== undefined) return box.failure;
+      if (box.state !== "running") return { code: 1, stdout: "", stderr: "no such container" };
+      if (script.startsWith("carillon ")) return this.#command(name, script.split(" ").slice(1));
+      if (box.mark === /!= (\S+) \] \|\| rm/.exec(script)?.[1]) box.mark = undefined;
+      box.mark ??= /ln -s (\S+)/.exec(script)?.[1];
+      return { code: 0, stdout: `${box.mark}\n`, stderr: "" };
+    });
+  }
+
+  #command(via: string, words: readonly string[]): Ran {
+    const json = (value: unknown, code: number = 0): Ran => ({
+      code,
+      stdout: `${JSON.stringify(value)}\n`,
+      stderr: "",
+    });
+    const [first, second, operand = ""] = words;
+    if (first === "rollout") return json({ serial: this.box(via).serial, expires: "later" });
+    const node = second === "--url" ? new URL(operand).hostname : via;
+    if (!this.#responds(node)) return json({ error: { message: "no server is listening" } }, 5);
+    if (first === "status") {
+      const nodes = [...this.members.keys()].map((name) => ({ name, connected: this.#responds(name) }));
+      const isDrained = this.members.get(node)?.state === "drained";
+      const notReady = [...this.#reasons(node), ...isDrained ? ["this node is drained: undo it"] : []];
+      return this.box(node).statusFailure ?? json({ node, nodes, notReady });
+    }
+    if (second === "ls") return json(this.#config());
+    this.actions.push(`${first} ${second} ${operand}`);
+    this.version++;
+    if (second === "remove") this.remove(operand);
+    if (second === "add") this.groups.set(operand, this.#namesIn(operand));
+    if (second !== "invite") return json({});
+    if (this.members.get(operand)?.state === "member") {
+      return json({ error: { message: "it already exists" } }, 2);
+    }
+    const invitation = `ci1_${this.version}`;
+    this.members.set(operand, { region: words[4]!, state: "invited", invitation });
+    return json({ invitation });
+  }
+
+  #namesIn(region: string): string[] {
+    return [...this.members].flatMap(([name, member]) => member.region === region ? [name] : []);
+  }
+
+  #config(): unknown {
+    const regions = new Set([...this.members.values()].map(({ region }) => region));
+    return {
+      version: this.version,
+      pending: this.pending,
+      nodes: [...this.members].map(([name, member]) => ({
+        name,
+        ...member,
+        link: `${name}:4101`,
+        http: `https://${name}:4100`,
+      })),
+      groups: [...this.groups].map(([name, acceptors]) => {
+        const quorum = Math.floor(acceptors.length / 2) + 1;
+        return { name, acceptors, learners: acceptors, q1: quorum, q2: quorum };
+      }),
+      regions: [...regions].map((name) => ({ name, policy: this.groups.has(name) ? { group: name } : null })),
+    };
+  }
+
+  #responds(name: string): boolean {
+    const { state, startedAt } = this.box(name);
+    const isMember = ["member", "drained"].includes(this.members.get(name)?.state ?? "");
+    return state === "running" && isMember && clock.mono() - startedAt >= startMs / 2;
+  }
+
+  #reasons(name: string): string[] {
+    const box = this.box(name);
+    this.#isFounded ||= [...this.members.keys()].every((one) => this.#responds(one));
+    if (!this.#isFounded) return ["a new cluster needs all acceptors"];
+    if (box.runs === this.brokenRelease) return ["it is broken"];
+    return clock.mono() - box.startedAt < startMs ? ["it replays its log"] : [box.notReady ?? []].flat();
+  }
+
+  #stop(name: string, action: string): void {
+    this.actions.push(`${action} ${name}`);
+    this.box(name).mark = undefined;
+    if (!this.isReady(name)) return;
+    for (const [group, acceptors] of this.groups) {
+      const left = acceptors.filter((one) => one !== name && this.isReady(one)).length;
+      if (acceptors.includes(name) && left * 2 <= acceptors.length) {
+        this.outages.push(`${group} without ${name}`);
+      }
+    }
+  }
+
+  #on<T>(name: string, effect: (box: Box) => T): Promise<T> {
+    return this.#call(() => {
+      const box = this.box(name);
+      if (box.failure === undefined) return effect(box);
+      throw new CarillonError("internal", `Cannot check ${name}: ${box.failure.stderr}`);
+    });
+  }
+
+  async #call<T>(effect: () => T): Promise<T> {
+    await sleep(clock, 100);
+    const call = ++this.calls;
+    const { diesAt } = this;
+    if (diesAt === null || call < diesAt.call) return effect();
+    if (call === diesAt.call && diesAt.isAfter) effect();
+    throw new Error("killed");
+  }
+}
