@@ -107,5 +107,7 @@ test("kv count passes on --at, and cluster commands --timeout", async () => {
 
 test("an added node ignores the global data of a file that does not list it", () => {
   const file = '[[nodes]]\nname = "a"\nregion = "fra"\n[regions.fra]\n[global]\nprefixes = ["global/"]\n';
-  expect(load(file, { own: { name: "b", link: "b.example:4101" } }).topology.groups).toHaveLength(1);
+  expect(load(file, { own: { name: "b", link: "b.example:4101" } }).topology.nodes).toMatchObject([{
+    name: "b",
+  }]);
 });
