@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the programs that the long tests need: from Debian's packages, and kube-apiserver and MinIO from
+# Installs the programs that the long tests need: from Debian's packages, and Kubernetes and MinIO from
 # conda-forge into .programs. Without them those tests are skipped, and in CI they fail.
 set -u
 cd "$(dirname "$0")/.." || exit
@@ -54,5 +54,6 @@ from_conda_forge() (
 code=0
 from_debian || code=1
 from_conda_forge kube-apiserver kubernetes-server=1.34.3 || code=1
+from_conda_forge kube-controller-manager kubernetes-server=1.34.3 || code=1
 from_conda_forge minio minio-server=2025.01.20.14.49.07 || code=1
 exit "$code"

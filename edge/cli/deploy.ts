@@ -5,10 +5,9 @@
 import { checkSafety } from "../config.ts";
 import { isDirectory, joinPath, readTextIfThere } from "../runtime/system.ts";
 import { type Call, exits } from "./command.ts";
-import { type Addition, additionOf, addScripts, withAdded } from "./deploy/added.ts";
+import { type Addition, additionOf, withAdded } from "./deploy/added.ts";
 import { restoreCommand, withBackups } from "./deploy/backups.ts";
 import { certificatesOf } from "./deploy/certificates.ts";
-import { cliScript } from "./deploy/cli_script.ts";
 import { type Cluster, clusterOf, loadAsNode } from "./deploy/cluster.ts";
 import { compose } from "./deploy/compose.ts";
 import { configText } from "./deploy/config_text.ts";
@@ -82,9 +81,7 @@ export async function deploy(call: Call): Promise<number> {
   checkPlainText(plan);
   const filesOf = (plan: Plan): Files => ({
     ...platform.files(plan),
-    ...platform.runOnNode === undefined
-      ? scriptsOf(plan)
-      : plan.regions.length > 0 && { [cliFile]: cliScript(plan, platform), ...addScripts(plan) },
+    ...scriptsOf(plan),
     ...monitoringFiles(plan, platform, tokens.hasMetricsToken),
     ".gitignore": `# Keys and tokens, and the executable.\n/${secretsDirectory}/\n/carillon\n`,
   });

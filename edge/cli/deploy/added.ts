@@ -2,19 +2,17 @@
  * Regions that are added to a running deployment. Their nodes join by invitation, and are listed in a file that no
  * node reads: in the nodes' configuration, they would change the groups that follow from it.
  */
-import { parseCluster, type RegionInput } from "../../cluster/regions/input.ts";
-import { defaultPolicy } from "../../cluster/regions/policy.ts";
+import { parseCluster } from "../../cluster/regions/input.ts";
 import { onlyKeys, refuse } from "../../config/read.ts";
 import { readNodes, readRegions } from "../../config/tables.ts";
 import { parseToml } from "../../config/toml.ts";
 import { joinPath, readTextIfThere } from "../../runtime/system.ts";
 import type { Call } from "../command.ts";
-import { word } from "../failure.ts";
 import { type Cluster, type Member, withScheme } from "./cluster.ts";
 import { regionSection } from "./config_text.ts";
-import { addedFile, addScriptOf, cliFile, type ConfigFile, invitationOf } from "./files.ts";
+import { addedFile, type ConfigFile } from "./files.ts";
 import { addedLayout, placementFlags } from "./layout.ts";
-import { ownEndpoint, type Plan, type Platform } from "./platform.ts";
+import { ownEndpoint, type Platform } from "./platform.ts";
 import { section } from "../../config/toml_text.ts";
 
 const heading =
@@ -105,44 +103,4 @@ function extended(cluster: Cluster, file: ConfigFile): Cluster {
     regions: regions.map(({ name, survive = "node", replicas = "home" }) => ({ name, survive, replicas })),
   });
   return { ...cluster, nodes, regions };
-}
-
-/** A script for each added region. */
-export function addScripts(plan: Plan): Record<string, string> {
-  return Object.fromEntries(plan.regions.flatMap((region) => {
-    const nodes = plan.nodes.filter((node) => node.isInvited && node.region === region.name);
-    return nodes.length === 0 ? [] : [[addScriptOf(region.name), addScript(plan, region, nodes)]];
-  }));
-}
-
-function addScript(plan: Plan, region: RegionInput, nodes: Plan["nodes"]): string {
-  const { name, survive = defaultPolicy.survive, replicas = defaultPolicy.replicas } = region;
-  const invites = nodes.map((node) => `invite ${[node.name, node.link, node.http].map(word).join(" ")}`);
-  const first = plan.nodes.filter(({ isInvited }) => !isInvited).map((node) => node.name).join(" ");
-  return `#!/bin/sh
-# Adds the region ${name} to the running cluster, without restarting its nodes. It is safe to interrupt and repeat.
-set -eu
-cd "$(dirname "$0")"
-
-listed=$(sh ${cliFile} nodes ls)
-if ! sh ${cliFile} regions ls >/dev/null; then
-  echo "if the nodes run an earlier release, upgrade them first: sh up.sh ${first}" >&2
-  exit 1
-fi
-
-# Saves an invitation for node $1, unless it has joined. The invitation is valid for an hour.
-invite() {
-  if printf '%s\\n' "$listed" | awk -v node="$1" '$1 == node && $3 != "invited"' | grep -q .; then return; fi
-  said=$(sh ${cliFile} nodes invite "$1" --region ${word(name)} --link "$2" --http "$3" --ndjson)
-  (umask 077; printf '%s\\n' "$said" | sed -n 's/.*"invitation":"\\([^"]*\\)".*/\\1/p' > "${
-    invitationOf("$1")
-  }")
-}
-
-${invites.join("\n")}
-sh up.sh ${nodes.map((node) => node.name).join(" ")}
-sh ${cliFile} regions add ${word(name)} --survive ${survive} --replicas ${
-    [replicas].flat().map(word).join()
-  }${region.localReads === undefined ? "" : ` --local-reads ${region.localReads}`}
-`;
 }

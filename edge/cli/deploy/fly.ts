@@ -3,8 +3,7 @@
  * different process groups at the same time, and gives none of them a stable name.
  */
 import { refuse } from "../../config/read.ts";
-import { quoteWords } from "./cli_script.ts";
-import { configFile, invitationOf, secretPaths } from "./files.ts";
+import { configFile, nodeFilesDirectory } from "./files.ts";
 import {
   configDirectory,
   dockerfile,
@@ -17,7 +16,6 @@ import {
 import {
   type DeployNode,
   type Endpoint,
-  hasInvited,
   hostOf,
   openFiles,
   type Plan,
@@ -27,9 +25,8 @@ import {
   stopSeconds,
   tlsFilesIn,
 } from "./platform.ts";
-import { namesOf, oneByOne } from "./upgrade.ts";
 
-const startFile = "start.sh";
+export const startFile = "start.sh";
 
 export const fly: Platform = {
   usual: { nodes: ["n1", "n2", "n3"], regions: ["fra", "iad", "sin"] },
@@ -53,19 +50,14 @@ export const fly: Platform = {
     ]),
     ".dockerignore": dockerignore("carillon", configFile, startFile),
     [startFile]: startScript(plan),
-    "up.sh": upScript(plan),
   }),
   steps: ({ nodes: [first] }) => [
     "sh up.sh",
     `fly ssh console --app ${appOf(first!)} --command "carillon kv put hello world"`,
   ],
-  runOnNode: () =>
-    `${appFunction}\n\n${quoteWords}\nexec fly ssh console --quiet --app "$(app_of "$node")" --command "carillon$words"`,
 };
 
-const appFunction = `app_of() { sed -n 's/^app = "\\(.*\\)"/\\1/p' "$1.toml"; }`;
-
-function appOf(node: Endpoint): string {
+export function appOf(node: Endpoint): string {
   return hostOf(node).replace(/\.internal$/, "");
 }
 
@@ -157,14 +149,19 @@ function passThrough(port: number): string {
 const tls = tlsFilesIn(tlsInVolume);
 
 const storeCertificate = `
-# So are its certificate and TLS key, which may have been renewed.
+# So are its certificate and TLS key. After a renewal, the volume has newer ones until the next deployment, so only
+# changed secrets replace the files.
 mkdir -p ${tlsInVolume}
-(
-  umask 077
-  printf '%s\\n' "$TLS_CERT" > ${tls.cert}
-  printf '%s\\n' "$TLS_KEY" > ${tls.key}
-  printf '%s\\n' "$TLS_CA" > ${tls.ca}
-)
+if [ "$TLS_CERT$TLS_CA." != "$(cat ${tlsInVolume}/deployed 2>/dev/null && echo .)" ]; then
+  (
+    umask 077
+    printf '%s\\n' "$TLS_CERT" > ${tls.cert}
+    printf '%s\\n' "$TLS_KEY" > ${tls.key}
+    printf '%s\\n' "$TLS_CA" > ${tls.ca}
+    sync
+    printf %s "$TLS_CERT$TLS_CA" > ${tlsInVolume}/deployed
+  )
+fi
 unset TLS_CERT TLS_KEY TLS_CA
 chown -R carillon:carillon ${tlsInVolume}
 `;
@@ -176,6 +173,16 @@ if [ -n "\${INVITATION:-}" ]; then
   chown carillon:carillon data data/join.token
 fi
 unset INVITATION
+`;
+
+const storeFiles = `
+# The files of secrets/node, as NAME:BASE64 with commas between.
+IFS=, read -ra files <<< "\${NODE_FILES:-}"
+for file in "\${files[@]}"; do
+  [ -n "$file" ] || continue
+  base64 -d <<< "\${file##*:}" | install -o carillon -m 600 /dev/stdin "${nodeFilesDirectory}/\${file%:*}"
+done
+unset NODE_FILES
 `;
 
 function startScript(plan: Plan): string {
@@ -193,61 +200,9 @@ if [ ! -s node.key ] && [ -n "\${NODE_KEY:-}" ]; then
 fi
 unset NODE_KEY
 if [ -e node.key ]; then chown carillon:carillon node.key; fi
-${plan.shipsCertificates ? storeCertificate : ""}${hasInvited(plan) ? takeInvitation : ""}
+${plan.shipsCertificates ? storeCertificate : ""}${takeInvitation}${storeFiles}
 # Each connection uses a file descriptor.
 ulimit -n ${openFiles} 2>/dev/null || true
 exec setpriv --reuid carillon --regid carillon --clear-groups --no-new-privs carillon start
 `;
-}
-
-const stageCertificate = `
-# Sets the node's certificate and TLS key for its next start. The CA's key stays on this machine.
-stage_certificate() {
-  fly secrets set --app "$app" --stage TLS_CERT=- < "${secretPaths.tls}/$1.crt"
-  fly secrets set --app "$app" --stage TLS_KEY=- < "${secretPaths.tls}/$1.key"
-  fly secrets set --app "$app" --stage TLS_CA=- < ${secretPaths.ca}
-}
-`;
-
-function upScript(plan: Plan): string {
-  const stage = (indent: string): string => plan.shipsCertificates ? `${indent}stage_certificate "$1"\n` : "";
-  const key = `fly secrets set --app "$app" --stage NODE_KEY=- < "secrets/$1.key"`;
-  const invitation = `"${invitationOf("$1")}"`;
-  // An invitation is also set for an existing machine, because the earlier one may have expired.
-  const identity = hasInvited(plan)
-    ? `    [ -f ${invitation} ] || ${key}
-  fi
-  if [ -f ${invitation} ]; then
-    fly secrets set --app "$app" --stage INVITATION=- < ${invitation}`
-    : `    ${key}`;
-  return `#!/bin/sh
-# Creates and starts an app for each node. Run it again after an upgrade or a change to ${configFile}: it performs a
-# rolling restart, without downtime. For selected nodes only: sh up.sh NODE
-set -eu
-cd "$(dirname "$0")"
-${namesOf(plan)}
-
-${appFunction}
-
-status() { fly ssh console --quiet --app "$(app_of "$1")" --command "carillon status --ndjson"; }
-${plan.shipsCertificates ? stageCertificate : ""}
-up() {
-  app=$(app_of "$1")
-  case $serving in
-    *" $1 "*)
-${stage("      ")}      fly deploy --app "$app" --config "$1.toml" --ha=false
-      return
-      ;;
-  esac
-  if ! fly machine list --app "$app" --json 2>/dev/null | grep -q '"id"'; then
-    # App names are globally unique. If this one is taken, change cluster.name.
-    fly status --app "$app" >/dev/null 2>&1 || fly apps create "$app"
-    fly secrets import --app "$app" --stage < secrets/token.env
-${identity}
-  fi
-${stage("  ")}  # Do not wait for readiness: it may depend on nodes that do not exist yet.
-  fly deploy --app "$app" --config "$1.toml" --ha=false --strategy immediate
-}
-
-${oneByOne('fly logs --app $(app_of "$2")')}`;
 }

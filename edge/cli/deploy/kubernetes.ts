@@ -1,6 +1,6 @@
 /** Kubernetes: a StatefulSet, whose pods keep their names and volumes. A node has the name of its pod. */
 import { word } from "../failure.ts";
-import { addedFile, configFile, secretPaths } from "./files.ts";
+import { addedFile, configFile } from "./files.ts";
 import { configDirectory, dockerfile, dockerignore, storeInvitation, user, volume } from "./image.ts";
 import {
   labelsOf,
@@ -23,10 +23,10 @@ import {
   stopSeconds,
   tlsFilesIn,
 } from "./platform.ts";
-import { namesOf, oneByOne } from "./upgrade.ts";
 
 const secretsDirectory = "/run/secrets/carillon";
-const tlsDirectory = "/run/carillon-tls";
+export const tokenFile: string = `${secretsDirectory}/token`;
+export const tlsDirectory = "/run/carillon-tls";
 const certificatesDirectory = "/run/secrets/carillon-certificates";
 /** The short names work within any namespace. Full names in another namespace go in `listen.hosts`. */
 const domains = ["", ".default", ".default.svc", ".default.svc.cluster.local"];
@@ -34,7 +34,7 @@ const domains = ["", ".default", ".default.svc", ".default.svc.cluster.local"];
 export const kubernetes: Platform = {
   usual: { nodes: ["0", "1", "2"] },
   memoryMb: 1_024,
-  token: `file:${secretsDirectory}/token`,
+  token: `file:${tokenFile}`,
   tlsDirectory,
   hostsOf: (node, label) =>
     [label, setOf(node, label), hostOf(node)].flatMap((host) => domains.map((domain) => host + domain)),
@@ -54,27 +54,17 @@ export const kubernetes: Platform = {
     ...(plan.image === null
       ? { Dockerfile: dockerfile({ image: null, isTls: false }), ".dockerignore": dockerignore("carillon") }
       : {}),
-    ...plan.regions.length > 0 && { "up.sh": upScript(plan) },
   }),
   steps: (plan) => [
     ...buildImage(plan, "."),
-    ...apply(plan),
-    `kubectl rollout status statefulset/${plan.label}`,
+    "sh up.sh",
     `kubectl exec ${plan.nodes[0]!.name} -- sh -c '${withToken} carillon kv put hello world'`,
   ],
   stepsBefore: buildImage,
-  runOnNode: () => `exec ${inPod('"$node"')} "$@"`,
   notesOf: unplacedNotes,
 };
 
-const withToken = `CARILLON_TOKEN=$(cat ${secretsDirectory}/token)`;
-
-/** The command that runs `carillon` in a pod, without its arguments. */
-function inPod(pod: string): string {
-  return `kubectl exec ${pod} --container carillon -- sh -c "${
-    withToken.replace("$", "\\$")
-  } carillon \\"\\$@\\"" sh`;
-}
+const withToken = `CARILLON_TOKEN=$(cat ${tokenFile})`;
 
 function buildImage({ image }: Plan, directory: string): string[] {
   return image !== null ? [] : [
@@ -84,56 +74,15 @@ function buildImage({ image }: Plan, directory: string): string[] {
   ];
 }
 
-function apply({ label, nodes, shipsCertificates }: Plan): string[] {
-  return [
-    // This skips subdirectories, so the CA's key and the clients' tokens stay here.
-    applySecret(`${label}-secrets`, ["secrets"]),
-    ...shipsCertificates
-      ? [applySecret(`${label}-certificates`, [
-        secretPaths.ca,
-        ...nodes.flatMap(({ name }) => [`${secretPaths.tls}/${name}.crt`, `${secretPaths.tls}/${name}.key`]),
-      ])]
-      : [],
-    "kubectl apply --kustomize=.",
-  ];
-}
-
-function upScript(plan: Plan): string {
-  return `#!/bin/sh
-# Applies the manifests. Run it again after an upgrade or a change to ${configFile}: it performs a rolling restart,
-# without downtime. For selected nodes only: sh up.sh NODE
-set -eu
-cd "$(dirname "$0")"
-${namesOf(plan)}
-
-existing=$(kubectl get pods --selector app=${plan.label} --output name)
-${apply(plan).join("\n")}
-
-# Its StatefulSet recreates the pod from the current manifest. A pod that has just been created is left alone.
-up() {
-  if printf '%s\\n' "$existing" | grep -qxF "pod/$1"; then kubectl delete pod "$1"; fi
-}
-
-status() { ${inPod('"$1"')} status --ndjson; }
-
-${oneByOne("kubectl logs $2")}`;
-}
-
-function applySecret(name: string, paths: readonly string[]): string {
-  const files = paths.map((path) => `--from-file=${path}`).join(" ");
-  return `kubectl create secret generic ${name} ${files} --dry-run=client --output=yaml | kubectl apply --filename=-`;
-}
-
 function kustomization({ label, image }: Plan): string {
   const [, name, mark, version] = /^(.+?)(?:([:@])([^/]+))?$/.exec(image ?? ownImage)!;
   const which = `${mark === "@" ? "digest" : "newTag"}: ${JSON.stringify(version ?? "latest")}`;
-  return `# kubectl apply --kustomize=.
+  return `# Apply it with: sh up.sh
 resources: [nodes.yaml]
-# The node image. A new name or tag triggers a rolling restart; an unchanged one restarts nothing. If there is an
-# up.sh, run that instead: with regions, only it restarts pods.
+# The node image. up.sh restarts the pods after a change of its name or tag, so give each build a new tag.
 images:
   - { name: carillon, newName: ${name}, ${which} }
-# The ConfigMap's name includes a hash of the file, so a configuration change also restarts the nodes.
+# The ConfigMap's name includes a hash of the file, so up.sh notices a configuration change too.
 configMapGenerator:
   - name: ${label}-config
     files: [${configFile}]
@@ -144,7 +93,7 @@ const tls = tlsFilesIn(tlsDirectory);
 
 const copyCertificate =
   `        # The Secret has the TLS keys of all nodes, and the node gets only its own. To use cert-manager, remove this
-        # container and mount the Secret of your Certificate as the volume "tls".
+        # container and the directory secrets/tls, and mount the Secret of your Certificate as the volume "tls".
         - name: certificate
           image: carillon
           command:
@@ -168,18 +117,17 @@ const copyCertificate =
 
 /** The lines that TLS adds to the pod, by where they go. */
 function tlsParts(
-  { label, isTls, shipsCertificates, regions }: Plan,
+  { label, isTls, shipsCertificates }: Plan,
 ): Record<"probe" | "url" | "init" | "mount" | "volumes", string> {
-  const restart = regions.length > 0 ? "sh up.sh" : `kubectl rollout restart statefulset/${label}`;
   const ifShipped = (text: string): string => shipsCertificates ? text : "";
   return {
     // The kubelet does not verify certificates.
     probe: isTls ? ", scheme: HTTPS" : "",
     url: isTls ? `            - { name: CARILLON_URL, value: "https://localhost:${ports.http}" }\n` : "",
     init: ifShipped(copyCertificate),
-    mount: ifShipped(`            - { name: tls, mountPath: ${tlsDirectory}, readOnly: true }\n`),
+    mount: ifShipped(`            - { name: tls, mountPath: ${tlsDirectory} }\n`),
     volumes: ifShipped(
-      `        # Pods copy renewed certificates when they start: ${restart}
+      `        # Pods copy their certificate when they start. "carillon rollout renew" also replaces the copy of a running one.
         - name: certificates
           secret: { secretName: ${label}-certificates }
         - name: tls
@@ -239,22 +187,12 @@ spec:
 ${sets.map((set) => statefulSet(plan, set)).join("---\n")}`;
 }
 
-function updates({ label, regions }: Plan): string {
-  if (regions.length > 0) {
-    return `  # Start all pods together, because none is ready without the others. up.sh restarts them: if each StatefulSet
-  # updated a pod at the same time, a group that spans regions could lose its quorum.
-  updateStrategy: { type: OnDelete, rollingUpdate: null }`;
-  }
-  return `  # Start all pods together, because none is ready without the others. An upgrade is still a rolling restart, but it
-  # checks only the pod that it has just restarted. So wait until all pods are ready before you apply a change:
-  # kubectl wait --for=condition=Ready pod --selector app=${label} --timeout=10m`;
-}
-
 /** The script of the container that gives a node its key or, in an added region, its invitation. */
 function identityScript({ nodes }: StatefulSet): string {
   const secret = `${secretsDirectory}/$CARILLON_NODE_NAME`;
   return nodes.some(({ isInvited }) => isInvited)
-    ? `(${storeInvitation}) < "${secret}.invitation"`
+    ? `if [ -e "${secret}.invitation" ]; then (${storeInvitation}) < "${secret}.invitation";
+              else [ -s ${volume}/node.key ]; fi`
     : `[ -s ${volume}/node.key ] ||
               install -m 600 "${secret}.key" ${volume}/node.key`;
 }
@@ -282,7 +220,9 @@ spec:
     set.nodes[0]!.isInvited ? addedFile : configFile
   }.
   replicas: ${set.nodes.length}
-${updates(plan)}
+  # Start all pods together, because none is ready without the others. Only up.sh restarts them: a rolling update would
+  # not check whether the other nodes are ready, and could cost a group its quorum.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector: { matchLabels: ${labels} }
@@ -364,7 +304,11 @@ ${resources(plan)}
 ${mount}            - { name: tmp, mountPath: /tmp }
       volumes:
         - name: config
-          configMap: { name: ${label}-config }
+          projected:
+            sources:
+              - configMap: { name: ${label}-config }
+              # The files of secrets/node.
+              - secret: { name: ${label}-files, optional: true }
         # A changed root token is reloaded within minutes, without a restart.
         - name: token
           secret: { secretName: ${label}-secrets, items: [{ key: token, path: token }] }

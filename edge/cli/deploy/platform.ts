@@ -59,10 +59,6 @@ export function schemeOf({ isTls }: Pick<Plan, "isTls">): string {
   return isTls ? "https" : "http";
 }
 
-export function hasInvited({ nodes }: Pick<Plan, "nodes">): boolean {
-  return nodes.some(({ isInvited }) => isInvited);
-}
-
 export interface EndpointOptions {
   /** Index of the node in the list. */
   readonly index: number;
@@ -95,14 +91,12 @@ export interface Platform {
   place(node: Pick<Endpoint, "name"> & Partial<DeployNode>, options: EndpointOptions): Endpoint;
   /** The node's data directory on this platform, if the node stays on its machine. */
   dataOf?(name: string): string;
-  /** File contents by name. With regions, they include an `up.sh` that does everything. */
+  /** File contents by name. */
   files(plan: Plan): Readonly<Record<string, string>>;
   /** Shell commands, to be run in the directory of the files. */
   steps(plan: Plan): readonly string[];
   /** With regions, `up.sh` replaces the steps, and these commands precede it. They run outside the directory. */
   stepsBefore?(plan: Plan, directory: string): readonly string[];
-  /** Lines of a script that run `carillon` with the script's arguments on the node `$node`. */
-  runOnNode?(plan: Plan): string;
   /** Warnings about what the platform cannot provide. */
   notesOf?(plan: Plan): readonly string[];
 }

@@ -34,6 +34,8 @@ export interface Driver {
   exec(node: DeployNode, script: string, options?: { readonly isAttached?: boolean }): Promise<Ran>;
   /** Stops the node permanently, and takes its data away, so that the next `install` and `restart` give an empty node. */
   retire(node: DeployNode): Promise<void>;
+  /** What the operator should know about where the nodes run. */
+  warnings?(): Promise<readonly string[]>;
   /** The command that shows the node's log. */
   logOf(node: DeployNode): string;
 }

@@ -63,6 +63,7 @@ class Up {
     await serveCertificates(rollout, members.filter((node) => !this.#started.has(node)));
     await this.#admit(newcomers);
     await this.#addRegions(found, newcomers);
+    for (const warning of await rollout.driver.warnings?.() ?? []) rollout.say(`warning: ${warning}`);
     if (rollout.isDryRun) rollout.say("dry run; nothing was changed");
     else rollout.say(`up to date and ready: ${namesOf([...members, ...newcomers]) || "no node"}`);
   }

@@ -79,6 +79,18 @@ export function outputOf(action: string, ran: Ran): string {
   throw new CarillonError(ran.code === 2 ? "config" : "internal", `Cannot ${action}: ${complaintOf(ran)}`);
 }
 
+/** Parses what a tool has printed. Throws an error that begins with "Cannot `action`" if it is not JSON. */
+export function jsonOf<T>(action: string, text: string): T {
+  try {
+    return JSON.parse(text) as T;
+  } catch {
+    throw new CarillonError(
+      "internal",
+      `Cannot ${action}: expected JSON, and got "${printable(text.slice(0, 80))}"`,
+    );
+  }
+}
+
 /** The end of what a failed tool has printed, as one line. */
 export function complaintOf({ code, stdout, stderr }: Ran): string {
   const lines = (stderr.trim() || stdout).split("\n").map((line) => line.trim()).filter((line) =>

@@ -132,7 +132,7 @@ export class Machine implements AsyncDisposable {
   }
 }
 
-const isSupported = await Machine.make().then(
+export const canMakeMachines: boolean = await Machine.make().then(
   (machine) => machine[Symbol.asyncDispose]().then(() => true),
   () => false,
 );
@@ -140,5 +140,5 @@ const isSupported = await Machine.make().then(
 /** Replaces `test` for tests that use a `Machine`. */
 export const withMachine: ReturnType<typeof needs> = needs(
   "root with Linux namespaces, overlayfs and ip",
-  isSupported,
+  canMakeMachines,
 );

@@ -12,7 +12,6 @@ import {
   dockerOfTheTest,
   newFolder,
   restarts,
-  runHere,
   underLoad,
 } from "./kit.ts";
 import { Machine, withMachine } from "./machine.ts";
@@ -146,79 +145,6 @@ withMachine("systemd: a fourth region joins under load", async () => {
   const { urls } = await deployment(cwd, ["systemd", "--force", "--renew"]);
   await grow(machine, "systemd", cwd, urls);
 }, 300_000);
-
-/** By platform: a program in place of its tool, which logs what starts a node. */
-const tools: Readonly<Record<string, readonly [name: string, script: string, log: readonly string[]]>> = {
-  fly: [
-    "fly",
-    `case $1-$2 in
-      ssh-*) exec sh -c "$7" ;;
-      secrets-set) case $6 in INVITATION=-) echo "$4 gets $(cat)" >> "$LOG" ;; NODE_KEY=-) exit 1 ;; esac ;;
-      deploy-*) echo "start $3" >> "$LOG"; touch "$LOG.up" ;;
-    esac`,
-    ["c-syd-1 gets ci1_secret", "start c-syd-1"],
-  ],
-  kubernetes: [
-    "kubectl",
-    `case $1-$2 in
-      exec-*) shift 9; exec carillon "$@" ;;
-      get-pods) printf 'pod/%s\\n' c-fra-0 c-iad-0 c-sin-0 ;;
-      create-*) if [ "$4" = c-secrets ]; then echo "$4 gets $(cat secrets/c-syd-0.invitation)" >> "$LOG"; fi ;;
-      apply---kustomize=.) echo "start all" >> "$LOG"; touch "$LOG.up" ;;
-      delete-*) echo "$*" >> "$LOG" ;;
-    esac`,
-    ["c-secrets gets ci1_secret", "start all"],
-  ],
-};
-
-const carillon = `case "$1 $2" in
-  "nodes invite") echo "invite $3 in $5" >> "$LOG"; echo '{"version":1,"invitation":"ci1_secret"}' ;;
-  "regions add") echo "$*" >> "$LOG" ;;
-  status*) [ -e "$LOG.up" ] && echo '"notReady":[]' ;;
-esac`;
-
-test.each(Object.keys(tools))(
-  "%s: the script invites, starts and adds, and restarts nothing",
-  async (platform) => {
-    const cwd = folder();
-    await deployed(cwd, [platform, "--name", "c", ...oneEach]);
-    const commands = await deployed(cwd, [platform, ...fourth]);
-    const [name, script, starts] = tools[platform]!;
-    const [bin, log] = [join(cwd, "bin"), join(cwd, "log")];
-    mkdirSync(bin);
-    for (const [program, text] of [[name, script], ["carillon", carillon]]) {
-      writeFileSync(join(bin, program!), `#!/bin/sh\n${text}\n`, { mode: 0o755 });
-    }
-    runHere(["sh", "-c", commands.join("\n")], { cwd, bin, env: { LOG: log } });
-    expect(readFileSync(log, "utf8").trim().split("\n")).toEqual([
-      `invite ${platform === "kubernetes" ? "c-syd-0" : "syd-1"} in syd`,
-      ...starts,
-      "regions add syd --survive node --replicas home",
-    ]);
-  },
-);
-
-test("Kubernetes: up.sh restarts one pod at a time, across the StatefulSets", async () => {
-  const cwd = folder();
-  await deployed(cwd, ["kubernetes", "--name", "c", ...oneEach]);
-  const [bin, state] = [join(cwd, "bin"), join(cwd, "state")];
-  for (const directory of [bin, state]) mkdirSync(directory);
-  const pods = ["c-fra-0", "c-iad-0", "c-sin-0"];
-  const kubectl = `#!/bin/sh
-    case $1 in
-      get) printf 'pod/%s\\n' ${pods.join(" ")} ;;
-      exec) nodes status "$2" ;;
-      delete) nodes up "$3" ;;
-    esac`;
-  const nodes = readFileSync(join(import.meta.dir, "nodes.sh"), "utf8");
-  for (const [name, text] of Object.entries({ kubectl, nodes, sleep: "#!/bin/sh\n" })) {
-    writeFileSync(join(bin, name), text, { mode: 0o755 });
-  }
-  for (const pod of pods) writeFileSync(join(state, `node-${pod}`), "0");
-  runHere(["sh", "deploy/kubernetes/up.sh"], { cwd, bin, env: { STATE: state } });
-  expect(readFileSync(join(state, "log"), "utf8").trim().split("\n"))
-    .toEqual(pods.flatMap((pod) => [`up ${pod}`, `ready ${pod}`]));
-});
 
 withMachine("a pod and a Fly machine store their invitation where the node's user reads it", async () => {
   await using machine = await Machine.make();

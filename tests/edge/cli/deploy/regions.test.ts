@@ -1,11 +1,11 @@
 /** carillon deploy with regions: their groups, their placement, adding one, and what is warned of or refused. */
 import { afterAll, describe, expect, test } from "bun:test";
-import { appendFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { appendFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { loadAsNode } from "../../../../edge/cli/deploy/cluster.ts";
 import { parseCluster } from "../../../../edge/cluster/regions/input.ts";
 import { runProgram } from "../../../harness/program.ts";
-import { deployment, filesIn, newFolder, runHere } from "./kit.ts";
+import { deployment, filesIn, newFolder } from "./kit.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 
 onVirtualTime();
@@ -169,16 +169,4 @@ test("invalid layouts are refused before anything is written", async () => {
   await deployment(cwd, ["fly", "--survive", "region", "--no-tls"]);
   expect(await complaint("fly --add-region iad")).toContain("already has nodes in iad");
   expect(await complaint("fly --add-region syd --replicas nrt")).toContain('"nrt", which has no nodes');
-});
-
-test("cli.sh passes its arguments unchanged through a command string", async () => {
-  const cwd = folder();
-  await deployment(cwd, ["fly", "--name", "c", "--survive", "region", "--no-tls"]);
-  const bin = join(cwd, "bin");
-  mkdirSync(bin);
-  writeFileSync(join(bin, "fly"), '#!/bin/sh\necho "$5"; exec sh -c "$7"\n', { mode: 0o755 });
-  writeFileSync(join(bin, "carillon"), "#!/bin/sh\nprintf '%s\\n' \"$@\"\n", { mode: 0o755 });
-  const words = ["kv", "put", "it's $HOME", 'a "b" \\n *'];
-  expect(runHere(["sh", "deploy/fly/cli.sh", ...words], { cwd, bin, env: { VIA: "sin-1" } }))
-    .toBe(["c-sin-1", ...words, ""].join("\n"));
 });

@@ -1,0 +1,222 @@
+/**
+ * Kubernetes, through kubectl. The StatefulSets update a pod only when it is deleted, so applying the manifests restarts
+ * nothing. An annotation records the files from which a pod was made.
+ */
+import { toBase64 } from "../../../services/memory/text.ts";
+import { refuse } from "../../config/read.ts";
+import { joinPath, readBytes } from "../../runtime/system.ts";
+import { hashOf } from "../../security/credentials/secret.ts";
+import { invitationOf, secretPaths, secretsDirectory } from "../deploy/files.ts";
+import { tlsDirectory, tokenFile } from "../deploy/kubernetes.ts";
+import { setOf, setsOf } from "../deploy/kubernetes_regions.ts";
+import type { DeployNode } from "../deploy/platform.ts";
+import { certificateTransfer } from "./certificate_transfer.ts";
+import type { Driver } from "./driver.ts";
+import { commandMs, jsonOf, type Workspace } from "./workspace.ts";
+
+interface Metadata {
+  readonly name: string;
+  readonly namespace?: string;
+  readonly annotations?: Readonly<Record<string, string>>;
+  readonly generation?: number;
+  readonly deletionTimestamp?: string;
+}
+
+interface Manifest {
+  readonly kind: string;
+  readonly metadata: Metadata;
+  readonly spec?: {
+    readonly updateStrategy?: { readonly type?: string };
+    readonly template?: { readonly metadata: Partial<Metadata> };
+  };
+}
+
+interface Pod {
+  readonly metadata: Metadata;
+  readonly status?: {
+    readonly containerStatuses?: readonly {
+      readonly name: string;
+      readonly state?: { readonly running?: object };
+    }[];
+  };
+}
+
+const annotation = "carillon/files";
+/** Well above a pod's grace period. Only a pod on a lost machine takes longer. */
+const deleteSeconds = 120;
+
+export function kubernetesDriver(workspace: Workspace): Driver {
+  const { label, shipsCertificates } = workspace.plan;
+  let rendering: Promise<readonly Manifest[]> | undefined;
+  const manifests = (): Promise<readonly Manifest[]> => rendering ??= render(workspace);
+  /** Pods that `prepare` has just created from the present files. */
+  let fresh = new Set<string>();
+
+  /** kustomization.yaml may name a namespace, which then applies to every command. */
+  const command = async (...words: readonly string[]): Promise<string[]> => {
+    const { namespace } = (await manifests())[0]!.metadata;
+    return ["kubectl", ...namespace === undefined ? [] : [`--namespace=${namespace}`], ...words];
+  };
+  const apply = async (action: string, items: readonly object[]): Promise<string> =>
+    workspace.must(action, await command("apply", "--filename=-", "--output=json"), {
+      input: JSON.stringify({ apiVersion: "v1", kind: "List", items }),
+    });
+  const inPod = ({ name }: DeployNode, script: string, hasInput: boolean): Promise<string[]> =>
+    command("exec", name, "--container=carillon", ...hasInput ? ["--stdin"] : [], "--", "sh", "-c", script);
+
+  async function podOf({ name }: DeployNode): Promise<Pod | null> {
+    const action = `get the pod ${name}`;
+    const text = await workspace.must(
+      action,
+      await command("get", "pod", name, "--ignore-not-found", "--output=json"),
+    );
+    return text.trim() === "" ? null : jsonOf<Pod>(action, text);
+  }
+
+  /** The template names the image and, by its hash, the configuration. */
+  async function digestOf({ spec }: Manifest): Promise<string> {
+    return hashOf(JSON.stringify([spec?.template, await workspace.digestOf([])]));
+  }
+
+  async function isMadeFromFiles(node: DeployNode, pod: Pod | null): Promise<boolean> {
+    const set = (await manifests()).find((one) => isSet(one) && one.metadata.name === setOf(node, label));
+    if (set === undefined) {
+      refuse(`nodes.yaml: it has no StatefulSet for ${node.name}; run carillon deploy kubernetes --force`);
+    }
+    return pod?.metadata.annotations?.[annotation] === await digestOf(set);
+  }
+
+  /** The sets of added regions whose pods could not start yet. `wanted` are members, or have just been invited. */
+  async function uninvitedSets(wanted: readonly DeployNode[]): Promise<string[]> {
+    const invitations = await workspace.present(names().map(invitationOf));
+    const canStart = ({ name, isInvited }: DeployNode): boolean =>
+      !isInvited || invitations.includes(invitationOf(name)) || wanted.some((node) => node.name === name);
+    return setsOf(workspace.plan).filter(({ nodes }) => !nodes.some(canStart)).map(({ name }) => name);
+  }
+
+  async function annotated(manifest: Manifest): Promise<Manifest> {
+    if (!isSet(manifest)) return manifest;
+    const { template, updateStrategy } = manifest.spec!;
+    if (updateStrategy?.type !== "OnDelete") {
+      refuse(
+        `nodes.yaml: the StatefulSet ${manifest.metadata.name} would restart its pods without a check of their quorums; regenerate the files: carillon deploy kubernetes --force`,
+      );
+    }
+    const annotations = { ...template!.metadata.annotations, [annotation]: await digestOf(manifest) };
+    return {
+      ...manifest,
+      spec: { ...manifest.spec, template: { ...template, metadata: { ...template!.metadata, annotations } } },
+    };
+  }
+
+  /** Only the listed files leave this machine: not the CA's key, the clients' tokens or the key of the backups. */
+  async function secretOf(suffix: string, paths: readonly string[]): Promise<object> {
+    const entries = (await workspace.present(paths)).map(async (path) => [
+      path.slice(path.lastIndexOf("/") + 1),
+      toBase64(await readBytes(joinPath(workspace.directory, path))),
+    ]);
+    const data = Object.fromEntries(await Promise.all(entries));
+    return { apiVersion: "v1", kind: "Secret", metadata: { name: `${label}-${suffix}` }, data };
+  }
+
+  const names = (): string[] => workspace.plan.nodes.map(({ name }) => name);
+
+  /** No Secret if the directory has no certificates, as with cert-manager. With only some, a pod could not start again. */
+  async function certificates(): Promise<object[]> {
+    const pairs = names().flatMap((
+      name,
+    ) => [`${secretPaths.tls}/${name}.crt`, `${secretPaths.tls}/${name}.key`]);
+    if (!shipsCertificates || (await workspace.present(pairs)).length === 0) return [];
+    await workspace.require("apply the certificates", [secretPaths.ca, ...pairs]);
+    return [await secretOf("certificates", [secretPaths.ca, ...pairs])];
+  }
+
+  async function deletePod({ name }: DeployNode): Promise<void> {
+    await workspace.must(
+      `delete the pod ${name} (if its machine is lost for good, run kubectl delete node MACHINE first)`,
+      await command("delete", "pod", name, "--ignore-not-found", `--timeout=${deleteSeconds}s`),
+      { limitMs: (deleteSeconds + 30) * 1_000 },
+    );
+  }
+
+  return {
+    async stateOf(node) {
+      const pod = await podOf(node);
+      if (pod === null) return "absent";
+      const container = pod.status?.containerStatuses?.find(({ name }) => name === "carillon");
+      return container?.state?.running && pod.metadata.deletionTimestamp === undefined
+        ? "running"
+        : "stopped";
+    },
+    isCurrent: async (node) => await isMadeFromFiles(node, await podOf(node)),
+    async prepare(nodes) {
+      await workspace.require("apply the secrets", [secretPaths.token]);
+      const waiting = await uninvitedSets(nodes);
+      const wanted = (await manifests()).filter((one) => !isSet(one) || !waiting.includes(one.metadata.name));
+      const all = await Promise.all(wanted.map(annotated));
+      const pods = await Promise.all(nodes.map(podOf));
+      await apply("apply the secrets", [
+        await secretOf("secrets", [
+          secretPaths.token,
+          ...names().flatMap((name) => [`${secretsDirectory}/${name}.key`, invitationOf(name)]),
+        ]),
+        await secretOf("files", (await workspace.nodeSecrets()).map((name) => `${secretPaths.node}/${name}`)),
+        ...await certificates(),
+      ]);
+      const action = "apply the manifests";
+      const { items } = jsonOf<{ readonly items: readonly Manifest[] }>(action, await apply(action, all));
+      // Until the controller has seen the new template, it would recreate a deleted pod from the old one.
+      for (const { metadata: { name, generation } } of items.filter(isSet)) {
+        const condition = `--for=jsonpath={.status.observedGeneration}=${generation}`;
+        await workspace.must(
+          `wait for the controller of the StatefulSet ${name}`,
+          await command("wait", `statefulset/${name}`, condition, "--timeout=45s"),
+        );
+      }
+      fresh = new Set(nodes.filter((_, index) => pods[index] === null).map(({ name }) => name));
+    },
+    install: () => Promise.resolve(),
+    async restart(node) {
+      if (fresh.delete(node.name)) {
+        const pod = await podOf(node);
+        if (pod === null || await isMadeFromFiles(node, pod)) return;
+      }
+      await deletePod(node);
+    },
+    async sendCertificate(node) {
+      await apply("apply the certificates", await certificates());
+      const { script, input } = await certificateTransfer(workspace, node, tlsDirectory);
+      await workspace.must(`send ${node.name} its certificate`, await inPod(node, script, true), { input });
+    },
+    async exec(node, script, { isAttached = false } = {}) {
+      const withToken = `export CARILLON_TOKEN="$(cat ${tokenFile})"\n${script}`;
+      return workspace.run(await inPod(node, withToken, isAttached), { isAttached, limitMs: commandMs });
+    },
+    async retire(node) {
+      // The next pod starts immediately. Without the used invitation, it leaves its volume empty until there is a new one.
+      const patch = `--patch=${JSON.stringify({ data: { [`${node.name}.invitation`]: null } })}`;
+      await workspace.must(
+        `retire ${node.name}`,
+        await command("patch", "secret", `${label}-secrets`, "--type=merge", patch),
+      );
+      // The claim goes when its pod has gone, and the StatefulSet then creates both anew.
+      const claim = await command("delete", "pvc", `data-${node.name}`, "--ignore-not-found", "--wait=false");
+      await workspace.must(`delete the volume of ${node.name}`, claim);
+      await deletePod(node);
+    },
+    logOf: ({ name }) => `kubectl logs ${name} --all-containers`,
+  };
+}
+
+function isSet({ kind }: Manifest): boolean {
+  return kind === "StatefulSet";
+}
+
+/** The objects of kustomization.yaml. */
+async function render(workspace: Workspace): Promise<Manifest[]> {
+  const action = "read the manifests";
+  const flags = ["--kustomize=.", "--dry-run=client", "--validate=false", "--output=json"];
+  const text = await workspace.must(action, ["kubectl", "create", ...flags]);
+  // kubectl prints one indented object after the other.
+  return text.trim().split(/(?<=^\})\n/m).map((one) => jsonOf<Manifest>(action, one));
+}
