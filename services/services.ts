@@ -211,7 +211,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     requests,
     replicas,
     outages: new Outages(orderer, requests, options.after),
-    freshness: new Freshness(options.now ?? (() => noTime), options.after),
+    freshness: new Freshness(options.now, options.after),
     lagPoll: new LagPoll(options.after, () => peers.lagsAnywhere),
     commit,
     limits,
@@ -324,9 +324,6 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     },
   };
 }
-
-/** No age that is computed from it is within any bound. */
-const noTime: Now = { mono: NaN, wall: NaN };
 
 /** A likely cause of a timeout; "" if this node knows of none. */
 function timeoutCause(groups: readonly string[]): string {

@@ -67,16 +67,19 @@ export class Freshness {
   readonly #after: (ms: number, callback: () => void) => () => void;
   readonly #known = new WeakMap<Replica, Known>();
   readonly #refreshing = new Set<Known>();
-  #isClosed = false;
+  /** Closed, or without a clock. */
+  #isOff: boolean;
 
-  constructor(now: () => Now, after: (ms: number, callback: () => void) => () => void) {
-    this.#now = now;
+  constructor(now: (() => Now) | undefined, after: (ms: number, callback: () => void) => () => void) {
+    this.#isOff = now === undefined;
+    this.#now = now ?? (() => ({ mono: 0, wall: 0 }));
     this.#after = after;
   }
 
   /** Whether the replica has all writes that were acknowledged more than `boundMs` ago. Keeps it so for a while. */
   isRecent(replica: Replica, boundMs: Millis): boolean {
     if (boundMs === Infinity) return true;
+    if (this.#isOff) return false;
     const [known, now] = [this.#of(replica), this.#now()];
     if (boundMs >= refreshMsMin && (boundMs <= known.boundMs || now.mono >= known.wantedUntil)) {
       const isTighter = boundMs < known.boundMs;
@@ -119,18 +122,19 @@ export class Freshness {
   neededBy(replica: Replica, { boundMs, after }: Wanted): Position {
     if (comparePositions(after, replica.applied) >= 0) return replica.applied;
     if (boundMs === Infinity) return after;
+    if (this.#isOff) return replica.applied;
     const known = this.#of(replica);
     return ageMs(known, this.#now()) < boundMs ? latest(known.confirmed, after) : replica.applied;
   }
 
   close(): void {
-    this.#isClosed = true;
+    this.#isOff = true;
     for (const known of this.#refreshing) known.cancel?.();
   }
 
   /** Three refreshes for each bound keep reads local while a quorum read takes less than 45 % of the bound. */
   #schedule(replica: Replica, known: Known): void {
-    if (this.#isClosed) return;
+    if (this.#isOff) return;
     known.cancel?.();
     known.isAsking = false;
     this.#refreshing.add(known);
