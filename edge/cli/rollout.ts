@@ -40,6 +40,7 @@ export async function up(call: Call): Promise<number> {
     regions: [],
     hasInvitation: (name) => directory.hasInvitation(name),
     saveInvitation: (name, invitation) => directory.saveInvitation(name, invitation),
+    keysOf: (name) => directory.keysOf(name),
     serialOf: (name) => directory.serialOf(name),
   };
   return await running(call, directory, (rollout) => bringUp(rollout, { ...options, nodes: [node] }), {

@@ -1,5 +1,7 @@
 /** A deployment directory as a rollout finds, reads and updates it. */
 import { refuse } from "../../config/read.ts";
+import { keyText } from "../../network/link/keys/key.ts";
+import { readKeyFile } from "../../network/link/keys/key_file.ts";
 import { namesIn } from "../../runtime/subprocess.ts";
 import {
   isThere,
@@ -75,6 +77,12 @@ export class Directory implements Records {
   saveInvitation(node: string, invitation: string | null): Promise<void> {
     const path = joinPath(this.path, invitationOf(node));
     return invitation === null ? removeTree(path) : replacePrivateText(path, `${invitation}\n`);
+  }
+
+  async keysOf(node: string): Promise<readonly string[]> {
+    const path = joinPath(this.path, secretsDirectory, `${node}.key`);
+    const pairs = await isThere(path) ? await readKeyFile(path, this.#call.runtime.cryptography) : [];
+    return pairs.map(({ publicKey }) => keyText(publicKey));
   }
 
   async serialOf(name: string): Promise<string | null> {

@@ -28,13 +28,19 @@ export async function vacate(rollout: Rollout, node: DeployNode, moves: boolean)
       `no node reports the cluster's members${other ? `; ${other[0]} ${troubleOf(other[1])}` : ""}`,
     );
   }
-  const state = config.nodes.find((one) => one.name === name)?.state;
+  const { state, keys = [] } = config.nodes.find((one) => one.name === name) ?? {};
   if (!node.isInvited && (state === undefined || state === "leaving")) {
     refuse(name, `the cluster has removed it. List a machine under a new name in ${addedFile}`, "rollout up");
   }
   const old = seen.get(name)!;
   if (!moves && old.kind === "responds" && state !== undefined) {
     return rollout.say(`${name} responds, so it keeps its data; to empty it, stop it first`);
+  }
+  if (!node.isInvited && !(await rollout.records.keysOf(name)).some((key) => keys.includes(key))) {
+    refuse(
+      name,
+      `secrets/${name}.key is missing, or is not the key that the cluster lists. Copy the node's node.key there`,
+    );
   }
   const needing = dependingOn(name, config);
   // A group that is down to two acceptors during a removal still completes it.

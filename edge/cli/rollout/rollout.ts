@@ -14,6 +14,8 @@ export interface Records extends Pick<Plan, "label" | "nodes" | "regions"> {
   hasInvitation(node: string): Promise<boolean>;
   /** Null deletes it. */
   saveInvitation(node: string, invitation: string | null): Promise<void>;
+  /** The public keys of the node's key file; none if the directory has no such file. */
+  keysOf(node: string): Promise<readonly string[]>;
   /** The serial number of the node's certificate; null if the directory has none for it. */
   serialOf(node: string): Promise<string | null>;
 }

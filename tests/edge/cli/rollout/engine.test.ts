@@ -260,6 +260,15 @@ describe("replace", () => {
     expect(fleet.actions).toEqual([]);
   });
 
+  test("keeps the only copy of a rotated key", async () => {
+    const fleet = Object.assign(await running(["fra"]), { rotated: ["fra-1"] });
+    fleet.box("fra-1").state = "stopped";
+    expect(await failureOf(fleet.run(replacing(fleet, "fra-1")))).toContain(
+      "not the key that the cluster lists",
+    );
+    expect(fleet.actions).toEqual([]);
+  });
+
   test("a new address restarts the other nodes only while their files define the cluster", async () => {
     for (const version of [0, 1]) {
       const fleet = Object.assign(await running(["fra"]), { version, release: 2 });

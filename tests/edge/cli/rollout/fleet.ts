@@ -42,6 +42,8 @@ export class Fleet implements Driver, Records {
   /** What the directory has. */
   release = 1;
   serial = "first";
+  /** The nodes whose key it has not got. */
+  rotated: string[] = [];
   readonly invitations = new Map<string, string>();
 
   readonly boxes = new Map<string, Box>();
@@ -133,6 +135,10 @@ export class Fleet implements Driver, Records {
     return this.#call(() =>
       void (invitation === null ? this.invitations.delete(node) : this.invitations.set(node, invitation))
     );
+  }
+
+  keysOf(node: string): Promise<readonly string[]> {
+    return Promise.resolve(this.rotated.includes(node) ? ["earlier"] : [node]);
   }
 
   serialOf(): Promise<string> {
@@ -254,6 +260,7 @@ export class Fleet implements Driver, Records {
       nodes: [...this.members].map(([name, member]) => ({
         name,
         ...member,
+        keys: [name],
         link: `${name}:4101`,
         http: `https://${name}:4100`,
       })),
