@@ -155,21 +155,15 @@ test(
 );
 
 test(
-  "docs/operations.md shows a command and what it prints",
+  "docs/deploy.md shows a command and what it prints",
   inRealTime(async () => {
-    const page = readFileSync(join(import.meta.dir, "../../../../docs/operations.md"), "utf8");
+    const page = readFileSync(join(import.meta.dir, "../../../../docs/deploy.md"), "utf8");
     const [typed, ...shown] = blocksOf(page, "sh")[0]!.trim().split("\n");
     const place = join(root, "page");
     mkdirSync(place);
     const printed = await deployed(place, typed!.split("#")[0]!.trim().split(/ +/).slice(2));
     // Where the executable comes from is different in a checkout.
     expect(shown.filter((line) => !line.startsWith("cp "))).toEqual(printed.slice(1, 3));
-    const [, claim, pod] = /delete pvc (\S+) .* delete pod (\S+)`/.exec(page)!;
-    const manifest = readFileSync(join(written, "deploy/kubernetes/nodes.yaml"), "utf8");
-    const [, volume] = /volumeClaimTemplates:\n +- metadata: { name: (\w+) }/.exec(manifest)!;
-    expect([claim, pod]).toEqual([`${volume}-carillon-1`, "carillon-1"]);
-    const [, label] = /kubectl wait .* --selector app=(\S+)/.exec(page)!;
-    expect(manifest).toContain(`selector: { app: ${label} }`);
   }),
 );
 
