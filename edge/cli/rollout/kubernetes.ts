@@ -12,7 +12,7 @@ import { setOf, setsOf } from "../deploy/kubernetes_regions.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { certificateTransfer } from "./certificate_transfer.ts";
 import type { Driver } from "./driver.ts";
-import { commandMs, jsonOf, type Workspace } from "./workspace.ts";
+import { commandMs, jsonOf, quote, type Workspace } from "./workspace.ts";
 
 interface Metadata {
   readonly name: string;
@@ -81,7 +81,7 @@ export function kubernetesDriver(workspace: Workspace): Driver {
   async function isMadeFromFiles(node: DeployNode, pod: Pod | null): Promise<boolean> {
     const set = (await manifests()).find((one) => isSet(one) && one.metadata.name === setOf(node, label));
     if (set === undefined) {
-      refuse(`nodes.yaml: it has no StatefulSet for ${node.name}; run carillon deploy kubernetes --force`);
+      refuse(`nodes.yaml: it has no StatefulSet for ${node.name}; ${regenerate(workspace)}`);
     }
     return pod?.metadata.annotations?.[annotation] === await digestOf(set);
   }
@@ -99,7 +99,9 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     const { template, updateStrategy } = manifest.spec!;
     if (updateStrategy?.type !== "OnDelete") {
       refuse(
-        `nodes.yaml: the StatefulSet ${manifest.metadata.name} would restart its pods without a check of their quorums; regenerate the files: carillon deploy kubernetes --force`,
+        `nodes.yaml: the StatefulSet ${manifest.metadata.name} would restart its pods without a check of their quorums; ${
+          regenerate(workspace)
+        }`,
       );
     }
     const annotations = { ...template!.metadata.annotations, [annotation]: await digestOf(manifest) };
@@ -206,6 +208,10 @@ export function kubernetesDriver(workspace: Workspace): Driver {
     },
     logOf: ({ name }) => `kubectl logs ${name} --all-containers`,
   };
+}
+
+function regenerate({ directory }: Workspace): string {
+  return `try: carillon deploy kubernetes --out ${quote(directory)} --force`;
 }
 
 function isSet({ kind }: Manifest): boolean {

@@ -68,6 +68,7 @@ withKubernetes("Kubernetes: a deployment is installed, changed, renewed, extende
   await operator.install("--name c --regions fra");
   const pods = ["c-0", "c-1", "c-2"];
   expect((await operator.starts()).sort()).toEqual(pods);
+  // No Secret has the CA's key, the clients' tokens or the key of the backups.
   const secrets = await operator.run(
     `kubectl get secrets -o go-template='{{range .items}}{{range $k, $v := .data}}{{$k}} {{end}}{{end}}'`,
   );

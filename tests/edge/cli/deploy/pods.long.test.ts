@@ -36,8 +36,8 @@ withMachine(
     await using machine = await Machine.make();
     const folder = newFolder();
     try {
-      const commands = await deployed(folder, ["kubernetes", "--nodes", "one"]);
-      const certificates = commands.join("\n").match(/secrets\/tls\/\S+/g)!.join(" ");
+      await deployed(folder, ["kubernetes", "--nodes", "one"]);
+      const certificates = "secrets/tls/ca.crt secrets/tls/carillon-0.*";
       const written = join(folder, "deploy/kubernetes");
       bring(machine, written, "/root/deploy");
       machine.write("/usr/local/bin/docker", dockerOfTheTest, 0o755);
