@@ -37,8 +37,10 @@ export interface ScheduleOptions {
   /** The store of the configuration group. */
   readonly kv: Kv;
   readonly take: Service["backup"];
-  /** The cluster's time. */
+  /** The time of timestamps. It names the position of a snapshot, and never goes back, so the last name is the newest. */
   readonly nowMs: () => number;
+  /** How far that is ahead of the cluster's time, which once was wrong (docs/clocks.md). */
+  readonly shiftMs: () => number;
   readonly tell: (event: Happening) => void;
   /** `plan.ca`, as PEM. */
   readonly ca: string | undefined;
@@ -75,7 +77,7 @@ export class Schedule {
   status(): BackupStatus {
     return {
       everyMs: this.#options.plan.everyMs,
-      lastAtMs: this.#lastAtMs,
+      lastAtMs: this.#lastAtMs === 0 ? 0 : this.#lastAtMs - this.#options.shiftMs(),
       isFailing: this.#failing.size > 0,
     };
   }

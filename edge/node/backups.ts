@@ -30,12 +30,13 @@ export async function prepareBackups(settings: BackupSettings): Promise<NodeBack
   let schedule: Schedule | null = null;
   return {
     start(node, { carillon, now, health, cluster, credentials }) {
-      const nowMs = (): number => clusterMs(now().wall, health);
+      const shiftMs = (): number => Math.round(Math.max(0, health?.times?.().shift ?? 0) / 1_000);
+      const nowMs = (): number => clusterMs(now().wall, health) + shiftMs();
       const sources = { cluster, credentials: credentials! };
       // The limit on clients' backups does not apply: the schedule takes each part once at a time.
       const take: ScheduleOptions["take"] = (options) =>
         backupFiles((options) => carillon.backup(options), nowMs, sources)(options);
-      schedule = new Schedule({ ...node, plan, ca, nowMs, take });
+      schedule = new Schedule({ ...node, plan, ca, nowMs, shiftMs, take });
     },
     status: () => schedule?.status() ?? null,
     close: async () => await schedule?.close(),

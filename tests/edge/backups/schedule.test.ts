@@ -422,3 +422,24 @@ test("a backup of regions with policies restores their placement and the global 
   expect(config.global?.group).toBe("global");
   expect(config.regions?.[0]?.policy?.survive).toBe("region");
 });
+
+test.each([[{ eu: 1 }], [{ eu: 1, us: 1 }]])(
+  "after all clocks of %j were ahead, new backups are made, kept and restored",
+  async (regions) => {
+    await using bucket = await startBucket();
+    await using cluster = await start({ ...inBucket(bucket), every: "20s", keep: 1 }, regions);
+    for (const stepMs of [3_600_000, -3_600_000]) {
+      for (const name of cluster.names) cluster.machine(name).clock.step(stepMs);
+      await cluster.sleep(stepMs > 0 ? 55_000 : 35_000);
+    }
+    await cluster.node("eu1").kv.put("a", "new");
+    await cluster.sleep(22_000);
+    const ageMs = Date.now() - await metric(cluster, "eu1", "last_success_timestamp_seconds") * 1_000;
+    expect(await metric(cluster, "eu1", "failing")).toBe(0);
+    expect(ageMs).toBeWithin(-1_000, 25_000);
+    await until("old backups have expired", () => namesIn(bucket, "eu").length === 1);
+    await using target = await startRegional({ regions });
+    expect(await command(target, bucket, "restore", "s3://b/orders")).toMatchObject({ code: 0 });
+    expect(await keysOf(target)).toEqual({ a: "new" });
+  },
+);
