@@ -41,8 +41,10 @@ export async function listBackups(
             continue;
           }
           const parts = found.get(name) ?? new Map();
-          // Of several copies, the one at the first destination is used.
-          found.set(name, parts.set(part, parts.get(part) ?? (manifest && { ...manifest, destination })));
+          // Of several copies, the first whole one is used.
+          const known = parts.get(part);
+          if (known && (!known.partial || manifest?.partial !== false)) continue;
+          found.set(name, parts.set(part, manifest && { ...manifest, destination }));
         }
       }
     };

@@ -63,7 +63,10 @@ export interface NewPart extends Pick<Manifest, "cluster" | "part" | "parts"> {
   readonly recipients: readonly string[];
 }
 
-/** Verifies the backup file while it stores it, because its manifest lets older backups expire. */
+/**
+ * Verifies the backup file while it stores it, because its manifest lets older backups expire. For the same reason, a
+ * partial one never replaces a whole one that another writer has stored.
+ */
 export async function storePart(
   destination: Destination,
   { backup, writer, recipients, ...about }: NewPart,
@@ -97,6 +100,8 @@ export async function storePart(
     logs,
     encrypted: isEncrypted,
   };
+  const other = manifest.partial ? await readManifest(destination, backup, about.part) : null;
+  if (other?.partial === false) return other;
   await destination.write(`${folder}/${manifestFile}`, [
     new TextEncoder().encode(`${JSON.stringify(manifest)}\n`),
   ]);
