@@ -37,8 +37,8 @@ export function isS3(text: string): boolean {
 /** There is no default endpoint, so that data goes only where it was sent. Throws `config`. */
 export function parseLocation(text: string, defaults: S3Defaults): Location {
   const refuse = (why: string): never => {
-    // A URL with a user name probably has a secret in it.
-    const shown = text.replace(/\/\/[^/]*@/, "//***@").replace(/\?.*/s, "");
+    // A URL with a user name probably has a secret in it, which may contain slashes.
+    const shown = text.replace(/\/\/.*@/s, "//***@").replace(/\?.*/s, "");
     throw new CarillonError("config", `Cannot use the backup location "${shown}": ${why}`);
   };
   if (/\{(?!region\})/.test(text.split("?")[0]!)) refuse(`the only placeholder is ${regionMark}`);

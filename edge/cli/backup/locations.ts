@@ -10,6 +10,7 @@ import { isReadOnce } from "../../runtime/pipes.ts";
 import { isDirectory } from "../../runtime/system.ts";
 import { loadAuthorities } from "../../security/tls/load.ts";
 import type { BackupSource } from "../../storage/backup/parts.ts";
+import { decodeText } from "../../text.ts";
 import { type Call, exits } from "../command.ts";
 import { word } from "../failure.ts";
 import { size } from "../io/content.ts";
@@ -194,22 +195,26 @@ function parentOf(location: Location, length: number): Location {
 
 /** Reads the variables of the AWS tools, so that a shell that is set up for them works. */
 function locationOf(call: Call, text: string): Location {
-  const { AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, AWS_REGION } = call.environment;
   return parseLocation(text, {
-    endpoint: call.text("endpoint") ?? (AWS_ENDPOINT_URL_S3 || AWS_ENDPOINT_URL || undefined),
-    s3Region: AWS_REGION,
+    endpoint: call.text("endpoint") ?? variable(call, "AWS_ENDPOINT_URL_S3") ?? variable(call, "AWS_ENDPOINT_URL"),
+    s3Region: variable(call, "AWS_REGION"),
     endpointName: "--endpoint",
   });
 }
 
+/** A shell keeps the carriage returns of a file from Windows. */
+function variable({ environment }: Call, name: string): string | undefined {
+  return environment[name]?.trim() || undefined;
+}
+
 async function open(call: Call, location: Location): Promise<Destination> {
-  const { AWS_ACCESS_KEY_ID: accessKeyId = "", AWS_SECRET_ACCESS_KEY: secretAccessKey = "" } =
-    call.environment;
-  const sessionToken = call.environment.AWS_SESSION_TOKEN;
+  const accessKeyId = variable(call, "AWS_ACCESS_KEY_ID") ?? "";
+  const secretAccessKey = variable(call, "AWS_SECRET_ACCESS_KEY") ?? "";
+  const sessionToken = variable(call, "AWS_SESSION_TOKEN");
   if (location.kind === "s3" && (accessKeyId === "" || secretAccessKey === "")) {
     call.fail("an s3:// URL needs the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
   }
-  const bundle = location.kind === "s3" ? call.environment.AWS_CA_BUNDLE : undefined;
+  const bundle = location.kind === "s3" ? variable(call, "AWS_CA_BUNDLE") : undefined;
   return openDestination(location, {
     runtime: call.runtime,
     credentials: () => ({ accessKeyId, secretAccessKey, ...sessionToken && { sessionToken } }),
@@ -220,7 +225,9 @@ async function open(call: Call, location: Location): Promise<Destination> {
 async function identitiesOf(call: Call): Promise<string[]> {
   const identities: string[] = [];
   for (const path of call.all("identity")) {
-    identities.push(...identitiesIn(new TextDecoder().decode(await bytesOf(call, path)), path));
+    const decoded = decodeText(await bytesOf(call, path));
+    if ("problem" in decoded) throw new CarillonError("config", `Cannot read ${nameOf(path)}: ${decoded.problem}`);
+    identities.push(...identitiesIn(decoded.text, path));
   }
   return identities;
 }

@@ -1,6 +1,6 @@
 /** The settings of scheduled backups, the flags of `deploy` that write them, and the stored format. */
 import { afterAll, expect, test } from "bun:test";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { identitiesIn, recipientsOf } from "../../../edge/backups/encryption.ts";
 import { loadAsNode } from "../../../edge/cli/deploy/cluster.ts";
@@ -40,6 +40,7 @@ test.each([
   [`to = "s3://b"\nendpoint = "${endpoint}"`, "S3 needs backup.accessKeyId and backup.secretAccessKey"],
   [`${keys}to = "s3://b"\nendpoint = "localhost:9"`, "backup.endpoint must look like"],
   ['to = "s3://me:hunter2@b/x"', '"s3://***@b/x": it must look like s3://BUCKET/PREFIX'],
+  ['to = "s3://me:hunter/2@b/x"', '"s3://***@b/x": it must look like s3://BUCKET/PREFIX'],
   ['to = "gs://b"', "it must be a directory, or s3://BUCKET/PREFIX"],
   ['to = "/mnt/{node}"', "the only placeholder is {region}"],
   ['regions = ["/mnt"]', 'each must look like "fra=s3://BUCKET/PREFIX"'],
@@ -143,4 +144,15 @@ test("the stored backup of release 0.2.0 restores", async () => {
   const args = ["backup", "restore", fixture, "--identity", join(fixture, "test.key"), "--url", node.url!];
   expect(await runProgram(args)).toMatchObject({ code: 0 });
   expect((await node.kv.get("greeting"))!.text()).toBe("hello");
+});
+
+test.each([
+  ["Windows PowerShell", (text: string) => Buffer.from(`\ufeff${text.replaceAll("\n", "\r\n")}`, "utf16le")],
+  ["Notepad", (text: string) => `\ufeff${text.replaceAll("\n", "\r\n")}`],
+  ["a shell that redirects standard error too", (text: string) => `Public key: age1x\n${text}`],
+])("a key decrypts as %s saves it", async (_, saved) => {
+  const fixture = join(import.meta.dir, "../../data/scheduled-backup");
+  const key = join(root, "saved.key");
+  writeFileSync(key, saved(readFileSync(join(fixture, "test.key"), "utf8")));
+  expect(await runProgram(["backup", "inspect", fixture, "--identity", key])).toMatchObject({ code: 0 });
 });
