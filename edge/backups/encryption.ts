@@ -57,7 +57,9 @@ export async function* decrypted(
 /** The private keys in a file as `age-keygen` writes it. Throws `config`, without repeating any of the text. */
 export function identitiesIn(text: string, path: string): string[] {
   // `age-keygen > FILE 2>&1` adds the line "Public key: …".
-  const lines = text.split(/[\r\n]/).map((line) => line.trim()).filter((line) => !/^(#|Public key:|$)/.test(line));
+  const lines = text.split(/[\r\n]/).map((line) => line.trim()).filter((line) =>
+    !/^(#|Public key:|$)/.test(line)
+  );
   try {
     for (const line of lines.length === 0 ? [""] : lines) new Decrypter().addIdentity(line);
   } catch {

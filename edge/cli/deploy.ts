@@ -128,7 +128,7 @@ export async function deploy(call: Call): Promise<number> {
   ];
   const commands = commandsOf(plan, platform, { program, directory, addition });
   const urls = platform.urlsOf?.(plan) ?? plan.nodes.map(({ http }) => http);
-  const restore = restoreCommand(loaded, cluster, {
+  const restore = restoreCommand(loaded, cluster, platform, {
     directory,
     url: urls[0]!,
     hasCa: plan.shipsCertificates,

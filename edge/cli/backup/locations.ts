@@ -196,7 +196,8 @@ function parentOf(location: Location, length: number): Location {
 /** Reads the variables of the AWS tools, so that a shell that is set up for them works. */
 function locationOf(call: Call, text: string): Location {
   return parseLocation(text, {
-    endpoint: call.text("endpoint") ?? variable(call, "AWS_ENDPOINT_URL_S3") ?? variable(call, "AWS_ENDPOINT_URL"),
+    endpoint: call.text("endpoint") ?? variable(call, "AWS_ENDPOINT_URL_S3") ??
+      variable(call, "AWS_ENDPOINT_URL"),
     s3Region: variable(call, "AWS_REGION"),
     endpointName: "--endpoint",
   });
@@ -226,7 +227,9 @@ async function identitiesOf(call: Call): Promise<string[]> {
   const identities: string[] = [];
   for (const path of call.all("identity")) {
     const decoded = decodeText(await bytesOf(call, path));
-    if ("problem" in decoded) throw new CarillonError("config", `Cannot read ${nameOf(path)}: ${decoded.problem}`);
+    if ("problem" in decoded) {
+      throw new CarillonError("config", `Cannot read ${nameOf(path)}: ${decoded.problem}`);
+    }
     identities.push(...identitiesIn(decoded.text, path));
   }
   return identities;

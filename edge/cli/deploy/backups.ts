@@ -101,6 +101,7 @@ export async function withBackups(
 export function restoreCommand(
   { backup }: Pick<Config, "backup">,
   { nodes }: Pick<Cluster, "nodes">,
+  platform: Pick<Platform, "token">,
   { directory, url, hasCa }: { readonly directory: string; readonly url: string; readonly hasCa: boolean },
 ): string | null {
   if (backup === undefined) return null;
@@ -116,7 +117,9 @@ export function restoreCommand(
   ];
   const inside = (path: string): string => word(joinPath(directory, path));
   return [
-    `CARILLON_TOKEN=$(cat ${inside(secretPaths.token)})`,
+    platform.token.startsWith("env:")
+      ? `CARILLON_TOKEN=$(cut -d= -f2- ${inside(secretPaths.tokenEnv)})`
+      : `CARILLON_TOKEN=$(cat ${inside(secretPaths.token)})`,
     ...s3Region === undefined ? [] : [`AWS_REGION=${word(s3Region)}`],
     "carillon backup restore",
     ...locations.map(word),

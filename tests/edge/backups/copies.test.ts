@@ -17,7 +17,13 @@ test.each([
 ])("a partial copy %s does not hide the whole one", async (_, names) => {
   await using node = await open();
   const destinations = names.map((name) => new Directory(join(root, name)));
-  const about = { backup: "2026-01-31T120000Z-5f3a9c1e", cluster: "c", part: "eu", parts: ["eu"], recipients: [] };
+  const about = {
+    backup: "2026-01-31T120000Z-5f3a9c1e",
+    cluster: "c",
+    part: "eu",
+    parts: ["eu"],
+    recipients: [],
+  };
   await storePart(destinations[1]!, { ...about, writer: "whole" }, node.admin.backup());
   await storePart(destinations[0]!, { ...about, writer: "cut-off", partial: true }, node.admin.backup());
   expect(await listBackups(destinations))

@@ -1,5 +1,6 @@
 /** The settings of scheduled backups, the flags of `deploy` that write them, and the stored format. */
 import { afterAll, expect, test } from "bun:test";
+import { execFileSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { identitiesIn, recipientsOf } from "../../../edge/backups/encryption.ts";
@@ -85,6 +86,8 @@ test.each(["systemd", "docker", "compose", "kubernetes", "fly"])(
       `carillon backup restore 's3://b/{region}' --endpoint ${endpoint} --identity out/secrets/backup.key --url `,
     );
     const files = filesIn(join(cwd, "out"));
+    const token = /CARILLON_TOKEN=(\S.*?\)) .*backup restore/.exec(first.stderr)![1];
+    expect(execFileSync("sh", ["-c", `echo ${token}`], { cwd, encoding: "utf8" })).toMatch(/^[\w-]{32}\n$/);
     const identities = identitiesIn(files["secrets/backup.key"]!, "the key");
     expect(load(files["carillon.toml"]!).backup).toMatchObject({
       to: "s3://b/{region}",
