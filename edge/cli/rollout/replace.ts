@@ -109,9 +109,9 @@ function witnessOf(name: string, { seen }: Survey): string | undefined {
   return [...seen.keys()].find((other) => other !== name && reaches(seen.get(other), name));
 }
 
-/** Only the policy of a region gives its roles back to an invited node. */
+/** Only a policy, of a region or of global data, gives its roles back to an invited node. */
 function manualRoles(name: string, config: ClusterConfig): string[] {
-  const placed = config.regions?.map(({ policy }) => policy?.group) ?? [];
+  const placed = [config.global?.group, ...config.regions?.map(({ policy }) => policy?.group) ?? []];
   return config.groups.filter((group) => group.acceptors.includes(name) && !placed.includes(group.name)).map((
     group,
   ) =>
