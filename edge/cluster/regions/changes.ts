@@ -87,13 +87,16 @@ export function removeRegion(
       return removeGroup(group.name)(withoutPolicy(document, policy));
     }
     if (target === undefined || target === group) {
-      const other = document.groups.find((one) => one !== group && one.spans.length === 0 && !one.closed);
-      const region = other && policyOf(document, other.id);
+      // The group for global data would copy them to every region.
+      const global = document.regions!.find(isGlobal)?.group;
+      const other = document.groups.find((one) =>
+        one !== group && one.id !== global && one.spans.length === 0 && !one.closed
+      );
       refuse(
         `the keys and logs of region ${quote(name)} need another home`,
         other === undefined
           ? `${command} --keep-group`
-          : `${command} --to ${quoted(region === undefined || isGlobal(region) ? other.name : region.name)}`,
+          : `${command} --to ${quoted(policyOf(document, other.id)?.name ?? other.name)}`,
       );
     }
     if (policyOf(document, target.id)?.successor !== undefined) {

@@ -176,6 +176,13 @@ describe("global data", () => {
     expect(holders(apply(adopted, removes("", { keepGroup: true }), setGroup("global", { q1: 4 })))).toBe("");
   });
 
+  test("is not suggested as the new home of a region's data", () => {
+    const first = apply(founded(three, { regions: regions.slice(0, 1) }), adds("flags/"), movesEnd);
+    expect(() => apply(first, removeRegion("fra", {}))).toThrow("regions remove fra --keep-group");
+    const grown = apply(first, addRegion("iad", {}, up(first)), movesEnd);
+    expect(() => apply(grown, removeRegion("fra", {}))).toThrow("regions remove fra --to iad");
+  });
+
   test("spreads as regions join, and stays where it is while they are down", () => {
     const alone = apply(founded({ iad: 1 }), adds("global/"), movesEnd);
     const two = apply(alone, joins("sin-1"), kept(), caughtUp);
