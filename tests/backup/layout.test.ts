@@ -21,6 +21,8 @@ const root = "root-token-of-the-tests";
 const secret = "ONLY-IN-SINGAPORE";
 const three = { fra: 1, iad: 1, sin: 1 };
 const regions = { regions: [{ name: "fra" }, { name: "iad" }, { name: "sin" }] };
+const restoredCredentials =
+  "restored 2 credentials: app, ci; revoke again any that was revoked after the backup";
 
 let directory: string;
 let appToken: string;
@@ -132,7 +134,7 @@ test("a cluster that starts from its first files is as before, and no value touc
   expect(planned).toEqual(expect.arrayContaining(changes.map((change) => `layout: would ${change}`)));
   expect(said).toEqual([
     ...changes.map((change) => `layout: ${change}`),
-    "restored 2 credentials",
+    restoredCredentials,
     "restored 7 keys, and 2 records in 2 logs",
   ]);
   expect(await stateOf(target)).toEqual(saved);
@@ -175,7 +177,7 @@ test("without its region, data is named before it is written elsewhere, and --la
     "This layout stores data in regions where it was not:",
     "  keys sin/*, keys tenant/42/*: in fra (group fra), formerly only in sin",
     "  logs audit, tenant/42/jobs: in fra (group fra), formerly only in sin",
-    "restored 2 credentials",
+    restoredCredentials,
     "restored 7 keys, and 2 records in 2 logs",
   ]);
   expect((await target.node(1).kv.get("tenant/42/a"))!.text()).toBe(secret);
@@ -238,12 +240,52 @@ test("a cluster that is in use changes its layout and credentials only on reques
   const name = async (token: string): Promise<string> =>
     (await (await target.client(1, token)).admin.whoami()).name;
   expect(await must(target, "backup restore all --existing keep --credentials add")).toContain(
-    "restored 1 credential",
+    "restored 1 credential: ci; revoke again any that was revoked after the backup",
   );
   expect([await name(own), (await failure(name(appToken))).code]).toEqual(["app", "unauthenticated"]);
   await must(target, "backup restore all --existing keep --credentials replace");
   await kv.delete("tenant/42/new");
   expect(await stateOf(target)).toEqual(saved);
+});
+
+test("a cluster that has lost its data does not get back a credential that it has revoked", async () => {
+  await using target = await start(three, regions);
+  const { admin } = target.node(1);
+  await admin.createToken("app", { grants: [...dataGrants] });
+  await admin.revokeCredential("app");
+  expect(await must(target, "backup restore all --layout keep")).toContain(
+    "! Credentials app, ci not restored: the cluster is in use, and may have revoked it; --credentials add restores it",
+  );
+  expect((await failure((await target.client(1, appToken)).admin.whoami())).code).toBe("unauthenticated");
+});
+
+test("a group is restored while another region is down", async () => {
+  await using target = await start(three, regions);
+  await target.at(1).log("iad/jobs").create();
+  await target.at(1).log("iad/jobs").append("a job");
+  target.kill("iad-1");
+  await must(target, "backup restore all --group sin --existing keep");
+  expect((await target.node(1).log("audit").info()).next).toBe(1);
+});
+
+test("a pipe says that existing logs stay where they are", async () => {
+  await using target = await start(three, regions);
+  await target.at(1).log("audit").create({ group: "fra" });
+  const command = "backup restore - --existing keep --layout exact";
+  const { code, stderr } = await run(target, command, readFileSync(join(directory, "all")));
+  expect([code, stderr]).toEqual([4, expect.stringContaining("logs that exist already")]);
+  expect(holders(target)).toEqual([]);
+});
+
+test("--prefix within etcd's keys leaves the revision of the others alone", async () => {
+  await using cluster = await start({ fra: 1 });
+  const { kv } = cluster.at(1);
+  await kv.put("etcd/keys/app/a", "1");
+  await kv.put("etcd/counter", "live");
+  await must(cluster, "backup save etcd");
+  await kv.delete("etcd/keys/app/a");
+  await must(cluster, "backup restore etcd --prefix etcd/keys/app/");
+  expect((await Array.fromAsync(kv.list())).map((entry) => entry.text())).toEqual(["live", "1"]);
 });
 
 test("the stored parts of 0.2.0 restore the same cluster", async () => {

@@ -1,6 +1,7 @@
 /** What a restore changes in a cluster whose operator has laid it out in another way. */
 import { expect, test } from "bun:test";
 import { configOf } from "../../edge/cluster/control.ts";
+import { prefixRange } from "../../edge/cluster/prefixes.ts";
 import { savedLayout } from "../../edge/storage/backup/layout.ts";
 import { planLayout, type Scope } from "../../edge/storage/backup/plan.ts";
 import { founded } from "../edge/cluster/regional.ts";
@@ -77,6 +78,23 @@ test("groups are matched by their region, not by their name", () => {
     'do: move all keys from "fra0" before "sin/" to group fra',
     'do: move all keys from "sin0" to group fra',
   ]);
+});
+
+test("one tenant does not take over a group that only has the name of its region, or `global`", () => {
+  const counts = { fra: 1, sin: 1 };
+  const before = { regions: [{ name: "fra" }, { name: "sin", group: "asia" }], global: { group: "shared" } };
+  const groups = ["sin", "global"].map((name) => ({
+    name,
+    acceptors: ["fra-1"],
+    learners: ["fra-1"],
+    keys: [prefixRange(`other/${name}/`)],
+  }));
+  for (const prefix of ["sin/", "global/"]) {
+    const now: Founding = [counts, { groups, ...regions("fra") }];
+    const lines = plan([counts, before], now, { ranges: [prefixRange(prefix)] });
+    expect(lines.filter((line) => /^do: (add region|make the prefix)/.test(line))).toEqual([]);
+    expect(lines).toContainEqual(expect.stringMatching(/has no policy|no global data/));
+  }
 });
 
 test("a node name that is now in another region gets no role", () => {

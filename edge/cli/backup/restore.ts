@@ -4,7 +4,7 @@ import type { KeyRange } from "../../../core/topology.ts";
 import type { Carillon } from "../../../services/api.ts";
 import { contains } from "../../../services/machines/keys.ts";
 import { counterKey } from "../../../services/machines/kv/etcd_layout.ts";
-import { binaryString } from "../../../services/memory/bytes.ts";
+import { binaryBytes, binaryString } from "../../../services/memory/bytes.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import type { Admin, CarillonWithAdmin } from "../../admin/api.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
@@ -15,7 +15,7 @@ import { type BackupSource, type Joined, joinParts } from "../../storage/backup/
 import { Restore, type RestoreOptions, type Selection } from "../../storage/backup/restore.ts";
 import { retriesOn } from "../../storage/backup/retry.ts";
 import { writeEntries, type Written } from "../../storage/backup/write_entries.ts";
-import { type CredentialsMode, restoreCredentials } from "./restore_credentials.ts";
+import { type CredentialsMode, hasRevoked, restoreCredentials } from "./restore_credentials.ts";
 import { type LayoutMode, restoreLayout } from "./restore_layout.ts";
 import { noteMissing } from "./save.ts";
 import { type Call, exits } from "../command.ts";
@@ -108,7 +108,8 @@ async function restoreInto(
   }
   // In a cluster that is in use, a credential that is absent may have been revoked.
   const addsCredentials = request.credentials === undefined && only === undefined &&
-    Boolean(head.credentials?.length) && !await hasData();
+    Boolean(head.credentials?.length) && !await hasData() &&
+    !await hasRevoked(call, carillon.admin, head.credentials!);
   if (addsCredentials) flags.push("--credentials", "add");
   const layout = await interruptible(call, "the restore", () =>
     restoreLayout(call, carillon, {
@@ -157,7 +158,8 @@ async function restoreData(
     only,
     homes,
     groups: groups.filter(({ spans }) => spans.length === 0).map(({ name }) => name),
-    writeEntries: existing === undefined
+    // Without the counter in the selection, other etcd keys may be in use.
+    writeEntries: existing === undefined && (only?.hasKey(binaryBytes(counterKey)) ?? true)
       ? advancingCounter(carillon, write)
       : (entries) => write(entries, keep),
     withRetries: retriesOn(call.runtime.clock),

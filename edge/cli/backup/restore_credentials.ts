@@ -1,6 +1,7 @@
 /** Restores the tokens and issuers of a backup, and names each that it does not. */
 import { CarillonError, restated } from "../../../core/errors.ts";
 import type { Admin, Credential } from "../../admin/api.ts";
+import { auditPageMax } from "../../security/credentials/audit_record.ts";
 import type { Settings } from "../../storage/backup/layout.ts";
 import { retriesOn } from "../../storage/backup/retry.ts";
 import type { Call } from "../command.ts";
@@ -12,6 +13,27 @@ export type CredentialsMode = "add" | "replace" | "skip";
 export interface CredentialsResult {
   readonly restored: readonly string[];
   readonly skipped: readonly { readonly name: string; readonly why: string }[];
+}
+
+const refusals: readonly string[] = ["bad-request", "forbidden", "too-large", "not-found"];
+
+/** Whether the audit trail shows that one of these was revoked here. A cluster may have lost only its data. */
+export async function hasRevoked(call: Call, admin: Admin, saved: readonly Credential[]): Promise<boolean> {
+  const names = new Set(saved.map(({ name }) => name));
+  let before: string | undefined;
+  for (;;) {
+    const options = { ...timeoutOf(call), limit: auditPageMax, before };
+    const { records } = await retriesOn(call.clock)(() => admin.audit(options)).catch((error: unknown) => {
+      // Then the credentials are refused too, and named.
+      if (error instanceof CarillonError && refusals.includes(error.code)) return { records: [] };
+      throw error;
+    });
+    const isRevoked = records.some(({ action, target, outcome }) =>
+      action === "revokeCredential" && names.has(target) && outcome !== "none"
+    );
+    if (isRevoked || records.length < auditPageMax) return isRevoked;
+    before = records.at(-1)!.id;
+  }
 }
 
 /** `report` changes nothing, and names those that the cluster lacks. Returns undefined if there is nothing to tell. */
@@ -30,7 +52,9 @@ export async function restoreCredentials(
   const reasons = new Map<Credential, string>();
   let wanted = saved;
   try {
-    const { credentials: stored, configured } = await retry(() => admin.credentials(timeoutOf(call)));
+    // A report must not fail a restore because the configuration group has no quorum.
+    const listing = { ...timeoutOf(call), local: mode === "report" };
+    const { credentials: stored, configured } = await retry(() => admin.credentials(listing));
     const known = new Set([...stored, ...configured].map(canonical));
     wanted = saved.filter((one) => !known.has(canonical(one))).filter((one) => {
       const why = obstacle(one, stored, configured, mode);
@@ -42,7 +66,7 @@ export async function restoreCredentials(
     if (wanted.length > 0) await retry(() => admin.importCredentials(wanted, options));
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
-    if (!["bad-request", "forbidden", "too-large", "not-found"].includes(error.code)) {
+    if (!refusals.includes(error.code)) {
       throw restated(error, `${error.message}; the data was restored, but the credentials may not be`, {
         outcome: "unknown",
       });
@@ -51,9 +75,11 @@ export async function restoreCredentials(
     wanted = [];
   }
   const skipped = Array.from(reasons, ([{ name }, why]) => ({ name, why }));
-  if (wanted.length > 0) {
+  const restored = wanted.map(({ name }) => name);
+  if (restored.length > 0) {
+    const done = `${call.on("dry-run") ? "would restore" : "restored"} ${count(wanted.length, "credential")}`;
     await call.output.note(
-      `${call.on("dry-run") ? "would restore" : "restored"} ${count(wanted.length, "credential")}`,
+      `${done}: ${restored.join(", ")}; revoke again any that was revoked after the backup`,
     );
   }
   for (const why of new Set(reasons.values())) {
@@ -62,9 +88,7 @@ export async function restoreCredentials(
       `! ${names.length === 1 ? "Credential" : "Credentials"} ${names.join(", ")} not restored: ${why}`,
     );
   }
-  return wanted.length + skipped.length === 0
-    ? undefined
-    : { restored: wanted.map(({ name }) => name), skipped };
+  return wanted.length + skipped.length === 0 ? undefined : { restored, skipped };
 }
 
 /** Why a credential that the cluster does not have in this form stays out; null if nothing speaks against it. */

@@ -26,6 +26,7 @@ export interface LayoutResult extends Pick<Plan, "relocations" | "differences"> 
 /** For one change. It is longer only if a node is down, or if much existing data has to move. */
 const settleMs = 120_000;
 const pollMs = 100;
+const logsAtOnce = 32;
 /** A cluster allows 256 unfinished moves. */
 const movesMax = 100;
 /** The cluster will not make this change, however often it is asked. The last two come from earlier releases. */
@@ -48,8 +49,7 @@ export async function restoreLayout(
     return await uncompared(call, mode, `the cluster's layout cannot be read (${error.message})`);
   }
   const planned = async (isAllowed: (step: Step) => boolean): Promise<Plan> => {
-    const existing = request.mayHaveData && logs?.length !== 0 ? await carillon.logs(timeoutOf(call)) : [];
-    const existingLogs = new Map(existing.map(({ name, group }) => [name, group]));
+    const existingLogs = request.mayHaveData ? await groupsOf(call, carillon, logs) : new Map();
     return planLayout(saved, config, { ranges, logs, existingLogs, isForced: mode !== undefined }, isAllowed);
   };
   let plan = await planned(() => mode !== "keep");
@@ -95,6 +95,30 @@ export async function restoreLayout(
   await list(call, "This cluster's layout differs from the backup's:", result.differences);
   await list(call, "This layout stores data in regions where it was not:", result.relocations);
   return result;
+}
+
+/** Asks for each log, because a list of all would need the groups that are not restored too. */
+async function groupsOf(
+  call: Call,
+  carillon: CarillonWithAdmin,
+  logs: Scope["logs"],
+): Promise<Scope["existingLogs"]> {
+  const groups = new Map<string, string>();
+  if (logs === undefined) {
+    const first = await carillon.logs({ limit: 1, ...timeoutOf(call) }).catch(() => null);
+    return first?.length === 0 ? groups : null;
+  }
+  const ask = async (name: string): Promise<void> => {
+    try {
+      groups.set(name, (await retriesOn(call.clock)(() => carillon.log(name).info(timeoutOf(call)))).group);
+    } catch (error) {
+      if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
+    }
+  };
+  for (let next = 0; next < logs.length; next += logsAtOnce) {
+    await Promise.all(logs.slice(next, next + logsAtOnce).map(({ name }) => ask(name)));
+  }
+  return groups;
 }
 
 /** Waits until the changes up to `version` are complete. What was pending `before` is not the restore's concern. */

@@ -9,7 +9,7 @@ import type { ClusterConfig, GroupConfig, RegionConfig } from "../../cluster/con
 import { rangeText } from "../../cluster/keys.ts";
 import { prefixOf, prefixRange } from "../../cluster/prefixes.ts";
 import { contains, isBefore, overlap } from "../../cluster/ranges.ts";
-import { defaultPrefix, regionsToSurvive } from "../../cluster/regions/policy.ts";
+import { defaultPrefix, globalGroup, regionsToSurvive } from "../../cluster/regions/policy.ts";
 import type { SavedLog } from "./content.ts";
 import { type Layout, savedLayout } from "./layout.ts";
 
@@ -21,8 +21,8 @@ export interface Scope {
   readonly logs: readonly Pick<SavedLog, "name" | "group">[] | undefined;
   /** Take keys even from groups that the backup does not know. */
   readonly isForced: boolean;
-  /** The groups of the logs that the cluster has already. */
-  readonly existingLogs: ReadonlyMap<string, string>;
+  /** The groups of those of `logs` that the cluster has already. Null if it has logs, and `logs` are not known. */
+  readonly existingLogs: ReadonlyMap<string, string> | null;
 }
 
 export interface Step {
@@ -97,11 +97,11 @@ class Planner {
       keys.length > 0 && !names.includes(name) && !this.#scope.isForced
     );
     for (const group of groups) this.#planGroup(group, foreign);
+    const { existingLogs } = this.#scope;
     const homes = new Map<string, string>();
     for (const group of groups) {
       const owners = this.#planKeys(group, foreign);
-      const { logs, existingLogs } = this.#scope;
-      if (logs === undefined && existingLogs.size > 0 && !this.#places.has(group.name)) {
+      if (existingLogs === null && !this.#places.has(group.name)) {
         // The first of its logs may exist already, in any group. The others follow it.
         const regions = regionsOf(this.#now.nodes);
         this.#compare(`any logs of group ${group.name}`, group, { name: "unknown", regions });
@@ -111,6 +111,11 @@ class Planner {
         this.#substitute(group, [...this.#joined(group), ...owners]);
       homes.set(group.name, home.name);
       this.#planLogs(group, home);
+    }
+    if (existingLogs === null && regionsOf(this.#now.nodes).length > 1) {
+      this.#differences.push(
+        "logs that exist already stay in their regions, since a pipe lists its logs too late",
+      );
     }
     for (const { name, spans } of this.#scope.ranges === undefined ? this.#saved.groups : []) {
       if (spans.length === 0 || this.#now.groups.some((group) => group.name === name)) continue;
@@ -175,7 +180,7 @@ class Planner {
         ...adopted !== undefined && { group: adopted },
       };
       target = adopted ?? name;
-      if (this.#scope.ranges === undefined || adopted === undefined && prefix !== undefined) {
+      if (this.#mayPlace(adopted ?? name) && (this.#scope.ranges === undefined || prefix !== undefined)) {
         step = {
           text: `add region ${name} with ${policyText(possible)}`,
           run: (admin, options) => admin.addRegion(name, given, options),
@@ -204,6 +209,11 @@ class Planner {
     this.#differences.push(`region ${name} ${is}; it had ${had}`);
   }
 
+  /** A new policy takes over an existing group of that name, and so places the data of others too. */
+  #mayPlace(group: string): boolean {
+    return this.#scope.ranges === undefined || this.#now.groups.every(({ name }) => name !== group);
+  }
+
   /** The group that a new region takes over: the one with the saved name, or the only one if it votes there. */
   #adoptable(group: GroupConfig, region: string): string | undefined {
     const [only, ...others] = this.#now.groups;
@@ -216,14 +226,14 @@ class Planner {
     if (this.#now.global !== undefined) return;
     const adopted = this.#places.get(group.name)?.name;
     const prefix = this.#prefixOf(group);
-    const isTaken = prefix !== undefined && (adopted === undefined || this.#scope.ranges === undefined) &&
+    const isTaken = prefix !== undefined && this.#mayPlace(adopted ?? globalGroup) &&
       this.#take({
         text: `make the prefix ${JSON.stringify(prefix)} global`,
         run: (admin, options) =>
           admin.addGlobal(prefix, adopted === undefined ? {} : { group: adopted }, options),
       });
     if (isTaken) {
-      this.#places.set(group.name, { name: adopted ?? "global", regions: regionsOf(this.#members) });
+      this.#places.set(group.name, { name: adopted ?? globalGroup, regions: regionsOf(this.#members) });
     } else this.#differences.push(`there is no global data; group ${group.name} had it`);
   }
 
@@ -341,7 +351,7 @@ class Planner {
   /** Where some of its logs exist already. The others join them, as a queue and its dead-letter log must. */
   #joined(group: GroupConfig): readonly Place[] {
     const { logs = [], existingLogs } = this.#scope;
-    const names = logs.flatMap((log) => log.group === group.name ? existingLogs.get(log.name) ?? [] : []);
+    const names = logs.flatMap((log) => log.group === group.name ? existingLogs?.get(log.name) ?? [] : []);
     return Array.from(new Set(names), (name) => this.#placeNamed(name));
   }
 
@@ -351,7 +361,7 @@ class Planner {
     const hasPlace = this.#places.has(group.name);
     const homes = new Map<string, string[]>();
     for (const { name } of logs.filter((log) => log.group === group.name)) {
-      const existing = existingLogs.get(name) ?? home.name;
+      const existing = existingLogs?.get(name) ?? home.name;
       const moves = existing !== home.name && hasPlace && this.#take({
         text: `move log ${name} to group ${home.name}`,
         isMove: true,
