@@ -140,6 +140,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin {
       backOff,
     });
     const calls: Calls = {
+      callers: transport,
       kv: clientKv(transport),
       txn: () => new RemoteTransaction(transport),
       log: (name) => new ClientLog(transport, name),

@@ -14,7 +14,17 @@ import type { Platform } from "./timer.ts";
 import { transact } from "./transact.ts";
 
 /** What a session passes its calls to. */
-export type Calls = Omit<api.Session, "transact" | "sessionToken">;
+export interface Calls extends Omit<api.Session, "transact" | "sessionToken"> {
+  readonly callers?: Callers;
+}
+
+/** How the client keeps the parts of a call with their caller (decision 0101). */
+interface Callers {
+  together<T>(start: () => T): T;
+  owned<S extends AsyncIterator<unknown>>(stream: S): S;
+}
+
+const oneCaller: Callers = { together: (start) => start(), owned: (stream) => stream };
 
 /**
  * `node` and `client`: the session of a handle that `open` returns, which only its `session` reads use. A node's own replicas
@@ -36,7 +46,7 @@ export class TrackedSession implements api.Session {
     this.#platform = platform;
     this.#state = new State(kind, token);
     this.#invoker = new Tracker(calls, this.#state);
-    this.kv = new TrackedKv(calls.kv, this.#state);
+    this.kv = new TrackedKv(calls.kv, this.#state, calls.callers ?? oneCaller);
   }
 
   /** Throws `bad-position`. */
@@ -108,6 +118,11 @@ class State {
     return this.kind === "user" && options?.consistency === undefined;
   }
 
+  /** Whether the session also needs the position at which a read with these options has found keys absent. */
+  followsAbsence(options: api.KvReadOptions | undefined): boolean {
+    return !isOutside(options) && (this.kind !== "node" || this.covers(options));
+  }
+
   /** The consistency is left out, so that a node that ignores the token reads linearizably. */
   optionsFor(options: api.ReadOptions | undefined): api.ReadOptions {
     const { consistency: _, ...rest } = options ?? {};
@@ -144,30 +159,31 @@ class Tracker implements Invoker {
 
 /** These results lack the position of the read, so they are made of calls that have it. */
 class TrackedKv extends InvokedKv {
-  readonly #kv: api.Kv;
   readonly #state: State;
+  readonly #callers: Callers;
 
-  constructor(kv: api.Kv, state: State) {
+  constructor(kv: api.Kv, state: State, callers: Callers) {
     super(new Tracker(kv, state));
-    this.#kv = kv;
     this.#state = state;
+    this.#callers = callers;
   }
 
   override get(key: api.Key, options?: api.KvReadOptions): Promise<api.Entry | null> {
-    if (isOutside(options)) return this.#kv.get(key, options);
-    if (this.#state.kind === "node" && !this.#state.covers(options)) return super.get(key, options);
+    if (!this.#state.followsAbsence(options)) return super.get(key, options);
     return this.read(key, options).then(({ entry }) => entry);
   }
 
   override getMany(keys: readonly api.Key[], options?: api.KvReadOptions): Promise<(api.Entry | null)[]> {
-    return this.#state.covers(options) ? getMany(this, keys, options) : super.getMany(keys, options);
+    if (!this.#state.followsAbsence(options)) return super.getMany(keys, options);
+    return this.#callers.together(() => getMany(this, keys, options));
   }
 
   override list(options?: api.ScanOptions): AsyncIterable<api.Entry> {
-    return this.#state.covers(options) ? this.#pages(options) : super.list(options);
+    if (!this.#state.followsAbsence(options)) return super.list(options);
+    return this.#callers.owned(this.#pages(options));
   }
 
-  async *#pages(options: api.ScanOptions | undefined): AsyncIterable<api.Entry> {
+  async *#pages(options: api.ScanOptions | undefined): AsyncGenerator<api.Entry> {
     for (let page = await this.scan(options);; page = await this.scan({ ...options, cursor: page.cursor })) {
       yield* page.entries;
       if (page.cursor === null) return;

@@ -66,6 +66,25 @@ test("a session does not go back behind a deletion that it has read", async () =
   expect(await cluster.node(3).session(user.sessionToken()).kv.get("a")).toBeNull();
 });
 
+test("linearizable reads of several keys are part of the session", async () => {
+  await using cluster = await start();
+  const current = { consistency: "linearizable" } as const;
+  for (const handle of [await cluster.client(1), cluster.node(1).session()]) {
+    for (
+      const read of [
+        async () => (await handle.kv.getMany(["a"], current))[0],
+        async () => (await Array.fromAsync(handle.kv.list({ ...current, prefix: "a" })))[0] ?? null,
+      ]
+    ) {
+      await cluster.node(1).kv.put("a", "old");
+      await cluster.sleep(1_000);
+      await cluster.node(1).kv.delete("a");
+      expect(await read()).toBeNull();
+      expect(await cluster.node(3).session(handle.sessionToken()).kv.get("a")).toBeNull();
+    }
+  }
+});
+
 test("a session sees its transaction while that is still parked at the replica", async () => {
   await using cluster = await start();
   const user = cluster.node(3).session();

@@ -39,7 +39,7 @@ async function useAsTwoUsers(client: Carillon): Promise<void> {
     return user.run(name, () => kv.put(`user/${name}`, "v"));
   }));
   const range = { prefix: "user/ada" };
-  const streams = user.run("ada", () => [kv.watch(range), kv.list(range)]);
+  const streams = user.run("ada", () => [kv.watch(range), kv.list(range), client.session().kv.list(range)]);
   await user.run("ada", () => kv.lock("user/ada"));
   await user.run("bob", async () => {
     for (const stream of streams) for await (const _ of stream) break;
