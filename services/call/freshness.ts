@@ -14,6 +14,8 @@ import { parseAfter } from "./parse.ts";
 const drift = 0.1;
 /** Tighter bounds are served by the quorum reads of their callers alone. */
 const refreshMsMin = 25;
+/** Looser bounds are refreshed like this one. Its timer keeps a replica in memory, even after that has been dropped. */
+const refreshedBoundMsMax = 60_000;
 /** Refreshing ends this long after the last read that needed it, or after two bounds. */
 const demandMs = 10_000;
 
@@ -81,10 +83,11 @@ export class Freshness {
     if (boundMs === Infinity) return true;
     if (this.#isOff) return false;
     const [known, now] = [this.#of(replica), this.#now()];
-    if (boundMs >= refreshMsMin && (boundMs <= known.boundMs || now.mono >= known.wantedUntil)) {
-      const isTighter = boundMs < known.boundMs;
-      known.boundMs = boundMs;
-      known.wantedUntil = now.mono + Math.max(demandMs, 2 * boundMs);
+    const wantedMs = Math.min(boundMs, refreshedBoundMsMax);
+    if (wantedMs >= refreshMsMin && (wantedMs <= known.boundMs || now.mono >= known.wantedUntil)) {
+      const isTighter = wantedMs < known.boundMs;
+      known.boundMs = wantedMs;
+      known.wantedUntil = now.mono + Math.max(demandMs, 2 * wantedMs);
       if (known.cancel === null || isTighter && !known.isAsking) this.#schedule(replica, known);
     }
     return ageMs(known, now) < boundMs;

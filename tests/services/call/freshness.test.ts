@@ -6,6 +6,8 @@ import { SnapshotRead, SnapshotReadOutput } from "../../../edge/protocols/facade
 import * as pb from "../../../edge/protocols/facades/protobuf.ts";
 import { packed } from "../../edge/protocols/facades/deno/kit.ts";
 import type { ReadOptions } from "../../../services/api.ts";
+import { Freshness } from "../../../services/call/freshness.ts";
+import type { Replica } from "../../../services/replica/replica.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 
@@ -46,6 +48,22 @@ test("after the first, bounded reads are local for as long as there is demand", 
   expect(await cluster.time(() => kv.get("a", { ...second, consistency: "linearizable" }))).toBe(100);
   await cluster.sleep(12_000);
   expect(await cluster.time(reads), "refreshing has ended").toBeGreaterThanOrEqual(100);
+});
+
+test("a bound of a year holds on to a replica for minutes", () => {
+  let mono = 0;
+  let timer: { readonly at: number; readonly ring: () => void } | undefined;
+  const freshness = new Freshness(() => ({ mono, wall: 0 }), (ms, ring) => {
+    timer = { at: mono + ms, ring };
+    return () => timer = undefined;
+  });
+  // It has been dropped, so it confirms nothing.
+  freshness.isRecent({ confirm: () => () => {} } as unknown as Replica, 365 * 86_400_000);
+  for (let due = timer; due !== undefined; due = timer) {
+    [mono, timer] = [due.at, undefined];
+    due.ring();
+  }
+  expect(mono).toBeWithin(60_000, 180_000);
 });
 
 test("a replica that is cut off serves a bounded read until the bound, and then fails", async () => {
