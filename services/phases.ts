@@ -29,6 +29,8 @@ export class PhaseTimer implements PhaseTimes {
   #openWaits = 0;
   /** The time up to which the open waits have been counted. */
   #countedMs: Millis = 0;
+  /** Nothing has waited since the admission ended, at `#countedMs`. */
+  #isJustAdmitted = false;
 
   constructor(clock: { mono(): Millis }, startedMs: Millis = clock.mono()) {
     this.#clock = clock;
@@ -37,7 +39,11 @@ export class PhaseTimer implements PhaseTimes {
 
   /** A call on data begins. The first one ends the admission. */
   onCall(isWrite: boolean): void {
-    if (this.kind === null) this.admission = this.#clock.mono() - this.startedMs;
+    this.#isJustAdmitted = this.kind === null && this.#openWaits === 0;
+    if (this.#isJustAdmitted) {
+      this.#countedMs = this.#clock.mono();
+      this.admission = this.#countedMs - this.startedMs;
+    }
     if (this.kind !== "write") this.kind = isWrite ? "write" : "read";
   }
 
@@ -51,24 +57,30 @@ export class PhaseTimer implements PhaseTimes {
     this.#addGroup(group);
   }
 
-  /** Returns the time, for `endWait`. */
+  /** A wait that belongs to no phase, such as a long poll. */
+  skipWait(): void {
+    this.#isJustAdmitted = false;
+  }
+
+  /** Returns the time, for `endWait`. The first wait begins where the admission has ended, which saves a clock read. */
   beginWait(): Millis {
-    const nowMs = this.#clock.mono();
+    const nowMs = this.#isJustAdmitted ? this.#countedMs : this.#clock.mono();
+    this.#isJustAdmitted = false;
     if (this.#openWaits++ === 0) this.#countedMs = nowMs;
     return nowMs;
   }
 
   /**
    * Of concurrent waits, each gets the time since the previous one ended. `within`: parts of this wait that were another
-   * phase, as measured elsewhere.
+   * phase, as measured elsewhere. `tickMs`: the time of the tick that ends the wait, if one does.
    */
-  endWait(phase: Phase, beganMs: Millis, within: PhaseTimes | null): void {
-    const nowMs = this.#clock.mono();
+  endWait(phase: Phase, beganMs: Millis, within: PhaseTimes | null, tickMs: Millis | null = null): void {
+    const nowMs = Math.max(tickMs ?? this.#clock.mono(), beganMs, this.#countedMs);
     let leftMs = nowMs - this.#countedMs;
     this.#countedMs = nowMs;
     this.#openWaits--;
     if (within !== null && leftMs > 0) {
-      const share = leftMs / (nowMs - beganMs);
+      const share = Math.min(1, leftMs / (nowMs - beganMs));
       for (const inner of phases) {
         const ms = Math.min(leftMs, share * (within[inner] ?? 0));
         this[inner] += ms;

@@ -183,6 +183,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     options.after,
     limits,
     () => orderer.nodesToStart() ?? timeoutCause(orderer.leaderless()),
+    () => orderer.tickMs ?? null,
   );
   const replicas = new Replicas(orderer, requests, limits, options.checksum);
   const outcomeQueries = new OutcomeQueries(orderer, replicas.decider, options.after);

@@ -50,7 +50,12 @@ function puts(name: string, node: Pick<own.Carillon, "fetch">, origin = "http://
   return { name, run, micros: [] };
 }
 
-/** What the exchange, the boundary, `order` and `Requests` do with the timer of one put. */
+/** From 0.5 to 10.5 ms, in no order. */
+function waitMs(call: number): number {
+  return 0.5 + call * 7_919 % 1_000 / 100;
+}
+
+/** What the exchange, the boundary, `order` and `Requests` do with the timer of one put. A total alone would need the first clock read and the header too. */
 function steps(): Row {
   const { clock } = runtime;
   const latency = new Latency({ slowMs: defaultSlowRequestMs, groupName: String, tell: () => {} });
@@ -64,12 +69,12 @@ function steps(): Row {
       timer.onWrite(1);
       const beganMs = timer.beginWait();
       samples.note(kvOperations.put, ["a/1", value], result, timer);
-      timer.endWait("consensus", beganMs, null);
+      timer.endWait("consensus", beganMs, null, beganMs);
       // As long as in a real put, so that they appear in the header.
       timer.admission += 0.07;
-      timer.consensus += 1.23;
-      latency.observe(timer, 1.41);
-      headers.set("server-timing", serverTiming(1.41, timer));
+      timer.consensus += waitMs(call);
+      latency.observe(timer, waitMs(call) + 0.2);
+      headers.set("server-timing", serverTiming(waitMs(call) + 0.2, timer));
     }
     await result;
   };

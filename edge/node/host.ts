@@ -73,6 +73,7 @@ export class Host {
   #stopped = false;
   /** The core counts the deliveries of this tick as done, but their subscribers may not have them yet. */
   #isDelivering = false;
+  #tickMs: Millis | null = null;
   /** Records handed to the journal, and those known to be durable. */
   #handed: Lsn = 0;
   #durable: Lsn = 0;
@@ -174,6 +175,11 @@ export class Host {
     return { mono: now.mono, stamp: this.#core.clock(now) };
   }
 
+  /** Null between ticks. */
+  get tickMs(): Millis | null {
+    return this.#stopped ? null : this.#tickMs;
+  }
+
   get delivered(): Stamp {
     return this.#core.delivered;
   }
@@ -238,6 +244,7 @@ export class Host {
     for (const blocked of effects.blocked) this.#outlets.blocked(blocked);
     for (const group of effects.behind) this.#outlets.behind(group, effects.diverged.includes(group));
     if (ticket > 0) this.#outlets.proposed(ticket);
+    this.#tickMs = null;
     this.#wake(effects.wakeAt);
   }
 
@@ -262,6 +269,7 @@ export class Host {
   /** Returns the last ticket among the inputs, or 0 if there is none. */
   #step(inputs: readonly Input[]): number {
     const now = this.#clock.now();
+    this.#tickMs = now.mono;
     let ticket = 0;
     for (const input of inputs) {
       if (input.kind === "propose" || input.kind === "attempt") ticket = input.ticket;

@@ -187,6 +187,10 @@ export class HostOrderer implements Orderer {
     },
   };
 
+  get tickMs(): number | null {
+    return this.#host?.tickMs ?? null;
+  }
+
   /** Returns the ticket of a new command, or null if it was rejected. */
   #admit(
     to: GroupId | readonly GroupId[],

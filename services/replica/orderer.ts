@@ -131,6 +131,8 @@ export interface Orderer {
   readonly multiGroup: MultiGroupOrderer;
   readonly session: SessionOrder;
   readonly timekeeping: Timekeeping;
+  /** During a tick, the monotonic time at which it began. The many calls that end in it then need no clock read each. */
+  readonly tickMs?: Millis | null;
   subscribe(options: SubscribeOptions): Subscription;
   /**
    * The subscription's current cursor, from which a checkpoint can resume. Null if it cannot be determined right now.

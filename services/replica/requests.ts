@@ -73,6 +73,7 @@ export class Requests {
   readonly #after: (ms: number, callback: () => void) => () => void;
   readonly #limits: RequestLimits;
   readonly #trouble: () => string;
+  readonly #tickMs: () => Millis | null;
   readonly #waiting = new Map<number, PendingCall>();
   readonly #queues = new Map<number, TimeoutQueue>();
   #last = 0;
@@ -80,15 +81,17 @@ export class Requests {
   #refuses = false;
   #closed = false;
 
-  /** `trouble`: a known problem of this node, for the error of a call that timed out; "" for none. */
+  /** `trouble`: a known problem of this node, for the error of a call that timed out; "" for none. `tickMs`: see `Orderer`. */
   constructor(
     after: (ms: number, callback: () => void) => () => void,
     limits: RequestLimits,
     trouble: () => string = () => "",
+    tickMs: () => Millis | null = () => null,
   ) {
     this.#after = after;
     this.#limits = limits;
     this.#trouble = trouble;
+    this.#tickMs = tickMs;
   }
 
   get count(): number {
@@ -123,6 +126,7 @@ export class Requests {
         unlisten = () => signal.removeEventListener("abort", abort);
       }
       const { phase = call.write || call.replica !== undefined ? "consensus" : null } = call;
+      if (phase === null) timerOf(options)?.skipWait();
       const timer = phase === null ? undefined : timerOf(options);
       const waiting: PendingCall = {
         request,
@@ -234,7 +238,7 @@ export class Requests {
     else newer.older = older;
     waiting.older = waiting.newer = null;
     waiting.unlisten?.();
-    waiting.timer?.endWait(waiting.phase, waiting.beganMs, waiting.within);
+    waiting.timer?.endWait(waiting.phase, waiting.beganMs, waiting.within, this.#tickMs());
   }
 
   #queueFor(wantedMs: number): TimeoutQueue {

@@ -7,7 +7,8 @@ import { Events } from "../../../../edge/health/events.ts";
 import { serverTiming } from "../../../../edge/protocols/http/server_timing.ts";
 import { Latency } from "../../../../edge/security/access/latency.ts";
 import { PeerCodec } from "../../../../services/call/peers/codec.ts";
-import { PhaseTimer } from "../../../../services/phases.ts";
+import { PhaseTimer, withTimer } from "../../../../services/phases.ts";
+import { Requests } from "../../../../services/replica/requests.ts";
 import { runtime } from "#runtime";
 import { Cluster } from "../../../harness/cluster.ts";
 import { packed, sumOf } from "../../protocols/facades/deno/kit.ts";
@@ -234,6 +235,40 @@ test("slow requests do not evict other events", () => {
   expect(events.after(null).map(({ kind }) => kind)).toEqual(["disk-full", ...Array(100).fill(slow.kind)]);
   expect(events.after(first).at(0)).toMatchObject({ ms: 2_901 });
   expect(events.after(events.last)).toEqual([]);
+});
+
+test("the phases of a put cost one clock read", async () => {
+  await using cluster = await twoGroups();
+  let reads = 0;
+  const mono = (): number => cluster.running(1).orderer.multiGroup.clock().mono;
+  const timer = new PhaseTimer({ mono: () => (reads++, mono()) }, mono());
+  timer.onCall(true);
+  await cluster.at("n1").kv.put("a", "1", withTimer({}, timer));
+  expect([reads, timer.times()]).toEqual([1, { consensus: 10 }]);
+});
+
+test("a wait without a phase is not added to the next one", async () => {
+  let nowMs = 0;
+  const requests = new Requests(() => () => {}, { timeoutMs: 1, timeoutMsMax: 1 });
+  const timer = new PhaseTimer({ mono: () => nowMs });
+  const call = { what: () => "read", write: false, options: withTimer({}, timer) };
+  timer.onCall(false);
+  await requests.ask(call, (request) => requests.settle(request, nowMs += 500));
+  await requests.ask({ ...call, phase: "storage" }, (request) => requests.settle(request, nowMs += 3));
+  expect(timer.times()).toEqual({ storage: 3 });
+});
+
+test("a short wait within a longer one reports no more than it took", () => {
+  let nowMs = 0;
+  const timer = new PhaseTimer({ mono: () => nowMs });
+  timer.beginWait();
+  nowMs += 50;
+  timer.endWait("forwarding", timer.beginWait(), {});
+  nowMs += 48;
+  const beganMs = timer.beginWait();
+  nowMs += 2;
+  timer.endWait("forwarding", beganMs, { conflict: 1 });
+  expect(timer.times()).toEqual({ forwarding: 99, conflict: 1 });
 });
 
 test("durations are written to a hundredth of a millisecond", () => {
