@@ -9,9 +9,9 @@ import { needs, type Test } from "../../harness/prerequisite.ts";
 import { until } from "../../harness/until.ts";
 import { credentials } from "./bucket.ts";
 
-const program = join(import.meta.dir, "../../../.programs/minio");
+export const minioProgram: string = join(import.meta.dir, "../../../.programs/minio");
 
-export const hasMinio: boolean = existsSync(program);
+export const hasMinio: boolean = existsSync(minioProgram);
 export const withMinio: Test = needs("MinIO", hasMinio);
 
 export interface Minio extends AsyncDisposable {
@@ -30,7 +30,7 @@ export async function startMinio(folder: string, tls?: PemPair & { readonly ca: 
   if (tls) writeFileSync(join(certs, "private.key"), tls.key);
   const child = Bun.spawn(
     [
-      program,
+      minioProgram,
       "server",
       join(folder, "data"),
       "--address",
