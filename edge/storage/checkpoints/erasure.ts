@@ -106,7 +106,7 @@ export class Erasure {
   }
 
   async #erase(round: Round): Promise<void> {
-    const { limits: { eraseAfterMs }, tracked } = this.#options;
+    const { limits: { eraseAfterMs }, tracked, data } = this.#options;
     await this.#sleep(eraseAfterMs / 5);
     round.isOpen = false;
     const dropHistory = this.#leftovers.inHistory();
@@ -116,18 +116,26 @@ export class Erasure {
     await this.#until(dropHistory);
     const journal = this.#renewJournal();
     round.waitsFor = "data files";
-    const ids: string[] = [];
-    for (const one of [...tracked]) ids.push(...await this.#compact(one));
+    for (const one of [...tracked]) await this.#compact(one);
+    // Files that were compacted earlier, or whose replica is gone, may have leftovers too.
+    let unused = this.#unused(data.ids);
     round.waitsFor = "checkpoints";
     await Promise.all(tracked.map((one) => this.#renewCheckpoints(one)));
     round.waitsFor = "backups or transfers";
-    await this.#until(() => ids.every((id) => this.#options.data.sizeOf(id) === 0));
+    await this.#until(() => (unused = this.#unused(unused)).length === 0);
     round.waitsFor = "checkpoints of other nodes";
     await journal;
   }
 
-  /** Rewrites the data files with leftovers, and returns their ids. */
-  async #compact(tracked: TrackedReplica): Promise<string[]> {
+  /** Those of the data files that are on disk, although no replica has them. */
+  #unused(ids: readonly string[]): string[] {
+    const { tracked, data } = this.#options;
+    const used = new Set(tracked.flatMap(({ replica }) => replica.files.full.map(({ stored }) => stored?.id)));
+    return ids.filter((id) => !used.has(id) && data.sizeOf(id) > 0);
+  }
+
+  /** Rewrites the data files with leftovers. */
+  async #compact(tracked: TrackedReplica): Promise<void> {
     const { limits, log } = this.#options;
     const { files } = tracked.replica;
     // A checkpoint from another node begins an erasure of its own.
@@ -138,7 +146,7 @@ export class Erasure {
     const found: DataFile[] = [];
     for (const one of files.full) {
       await this.#until(() => isGone() || one.isDropped || one.stored !== null);
-      if (isGone()) return [];
+      if (isGone()) return;
       if (one.stored !== null && await this.#leftovers.areIn(tracked.replica, one)) found.push(one);
     }
     for (let passes = 0; !isGone() && found.some(({ isDropped }) => !isDropped); passes++) {
@@ -150,7 +158,6 @@ export class Erasure {
       files.jobs = [...files.jobs, ...unplanned.map((file) => ({ files: [{ file, dead: file.dead }] }))];
       await this.#sleep(limits.wantedMs);
     }
-    return found.map(({ stored }) => stored!.id);
   }
 
   /** Both checkpoints that are kept may have the values of the active data file. */

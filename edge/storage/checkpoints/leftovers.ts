@@ -49,13 +49,17 @@ export class Leftovers {
 
   /** Returns a function that evicts the changes of the keys that have left by now. It returns false while some must be kept. */
   inHistory(): () => boolean {
-    let left = [...this.#options.machines.kvs.values()].flatMap(({ machine }) =>
+    const { kvs } = this.#options.machines;
+    let left = [...kvs].flatMap(([group, { machine }]) =>
       machine.moves.moving
         .filter((range) => !range.isComing && machine.keys(range, 1).length === 0)
-        .map((range) => ({ history: machine.history, through: machine.history.lastChangeOf(range) }))
+        .map((range) => ({ group, machine, through: machine.history.lastChangeOf(range) }))
     );
     return () => {
-      left = left.filter(({ history, through }) => !history.evictThrough(through));
+      // The history of a removed replica no longer ages, and is deleted with its files.
+      left = left.filter(({ group, machine, through }) =>
+        kvs.get(group)?.machine === machine && !machine.history.evictThrough(through)
+      );
       return left.length === 0;
     };
   }

@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
+import type { NodeOptions } from "../../../../mod.ts";
 import type { Cluster } from "../../../harness/cluster.ts";
 import { type RegionalOptions, startRegional } from "../../../harness/regional_cluster.ts";
 import { until } from "../../../harness/until.ts";
@@ -128,4 +129,55 @@ test("a node that no longer has a group's replica erases its values", async () =
   await run(cluster, "groups", "set", "us", "--learners", "us1");
   await cluster.sleep(minutes(30));
   expect([leftAt(cluster, "all"), pendingAt(cluster, "all")]).toEqual([[], null]);
+});
+
+/** Everything takes seconds instead of minutes. */
+const hurried = (more: NodeOptions = {}) => (): NodeOptions => ({
+  checkpoints: { eraseAfterMs: 5_000, everyMs: 5_000, restMs: 500, wantedMs: 500, reclaimMs: 500, lookMs: 250 },
+  ...more,
+});
+
+test("a group that is removed while `store.history` keeps its values is erased too", async () => {
+  const options = hurried({ store: { history: "1h" } });
+  await using cluster = await start({ regions: { eu: 1, us: 1 }, options });
+  await cluster.node("us1").kv.put("us/name", secret);
+  await run(cluster, "keys", "move", "eu", "--from", "us/");
+  await cluster.sleep(3_000);
+  await run(cluster, "groups", "remove", "us");
+  await cluster.sleep(30_000);
+  expect([leftAt(cluster, "us1"), pendingAt(cluster, "us1")]).toEqual([[], null]);
+});
+
+test("a backup delays the report, also if its files were compacted before the erasure", async () => {
+  const options = hurried({ store: { historyMb: 1 } });
+  await using cluster = await start({ regions: { eu: 1, us: 1 }, options });
+  const node = cluster.node("eu1");
+  for (let at = 0; at < 4; at++) await node.kv.put(`tenant/${at}`, secret.repeat(3_000));
+  // The history then no longer retains the values, so their files are dead after the move.
+  for (let at = 0; at < 10; at++) await node.kv.put("other/busy", "x".repeat(200_000));
+  const backup = await node.components.services.backup({ groups: ["eu"] });
+  await move(cluster);
+  await cluster.sleep(30_000);
+  expect([leftAt(cluster, "eu1"), pendingAt(cluster, "eu1")?.waitsFor])
+    .toEqual([["data"], "backups or transfers"]);
+  backup.close();
+  await cluster.sleep(3_000);
+  expect([leftAt(cluster, "eu1"), pendingAt(cluster, "eu1")]).toEqual([[], null]);
+});
+
+test("delayed records and failed conditions leave nothing, also after a move there and back", async () => {
+  await using cluster = await start({ regions: { eu: 1, us: 1 }, options: hurried() });
+  const node = cluster.node("eu1");
+  const jobs = node.log("tenant/jobs");
+  await jobs.create({ group: "eu" });
+  await node.kv.put("tenant/a", secret, { idempotencyKey: "put", ttlMs: minutes(600) });
+  await node.kv.insert("tenant/a", "x", { idempotencyKey: "insert" });
+  await jobs.append(secret, { delayMs: minutes(600) });
+  for (let at = 0; at < 5; at++) await jobs.append(secret.repeat(1_000), { idempotencyKey: `append ${at}` });
+  await move(cluster);
+  await run(cluster, "keys", "move", "eu", "--prefix", "tenant/");
+  await cluster.sleep(2_000);
+  await move(cluster);
+  await cluster.sleep(30_000);
+  expect([leftAt(cluster, "eu1"), pendingAt(cluster, "eu1")]).toEqual([[], null]);
 });
