@@ -6,6 +6,16 @@ import { directoryOf, joinPath } from "../runtime/system.ts";
 import { describeSystemError, isDiskFull } from "../runtime/system_errors.ts";
 import type { Chunks, Destination } from "./destination.ts";
 
+/** The last call to the file system, of all directories. */
+let last: Promise<unknown> = Promise.resolve();
+
+/** A call to a hung network mount blocks a thread of the small pool that writes the journal, so only one runs at a time. */
+function inTurn<T>(call: () => Promise<T>): Promise<T> {
+  const result = last.then(call);
+  last = result.then(() => {}, () => {});
+  return result;
+}
+
 export class Directory implements Destination {
   readonly name: string;
 
@@ -14,33 +24,37 @@ export class Directory implements Destination {
   }
 
   list(folder: string): Promise<string[]> {
-    return this.#at("list", folder, namesIn);
+    return this.#at("list", folder, (path) => inTurn(() => namesIn(path)));
   }
 
   async *read(file: string): AsyncGenerator<Uint8Array> {
     const path = joinPath(this.name, file);
+    const chunks = fileChunks(path);
+    const take = (): Promise<IteratorResult<Uint8Array>> => inTurn(() => chunks.next());
     try {
-      yield* fileChunks(path);
+      for (let next = await take(); !next.done; next = await take()) yield next.value;
     } catch (error) {
       throw failure("read", path, error);
+    } finally {
+      await inTurn(() => chunks.return(undefined));
     }
   }
 
   write(file: string, chunks: Chunks): Promise<void> {
     return this.#at("write", file, async (path) => {
-      await makeDirectoryDurably(directoryOf(path));
-      const written = await newFile(path);
+      await inTurn(() => makeDirectoryDurably(directoryOf(path)));
+      const written = await inTurn(() => newFile(path));
       try {
-        for await (const chunk of chunks) await written.write(chunk);
-        await written.finish();
+        for await (const chunk of chunks) await inTurn(() => written.write(chunk));
+        await inTurn(written.finish);
       } finally {
-        await written.discard();
+        await inTurn(written.discard);
       }
     });
   }
 
   remove(name: string): Promise<void> {
-    return this.#at("remove", name, removeEntry);
+    return this.#at("remove", name, (path) => inTurn(() => removeEntry(path)));
   }
 
   close(): Promise<void> {

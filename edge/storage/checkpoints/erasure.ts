@@ -130,7 +130,9 @@ export class Erasure {
   /** Those of the data files that are on disk, although no replica has them. */
   #unused(ids: readonly string[]): string[] {
     const { tracked, data } = this.#options;
-    const used = new Set(tracked.flatMap(({ replica }) => replica.files.full.map(({ stored }) => stored?.id)));
+    const used = new Set(
+      tracked.flatMap(({ replica }) => replica.files.full.map(({ stored }) => stored?.id)),
+    );
     return ids.filter((id) => !used.has(id) && data.sizeOf(id) > 0);
   }
 

@@ -133,7 +133,14 @@ test("a node that no longer has a group's replica erases its values", async () =
 
 /** Everything takes seconds instead of minutes. */
 const hurried = (more: NodeOptions = {}) => (): NodeOptions => ({
-  checkpoints: { eraseAfterMs: 5_000, everyMs: 5_000, restMs: 500, wantedMs: 500, reclaimMs: 500, lookMs: 250 },
+  checkpoints: {
+    eraseAfterMs: 5_000,
+    everyMs: 5_000,
+    restMs: 500,
+    wantedMs: 500,
+    reclaimMs: 500,
+    lookMs: 250,
+  },
   ...more,
 });
 
