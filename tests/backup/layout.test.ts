@@ -224,11 +224,9 @@ test("a cluster that is in use changes its layout and credentials only on reques
   await log("audit").create({ group: "fra" });
   const own = (await admin.createToken("app", { grants: [...dataGrants] })).token!;
   const before = await stateOf(target);
-  const refused = await run(target, "backup restore all --existing keep");
-  expect([refused.code, refused.stderr]).toEqual([
-    4,
-    expect.stringContaining("Cannot restore without --layout"),
-  ]);
+  const planned = await run(target, "backup restore all --existing keep --dry-run");
+  expect([planned.code, planned.stderr]).toEqual([0, expect.stringContaining("so it keeps its layout")]);
+  expect(planned.stderr).toMatch(/stores data in regions where it was not:\n.*tenant\/42/s);
   expect(await stateOf(target)).toEqual(before);
 
   expect((await must(target, "backup restore all --existing keep --layout restore")).slice(-3)).toEqual([

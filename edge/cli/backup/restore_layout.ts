@@ -55,12 +55,10 @@ export async function restoreLayout(
   let plan = await planned(() => mode !== "keep");
   // The layout may have been changed on purpose since the backup, and changing it back would move live data.
   if (mode === undefined && plan.steps.length > 0 && await request.hasData()) {
-    const kept = await planned(() => false);
-    if (kept.relocations.some((line) => !plan.relocations.includes(line))) throw undecided(kept);
     await call.output.note(
       "The cluster has data, so it keeps its layout. --layout restore recreates the backup's.",
     );
-    plan = kept;
+    plan = await planned(() => false);
   }
   if (mode === "exact") refuseDifferences(plan, false);
 
@@ -172,16 +170,6 @@ function unfinished(error: unknown): unknown {
   return restated(
     error,
     `${error.message}; no data was written, so repeat the command, or add --layout keep`,
-  );
-}
-
-function undecided({ relocations }: Plan): CarillonError {
-  return new CarillonError(
-    "check-failed",
-    `Cannot restore without --layout: the cluster has data, and its layout would store some of the backup in other regions (${
-      relocations.join("; ")
-    }). Nothing was written; --layout restore first moves the existing data too, and --layout keep accepts this`,
-    { facts: { differences: relocations } },
   );
 }
 
