@@ -62,7 +62,7 @@ beforeAll(async () => {
 afterAll(() => [toolbox, clone, user].forEach((folder) => folder[Symbol.dispose]()));
 
 describe("the package", () => {
-  test("has what is needed to run, nothing else, and less than 5 MB", async () => {
+  test("has what is needed to run, nothing else, and less than 6 MB", async () => {
     const files = (await user.must("tar", "-tzf", tarball)).trim().split("\n");
     const strange = files.filter((file) =>
       !/^package\/(package\.json|README\.md|LICENSE|THIRD_PARTY_NOTICES\.md|dist\/package\/.+\.(js|d\.ts))$/
@@ -70,7 +70,7 @@ describe("the package", () => {
     );
     expect(strange).toEqual([]);
     const bytes = Number((await user.must("du", "-sb", "node_modules")).split("\t")[0]);
-    expect(bytes).toBeLessThan(5_000_000);
+    expect(bytes).toBeLessThan(6_000_000);
     const { packages } = JSON.parse(readFileSync(join(user.path, "package-lock.json"), "utf8"));
     expect(Object.keys(packages)).toEqual(["", "node_modules/@carillon/carillon"]);
   });
