@@ -50,6 +50,7 @@ export class Pipeline {
   isPrepaid = false;
   /** Its calls are only authorized. */
   isExempt = false;
+  isSampled = true;
   /** Measures the calls whose options have no timer of their own. */
   timer: PhaseTimer | undefined;
   readonly #stages: Stages;
@@ -70,7 +71,7 @@ export class Pipeline {
   }
 
   get samples(): KeySamples | null {
-    return this.#stages.samples;
+    return this.isSampled ? this.#stages.samples : null;
   }
 
   get supports(): Service["supports"] {

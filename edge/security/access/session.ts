@@ -45,6 +45,11 @@ export class Session {
     this.#pipeline.timer = timer;
   }
 
+  /** Leaves its further calls out of the sample of keys. */
+  stopSampling(): void {
+    this.#pipeline.isSampled = false;
+  }
+
   /** A new session of the same caller, which has not been admitted or authorized for anything. */
   fresh(): Session {
     return new Session(this.#stages, this.#caller);

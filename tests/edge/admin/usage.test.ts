@@ -4,6 +4,7 @@ import { hottestPrefixes, prefixText } from "../../../edge/admin/cluster_usage.t
 import { byPrefix, usageOf } from "../../../edge/admin/usage.ts";
 import { ownedText } from "../../../edge/console/api/placement.ts";
 import { KeySamples } from "../../../edge/security/access/key_samples.ts";
+import { writeEntries } from "../../../edge/storage/backup/write_entries.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
 
@@ -62,6 +63,19 @@ test("the hottest prefixes are the deepest that explain the load, and keys with 
     "raw/* 50 0",
     "locks/a 0 2",
   ]);
+});
+
+test("an import is not sampled, so doctor does not advise moving restored keys to where it entered", async () => {
+  await using cluster = await startRegional({ regions: { eu: 1, us: 1 } });
+  const client = await cluster.client("eu1");
+  const entries = Array.from({ length: 100 }, (_, index) => ({
+    key: new TextEncoder().encode(`us/restored/${index}`),
+    type: "",
+    bytes: new Uint8Array(1),
+  }));
+  expect(await writeEntries(client, entries, { keep: false })).toMatchObject({ written: 100 });
+  await client.kv.put("us/live/1", "1");
+  expect((await client.admin.writes()).prefixes).toMatchObject([{ prefix: "us/live/", writes: 1 }]);
 });
 
 test("the CLI adds up the clients of all nodes, and names a node that it cannot ask", async () => {

@@ -22,6 +22,7 @@ import { bodyType, readBody } from "../body.ts";
 import type { HttpLimits } from "../limits.ts";
 import type { Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
+import { sessionOf } from "../sessions.ts";
 import { writeCondition } from "./conditions.ts";
 
 export const importRoutes: Routes = {
@@ -69,6 +70,8 @@ async function writeEntries(call: RouteCall): Promise<Reply> {
   const type = bodyType(request, ["application/x-ndjson", "application/cbor-seq"]);
   const entries = entriesIn(body, type, limits, unixMillis(access.time().time));
   for (const { key } of entries) call.authorize(key);
+  // Where an import or a restore enters says nothing about where its keys belong, but `doctor` would advise a move.
+  sessionOf(request)!.stopSampling();
   const left = call.remaining();
   const nowMs = unixMillis(access.time().time);
   const write = (entry: NewEntry) => {
