@@ -2,7 +2,7 @@
 import { spawnSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { runSeed as runRegionsSeed } from "../regions/run.ts";
+import { runLeasedSeed, runSeed as runRegionsSeed } from "../regions/run.ts";
 import { type Aim as CoreAim, aims as coreAims } from "../sim/aims.ts";
 import { runSeed as runCoreSeed } from "../sim/run.ts";
 import { type Aim, aims } from "../world/aims.ts";
@@ -19,7 +19,7 @@ export interface Found {
 
 export function knowsAim({ simulator, aim }: Seeds): boolean {
   if (simulator === "test") return aim !== null && existsSync(join(root, aim));
-  if (simulator === "regions") return aim === null || aim === "crossing";
+  if (simulator === "regions") return aim === null || aim === "crossing" || aim === "leases";
   return aim === null || aim in (simulator === "sim" ? coreAims : aims);
 }
 
@@ -38,7 +38,9 @@ async function first({ simulator, aim }: Seeds, from: number, to: number): Promi
   if (simulator === "test") return from === 1 ? failedIn(aim!) : null;
   for (let seed = from; seed <= to; seed++) {
     if (simulator === "regions") {
-      const { failure } = await (aim === null ? runRegionsSeed(seed) : runRegionsSeed(seed, true, true));
+      const { failure } = aim === "leases"
+        ? await runLeasedSeed(seed)
+        : await (aim === null ? runRegionsSeed(seed) : runRegionsSeed(seed, true, true));
       if (failure !== null) return { seed, check: failure.check, message: failure.message };
     } else if (simulator === "sim") {
       const { failure } = runCoreSeed(seed, aim === null ? {} : { aim: aim as CoreAim });

@@ -22,6 +22,7 @@ import { drawPaths } from "./cuts.ts";
 import { type Call, type Change, checkHistory, type Serial } from "./history.ts";
 import { Independence, type Stage } from "./independence.ts";
 import { type Layout, layoutApart, layoutTogether } from "./layout.ts";
+import { LeasedRun } from "./leased/run.ts";
 import { ModelTransport } from "./transport.ts";
 import { Readiness } from "./readiness.ts";
 import { checkRealTime } from "./real_time.ts";
@@ -39,12 +40,20 @@ export interface Outcome {
  * `isApart`: no node has all groups. By default that holds for half of the seeds, and two of five are crossing
  * seeds, both from 1 000 on.
  */
-export async function runSeed(
+export function runSeed(
   seed: number,
   isApart: boolean = seed >= 1_000 && (seed % 5 < 2 || seed % 10 === 4),
   isCrossing: boolean = seed >= 1_000 && [1, 4].includes(seed % 5),
 ): Promise<Outcome> {
-  const run = new Run(seed, isApart, isCrossing);
+  return outcomeOf(seed, new Run(seed, isApart, isCrossing));
+}
+
+/** A seed of leased/run.ts, which has real cores instead of the model. */
+export function runLeasedSeed(seed: number): Promise<Outcome> {
+  return outcomeOf(seed, new LeasedRun(seed));
+}
+
+async function outcomeOf(seed: number, run: Run | LeasedRun): Promise<Outcome> {
   // An assertion may fail in a microtask.
   const fail = (error: unknown): void => run.loop.fail(error);
   process.on("unhandledRejection", fail);
