@@ -7,6 +7,7 @@ import { catalog, lostRegion } from "./catalog_plans.ts";
 import { quorumLoss } from "./disaster.ts";
 import { drawFaults, type Fault, type FaultKind } from "./fault.ts";
 import { history } from "./history_plans.ts";
+import { readLeases, withLeases } from "./lease_plans.ts";
 import { withLogMoves } from "./log_moves.ts";
 import { addressOf } from "./network.ts";
 import { groupRemoval, membershipChanges, membershipWithDiskLoss } from "./membership_plans.ts";
@@ -487,6 +488,21 @@ export const aims = {
   lagging: (plan: Plan, prng: Prng): Plan => {
     const work = { ...plan.work, registers: 4, watchers: 2, keys: 2, thinkMs: 5 };
     return withFaults({ ...spanned(plan, 3), work }, prng, ["slow-path", "pause"]);
+  },
+  /** Global data and regions with local reads, whose policies change, while holders fall silent and readers hunt for stale reads. */
+  "read-leases": readLeases,
+  /** The plans of other aims in turn, with a read lease at every replica. */
+  "leases-everywhere": (plan: Plan, prng: Prng): Plan => {
+    const others: readonly ((plan: Plan, prng: Prng) => Plan)[] = [
+      aims["snapshot-scans"],
+      aims["log-moves"],
+      aims["cancelled-moves"],
+      aims["sparse-scans"],
+      aims.sparse,
+      aims.membership,
+      aims["write-outcomes"],
+    ];
+    return withLeases(others[plan.seed % others.length]!(plan, prng));
   },
 } as const;
 

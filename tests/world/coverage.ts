@@ -29,7 +29,13 @@ export class Coverage {
     this.add(`HTTP requests: ${method} ${/\d(\/v3\/.*|(\/v1)?\/\w+)/.exec(url)![1]}`);
   }
 
-  started({ peers }: RunningNode): void {
+  started({ peers, orderer }: RunningNode): void {
+    const underLease = orderer.underLease.bind(orderer);
+    orderer.underLease = (subscription) => {
+      const undelivered = underLease(subscription);
+      this.add(undelivered === null ? "unleased" : "leased");
+      return undelivered;
+    };
     const send = peers.send.bind(peers);
     peers.send = (...request) => {
       this.add("peerRequests");

@@ -33,15 +33,16 @@ export function withFronts(plan: Plan, prng: Prng): Plan {
   const token = prng.pick(["none", "root", "scoped"] as const);
   const extra = prng.pick(["tenants", "tenants", "etcd", "deno", "deno", "none"] as const);
   const batch = prng.chance(0.5);
+  const isEager = plan.work.eagerWriters !== undefined;
   const fronts: FrontPlan = {
     remote: prng.pick([0.5, 0.8]),
     batch,
     failsOver: prng.chance(batch ? 0.75 : 0.5),
     token,
-    tenants: extra === "tenants" && token !== "none" ? 1 : 0,
-    etcd: extra === "etcd" && plan.topology.order.merge === "ts" ? 2 : 0,
+    tenants: extra === "tenants" && !isEager && token !== "none" ? 1 : 0,
+    etcd: (extra === "etcd" || isEager) && plan.topology.order.merge === "ts" ? 2 : 0,
     // The adapter's own idempotency keys would evict those that other clients rely on.
-    deno: extra === "deno" && !evictsKeys(plan) ? 2 : 0,
+    deno: (extra === "deno" || isEager) && !evictsKeys(plan) ? 2 : 0,
   };
   const faults = [...plan.faults, ...prng.chance(0.6) ? drawClientCuts(plan, prng) : []];
   return { ...plan, fronts, faults: faults.sort((a, b) => a.at - b.at) };

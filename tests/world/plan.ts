@@ -18,6 +18,7 @@ import type { Loss } from "./disaster.ts";
 import type { DiskFaults } from "./disk.ts";
 import { drawFaults, type Fault } from "./fault.ts";
 import { embeddedOnly, type FrontPlan, withFronts } from "./front_plans.ts";
+import type { PolicyChange } from "./lease_plans.ts";
 import type { Membership } from "./members.ts";
 import { addressOf, type NetworkFaults } from "./network.ts";
 import { type Burst, stretched } from "./stretch.ts";
@@ -56,6 +57,8 @@ export interface Work {
   readonly historyUsers?: number;
   /** Clients with sessions, bounded reads and transaction functions; default none. */
   readonly relaxedUsers?: number;
+  /** Writers whose every write is read at all nodes at once; default none. */
+  readonly eagerWriters?: number;
   /** Clients that create and delete logs; default none. */
   readonly catalog?: CatalogWork;
   /** Clients that take backups; default none. */
@@ -130,6 +133,8 @@ export interface Plan {
   readonly logMoves?: readonly PlannedLogMove[];
   /** Replicas that an operator makes and removes meanwhile. In the end every node learns every group. */
   readonly learnerChanges?: readonly LearnerChange[];
+  /** Changes of the regions' policies and of global data. Needs `moves`. */
+  readonly policyChanges?: readonly PolicyChange[];
   /** Machines that join and leave, and votes that move. */
   readonly membership?: Membership;
   /** Share of the multi-group commands that are ordered without votes, as during an upgrade; default none. */

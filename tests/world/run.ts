@@ -83,6 +83,7 @@ function countsOf(world: World): Record<string, number> {
     ...world.plan.work.restore && work.restores.counts,
     ...world.plan.work.kinds?.includes("durations") && work.durations.counts,
     ...world.plan.work.relaxedUsers === undefined ? {} : work.relaxedReads.counts,
+    ...world.plan.work.eagerWriters === undefined ? {} : work.eager.reads.counts,
     acknowledged: world.acknowledged.checked,
     records: work.logs.appended,
     changes: work.watches.seen,

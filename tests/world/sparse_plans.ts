@@ -232,7 +232,7 @@ export function sparseWipes(plan: Plan, prng: Prng): Plan {
 }
 
 /** Heartbeats and checkpoints would otherwise take most of the time. */
-function economical(
+export function economical(
   { limits, checkpoints }: Plan,
 ): Pick<Plan, "sealing" | "limits" | "checkpoints" | "afterMs"> {
   return {

@@ -24,6 +24,7 @@ import { Disaster } from "./disaster.ts";
 import { SimDisk } from "./disk.ts";
 import { Faults } from "./faults.ts";
 import { Fronts } from "./fronts.ts";
+import { beginPolicyChanges } from "./lease_plans.ts";
 import { Loop } from "./loop.ts";
 import { beginLogMoves, checkLogsCleanedUp } from "./log_moves.ts";
 import { beginMoves, checkCleanedUp } from "./moves.ts";
@@ -153,6 +154,7 @@ export class World {
     this.faults.begin();
     beginMoves(this);
     beginLogMoves(this);
+    beginPolicyChanges(this);
     this.members?.begin();
     this.disaster?.begin();
     await this.#until(this.plan.safetyMs);

@@ -107,15 +107,19 @@ export class Adapter implements Users {
   }
 
   begin(): Promise<void>[] {
-    const { fronts, safetyMs } = this.#kit.world.plan;
+    const { fronts, safetyMs, work } = this.#kit.world.plan;
     return Array.from({ length: fronts[this.#name] }, async (_, index) => {
       const client = this.#kit.client(`${this.#name} client ${index + 1}`);
       while (!client.closing && this.#history.length < operationsMax) {
-        await client.pause(Math.min(safetyMs, 6_000) / 50);
+        await client.pause(Math.min(safetyMs, 6_000) / (work.eagerWriters === undefined ? 50 : 25));
         client.moveOn();
         const chance = client.prng.unit();
         const found = chance < 0.6 ? await this.#get(client) : null;
         if (chance > 0.3) await this.#write(client, found);
+        // Under a lease, only a read that follows at once at another node can be stale.
+        if (work.eagerWriters === undefined) continue;
+        client.moveOn();
+        await this.#get(client);
       }
     });
   }

@@ -13,6 +13,7 @@ import { Adapter } from "./adapters.ts";
 import { Backups } from "./backups.ts";
 import { Counts } from "./counts.ts";
 import { Durations } from "./durations.ts";
+import { EagerUsers } from "./eager_users.ts";
 import { History } from "./history.ts";
 import { LogDeletions } from "./log_deletions.ts";
 import { Keys } from "./keys.ts";
@@ -50,6 +51,7 @@ export type Kind =
   | "sequences"
   | "history"
   | "relaxed reads"
+  | "eager reads"
   | "outcomes"
   | "the catalog"
   | "backups"
@@ -78,6 +80,7 @@ export class Workload implements Kit {
   readonly sequences: Sequences;
   readonly history: History;
   readonly relaxedReads: RelaxedReads;
+  readonly eager: EagerUsers;
   readonly queues: Queues;
   readonly logDeletions: LogDeletions;
   readonly expiring: ExpiringEntries;
@@ -107,6 +110,7 @@ export class Workload implements Kit {
     this.sequences = new Sequences(this);
     this.history = new History(this);
     this.relaxedReads = new RelaxedReads(this);
+    this.eager = new EagerUsers(this);
     this.queues = new Queues(this);
     this.logDeletions = new LogDeletions(this);
     this.expiring = new ExpiringEntries(this, this.versions);
@@ -174,7 +178,7 @@ export class Workload implements Kit {
   }
 
   #kinds(): (readonly [Kind, Users])[] {
-    const { consumers = 0, sequenceUsers = 0, historyUsers = 0, relaxedUsers = 0 } = this.world.plan.work;
+    const { consumers = 0, sequenceUsers = 0, historyUsers = 0, relaxedUsers = 0, eagerWriters = 0 } = this.world.plan.work;
     const all: (readonly [Kind, Users])[] = [
       ["registers", this.registers],
       ["logs", this.logs],
@@ -191,6 +195,7 @@ export class Workload implements Kit {
       ...sequenceUsers > 0 ? [["sequences", this.sequences]] as const : [],
       ...historyUsers > 0 ? [["history", this.history]] as const : [],
       ...relaxedUsers > 0 ? [["relaxed reads", this.relaxedReads]] as const : [],
+      ...eagerWriters > 0 ? [["eager reads", this.eager]] as const : [],
       ["durations", this.durations],
       ...consumers > 0
         ? [
