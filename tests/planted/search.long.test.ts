@@ -11,6 +11,7 @@ suite("seeds detect", () => {
     "read-confirmed",
     "watch-once",
     "scan-real-time",
+    "read-lease-scan",
     "sync-before-done",
     "spanning-barrier",
     "recovery-per-group",

@@ -28,7 +28,9 @@ if (commandLine.has("compiled")) exit(await withCompiled(script, inWorkers));
 exit(await (workers > 1 ? inWorkers([process.execPath, script]) : here()));
 
 async function inWorkers(command: readonly string[]): Promise<number> {
-  const flags = ["apart", "crossing", "leases"].filter((flag) => commandLine.has(flag)).map((flag) => `--${flag}`);
+  const flags = ["apart", "crossing", "leases"].filter((flag) => commandLine.has(flag)).map((flag) =>
+    `--${flag}`
+  );
   const share = Math.ceil(seeds / Math.max(workers, 1));
   const ended = await Promise.all(Array.from({ length: Math.ceil(seeds / share) }, (_, index) => {
     const range = ["--from", from + index * share, "--seeds", Math.min(share, seeds - index * share)];

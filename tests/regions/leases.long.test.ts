@@ -5,7 +5,15 @@ import { runLeasedSeed } from "./run.ts";
 test("no read under a lease is stale, and no bound is exceeded", async () => {
   const from = Math.floor(Math.random() * 1_000_000_000);
   // Guards against runs that pass because nothing happened, or because every read asked a quorum.
-  const least = { leased: 2_000, staleReads: 20, expired: 20, transactions: 150, moves: 5, policies: 15, silences: 10 };
+  const least = {
+    leased: 2_000,
+    staleReads: 20,
+    expired: 20,
+    transactions: 150,
+    moves: 5,
+    policies: 15,
+    silences: 10,
+  };
   const totals = new Map<string, number>();
   for (let seed = from; seed < from + 50; seed++) {
     const { failure, counts } = await runLeasedSeed(seed);

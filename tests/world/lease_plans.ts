@@ -19,7 +19,12 @@ import type { World } from "./world.ts";
 export type PolicyChange =
   & { readonly at: Millis }
   & (
-    | { readonly kind: "region"; readonly name: string; readonly localReads: LocalReads; readonly survive: Survive }
+    | {
+      readonly kind: "region";
+      readonly name: string;
+      readonly localReads: LocalReads;
+      readonly survive: Survive;
+    }
     | { readonly kind: "add-global" | "remove-global"; readonly prefix: string }
     | { readonly kind: "drain" | "undrain"; readonly name: string }
   );
@@ -73,7 +78,14 @@ export function readLeases(plan: Plan, prng: Prng): Plan {
       pageItems: defaultServiceLimits.pageItems,
     },
     faults: [...others, ...silences(topology, prng, safetyMs)].sort((a, b) => a.at - b.at),
-    work: { ...plan.work, kinds: ["eager reads"], eagerWriters: 3, thinkMs: 150, timeoutMs: 4_000, visitors: 1 },
+    work: {
+      ...plan.work,
+      kinds: ["eager reads"],
+      eagerWriters: 3,
+      thinkMs: 150,
+      timeoutMs: 4_000,
+      visitors: 1,
+    },
   };
 }
 
@@ -84,9 +96,13 @@ function silences({ nodes }: Topology, prng: Prng, untilMs: Millis): Fault[] {
     const [target, lastsMs] = [prng.pick(nodes).id, prng.range(2_000, 3_000)];
     const shape = prng.pick(["deaf", "mute", "isolated", "isolated"] as const);
     faults.push(
-      prng.chance(0.3) ? { at, kind: "pause", target, lastsMs } : { at, kind: "cut", shape, target, lastsMs, breaks: false },
+      prng.chance(0.3)
+        ? { at, kind: "pause", target, lastsMs }
+        : { at, kind: "cut", shape, target, lastsMs, breaks: false },
     );
-    if (prng.chance(0.5)) faults.push({ at: at + prng.range(0, 1_000), kind: "clock-step", target, byMs: -3_000 });
+    if (prng.chance(0.5)) {
+      faults.push({ at: at + prng.range(0, 1_000), kind: "clock-step", target, byMs: -3_000 });
+    }
   }
   return faults;
 }
@@ -125,7 +141,10 @@ export function beginPolicyChanges(world: World): void {
 function carryOut(control: ClusterControl, change: PolicyChange): ReturnType<ClusterControl["change"]> {
   switch (change.kind) {
     case "region":
-      return control.change(setRegion(change.name, { localReads: change.localReads, survive: change.survive }), false);
+      return control.change(
+        setRegion(change.name, { localReads: change.localReads, survive: change.survive }),
+        false,
+      );
     case "add-global":
       return control.addGlobal(change.prefix, {}, false);
     case "remove-global":

@@ -63,7 +63,13 @@ export class Cluster {
     this.nodes = document.nodes.map(({ id }): Node => ({
       id,
       machine: new Machine(queue, prng),
-      disk: new Disk({ durability: "sync", queue, prng, faults: { ...faults, keepTornTail: 0.5 }, onDurable() {} }),
+      disk: new Disk({
+        durability: "sync",
+        queue,
+        prng,
+        faults: { ...faults, keepTornTail: 0.5 },
+        onDurable() {},
+      }),
       process: null,
       version: 0,
     }));
@@ -89,7 +95,10 @@ export class Cluster {
         node.version = version;
         node.process?.adopt(this.#documents[version]!);
       };
-      this.#loop.queue.after(this.#prng.range(0, this.#prng.pick([20, 20, 600])), () => node.machine.run(adopt));
+      this.#loop.queue.after(
+        this.#prng.range(0, this.#prng.pick([20, 20, 600])),
+        () => node.machine.run(adopt),
+      );
     }
   }
 

@@ -38,7 +38,14 @@ export class Process {
 
   constructor({ self, machine, disk, topology, limits, tickMs, prng, send, fail }: ProcessOptions) {
     const incarnation = prng.between(1, 2_000_000_000);
-    const core = new CoreNode({ id: self, topology, limits, durability: "sync", seed: prng.next(), incarnation });
+    const core = new CoreNode({
+      id: self,
+      topology,
+      limits,
+      durability: "sync",
+      seed: prng.next(),
+      incarnation,
+    });
     for (const record of disk.durable) core.restore(record);
     const clock = machine.clock(this, tickMs);
     const view = () => this.host.view();

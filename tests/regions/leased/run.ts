@@ -21,7 +21,16 @@ const lapseMs = 2_000;
 
 export class LeasedRun {
   readonly loop = new Loop();
-  readonly #counts = { silences: 0, cuts: 0, pauses: 0, restarts: 0, handovers: 0, steps: 0, policies: 0, moves: 0 };
+  readonly #counts = {
+    silences: 0,
+    cuts: 0,
+    pauses: 0,
+    restarts: 0,
+    handovers: 0,
+    steps: 0,
+    policies: 0,
+    moves: 0,
+  };
   readonly #prng: Prng;
   readonly #cluster: Cluster;
   readonly #ids: readonly NodeId[];
@@ -58,7 +67,9 @@ export class LeasedRun {
     for (const node of cluster.nodes) cluster.start(node);
     await loop.sleep(calmMs);
     const thinkMs = prng.pick([100, 250]);
-    if (prng.chance(0.6)) loop.queue.after(prng.range(0, faultsMs / 2), () => this.#silence(prng.pick(cluster.nodes)));
+    if (prng.chance(0.6)) {
+      loop.queue.after(prng.range(0, faultsMs / 2), () => this.#silence(prng.pick(cluster.nodes)));
+    }
     // These often fall into the wait for a silent holder.
     for (let faults = prng.pick([0, 1, 1, 2, 4]); faults > 0; faults--) {
       loop.queue.after(prng.range(0, faultsMs), () => this.#injectFault());
@@ -172,10 +183,16 @@ export class LeasedRun {
       cluster.change(advanceMove(move, "committed"));
       return Promise.resolve(true);
     };
-    const task = () => ({ ...move, attempt: prng.next() || 1, concurrent: { settled: move.number - 1, commit } });
+    const task = () => ({
+      ...move,
+      attempt: prng.next() || 1,
+      concurrent: { settled: move.number - 1, commit },
+    });
     const { signal } = new AbortController();
     const insist = async (step: Parameters<Cluster["ask"]>[1]): Promise<void> => {
-      while (await cluster.ask(prng.pick(this.#ids), (services) => step(services).then(() => true)) === null) {
+      while (
+        await cluster.ask(prng.pick(this.#ids), (services) => step(services).then(() => true)) === null
+      ) {
         await this.loop.sleep(200);
       }
     };

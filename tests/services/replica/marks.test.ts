@@ -9,7 +9,12 @@ import {
   encodeReadLock,
 } from "../../../services/machines/kv/command.ts";
 import { KvMachine } from "../../../services/machines/kv/machine.ts";
-import { encodeStep, opCancel } from "../../../services/machines/kv/moves.ts";
+import {
+  encodeConcurrentStep,
+  encodeStep,
+  opCancel,
+  opHandOver,
+} from "../../../services/machines/kv/moves.ts";
 import { type Claim, keyClaim, logClaim, rangeClaim } from "../../../services/machines/parking/claims.ts";
 import type { Parking } from "../../../services/machines/parking/parking.ts";
 import { Marks } from "../../../services/replica/marks.ts";
@@ -87,6 +92,13 @@ test("a command without claims marks everything, but a message or a read lock no
   const cancel = ofKv(encodeStep(opCancel, { ...range, number: 1, attempt: 1 }));
   const { awaited } = holder(cancel, message, ofKv(encodeReadLock([range])));
   expect([awaited(keyClaim("a")), awaited(logClaim("z")), awaited(keyClaim("a"), 2)]).toEqual([1, 1, 0]);
+});
+
+test("handing keys over marks them, because their new group may accept writes before this holder applies it", () => {
+  const { awaited } = holder(
+    ofKv(encodeConcurrentStep(opHandOver, { from: "a", to: "b", number: 1, attempt: 1 }, 0)),
+  );
+  expect(["a", "ab", "b"].map((key) => awaited(keyClaim(key)))).toEqual([1, 1, 0]);
 });
 
 test("all of etcd's keys count as one, because they share a revision", () => {

@@ -76,7 +76,15 @@ export class EagerReads {
   /** The loop of one writer. */
   async write(thinkMs: Millis): Promise<void> {
     const [stage, prng] = [this.#stage, this.#prng];
-    const acts = [this.#put, this.#put, this.#transact, this.#transact, this.#brief, this.#pile, this.#append];
+    const acts = [
+      this.#put,
+      this.#put,
+      this.#transact,
+      this.#transact,
+      this.#brief,
+      this.#pile,
+      this.#append,
+    ];
     while (!stage.isClosing()) {
       const written = prng.pick(acts).call(this, prng.pick(stage.areas), prng.pick(stage.nodes()));
       // A writer that waited for a node that is cut off would be missing when its lease ends.
@@ -101,14 +109,16 @@ export class EagerReads {
       for (const [name, version] of versions) histories.set(name, [...histories.get(name) ?? [], version]);
     }
     for (const history of histories.values()) history.sort();
-    const transactions = this.#accesses.map(({ who, isWrite, versions, calledAt, answeredAt }): Transaction => {
-      const places = [...versions].map(([list, version]) => ({
-        list,
-        at: histories.get(list)?.indexOf(version) ?? -1,
-      }));
-      const reads = places.map(({ list, at }) => ({ list, length: at + 1 }));
-      return { who, calledAt, answeredAt, appends: isWrite ? places : [], reads: isWrite ? [] : reads };
-    });
+    const transactions = this.#accesses.map(
+      ({ who, isWrite, versions, calledAt, answeredAt }): Transaction => {
+        const places = [...versions].map(([list, version]) => ({
+          list,
+          at: histories.get(list)?.indexOf(version) ?? -1,
+        }));
+        const reads = places.map(({ list, at }) => ({ list, length: at + 1 }));
+        return { who, calledAt, answeredAt, appends: isWrite ? places : [], reads: isWrite ? [] : reads };
+      },
+    );
     demandAcyclic(transactions, "The calls on registers");
   }
 
@@ -129,7 +139,10 @@ export class EagerReads {
     const appends = this.#created.has(log.name) && this.#prng.chance(0.3);
     return this.#change([...registers, ...appends ? [log] : []], node, async (api, id) => {
       const txn = registers.reduce((txn, { name }) => txn.put(name, id), api.txn() as Txn);
-      const result = await (appends ? txn.append(log.name, id) : txn).commit({ ...writing, ...this.#once(id) });
+      const result = await (appends ? txn.append(log.name, id) : txn).commit({
+        ...writing,
+        ...this.#once(id),
+      });
       const shown: Shown = new Map(registers.map(({ name }) => [name, result.position]));
       const last = result.ok ? result.results.at(-1) : undefined;
       if (last?.kind === "append") shown.set(log.name, numberLevel(last.offset + 1));
@@ -197,7 +210,13 @@ export class EagerReads {
     const [{ loop: { queue } }, prng] = [this.#stage, this.#prng];
     const id = `w${++this.#ids}`;
     const who = `${id} at n${node}`;
-    const write: Access = { who, isWrite: true, versions: new Map(), calledAt: queue.now, answeredAt: Infinity };
+    const write: Access = {
+      who,
+      isWrite: true,
+      versions: new Map(),
+      calledAt: queue.now,
+      answeredAt: Infinity,
+    };
     this.#writes.set(id, write);
     this.#accesses.push(write);
     queue.after(prng.range(0, prng.pick([10, 150])), () => {
@@ -215,7 +234,9 @@ export class EagerReads {
 
   #learn(shown: Shown, who: string): void {
     const { now } = this.#stage.loop.queue;
-    const news = [...shown].filter(([name, level]) => level !== null && this.#levels.raise(name, level, who, now));
+    const news = [...shown].filter(([name, level]) =>
+      level !== null && this.#levels.raise(name, level, who, now)
+    );
     for (const node of news.length === 0 || this.#stage.isClosing() ? [] : this.#stage.nodes()) {
       this.#detach(this.#read(this.#things.get(this.#prng.pick(news)[0])!, node));
     }
@@ -225,12 +246,19 @@ export class EagerReads {
     const [{ loop: { queue } }, prng] = [this.#stage, this.#prng];
     const calledAt = queue.now;
     const boundMs = prng.chance(0.15) ? prng.pick([0, 30, 200, 600]) : null;
-    const [latest, horizon] = [this.#levels.horizon(calledAt), this.#levels.horizon(calledAt - (boundMs ?? 0))];
+    const [latest, horizon] = [
+      this.#levels.horizon(calledAt),
+      this.#levels.horizon(calledAt - (boundMs ?? 0)),
+    ];
     const options = { timeoutMs: readMs, ...boundMs !== null && { maxStalenessMs: boundMs } };
     const how = prng.pick(["one", "one", "one", "one", "area", "area", "all"] as const);
     const shown = await this.#stage.ask(node, (api) => this.#look(api, thing, how, options));
     if (shown === null) return false;
-    const what = how === "one" || thing.kind === "log" ? thing.name : how === "area" ? thing.area : "all keys";
+    const what = how === "one" || thing.kind === "log"
+      ? thing.name
+      : how === "area"
+      ? thing.area
+      : "all keys";
     const who = `a read of ${what} at n${node}`;
     for (const name of shown.keys()) {
       const level = shown.get(name) ?? this.#absence(name, horizon);
@@ -240,7 +268,9 @@ export class EagerReads {
         level >= (due?.level ?? ""),
         boundMs === null ? "stale-read" : "staleness",
         () =>
-          `${who} from ${calledAt} to ${queue.now} ms, with a bound of ${boundMs ?? 0} ms, shows ${name} at ` +
+          `${who} from ${calledAt} to ${queue.now} ms, with a bound of ${
+            boundMs ?? 0
+          } ms, shows ${name} at ` +
           `"${level}", although ${due!.who} showed "${due!.level}" at ${due!.at} ms`,
       );
       if (level < (this.#levels.due(name, latest)?.level ?? "")) this.counts.staleReads++;

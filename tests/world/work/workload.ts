@@ -178,7 +178,8 @@ export class Workload implements Kit {
   }
 
   #kinds(): (readonly [Kind, Users])[] {
-    const { consumers = 0, sequenceUsers = 0, historyUsers = 0, relaxedUsers = 0, eagerWriters = 0 } = this.world.plan.work;
+    const { consumers = 0, sequenceUsers = 0, historyUsers = 0, relaxedUsers = 0, eagerWriters = 0 } =
+      this.world.plan.work;
     const all: (readonly [Kind, Users])[] = [
       ["registers", this.registers],
       ["logs", this.logs],
