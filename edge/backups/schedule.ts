@@ -92,7 +92,7 @@ export class Schedule {
 
   async #run(): Promise<void> {
     const { plan: { everyMs }, nowMs, topology, self } = this.#options;
-    const leadMs = Math.min(leadMsMax, everyMs / 2);
+    const leadMs = this.#leadMs;
     for (let doneMs = 0; !this.#closing.signal.aborted;) {
       // The clock may be stepped, so long waits are made in pieces, and the time is computed anew.
       const atMs = Math.ceil((nowMs() + leadMs / 4) / everyMs) * everyMs;
@@ -268,9 +268,13 @@ export class Schedule {
     this.#options.tell({ kind: "backup-failed", ...part !== "" && { part }, reason });
   }
 
-  /** With a short interval, the last writer must still get its turn before the next backup. */
+  get #leadMs(): number {
+    return Math.min(leadMsMax, this.#options.plan.everyMs / 2);
+  }
+
+  /** With a short interval, the last writer must still get its turn well before the next snapshot is requested. */
   get #beatMs(): number {
-    return Math.min(beatMsMax, this.#options.plan.everyMs / 12);
+    return Math.min(beatMsMax, (this.#options.plan.everyMs - this.#leadMs) / 12);
   }
 
   #sleep(ms: number, signal: AbortSignal = this.#closing.signal): Promise<void> {

@@ -399,13 +399,20 @@ test("a backup of regions with policies restores their placement and the global 
   const nodes = names.map((region) => ({ name: region, region }));
   const regions = names.map((name) => ({ name }));
   {
-    const options = (): NodeOptions => ({ backup: { ...inBucket(bucket, "s3://b/{region}"), every: "4s" } });
+    const failures: string[] = [];
+    const options = (): NodeOptions => ({
+      backup: { ...inBucket(bucket, "s3://b/{region}"), every: "4s" },
+      onEvent: (event) => event.kind === "backup-failed" && failures.push(event.reason),
+    });
     const surviving = [{ name: "fra", survive: "region" } as const, ...regions.slice(1)];
     const topology = withMeta(parseCluster({ nodes, regions: surviving, global: {} }));
     await using cluster = await Cluster.start(topology, { options });
     await cluster.settled();
     for (const key of ["fra/a", "global/a", "sin/a"]) await cluster.node("fra").kv.put(key, "1");
     await nextBackup(cluster, "fra");
+    // The last writer of the global part sees no other at its destination, and must finish before the next backup.
+    await cluster.sleep(everyMs / 2);
+    expect(failures).toEqual([]);
   }
   const { backups } = JSON.parse(
     (await runProgram(["backup", "ls", "s3://b/{region}", "--endpoint", bucket.url, "--json"], {
