@@ -76,6 +76,13 @@ test("a lease serves any bound and any session, but not a strict read", async ()
   expect(await cluster.time(() => kv.get("global/flag", { strict: true }))).toBeGreaterThan(100);
 });
 
+test("the position of a strict read follows an acknowledged write to another key", async () => {
+  await using cluster = await start();
+  const written = await cluster.node(fra).kv.put("global/other", "x");
+  const { position } = await cluster.node(sin).kv.read("global/flag", { strict: true });
+  expect(written.ok && position >= written.version).toBe(true);
+});
+
 test("the status, the events and the metrics show the holders, and a drained node is none", async () => {
   await using cluster = await start();
   const node = cluster.node(fra);
