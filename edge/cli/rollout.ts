@@ -68,9 +68,7 @@ export async function replace(call: Call): Promise<number> {
   const move = host === undefined || host === hostOf(node) ? null : await before.moving(node, host);
   let current: readonly string[] = [];
   await running(call, before, async (rollout) => {
-    // A mistyped host must not cost the old node.
-    if (move !== null) await rollout.driver.stateOf(move.node);
-    await vacate(rollout, node, move !== null);
+    await vacate(rollout, node, move?.node ?? null);
     if (move !== null) current = await currentBeside(rollout, node);
     const change = `the address of ${node.name} to ${host}`;
     if (move !== null && rollout.begins(`changing ${change}`, `change ${change}`)) await move.apply();

@@ -36,6 +36,24 @@ export function obstacleTo(node: string, { seen, config }: Survey): string | nul
   return null;
 }
 
+/**
+ * Why the node must not lose its data now; null if it may. An acceptor without its vote reports ready if the group is
+ * not its region's and cannot give the vote back, so only a coordinator shows that the others suffice.
+ */
+export function obstacleToEmptying(node: string, found: Survey): string | null {
+  const obstacle = obstacleTo(node, found);
+  if (obstacle !== null) return obstacle;
+  for (const [name, sighting] of found.seen) {
+    if (name === node || sighting.kind !== "responds" || troubleOf(sighting) !== null) continue;
+    const { groups, configurationGroup } = sighting.status;
+    // The configuration group has nothing to lose before the first runtime change.
+    const stuck = [...groups, ...configurationGroup && found.config!.version > 0 ? [configurationGroup] : []]
+      .find(({ acceptors, coordinator }) => coordinator === null && acceptors.includes(node) && acceptors.includes(name));
+    if (stuck !== undefined) return `group ${stuck.name} has no coordinator, and may need the data of ${node}`;
+  }
+  return null;
+}
+
 /** The groups that cannot work without the node, however well the others are. */
 export function dependingOn(node: string, config: ClusterConfig): string[] {
   return groupsOf(config).filter((group) =>

@@ -8,18 +8,22 @@ import type { ClusterConfig } from "../../cluster/config_view.ts";
 import { addedFile } from "../deploy/files.ts";
 import type { DeployNode } from "../deploy/platform.ts";
 import { allOf } from "./lock.ts";
-import { dependingOn } from "./quorum.ts";
+import { dependingOn, obstacleToEmptying } from "./quorum.ts";
 import type { Rollout } from "./rollout.ts";
-import { reaches, type Survey, troubleOf } from "./survey.ts";
+import { isUnreachable, troubleOf, witnessOf } from "./survey.ts";
 import { up } from "./up.ts";
 
 /**
- * Takes the node off its old machine, after which `up` installs it. `moves`: it gets another host. Otherwise a node that
+ * Takes the node off its old machine, after which `up` installs it. `moved` is the node on another host. Without one, a node that
  * responds stays as it is, because it may be the result of an earlier run.
  */
-export async function vacate(rollout: Rollout, node: DeployNode, moves: boolean): Promise<void> {
+export async function vacate(rollout: Rollout, node: DeployNode, moved: DeployNode | null): Promise<void> {
   const { name } = node;
-  const found = await rollout.lookAlone(() => moves ? [] : [node]);
+  const moves = moved !== null;
+  // A mistyped host must not cost the old node.
+  if (moves) await rollout.driver.stateOf(moved);
+  const first = await rollout.lookAlone(() => moves ? [] : [node]);
+  const found = await rollout.untilNoTwin(first, () => [node]);
   const { config, seen } = found;
   if (config === null) {
     const [other] = [...seen].filter(([other]) => other !== name);
@@ -48,8 +52,13 @@ export async function vacate(rollout: Rollout, node: DeployNode, moves: boolean)
     refuse(name, `${needing.join(", ")} cannot continue without its data`, "recover");
   }
   if (!rollout.begins(`retiring the old ${name}`, `retire the old ${name}, and set its data aside`)) return;
-  await rollout.untilSpared(node);
-  await retire(rollout, node, old.kind === "failed");
+  await rollout.untilSpared(node, undefined, obstacleToEmptying);
+  await retire(rollout, node, isUnreachable(old));
+  // On a disk from an earlier time, the node would have forgotten its later votes.
+  if (moves && await rollout.driver.stateOf(moved) !== "absent") {
+    rollout.say(`retiring an earlier ${name} on the new machine`);
+    await rollout.driver.retire(moved);
+  }
   if (!node.isInvited) return;
   if (state !== undefined && state !== "invited") {
     for (const line of manualRoles(name, config)) rollout.say(line);
@@ -94,8 +103,8 @@ export async function announceMove(
   say(`the cluster has the new address of ${node.name}`);
 }
 
-async function retire(rollout: Rollout, node: DeployNode, isUnreachable: boolean): Promise<void> {
-  if (!isUnreachable) return await rollout.driver.retire(node);
+async function retire(rollout: Rollout, node: DeployNode, isLost: boolean): Promise<void> {
+  if (!isLost) return await rollout.driver.retire(node);
   const { name } = node;
   // Two processes must never run as one node.
   await rollout.until(`the old ${name} is gone`, async () => {
@@ -103,10 +112,6 @@ async function retire(rollout: Rollout, node: DeployNode, isUnreachable: boolean
     return witness === undefined ? null : `its machine cannot be reached, but ${witness} is connected to it`;
   });
   rollout.say(`the old machine of ${name} cannot be reached; never start it again with its disk`);
-}
-
-function witnessOf(name: string, { seen }: Survey): string | undefined {
-  return [...seen.keys()].find((other) => other !== name && reaches(seen.get(other), name));
 }
 
 /** Only a policy, of a region or of global data, gives its roles back to an invited node. */

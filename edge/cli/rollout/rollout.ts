@@ -6,7 +6,7 @@ import { span } from "../io/units.ts";
 import type { Driver } from "./driver.ts";
 import { Lock, type Owner } from "./lock.ts";
 import { obstacleTo } from "./quorum.ts";
-import { documentIn, sight, type Sighting, type Survey, survey, troubleOf } from "./survey.ts";
+import { documentIn, isDown, isUnreachable, sight, type Sighting, type Survey, survey, troubleOf, witnessOf } from "./survey.ts";
 import { complaintOf, quote } from "./workspace.ts";
 
 /** What the steps read and write in the deployment directory. */
@@ -38,6 +38,8 @@ const attemptsMax = 5;
 /** A wait is reported once it has lasted this long, and then at most at this interval. */
 const reportMs = 5_000;
 const renewLockMs = 60_000;
+/** Each attempt to reach a dead machine lasts until a timeout. One that no step needs is left alone for this long. */
+const unreachableMs = 60_000;
 
 export class Rollout {
   readonly driver: Driver;
@@ -49,6 +51,7 @@ export class Rollout {
   readonly #lock: Lock;
   #locked: readonly DeployNode[] = [];
   #lockedAt = 0;
+  #unreachable: { readonly seen: Survey["seen"]; readonly until: number } | null = null;
 
   constructor({ driver, records, owner, clock, limitMs, isDryRun, say }: RolloutOptions) {
     this.driver = driver;
@@ -68,8 +71,13 @@ export class Rollout {
   /** Throws if one of the nodes that `needed` picks cannot be checked. The others then merely do not count as ready. */
   look(needed: (found: Survey) => readonly DeployNode[] = () => []): Promise<Survey> {
     return this.#retried(async () => {
-      const found = await survey(this.driver, this.records.nodes);
+      const known = this.#unreachable !== null && this.clock.mono() < this.#unreachable.until ? this.#unreachable : null;
+      // If a check fails, the next attempt asks every node.
+      this.#unreachable = null;
+      const found = await survey(this.driver, this.records.nodes, known?.seen ?? new Map());
       for (const { name } of needed(found)) checked(found.seen.get(name)!);
+      const seen = new Map([...found.seen].filter(([, one]) => isUnreachable(one)));
+      if (seen.size > 0) this.#unreachable = { seen, until: known?.until ?? this.clock.mono() + unreachableMs };
       return found;
     });
   }
@@ -116,13 +124,32 @@ export class Rollout {
     }, node);
   }
 
+  /**
+   * Two processes must never run as one node. One that is down on its machine may run on another, if a host name has
+   * been reassigned or this copy of the directory is outdated. Returns a survey in which none of `nodes` does.
+   */
+  async untilNoTwin(first: Survey, nodes: (found: Survey) => readonly DeployNode[]): Promise<Survey> {
+    const twinIn = (found: Survey): string | null => {
+      const { name } = nodes(found).find(({ name }) => isDown(found.seen.get(name)) && witnessOf(name, found) !== undefined) ?? {};
+      return name === undefined ? null : `${name} is not running where the directory expects it, but ${witnessOf(name, found)} is connected to it`;
+    };
+    let found = first;
+    if (twinIn(first) === null) return first;
+    await this.until("no node runs elsewhere", async () => twinIn(found = await this.look(nodes)));
+    return found;
+  }
+
   /** Returns when every group can do without the node, and this rollout alone may use that. */
-  async untilSpared(node: DeployNode, needed?: (found: Survey) => readonly DeployNode[]): Promise<void> {
+  async untilSpared(
+    node: DeployNode,
+    needed?: (found: Survey) => readonly DeployNode[],
+    obstacle: typeof obstacleTo = obstacleTo,
+  ): Promise<void> {
     await this.until(`the cluster can spare ${node.name}`, async () => {
       await this.#hold(this.#locked);
       const found = await this.look(needed);
       const isLocked = found.responding.every((one) => this.#locked.includes(one));
-      return obstacleTo(node.name, isLocked ? found : await this.lookAlone(needed));
+      return obstacle(node.name, isLocked ? found : await this.lookAlone(needed));
     });
   }
 

@@ -13,7 +13,8 @@ export type Sighting =
   /** It runs, or may run, but does not respond: it is starting, frozen, or listens elsewhere. */
   | { readonly kind: "silent"; readonly reason: string }
   | { readonly kind: "absent" | "stopped" }
-  | { readonly kind: "failed"; readonly error: CarillonError };
+  /** `isUnreachable`: not even its machine or the platform could be asked. */
+  | { readonly kind: "failed"; readonly error: CarillonError; readonly isUnreachable?: true };
 
 export interface Survey {
   /** The nodes of the directory, and the members that it does not list. */
@@ -26,9 +27,10 @@ export interface Survey {
 
 const flags = "--timeout 5s --ndjson";
 
-export async function survey(driver: Driver, nodes: readonly DeployNode[]): Promise<Survey> {
+/** `known`: the nodes that are not asked. */
+export async function survey(driver: Driver, nodes: readonly DeployNode[], known: Survey["seen"]): Promise<Survey> {
   const seen = new Map(
-    await Promise.all(nodes.map(async (node) => [node.name, await sight(driver, node)] as const)),
+    await Promise.all(nodes.map(async (node) => [node.name, known.get(node.name) ?? await sight(driver, node)] as const)),
   );
   const troubles = ({ name }: DeployNode): number => Number(troubleOf(seen.get(name)) !== null);
   // A node that is not ready may have missed changes of the cluster.
@@ -57,7 +59,7 @@ export async function sight(driver: Driver, node: DeployNode): Promise<Sighting>
     return state === "running" ? sighting : { kind: state };
   } catch (error) {
     if (!(error instanceof CarillonError)) throw error;
-    return { kind: "failed", error };
+    return { kind: "failed", error, isUnreachable: true };
   }
 }
 
@@ -110,6 +112,15 @@ export function troubleOf(sighting: Sighting | undefined): string | null {
 
 export function isDown(sighting: Sighting | undefined): boolean {
   return sighting?.kind === "absent" || sighting?.kind === "stopped";
+}
+
+export function isUnreachable(sighting: Sighting | undefined): boolean {
+  return sighting?.kind === "failed" && sighting.isUnreachable === true;
+}
+
+/** Another node that reports a connection to this one. */
+export function witnessOf(name: string, { seen }: Survey): string | undefined {
+  return [...seen.keys()].find((other) => other !== name && reaches(seen.get(other), name));
 }
 
 /** Whether the node that was seen reports a connection to `peer`. */

@@ -11,7 +11,7 @@ import { serveCertificates } from "./certificates.ts";
 import { allOf } from "./lock.ts";
 import { dependingOn } from "./quorum.ts";
 import type { Rollout } from "./rollout.ts";
-import { isDown, reaches, type Survey, troubleOf } from "./survey.ts";
+import { isDown, reaches, sight, type Survey, troubleOf } from "./survey.ts";
 
 export interface UpOptions {
   /** Default: all that the directory lists. */
@@ -46,7 +46,7 @@ class Up {
 
   async run(): Promise<void> {
     const rollout = this.#rollout;
-    let found = await rollout.lookAlone(this.#members);
+    let found = await rollout.untilNoTwin(await rollout.lookAlone(this.#members), this.#members);
     const isNew = rollout.records.nodes.every(({ name, isInvited }) =>
       isInvited || found.seen.get(name)!.kind === "absent"
     );
@@ -83,7 +83,7 @@ class Up {
     const down = this.#members(before).filter((node) =>
       isDown(before.seen.get(node.name)) && !this.#started.has(node)
     );
-    await this.#start(down);
+    await this.#start(down, down.filter(({ name }) => before.seen.get(name)!.kind === "stopped"));
     if (rollout.isDryRun || down.length === 0 && before.config !== null) return before;
     if (down.length === 0 && [...before.seen.values()].every(isDown)) {
       throw new CarillonError(
@@ -104,14 +104,19 @@ class Up {
     return before.responding.length === 0 ? await rollout.lookAlone(this.#members) : found;
   }
 
-  async #start(nodes: readonly DeployNode[]): Promise<void> {
+  /** `stopped`: those that may come back by themselves meanwhile. The others may then rely on them, so they wait for their turn. */
+  async #start(nodes: readonly DeployNode[], stopped: readonly DeployNode[] = []): Promise<void> {
     const { driver } = this.#rollout;
     if (nodes.length === 0) return;
     for (const node of nodes) this.#started.add(node);
     if (!this.#rollout.begins(`installing ${namesOf(nodes)}`, `install and start ${namesOf(nodes)}`)) return;
     await allOf(nodes.map((node) => driver.install(node)));
-    this.#rollout.say(`starting ${namesOf(nodes)}`);
-    await allOf(nodes.map((node) => driver.restart(node)));
+    await allOf(stopped.map(async (node) => {
+      if (troubleOf(await sight(driver, node)) === null) this.#started.delete(node);
+    }));
+    const due = nodes.filter((node) => this.#started.has(node));
+    if (due.length > 0) this.#rollout.say(`starting ${namesOf(due)}`);
+    await allOf(due.map((node) => driver.restart(node)));
   }
 
   /** The added nodes that have yet to join. One that has an invitation, and that the cluster does not list, was removed. */

@@ -42,9 +42,11 @@ const each = (action: string, region: string): string[] =>
 const only = (fleet: Fleet, name: string) => (rollout: Rollout) =>
   up(rollout, { nodes: [fleet.node(name)], mayWait: true });
 const replacing = (fleet: Fleet, name: string) => async (rollout: Rollout) => {
-  await vacate(rollout, fleet.node(name), false);
+  await vacate(rollout, fleet.node(name), null);
   await up(rollout, { nodes: [fleet.node(name)] });
 };
+/** Stands for a node on its next machine. */
+const spare = nodesOf("spare")[0]!;
 const failureOf = (run: Promise<void>): Promise<string> =>
   run.then(() => "none", (error: Error) => error.message);
 const refusal = (code: number, error: object) => ({ code, stdout: JSON.stringify({ error }), stderr: "" });
@@ -211,6 +213,46 @@ describe("up", () => {
     ]);
   });
 
+  test("a node that runs on another machine is not started or emptied here", async () => {
+    const fleet = await running(["fra"]);
+    fleet.wipe("fra-1");
+    fleet.elsewhere = ["fra-1"];
+    for (const steps of [up, replacing(fleet, "fra-1")]) {
+      expect(await failureOf(fleet.run(steps))).toContain("but fra-2 is connected to it");
+    }
+    expect(fleet.actions).toEqual([]);
+    void elapse(5_000, "the other process ends").then(() => fleet.elsewhere = []);
+    await fleet.run(up);
+    expect(fleet.actions).toEqual(["start fra-1"]);
+  });
+
+  test("nodes that come back while the files are copied restart one at a time", async () => {
+    const fleet = await running(["fra"]);
+    fleet.release++;
+    const booting = [fleet.box("fra-1"), fleet.box("fra-2")];
+    for (const box of booting) box.state = "stopped";
+    const install = fleet.install.bind(fleet);
+    fleet.install = (node) => {
+      for (const box of booting) box.state = "running";
+      return install(node);
+    };
+    await fleet.run(up);
+    expect(fleet.actions).toEqual(each("restart", "fra"));
+  });
+
+  test("the dead machine of a removed node delays only the first check", async () => {
+    const fleet = await running();
+    fleet.remove("iad-3");
+    fleet.groups.get("iad")!.push("fra-3");
+    fleet.box("iad-3").failure = noSsh;
+    fleet.failureMs = 20_000;
+    fleet.release++;
+    const start = performance.now();
+    await fleet.run(up);
+    expect(fleet.actions.length).toBe(5);
+    expect(performance.now() - start).toBeLessThan(3 * fleet.failureMs);
+  });
+
   test("after a power failure, the added nodes start with the others", async () => {
     const fleet = await withSyd();
     for (const box of fleet.boxes.values()) box.state = "stopped";
@@ -282,12 +324,35 @@ describe("replace", () => {
 
   test("an unreachable machine is given up only if no node is connected to it", async () => {
     const fleet = await running(["fra"]);
-    const move = (rollout: Rollout): Promise<void> => vacate(rollout, fleet.node("fra-2"), true);
+    const move = (rollout: Rollout): Promise<void> => vacate(rollout, fleet.node("fra-2"), spare);
     fleet.box("fra-2").failure = noSsh;
     expect(await failureOf(fleet.run(move))).toEndWith("but fra-1 is connected to it");
     fleet.box("fra-2").state = "stopped";
     await fleet.run(move);
     expect(fleet.said.at(-1)).toContain("never start it again");
+  });
+
+  test("a machine that can be reached is retired, also if its node cannot be checked", async () => {
+    const fleet = await running(["fra"]);
+    fleet.box("fra-2").statusFailure = refusal(7, { message: "the token is unknown" });
+    await fleet.run((rollout) => vacate(rollout, fleet.node("fra-2"), spare));
+    expect(fleet.actions).toEqual(["retire fra-2"]);
+  });
+
+  test("a node that returns to an earlier machine does not start from its outdated disk", async () => {
+    const fleet = await running(["fra"]);
+    fleet.box(spare.name).state = "stopped";
+    await fleet.run((rollout) => vacate(rollout, fleet.node("fra-2"), spare));
+    expect(fleet.actions).toEqual(["retire fra-2", `retire ${spare.name}`]);
+  });
+
+  test("keeps a disk that a group needs, because an acceptor that reports ready has not regained its vote", async () => {
+    const fleet = await running(["fra", "iad", "sin"]);
+    fleet.groups.set("global", ["fra-1", "iad-1", "sin-1"]);
+    fleet.leaderless = ["global"];
+    fleet.box("iad-1").state = "stopped";
+    expect(await failureOf(fleet.run(replacing(fleet, "iad-1")))).toContain("group global has no coordinator");
+    expect(fleet.actions).toEqual([]);
   });
 });
 

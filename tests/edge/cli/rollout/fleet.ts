@@ -52,6 +52,12 @@ export class Fleet implements Driver, Records {
   /** Acceptors by group. */
   readonly groups = new Map<string, string[]>();
   pending: string[] = [];
+  /** Groups without a coordinator, although their nodes report ready, as they do for another region's group. */
+  leaderless: string[] = [];
+  /** Nodes that also run on a machine that the directory does not name. */
+  elsewhere: string[] = [];
+  /** How long a call takes to fail on a machine with `failure`. */
+  failureMs = 0;
   /** A release whose nodes never become ready. */
   brokenRelease = 0;
   #isFounded = false;
@@ -206,8 +212,9 @@ export class Fleet implements Driver, Records {
     return `log ${name}`;
   }
 
-  exec({ name }: DeployNode, script: string): Promise<Ran> {
-    return this.#call(() => {
+  async exec({ name }: DeployNode, script: string): Promise<Ran> {
+    if (this.box(name).failure !== undefined) await sleep(clock, this.failureMs);
+    return await this.#call(() => {
       const box = this.box(name);
       if (box.failure !== undefined) return box.failure;
       if (box.state !== "running") return { code: 1, stdout: "", stderr: "no such container" };
@@ -229,10 +236,15 @@ export class Fleet implements Driver, Records {
     const node = second === "--url" ? new URL(operand).hostname : via;
     if (!this.#responds(node)) return json({ error: { message: "no server is listening" } }, 5);
     if (first === "status") {
-      const nodes = [...this.members.keys()].map((name) => ({ name, connected: this.#responds(name) }));
+      const nodes = [...this.members.keys()].map((name) => ({ name, connected: this.#responds(name) || this.elsewhere.includes(name) }));
+      const groups = [...this.groups].map(([name, acceptors]) => ({
+        name,
+        acceptors,
+        coordinator: this.leaderless.includes(name) ? null : node,
+      }));
       const isDrained = this.members.get(node)?.state === "drained";
       const notReady = [...this.#reasons(node), ...isDrained ? ["this node is drained: undo it"] : []];
-      return this.box(node).statusFailure ?? json({ node, nodes, notReady });
+      return this.box(node).statusFailure ?? json({ node, nodes, groups, notReady });
     }
     if (second === "ls") return json(this.#config());
     this.actions.push(`${first} ${second} ${operand}`);
