@@ -4,13 +4,14 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { join } from "node:path";
 import { DockerDriver } from "../../../../edge/cli/rollout/containers.ts";
 import type { Driver } from "../../../../edge/cli/rollout/driver.ts";
+import { drivers } from "../../../../edge/cli/rollout/drivers.ts";
 import { Lock } from "../../../../edge/cli/rollout/lock.ts";
 import { SystemdDriver } from "../../../../edge/cli/rollout/systemd.ts";
 import { Workspace } from "../../../../edge/cli/rollout/workspace.ts";
 import { type Ran, type RunOptions, runTool } from "../../../../edge/runtime/subprocess.ts";
 import { runProgram } from "../../../harness/program.ts";
 import { inRealTime, onVirtualTime } from "../../../harness/virtual_time.ts";
-import { deployed, newFolder, runHere } from "../deploy/kit.ts";
+import { deployed, filesIn, newFolder, runHere } from "../deploy/kit.ts";
 import { nodesOf } from "./fleet.ts";
 
 onVirtualTime();
@@ -68,6 +69,33 @@ test("systemd: a machine gets the secrets of its node, and no other", async () =
     ["token", "fra-2.key", "tls/ca.crt", "tls/fra-2.key", "tls/fra-2.crt", "node/for-all"],
   );
 });
+
+test.each(["docker", "compose", "fly"])(
+  "%s: a node gets its own secrets and no other, and none is an argument",
+  async (platform) => {
+    const cwd = folder();
+    const directory = join(cwd, "deploy", platform);
+    await deployed(cwd, [platform, "--name", "c", "--nodes", "fra-1,fra-2,fra-3", "--regions", "fra"]);
+    mkdirSync(join(directory, "secrets/node"));
+    for (const name of ["node/for-all", "backup.key"]) {
+      writeFileSync(join(directory, "secrets", name), `the text of ${name}`);
+    }
+    const tool = 'echo "$@" >> arguments; cat >> input; case "$*" in *--json) echo [] ;; esac';
+    await inRealTime(async () => {
+      const driver = drivers[platform]!(workspaceWith(directory, { docker: tool, fly: tool }));
+      for (const step of ["install", "restart", "sendCertificate"] as const) await driver[step](nodes[1]!);
+    })();
+    const secretsIn = (log: string): string[] => {
+      const said = readFileSync(join(directory, log), "utf8");
+      return Object.entries(filesIn(join(directory, "secrets")))
+        .filter(([, text]) => said.includes(text.trim()) || said.includes(btoa(text))).map(([name]) => name);
+    };
+    expect(secretsIn("arguments")).toEqual([]);
+    expect(secretsIn("input").filter((name) => name !== "token.env")).toEqual(
+      ["fra-2.key", "node/for-all", "tls/ca.crt", "tls/fra-2.crt", "tls/fra-2.key"],
+    );
+  },
+);
 
 test(
   "a machine that cannot be reached has no state",
