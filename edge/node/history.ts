@@ -30,6 +30,8 @@ export interface HistoryKeeperOptions {
 }
 
 const pollMs: Millis = 500;
+/** Without history to drop, free space is measured only for the metrics. */
+const idleMeasureMs: Millis = 10_000;
 /** The margin of free space is this part of the disk, up to `marginBytesMax`, plus what was written in about `recentMs`. */
 const marginShare = 1 / 10;
 const marginBytesMax = 1 << 30;
@@ -50,6 +52,7 @@ export class HistoryKeeper {
   /** The bytes written to the journal, with a weight that decays. */
   #recentBytes = 0;
   #isMeasuring = false;
+  #measuredAt: Millis = -Infinity;
   #space: DiskSpace | null = null;
   #shedAt: Millis = -Infinity;
   /** What has been dropped since `isReclaiming` became true. */
@@ -65,6 +68,11 @@ export class HistoryKeeper {
   /** Whether dropped history may still be in the data files, which should then be compacted as on a full disk. */
   get isReclaiming(): boolean {
     return this.#options.disk !== null && this.#options.clock.now().mono < this.#shedAt + reclaimMs;
+  }
+
+  /** The latest measurement of the disk; null if there is none. */
+  get space(): DiskSpace | null {
+    return this.#space;
   }
 
   /** Call it for each new replica before it applies commands, which would otherwise evict by size. */
@@ -87,7 +95,9 @@ export class HistoryKeeper {
     this.retain();
     if (disk === null) this.#shed(this.#spareBytes - memoryBytes);
     // Deno may ask for the permission to measure, which should happen at the start.
-    else if (elapsedMs === Infinity || this.#spareBytes > 0) void this.#measure(disk);
+    else if (this.#polledAt >= this.#measuredAt + idleMeasureMs || this.#spareBytes > 0) {
+      void this.#measure(disk);
+    }
     this.#report();
   }
 
@@ -156,9 +166,10 @@ export class HistoryKeeper {
   async #measure(disk: Pick<Disk, "space">): Promise<void> {
     if (this.#isMeasuring || disk.space === undefined) return;
     this.#isMeasuring = true;
+    this.#measuredAt = this.#polledAt;
     const space = this.#space = await disk.space();
     this.#isMeasuring = false;
-    if (space === null) return;
+    if (space === null || this.#spareBytes === 0) return;
     const missingBytes = marginOf(space) + this.#recentBytes - space.freeBytes;
     if (missingBytes > 0) this.#makeRoom(space.freeBytes, missingBytes + marginOf(space));
     else if (!this.#options.isDiskFull()) this.#waitsAbove = Infinity;

@@ -23,6 +23,7 @@ export interface Measured {
   readonly eventLoopDelayMs: () => number;
   readonly issuers: NonNullable<MetricsSources["issuers"]>;
   readonly backups: NonNullable<MetricsSources["backups"]>;
+  readonly space: NonNullable<MetricsSources["space"]>;
   readonly listener: NonNullable<MetricsSources["listener"]>;
   /** Null without TLS. */
   readonly certificate: ServedCertificate | null;
@@ -42,6 +43,7 @@ export function metricsOf(
     listener,
     issuers,
     backups,
+    space,
   }: Measured,
 ): MetricsSources {
   return {
@@ -65,6 +67,7 @@ export function metricsOf(
     listener,
     issuers,
     backups,
+    space,
     ...certificate &&
       {
         certificateExpiresAtMs: () => certificate.current.expiresAtMs,

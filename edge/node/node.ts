@@ -554,6 +554,7 @@ export class LocalNode implements LocalCarillon {
         eventLoopDelayMs: () => this.#poller.delayMs,
         certificate: this.#resolved.certificate,
         backups: () => this.#resolved.backups?.status() ?? null,
+        space: () => this.#history.space,
         issuers: () => this.#verifier.status(),
         listener: () =>
           this.#server && {

@@ -85,6 +85,13 @@ export function alertsOf(job: string): readonly Alert[] {
       `${node} refuses writes because its disk is full`,
       "Delete keys, trim logs or add space.",
     ),
+    warning(
+      "DiskFilling",
+      "carillon_disk_free_bytes / carillon_disk_size_bytes < 0.2",
+      "10m",
+      `Less than 20 % of the disk of ${node} is free`,
+      "Delete keys, trim logs, shorten store.history or add space.",
+    ),
     // Not an increase: most damage is found at the start, before the first scrape.
     warning(
       "DiskDamaged",

@@ -56,6 +56,7 @@ const rows: Readonly<Record<string, readonly Panel[]>> = {
       byNode(`${of("carillon_key_index_bytes")} / ${of("carillon_key_index_limit_bytes")}`),
     ],
     ["Disk used", "bytes", byNode(`${of("carillon_journal_bytes")} + ${of("carillon_data_bytes")}`)],
+    ["Disk free", "bytes", byNode(of("carillon_disk_free_bytes"))],
     ["Disk sync, p99", "s", byNode(p99("carillon_journal_sync_duration_seconds", "instance"))],
     ["Event loop delay", "s", byNode(of("carillon_process_event_loop_delay_seconds"))],
   ],

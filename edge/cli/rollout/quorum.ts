@@ -48,8 +48,12 @@ export function obstacleToEmptying(node: string, found: Survey): string | null {
     const { groups, configurationGroup } = sighting.status;
     // The configuration group has nothing to lose before the first runtime change.
     const stuck = [...groups, ...configurationGroup && found.config!.version > 0 ? [configurationGroup] : []]
-      .find(({ acceptors, coordinator }) => coordinator === null && acceptors.includes(node) && acceptors.includes(name));
-    if (stuck !== undefined) return `group ${stuck.name} has no coordinator, and may need the data of ${node}`;
+      .find(({ acceptors, coordinator }) =>
+        coordinator === null && acceptors.includes(node) && acceptors.includes(name)
+      );
+    if (stuck !== undefined) {
+      return `group ${stuck.name} has no coordinator, and may need the data of ${node}`;
+    }
   }
   return null;
 }

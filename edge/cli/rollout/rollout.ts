@@ -6,7 +6,17 @@ import { span } from "../io/units.ts";
 import type { Driver } from "./driver.ts";
 import { Lock, type Owner } from "./lock.ts";
 import { obstacleTo } from "./quorum.ts";
-import { documentIn, isDown, isUnreachable, sight, type Sighting, type Survey, survey, troubleOf, witnessOf } from "./survey.ts";
+import {
+  documentIn,
+  isDown,
+  isUnreachable,
+  sight,
+  type Sighting,
+  type Survey,
+  survey,
+  troubleOf,
+  witnessOf,
+} from "./survey.ts";
 import { complaintOf, quote } from "./workspace.ts";
 
 /** What the steps read and write in the deployment directory. */
@@ -71,13 +81,17 @@ export class Rollout {
   /** Throws if one of the nodes that `needed` picks cannot be checked. The others then merely do not count as ready. */
   look(needed: (found: Survey) => readonly DeployNode[] = () => []): Promise<Survey> {
     return this.#retried(async () => {
-      const known = this.#unreachable !== null && this.clock.mono() < this.#unreachable.until ? this.#unreachable : null;
+      const known = this.#unreachable !== null && this.clock.mono() < this.#unreachable.until
+        ? this.#unreachable
+        : null;
       // If a check fails, the next attempt asks every node.
       this.#unreachable = null;
       const found = await survey(this.driver, this.records.nodes, known?.seen ?? new Map());
       for (const { name } of needed(found)) checked(found.seen.get(name)!);
       const seen = new Map([...found.seen].filter(([, one]) => isUnreachable(one)));
-      if (seen.size > 0) this.#unreachable = { seen, until: known?.until ?? this.clock.mono() + unreachableMs };
+      if (seen.size > 0) {
+        this.#unreachable = { seen, until: known?.until ?? this.clock.mono() + unreachableMs };
+      }
       return found;
     });
   }
@@ -130,8 +144,15 @@ export class Rollout {
    */
   async untilNoTwin(first: Survey, nodes: (found: Survey) => readonly DeployNode[]): Promise<Survey> {
     const twinIn = (found: Survey): string | null => {
-      const { name } = nodes(found).find(({ name }) => isDown(found.seen.get(name)) && witnessOf(name, found) !== undefined) ?? {};
-      return name === undefined ? null : `${name} is not running where the directory expects it, but ${witnessOf(name, found)} is connected to it`;
+      const { name } =
+        nodes(found).find(({ name }) =>
+          isDown(found.seen.get(name)) && witnessOf(name, found) !== undefined
+        ) ?? {};
+      return name === undefined
+        ? null
+        : `${name} is not running where the directory expects it, but ${
+          witnessOf(name, found)
+        } is connected to it`;
     };
     let found = first;
     if (twinIn(first) === null) return first;

@@ -28,9 +28,15 @@ export interface Survey {
 const flags = "--timeout 5s --ndjson";
 
 /** `known`: the nodes that are not asked. */
-export async function survey(driver: Driver, nodes: readonly DeployNode[], known: Survey["seen"]): Promise<Survey> {
+export async function survey(
+  driver: Driver,
+  nodes: readonly DeployNode[],
+  known: Survey["seen"],
+): Promise<Survey> {
   const seen = new Map(
-    await Promise.all(nodes.map(async (node) => [node.name, known.get(node.name) ?? await sight(driver, node)] as const)),
+    await Promise.all(
+      nodes.map(async (node) => [node.name, known.get(node.name) ?? await sight(driver, node)] as const),
+    ),
   );
   const troubles = ({ name }: DeployNode): number => Number(troubleOf(seen.get(name)) !== null);
   // A node that is not ready may have missed changes of the cluster.

@@ -5,6 +5,7 @@ import type { ServiceStats } from "../../../services/services.ts";
 import type { BackupStatus, NodeHealth } from "../../health/health.ts";
 import type { HistogramView } from "../../histogram.ts";
 import type { LinkCounts, PeerStats, UdpPath } from "../../network/link/link.ts";
+import type { DiskSpace } from "../../runtime.ts";
 import type { AdmissionStats } from "./admission.ts";
 import type { LatencySeries } from "./latency.ts";
 import type { CredentialUsage } from "./quotas.ts";
@@ -87,6 +88,8 @@ export interface ProcessStats {
  */
 export interface MetricsSources {
   readonly journal?: () => JournalMetrics;
+  /** Of the file system with the data directory. Null if it is unknown. */
+  readonly space?: () => DiskSpace | null;
   readonly links?: () => readonly LinkStats[];
   readonly linkCounts?: () => LinkCounts;
   /**

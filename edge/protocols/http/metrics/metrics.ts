@@ -341,6 +341,13 @@ function writeHistory(page: Page, { health }: Telemetry): void {
 }
 
 function writeMachine(page: Page, { metrics }: Telemetry): void {
+  const space = metrics?.space?.();
+  page.gauge("carillon_disk_free_bytes", "Space that the node can still use on its disk.", space?.freeBytes);
+  page.gauge(
+    "carillon_disk_size_bytes",
+    "Size of the file system with the data directory.",
+    space?.totalBytes,
+  );
   const journal = metrics?.journal?.();
   page.gauge("carillon_journal_bytes", "Size of the journal on disk.", journal?.bytes);
   page.counter(

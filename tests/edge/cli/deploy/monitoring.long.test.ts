@@ -38,6 +38,11 @@ const stories: Readonly<Record<string, Story>> = {
   ReplicasDiffer: flag('carillon_state_differs{group="fra"}'),
   ReplicasDiffered: [['carillon_state_mismatches_total{group="fra"}', "1x60", "0x30 1x29"]],
   DiskFull: flag("carillon_disk_full"),
+  DiskFilling: [["carillon_disk_free_bytes", "30x60", "10x60"], [
+    "carillon_disk_size_bytes",
+    "100x60",
+    "100x60",
+  ]],
   DiskDamaged: flag("carillon_journal_damaged_records_total"),
   DiskSlow: [
     ['carillon_journal_sync_duration_seconds_bucket{le="0.05"}', "0+100x60", "0+90x60"],

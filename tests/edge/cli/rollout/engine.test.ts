@@ -351,7 +351,9 @@ describe("replace", () => {
     fleet.groups.set("global", ["fra-1", "iad-1", "sin-1"]);
     fleet.leaderless = ["global"];
     fleet.box("iad-1").state = "stopped";
-    expect(await failureOf(fleet.run(replacing(fleet, "iad-1")))).toContain("group global has no coordinator");
+    expect(await failureOf(fleet.run(replacing(fleet, "iad-1")))).toContain(
+      "group global has no coordinator",
+    );
     expect(fleet.actions).toEqual([]);
   });
 });

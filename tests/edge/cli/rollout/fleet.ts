@@ -236,7 +236,10 @@ export class Fleet implements Driver, Records {
     const node = second === "--url" ? new URL(operand).hostname : via;
     if (!this.#responds(node)) return json({ error: { message: "no server is listening" } }, 5);
     if (first === "status") {
-      const nodes = [...this.members.keys()].map((name) => ({ name, connected: this.#responds(name) || this.elsewhere.includes(name) }));
+      const nodes = [...this.members.keys()].map((name) => ({
+        name,
+        connected: this.#responds(name) || this.elsewhere.includes(name),
+      }));
       const groups = [...this.groups].map(([name, acceptors]) => ({
         name,
         acceptors,
