@@ -148,7 +148,7 @@ export interface SubscriptionView {
   readonly groups: readonly GroupId[];
   /** Position of the last command delivered. */
   readonly delivered: Position;
-  /** The group the merge waits for (0: none) and since when. */
+  /** The group the merge waits for (0: none), and since when that is late (`Infinity`: not yet). */
   readonly blockedOn: GroupId;
   readonly blockedSince: Millis;
   /** Decided entries not yet consumed. */

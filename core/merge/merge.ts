@@ -200,9 +200,9 @@ export class Merge {
     if (this.#blockedOn !== 0) this.#waitFor(this.#blockedOn);
   }
 
-  #waitFor(group: GroupId): void {
+  #waitFor(group: GroupId, isDue: boolean = true): void {
     this.#blockedOn = group;
-    if (this.#blockedSince === Infinity) this.#blockedSince = this.#context.now;
+    if (isDue && this.#blockedSince === Infinity) this.#blockedSince = this.#context.now;
   }
 
   /**
@@ -394,7 +394,8 @@ export class Merge {
     for (const source of this.#sources) {
       if (!source.head && source.next <= source.group.learner.learned) return false;
       if (comparePositions(source.nextPossible, position) <= 0) {
-        if (!source.head) this.#waitFor(source.group.id);
+        // A scheduled backup waits for a position in the future. Until then, the group is not late.
+        if (!source.head) this.#waitFor(source.group.id, position.major <= this.#context.timekeeper.steady);
         return false;
       }
     }

@@ -80,6 +80,13 @@ async function doctor(cluster: Cluster, node: string): Promise<string[]> {
     .map(({ level, text }) => `${level}: ${text}`);
 }
 
+test("the wait for the time of a backup is not reported as a stall", async () => {
+  await using cluster = await start({ to: join(root, "idle") }, { eu: 1, us: 1 });
+  await nextBackup(cluster, "eu1");
+  await nextBackup(cluster, "eu1");
+  expect(cluster.events.filter(({ kind }) => kind === "stalled")).toEqual([]);
+});
+
 test("each region stores only its own data in its own directory, and the parts restore as one snapshot", async () => {
   const to = join(root, "regions", "at-{region}");
   {
