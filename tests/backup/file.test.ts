@@ -144,3 +144,16 @@ test("a node sends four backups at a time, and drops those whose clients have le
   });
   expect((await Array.fromAsync(readBackup(next.body!, "it"))).at(-1)!.content).toMatchObject({ keys: 40 });
 });
+
+test("the source is closed if its file is refused", async () => {
+  let isClosed = false;
+  async function* chunks(): AsyncGenerator<Uint8Array> {
+    try {
+      for (;;) yield new Uint8Array(100);
+    } finally {
+      isClosed = true;
+    }
+  }
+  await expect(readBackup(chunks(), "it").next()).rejects.toThrow("it is not a Carillon backup");
+  expect(isClosed).toBe(true);
+});

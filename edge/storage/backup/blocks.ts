@@ -66,6 +66,14 @@ export class BlockWriter {
 /** Yields the blocks of a streamed file. Throws CarillonError `corrupt`, also if the file ends with an error. */
 export async function* readBlocks(chunks: AsyncIterable<Uint8Array>, name: string): AsyncGenerator<Block> {
   const input = new Input(chunks);
+  try {
+    yield* blocksIn(input, name);
+  } finally {
+    await input.close();
+  }
+}
+
+async function* blocksIn(input: Input, name: string): AsyncGenerator<Block> {
   const begin = await input.take(firstLine.length);
   if (begin === null || ![firstLine, partialLine].includes(new TextDecoder().decode(begin))) {
     throw noBackup(name, begin ?? input.rest);
@@ -118,6 +126,10 @@ class Input {
   async all(): Promise<Uint8Array> {
     await this.#have(contentBytesMax);
     return this.rest;
+  }
+
+  async close(): Promise<void> {
+    await this.#chunks.return?.();
   }
 
   async #have(count: number): Promise<boolean> {
