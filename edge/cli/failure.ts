@@ -43,10 +43,12 @@ export interface Failure {
   readonly next: string;
 }
 
+/** `target`: the flags that chose the cluster. Without them, a resumed write would go to another. */
 export function failureOf(
   error: unknown,
   words: readonly string[],
   operands: readonly string[] = [],
+  target: readonly string[] = [],
 ): Failure {
   const help = words.length === 0 ? "carillon help" : `carillon ${words.join(" ")} --help`;
   if (error instanceof UsageError) return { exit: exits.usage, message: error.message, next: error.next };
@@ -66,11 +68,14 @@ export function failureOf(
   const [, reason = message, named] = /^(.*); try: (carillon .+)$/s.exec(message) ?? [];
   if (error.outcome === "unknown") {
     const doubt = / may /.test(reason) ? "" : " (the write may have been applied)";
-    const next = resumeCommand(error, words, operands) ?? named ?? verifyCommand(words, operands);
+    const next = resumeCommand(error, words, [...operands, ...target]) ?? named ??
+      verifyCommand(words, operands);
     return { exit: exits.unknown, message: `${reason}${doubt}`, next };
   }
   // For a damaged backup, the message names a command if there are earlier ones.
-  const resume = error.code === "corrupt" && named ? null : resumeCommand(error, words, operands);
+  const resume = error.code === "corrupt" && named
+    ? null
+    : resumeCommand(error, words, [...operands, ...target]);
   const next = resume ?? named ?? nextFor(error, words, operands) ?? help;
   return { exit: exitOf[error.code] ?? exits.failed, message: reason, next };
 }

@@ -20,6 +20,7 @@ export async function run(
   let output = new Output("text", "auto", environment, system);
   let words: readonly string[] = [];
   let given: readonly string[] = [];
+  let target: readonly string[] = [];
   try {
     const [first, ...rest] = argv;
     if (rest.length === 1 && ["--help", "-h"].includes(rest[0]!) && isFamily(first!)) {
@@ -34,13 +35,17 @@ export async function run(
     }
     words = command.words;
     given = operands;
+    target = ["url", "ca"].flatMap((name) => {
+      const value = flags.get(name);
+      return typeof value === "string" ? [`--${name}`, value] : [];
+    });
     if (flags.get("help") === true) {
       await commandHelp(output, command);
       return exits.fine;
     }
     return await command.run(new Call({ command, operands, flags, output, environment, system }));
   } catch (error) {
-    const failure = failureOf(error, words, given);
+    const failure = failureOf(error, words, given, target);
     await output.note(`${output.paint("red", "✗", "stderr")} ${failure.message}`);
     await output.note(`  try: ${failure.next}`);
     // If the command line could not be parsed, its --json has not taken effect yet.

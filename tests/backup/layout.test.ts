@@ -217,6 +217,28 @@ test("--prefix brings one tenant back into a cluster that is in use, and nothing
   ]);
 });
 
+test("a prefix that the backup lacks is refused, and changes no layout", async () => {
+  await using target = await start(three, regions);
+  const before = await stateOf(target);
+  for (const [prefix, hint] of [["tenant/42/b", ""], ["tenant/42/*", ' (a prefix takes no "*")']]) {
+    expect(await run(target, `backup restore all --prefix ${prefix}`)).toMatchObject({
+      code: 2,
+      stderr: expect.stringContaining(`no key or log with it${hint}; nothing was written`),
+    });
+  }
+  expect(await stateOf(target)).toEqual(before);
+  expect(await must(target, "backup restore all --prefix tenant/42/a")).toContain(
+    "restored 1 key, and 0 records in 0 logs",
+  );
+});
+
+test("the suggested restore goes to the cluster that --url has named", async () => {
+  await using target = await start(three, regions);
+  await target.at(1).kv.put("fra/new", "1");
+  const command = `backup restore all --url ${target.url(2)}`;
+  expect((await run(target, command)).stderr).toContain(`try: carillon ${command} --existing keep`);
+});
+
 test("a cluster that is in use changes its layout and credentials only on request", async () => {
   await using target = await start(three, regions);
   const [{ kv, log }, { admin }] = [target.at(1), target.node(1)];

@@ -91,6 +91,8 @@ async function restoreInto(
   const { head } = backup;
   if (!partial) refusePartial(head);
   const only = await selection(call, carillon.admin);
+  const prefix = call.text("prefix");
+  if (prefix !== undefined && backup.logs !== undefined) await refuseAbsent(backup, only!, prefix);
   let found: Promise<string | null> | undefined;
   // With --existing, a group that is down must not stop the restore of the others.
   const hasData = (): Promise<boolean> =>
@@ -99,7 +101,7 @@ async function restoreInto(
       (error) => existing !== undefined || Promise.reject(error),
     );
   if (existing === undefined && await hasData()) {
-    const where = call.text("prefix") === undefined ? "" : " with this prefix";
+    const where = prefix === undefined ? "" : " with this prefix";
     throw new CarillonError(
       "check-failed",
       `Cannot restore into this cluster: it has data${where}, such as ${await found}; nothing was written`,
@@ -208,6 +210,21 @@ async function selection(
   return within(keys, (log) => log.group === group);
 }
 
+/** A mistyped prefix must not look like a restored tenant, or change the layout. */
+async function refuseAbsent(backup: Joined, only: Selection, prefix: string): Promise<void> {
+  if (backup.logs!.some(only.hasLog)) return;
+  for await (const section of backup.sections()) {
+    if (section.kind === "keys" && section.content.some(({ key }) => only.hasKey(key))) return;
+  }
+  const hint = prefix.endsWith("*") ? ' (a prefix takes no "*")' : "";
+  throw new CarillonError(
+    "bad-request",
+    `Cannot restore the prefix ${
+      JSON.stringify(prefix)
+    }: the backup has no key or log with it${hint}; nothing was written`,
+  );
+}
+
 function within(
   ranges: readonly KeyRange[],
   hasLog: Selection["hasLog"],
@@ -276,7 +293,9 @@ async function report(
   }
   await output.note([
     `restored ${written} in ${count(logs, "log")}`,
-    existing === 0 ? "" : `; ${existing} keys and records already existed`,
+    existing === 0
+      ? ""
+      : `; ${existing === 1 ? "1 key or record" : `${existing} keys and records`} already existed`,
     ended === 0 ? "" : `; skipped ${count(ended, "expired key")}`,
     trimmed === 0 ? "" : `; skipped ${count(trimmed, "record")} that retention has deleted`,
     undatedNote(undated),
