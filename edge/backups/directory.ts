@@ -6,6 +6,9 @@ import { directoryOf, joinPath } from "../runtime/system.ts";
 import { describeSystemError, isDiskFull } from "../runtime/system_errors.ts";
 import type { Chunks, Destination } from "./destination.ts";
 
+const sandboxHint =
+  "; under systemd, the directory must exist when the node starts, and be among the unit's ReadWritePaths";
+
 /** The last call to the file system, of all directories. */
 let last: Promise<unknown> = Promise.resolve();
 
@@ -73,7 +76,9 @@ export class Directory implements Destination {
 
 function failure(verb: string, path: string, cause: unknown): CarillonError {
   if (cause instanceof CarillonError) return cause;
-  const isAbsent = ["ENOENT", "ENOTDIR"].includes((cause as { readonly code?: string }).code ?? "");
+  const { code: reason = "" } = cause as { readonly code?: string };
+  const isAbsent = ["ENOENT", "ENOTDIR"].includes(reason);
   const code = isDiskFull(cause) ? "disk-full" : isAbsent ? "not-found" : "config";
-  return new CarillonError(code, `Cannot ${verb} "${path}": ${describeSystemError(cause)}`, { cause });
+  const hint = reason === "EROFS" ? sandboxHint : "";
+  return new CarillonError(code, `Cannot ${verb} "${path}": ${describeSystemError(cause)}${hint}`, { cause });
 }

@@ -6,9 +6,17 @@ import { sleep } from "../../services/call/activities.ts";
 import { reasonOf } from "../client/failure.ts";
 import { newHttp1Client } from "../client/http_client.ts";
 import type { HttpClient } from "../client/send.ts";
+import { tlsFailureOf } from "../client/tls_failure.ts";
 import { isLoopback } from "../security/credentials/issuer.ts";
 import type { DestinationOptions } from "./destination.ts";
 import type { S3Location } from "./location.ts";
+
+/** The usual advice for these names the settings of a node's own port. */
+const tlsReasons: Readonly<Record<string, string>> = {
+  "unknown-ca":
+    "its certificate is not signed by a trusted CA; name the CA's file in backup.ca, or for a command in AWS_CA_BUNDLE",
+  "not-tls": "the TLS handshake failed, so this port probably serves plain HTTP; use http://",
+};
 
 export interface S3Request {
   /** Completes "Cannot …". */
@@ -106,7 +114,7 @@ export class S3Client {
     } catch (cause) {
       const why = ending.signal.aborted
         ? `no response within ${Math.round(limitMs / 1_000)} s`
-        : reasonOf(cause);
+        : tlsReasons[tlsFailureOf(cause) ?? ""] ?? reasonOf(cause);
       const message =
         `Cannot ${action}: ${origin} cannot be reached (${why}); check the endpoint and the network`;
       throw new CarillonError("unreachable", message, {

@@ -22,6 +22,7 @@ type Use<T> = (sources: readonly BackupSource[], backup?: string) => Promise<T>;
 
 /** The beginning of an encrypted file. */
 const ageMark = "age-";
+const whereToLook = `name the location that backup.to has, including any ${regionMark}`;
 
 /** carillon backup ls */
 export async function list(call: Call): Promise<number> {
@@ -44,7 +45,7 @@ export async function list(call: Call): Promise<number> {
     };
   });
   if (output.format !== "text") await output.json({ backups: rows });
-  else if (rows.length === 0) await output.note(`there are no backups in ${placesOf(call)}`);
+  else if (rows.length === 0) await output.note(`there are no backups in ${placesOf(call)}; ${whereToLook}`);
   else {
     await output.table(
       ["NAME", "CLUSTER", "PARTS", "KEYS", "LOGS", "SIZE", "ENCRYPTED", "STATE"],
@@ -138,7 +139,7 @@ async function chosen(
   throw new CarillonError(
     "not-found",
     `Cannot find ${name === undefined ? "a backup" : `the backup ${name}`} in ${placesOf(call)}; ` +
-      "name the location that backup.to has",
+      whereToLook,
   );
 }
 

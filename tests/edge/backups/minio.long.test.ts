@@ -6,6 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { runtime } from "#runtime";
 import type { Destination } from "../../../edge/backups/destination.ts";
+import { Directory } from "../../../edge/backups/directory.ts";
 import { identitiesIn, newIdentityFile, recipientsOf } from "../../../edge/backups/encryption.ts";
 import { parseLocation } from "../../../edge/backups/location.ts";
 import { openDestination } from "../../../edge/backups/open.ts";
@@ -25,7 +26,7 @@ afterAll(() => rmSync(root, { recursive: true, force: true }));
 const newFolder = (): string => mkdtempSync(join(root, "test-"));
 const mebibyte = 1 << 20;
 
-function destinationAt({ url }: Minio, text: string, given = credentials): Destination {
+function destinationAt({ url }: Pick<Minio, "url">, text: string, given = credentials): Destination {
   const location = parseLocation(text, { endpoint: url, endpointName: "endpoint" });
   return openDestination(location, { runtime, credentials: () => given });
 }
@@ -66,6 +67,31 @@ withMinio("files of any size are stored whole or not at all, under any prefix", 
   await expect(destination.list("")).rejects.toThrow(
     `${minio.url} cannot be reached (no server is listening)`,
   );
+});
+
+withMinio("the advice for a failure of TLS names the settings of backups", async () => {
+  const authority = await testAuthority();
+  await using plain = await startMinio(newFolder());
+  await using secure = await startMinio(newFolder(), { ...await authority.issue(), ca: authority.ca });
+  const reasons = await Promise.all(
+    [plain, secure].map(({ url }) =>
+      destinationAt({ url: url.replace("http:", "https:") }, "s3://backups").list("").then(String, String)
+    ),
+  );
+  expect(reasons).toEqual([expect.stringContaining("use http://)"), expect.stringContaining("backup.ca")]);
+});
+
+withMounts("a read-only directory is explained", async () => {
+  const folder = newFolder();
+  mountSmall(folder, 1);
+  try {
+    Bun.spawnSync(["mount", "-o", "remount,ro", folder]);
+    await expect(new Directory(join(folder, "absent")).write("a", [])).rejects.toThrow(
+      "must exist when the node starts",
+    );
+  } finally {
+    unmount(folder);
+  }
 });
 
 const deno = join(import.meta.dir, "../../../node_modules/.bin/deno");

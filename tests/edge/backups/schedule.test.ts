@@ -375,7 +375,11 @@ test("commands use no endpoint and no credentials but those that they are given"
   );
   expect(requests).toBe(0);
   expect(await ls({ ...awsVariables, AWS_ENDPOINT_URL: bucket.url }))
-    .toMatchObject({ code: 0, stderr: "there are no backups in s3://b/orders\n" });
+    .toMatchObject({
+      code: 0,
+      stderr:
+        "there are no backups in s3://b/orders; name the location that backup.to has, including any {region}\n",
+    });
   const fromWindows = Object.entries({ ...awsVariables, AWS_ENDPOINT_URL: bucket.url })
     .map(([name, value]) => [name, `${value}\r`]);
   expect(await ls(Object.fromEntries(fromWindows))).toMatchObject({ code: 0 });
