@@ -9,7 +9,7 @@ import { commandMs, outputOf, quote, slowMs, type Workspace } from "./workspace.
 
 const programs = "/usr/local/bin";
 const tls = tlsFilesIn(tlsDirectory);
-/** For each node, what its process was started with: NODE.digest of the files, and NODE.url, which a new file may change. */
+/** For each node, what its process was started with: NODE.digest of the files, and NODE.url and NODE.ca, which a new file may change. */
 const startedPath = `${dataPath}/.started`;
 const shared = ["carillon", configFile, unitFile, secretPaths.token];
 /** Checks run concurrently, so nothing may prompt. */
@@ -88,6 +88,7 @@ if [ -d ${dataOf(node)} ]; then echo installed; fi`;
     const script = `umask 022 && systemctl restart ${unitOf(node)} && echo ${
       quote(this.#urlOf(node))
     } > ${record}.url &&
+echo ${this.#workspace.plan.shipsCertificates ? tls.ca : ""} > ${record}.ca &&
 echo ${await this.#workspace.digestOf(shared)} > ${record}.digest`;
     await this.#must(node, "start", script);
   }
@@ -105,7 +106,10 @@ echo ${await this.#workspace.digestOf(shared)} > ${record}.digest`;
   async exec(node: DeployNode, script: string, { isAttached = false } = {}): Promise<Ran> {
     const setUp = `export PATH=${programs}:$PATH CARILLON_TOKEN CARILLON_URL
 CARILLON_URL=$(cat ${startedPath}/${node.name}.url 2>/dev/null) || CARILLON_URL=${quote(this.#urlOf(node))}
-${this.#workspace.plan.shipsCertificates ? `[ ! -f ${tls.ca} ] || export CARILLON_CA=${tls.ca}` : ""}`;
+ca=$(cat ${startedPath}/${node.name}.ca 2>/dev/null) || ca=${
+      this.#workspace.plan.shipsCertificates ? tls.ca : ""
+    }
+[ ! -f "$ca" ] || export CARILLON_CA=$ca`;
     if (!isAttached) {
       // Until it is installed again, a node has its previous token.
       const rooted = `${setUp}\nCARILLON_TOKEN=$(cat ${tokenPath}); export TMPDIR=/run\n${script}`;
@@ -120,7 +124,7 @@ ${this.#workspace.plan.shipsCertificates ? `[ ! -f ${tls.ca} ] || export CARILLO
     const [unit, data] = [unitOf(node), dataOf(node)];
     const script = `set -e
 if [ -f /etc/systemd/system/${unitFile} ]; then systemctl stop ${unit}; systemctl disable ${unit}; fi
-rm -f ${startedPath}/${node.name}.digest ${startedPath}/${node.name}.url
+rm -f ${startedPath}/${node.name}.digest ${startedPath}/${node.name}.url ${startedPath}/${node.name}.ca
 if [ -d ${data} ]; then mv ${data} ${data}.retired-$(date +%Y%m%d%H%M%S); fi`;
     await this.#must(node, "retire", script);
   }

@@ -26,6 +26,7 @@ function workspaceWith(
   directory: string,
   programs: Readonly<Record<string, string>>,
   own = nodes,
+  shipsCertificates = true,
 ): Workspace {
   const bin = folder();
   for (const [name, text] of Object.entries(programs)) {
@@ -39,7 +40,7 @@ function workspaceWith(
     command: "",
     image: null,
     isTls: true,
-    shipsCertificates: true,
+    shipsCertificates,
   };
   return new class extends Workspace {
     override run(command: readonly string[], options: RunOptions = {}): Promise<Ran> {
@@ -48,6 +49,33 @@ function workspaceWith(
     }
   }(directory, plan);
 }
+
+test("systemd: a node is checked with the CA that it was started with, after the files have dropped it", async () => {
+  const [directory, machine] = [folder(), folder()];
+  await deployed(directory, ["systemd", "--nodes", "fra-1,fra-2,fra-3"]);
+  const files = join(directory, "deploy/systemd");
+  writeFileSync(join(files, "carillon"), "");
+  for (const path of ["var/lib/carillon/.started", "etc/carillon/tls"]) {
+    mkdirSync(join(machine, path), { recursive: true });
+  }
+  for (const path of ["token", "tls/ca.crt"]) writeFileSync(join(machine, "etc/carillon", path), "");
+  const programs = {
+    ssh:
+      `shift $(($# - 1)); exec sh -c "$(printf %s "$1" | sed -E 's#/(var/lib|etc)/carillon#${machine}&#g')"`,
+    systemctl: "",
+    id: "echo 0",
+  };
+  const before = new SystemdDriver(workspaceWith(files, programs));
+  const after = new SystemdDriver(workspaceWith(files, programs, nodes, false));
+  const caOf = async (driver: Driver): Promise<string> =>
+    (await driver.exec(nodes[0]!, 'printf %s "${CARILLON_CA-}"')).stdout;
+  await inRealTime(async () => {
+    await before.restart(nodes[0]!);
+    expect(await caOf(after)).toBe(join(machine, "etc/carillon/tls/ca.crt"));
+    await after.restart(nodes[0]!);
+    expect(await caOf(before)).toBe("");
+  })();
+});
 
 test("systemd: a machine gets the secrets of its node, and no other", async () => {
   const cwd = folder();
