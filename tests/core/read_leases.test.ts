@@ -237,6 +237,22 @@ test("a holder with a full disk gives up its lease, and takes a new one when it 
   expect(env.marked(4)).toEqual([]);
 });
 
+test("a node that has restarted does not become a holder while it lacks entries, so no write waits for its fetch", () => {
+  const env = start();
+  env.input(4, { kind: "stopping" });
+  env.deliver();
+  env.crash(4);
+  env.propose(1, 1, "missed");
+  run(env, 100);
+  env.start(4);
+  env.tick(600, () => (env.drop(({ message }) => message.kind === "fetch"), false));
+  env.propose(1, 1, "write");
+  env.deliver(({ message }) => message.kind !== "fetch");
+  expect(delivers(env, "write")).toBe(true);
+  run(env, 2_000);
+  expect(env.marked(4)).toEqual([]);
+});
+
 test("a holder acknowledges a new ballot without a fetch, although it has missed the last decision of the old one", () => {
   const env = start();
   env.propose(2, 1, "write");

@@ -146,8 +146,14 @@ export class Holding {
 
   #apply(joins: boolean): void {
     const { id: group, log, lease, readLeases } = this.#group;
-    if (lease.holder === 0) return;
+    if (lease.holder === 0 || joins && this.#lacksEntriesOf(lease.holder)) return;
     const message = { holder: this.#origin, joins, ballot: log.ballot, upTo: log.last };
     readLeases.tell([lease.holder], { kind: "enrol", group, ...message });
+  }
+
+  /** Writes would wait while a new holder fetches them. The coordinator cannot tell a short gap from entries in flight. */
+  #lacksEntriesOf(coordinator: NodeId): boolean {
+    const { log, context: { self } } = this.#group;
+    return coordinator !== self && log.last < (this.#group.beatOf(coordinator)?.decided ?? Infinity);
   }
 }
