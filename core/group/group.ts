@@ -190,6 +190,7 @@ export class Group {
         this.election.onPrepare(message);
         return this.acceptor.onPrepare(from, message);
       case "promise":
+        this.readLeases.gate.onPromise(message);
         return this.election.onPromise(from, message);
       case "accept":
         return this.acceptor.onAccept(from, message);

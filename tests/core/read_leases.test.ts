@@ -264,6 +264,36 @@ test("a holder acknowledges a new ballot without a fetch, although it has missed
   expect([coordinates > 0, decided]).toEqual([true, fence]);
 });
 
+test("a successor fetches no entries that it has, although its predecessor has decided more since the transfer", () => {
+  const env = start();
+  env.propose(1, 1, "write");
+  env.deliver(({ from }) => from === 1);
+  env.input(1, { kind: "handover", group: 1, to: 2 });
+  env.deliver(({ to }) => to === 1);
+  expect(env.view(1, 1)!.decided).toBeGreaterThan(env.view(2, 1)!.decided);
+  env.deliver(({ message }) => message.kind !== "fetch");
+  expect(env.view(2, 1)!.coordinates).not.toBe(0);
+});
+
+test("a promise does not decide another ballot's entry at the same instance", () => {
+  const env = start();
+  env.propose(1, 1, "lost");
+  env.deliver(({ to }) => to === 2);
+  const { last, decided, logBallot } = env.view(2, 1)!;
+  const ballot = logBallot + 1;
+  const log = { logBallot: logBallot + 2, last, decided: last, clock: 0 };
+  const promise = {
+    kind: "promise",
+    group: 1,
+    ballot,
+    promised: ballot,
+    preVote: false,
+    granted: true,
+  } as const;
+  env.input(2, { kind: "receive", from: 3, message: { ...promise, ...log } });
+  expect(env.view(2, 1)!.decided).toBe(decided);
+});
+
 test("an announcement does not decide another entry at the same instance", () => {
   const env = start();
   env.propose(1, 1, "lost");

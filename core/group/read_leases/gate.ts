@@ -3,7 +3,7 @@
  * what peers are told all follow the decided prefix, so none of them can show a write of which a holder is unaware.
  */
 import type { Ballot, Instance, NodeId, Origin } from "../../ids.ts";
-import type { Acknowledged, Decided, Lapsed, Marked } from "../../message.ts";
+import type { Acknowledged, Decided, Lapsed, Marked, Promise1 } from "../../message.ts";
 import { reachedByQuorum } from "../../quorum.ts";
 import { type Holder, names } from "../../roster.ts";
 import type { Group } from "../group.ts";
@@ -34,6 +34,15 @@ export class Gate {
     if (upTo <= log.decided || ballot !== log.ballot && log.ballotAt(upTo) !== entryBallot) return;
     acceptor.conclude(ballot);
     this.#group.advance(upTo);
+  }
+
+  /** A candidate gets no reports from holders, so it is usually behind. It would fetch entries that it has, while writes wait. */
+  onPromise({ granted, preVote, promised, logBallot, decided }: Promise1): void {
+    const { log, acceptor } = this.#group;
+    if (!granted || preVote || decided <= log.decided || log.rosters.areEmptyFrom(log.decided)) return;
+    if (logBallot === 0 || logBallot !== log.ballot) return;
+    acceptor.conclude(promised);
+    this.#group.advance(decided);
   }
 
   #note(reports: Map<number, Acknowledged>, of: number, report: Acknowledged): void {
