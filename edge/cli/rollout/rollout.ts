@@ -204,6 +204,7 @@ export class Rollout {
         return await check();
       } catch (error) {
         if (attempt === attemptsMax) throw error;
+        if (attempt === 1 && error instanceof CarillonError) this.say(`trying again: ${error.message}`);
         await sleep(this.clock, pollMs);
       }
     }

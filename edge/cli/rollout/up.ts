@@ -2,7 +2,7 @@
  * Brings the nodes to what the directory describes. Each step follows from what the nodes and the cluster report, and
  * none from a record of earlier runs, so a repetition continues an interrupted run.
  */
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, restated } from "../../../core/errors.ts";
 import type { RegionInput } from "../../cluster/regions/input.ts";
 import { defaultPolicy } from "../../cluster/regions/policy.ts";
 import { addedFile } from "../deploy/files.ts";
@@ -11,7 +11,7 @@ import { serveCertificates } from "./certificates.ts";
 import { allOf } from "./lock.ts";
 import { dependingOn } from "./quorum.ts";
 import type { Rollout } from "./rollout.ts";
-import { isDown, reaches, sight, type Survey, troubleOf } from "./survey.ts";
+import { isDown, isUnreachable, reaches, sight, type Survey, troubleOf } from "./survey.ts";
 
 export interface UpOptions {
   /** Default: all that the directory lists. */
@@ -46,7 +46,7 @@ class Up {
 
   async run(): Promise<void> {
     const rollout = this.#rollout;
-    let found = await rollout.untilNoTwin(await rollout.lookAlone(this.#members), this.#members);
+    let found = await rollout.untilNoTwin(await this.#firstLook(), this.#members);
     const isNew = rollout.records.nodes.every(({ name, isInvited }) =>
       isInvited || found.seen.get(name)!.kind === "absent"
     );
@@ -76,6 +76,26 @@ class Up {
       const state = config.nodes.find((node) => node.name === name)?.state;
       return state === "member" || state === "drained" || state === "invited" && !isInvited;
     });
+
+  /** If only some machines cannot be reached, the error says how to continue without them. */
+  async #firstLook(): Promise<Survey> {
+    let others: readonly DeployNode[] = [];
+    return await this.#rollout.lookAlone((found) => {
+      const members = this.#members(found);
+      others = members.filter(({ name }) => !isUnreachable(found.seen.get(name)));
+      if (others.length === members.length) others = [];
+      return members;
+    }).catch((error: unknown) => {
+      if (!(error instanceof CarillonError) || others.length === 0 || error.message.includes("; try: ")) {
+        throw error;
+      }
+      const names = others.map(({ name }) => name).join(" ");
+      throw restated(
+        error,
+        `${error.message}; to leave out a dead machine, give "rollout up" the other nodes: ${names}`,
+      );
+    });
+  }
 
   /** Starts them together, because they may need each other to become ready. Returns once the members are known. */
   async #startDown(before: Survey): Promise<Survey> {
@@ -179,6 +199,8 @@ class Up {
       ) {
         continue;
       }
+      // These files may be why another node is unwell. Once installed, they would also stop this one at its next reboot.
+      if (index === 0 && !members.every(isWell)) await rollout.untilSpared(node, this.#members);
       // Copying takes long, so it comes before the check.
       await driver.install(node);
       await rollout.untilSpared(node, this.#members);

@@ -111,9 +111,17 @@ describe("up", () => {
     );
     await failureOf(fleet.run(up));
     expect(fleet.actions).toEqual(["restart fra-1"]);
+    expect(fleet.box("fra-2").installed).not.toBe(fleet.brokenRelease);
     fleet.release--;
     await fleet.run(up);
     expect(fleet.actions).toEqual(["restart fra-1", "restart fra-1"]);
+  });
+
+  test("a dead machine is reported at once, and the error says how to leave it out", async () => {
+    const fleet = await running(["fra"]);
+    fleet.box("fra-2").failure = noSsh;
+    expect(await failureOf(fleet.run(up))).toEndWith("the other nodes: fra-1 fra-3");
+    expect(fleet.said).toEqual([expect.stringMatching(/^trying again: .*No route to host/)]);
   });
 
   test("a node stops only if its groups have a quorum without it", async () => {
