@@ -50,6 +50,13 @@ export function optionsOf(call: Call): DataOptions {
       : parseFrom(from) ?? call.fail(`--from must be an offset or tail-N, not "${from}"`),
     clamp: call.on("clamp") || undefined,
   };
+  if (
+    options.consistency === "session" && (options.after ?? options.maxStalenessMs ?? options.at) === undefined
+  ) {
+    void call.output.note(
+      "Each command starts a new session, so this read may be of any age; add --after or --max-staleness",
+    );
+  }
   return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
 }
 

@@ -164,6 +164,14 @@ test("a bound reaches the replica through HTTP, batches, the CLI and a node with
   expect(await (await fetch(`${cluster.url(4)}/v1/kv/a?max-staleness=1m`)).text()).toBe("old");
 });
 
+test("a command warns that a session read without a position or a bound may be of any age", async () => {
+  await using cluster = await start();
+  const get = (...flags: string[]) =>
+    cluster.carillon(1, ["kv", "get", "a", "--consistency", "session", ...flags]);
+  expect(await get()).toMatchObject({ stdout: "old", stderr: expect.stringContaining("may be of any age") });
+  expect(await get("--max-staleness", "1m")).toMatchObject({ stdout: "old", stderr: "" });
+});
+
 test("Deno's eventual endpoint is local, and at most five seconds old", async () => {
   await using cluster = await start();
   const base = `${cluster.url(3)}/v1/deno/app`;
