@@ -3,7 +3,7 @@ import type { Millis } from "../../../core/ids.ts";
 import { roundTripMs } from "../../../edge/cli/demo/distances.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
-import { Cluster } from "../../harness/cluster.ts";
+import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";
 
 const regions = ["fra", "iad", "sin"];
@@ -11,13 +11,14 @@ export const [fra, iad, sin] = [1, 2, 3];
 const globalGroup = 4;
 
 /** One node in each region. fra coordinates the global data. */
-export async function start(): Promise<Cluster> {
+export async function start(options: ClusterOptions = {}): Promise<Cluster> {
   const nodes = regions.map((region) => ({ name: region, region }));
   const topology = parseCluster({ nodes, regions: regions.map((name) => ({ name })), global: {} });
   const cluster = await Cluster.start(withMeta(topology), {
     durability: "sync",
     hasPageCache: true,
     delayMs: (from, to) => roundTripMs(regions[from - 1]!, regions[to - 1]!) / 2,
+    ...options,
   });
   await cluster.settled();
   await leased(cluster);

@@ -1,7 +1,10 @@
 /** What reads under a lease see, in whole nodes. */
 import { expect, test } from "bun:test";
+import { SnapshotRead, SnapshotReadOutput } from "../../../edge/protocols/facades/deno/messages.ts";
+import * as pb from "../../../edge/protocols/facades/protobuf.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { until } from "../../harness/until.ts";
+import { packed, sumOf } from "../protocols/facades/deno/kit.ts";
 import { fra, sin, start, text } from "./leased.ts";
 
 const movesEnded = (cluster: Cluster): Promise<unknown> =>
@@ -46,6 +49,46 @@ test("a read of one of etcd's keys waits for writes to the others, because they 
   const written = await kv.put("etcd/keys/a", "x");
   const { position } = await cluster.node(sin).kv.read("etcd/keys/b");
   expect(written.ok && position >= written.version).toBe(true);
+});
+
+test("etcd's ranges and read-only transactions, and Deno KV's strong reads, are current and local", async () => {
+  await using cluster = await start({
+    options: (name) => ({ etcd: { host: "127.0.0.1", port: 2_370 + ["fra", "iad", "sin"].indexOf(name) } }),
+  });
+  for (const prefix of ["etcd/", "deno/app/"]) await cluster.node(fra).admin.addGlobal(prefix);
+  await movesEnded(cluster);
+  await cluster.sleep(2_000);
+  const etcd = async (node: number, call: string, request: object): Promise<string> => {
+    const body = JSON.stringify(request);
+    return await (await fetch(`${cluster.node(node).etcdUrl}/v3/kv/${call}`, { method: "POST", body }))
+      .text();
+  };
+  const deno = async (node: number, call: string, body: Uint8Array): Promise<Uint8Array> => {
+    const request = new Request(`http://localhost/v1/deno/app/${call}`, {
+      method: "POST",
+      body: body as BodyInit,
+    });
+    return await (await cluster.node(node).fetch(request)).bytes();
+  };
+  const [key, value] = [btoa("a"), btoa("new")];
+  const ranges = ["a", "b"].map((name) => ({ start: packed(name), end: packed(`${name}z`), limit: 9 }));
+  const reads = [
+    async () => expect(await etcd(sin, "range", { key })).toContain(value),
+    async () => expect(await etcd(sin, "range", { key, range_end: btoa("z") })).toContain(value),
+    async () => expect(await etcd(sin, "txn", { success: [{ request_range: { key } }] })).toContain(value),
+    async () => {
+      const read = pb.decode(
+        SnapshotReadOutput,
+        await deno(sin, "snapshot_read", pb.encode(SnapshotRead, { ranges })),
+      );
+      expect(read.ranges.map(({ values }) => values.length)).toEqual([1, 0]);
+    },
+  ];
+  await Promise.all([etcd(fra, "put", { key, value }), deno(fra, "atomic_write", sumOf(packed("a"), 1))]);
+  // These may wait for the decision of the writes.
+  await Promise.all(reads.map((read) => read()));
+  // The nearest other region is 158 ms away.
+  for (const read of reads) expect(await cluster.time(read)).toBeLessThan(10);
 });
 
 test("keys that move to another group and back are never stale at a holder", async () => {
