@@ -90,8 +90,12 @@ export interface AdminChanges {
    * such prefixes share one group, whose roles the cluster chooses.
    */
   addGlobal(prefix: string, global?: NewGlobal, options?: ChangeOptions): Promise<ClusterConfig>;
-  /** Moves the global keys and logs with a prefix back. The group is removed with the last ones. */
-  removeGlobal(prefix: string, removal?: GlobalRemoval, options?: ChangeOptions): Promise<ClusterConfig>;
+  /** Moves the global keys and logs with a prefix back, or `all` of them. The group is removed with the last ones. */
+  removeGlobal(
+    prefix: string | undefined,
+    removal?: GlobalRemoval,
+    options?: ChangeOptions,
+  ): Promise<ClusterConfig>;
   /** The new group owns no keys. */
   addGroup(name: string, roles: GroupRoles, options?: ChangeOptions): Promise<ClusterConfig>;
   setGroup(name: string, update: GroupUpdate, options?: ChangeOptions): Promise<ClusterConfig>;

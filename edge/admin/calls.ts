@@ -51,7 +51,7 @@ function change(route: string, parameters: Entries): AdminCall {
 
 // URL parsers resolve "." and ".." in a path, so the request would reach another route.
 const name = rule("the name of a node, group or region", wellFormed, (value) => !/^\.{0,2}$/.test(value));
-const prefix = about(wellFormed, "The prefix of the keys and logs. The empty one stands for all.", "global/");
+const prefix = about(wellFormed, "The prefix of the keys and logs.", "global/");
 const lost = about(args.nodeNames, "All nodes that cannot be reached.", "gone-1,gone-2");
 // `parseName` throws an error of its own, which does not show the text.
 const credentialName = opaque("string", "a name", (value) => parseName(value) !== "");
@@ -83,7 +83,10 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
   setRegion: change("PUT /v1/regions/{region}", { name, update: RegionUpdate }),
   removeRegion: change("DELETE /v1/regions/{region}", { name, removal: RegionRemoval }),
   addGlobal: change("PUT /v1/global", { prefix, global: optional(NewGlobal) }),
-  removeGlobal: change("DELETE /v1/global", { prefix, removal: optional(GlobalRemoval) }),
+  removeGlobal: change("DELETE /v1/global", {
+    prefix: optional(nonEmpty, "The prefix of the keys and logs.", "global/"),
+    removal: optional(GlobalRemoval),
+  }),
   addGroup: change("POST /v1/groups", {
     name: about(nonEmpty, "The group's name.", "asia"),
     roles: args.GroupRoles,

@@ -8,6 +8,7 @@ import { effectsOf } from "../../services/call/effects.ts";
 import { parseLogName } from "../../services/log/names.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { counterKey } from "../../services/machines/kv/etcd_layout.ts";
+import { unclearArgument } from "../../services/machines/destructive.ts";
 import { type Change, drainNode, removeNode, replaceNode, setGroup } from "../cluster/changes.ts";
 import type { ClusterControl } from "../cluster/control.ts";
 import { cancelMoves, mergeKeys, splitKeys, startMove } from "../cluster/keys.ts";
@@ -98,8 +99,12 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
       await control(options).removeRegion(name, removal, isDry(options)),
     addGlobal: async (prefix, global = {}, options) =>
       await control(options).addGlobal(prefix, global, isDry(options)),
-    removeGlobal: async (prefix, removal = {}, options) =>
-      await control(options).removeGlobal(prefix, removal, isDry(options)),
+    removeGlobal: async (prefix, removal = {}, options) => {
+      if (prefix === undefined && !removal.all) {
+        throw unclearArgument("prefix", "it is missing; give one, or `all`");
+      }
+      return await control(options).removeGlobal(prefix ?? "", removal, isDry(options));
+    },
     addGroup: async (name, roles, options) => await control(options).addGroup(name, roles, isDry(options)),
     setGroup: (name, update, options) => change(setGroup(name, update), options),
     removeGroup: async (name, options) => await control(options).removeGroup(name, isDry(options)),

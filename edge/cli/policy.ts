@@ -1,4 +1,4 @@
-/** Reads `--survive`, `--replicas` and `--local-reads`, which `regions` and `deploy` share. */
+/** Reads `--survive`, `--replicas`, `--local-reads` and global prefixes, which `deploy` shares with other commands. */
 import type { RegionUpdate } from "../admin/api.ts";
 import type { Call } from "./command.ts";
 
@@ -11,4 +11,12 @@ export function policyIn(call: Call): RegionUpdate {
       : replicas?.split(",").map((name) => name.trim()),
     localReads: call.choice("local-reads", ["none", "home", "all"]),
   };
+}
+
+/** Listings show a prefix with a star, so people type one. It would be taken literally, and match none of their keys. */
+export function globalPrefix(call: Call, text: string): string {
+  const prefix = text.replace(/\*+$/, "");
+  if (prefix === "") call.fail("the prefix is empty; name one, such as global/");
+  if (prefix !== text) call.fail(`a prefix needs no star; use ${JSON.stringify(prefix)}`);
+  return prefix;
 }

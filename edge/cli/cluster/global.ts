@@ -6,6 +6,7 @@ import { contains, overlap } from "../../cluster/ranges.ts";
 import { keysText, readText, storedText, survivesText, writeText } from "../../cluster/regions/text.ts";
 import { type Call, exits } from "../command.ts";
 import { timeoutOf, withNode } from "../connect.ts";
+import { globalPrefix } from "../policy.ts";
 import { change, pendingWithMoves, warnOfPolicies } from "./cluster.ts";
 import { type Judge, overwritten } from "./cluster_outcomes.ts";
 
@@ -23,7 +24,7 @@ export function listGlobal(call: Call): Promise<number> {
 }
 
 export function addGlobal(call: Call): Promise<number> {
-  const [prefix] = call.operands as [string];
+  const prefix = globalPrefix(call, call.operands[0]!);
   const judge: Judge = ({ global }) => {
     if (!global?.keys.some((range) => contains(range, prefixRange(prefix)))) {
       return overwritten("these keys", "keys");
@@ -48,8 +49,13 @@ export function addGlobal(call: Call): Promise<number> {
 }
 
 export async function removeGlobal(call: Call): Promise<number> {
-  const [prefix = ""] = call.operands;
-  const removal = { to: call.text("to"), keepGroup: call.on("keep-group") || undefined };
+  const [given] = call.operands;
+  const prefix = given === undefined ? "" : globalPrefix(call, given);
+  const removal = {
+    all: given === undefined,
+    to: call.text("to"),
+    keepGroup: call.on("keep-group") || undefined,
+  };
   const before = await withNode(call, (carillon) => carillon.admin.config(timeoutOf(call)));
   const has = ({ keys }: Pick<GlobalConfig, "keys">): boolean =>
     keys.some((range) => overlap(range, prefixRange(prefix)));
@@ -67,7 +73,7 @@ export async function removeGlobal(call: Call): Promise<number> {
   };
   return await change(
     call,
-    (admin, options) => admin.removeGlobal(prefix, removal, options),
+    (admin, options) => admin.removeGlobal(given, removal, options),
     judge,
     showGlobal,
     (now) => pendingWithMoves(now, before.global?.group),

@@ -2,7 +2,7 @@
 import type { GlobalInput, RegionInput } from "../../cluster/regions/input.ts";
 import { defaultPolicy, regionsToSurvive } from "../../cluster/regions/policy.ts";
 import type { Call } from "../command.ts";
-import { policyIn } from "../policy.ts";
+import { globalPrefix, policyIn } from "../policy.ts";
 import type { Platform } from "./platform.ts";
 
 export interface Layout {
@@ -59,7 +59,7 @@ export function addedLayout(call: Call, region: string): Layout {
 }
 
 function globalIn(call: Call, regions: readonly string[]): Pick<Layout, "global"> {
-  const prefixes = listOf(call, "global");
+  const prefixes = listOf(call, "global")?.map((prefix) => globalPrefix(call, prefix));
   if (prefixes === undefined) return {};
   if (new Set(regions).size < regionsToSurvive) {
     call.fail(

@@ -60,6 +60,7 @@ export const NewGlobal = object({
 
 export type GlobalRemoval = Static<typeof GlobalRemoval>;
 export const GlobalRemoval = object({
+  all: optional(flag, "Allows leaving out the prefix, to move all global keys and logs."),
   to: optional(
     nonEmpty,
     "The region or group to which the keys and logs move. Default: the one that has the keys around them.",

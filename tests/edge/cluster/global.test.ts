@@ -289,6 +289,25 @@ describe("a running cluster", () => {
     expect((await sin.logs()).map(({ name, group }) => [name, group])).toEqual([["flags/audit", "fra"]]);
   });
 
+  test("global remove without a prefix applies to all, but an empty or starred one is refused", async () => {
+    const global = { prefixes: ["flags/", "users/"] };
+    await using started = await start({ fra: 1, iad: 1, sin: 1 }, { regions, global });
+    const { cluster, run } = started;
+    const { admin } = cluster.node("fra-1");
+    for (const verb of ["add", "remove"]) {
+      for (const [prefix, why] of [["", "the prefix is empty"], ["flags/*", 'use "flags/"']] as const) {
+        expect((await cluster.carillon("fra-1", ["global", verb, prefix])).stderr).toContain(why);
+      }
+    }
+    for (const [prefix, all] of [[undefined, false], ["", true]] as const) {
+      await expect(admin.removeGlobal(prefix, { all })).rejects.toMatchObject({ code: "bad-request" });
+    }
+    expect(await run("global remove --keep-group")).toContain("they stay in group global");
+    await run("global add flags/");
+    expect(await run("global remove")).toContain("are no longer global");
+    expect((await admin.config()).groups.map(({ name }) => name)).toEqual(["fra", "iad", "sin"]);
+  });
+
   test("a log without a prefix stays in its region, even if the global group is older", async () => {
     const later = regions.map((region, index) => ({ ...region, id: index === 0 ? 1 : index + 2 }));
     await using started = await start({ fra: 1, iad: 1, sin: 1 }, { regions: later, global: { id: 2 } });

@@ -42,6 +42,9 @@ test("--global and --local-reads reach the file, and a file's reach another depl
     .toEqual({ votes: "fra,fra,iad,iad,sin", replicas: "fra,iad,sin" });
   await expect(deployment(folder(), ["systemd", "--regions", "fra,iad", "--global", "a/"])).rejects
     .toThrow("--global needs 3 regions");
+  await expect(deployment(folder(), ["systemd", ...three, "--global", "a/*"])).rejects.toThrow(
+    "needs no star",
+  );
 });
 
 interface Manifest {

@@ -99,6 +99,7 @@ export function requestFor(
     ...id === "revertEntries" && { "dry-run": "" },
     // The only region has no other to which its keys could move.
     ...id === "removeRegion" && additions.query?.["to"] === undefined && { "keep-group": "" },
+    ...id === "removeGlobal" && { all: "" },
     ...additions.query,
   });
   const filled = path.replace(
