@@ -50,6 +50,19 @@ class Operator {
     return JSON.parse(await this.carillon(`${words} --json 2>/dev/null`));
   }
 
+  /** Waits for a complete backup of a later time than now, and returns that time. */
+  nextBackup(): Promise<number> {
+    const sinceMs = Date.now();
+    return until("a new backup is complete", async () => {
+      await elapse(2_000, "each check starts several processes");
+      const listed = await this.json<{ backups: { at: string; complete: boolean }[] }>(
+        `backup ls ${backups} --endpoint http://s3:9000`,
+      );
+      const times = listed.backups.filter(({ complete }) => complete).map(({ at }) => Date.parse(at));
+      return Math.max(...times) > sinceMs && Math.max(...times);
+    }, 90_000);
+  }
+
   /** What must be as before. Ids and the choice among equal nodes may differ. */
   async placement(): Promise<unknown> {
     const regions = await this.json<ClusterConfig["regions"]>("regions ls");
@@ -165,18 +178,7 @@ needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
 
     // Lose everything, after the next backup.
     const placement = await operator.placement();
-    const sinceMs = Date.now();
-    let backupAtMs = 0;
-    await until("a new backup is complete", async () => {
-      await elapse(2_000, "each check starts several processes");
-      const listed = await operator.json<{ backups: { at: string; complete: boolean }[] }>(
-        `backup ls ${backups} --endpoint http://s3:9000`,
-      );
-      backupAtMs = Math.max(
-        ...listed.backups.filter(({ complete }) => complete).map(({ at }) => Date.parse(at)),
-      );
-      return backupAtMs > sinceMs;
-    }, 90_000);
+    const backupAtMs = await operator.nextBackup();
     await expectUndisturbed();
     await hosts.destroy(...machines);
     await operator.type("pkill -KILL -x bun");
@@ -205,11 +207,7 @@ needs(`${hostsNeed}, and MinIO`, canHaveHosts && hasMinio)(
     expect(await operator.carillon("kv get tenant/42/put/0", "reports.token")).toBe("tenant/42/put/0");
     const holders = await onEach("grep -rlaq tenant/42/put/0 /var/lib/carillon && hostname || true");
     expect(holders.filter((name) => name !== "")).toEqual(hostsOf("sin"));
-    await until("the new cluster makes backups", async () => {
-      await elapse(2_000, "each check starts several processes");
-      return !/^!\tbackups/m.test(await operator.carillon("doctor"));
-    }, 90_000);
-    await operator.carillon("events | grep backup || true");
+    await operator.nextBackup();
   },
   900_000,
 );
