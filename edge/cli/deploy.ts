@@ -26,7 +26,7 @@ import { kubernetes } from "./deploy/kubernetes.ts";
 import { layoutNotes, regroupingNotes } from "./deploy/layout_notes.ts";
 import { checkPlainText } from "./deploy/plain_text.ts";
 import type { Plan, Platform } from "./deploy/platform.ts";
-import { monitoringFiles } from "./deploy/prometheus.ts";
+import { monitoringFiles, scrapesName } from "./deploy/prometheus.ts";
 import { scriptsOf } from "./deploy/scripts.ts";
 import { nodeKeysOf, writeSecrets } from "./deploy/secrets.ts";
 import { systemd } from "./deploy/systemd.ts";
@@ -79,10 +79,11 @@ export async function deploy(call: Call): Promise<number> {
     shipsCertificates: cluster.tls.certificates !== "elsewhere",
   };
   checkPlainText(plan);
+  const scrapes = await readTextIfThere(joinPath(directory, scrapesName)) ?? "";
   const filesOf = (plan: Plan): Files => ({
     ...platform.files(plan),
     ...scriptsOf(plan),
-    ...monitoringFiles(plan, platform, tokens.hasMetricsToken),
+    ...monitoringFiles(plan, platform, tokens.hasMetricsToken, scrapes),
     ".gitignore": `# Keys and tokens, and the executable.\n/${secretsDirectory}/\n/carillon\n`,
   });
   const earlier = addition === null ? {} : {

@@ -42,6 +42,8 @@ export async function up(call: Call): Promise<number> {
     saveInvitation: (name, invitation) => directory.saveInvitation(name, invitation),
     keysOf: (name) => directory.keysOf(name),
     serialOf: (name) => directory.serialOf(name),
+    // Prometheus does not read this copy of the directory.
+    setScraped: () => Promise.resolve(),
   };
   return await running(call, directory, (rollout) => bringUp(rollout, { ...options, nodes: [node] }), {
     driver,

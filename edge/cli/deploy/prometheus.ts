@@ -2,29 +2,65 @@
 import { alertsFile } from "./alerts.ts";
 import { dashboardFile } from "./dashboard.ts";
 import { secretPaths } from "./files.ts";
-import type { Plan, Platform } from "./platform.ts";
+import type { DeployNode, Plan, Platform } from "./platform.ts";
 
+export const scrapesName = "prometheus.yml";
 const alertsName = "alerts.yml";
 
-/** Contents by name. Without a token for metrics, the operator has a scrape configuration of their own. */
-export function monitoringFiles(plan: Plan, platform: Platform, hasToken: boolean): Record<string, string> {
+/**
+ * Contents by name. Without a token for metrics, the operator has a scrape configuration of their own.
+ * `present`: the directory's scrape configuration, in which rollouts mark the removed nodes.
+ */
+export function monitoringFiles(
+  plan: Plan,
+  platform: Platform,
+  hasToken: boolean,
+  present: string,
+): Record<string, string> {
   return {
-    ...hasToken && { "prometheus.yml": prometheusFile(plan, platform) },
+    ...hasToken && { [scrapesName]: prometheusFile(plan, platform, present) },
     [alertsName]: alertsFile(plan.label),
     "dashboard.json": dashboardFile(plan.label),
   };
 }
 
-function prometheusFile({ label, nodes, shipsCertificates }: Plan, { targetOf }: Platform): string {
-  const urls = nodes.map(({ http }) => new URL(http));
-  const targets = urls.map(({ host }, index) => JSON.stringify(targetOf?.(index) ?? host));
+/** Comments the node's target out, or in again. The rest of the text, which may be edited, stays as it is. */
+export function withTarget(
+  text: string,
+  { nodes }: Plan,
+  platform: Platform,
+  node: string,
+  isScraped: boolean,
+): string {
+  const index = nodes.findIndex(({ name }) => name === node);
+  const { scraped, removed } = linesOf(nodes[index]!, index, platform);
+  return isScraped ? text.replace(removed, () => scraped) : text.replace(scraped, () => removed);
+}
+
+function linesOf(
+  { name, http }: DeployNode,
+  index: number,
+  { targetOf }: Platform,
+): Record<"scraped" | "removed", string> {
+  // The name tells a removed node from a successor at the same address.
+  const item = `- ${JSON.stringify(targetOf?.(index) ?? new URL(http).host)} # ${name}`;
+  return { scraped: `          ${item}\n`, removed: `          # ${item}, which the cluster has removed\n` };
+}
+
+function prometheusFile(
+  { label, nodes, shipsCertificates }: Plan,
+  platform: Platform,
+  present: string,
+): string {
+  const targets = nodes.map((node, index) => linesOf(node, index, platform))
+    .map(({ scraped, removed }) => present.includes(removed) ? removed : scraped);
   return `# Scrapes every node. Paths are relative to this file; Prometheus needs no other secret.
 rule_files: [${alertsName}]
 scrape_configs:
   - job_name: ${JSON.stringify(label)}
-    scheme: ${urls[0]!.protocol.slice(0, -1)}
+    scheme: ${new URL(nodes[0]!.http).protocol.slice(0, -1)}
     authorization: { credentials_file: ${secretPaths.metrics} }
 ${shipsCertificates ? `    tls_config: { ca_file: ${secretPaths.ca} }\n` : ""}    static_configs:
-      - targets: [${targets.join(", ")}]
-`;
+      - targets:
+${targets.join("")}`;
 }

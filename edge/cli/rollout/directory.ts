@@ -20,6 +20,7 @@ import { certificatesOf } from "../deploy/certificates.ts";
 import { type Cluster, clusterOf } from "../deploy/cluster.ts";
 import { addedFile, configFile, invitationOf, secretPaths, secretsDirectory } from "../deploy/files.ts";
 import { type DeployNode, hostOf, inUrl, machineOf, type Plan } from "../deploy/platform.ts";
+import { scrapesName, withTarget } from "../deploy/prometheus.ts";
 import { writeSecrets } from "../deploy/secrets.ts";
 import { word } from "../failure.ts";
 import { Output } from "../io/output.ts";
@@ -93,6 +94,12 @@ export class Directory implements Records {
     return cert === null || !this.plan.shipsCertificates ? null : factsOf(cert).serial;
   }
 
+  setScraped(node: string, isScraped: boolean): Promise<void> {
+    return this.#editScrapes((text) =>
+      withTarget(text, this.plan, platforms[this.platform]!, node, isScraped)
+    );
+  }
+
   /** Throws unless the directory can issue certificates that today's clients trust. */
   async checkAuthority(): Promise<void> {
     if (!this.plan.shipsCertificates) {
@@ -137,9 +144,7 @@ export class Directory implements Records {
         other !== node && machineOf(other) === machineOf({ link })
       );
       if (this.plan.shipsCertificates) await this.issue([...neighbours, { ...node, link, http }]);
-      const scrapes = joinPath(this.path, "prometheus.yml");
-      const targets = await readTextIfThere(scrapes);
-      if (targets !== null) await replaceText(scrapes, swapped(targets, url.host, new URL(http).host));
+      await this.#editScrapes((text) => swapped(text, url.host, new URL(http).host));
       // This comes last, so that a repetition after an interruption does all of it again.
       await replaceText(file, moved);
     };
@@ -149,6 +154,12 @@ export class Directory implements Records {
   /** Does what `deploy --add-region` does, without its advice. */
   async addRegion(region: string, flags: ReadonlyMap<string, string>): Promise<void> {
     await deploy(deployCall(this.#call, this.platform, this.path, [["add-region", region], ...flags]));
+  }
+
+  async #editScrapes(edit: (text: string) => string): Promise<void> {
+    const path = joinPath(this.path, scrapesName);
+    const text = await readTextIfThere(path);
+    if (text !== null && edit(text) !== text) await replaceText(path, edit(text));
   }
 }
 

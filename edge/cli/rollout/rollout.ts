@@ -28,6 +28,8 @@ export interface Records extends Pick<Plan, "label" | "nodes" | "regions"> {
   keysOf(node: string): Promise<readonly string[]>;
   /** The serial number of the node's certificate; null if the directory has none for it. */
   serialOf(node: string): Promise<string | null>;
+  /** Whether Prometheus is to scrape the node, and to alert if it is down. */
+  setScraped(node: string, isScraped: boolean): Promise<void>;
 }
 
 export interface RolloutOptions {

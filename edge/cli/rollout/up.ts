@@ -55,7 +55,7 @@ class Up {
     // Only a node that runs can tell which of the added ones are members.
     if (found.config !== null && !rollout.isDryRun) found = await this.#startDown(found);
     const newcomers = await this.#newcomers(found, isNew);
-    this.#reportOthers(found, newcomers);
+    await this.#reportOthers(found, newcomers);
 
     const members = this.#members(found);
     await this.#restartOutdated(members, found);
@@ -158,12 +158,13 @@ class Up {
     return newcomers;
   }
 
-  #reportOthers(found: Survey, newcomers: readonly DeployNode[]): void {
-    const { records, say } = this.#rollout;
+  async #reportOthers(found: Survey, newcomers: readonly DeployNode[]): Promise<void> {
+    const { records, say, isDryRun } = this.#rollout;
     if (found.config === null) return;
     const kept = [...this.#members(found), ...newcomers];
-    for (const { name } of this.#chosen.filter((node) => !kept.includes(node))) {
-      say(`skipping ${name}: the cluster has removed it`);
+    for (const node of this.#chosen) {
+      if (!kept.includes(node)) say(`skipping ${node.name}: the cluster has removed it`);
+      if (!isDryRun) await records.setScraped(node.name, kept.includes(node));
     }
     if (this.#options.nodes !== undefined) return;
     for (const { name } of found.config.nodes) {

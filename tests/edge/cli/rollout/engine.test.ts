@@ -211,8 +211,10 @@ describe("up", () => {
     fleet.remove("syd-2");
     await fleet.run(up);
     expect(fleet.actions).toEqual([]);
+    expect([...fleet.unscraped]).toEqual(["syd-2"]);
     fleet.found();
     await fleet.run(up);
+    expect([...fleet.unscraped]).toEqual([]);
     expect(fleet.actions).toEqual([
       ...each("start", "fra"),
       ...each("nodes invite", "syd"),

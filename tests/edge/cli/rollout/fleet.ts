@@ -45,6 +45,7 @@ export class Fleet implements Driver, Records {
   /** The nodes whose key it has not got. */
   rotated: string[] = [];
   readonly invitations = new Map<string, string>();
+  readonly unscraped = new Set<string>();
 
   readonly boxes = new Map<string, Box>();
   version = 0;
@@ -149,6 +150,12 @@ export class Fleet implements Driver, Records {
 
   serialOf(): Promise<string> {
     return Promise.resolve(this.serial);
+  }
+
+  setScraped(node: string, isScraped: boolean): Promise<void> {
+    if (isScraped) this.unscraped.delete(node);
+    else this.unscraped.add(node);
+    return Promise.resolve();
   }
 
   stateOf({ name }: DeployNode): Promise<NodeState> {
