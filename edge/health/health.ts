@@ -94,3 +94,8 @@ export function timeAt(
 export function clusterMs(wall: Micros, health: NodeHealth | undefined): number {
   return Math.floor(unixMillis(timeAt(wall, health).time));
 }
+
+/** How far timestamps are ahead of the cluster's time, because that once was wrong. */
+export function shiftMs(health: NodeHealth | undefined): number {
+  return Math.round(Math.max(0, health?.times?.().shift ?? 0) / 1_000);
+}

@@ -2,7 +2,7 @@
 import type { Schedule, ScheduleOptions } from "../backups/schedule.ts";
 import type { BackupSettings } from "../config/backup.ts";
 import { backupPlanOf } from "../config/backup_values.ts";
-import { type BackupStatus, clusterMs } from "../health/health.ts";
+import { type BackupStatus, clusterMs, shiftMs } from "../health/health.ts";
 import type { AccessOptions } from "../security/access/access.ts";
 import { backupFiles } from "../security/access/backups.ts";
 
@@ -30,13 +30,12 @@ export async function prepareBackups(settings: BackupSettings): Promise<NodeBack
   let schedule: Schedule | null = null;
   return {
     start(node, { carillon, now, health, cluster, credentials }) {
-      const shiftMs = (): number => Math.round(Math.max(0, health?.times?.().shift ?? 0) / 1_000);
-      const nowMs = (): number => clusterMs(now().wall, health) + shiftMs();
+      const nowMs = (): number => clusterMs(now().wall, health) + shiftMs(health);
       const sources = { cluster, credentials: credentials! };
       // The limit on clients' backups does not apply: the schedule takes each part once at a time.
       const take: ScheduleOptions["take"] = (options) =>
         backupFiles((options) => carillon.backup(options), nowMs, sources)(options);
-      schedule = new Schedule({ ...node, plan, ca, nowMs, shiftMs, take });
+      schedule = new Schedule({ ...node, plan, ca, nowMs, shiftMs: () => shiftMs(health), take });
     },
     status: () => schedule?.status() ?? null,
     close: async () => await schedule?.close(),

@@ -134,6 +134,22 @@ test("missing parts are named, and files of different backups are refused", asyn
   expect(await why({ ...first, isReadOnce: true })).toEndWith("save it as a file first");
 });
 
+test("while timestamps are ahead, parts take their time, which a refusal names", async () => {
+  await using cluster = await startRegional({ regions: { eu: 1, us: 1 } });
+  for (const stepMs of [3_600_000, -3_600_000]) {
+    for (const name of cluster.names) cluster.machine(name).clock.step(stepMs);
+    await cluster.sleep(35_000);
+  }
+  await cluster.node("eu1").kv.put("a", "1");
+  const part = (group: string, at: number): Promise<BackupSource> =>
+    stored(group, cluster.node(`${group}1`).admin.backup({ groups: [group], at }));
+  const { message } = await failure(part("eu", Date.now() + 1_000));
+  const at = Number(/ahead of the clocks, so their time is (\d+)/.exec(message)?.[1]) + 1_000;
+  expect(at - Date.now()).toBeWithin(3_590_000, 3_610_000);
+  const { head } = await joinParts(await Promise.all([part("eu", at), part("us", at)]));
+  expect([head.keys, head.missing]).toEqual([1, undefined]);
+});
+
 test("regions make parts of one snapshot without each other, also while one is cut off", async () => {
   await using cluster = await startRegional();
   const groups = ["ap", "eu", "us"];

@@ -30,7 +30,7 @@ import { Session } from "./session.ts";
 import type { NodeFigures, Telemetry } from "./telemetry.ts";
 import { Tokens } from "./tokens.ts";
 import type { KeySamples } from "./key_samples.ts";
-import { clusterMs, timeAt } from "../../health/health.ts";
+import { clusterMs, shiftMs, timeAt } from "../../health/health.ts";
 import type { Platform, Timers } from "../../timer.ts";
 
 /** The node behind the boundary. `edge/node` provides it, and so do tests. */
@@ -250,7 +250,7 @@ function backends(
     backup: backupFiles((options) => carillon.backup(options), () => clusterMs(now().wall, health), {
       cluster,
       credentials,
-    }),
+    }, () => shiftMs(health)),
     telemetry: () => Promise.resolve(telemetry()),
   };
   const sources = {

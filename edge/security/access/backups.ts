@@ -20,10 +20,12 @@ export interface SettingSources {
   readonly credentials: Pick<CredentialStore, "list">;
 }
 
+/** `shiftMs`: how far timestamps are ahead of `nowMs`. */
 export function backupFiles(
   take: Services["backup"],
   nowMs: () => number,
   sources: SettingSources,
+  shiftMs: () => number = () => 0,
 ): Service["backup"] {
   const running = new Set<symbol>();
   return async (options = {}) => {
@@ -37,7 +39,7 @@ export function backupFiles(
     const slot = Symbol();
     running.add(slot);
     try {
-      const backup = await take(withWait(options, nowMs()));
+      const backup = await take(withWait(options, nowMs() + shiftMs(), shiftMs()));
       const close = (): void => {
         running.delete(slot);
         backup.close();
@@ -57,17 +59,22 @@ export function backupFiles(
   };
 }
 
-/** The wait for `at` does not count against the timeout. */
-function withWait(options: BackupOptions, nowMs: number): BackupOptions {
+/**
+ * The wait for `at` does not count against the timeout. `at` and `nowMs` are times of timestamps: each node has a slightly
+ * different shift, so parts would get different positions if the nodes added it.
+ */
+function withWait(options: BackupOptions, nowMs: number, shiftMs: number): BackupOptions {
   const { at, timeoutMs = readTimeoutMs } = options;
   if (at === undefined) return options;
-  if (Math.abs(at - nowMs) <= backupAheadMsMax) {
+  const lacksShift = shiftMs > 0 && at < nowMs;
+  if (Math.abs(at - nowMs) <= backupAheadMsMax && !lacksShift) {
     const waitMs = Math.max(0, Math.ceil(at - nowMs));
     return { ...options, timeoutMs: Math.min(timeoutMs + waitMs, defaultServiceLimits.timeoutMsMax) };
   }
+  const clock = shiftMs > 0 ? `timestamps are ${shiftMs} ms ahead of the clocks, so their` : "the cluster's";
   throw new CarillonError(
     "bad-request",
-    `Cannot make a backup at ${at}: the cluster's time is ${Math.round(nowMs)}; choose a time in the next ${
+    `Cannot make a backup at ${at}: ${clock} time is ${Math.round(nowMs)}; choose a time in the next ${
       backupAheadMsMax / 1_000
     } seconds, in Unix milliseconds`,
     { facts: { parameter: "at" } },
