@@ -20,7 +20,7 @@ test("no read under a lease is stale, and no bound is exceeded", async () => {
     expect(failure, `bun tests/regions/cli.ts --leases --from ${seed} --seeds 1`).toBeNull();
     for (const [name, count] of Object.entries(counts)) totals.set(name, (totals.get(name) ?? 0) + count);
   }
-  expect(Object.entries(least).filter(([name, count]) => totals.get(name)! < count)).toEqual([]);
+  expect(Object.entries(least).filter(([name, count]) => (totals.get(name) ?? 0) < count)).toEqual([]);
 }, 240_000);
 
 test("a seed always gives the same run", async () => {

@@ -17,6 +17,7 @@ import { comparePositions, type Order, type Position, slotPosition } from "../..
 import type { Topology } from "../../core/topology.ts";
 import type { GroupView, NodeView } from "../../core/view.ts";
 import type { GroupState, JournalState } from "./journal_state.ts";
+import { isRemoval } from "./oracle/leases.ts";
 import { type Chosen, GroupOracle } from "./oracle/logs.ts";
 import { Effective, type MultiGroupOutcome, SubscriptionOracle } from "./oracle/order.ts";
 import { Proposals } from "./oracle/proposals.ts";
@@ -185,10 +186,10 @@ export class Oracles {
     if (view.coordinates !== 0) {
       const from = Math.max(view.decided, view.start);
       // The removal of a lease holder must not wait for the entries that wait for the holder.
-      const rosters = view.leaseHolders === undefined
+      const removals = view.leaseHolders === undefined
         ? []
-        : view.suffix.filter(({ instance, kind }) => instance > from && kind === "roster");
-      const inFlight = view.last - from - rosters.length;
+        : view.suffix.filter((entry) => entry.instance > from && isRemoval(entry));
+      const inFlight = view.last - from - removals.length;
       demand(
         inFlight <= this.#limits.windowEntries,
         "bounded",

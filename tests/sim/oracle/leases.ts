@@ -2,10 +2,17 @@
  * The oracle `stale-lease`: whenever a node would serve a read under its lease, it has every entry that any node knows to be
  * decided. It is checked after every tick of any node, also for nodes that are paused.
  */
+import type { Entry } from "../../../core/entry.ts";
 import type { GroupId, Instance, Millis, NodeId } from "../../../core/ids.ts";
+import { readRoster } from "../../../core/roster.ts";
 import type { Host } from "../host.ts";
 import type { Oracles } from "../oracles.ts";
 import { demand } from "./violation.ts";
+
+/** Whether the entry is a roster that adds no holder. */
+export function isRemoval({ kind, instance, batches }: Entry): boolean {
+  return kind === "roster" && readRoster(batches[0]!.bytes)!.every(({ since }) => since < instance);
+}
 
 export class LeaseOracle {
   /** How often a node could have served a read. */
