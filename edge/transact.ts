@@ -27,6 +27,12 @@ const defaultTimeoutMs = 30_000;
 const pauseMsMax = 2_000;
 const resendMs = 100;
 
+/** As `Operation.refusesKey`. */
+export const transactRefusesKey = [
+  "run a transaction function",
+  "each of its commits gets a key of its own",
+] as const;
+
 export async function transact<T>(
   store: Store,
   platform: Platform,
@@ -39,7 +45,7 @@ export async function transact<T>(
       "Cannot run a transaction: pass a function, or build one with txn()",
     );
   }
-  refuseIdempotencyKey(options, "run a transaction function", "each of its commits gets a key of its own");
+  refuseIdempotencyKey(options, ...transactRefusesKey);
   const { clock } = platform;
   const deadline = new Deadline(clock, options ?? {});
   for (let tries = 1;; tries++) {

@@ -3,6 +3,7 @@
  * arguments. The same for an embedded node and a client. The calls that Carillon makes internally are not checked.
  */
 import type * as api from "../../services/api.ts";
+import { refuseIdempotencyKey, unusableKey } from "../../services/call/idempotency.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
 import { bounds, InvokedKv, kvOperations } from "../../services/operations/kv.ts";
 import {
@@ -23,6 +24,7 @@ import { type StepSignature, stepSignatures as steps } from "../../services/oper
 import type { CarillonWithAdmin } from "../admin/api.ts";
 import type { ConnectOptions } from "../client.ts";
 import { copyOfOperand, copyOfOptions } from "../copies.ts";
+import { transactRefusesKey } from "../transact.ts";
 import { asksForDryRun, checkOptions, refuseIgnored, warnOnce } from "./check.ts";
 
 /** The methods that return a handle, and take no options. */
@@ -69,6 +71,7 @@ function checkedSession(carillon: api.Session): api.Session {
     async transact(body, options) {
       // The function may delete.
       refuseIgnored(transact.label, options, transact.options);
+      refuseIdempotencyKey(options, ...transactRefusesKey);
       const run = typeof body === "function" ? (tx: api.Transaction) => body(checkedTransaction(tx)) : body;
       return await checkedCall(carillon, transact, [run, options]);
     },
@@ -95,10 +98,17 @@ class Checker implements Invoker {
   }
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
-    const { deletes, effect } = operation;
+    const { deletes, effect, refusesKey } = operation;
     if (deletes || effect !== "read" && effect !== "ongoing" && asksForDryRun(optionsIn(operation, args))) {
       const refusal = refusalOf(operation, args) ?? this.#deferred;
       if (refusal !== null) return Promise.reject(refusal) as Result;
+    }
+    // Before the warning that the option is ignored, which it is not.
+    if (
+      refusesKey &&
+      (optionsIn(operation, args) as api.IdempotentOptions | undefined)?.idempotencyKey !== undefined
+    ) {
+      return Promise.reject(unusableKey(...refusesKey)) as Result;
     }
     const result = checkedCall<Result>(this.#target, operation, args);
     return operation.warning === undefined ? result : withWarning(operation, result) as Result;

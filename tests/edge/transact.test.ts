@@ -1,5 +1,5 @@
 /** `transact`, on an embedded node and through HTTP. The keys before "m" and the others are in different groups. */
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import { CarillonError } from "../../core/errors.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
@@ -142,7 +142,11 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     expect(await refusal((tx) => (tx.put("b", "1"), tx.get("b")))).toContain('read "b" after writing it');
     expect(await refusal((tx) => (tx.put("b", "1"), tx.scan()))).toContain('read "b" after writing it');
     expect(await refusal((tx) => tx.put("b", "1", { ifVersion: null } as object))).toContain("ifVersion");
-    expect(await refusal((tx) => tx.put("b", "1"), { idempotencyKey: "k" })).toContain("idempotency key");
+    using warn = spyOn(console, "warn");
+    const keyed: object = { idempotencyKey: "k" };
+    expect(await refusal((tx) => tx.put("b", "1"), keyed)).toContain("idempotency key");
+    expect((await failure(carillon.log("jobs").create(keyed))).message).toContain("idempotency key");
+    expect(warn).not.toHaveBeenCalled();
     expect(await refusal((tx) => tx.put("b", "1"), { dryRun: true })).toContain("dryRun");
     expect(await refusal(null as never)).toContain("pass a function");
     const leaked = await carillon.transact((tx) => tx);
