@@ -8,6 +8,9 @@ import { elements, S3Client } from "./s3_client.ts";
 const pieceBytesMin = 8 << 20;
 /** S3 takes 10 000 pieces. The rest is room for a file that is larger than expected. */
 const piecesExpectedMax = 2_500;
+/** Joining the pieces of a large object can take minutes. Each gets the time that this rate needs, up to a limit. */
+const joinedBytesPerMs = 8_192;
+const joiningMsMax = 900_000;
 
 export class Bucket implements Destination {
   readonly name: string;
@@ -91,6 +94,7 @@ export class Bucket implements Destination {
           `<CompleteMultipartUpload>${parts.join("")}</CompleteMultipartUpload>`,
         ),
         root: "CompleteMultipartUploadResult",
+        workMs: Math.min(joiningMsMax, parts.length * pieceBytes / joinedBytesPerMs),
       });
     } catch (error) {
       // The pieces are invisible, but take space until the upload is aborted.

@@ -29,6 +29,8 @@ export interface S3Request {
   readonly body?: Uint8Array;
   /** The XML element of a successful response. S3 can also report an error with status 200. */
   readonly root?: string;
+  /** The time that the server may need for its own work. */
+  readonly workMs?: number;
   /** It gets one short attempt, even after the signal. */
   readonly isCleanup?: boolean;
 }
@@ -94,12 +96,12 @@ export class S3Client {
   }
 
   async #attempt(request: S3Request): Promise<S3Response> {
-    const { action, method, body, root, isCleanup } = request;
+    const { action, method, body, root, workMs = 0, isCleanup } = request;
     const { url, headers } = await this.#sign(request);
     const { origin } = new URL(url);
     const { pass } = await (this.#http ??= httpClient(new URL(url), this.#options));
     const transferMs = request.headers?.range ? rangeMs : (body?.byteLength ?? 0) / slowBytesPerMs;
-    const limitMs = isCleanup ? cleanupMs : requestMs + transferMs;
+    const limitMs = isCleanup ? cleanupMs : requestMs + transferMs + workMs;
     const ending = new AbortController();
     const end = (): void => ending.abort();
     const signal = isCleanup ? undefined : this.#options.signal;
