@@ -32,6 +32,7 @@ import type {
   Subscription,
   Timekeeping,
 } from "../../services/replica/orderer.ts";
+import { isGlobal, policyOf } from "../cluster/regions/policy.ts";
 import { isRenewal } from "../../services/summary.ts";
 import { Bucket, type Rate } from "../network/link/bucket.ts";
 import { diskFull, type FullDisks } from "./full_disks.ts";
@@ -343,6 +344,11 @@ export class HostOrderer implements Orderer {
     return this.view().groups.filter(({ group, coordinator }) => group !== metaId && coordinator === 0).map((
       { group },
     ) => groupById(this.topology, group).name);
+  }
+
+  hasGlobalData(group: GroupId): boolean {
+    const policy = policyOf(this.topology, group);
+    return policy !== undefined && isGlobal(policy);
   }
 
   nodesToStart(): string | null {

@@ -164,6 +164,8 @@ export interface Orderer {
   isUnreliable(group: GroupId): boolean;
   /** The names of the groups in which this node has a role but knows no coordinator. Used in timeout errors. */
   leaderless(): readonly string[];
+  /** Whether the cluster keeps this group in every region, for global data. */
+  hasGlobalData(group: GroupId): boolean;
   /** A sentence that names the nodes that a new cluster waits for; null if there are none. */
   nodesToStart(): string | null;
   /** 0 if this node knows none. */

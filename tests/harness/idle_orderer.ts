@@ -86,6 +86,10 @@ export class IdleOrderer implements Orderer {
     return [];
   }
 
+  hasGlobalData(): boolean {
+    return false;
+  }
+
   nodesToStart(): string | null {
     return null;
   }

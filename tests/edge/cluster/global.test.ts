@@ -308,15 +308,21 @@ describe("a running cluster", () => {
     expect((await admin.config()).groups.map(({ name }) => name)).toEqual(["fra", "iad", "sin"]);
   });
 
-  test("a log without a prefix stays in its region, even if the global group is older", async () => {
-    const later = regions.map((region, index) => ({ ...region, id: index === 0 ? 1 : index + 2 }));
-    await using started = await start({ fra: 1, iad: 1, sin: 1 }, { regions: later, global: { id: 2 } });
-    const sin = started.cluster.node("sin-1");
-    // Until the catalog has left the first group, that group's nodes place all logs.
-    await started.cluster.sleep(5_000);
-    await sin.log("jobs").create();
-    expect((await sin.logs()).map(({ group }) => group)).toEqual(["sin"]);
-  });
+  test.each(["global", "world"])(
+    "a log without a prefix stays in its region, even if group %s is older",
+    async (group) => {
+      const later = regions.map((region, index) => ({ ...region, id: index === 0 ? 1 : index + 2 }));
+      await using started = await start({ fra: 1, iad: 1, sin: 1 }, {
+        regions: later,
+        global: { id: 2, group },
+      });
+      const sin = started.cluster.node("sin-1");
+      // Until the catalog has left the first group, that group's nodes place all logs.
+      await started.cluster.sleep(5_000);
+      await sin.log("jobs").create();
+      expect((await sin.logs()).map(({ group }) => group)).toEqual(["sin"]);
+    },
+  );
 
   test("a configuration that was stored before the upgrade was complete gets its holders", async () => {
     const input = { regions, global: {} };
