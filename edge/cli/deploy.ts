@@ -26,7 +26,7 @@ import { kubernetes } from "./deploy/kubernetes.ts";
 import { layoutNotes, regroupingNotes } from "./deploy/layout_notes.ts";
 import { checkPlainText } from "./deploy/plain_text.ts";
 import type { Plan, Platform } from "./deploy/platform.ts";
-import { monitoringFiles, scrapesName } from "./deploy/prometheus.ts";
+import { monitoringFiles, scrapesName, withAllTargets } from "./deploy/prometheus.ts";
 import { scriptsOf } from "./deploy/scripts.ts";
 import { nodeKeysOf, writeSecrets } from "./deploy/secrets.ts";
 import { systemd } from "./deploy/systemd.ts";
@@ -86,9 +86,12 @@ export async function deploy(call: Call): Promise<number> {
     ...monitoringFiles(plan, platform, tokens.hasMetricsToken, scrapes),
     ".gitignore": `# Keys and tokens, and the executable.\n/${secretsDirectory}/\n/carillon\n`,
   });
+  // Operators add their Alertmanager to this file.
+  const extended = addition === null ? null : withAllTargets(scrapes, plan, platform);
   const earlier = addition === null ? {} : {
     ...filesOf({ ...plan, nodes: before.nodes, regions: before.regions }),
     [addedFile]: await readTextIfThere(joinPath(directory, addedFile)) ?? "",
+    ...extended !== null && { [scrapesName]: scrapes },
     // A repeated command restores the script that it prints.
     [addScriptOf(addition.region)]: "",
   };
@@ -97,7 +100,11 @@ export async function deploy(call: Call): Promise<number> {
       ? {}
       : { [configFile]: config }),
     // An added region leaves the files that it does not affect as they are, edited or not.
-    ...differing({ ...filesOf(plan), ...addition !== null && { [addedFile]: addition.text } }, earlier),
+    ...differing({
+      ...filesOf(plan),
+      ...extended !== null && { [scrapesName]: extended },
+      ...addition !== null && { [addedFile]: addition.text },
+    }, earlier),
   };
   if (call.on("print")) return await print(call, files);
 

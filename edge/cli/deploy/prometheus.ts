@@ -37,6 +37,17 @@ export function withTarget(
   return isScraped ? text.replace(removed, () => scraped) : text.replace(scraped, () => removed);
 }
 
+/** Adds the missing targets after the last one that the text has, and keeps its edits. Null if it has none. */
+export function withAllTargets(text: string, { nodes }: Plan, platform: Platform): string | null {
+  const lines = nodes.map((node, index) => linesOf(node, index, platform));
+  const last = lines.flatMap(({ scraped, removed }) => [scraped, removed]).findLast((one) =>
+    text.includes(one)
+  );
+  if (last === undefined) return null;
+  const missing = lines.filter(({ scraped, removed }) => !text.includes(scraped) && !text.includes(removed));
+  return text.replace(last, () => last + missing.map(({ scraped }) => scraped).join(""));
+}
+
 function linesOf(
   { name, http }: DeployNode,
   index: number,

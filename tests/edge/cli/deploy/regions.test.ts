@@ -89,6 +89,7 @@ describe.each([
     });
 
     appendFileSync(join(directory, ".gitignore"), "mine\n");
+    appendFileSync(join(directory, "prometheus.yml"), "alerting: {}\n");
     const kept = Object.entries(filesIn(directory)).filter(([path]) =>
       /^(secrets\/|carillon\.toml|\.gitignore|kustomization)/.test(path)
     );
@@ -98,6 +99,7 @@ describe.each([
     const files = filesIn(directory);
     expect(files).toMatchObject(Object.fromEntries(kept));
     expect(Object.keys(files).filter((path) => /^secrets\/.*syd.*\.crt$/.test(path))).toHaveLength(3);
+    expect(files["prometheus.yml"]).toMatch(/sin-\d\n(.*syd-\d\n){3}alerting: {}\n$/);
     expect(files["added.toml"]).toEndWith('[regions."syd"]\nsurvive = "region"\nreplicas = "home"\n');
   });
 });
