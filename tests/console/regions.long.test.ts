@@ -51,7 +51,7 @@ inChromium("keys, rates and latencies of groups that the serving node lacks are 
 
 inChromium("the cluster view follows a key move", async () => {
   await page.show("#/cluster");
-  await page.shows(".facts", /iad\/\*\s+a local round trip\s+1 node\s+iad/);
+  await page.shows(".facts", /iad\/\*\s+a local round trip\s+a local round trip\s+1 node\s+iad/);
   await page.show("#/cluster?show=ranges&filter=tenant/42/a");
   await page.shows(".facts tbody td", "fra");
   await using carillon = await open(demo.url);
