@@ -8,7 +8,7 @@ export const defaultSlowRequestMs = 500;
 /** The log takes this many slow requests at once, and then one for each interval. */
 const slowBurst = 10;
 const slowIntervalMs = 10_000;
-/** Groups come and go, and a series stays until the process ends. */
+/** Further groups share one series. */
 const latencyGroupsMax = 100;
 
 /** Stand-ins for a group id. */
@@ -58,7 +58,17 @@ export class Latency {
     this.#options = options;
   }
 
+  /** Without those of removed groups, whose ids have lost their names. */
   get series(): Iterable<Readonly<LatencySeries>> {
+    const live = new Set<LatencySeries>();
+    for (const ofKind of Object.values(this.#series)) {
+      for (const [id, series] of ofKind) {
+        const isShared = id < 0 || series.group === labels[other];
+        if (isShared || series.group === this.#options.groupName(id)) live.add(series);
+        else ofKind.delete(id);
+      }
+    }
+    for (const [name, series] of this.#named) if (!live.has(series)) this.#named.delete(name);
     return this.#named.values();
   }
 
