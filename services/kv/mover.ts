@@ -75,6 +75,8 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     ? [encodeStep(opBegin, move), encodeStep(opYield, move)]
     : [opOpen, opHandOver].map((op) => encodeConcurrentStep(op, move, concurrent.settled, named));
   if ((await step(context, target, open!)).isDone) return;
+  // A replica that lags may not have the keys of an earlier move yet. They arrive without a change that `follow` would see.
+  await ready(context, context.replicas.kv(source).replica, { signal }, () => what);
   const copies = new Copies(
     context,
     async (copy) => void await step(context, target, encodeAdopt(move, copy)),

@@ -100,6 +100,21 @@ test("keys keep their values and versions, and the old group has nothing left of
   expect(a.digest()).toEqual(b.digest());
 });
 
+test("a move loses no keys if the driver's replica of the source lacks their arrival", async () => {
+  const all = cluster({ topology: twoGroups, nodes: 2 });
+  const [a, b] = all.services as [Services, Services];
+  await a.kv.put("g1", "kept");
+  const lagging = b.replicas.filter(({ home }) => home === us);
+  for (const replica of lagging) replica.suspend();
+  await move(all, eu, us, 1);
+  const back = b.moveKeys(journey(us, eu, 2), never);
+  await all.timers.advance(20);
+  for (const replica of lagging) replica.resume();
+  await within(all, back);
+  switchKeys(all, eu);
+  expect(await texts(a)).toEqual({ g1: "kept" });
+});
+
 const retried: [string, (txn: Txn) => Txn][] = [
   ["a range that stays", (txn) => txn.deleteRange({ prefix: "f" }).put("z", "")],
   ["a range that is split", (txn) => txn.deleteRange({ start: "f", end: "h" })],
