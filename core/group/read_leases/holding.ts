@@ -77,7 +77,7 @@ export class Holding {
   holds(now: Now): boolean {
     const lease = this.#lease;
     if (lease === null || lease.since !== this.#term?.since || this.#group.history.isDiverged) return false;
-    // The monotonic clock of a suspended machine may stand still.
+    // The monotonic clock of a suspended machine may stop.
     return now.mono < lease.askedAt.mono + servesMs && now.wall < lease.askedAt.wall + servesMs * 1_000;
   }
 

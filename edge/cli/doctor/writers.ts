@@ -33,7 +33,7 @@ export function writerFindings(cluster: ClusterConfig, reports: readonly WriteRe
     const region = cluster.nodes.find(({ name }) => name === node)?.region;
     return region === undefined ? [] : prefixes.map((writes) => ({ ...writes, region }));
   });
-  // Global data has no home, whoever writes it.
+  // Global data belongs to no region, so it should not move to its writers.
   return cluster.groups.filter(({ name }) => name !== cluster.global?.group).flatMap((group) =>
     ofGroup(cluster, group, all.filter((one) => one.group === group.name))
   )

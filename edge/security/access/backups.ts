@@ -81,7 +81,7 @@ function withWait(options: BackupOptions, nowMs: number, shiftMs: number): Backu
   );
 }
 
-/** Never throws: data without credentials is better than no backup, and whoever reads the file is told. */
+/** Omits credentials that cannot be read, so that the data is still saved. A restore reports their absence. */
 async function settingsOf({ cluster, credentials }: SettingSources, signal?: AbortSignal): Promise<Settings> {
   const stored = await credentials.list(true, signal).catch(() => undefined);
   return { ...cluster && { layout: savedLayout(cluster.config()) }, ...stored && { credentials: stored } };
