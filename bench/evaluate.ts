@@ -24,7 +24,13 @@ const options = parseCommand(
   },
   {
     quick: flag.quick,
-    only: flag.choices(experiments.map(({ name }) => name), "experiments"),
+    only: flag.choices(
+      experiments.map(({ name }) => name),
+      "experiments",
+      experiments.flatMap(({ name, isOptional }) => isOptional ? [] : name).join(","),
+    ),
+    rounds: flag.count("rounds of each measurement", 3, 1),
+    against: flag.paths("built checkouts of other versions, for the experiments that compare with them"),
     scale: flag.number("multiplies durations and the sizes of data sets", 1),
     page: flag.toggle("run nothing, and write the page from the saved results"),
     out: flag.path("where evaluation.md and its folder are written (default: docs)"),
@@ -37,6 +43,7 @@ An experiment that fails or is not selected keeps its saved results. The exit co
 );
 const out = options.out ?? join(import.meta.dir, "../docs");
 if (options.scale === 0) usageError("--scale needs a number above 0");
+if (options.rounds === 0) usageError("--rounds needs a number above 0");
 
 /** The share of all cores that other programs use. */
 async function busyShare(): Promise<number> {
@@ -51,7 +58,7 @@ async function busyShare(): Promise<number> {
 }
 
 async function measure(name: string): Promise<never> {
-  const { quick, scale, dir } = options;
+  const { quick, scale, dir, rounds, against = [] } = options;
   const command = builtCommand();
   const build = command.length > 1
     ? "run from source"
@@ -61,7 +68,7 @@ async function measure(name: string): Promise<never> {
   const elapsed = (): number => Math.round((performance.now() - startedAt) / 1_000);
   const say = (line: string): void => progress(`  ${String(elapsed()).padStart(4)} s  ${line}`);
   const data = await experiments.find((one) => one.name === name)!.measure(
-    settingsOf({ quick, scale, dir, command, say }),
+    settingsOf({ quick, scale, rounds, against, dir, command, say }),
   );
   const date = new Date().toISOString().slice(0, 10);
   saveRun(out, name, { date, machine: machine(), build, quick, scale, busy, seconds: elapsed(), data });

@@ -21,8 +21,8 @@ import {
   rounds,
   type Settings,
   table,
-  verdict,
 } from "./experiment.ts";
+import { verdict } from "./verdict.ts";
 
 const [smallest, largest] = [512, 32_768];
 const sizes = [smallest, 2_048, 8_192, largest];
@@ -191,27 +191,38 @@ function report({ samples, ...plan }: Data): Report {
         ? ""
         : ` In ${stalled} of ${samples.length} measurements a node delivered nothing; they are omitted.`),
     verdicts: [
-      verdict(
-        "Large values carry more data",
-        "memory ring, ten in flight: MB/s at 32 KB ÷ at 512 B",
-        of(ring("memory"), largest, false, megabytes) / of(ring("memory"), smallest, false, megabytes),
-        "≥",
-        2,
-      ),
-      verdict(
-        "The coordinator limits small values",
-        "memory ring, 512 B, peak: its CPU time ÷ the busier follower's",
-        of(ring("memory"), smallest, true, (one) => one.coordinatorCpu / one.followerCpu),
-        "≥",
-        1.1,
-      ),
-      verdict(
-        "Syncing determines latency",
-        "ring, 512 B, ten in flight: median latency of sync ÷ async",
-        of(ring("sync"), smallest, false, at(0.5)) / of(ring("async"), smallest, false, at(0.5)),
-        "≥",
-        1.5,
-      ),
+      verdict({
+        claim: "Large values carry more data",
+        what: "memory ring, ten in flight: MB/s at 32 KB ÷ at 512 B",
+        values: [
+          of(ring("memory"), largest, false, megabytes) / of(ring("memory"), smallest, false, megabytes),
+        ],
+        bound: "≥",
+        threshold: 2,
+        finding: (found) => `Large values carry more data: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
+      verdict({
+        claim: "The coordinator limits small values",
+        what: "memory ring, 512 B, peak: its CPU time ÷ the busier follower's",
+        values: [of(ring("memory"), smallest, true, (one) => one.coordinatorCpu / one.followerCpu)],
+        bound: "≥",
+        threshold: 1.1,
+        finding: (found) => `The coordinator limits small values: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
+      verdict({
+        claim: "Syncing determines latency",
+        what: "ring, 512 B, ten in flight: median latency of sync ÷ async",
+        values: [of(ring("sync"), smallest, false, at(0.5)) / of(ring("async"), smallest, false, at(0.5))],
+        bound: "≥",
+        threshold: 1.5,
+        finding: (found) => `Syncing determines latency: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
     ],
     body: [
       {

@@ -1,13 +1,17 @@
 /** What an experiment is: a measurement that yields plain data, and a report that is a function of that data alone. */
+import { median } from "../report/statistics.ts";
 import { count, decimal } from "../report/table.ts";
+import type { Verdict } from "./verdict.ts";
 
 export interface Experiment<Data> {
   readonly name: string;
   readonly title: string;
   /** The usual duration on two idle cores. */
   readonly seconds: { readonly full: number; readonly quick: number };
-  /** What the paper did and found. */
-  readonly paper: string;
+  /** Runs only if `--only` names it. */
+  readonly isOptional?: boolean;
+  /** What the paper did and found, if it has this experiment. */
+  readonly paper?: string;
   readonly method: string;
   /** The result is saved as JSON. */
   measure(settings: Settings): Promise<Data>;
@@ -16,6 +20,9 @@ export interface Experiment<Data> {
 
 export interface Settings {
   readonly quick: boolean;
+  readonly rounds: number;
+  /** Built checkouts of other versions, for the experiments that compare with them. */
+  readonly against: readonly string[];
   readonly dir: string;
   /** Starts a Carillon node. */
   readonly command: readonly string[];
@@ -51,30 +58,24 @@ export interface Chart {
   readonly svg: string;
 }
 
-export interface Verdict {
-  readonly claim: string;
-  readonly test: string;
-  readonly found: string;
-  /** Null if this run has no figure for it. */
-  readonly holds: boolean | null;
-}
-
-/** Tests a figure against a threshold. NaN stands for a missing figure. */
-export function verdict(
-  claim: string,
-  what: string,
-  value: number,
-  bound: "≥" | "≤",
-  threshold: number,
-): Verdict {
-  const holds = Number.isNaN(value) ? null : bound === "≥" ? value >= threshold : value <= threshold;
-  return { claim, test: `${what} ${bound} ${threshold}`, found: figure(value), holds };
-}
-
 /** A dash for a missing figure. JSON stores NaN as null. */
 export function figure(value: number | null | undefined): string {
   if (value === 0) return "0";
+  if (value === Infinity) return "∞";
   return typeof value === "number" && Number.isFinite(value) ? decimal(value) : "–";
+}
+
+/** The median of the rounds that have a figure, and their range: `0.65 (0.61–0.70)`. */
+export function ranged(values: readonly number[]): string {
+  const known = values.filter((value) => !Number.isNaN(value));
+  if (known.length === 0) return figure(NaN);
+  const [least, most] = [figure(Math.min(...known)), figure(Math.max(...known))];
+  return figure(median(known)) + (least === most ? "" : ` (${least}–${most})`);
+}
+
+/** The order of a round. Each round starts with another entry, so that none always runs first. */
+export function inTurns<T>(entries: readonly T[], round: number): T[] {
+  return entries.map((_, at) => entries[(at + round) % entries.length]!);
 }
 
 export function duration(ms: number): string {

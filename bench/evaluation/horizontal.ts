@@ -1,14 +1,6 @@
 /** Horizontal scaling: more regions, with the paper's merge and with ours. */
 import { lineChart, type Point } from "../report/chart.ts";
-import {
-  duration,
-  type Experiment,
-  figure,
-  type Report,
-  type Settings,
-  table,
-  verdict,
-} from "./experiment.ts";
+import { duration, type Experiment, figure, type Report, type Settings, table } from "./experiment.ts";
 import {
   calibrate,
   type Calibration,
@@ -25,6 +17,7 @@ import {
   type RegionalLatency,
 } from "./scaling/regional_latency.ts";
 import { modelledWithin } from "./scaling/simulation_process.ts";
+import { verdict } from "./verdict.ts";
 
 const merges = ["ts", "rr"] as const;
 const titles = { ts: "our merge", rr: "global ring" } as const;
@@ -150,31 +143,48 @@ function chart<T extends Figures>(
 function report({ measureMs, calibration, measured, modelled, unfinished, latency }: Data): Report {
   const [real, most] = [sizesOf(measured).at(-1)!, sizesOf(modelled).at(-1)!];
   const linear = (merge: Merge, percent: number) =>
-    verdict(
-      `Throughput grows almost linearly (${titles[merge]}, ${percent} % cross-region)`,
-      `modelled: capacity of ${most} regions as a share of linear`,
-      most === 1
-        ? NaN
-        : find(modelled, merge, most, percent)!.capacity / find(modelled, merge, 1, 0)!.capacity / most,
-      "≥",
-      0.8,
-    );
+    verdict({
+      claim: `Throughput grows almost linearly (${titles[merge]}, ${percent} % cross-region)`,
+      what: `modelled: capacity of ${most} regions as a share of linear`,
+      values: [
+        most === 1
+          ? NaN
+          : find(modelled, merge, most, percent)!.capacity / find(modelled, merge, 1, 0)!.capacity / most,
+      ],
+      bound: "≥",
+      threshold: 0.8,
+      finding: (found) =>
+        `Throughput grows almost linearly (${titles[merge]}, ${percent} % cross-region): ${found}.`,
+      miss: "loses",
+      cause: "",
+    });
   const relieved = (merge: Merge) =>
-    verdict(
-      `Load per node falls almost linearly (${titles[merge]})`,
-      `measured, 0 %: CPU time with 1 region ÷ with ${real}, as a share of linear`,
-      find(measured, merge, 1, 0)!.busiestMicros / find(measured, merge, real, 0)!.busiestMicros / real,
-      "≥",
-      0.8,
-    );
+    verdict({
+      claim: `Load per node falls almost linearly (${titles[merge]})`,
+      what: `measured, 0 %: CPU time with 1 region ÷ with ${real}, as a share of linear`,
+      values: [
+        find(measured, merge, 1, 0)!.busiestMicros / find(measured, merge, real, 0)!.busiestMicros / real,
+      ],
+      bound: "≥",
+      threshold: 0.8,
+      finding: (found) => `Load per node falls almost linearly (${titles[merge]}): ${found}.`,
+      miss: "loses",
+      cause: "",
+    });
   const local = (merge: Merge, percent: number) =>
-    verdict(
-      `Local latency is unaffected (${titles[merge]}, ${percent} % cross-region)`,
-      `measured: ms that ${real} regions add to the median`,
-      Math.max(0, find(measured, merge, real, percent)!.localMs - find(measured, merge, 1, 0)!.localMs),
-      "≤",
-      5,
-    );
+    verdict({
+      claim: `Local latency is unaffected (${titles[merge]}, ${percent} % cross-region)`,
+      what: `measured: ms that ${real} regions add to the median`,
+      values: [
+        Math.max(0, find(measured, merge, real, percent)!.localMs - find(measured, merge, 1, 0)!.localMs),
+      ],
+      bound: "≤",
+      threshold: 5,
+      finding: (found) =>
+        `Local latency is unaffected (${titles[merge]}, ${percent} % cross-region): ${found}.`,
+      miss: "loses",
+      cause: "",
+    });
   const predicted = (row: Row<Figures>): number =>
     find(modelled, row.merge, row.groups, row.crossPercent)?.busiestMicros ?? NaN;
   const head = [

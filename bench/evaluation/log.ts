@@ -16,9 +16,9 @@ import {
   rounds,
   type Settings,
   table,
-  verdict,
 } from "./experiment.ts";
 import { type Lineup, losses, Peers, promises, titleOf } from "./peers.ts";
+import { verdict } from "./verdict.ts";
 
 interface Sample extends Measured {
   readonly system: string;
@@ -133,20 +133,26 @@ function report({ samples, lineup, ...plan }: Data): Report {
         plan.compileMs < 60_000 ? ", too little for its JIT compiler, so its figures are understated" : ""
       }. Failed requests: ${failed.join(", ")}.`,
     verdicts: [
-      verdict(
-        "Higher throughput at every load",
-        "lowest Carillon ÷ ZooKeeper",
-        Math.min(...plan.clients.map((clients) => rate(ours, clients) / rate(synced, clients))),
-        "≥",
-        1,
-      ),
-      verdict(
-        "Lower latency at every load",
-        "highest Carillon ÷ ZooKeeper, of medians",
-        Math.max(...plan.clients.map((clients) => slower(synced, clients))),
-        "≤",
-        1,
-      ),
+      verdict({
+        claim: "Higher throughput at every load",
+        what: "lowest Carillon ÷ ZooKeeper",
+        values: [Math.min(...plan.clients.map((clients) => rate(ours, clients) / rate(synced, clients)))],
+        bound: "≥",
+        threshold: 1,
+        finding: (found) => `Higher throughput at every load: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
+      verdict({
+        claim: "Lower latency at every load",
+        what: "highest Carillon ÷ ZooKeeper, of medians",
+        values: [Math.max(...plan.clients.map((clients) => slower(synced, clients)))],
+        bound: "≤",
+        threshold: 1,
+        finding: (found) => `Lower latency at every load: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
     ],
     body: [
       {

@@ -1,8 +1,9 @@
 /** Stores each experiment's latest run, and writes the page and its charts from the stored runs. */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { type Chart, type Experiment, type Report, table, type Verdict } from "./experiment.ts";
+import { type Chart, type Experiment, ranged, type Report, table } from "./experiment.ts";
 import { experiments } from "./experiments.ts";
+import type { Verdict } from "./verdict.ts";
 
 export interface Run {
   readonly date: string;
@@ -22,7 +23,10 @@ const folder = "evaluation";
 
 export function saveRun(out: string, name: string, run: Run): void {
   mkdirSync(join(out, folder), { recursive: true });
-  writeFileSync(join(out, folder, `${name}.json`), `${JSON.stringify(run)}\n`);
+  writeFileSync(
+    join(out, folder, `${name}.json`),
+    `${JSON.stringify(run, (_key, value) => value === Infinity ? "∞" : value)}\n`,
+  );
 }
 
 interface Section {
@@ -34,11 +38,15 @@ function load(out: string, experiment: Experiment<unknown>): Section {
   const path = join(out, folder, `${experiment.name}.json`);
   if (!existsSync(path)) return { experiment, result: null };
   // JSON has stored NaN, the missing figure, as null, which arithmetic would take for zero.
-  const run: Run = JSON.parse(readFileSync(path, "utf8"), (_key, value) => value ?? NaN);
+  const run: Run = JSON.parse(
+    readFileSync(path, "utf8"),
+    (_key, value) => value === "∞" ? Infinity : value ?? NaN,
+  );
   return { experiment, result: { run, report: experiment.report(run.data) } };
 }
 
-const answer = ({ holds }: Verdict): string => holds === null ? "not tested" : holds ? "yes" : "**no**";
+const answer = ({ outcome }: Verdict): string =>
+  ({ holds: "yes", misses: "**no**", straddles: "in some rounds", untested: "not tested" })[outcome];
 
 /** Returns a line for each verdict. */
 export function writePage(out: string): string[] {
@@ -48,7 +56,7 @@ export function writePage(out: string): string[] {
   writeFileSync(join(out, `${folder}.md`), `${blocks.join("\n\n")}\n`);
   return sections.flatMap(({ experiment, result }) =>
     (result?.report.verdicts ?? []).map((one) =>
-      `${experiment.name}: ${one.claim}: ${answer(one).replaceAll("*", "")} (${one.found})`
+      `${experiment.name}: ${one.claim}: ${answer(one).replaceAll("*", "")} (${ranged(one.values)})`
     )
   );
 }
@@ -66,8 +74,8 @@ function introduction(sections: readonly Section[]): string[] {
     return [
       link,
       `${quick ? "quick" : "full"}${scale === 1 ? "" : `, scale ${scale}`}, ${seconds} s`,
-      `${verdicts.filter(({ holds }) => holds).length} of ${verdicts.length}`,
-      verdicts.filter(({ holds }) => holds === false).map(({ claim }) => claim).join("; "),
+      `${verdicts.filter(({ outcome }) => outcome === "holds").length} of ${verdicts.length}`,
+      verdicts.filter(({ outcome }) => outcome === "misses").map(({ claim }) => claim).join("; "),
     ];
   });
   return [
@@ -97,7 +105,11 @@ npm run evaluate -- --only recovery  # keeps the results of the other experiment
 }
 
 function describe(out: string, { experiment: { name, title, paper, method }, result }: Section): string[] {
-  const head = [`## ${title}`, `**The paper.** ${paper}`, `**Method.** ${method}`];
+  const head = [
+    `## ${title}`,
+    ...paper === undefined ? [] : [`**The paper.** ${paper}`],
+    `**Method.** ${method}`,
+  ];
   if (result === null) return [...head, `No results are saved. Run \`npm run evaluate -- --only ${name}\`.`];
   const { run, report } = result;
   const picture = (chart: Chart): string => {
@@ -113,7 +125,9 @@ function describe(out: string, { experiment: { name, title, paper, method }, res
     `**This run** ([data](${folder}/${name}.json)): ${report.run}${run.busy > busyMax ? warning : ""}`,
     table(
       ["claim", "test", "found", "holds"],
-      report.verdicts.map((one) => [one.claim, one.test, one.found, answer(one)]),
+      report.verdicts.map((
+        one,
+      ) => [one.claim, `${one.what} ${one.bound} ${one.threshold}`, ranged(one.values), answer(one)]),
       2,
     ),
     ...report.body.filter((block) => block !== "").map((block) =>

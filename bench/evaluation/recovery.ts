@@ -8,15 +8,8 @@ import { lineChart, type Point } from "../report/chart.ts";
 import { Histogram } from "../report/histogram.ts";
 import { mean, sum } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
-import {
-  duration,
-  type Experiment,
-  figure,
-  type Report,
-  type Settings,
-  table,
-  verdict,
-} from "./experiment.ts";
+import { duration, type Experiment, type Report, type Settings, table } from "./experiment.ts";
+import { verdict } from "./verdict.ts";
 
 const peakCalls = 256;
 const loadShare = 0.75;
@@ -190,7 +183,7 @@ function report({ keys, peak, peakMs, sliceMs, slices, marks, lost }: Data): Rep
       title,
       x: { label: "seconds" },
       y,
-      marks: drawn.map(({ label, ms }) => ({ label, x: ms / 1_000 })),
+      marks: drawn.map(({ label, ms }) => ({ label, meaning: labels[label], x: ms / 1_000 })),
       series: Object.entries(series).map(([name, pick]) => ({
         name,
         isDashed: name === "offered",
@@ -204,34 +197,56 @@ function report({ keys, peak, peakMs, sliceMs, slices, marks, lost }: Data): Rep
       count(offered)
     } offered for ${duration(endMs)}.`,
     verdicts: [
-      verdict(
-        "The kill goes unnoticed",
-        "throughput in the next 2 s ÷ offered",
-        mean(shares(killed, killed + 2_000)),
-        "≥",
-        0.9,
-      ),
-      verdict(
-        "Checkpoints and trims cause only dips",
-        `while the follower is down: ${slice}`,
-        hasTrimmed ? Math.min(...shares(killed, started)) : NaN,
-        "≥",
-        0.5,
-      ),
-      verdict(
-        "Recovery is a bounded disturbance",
-        `from its start on: ${slice}`,
-        Math.min(...shares(started, endMs)),
-        "≥",
-        0.5,
-      ),
-      {
+      verdict({
+        claim: "The kill goes unnoticed",
+        what: "throughput in the next 2 s ÷ offered",
+        values: [mean(shares(killed, killed + 2_000))],
+        bound: "≥",
+        threshold: 0.9,
+        finding: (found) => `The kill goes unnoticed: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
+      verdict({
+        claim: "Checkpoints and trims cause only dips",
+        what: `while the follower is down: ${slice}`,
+        values: [hasTrimmed ? Math.min(...shares(killed, started)) : NaN],
+        bound: "≥",
+        threshold: 0.5,
+        finding: (found) => `Checkpoints and trims cause only dips: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
+      verdict({
+        claim: "Recovery is a bounded disturbance",
+        what: `from its start on: ${slice}`,
+        values: [Math.min(...shares(started, endMs))],
+        bound: "≥",
+        threshold: 0.5,
+        finding: (found) => `Recovery is a bounded disturbance: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
+      verdict({
         claim: "The replica recovers under load",
-        test: "it is ready before the load ends",
-        found: ready === undefined ? "not ready" : `${figure((ready - started) / 1_000)} s`,
-        holds: ready !== undefined,
-      },
-      verdict("No put fails", "puts that failed or were dropped", lost, "≤", 0),
+        what: "seconds until it is ready",
+        values: [((ready ?? Infinity) - started) / 1_000],
+        bound: "≤",
+        threshold: (endMs - started) / 1_000,
+        finding: (found) => `The replica is ready after ${found} s.`,
+        miss: "loses",
+        cause: "",
+      }),
+      verdict({
+        claim: "No put fails",
+        what: "puts that failed or were dropped",
+        values: [lost],
+        bound: "≤",
+        threshold: 0,
+        finding: (found) => `No put fails: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
     ],
     body: [
       {

@@ -1,15 +1,7 @@
 /** Vertical scaling: more groups in one region. */
 import { lineChart, type Point } from "../report/chart.ts";
 import { count } from "../report/table.ts";
-import {
-  duration,
-  type Experiment,
-  figure,
-  type Report,
-  type Settings,
-  table,
-  verdict,
-} from "./experiment.ts";
+import { duration, type Experiment, figure, type Report, type Settings, table } from "./experiment.ts";
 import {
   calibrate,
   type Calibration,
@@ -22,6 +14,7 @@ import {
 } from "./scaling/figures.ts";
 import { localLayout } from "./scaling/layouts.ts";
 import { rateOf, standardLoad } from "./scaling/load.ts";
+import { verdict } from "./verdict.ts";
 
 const sizes = [1, 2, 3, 4, 5];
 
@@ -92,27 +85,36 @@ function report({ measureMs, calibration, rows }: Data): Report {
   return {
     run: `one measurement of ${duration(measureMs)} for each row.`,
     verdicts: [
-      verdict(
-        "Load per node falls almost linearly",
-        `measured, own nodes: CPU time with 1 group ÷ with ${groups}, as a share of linear`,
-        one.measured.busiestMicros / most.measured.busiestMicros / groups,
-        "≥",
-        0.8,
-      ),
-      verdict(
-        "Throughput grows almost linearly",
-        `modelled, own nodes: capacity of ${groups} groups as a share of linear`,
-        most.modelled.capacity / one.modelled.capacity / groups,
-        "≥",
-        0.8,
-      ),
-      verdict(
-        "Latency does not change",
-        `measured, own nodes on shared cores: median with ${groups} groups ÷ with 1`,
-        most.measured.localMs / one.measured.localMs,
-        "≤",
-        1.5,
-      ),
+      verdict({
+        claim: "Load per node falls almost linearly",
+        what: `measured, own nodes: CPU time with 1 group ÷ with ${groups}, as a share of linear`,
+        values: [one.measured.busiestMicros / most.measured.busiestMicros / groups],
+        bound: "≥",
+        threshold: 0.8,
+        finding: (found) => `Load per node falls almost linearly: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
+      verdict({
+        claim: "Throughput grows almost linearly",
+        what: `modelled, own nodes: capacity of ${groups} groups as a share of linear`,
+        values: [most.modelled.capacity / one.modelled.capacity / groups],
+        bound: "≥",
+        threshold: 0.8,
+        finding: (found) => `Throughput grows almost linearly: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
+      verdict({
+        claim: "Latency does not change",
+        what: `measured, own nodes on shared cores: median with ${groups} groups ÷ with 1`,
+        values: [most.measured.localMs / one.measured.localMs],
+        bound: "≤",
+        threshold: 1.5,
+        finding: (found) => `Latency does not change: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
     ],
     body: [
       {

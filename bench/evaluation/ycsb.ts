@@ -30,9 +30,9 @@ import {
   rounds,
   type Settings,
   table,
-  verdict,
 } from "./experiment.ts";
 import { type Lineup, losses, Peers, promises, titleOf } from "./peers.ts";
+import { verdict } from "./verdict.ts";
 
 const clients = 100;
 const workloads = Object.keys(ycsbWorkloads) as YcsbWorkload[];
@@ -235,27 +235,36 @@ function report({ samples, lineup, ...plan }: Data): Report {
       duration(plan.warmUpMs)
     } of warm-up.`,
     verdicts: [
-      verdict(
-        "Comparable to one SQL server",
-        "median over A to F of Carillon ÷ MariaDB",
-        median(ratios(independent, titleOf(mariadb))),
-        "≥",
-        0.8,
-      ),
-      verdict(
-        "The global ring costs little",
-        "median over A to F of global ring ÷ independent",
-        median(ratios(withRing, independent)),
-        "≥",
-        0.8,
-      ),
-      verdict(
-        "A store with weaker guarantees is faster",
-        "median over A to D and F of NATS ÷ Carillon",
-        median(ratios(titleOf(nats), independent)),
-        "≥",
-        1,
-      ),
+      verdict({
+        claim: "Comparable to one SQL server",
+        what: "median over A to F of Carillon ÷ MariaDB",
+        values: [median(ratios(independent, titleOf(mariadb)))],
+        bound: "≥",
+        threshold: 0.8,
+        finding: (found) => `Comparable to one SQL server: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
+      verdict({
+        claim: "The global ring costs little",
+        what: "median over A to F of global ring ÷ independent",
+        values: [median(ratios(withRing, independent))],
+        bound: "≥",
+        threshold: 0.8,
+        finding: (found) => `The global ring costs little: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
+      verdict({
+        claim: "A store with weaker guarantees is faster",
+        what: "median over A to D and F of NATS ÷ Carillon",
+        values: [median(ratios(titleOf(nats), independent))],
+        bound: "≥",
+        threshold: 1,
+        finding: (found) => `A store with weaker guarantees is faster: ${found}.`,
+        miss: "loses",
+        cause: "",
+      }),
     ],
     body: [
       {

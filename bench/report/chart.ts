@@ -1,4 +1,5 @@
 /** Line and bar charts as SVG. Each has its own background, and follows the reader's light or dark scheme. */
+import { median } from "./statistics.ts";
 import { count } from "./table.ts";
 
 export interface Axis {
@@ -15,7 +16,10 @@ interface Named {
   readonly isDashed?: boolean;
 }
 
-export type Point = readonly [x: number, y: number];
+/** A number, or one for each round: the chart shows their median and range. */
+export type Figure = number | readonly number[];
+
+export type Point = readonly [x: Figure, y: Figure];
 
 export interface LineChart {
   readonly title: string;
@@ -24,7 +28,7 @@ export interface LineChart {
   /** A point that the axes cannot show, such as NaN, leaves a gap. */
   readonly series: readonly (Named & { readonly points: readonly Point[] })[];
   /** Vertical lines with a short label. */
-  readonly marks?: readonly { readonly x: number; readonly label: string }[];
+  readonly marks?: readonly { readonly x: number; readonly label: string; readonly meaning: string }[];
 }
 
 export interface BarChart {
@@ -32,7 +36,7 @@ export interface BarChart {
   readonly y: Axis;
   readonly groups: readonly string[];
   /** One value for each group; NaN for none. */
-  readonly series: readonly (Named & { readonly values: readonly number[] })[];
+  readonly series: readonly (Named & { readonly values: readonly Figure[] })[];
 }
 
 const width = 720;
@@ -55,8 +59,8 @@ const style = scheme("#fff", "#1f2328", "#d8dee4", light) +
 
 export function lineChart({ title, x, y, series, marks = [] }: LineChart): string {
   const all = series.flatMap(({ points }) => points);
-  const across = scaleOf(x, all.map((point) => point[0]), plot.left, plot.right);
-  const up = scaleOf(y, all.map((point) => point[1]), plot.bottom, plot.top);
+  const across = scaleOf(x, all.flatMap((point) => point[0]), plot.left, plot.right);
+  const up = scaleOf(y, all.flatMap((point) => point[1]), plot.bottom, plot.top);
   let labelledAt = -Infinity;
   return frame(title, y, up, series, [
     ...across.ticks.map((tick) => text(across.at(tick), plot.bottom + 18, tickText(tick))),
@@ -69,8 +73,8 @@ export function lineChart({ title, x, y, series, marks = [] }: LineChart): strin
         text(labelledAt, plot.top - 5, mark.label);
     }),
     ...series.map((one, index) => {
-      const pixels = one.points.map(([x, y]): Point => [across.at(x), up.at(y)]);
-      const isShown = (point: Point | undefined): boolean => point?.every(Number.isFinite) === true;
+      const pixels = one.points.map(([x, y]) => [across.at(middle(x)), up.at(middle(y))]);
+      const isShown = (point: number[] | undefined): boolean => point?.every(Number.isFinite) === true;
       const path = pixels.map((point, at) =>
         isShown(point) ? (isShown(pixels[at - 1]) ? "L" : "M") + point.join(" ") : ""
       );
@@ -85,14 +89,14 @@ export function lineChart({ title, x, y, series, marks = [] }: LineChart): strin
 }
 
 export function barChart({ title, y, groups, series }: BarChart): string {
-  const up = scaleOf(y, series.flatMap(({ values }) => values), plot.bottom, plot.top);
+  const up = scaleOf(y, series.flatMap(({ values }) => values.flat()), plot.bottom, plot.top);
   const step = (plot.right - plot.left) / groups.length;
   const bar = step * 0.8 / series.length;
   return frame(title, y, up, series, [
     ...groups.map((group, at) => text(plot.left + (at + 0.5) * step, plot.bottom + 18, group)),
     ...series.map((one, index) => {
       const bars = one.values.map((value, at) => {
-        const [left, top] = [round(plot.left + (at + 0.1) * step + index * bar), up.at(value)];
+        const [left, top] = [round(plot.left + (at + 0.1) * step + index * bar), up.at(middle(value))];
         if (!Number.isFinite(top)) return "";
         return `<rect x="${left}" y="${top}" width="${round(bar - 2)}" height="${
           round(plot.bottom - top)
@@ -102,6 +106,8 @@ export function barChart({ title, y, groups, series }: BarChart): string {
     }),
   ]);
 }
+
+const middle = (figure: Figure): number => median([figure].flat().filter(Number.isFinite));
 
 interface Scale {
   readonly ticks: readonly number[];

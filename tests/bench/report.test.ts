@@ -47,7 +47,9 @@ test("a line has a gap where a logarithmic axis cannot show a point", () => {
 });
 
 test("a peer that is missing or fails is left out with a note, but Carillon's failure is an error", async () => {
-  const peers = new Peers(settingsOf({ quick: true, scale: 1, dir: "", command: [], say: () => {} }));
+  const peers = new Peers(
+    settingsOf({ quick: true, scale: 1, rounds: 1, against: [], dir: "", command: [], say: () => {} }),
+  );
   const fail = (): Promise<never> => Promise.reject(new Error("broken"));
   const failing = { ...nats, debian: "nats-server", installed: () => true };
   expect(await peers.attempt({ ...etcd, installed: () => false }, fail)).toBeNull();
