@@ -7,7 +7,7 @@ import { machine, printLine, printTable, progress } from "../report/results.ts";
 import { sum } from "../report/statistics.ts";
 import { count, spread } from "../report/table.ts";
 import { etcdInstalled } from "../systems/etcd.ts";
-import { congestionControls, isolate, type Network, startNetwork } from "../systems/network.ts";
+import { congestionControls, type Network, startNetwork } from "../systems/network.ts";
 import { commandAt, get, startWideCarillon, startWideEtcd, type WideSystem } from "../systems/wide_area.ts";
 
 const options = parseFlags(
@@ -36,7 +36,6 @@ Needs Linux, iproute2, user namespaces and /dev/net/tun. The machine's own netwo
 if (options.systems.includes("etcd") && !etcdInstalled()) {
   usageError("this case needs etcd (Debian: etcd-server), or --systems auto,udp,h2");
 }
-await isolate();
 
 type Start = (network: Network) => Promise<WideSystem>;
 

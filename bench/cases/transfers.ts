@@ -9,7 +9,7 @@ import type { Endpoint } from "../protocols/client.ts";
 import { machine, printLine, printTable, progress } from "../report/results.ts";
 import { percentile } from "../report/statistics.ts";
 import { count, decimal } from "../report/table.ts";
-import { congestionControls, isolate, startNetwork } from "../systems/network.ts";
+import { congestionControls, startNetwork } from "../systems/network.ts";
 import { commandAt, get, startWideCarillon, type WideSystem } from "../systems/wide_area.ts";
 
 const options = parseFlags(
@@ -28,7 +28,6 @@ const options = parseFlags(
   `catch-up and checkpoint restart a node that has missed 30 MB and 160 MB, and include its start. keys moves 10 000
 keys of 1 KB to another node's group, and logs 64 MB of records. Needs what the case lossy needs.`,
 );
-await isolate();
 
 interface Transfer {
   readonly config?: string;

@@ -5,6 +5,7 @@ import process from "node:process";
 import { parseArgs } from "node:util";
 import { didYouMean } from "../../edge/suggest.ts";
 import { saveOnExit } from "../report/results.ts";
+import { enterNamespace } from "../systems/namespace.ts";
 import { type CaseName, cases } from "./cases.ts";
 
 export interface Flag<T> {
@@ -106,6 +107,7 @@ export const flag = {
   directory: path("where data directories are created", tmpdir()),
   storage: choice(durabilities, "durability mode", "sync"),
   binary: path("the executable (default: dist/carillon, rebuilt if it is out of date)"),
+  hostNetwork: toggle("use the machine's loopback, instead of a network namespace with an MTU of 1 500"),
 } as const;
 
 /** A command line, and how to describe it. */
@@ -115,7 +117,7 @@ export interface Usage {
   readonly args: readonly string[];
 }
 
-/** Returns the values of a case's flags. */
+/** Returns the values of a case's flags, in the network in which the case is to run. */
 export function parseFlags<Flags extends Record<string, Flag<unknown>>>(
   name: CaseName,
   flags: Flags,
@@ -127,7 +129,8 @@ export function parseFlags<Flags extends Record<string, Flag<unknown>>>(
     args: process.argv.slice(process.argv[2] === name ? 3 : 2),
   };
   const save = toggle("also write the results as JSON to bench/results/");
-  const values = parseCommand(usage, { ...flags, save }, details);
+  const values = parseCommand(usage, { ...flags, "host-network": flag.hostNetwork, save }, details);
+  if (!values["host-network"]) enterNamespace();
   if (values.save) saveOnExit(name, values);
   return values as Values<Flags>;
 }

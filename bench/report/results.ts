@@ -3,6 +3,7 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { cpus } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
+import { loopbackMtu } from "../systems/namespace.ts";
 import { table } from "./table.ts";
 
 type Row = readonly string[];
@@ -45,7 +46,7 @@ export function saveOnExit(name: string, flags: Readonly<Record<string, unknown>
     mkdirSync(directory, { recursive: true });
     const path = join(directory, `${name}-${new Date().toISOString().replaceAll(":", "")}.json`);
     const result = { case: name, flags, machine: machine(flags["dir"] as string | undefined), tables, lines };
-    writeFileSync(path, JSON.stringify({ ...result, ...details }, null, 2));
+    writeFileSync(path, JSON.stringify({ ...result, mtu: loopbackMtu(), ...details }, null, 2));
     progress(`saved ${path}`);
   });
 }

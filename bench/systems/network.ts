@@ -5,11 +5,10 @@
 import { accessSync, constants } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
-import { childCommand } from "../command/child.ts";
 import { usageError } from "../command/flags.ts";
 import { lines } from "../load/measure.ts";
 import type { Path } from "../programs/relay.ts";
-import { onExit } from "./processes.ts";
+import { isIsolated } from "./namespace.ts";
 
 export const congestionControls = ["cubic", "bbr"] as const;
 
@@ -27,36 +26,25 @@ export interface Network extends AsyncDisposable {
   set(path: Path): Promise<void>;
 }
 
-const needs = "this case needs Linux with glibc, user and network namespaces, access to /dev/net/tun, " +
+const needs =
+  "a network with delay and loss needs Linux with glibc, user and network namespaces, access to /dev/net/tun, " +
   "and the programs ip (Debian: iproute2), unshare and nsenter (util-linux)";
-const isolatedVariable = "CARILLON_BENCH_ISOLATED";
 
-/** Runs this case again in a network namespace of its own, and exits. Returns only there. */
-export async function isolate(): Promise<void> {
-  if (process.env[isolatedVariable] !== undefined) return;
-  const unshare = ["unshare", "--map-root-user", "--net"];
+/** Why `startNetwork` cannot work here, or null. */
+function noNetwork(): string | null {
   try {
     accessSync("/dev/net/tun", constants.R_OK | constants.W_OK);
-    run([...unshare, "nsenter", "--version"]);
-    run([...unshare, "ip", "link", "set", "lo", "up"]);
+    run(["nsenter", "--version"]);
   } catch (error) {
-    usageError(`${needs}\n${(error as Error).message}`);
+    return `${needs}\n${(error as Error).message}`;
   }
-  const child = Bun.spawn([
-    ...unshare,
-    ...childCommand(),
-    ...process.argv.filter((word) => word === "--save"),
-  ], {
-    env: { ...process.env, [isolatedVariable]: "1", no_proxy: "*", NO_PROXY: "*" },
-    stdio: ["ignore", "inherit", "inherit"],
-  });
-  onExit(() => child.kill());
-  process.exit(await child.exited);
+  return isIsolated() ? null : `${needs}, and does not run with --host-network`;
 }
 
-/** Three hosts with an MTU of 1 500 bytes. Call `isolate` first. */
+/** Three hosts with an MTU of 1 500 bytes. */
 export async function startNetwork(path: Path, tcp: typeof congestionControls[number]): Promise<Network> {
-  if (process.env[isolatedVariable] === undefined) throw new Error("Cannot start a network: not isolated");
+  const obstacle = noNetwork();
+  if (obstacle !== null) usageError(obstacle);
   // Each of these processes exits when its input closes.
   const spawn = (...command: string[]) => Bun.spawn(command, { stdio: ["pipe", "pipe", "inherit"] });
   const relay = spawn(process.execPath, join(import.meta.dirname!, "../programs/relay.ts"), "3");
