@@ -1,4 +1,5 @@
 /** Line and bar charts as SVG. Each has its own background, and follows the reader's light or dark scheme. */
+import { isShown, type Pixel, separate } from "./separate.ts";
 import { median } from "./statistics.ts";
 import { count } from "./table.ts";
 
@@ -27,7 +28,7 @@ export interface LineChart {
   readonly y: Axis;
   /** A point that the axes cannot show, such as NaN, leaves a gap. */
   readonly series: readonly (Named & { readonly points: readonly Point[] })[];
-  /** Vertical lines with a short label. */
+  /** Vertical lines with a short label, which the key explains. */
   readonly marks?: readonly { readonly x: number; readonly label: string; readonly meaning: string }[];
 }
 
@@ -41,13 +42,24 @@ export interface BarChart {
 
 const width = 720;
 const plot = { left: 78, right: 696, top: 52, bottom: 292 } as const;
-const legendTop = plot.bottom + 66;
-const legendRow = 20;
-/** Longer series are drawn without dots. */
-const dotsMax = 15;
+const keyTop = plot.bottom + 66;
+const keyRow = 20;
+/** A generous average at this font size. */
+const letterWidth = 7.2;
+/** Longer series are drawn without symbols. */
+const symbolsMax = 15;
 
-const light = ["#0969da", "#c4540a", "#1a7f37", "#8250df", "#9a6700", "#57606a"];
-const dark = ["#58a6ff", "#ff8f4d", "#56d364", "#c9a0ff", "#e8d44d", "#b1bac4"];
+const light = ["#0969da", "#c4540a", "#1a7f37", "#8250df", "#9a6700", "#57606a", "#cf2283", "#0a8a94"];
+const dark = ["#58a6ff", "#ff8f4d", "#56d364", "#c9a0ff", "#e8d44d", "#b1bac4", "#ff80c8", "#4fd8e0"];
+/** Relative paths around a point: a circle, a square, a triangle, a diamond and another triangle. They tell lines apart without colour. */
+const symbols = [
+  "m-3.5 0a3.5 3.5 0 1 0 7 0a3.5 3.5 0 1 0-7 0",
+  "m-3-3h6v6h-6z",
+  "m0-5l4.5 8h-9z",
+  "m0-4.5l4.5 4.5l-4.5 4.5l-4.5-4.5z",
+  "m0 5l4.5-8h-9z",
+];
+const rangeNote = "Whiskers span the rounds.";
 
 function scheme(background: string, text: string, grid: string, palette: readonly string[]): string {
   return `.page{fill:${background}}text{fill:${text}}.grid{stroke:${grid}}.mark{stroke:${text}}` +
@@ -61,28 +73,57 @@ export function lineChart({ title, x, y, series, marks = [] }: LineChart): strin
   const all = series.flatMap(({ points }) => points);
   const across = scaleOf(x, all.flatMap((point) => point[0]), plot.left, plot.right);
   const up = scaleOf(y, all.flatMap((point) => point[1]), plot.bottom, plot.top);
-  let labelledAt = -Infinity;
-  return frame(title, y, up, series, [
+  const exact = series.map(({ points }) =>
+    points.map(([x, y]): Pixel => [across.at(middle(x)), up.at(middle(y))])
+  );
+  const lines = separate(exact);
+  const isMoved = lines.some((line, index) => line.some((pixel, at) => pixel !== exact[index]![at]));
+  const ranges = series.map(({ points }, index) =>
+    points.map(([x, y], at) => {
+      const pixel = exact[index]![at]!;
+      if (!isShown(pixel)) return "";
+      // A capped whisker for each of many points would cover the line.
+      const cap = points.length > symbolsMax ? 0 : 3;
+      return whisker(y, up, pixel[0], cap) + whisker(x, across, pixel[1], cap, true);
+    }).join("")
+  );
+  const key: KeyEntry[] = [
+    ...series.map((one, index) => ({
+      name: one.name,
+      sample: (left: number, top: number) =>
+        coloured(
+          one,
+          index,
+          stroke(`M${left} ${top}h26`, one) +
+            (one.points.length > symbolsMax ? "" : symbol([left + 13, top], index)),
+        ),
+    })),
+    ...[...new Map(marks.map(({ label, meaning }) => [label, meaning]))].map(([label, name]) => ({
+      name,
+      sample: (left: number, top: number) => text(left + 26, top + 4, `${label}:`, "end"),
+    })),
+  ];
+  const notes = [
+    ranges.some(Boolean) ? rangeNote : "",
+    isMoved ? "Lines that coincide are drawn side by side." : "",
+  ];
+  return frame({ title, y, up, key, notes }, [
     ...across.ticks.map((tick) => text(across.at(tick), plot.bottom + 18, tickText(tick))),
     text((plot.left + plot.right) / 2, plot.bottom + 38, x.label),
-    ...marks.toSorted((a, b) => a.x - b.x).map((mark) => {
-      const at = across.at(mark.x);
-      // Labels that would overlap are pushed to the right.
-      labelledAt = Math.max(at, labelledAt + 11);
-      return `<path class="mark" d="M${at} ${plot.top}V${plot.bottom}" stroke-dasharray="2 4" opacity=".6"/>` +
-        text(labelledAt, plot.top - 5, mark.label);
-    }),
+    ...drawMarks(marks.map(({ x, label }) => ({ at: across.at(x), label }))),
+    ...series.map((one, index) => coloured(one, index, thin(ranges[index]!, "currentColor"))),
     ...series.map((one, index) => {
-      const pixels = one.points.map(([x, y]) => [across.at(middle(x)), up.at(middle(y))]);
-      const isShown = (point: number[] | undefined): boolean => point?.every(Number.isFinite) === true;
-      const path = pixels.map((point, at) =>
-        isShown(point) ? (isShown(pixels[at - 1]) ? "L" : "M") + point.join(" ") : ""
+      const line = lines[index]!;
+      const path = line.map((pixel, at) =>
+        isShown(pixel) ? (isShown(line[at - 1]) ? "L" : "M") + pixel.map(round).join(" ") : ""
       );
-      const dots = pixels.length > dotsMax ? [] : pixels.filter(isShown);
+      const dots = line.filter((pixel, at) =>
+        isShown(pixel) && (line.length <= symbolsMax || !isShown(line[at - 1]) && !isShown(line[at + 1]))
+      );
       return coloured(
         one,
         index,
-        stroke(path.join(""), one) + dots.map(([x, y]) => `<circle cx="${x}" cy="${y}" r="3"/>`).join(""),
+        stroke(path.join(""), one) + dots.map((pixel) => symbol(pixel, index)).join(""),
       );
     }),
   ]);
@@ -92,22 +133,59 @@ export function barChart({ title, y, groups, series }: BarChart): string {
   const up = scaleOf(y, series.flatMap(({ values }) => values.flat()), plot.bottom, plot.top);
   const step = (plot.right - plot.left) / groups.length;
   const bar = step * 0.8 / series.length;
-  return frame(title, y, up, series, [
+  const leftOf = (group: number, index: number): number =>
+    round(plot.left + (group + 0.1) * step + index * bar);
+  const ranges = series.flatMap(({ values }, index) =>
+    values.map((value, at) => whisker(value, up, leftOf(at, index) + bar / 2 - 1, 3))
+  ).join("");
+  const key = series.map((one, index) => ({
+    name: one.name,
+    sample: (left: number, top: number) =>
+      coloured(one, index, `<path d="M${left + 14} ${top - 6}h12v12h-12z"/>`),
+  }));
+  return frame({ title, y, up, key, notes: [ranges && rangeNote] }, [
     ...groups.map((group, at) => text(plot.left + (at + 0.5) * step, plot.bottom + 18, group)),
     ...series.map((one, index) => {
       const bars = one.values.map((value, at) => {
-        const [left, top] = [round(plot.left + (at + 0.1) * step + index * bar), up.at(middle(value))];
+        // A small value must not look like a missing one.
+        const top = Math.min(up.at(middle(value)), plot.bottom - 1);
         if (!Number.isFinite(top)) return "";
-        return `<rect x="${left}" y="${top}" width="${round(bar - 2)}" height="${
-          round(plot.bottom - top)
-        }"/>`;
+        const size = `width="${round(bar - 2)}" height="${round(plot.bottom - top)}"`;
+        return `<rect x="${leftOf(at, index)}" y="${top}" ${size}/>`;
       });
       return coloured(one, index, bars.join(""));
     }),
+    `<g class="mark">${thin(ranges, "inherit")}</g>`,
   ]);
 }
 
-const middle = (figure: Figure): number => median([figure].flat().filter(Number.isFinite));
+const middle = (figure: Figure): number => median([figure].flat().filter((value) => !Number.isNaN(value)));
+
+/** A path from the lowest round to the highest, at the pixel `other` of the other axis. Empty if they are equal. */
+function whisker(figure: Figure, scale: Scale, other: number, cap: number, isHorizontal = false): string {
+  const pixels = [figure].flat().map(scale.at).filter(Number.isFinite);
+  const [low, high] = [Math.min(...pixels), Math.max(...pixels)];
+  if (high <= low) return "";
+  const line = (...ends: Pixel[]): string =>
+    `M${ends.map((end) => (isHorizontal ? end.toReversed() : end).map(round).join(" ")).join("L")}`;
+  const caps = cap === 0 ? [] : [low, high].map((end) => line([other - cap, end], [other + cap, end]));
+  return line([other, low], [other, high]) + caps.join("");
+}
+
+function drawMarks(marks: readonly { readonly at: number; readonly label: string }[]): string[] {
+  let last = { label: "", end: -Infinity };
+  return marks.filter(({ at }) => Number.isFinite(at)).toSorted((a, b) => a.at - b.at).map(
+    ({ at, label }) => {
+      const line =
+        `<path class="mark" d="M${at} ${plot.top}V${plot.bottom}" stroke-dasharray="2 4" opacity=".6"/>`;
+      const half = label.length * letterWidth / 2 + 2;
+      // Labels that would overlap are pushed to the right, and a repeated one is left out.
+      if (label === last.label && at - half < last.end) return line;
+      last = { label, end: Math.max(at - half, last.end) + 2 * half };
+      return line + text(last.end - half, plot.top - 5, label);
+    },
+  );
+}
 
 interface Scale {
   readonly ticks: readonly number[];
@@ -143,14 +221,30 @@ export function ticksOf(values: readonly number[], isLog: boolean): number[] {
   return Array.from({ length: Math.ceil(most / step) + 1 }, (_, at) => tidy(at * step));
 }
 
-function frame(title: string, y: Axis, up: Scale, series: readonly Named[], body: readonly string[]): string {
-  const columns = Math.max(...series.map(({ name }) => name.length)) > 24 ? 2 : 3;
-  const height = legendTop + Math.ceil(series.length / columns) * legendRow;
-  const legend = series.map((one, index) => {
-    const left = round(plot.left + index % columns * (plot.right - plot.left) / columns);
-    const top = legendTop + Math.floor(index / columns) * legendRow;
-    return coloured(one, index, stroke(`M${left} ${top - 4}h22`, one, 4)) +
-      text(left + 28, top, one.name, "start");
+interface KeyEntry {
+  readonly name: string;
+  /** Draws it, 26 pixels wide, around a line at `top`. */
+  sample(left: number, top: number): string;
+}
+
+interface Frame {
+  readonly title: string;
+  readonly y: Axis;
+  readonly up: Scale;
+  readonly key: readonly KeyEntry[];
+  readonly notes: readonly string[];
+}
+
+function frame({ title, y, up, key, notes }: Frame, body: readonly string[]): string {
+  const widest = 40 + letterWidth * Math.max(0, ...key.map(({ name }) => name.length));
+  const columns = Math.max(1, Math.min(4, Math.floor((width - plot.left) / widest)));
+  const noteTop = keyTop + Math.ceil(key.length / columns) * keyRow;
+  const note = notes.filter(Boolean).join(" ");
+  const height = noteTop + (note === "" ? 0 : keyRow);
+  const legend = key.map(({ name, sample }, index) => {
+    const left = round(plot.left + index % columns * (width - plot.left) / columns);
+    const top = keyTop + Math.floor(index / columns) * keyRow;
+    return sample(left, top - 4) + text(left + 32, top, name, "start");
   });
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}" role="img" font-family="system-ui,sans-serif" font-size="13">`,
@@ -164,6 +258,9 @@ function frame(title: string, y: Axis, up: Scale, series: readonly Named[], body
     ),
     ...body,
     ...legend,
+    ...note === ""
+      ? []
+      : [`<g font-size="12" opacity=".75">${text(plot.left, noteTop + 2, note, "start")}</g>`],
     "</svg>\n",
   ].join("\n");
 }
@@ -172,9 +269,17 @@ function coloured({ colour }: Named, index: number, shapes: string): string {
   return `<g class="c${(colour ?? index) % light.length}" fill="currentColor">${shapes}</g>`;
 }
 
-function stroke(path: string, { isDashed }: Named, thickness = 2): string {
+function stroke(path: string, { isDashed }: Named): string {
   const dashes = isDashed ? ' stroke-dasharray="6 3"' : "";
-  return `<path d="${path}" fill="none" stroke="currentColor" stroke-width="${thickness}"${dashes}/>`;
+  return `<path d="${path}" fill="none" stroke="currentColor" stroke-width="2"${dashes}/>`;
+}
+
+function thin(path: string, colour: string): string {
+  return path === "" ? "" : `<path d="${path}" fill="none" stroke="${colour}"/>`;
+}
+
+function symbol(pixel: Pixel, index: number): string {
+  return `<path d="M${pixel.map(round).join(" ")}${symbols[index % symbols.length]}"/>`;
 }
 
 function text(x: number, y: number, content: string, anchor = "middle"): string {
