@@ -1,5 +1,5 @@
-/** `npm run evaluate`: runs the experiments of the paper, each in a process of its own, and writes their page. */
-import { spawn } from "node:child_process";
+/** `npm run evaluate`: runs the experiments, each in a process of its own, and writes their page. */
+import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync, rmSync } from "node:fs";
 import { cpus } from "node:os";
@@ -10,16 +10,18 @@ import { childCommand } from "./command/child.ts";
 import { flag, parseCommand, usageError } from "./command/flags.ts";
 import { settingsOf } from "./evaluation/experiment.ts";
 import { experiments } from "./evaluation/experiments.ts";
-import { saveRun, writePage } from "./evaluation/page.ts";
+import { writePage } from "./evaluation/page.ts";
+import { saveRun } from "./evaluation/runs.ts";
 import { machine, progress } from "./report/results.ts";
 import { sum } from "./report/statistics.ts";
+import { enterNamespace, loopbackMtu } from "./systems/namespace.ts";
 import { onExit, scratchDirectory, syncDisk } from "./systems/processes.ts";
 
 const options = parseCommand(
   {
     command: "npm run evaluate --",
     summary:
-      "Repeats the experiments of the Multi-Ring Paxos paper. Takes about an hour, or five to seven minutes with --quick.",
+      "Tests Carillon's aims, and repeats the experiments of the Multi-Ring Paxos paper. Takes over an hour without --quick.",
     args: process.argv.slice(2),
   },
   {
@@ -35,6 +37,7 @@ const options = parseCommand(
     page: flag.toggle("run nothing, and write the page from the saved results"),
     out: flag.path("where evaluation.md and its folder are written (default: docs)"),
     dir: flag.directory,
+    "host-network": flag.hostNetwork,
     child: flag.internal,
   },
   `Needs Linux and an idle machine. Other systems are started on loopback, and left out if they are missing:
@@ -57,12 +60,35 @@ async function busyShare(): Promise<number> {
   return 1 - (after.idle - before.idle) / Math.max(1, after.all - before.all);
 }
 
+/** The hash of the executable, or else of the source, and the last commit that changed the product. */
+function buildOf(command: readonly string[]): string {
+  const root = join(import.meta.dir, "..");
+  const product = ["core", "services", "edge"];
+  const isBinary = command.length === 1;
+  const files = isBinary
+    ? command
+    : [...new Bun.Glob(`{${product}}/**/*.ts`).scanSync({ cwd: root, absolute: true })].sort();
+  const hash = new Bun.SHA256();
+  for (const file of files) hash.update(readFileSync(file));
+  const git = (...words: string[]): string =>
+    spawnSync("git", [...words, "--", ...product], { cwd: root, encoding: "utf8" }).stdout?.trim() ?? "";
+  const commit = git("log", "-1", "--abbrev=8", "--format=%h");
+  const origin = commit && `, commit ${commit}${git("status", "--porcelain") && " with changes"}`;
+  return `${isBinary ? "executable" : "source"} with SHA-256 ${hash.digest("hex").slice(0, 12)}${origin}`;
+}
+
 async function measure(name: string): Promise<never> {
+  if (!options["host-network"]) enterNamespace();
   const { quick, scale, dir, rounds, against = [] } = options;
   const command = builtCommand();
-  const build = command.length > 1
-    ? "run from source"
-    : `SHA-256 ${Bun.SHA256.hash(readFileSync(command[0]!), "hex").slice(0, 12)}`;
+  const conditions = {
+    machine: machine(),
+    build: buildOf(command),
+    mtu: loopbackMtu(),
+    quick,
+    scale,
+    rounds,
+  };
   await syncDisk(dir);
   const [busy, startedAt] = [await busyShare(), performance.now()];
   const elapsed = (): number => Math.round((performance.now() - startedAt) / 1_000);
@@ -71,7 +97,7 @@ async function measure(name: string): Promise<never> {
     settingsOf({ quick, scale, rounds, against, dir, command, say }),
   );
   const date = new Date().toISOString().slice(0, 10);
-  saveRun(out, name, { date, machine: machine(), build, quick, scale, busy, seconds: elapsed(), data });
+  saveRun(out, name, { date, ...conditions, busy, seconds: elapsed(), data });
   // The clients of other systems leave timers behind.
   return process.exit(0);
 }
@@ -116,15 +142,19 @@ async function main(): Promise<void> {
   for (const [index, { name, seconds }] of selected.entries()) {
     const usual = options.quick ? seconds.quick : seconds.full;
     progress(`[${index + 1}/${selected.length}] ${name}, usually ${usual} s`);
-    const failure = await runChild(name, Math.ceil(usual * Math.max(1, options.scale) * 2 + 30));
+    const longer = Math.max(1, options.scale) * Math.max(1, options.rounds / (options.quick ? 1 : 3));
+    const failure = await runChild(name, Math.ceil(usual * longer * 2 + 30));
     if (failure !== null) {
       failed.push(name);
       progress(`${name} failed: ${failure}. Its earlier results, if any, are kept.`);
     }
     // An interrupted run leaves a page that matches the data.
-    writePage(out);
+    writePage(out, experiments);
   }
-  console.log(`${writePage(out).join("\n")}\nWrote ${join(out, "evaluation.md")}`);
+  const { verdicts, problems } = writePage(out, experiments);
+  console.log([...verdicts, `Wrote ${join(out, "evaluation.md")}`].join("\n"));
+  for (const problem of problems) console.error(problem);
+  if (problems.length > 0) process.exitCode = 1;
   if (failed.length === 0) return;
   const again = `npm run evaluate --${options.quick ? " --quick" : ""} --only ${failed.join(",")}`;
   console.error(`Failed: ${failed.join(", ")}. To repeat: ${again}`);

@@ -1,115 +1,213 @@
-/** Stores each experiment's latest run, and writes the page and its charts from the stored runs. */
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+/** Writes the page and its charts from the stored runs: what was found, the aims, and then each experiment. */
+import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { sum } from "../report/statistics.ts";
+import { count } from "../report/table.ts";
 import { type Chart, type Experiment, ranged, type Report, table } from "./experiment.ts";
-import { experiments } from "./experiments.ts";
-import type { Verdict } from "./verdict.ts";
-
-export interface Run {
-  readonly date: string;
-  readonly machine: string;
-  readonly build: string;
-  readonly quick: boolean;
-  readonly scale: number;
-  /** The share of the machine that was in use before the experiment. */
-  readonly busy: number;
-  readonly seconds: number;
-  readonly data: unknown;
-}
+import { folder, loadRun, type Run } from "./runs.ts";
+import type { Miss, Verdict } from "./verdict.ts";
 
 /** Above this, the page warns that the machine was not idle. */
 const busyMax = 0.3;
-const folder = "evaluation";
 
-export function saveRun(out: string, name: string, run: Run): void {
-  mkdirSync(join(out, folder), { recursive: true });
-  writeFileSync(
-    join(out, folder, `${name}.json`),
-    `${JSON.stringify(run, (_key, value) => value === Infinity ? "∞" : value)}\n`,
-  );
-}
+const headings: Readonly<Record<Miss, string>> = {
+  loses: "Where Carillon falls short",
+  beats: "Where Carillon does better than the paper expects",
+  machine: "What this machine cannot show",
+};
 
 interface Section {
   readonly experiment: Experiment<unknown>;
   readonly result: { readonly run: Run; readonly report: Report } | null;
+  /** Why a saved run cannot be shown. */
+  readonly problem?: string;
 }
 
-function load(out: string, experiment: Experiment<unknown>): Section {
-  const path = join(out, folder, `${experiment.name}.json`);
-  if (!existsSync(path)) return { experiment, result: null };
-  // JSON has stored NaN, the missing figure, as null, which arithmetic would take for zero.
-  const run: Run = JSON.parse(
-    readFileSync(path, "utf8"),
-    (_key, value) => value === "∞" ? Infinity : value ?? NaN,
-  );
-  return { experiment, result: { run, report: experiment.report(run.data) } };
+export interface Written {
+  /** A line for each verdict. */
+  readonly verdicts: readonly string[];
+  readonly problems: readonly string[];
 }
 
-const answer = ({ outcome }: Verdict): string =>
-  ({ holds: "yes", misses: "**no**", straddles: "in some rounds", untested: "not tested" })[outcome];
-
-/** Returns a line for each verdict. */
-export function writePage(out: string): string[] {
+export function writePage(out: string, experiments: readonly Experiment<unknown>[]): Written {
   mkdirSync(join(out, folder), { recursive: true });
+  for (const file of readdirSync(join(out, folder))) {
+    const isChart = file.endsWith(".svg") && experiments.some(({ name }) => file.startsWith(`${name}-`));
+    if (isChart) rmSync(join(out, folder, file));
+  }
   const sections = experiments.map((experiment) => load(out, experiment));
-  const blocks = [...introduction(sections), ...sections.flatMap((section) => describe(out, section))];
-  writeFileSync(join(out, `${folder}.md`), `${blocks.join("\n\n")}\n`);
-  return sections.flatMap(({ experiment, result }) =>
-    (result?.report.verdicts ?? []).map((one) =>
-      `${experiment.name}: ${one.claim}: ${answer(one).replaceAll("*", "")} (${ranged(one.values)})`
-    )
-  );
+  const blocks = [
+    ...introduction(sections),
+    ...findings(sections),
+    ...aims(sections),
+    ...conditions(sections),
+    ...sections.flatMap((section) => describe(out, section)),
+  ];
+  writeFileSync(join(out, `${folder}.md`), `${blocks.filter((block) => block !== "").join("\n\n")}\n`);
+  return {
+    verdicts: sections.flatMap((section) =>
+      verdictsOf(section).map((one) =>
+        `${section.experiment.name}: ${one.claim}: ${answer(one).replaceAll("*", "")}, ${ranged(one.values)}`
+      )
+    ),
+    problems: sections.flatMap(({ problem }) => problem ?? []),
+  };
+}
+
+/** One unreadable file must not end a run of an hour. */
+function load(out: string, experiment: Experiment<unknown>): Section {
+  try {
+    const run = loadRun(out, experiment.name);
+    return { experiment, result: run && { run, report: experiment.report(run.data) } };
+  } catch (error) {
+    const problem = `Cannot show the saved results of ${experiment.name}, which may have an older format`;
+    return { experiment, result: null, problem: `${problem}: ${(error as Error).stack}` };
+  }
+}
+
+const verdictsOf = ({ result }: Section): readonly Verdict[] => result?.report.verdicts ?? [];
+const runsOf = (sections: readonly Section[]): Run[] => sections.flatMap(({ result }) => result?.run ?? []);
+const target = ({ bound, threshold }: Verdict): string => `${bound} ${threshold}`;
+const isMissed = ({ outcome }: Verdict): boolean => outcome === "misses" || outcome === "straddles";
+
+function link(text: string, { experiment: { title } }: Section): string {
+  return `[${text}](#${title.toLowerCase().replaceAll(/[^\w -]/g, "").replaceAll(" ", "-")})`;
+}
+
+function answer({ outcome, held, tested }: Verdict): string {
+  const straddles = `**in ${held} of ${tested} rounds**`;
+  return { holds: "yes", misses: "**no**", straddles, untested: "not tested" }[outcome];
+}
+
+/** What must be equal in all runs for their figures to belong together. */
+const circumstances = {
+  build: (run: Run): string => run.build,
+  machine: (run: Run): string => run.machine,
+  MTU: ({ mtu }: Run): string => Number.isFinite(mtu) ? count(mtu) : "unknown",
+  form: ({ quick, scale, rounds }: Run): string =>
+    `${quick ? "quick" : "full"}${scale === 1 ? "" : `, scale ${scale}`}, ${rounds} round${
+      rounds === 1 ? "" : "s"
+    }`,
+} as const;
+
+function differing(runs: readonly Run[]): [string, (run: Run) => string][] {
+  return Object.entries(circumstances).filter(([, of]) => new Set(runs.map(of)).size > 1);
 }
 
 function introduction(sections: readonly Section[]): string[] {
-  const runs = sections.flatMap(({ result }) => result?.run ?? []);
-  const distinct = (
-    field: "build" | "machine" | "date",
-  ): string[] => [...new Set(runs.map((run) => run[field]))];
-  const builds = distinct("build");
-  const overview = sections.map(({ experiment: { title }, result }) => {
-    const link = `[${title}](#${title.toLowerCase().replaceAll(" ", "-")})`;
-    if (result === null) return [link, "not run", "", ""];
-    const { run: { quick, scale, seconds }, report: { verdicts } } = result;
-    return [
-      link,
-      `${quick ? "quick" : "full"}${scale === 1 ? "" : `, scale ${scale}`}, ${seconds} s`,
-      `${verdicts.filter(({ outcome }) => outcome === "holds").length} of ${verdicts.length}`,
-      verdicts.filter(({ outcome }) => outcome === "misses").map(({ claim }) => claim).join("; "),
-    ];
-  });
+  const runs = runsOf(sections);
+  const different = differing(runs).map(([name]) => name);
+  const missing = sections.filter(({ result }) => result === null);
   return [
     "# Evaluation",
     "<!-- Written by npm run evaluate. Its text is in bench/evaluation. -->",
-    `This page repeats the six experiments of the paper behind Carillon, *Building global and scalable systems with atomic
-multicast* (Middleware 2014). The paper used four 32-core servers and four EC2 regions. Here all nodes and clients share one machine, so compare
-figures only within a table. **Measured** figures come from real processes, **modelled** ones from the simulator.
-Other figures are in [Measurements](measurements.md).`,
+    `This page tests Carillon's aims, and repeats the experiments of the paper behind it, *Building global and scalable systems with atomic
+multicast* (Middleware 2014). The paper used four 32-core servers and four EC2 regions. Here all nodes and clients share
+[one machine](#conditions), so trust ratios more than rates. A figure is the median of its rounds, followed by their range.`,
+    different.length === 0
+      ? ""
+      : `**These results are not from one run: they differ in ${
+        different.join(" and ")
+      }.** See [Conditions](#conditions).`,
+    runs.some(({ quick }) => quick)
+      ? "**Some results are from the quick form**, which measures for a second or two. Treat a difference of a fifth as none."
+      : "",
+    missing.length === 0
+      ? ""
+      : `Not run: ${missing.map((one) => link(one.experiment.title, one)).join(", ")}.`,
+  ];
+}
+
+function findings(sections: readonly Section[]): string[] {
+  const all = sections.flatMap(verdictsOf);
+  if (all.length === 0) return [];
+  const tally = (some: readonly Verdict[]): string =>
+    `${some.filter(({ outcome }) => outcome === "holds").length} of ${some.length}`;
+  const sentence = (one: Verdict): string => one.finding(ranged(one.values));
+  const item = (section: Section, text: string): string =>
+    `- ${link(section.experiment.title, section)}: ${text}`;
+  const group = (heading: string, items: readonly string[]): string[] =>
+    items.length === 0 ? [] : [`### ${heading}`, items.join("\n")];
+  const met = sections.flatMap((section) => {
+    const held = verdictsOf(section).filter(({ isAim, outcome }) => isAim && outcome === "holds");
+    return held.length === 0 ? [] : item(section, held.map(sentence).join(" "));
+  });
+  const explain = (one: Verdict): string =>
+    `${sentence(one)} ${one.isAim ? "The aim is" : "The paper's claim needs"} ${
+      one.bound === "≥" ? "at least" : "at most"
+    } ${one.threshold}${
+      one.outcome === "straddles" ? `, which ${one.held} of ${one.tested} rounds met` : ""
+    }. ${one.cause || "The cause has not been measured."}`;
+  return [
+    "## What was found",
+    `${tally(all.filter(({ isAim }) => isAim))} aims are met in every round, and ${
+      tally(all.filter(({ isAim }) => !isAim))
+    } further claims of the paper hold.`,
+    ...group("Aims that are met", met),
+    ...Object.entries(headings).flatMap(([miss, heading]) =>
+      group(
+        heading,
+        sections.flatMap((section) =>
+          verdictsOf(section).filter((one) => isMissed(one) && one.miss === miss)
+            .map((one) => item(section, explain(one)))
+        ),
+      )
+    ),
+  ];
+}
+
+const row = (claim: string, one: Verdict): string[] => [
+  claim,
+  one.what,
+  target(one),
+  ranged(one.values),
+  answer(one),
+];
+
+function aims(sections: readonly Section[]): string[] {
+  const rows = sections.flatMap((section) =>
+    verdictsOf(section).filter(({ isAim }) => isAim).map((one) => row(link(one.claim, section), one))
+  );
+  return rows.length === 0 ? [] : ["## Aims", table(["aim", "figure", "target", "found", "met"], rows, 2)];
+}
+
+function conditions(sections: readonly Section[]): string[] {
+  const runs = runsOf(sections);
+  const different = differing(runs);
+  const shared = Object.entries(circumstances).filter(([name]) =>
+    !different.some(([other]) => other === name)
+  );
+  const usual = sections.filter(({ experiment }) => !experiment.isOptional);
+  const minutes = (form: "full" | "quick"): number =>
+    Math.ceil(sum(usual.map(({ experiment }) => experiment.seconds[form])) / 60);
+  return [
+    "## Conditions",
+    runs.length === 0 ? "" : [
+      `- Date: ${[...new Set(runs.map(({ date }) => date))].sort().join(", ")}`,
+      ...shared.map(([name, of]) => `- ${name[0]!.toUpperCase()}${name.slice(1)}: ${of(runs[0]!)}`),
+    ].join("\n"),
+    different.length === 0 ? "" : table(
+      ["experiment", ...different.map(([name]) => name)],
+      sections.flatMap(({ experiment, result }) =>
+        result === null ? [] : [[experiment.title, ...different.map(([, of]) => of(result.run))]]
+      ),
+      different.length + 1,
+    ),
+    `Systems take turns within a round, and a ratio is taken within each round. **Measured** figures come from real processes, **modelled**
+ones from the simulator. Figures of single components are in [Measurements](measurements.md).`,
     `\`\`\`sh
 apt-get install etcd-server nats-server mariadb-server zookeeper  # optional; stop the services that this starts
-npm run evaluate                     # about an hour; rewrites this page, its data and its charts
-npm run evaluate -- --quick          # five to seven minutes
+npm run evaluate                     # about ${
+      minutes("full")
+    } minutes; rewrites this page, its data and its charts
+npm run evaluate -- --quick          # about ${minutes("quick")} minutes
 npm run evaluate -- --only recovery  # keeps the results of the other experiments
 \`\`\``,
-    ...runs.length === 0 ? [] : [
-      `Run on ${distinct("date").join(", ")} with ${distinct("machine").join("; ")}. ` +
-      (builds.length === 1
-        ? `All results are from one build (${builds[0]}).`
-        : `**The results are from ${builds.length} builds**, which the data files name.`) +
-      (runs.some(({ quick }) => quick)
-        ? " The quick form takes each figure once, over a second or two: treat a difference of a fifth as none."
-        : ""),
-    ],
-    table(["experiment", "form", "claims that hold", "claims that do not"], overview, 4),
   ];
 }
 
 function describe(out: string, { experiment: { name, title, paper, method }, result }: Section): string[] {
-  const head = [
-    `## ${title}`,
-    ...paper === undefined ? [] : [`**The paper.** ${paper}`],
-    `**Method.** ${method}`,
-  ];
+  const head = [`## ${title}`, paper === undefined ? "" : `**The paper.** ${paper}`, `**Method.** ${method}`];
   if (result === null) return [...head, `No results are saved. Run \`npm run evaluate -- --only ${name}\`.`];
   const { run, report } = result;
   const picture = (chart: Chart): string => {
@@ -120,18 +218,14 @@ function describe(out: string, { experiment: { name, title, paper, method }, res
   const warning = ` **The machine was ${
     Math.round(run.busy * 100)
   } % busy before this run, which distorts its figures.**`;
+  // An aim is in the table of aims. It is repeated only where it is also a claim of the paper.
+  const claims = report.verdicts.filter(({ isAim }) => !isAim || paper !== undefined);
   return [
     ...head,
     `**This run** ([data](${folder}/${name}.json)): ${report.run}${run.busy > busyMax ? warning : ""}`,
-    table(
-      ["claim", "test", "found", "holds"],
-      report.verdicts.map((
-        one,
-      ) => [one.claim, `${one.what} ${one.bound} ${one.threshold}`, ranged(one.values), answer(one)]),
-      2,
-    ),
-    ...report.body.filter((block) => block !== "").map((block) =>
-      typeof block === "string" ? block : picture(block)
-    ),
+    claims.length === 0
+      ? ""
+      : table(["claim", "figure", "target", "found", "holds"], claims.map((one) => row(one.claim, one)), 2),
+    ...report.body.map((block) => typeof block === "string" ? block : picture(block)),
   ];
 }

@@ -1,5 +1,4 @@
 /** A claim, tested in every round against a threshold, and what it means if the test fails. */
-import { median } from "../report/statistics.ts";
 
 export interface Claim {
   /** A few words, such as "The global ring costs little". */
@@ -28,7 +27,9 @@ export type Miss = "loses" | "beats" | "machine";
 export interface Verdict extends Claim {
   /** "straddles": some rounds hold and some do not. */
   readonly outcome: "holds" | "misses" | "straddles" | "untested";
-  readonly isMedianHeld: boolean;
+  /** How many rounds have a figure, and in how many the claim holds. */
+  readonly tested: number;
+  readonly held: number;
 }
 
 export function verdict(claim: Claim): Verdict {
@@ -43,7 +44,7 @@ export function verdict(claim: Claim): Verdict {
     : held === 0
     ? "misses"
     : "straddles";
-  return { ...claim, outcome, isMedianHeld: holds(median(values)) };
+  return { ...claim, outcome, tested: values.length, held };
 }
 
 /** Divides round by round, so that a slow period of the machine cancels out. */

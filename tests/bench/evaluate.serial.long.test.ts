@@ -21,7 +21,8 @@ test("the recovery experiment kills and restarts a node under load, and reports 
       "recovery-throughput.svg",
       "recovery.json",
     ]);
-    const { data } = JSON.parse(readFileSync(join(folder, "recovery.json"), "utf8"));
+    const { data, mtu } = JSON.parse(readFileSync(join(folder, "recovery.json"), "utf8"));
+    if (!stderr.includes("own loopback")) expect(mtu).toBe(1_500);
     expect(data.peak).toBeGreaterThan(0);
     expect(data.slices).toHaveLength(25);
     expect(data.slices.some(({ perSecond }: { perSecond: number }) => perSecond > 0)).toBe(true);

@@ -1,0 +1,39 @@
+/** Stores the latest run of each experiment, with the conditions under which it was measured. */
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+
+export interface Run {
+  readonly date: string;
+  readonly machine: string;
+  readonly build: string;
+  /** Of loopback, in bytes. */
+  readonly mtu: number;
+  readonly quick: boolean;
+  readonly scale: number;
+  readonly rounds: number;
+  /** The share of the machine that was in use before the experiment. */
+  readonly busy: number;
+  readonly seconds: number;
+  readonly data: unknown;
+}
+
+/** Holds the runs and the charts, beside the page of the same name. */
+export const folder = "evaluation";
+
+/** JSON writes both NaN, the missing figure, and Infinity as null, which arithmetic would take for zero. */
+const infinity = "∞";
+
+export function saveRun(out: string, name: string, run: Run): void {
+  mkdirSync(join(out, folder), { recursive: true });
+  const json = JSON.stringify(run, (_key, value) => value === Infinity ? infinity : value);
+  writeFileSync(join(out, folder, `${name}.json`), `${json}\n`);
+}
+
+export function loadRun(out: string, name: string): Run | null {
+  const path = join(out, folder, `${name}.json`);
+  if (!existsSync(path)) return null;
+  return JSON.parse(
+    readFileSync(path, "utf8"),
+    (_key, value) => value === infinity ? Infinity : value ?? NaN,
+  );
+}
