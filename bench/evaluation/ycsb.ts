@@ -19,36 +19,45 @@ import { count, spread } from "../report/table.ts";
 import { carillon } from "../systems/carillon.ts";
 import type { Peer } from "../systems/contender.ts";
 import { etcd } from "../systems/etcd.ts";
-import { mariadb } from "../systems/mariadb.ts";
+import { cacheMb, mariadb } from "../systems/mariadb.ts";
 import { nats } from "../systems/nats.ts";
 import { cpuSeconds, syncDisk, type System } from "../systems/processes.ts";
 import {
   duration,
   type Experiment,
   figure,
+  inTurns,
+  ranged,
   type Report,
   rounds,
   type Settings,
   table,
 } from "./experiment.ts";
 import { type Lineup, losses, Peers, promises, titleOf } from "./peers.ts";
-import { verdict } from "./verdict.ts";
+import { ratios, type Verdict, verdict } from "./verdict.ts";
 
 const clients = 100;
 const workloads = Object.keys(ycsbWorkloads) as YcsbWorkload[];
 const [independent, withRing] = ["Carillon", "Carillon, global ring"];
+const [sql, weaker] = [titleOf(mariadb), titleOf(nats)];
+/** The least ratio that counts as comparable. */
+const comparable = 0.8;
 const record = Buffer.from(crypto.getRandomValues(new Uint8Array(recordBytes)));
 /** How long the last requests of a measurement may take. */
 const drainMs = 15_000;
+/** The most that a transaction of etcd may have. */
+const recordsPerLoad = 128;
 
 interface Sample {
   readonly system: string;
+  readonly round: number;
   readonly workload: YcsbWorkload;
   readonly perSecond: number;
   /** Reads that found no record, although its insert was acknowledged. */
   readonly stale: number;
-  /** CPU time per operation. */
+  /** CPU time per operation: of all servers, the busiest one, and the client. */
   readonly serverMicros: number;
+  readonly busiestMicros: number;
   readonly clientMicros: number;
   readonly latency: Partial<Record<YcsbOperation, { readonly p50Ms: number; readonly p99Ms: number }>>;
 }
@@ -58,6 +67,8 @@ interface Data {
   readonly rounds: number;
   readonly warmUpMs: number;
   readonly measureMs: number;
+  /** In the order of the columns. */
+  readonly systems: readonly string[];
   readonly lineup: Lineup;
   readonly samples: readonly Sample[];
 }
@@ -65,15 +76,16 @@ interface Data {
 export const ycsb: Experiment<Data> = {
   name: "ycsb",
   title: "Key-value store",
-  seconds: { full: 960, quick: 70 },
+  seconds: { full: 510, quick: 70 },
   paper:
     `Under YCSB with 100 clients and 1 GB of data, a store of three partitions is comparable to one MySQL server, and the global ring
 costs little. Cassandra, which orders nothing, is fastest except at scans.`,
   method:
     `Measured. One Bun process makes ${clients} concurrent calls through each system's own client (Bun's for MariaDB), and the systems run one
 at a time, with new data in each round. A record is ten fields of 100 bytes in one value, which an update replaces. Requests are zipfian (0.99), or "latest" in D, and scans
-return 1 to 100 records. NATS has no ordered scans. Carillon has three partitions on three nodes: independent, or with the paper's merge \`rr\` and
-a global ring. Unlike the paper's, its key-value replicas never wait for that ring, so the ring costs only its skips.`,
+return 1 to 100 records. NATS has no ordered scans. A Carillon node has the same ${cacheMb} MB of cache as MariaDB, which holds all records; its default is 64 MB.
+Carillon has three partitions, each replicated on all three nodes, and its client sends batches to one node. The partitions are independent, or have
+the paper's merge \`rr\` and a global ring. Unlike the paper's, its key-value replicas never wait for that ring, so the ring costs only its skips.`,
   measure,
   report,
 };
@@ -90,7 +102,15 @@ async function startPartitions({ dir, command }: Settings, hasRing: boolean): Pr
   if (hasRing) {
     groups.push(`[groups.global]\nshape = "ring"\nspans = ["p0", "p1", "p2"]`, `[cluster]\nmerge = "rr"`);
   }
-  const cluster = await RealCluster.start({ parent: dir, command, groups });
+  const cluster = await RealCluster.start({
+    parent: dir,
+    command,
+    groups,
+    beforeStart(nodes): Promise<void> {
+      for (const node of nodes) node.args = [...node.args, "--node.cacheMb", String(cacheMb)];
+      return Promise.resolve();
+    },
+  });
   return {
     name: carillon.name,
     pids: cluster.nodes.map(({ pid }) => pid),
@@ -101,18 +121,19 @@ async function startPartitions({ dir, command }: Settings, hasRing: boolean): Pr
 
 interface Subject {
   readonly name: string;
+  readonly round: number;
   readonly system: System;
   readonly store: Store;
   readonly requests: YcsbRequests;
 }
 
 async function measure(settings: Settings): Promise<Data> {
-  const { quick, dir, ms, size, say } = settings;
+  const { dir, ms, size, say } = settings;
   const plan = {
     records: size(100_000, 10_000),
-    rounds: quick ? 1 : 3,
-    warmUpMs: ms(2, 0.3),
-    measureMs: ms(7, 1.1),
+    rounds: settings.rounds,
+    warmUpMs: ms(1, 0.3),
+    measureMs: ms(3, 1.1),
   };
   const peers = new Peers(settings);
   const other = (peer: Peer, connect: (system: System, clients: number) => Promise<Store>) => ({
@@ -136,15 +157,15 @@ async function measure(settings: Settings): Promise<Data> {
   const samples: Sample[] = [];
   for (let round = 0; round < plan.rounds; round++) {
     // One system runs at a time, because an idle one still uses CPU time, above all for skips.
-    for (const { name, peer, start, connect } of entrants) {
+    for (const { name, peer, start, connect } of inTurns(entrants, round)) {
       await peers.attempt(peer, async () => {
         say(`starting and loading ${name}`);
         await using stack = new AsyncDisposableStack();
         const system = stack.adopt(await start(), (system) => system.stop());
         const store = stack.use(await connect(system, clients));
-        await callAll(plan.records, (number) => store.put(keyOf(number), record));
+        await load(store, plan.records);
         await syncDisk(dir);
-        const subject = { name, system, store, requests: new YcsbRequests(plan.records) };
+        const subject = { name, round, system, store, requests: new YcsbRequests(plan.records) };
         // YCSB's order: the workloads that add records come last.
         for (const workload of ["A", "B", "C", "F", "D", "E"] as const) {
           if (workload === "E" && store.scan === undefined) continue;
@@ -155,7 +176,18 @@ async function measure(settings: Settings): Promise<Data> {
       });
     }
   }
-  return { ...plan, lineup: peers.lineup, samples };
+  return { ...plan, systems: entrants.map(({ name }) => name), lineup: peers.lineup, samples };
+}
+
+async function load({ put, putAll }: Store, records: number): Promise<void> {
+  if (putAll === undefined) return void await callAll(records, (number) => put(keyOf(number), record));
+  for (let first = 0; first < records; first += recordsPerLoad) {
+    const keys = Array.from(
+      { length: Math.min(recordsPerLoad, records - first) },
+      (_, at) => keyOf(first + at),
+    );
+    await putAll(keys, record);
+  }
 }
 
 /** Returns whether the record was found. */
@@ -175,11 +207,8 @@ async function execute({ store, requests }: Subject, request: YcsbRequest): Prom
 async function run(subject: Subject, workload: YcsbWorkload, forMs: number): Promise<Sample> {
   const latencies = new Map<YcsbOperation, Histogram>();
   let stale = 0;
-  const [startedAt, serverCpu, clientCpu] = [
-    performance.now(),
-    cpuSeconds(subject.system.pids),
-    process.cpuUsage(),
-  ];
+  const cpuOfServers = (): number[] => subject.system.pids.map((pid) => cpuSeconds([pid]));
+  const [startedAt, serverCpu, clientCpu] = [performance.now(), cpuOfServers(), process.cpuUsage()];
   const loops = Array.from({ length: clients }, async () => {
     for (let now = startedAt; now < startedAt + forMs; now = performance.now()) {
       const request = subject.requests.next(workload);
@@ -195,12 +224,15 @@ async function run(subject: Subject, workload: YcsbWorkload, forMs: number): Pro
   }
   const done = sum([...latencies.values()].map(({ total }) => total));
   const { user, system } = process.cpuUsage(clientCpu);
+  const micros = cpuOfServers().map((seconds, at) => (seconds - serverCpu[at]!) * 1e6 / done);
   return {
     system: subject.name,
+    round: subject.round,
     workload,
     perSecond: done * 1_000 / (performance.now() - startedAt),
     stale,
-    serverMicros: (cpuSeconds(subject.system.pids) - serverCpu) * 1e6 / done,
+    serverMicros: sum(micros),
+    busiestMicros: Math.max(...micros),
     clientMicros: (user + system) / done,
     latency: Object.fromEntries(
       [...latencies].map((
@@ -210,105 +242,201 @@ async function run(subject: Subject, workload: YcsbWorkload, forMs: number): Pro
   };
 }
 
-function report({ samples, lineup, ...plan }: Data): Report {
-  const systems = [...new Set(samples.map(({ system }) => system))];
-  const all = (system: string, workload: YcsbWorkload): Sample[] =>
-    samples.filter((one) => one.system === system && one.workload === workload);
-  const of = (
-    system: string,
-    workload: YcsbWorkload,
-    pick = (one: Sample): number => one.perSecond,
-  ): number => median(all(system, workload).map(pick));
-  const ratios = (a: string, b: string): number[] =>
-    workloads.map((workload) => of(a, workload) / of(b, workload)).filter(Number.isFinite);
+type Metric = (sample: Sample) => number;
+
+const rate: Metric = ({ perSecond }) => perSecond;
+/** Operations per second of CPU time at the busiest server. */
+const ratePerCore: Metric = ({ busiestMicros }) => 1e6 / busiestMicros;
+const allMicros: Metric = ({ serverMicros, clientMicros }) => serverMicros + clientMicros;
+
+/** The figures of a run. A list has one for each round, and NaN where the system has none. */
+class Figures {
+  readonly #samples: readonly Sample[];
+  readonly #rounds: readonly number[];
+
+  constructor({ samples, rounds }: Data) {
+    this.#samples = samples;
+    this.#rounds = Array.from({ length: rounds }, (_, round) => round);
+  }
+
+  all(system: string, workload: YcsbWorkload, pick: Metric = rate): number[] {
+    return this.#rounds.map((round) => {
+      const sample = this.#samples.find((one) =>
+        one.system === system && one.workload === workload && one.round === round
+      );
+      return sample === undefined ? NaN : pick(sample) ?? NaN;
+    });
+  }
+
+  of(system: string, workload: YcsbWorkload, pick: Metric = rate): number {
+    return medianOf(this.all(system, workload, pick));
+  }
+
+  ratios(above: string, below: string, workload: YcsbWorkload, pick: Metric = rate): number[] {
+    return ratios(this.all(above, workload, pick), this.all(below, workload, pick));
+  }
+
+  /** In each round, the median ratio of the workloads that both systems have. */
+  overall(above: string, below: string, pick: Metric = rate): number[] {
+    const byWorkload = workloads.map((workload) => this.ratios(above, below, workload, pick));
+    return this.#rounds.map((round) => medianOf(byWorkload.map((values) => values[round]!)));
+  }
+}
+
+function medianOf(values: readonly number[]): number {
+  const known = values.filter(Number.isFinite);
+  return known.length === 0 ? NaN : median(known);
+}
+
+function verdicts(figures: Figures): Verdict[] {
+  const overall = (above: string, below: string, pick: Metric): string =>
+    figure(medianOf(figures.overall(above, below, pick)));
+  const micros = (system: string, pick: Metric): string => figure(figures.of(system, "E", pick));
+  const perCore = figures.overall(independent, sql, ratePerCore);
+  return [
+    verdict({
+      claim: "Comparable to one SQL server",
+      isAim: true,
+      what: "median over A to F of Carillon ÷ MariaDB",
+      values: figures.overall(independent, sql),
+      bound: "≥",
+      threshold: comparable,
+      finding: (found) =>
+        `Over YCSB A to F, three replicas reach ${found} times the rate of one MariaDB server.`,
+      miss: medianOf(perCore) >= comparable ? "machine" : "loses",
+      cause:
+        `Three replicas and their client share the cores, and need ${overall(independent, sql, allMicros)} ` +
+        `times the CPU time of MariaDB and its client. For each core of the busiest server, the ratio is ${
+          ranged(perCore)
+        }.`,
+    }),
+    verdict({
+      claim: "Scans are comparable too",
+      what: "workload E, Carillon ÷ MariaDB",
+      values: figures.ratios(independent, sql, "E"),
+      bound: "≥",
+      threshold: comparable,
+      finding: (found) => `Short scans (YCSB E) run at ${found} times MariaDB's rate.`,
+      miss: "loses",
+      cause: `A scan of 50 records takes ${
+        micros(independent, (one) => one.busiestMicros)
+      } µs of CPU time at its node and ` +
+        `${
+          micros(independent, (one) =>
+            one.clientMicros)
+        } µs in the client, which both build objects for each record. ` +
+        `MariaDB takes ${micros(sql, (one) => one.serverMicros)} µs, and its native client ${
+          micros(sql, (one) => one.clientMicros)
+        } µs.`,
+    }),
+    verdict({
+      claim: "The global ring costs little",
+      isAim: true,
+      what: "median over A to F of global ring ÷ independent",
+      values: figures.overall(withRing, independent),
+      bound: "≥",
+      threshold: comparable,
+      finding: (found) =>
+        `With the paper's merge and an idle global ring, the store keeps ${found} of its throughput.`,
+      miss: "loses",
+      cause: `With the merge \`rr\` and the ring, the nodes need ${
+        overall(withRing, independent, (one) => one.serverMicros)
+      } ` +
+        "times the CPU time for each operation.",
+    }),
+    verdict({
+      claim: "A store with weaker guarantees is faster",
+      what: "median over A to D and F of NATS ÷ Carillon",
+      values: figures.overall(weaker, independent),
+      bound: "≥",
+      threshold: 1,
+      finding: (found) =>
+        `NATS, which neither syncs writes nor orders reads, reaches ${found} times Carillon's rate under YCSB.`,
+      miss: "beats",
+      cause:
+        "Carillon's client batches concurrent calls, and that of NATS sends a message for each. The client of NATS needs " +
+        `${overall(weaker, independent, (one) => one.clientMicros)} times the CPU time, and its servers ` +
+        `${overall(weaker, independent, (one) => one.serverMicros)} times.`,
+    }),
+  ];
+}
+
+function report(data: Data): Report {
+  const { samples, lineup, ...plan } = data;
+  const systems = data.systems.filter((name) => samples.some(({ system }) => system === name));
+  const figures = new Figures(data);
   const row = (title: string, cell: (system: string) => string): string[] => [title, ...systems.map(cell)];
+  const pair = (title: string, workload: YcsbWorkload, ...picks: Metric[]): string[] =>
+    row(title, (system) => picks.map((pick) => figure(figures.of(system, workload, pick))).join(" / "));
   const latency = (operation: YcsbOperation): string[] =>
-    row(
+    pair(
       `F, ${operation}: p50 / p99 ms`,
-      (system) =>
-        (["p50Ms", "p99Ms"] as const).map((field) =>
-          figure(of(system, "F", (one) => one.latency[operation]?.[field] ?? NaN))
-        ).join(" / "),
+      "F",
+      (one) => one.latency[operation]?.p50Ms ?? NaN,
+      (one) => one.latency[operation]?.p99Ms ?? NaN,
     );
+  const compared = (title: string, pick: Metric): string[] => [
+    title,
+    ...workloads.map((workload) => ranged(figures.ratios(independent, sql, workload, pick))),
+  ];
   return {
     run: `${count(plan.records)} records; ${rounds(plan.rounds, plan.measureMs)}, each after ${
       duration(plan.warmUpMs)
     } of warm-up.`,
-    verdicts: [
-      verdict({
-        claim: "Comparable to one SQL server",
-        what: "median over A to F of Carillon ÷ MariaDB",
-        values: [median(ratios(independent, titleOf(mariadb)))],
-        bound: "≥",
-        threshold: 0.8,
-        finding: (found) => `Comparable to one SQL server: ${found}.`,
-        miss: "loses",
-        cause: "",
-      }),
-      verdict({
-        claim: "The global ring costs little",
-        what: "median over A to F of global ring ÷ independent",
-        values: [median(ratios(withRing, independent))],
-        bound: "≥",
-        threshold: 0.8,
-        finding: (found) => `The global ring costs little: ${found}.`,
-        miss: "loses",
-        cause: "",
-      }),
-      verdict({
-        claim: "A store with weaker guarantees is faster",
-        what: "median over A to D and F of NATS ÷ Carillon",
-        values: [median(ratios(titleOf(nats), independent))],
-        bound: "≥",
-        threshold: 1,
-        finding: (found) => `A store with weaker guarantees is faster: ${found}.`,
-        miss: "loses",
-        cause: "",
-      }),
-    ],
+    verdicts: verdicts(figures),
     body: [
       {
         name: "throughput",
         svg: barChart({
           title: `YCSB with ${clients} clients (measured)`,
           y: { label: "operations per second" },
-          groups: [
-            "A: 50 % puts",
-            "B: 5 % puts",
-            "C: gets",
-            "D: latest",
-            "E: scans",
-            "F: get, put",
-          ],
-          series: systems.map((name) => ({ name, values: workloads.map((workload) => of(name, workload)) })),
+          groups: ["A: 50 % puts", "B: 5 % puts", "C: gets", "D: latest", "E: scans", "F: get, put"],
+          series: systems.map((name) => ({
+            name,
+            values: workloads.map((workload) => figures.all(name, workload)),
+          })),
         }),
       },
       table(["", ...systems], [
         ...workloads.map((workload) =>
           row(`${workload}, per second`, (system) => {
-            const rates = all(system, workload).map(({ perSecond }) => perSecond);
+            const rates = figures.all(system, workload).filter(Number.isFinite);
             return rates.length === 0 ? "–" : spread(rates, count);
           })
         ),
+        ...workloads.map((workload) =>
+          pair(
+            `${workload}, CPU µs: servers / client`,
+            workload,
+            (one) => one.serverMicros,
+            (one) => one.clientMicros,
+          )
+        ),
         latency("read"),
         latency("read-modify-write"),
-        row(
-          "A: CPU µs per operation, servers",
-          (system) => figure(of(system, "A", (one) => one.serverMicros)),
-        ),
-        row(
-          "A: CPU µs per operation, client",
-          (system) => figure(of(system, "A", (one) => one.clientMicros)),
-        ),
         row(
           "reads that missed an acknowledged record",
           (system) => count(sum(samples.filter((one) => one.system === system).map(({ stale }) => stale))),
         ),
       ]),
+      ...systems.includes(sql)
+        ? [
+          "Three replicas share this machine, and MariaDB has no replica. The second row compares operations per second " +
+          "of CPU time at the busiest server, which would be the limit if each server had its own machine.",
+          table(["Carillon ÷ MariaDB", ...workloads], [
+            compared("throughput", rate),
+            compared("per core of the busiest server", ratePerCore),
+          ]),
+        ]
+        : [],
       losses(
         "throughput",
         systems.filter((name) => name !== independent && name !== withRing).flatMap((peer) =>
-          workloads.map((where) => ({ peer, where, ratio: of(peer, where) / of(independent, where) }))
+          workloads.map((where) => ({
+            peer,
+            where,
+            ratio: medianOf(figures.ratios(peer, independent, where)),
+          }))
         ),
       ),
       ...promises(lineup, true),

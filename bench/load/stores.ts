@@ -5,6 +5,8 @@ import type { System } from "../systems/processes.ts";
 
 export interface Store extends AsyncDisposable {
   put(key: string, value: Buffer): Promise<unknown>;
+  /** Only for loading a data set, where single puts would take too long. */
+  putAll?(keys: readonly string[], value: Buffer): Promise<unknown>;
   get(key: string): Promise<Uint8Array | null | undefined>;
   /** The values of up to `limit` keys from `start` on. Absent if the system has no ordered scans. */
   scan?(start: string, limit: number): Promise<readonly Uint8Array[]>;
@@ -29,6 +31,8 @@ export async function etcdStore(system: System): Promise<Store> {
   const range_end = Buffer.from([0]);
   return {
     put: (key, value) => client.put(key).value(value).exec(),
+    putAll: (keys, value) =>
+      client.kv.txn({ success: keys.map((key) => ({ request_put: { key: Buffer.from(key), value } })) }),
     get: (key) => client.get(key).buffer(),
     scan: async (start, limit) =>
       (await client.kv.range({ key: Buffer.from(start), range_end, limit })).kvs.map(({ value }) => value),

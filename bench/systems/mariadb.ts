@@ -8,6 +8,8 @@ import type { Peer } from "./contender.ts";
 import { freePorts, scratchDirectory, startServers, type System } from "./processes.ts";
 
 const binary = "/usr/sbin/mariadbd";
+/** Its buffer pool. */
+export const cacheMb = 512;
 
 export const mariadb: Peer = {
   name: "mariadb",
@@ -52,7 +54,7 @@ async function startMariaDb(parent: string): Promise<System> {
     commands: [[
       ...[binary, ...common, "--bind-address=127.0.0.1", `--port=${port}`, "--skip-name-resolve"],
       ...[`--socket=${join(directory, "socket")}`, `--init-file=${schema}`],
-      ...["--innodb-flush-log-at-trx-commit=1", "--innodb-buffer-pool-size=512M"],
+      ...["--innodb-flush-log-at-trx-commit=1", `--innodb-buffer-pool-size=${cacheMb}M`],
     ]],
     endpoints: [{ host: "127.0.0.1", port: port! }],
     ready: async (endpoint) => {
