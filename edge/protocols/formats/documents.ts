@@ -15,11 +15,19 @@ export type Format = "json" | "cbor" | "ndjson" | "cbor-seq" | "sse";
 
 const isCbor = (format: Format): boolean => format === "cbor" || format === "cbor-seq";
 
-/** A value: `bytes` in CBOR; in JSON `text` if it is UTF-8, else `base64`. */
-function payload(format: Format, bytes: Uint8Array): Record<string, unknown> {
-  if (isCbor(format)) return { bytes };
-  const text = utf8OrNull(bytes);
-  return text === null ? { base64: toBase64(bytes) } : { text };
+/** Adds a value: `bytes` in CBOR; in JSON `text` if it is UTF-8, else `base64`. */
+function withPayload(
+  format: Format,
+  bytes: Uint8Array,
+  data: Record<string, unknown>,
+): Record<string, unknown> {
+  if (isCbor(format)) data["bytes"] = bytes;
+  else {
+    const text = utf8OrNull(bytes);
+    if (text === null) data["base64"] = toBase64(bytes);
+    else data["text"] = text;
+  }
+  return data;
 }
 
 export function entryData(
@@ -34,7 +42,7 @@ export function entryData(
   if (entry.expiresAtMs !== undefined) data["expiresAtMs"] = entry.expiresAtMs;
   if (keysOnly) return data;
   data["type"] = entry.type;
-  return Object.assign(data, payload(format, entry.bytes()));
+  return withPayload(format, entry.bytes(), data);
 }
 
 /** A key that is not UTF-8 has replacement characters in `key`, so its exact bytes are added as `key64`. */
@@ -82,17 +90,14 @@ export function outcomeData(format: Format, outcome: TxnOutcome): Record<string,
 
 export function recordData(format: Format, record: LogRecord): Record<string, unknown> {
   const { offset, position, appendedAtMs, type } = record;
-  return {
-    offset,
-    position,
-    ...(appendedAtMs === undefined ? {} : { appendedAtMs }),
-    type,
-    ...payload(format, record.bytes()),
-  };
+  const data = appendedAtMs === undefined
+    ? { offset, position, type }
+    : { offset, position, appendedAtMs, type };
+  return withPayload(format, record.bytes(), data);
 }
 
 export function eventData(format: Format, event: DeliveryEvent): Record<string, unknown> {
   if (event.kind !== "message") return { ...event };
   const { kind, position, groups, type } = event;
-  return { kind, position, groups, type, ...payload(format, event.bytes()) };
+  return withPayload(format, event.bytes(), { kind, position, groups, type });
 }

@@ -292,11 +292,16 @@ export async function readParts(
     position,
     needsCheck,
   });
-  const stop = new AbortController();
-  const abort = (): void => stop.abort();
+  // Only groups at other nodes are read ahead, and such reads may have to be cancelled.
+  const stop = parts.every(({ group }) => context.peers.serves(group)) ? null : new AbortController();
+  const abort = (): void => stop?.abort();
   options?.signal?.addEventListener("abort", abort);
   if (options?.signal?.aborted) abort();
-  const calling = { what: () => "scan", options: { ...limitsOf(options), signal: stop.signal } };
+  const limits = limitsOf(options);
+  const calling = {
+    what: () => "scan",
+    options: stop === null ? limits : { ...limits, signal: stop.signal },
+  };
   const reads: Promise<ScanPage>[] = [];
   let pending = 0;
   const read = (index: number): Promise<ScanPage> => {

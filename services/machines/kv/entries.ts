@@ -201,7 +201,9 @@ export class Entries {
   ): Stored {
     const reader = this.#content.reset(item, at + keyAt + key.length, at + size);
     const type = readType(reader);
-    return { key, version, type, bytes: reader.slice(reader.left), ...expiry };
+    const stored = { key, version, type, bytes: reader.slice(reader.left) };
+    // Even an empty spread is a measurable part of a scan.
+    return expiry === none ? stored : { ...stored, ...expiry };
   }
 
   #expiry(key: string): Expiry {
