@@ -5,8 +5,10 @@ import { widestServiceLimits } from "../../services/limits.ts";
 import { parseValue, Reading } from "../../services/call/values.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
+import { CborReader } from "../codec/cbor_reader.ts";
 import { mediaType } from "../protocols/formats/content_type.ts";
-import { fromBase64, toBase64, utf8OrNull } from "../../services/memory/text.ts";
+import { binaryBytes } from "../../services/memory/bytes.ts";
+import { fromBase64, textBinary, toBase64, utf8OrNull } from "../../services/memory/text.ts";
 import type { FullAnswer } from "./call.ts";
 
 /** A JSON object from a node. Its fields have to be checked before they are used. */
@@ -71,7 +73,8 @@ export function countedIn(document: Document): Pick<Incremented, "value" | "expi
 export function keyIn(document: Document): Pick<Entry, "key" | "keyBytes"> {
   const key = textOf(document, "key");
   const key64 = document.key64;
-  return { key, keyBytes: typeof key64 === "string" ? bytesOf64(key64) : utf8.encode(key) };
+  // For short text, `TextEncoder` is several times slower.
+  return { key, keyBytes: typeof key64 === "string" ? bytesOf64(key64) : binaryBytes(textBinary(key)) };
 }
 
 export function recordOf(document: Document): LogRecord {
@@ -139,10 +142,19 @@ export function parseDocument(text: string): Document {
 }
 
 export function documentIn(reply: FullAnswer): Document {
-  return parseDocument(new TextDecoder().decode(reply.bytes));
+  if (reply.header("content-type") !== "application/cbor") {
+    return parseDocument(new TextDecoder().decode(reply.bytes));
+  }
+  let document: unknown;
+  try {
+    document = new CborReader(reply.bytes).next();
+  } catch {
+    malformed("it is not CBOR");
+  }
+  return asDocument(document);
 }
 
-/** A response with a JSON body, as the result that the same call has in a batch. */
+/** A response with a JSON or CBOR body, as the result that the same call has in a batch. */
 export function resultIn(reply: FullAnswer): Document {
   return { ...headIn(reply), ...documentIn(reply) };
 }

@@ -42,10 +42,12 @@ import { refuseIdempotencyKey, whyNotDeleteNothing } from "../../services/call/i
 import { InvokedKv, kvOperations } from "../../services/operations/kv.ts";
 import { Runner } from "../../services/operations/operation.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
+import { cborPageItems } from "../codec/cbor_response.ts";
 import { randomId } from "../timer.ts";
 import { parseOperand } from "../../services/machines/txn/numbers.ts";
 import { batchItem } from "./batch_item.ts";
 import {
+  type Body,
   callOf,
   headersOf,
   type Recorded,
@@ -296,7 +298,9 @@ class RemoteKv implements Kv {
   }
 
   async scan(options: ScanOptions = {}): Promise<Page> {
-    return await this.#readRange(kvOperations.scan, "/v1/kv", options, (page) => ({
+    // JSON would need base64 for binary values, but a page in CBOR has fewer entries at most.
+    const accept = (options.limit ?? 0) <= cborPageItems ? "application/cbor" : "application/json";
+    return await this.#readRange(kvOperations.scan, "/v1/kv", accept, options, (page) => ({
       entries: documentsOf(page, "entries").map(entryOfDocument),
       cursor: page.cursor === null ? null : textOf(page, "cursor"),
       position: textOf(page, "position"),
@@ -317,7 +321,7 @@ class RemoteKv implements Kv {
   }
 
   async count(options: CountOptions = {}): Promise<Counted> {
-    return await this.#readRange(kvOperations.count, "/v1/count", options, (counted) => ({
+    return await this.#readRange(kvOperations.count, "/v1/count", "application/json", options, (counted) => ({
       count: numberOf(counted, "count"),
       position: textOf(counted, "position"),
     }));
@@ -326,6 +330,7 @@ class RemoteKv implements Kv {
   #readRange<T>(
     operation: Recorded,
     path: string,
+    accept: string,
     options: CountOptions,
     result: (document: Document) => T,
   ): Promise<T> {
@@ -333,7 +338,8 @@ class RemoteKv implements Kv {
     const lane = laneOfRange(options);
     const batched = batchItem(operation, itemKey(options.prefix ?? ""), options);
     if (options.consistency !== "session") delete batched.item?.after;
-    return send(this.#transport, operation, options, { method: "GET", path, batched, lane, result });
+    const content = (): Body => ({ headers: { accept } });
+    return send(this.#transport, operation, options, { method: "GET", path, content, batched, lane, result });
   }
 
   watch(range: WatchRange, options: WatchOptions = {}): Watch {

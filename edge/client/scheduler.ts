@@ -22,8 +22,12 @@ import type { Send } from "./send.ts";
 /** Smaller than a node allows, so that the client and the node work on different batches at the same time. */
 const callsPerBatch = 64;
 const bytesPerBatch = 256 << 10;
+/** Half of what a response holds, because the sizes of results are estimates. */
+const resultBytesPerBatch = 512 << 10;
 /** A larger value gains little from a batch, and would delay the others. */
 const itemBytesMax = 32 << 10;
+/** Scans gain more, because they share the quorum rounds of all groups in their ranges. */
+const pageBytesMax = 128 << 10;
 /** A call stops counting towards the limit after this long, so that blocked calls cannot hold back the others. */
 const slotMs = 500;
 /** The least interval of the timer, and how long the error for refused calls is reused. */
@@ -270,22 +274,24 @@ export class Scheduler {
       call.operation.settings.token === next.operation.settings.token;
   }
 
-  #fits(call: Pending, verbs: readonly string[] | null): boolean {
-    return call.operation.item !== null && this.#bytesOf(call) <= itemBytesMax &&
-      (verbs === null || isListed(call.operation, verbs)) &&
-      call.timeoutMs <= defaultServiceLimits.timeoutMsMax;
-  }
-
-  #bytesOf({ operation }: Pending): number {
-    return operation.bytes + this.#resultSizes.expected(operation);
+  #fits({ operation, timeoutMs }: Pending, verbs: readonly string[] | null): boolean {
+    const bytes = operation.bytes + this.#resultSizes.expected(operation);
+    return operation.item !== null && bytes <= (operation.verb === "scan" ? pageBytesMax : itemBytesMax) &&
+      (verbs === null || isListed(operation, verbs)) && timeoutMs <= defaultServiceLimits.timeoutMsMax;
   }
 
   /** Into batches of similar size. */
   *#split(calls: readonly Pending[]): Generator<Pending[]> {
     const size = Math.ceil(calls.length / Math.ceil(calls.length / callsPerBatch));
     for (let from = 0, to = 0; from < calls.length; from = to) {
-      for (let bytes = 0; to < calls.length && to - from < size && bytes < bytesPerBatch; to++) {
-        bytes += this.#bytesOf(calls[to]!);
+      const end = Math.min(from + size, calls.length);
+      for (
+        let bytes = 0, results = 0;
+        to < end && bytes < bytesPerBatch && results < resultBytesPerBatch;
+        to++
+      ) {
+        bytes += calls[to]!.operation.bytes;
+        results += this.#resultSizes.expected(calls[to]!.operation);
       }
       yield calls.slice(from, to);
     }

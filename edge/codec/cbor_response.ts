@@ -3,6 +3,9 @@
  * numbers, booleans and null. It writes the same bytes as `encodeCbor` in a tenth of the time.
  */
 
+/** Maximum items in a CBOR page: our own decoder refuses more in one value. */
+export const cborPageItems = 5_000;
+
 const utf8 = new TextEncoder();
 const smallestBytes = 4 << 10;
 /** Longer text is encoded by the runtime, which is slower for short ones. */
@@ -51,18 +54,20 @@ function head(major: number, value: number): void {
 }
 
 function text(value: string): void {
-  if (value.length < shortText) {
-    const begin = at;
-    head(3, value.length);
-    room(value.length);
-    let index = 0;
-    for (; index < value.length; index++) {
-      const code = value.charCodeAt(index);
-      if (code > 0x7f) break;
-      out[at++] = code;
+  const { length } = value;
+  if (length < shortText) {
+    room(2 + length);
+    // In a loop, local variables are several times faster than those of the module.
+    const target = out;
+    let next = at;
+    let bits = 0;
+    if (length >= 24) target[next++] = 0x78;
+    target[next++] = length >= 24 ? length : 0x60 | length;
+    for (let index = 0; index < length; index++) bits |= target[next++] = value.charCodeAt(index);
+    if (bits < 0x80) {
+      at = next;
+      return;
     }
-    if (index === value.length) return;
-    at = begin;
   }
   const bytes = utf8.encode(value);
   head(3, bytes.byteLength);

@@ -4,6 +4,8 @@ import type { ClientRequest, ClientResponse, Http2Connection } from "../runtime.
 import { joined } from "../text.ts";
 
 const windowBytes = 4 << 20;
+/** Each frame is an event, and the default is 16 KiB. */
+const frameBytes = 1 << 20;
 /** An unused connection is closed long before a node, a proxy or a NAT would drop it. */
 const idleMs = 5_000;
 
@@ -14,7 +16,7 @@ export function connectHttp2(
 ): Promise<Http2Connection> {
   return new Promise((resolve, reject) => {
     const session = connect(origin, {
-      settings: { enablePush: false, initialWindowSize: windowBytes },
+      settings: { enablePush: false, initialWindowSize: windowBytes, maxFrameSize: frameBytes },
       // In megabytes. Beyond it new streams fail, and the default is reached by ten large values.
       maxSessionMemory: 1_024,
       ...ca && { ca },

@@ -191,6 +191,36 @@ test("values that do not fit into a response are read separately", async () => {
   expect(sent).toEqual(["a/check", "a/v1/batch", "a/v1/kv/b", "a/v1/kv/c"]);
 });
 
+test("scans of 50 KB share requests, and send binary values as they are, also alone", async () => {
+  const value = new Uint8Array(1_000).fill(0xff);
+  await Promise.all(times(50, (n) => node.services.kv.put(`k${n}`, value)));
+  let received = 0;
+  await using client = clientOf(
+    async (url, outgoing) => {
+      const response = await serve(url, outgoing);
+      const body = await response.arrayBuffer();
+      received += body.byteLength;
+      return new Response(body, response);
+    },
+    ["a"],
+    { batch: true },
+  );
+  const scan = async (): Promise<Uint8Array[]> =>
+    (await client.kv.scan()).entries.map((entry) => entry.bytes());
+  // The client learns the size of a page.
+  for (let n = 0; n < 60; n++) expect(await scan()).toEqual(times(50, () => value));
+  expect(received / 60).toBeLessThan(54_000);
+  sent = [];
+  for (const values of await Promise.all(times(40, scan))) expect(values).toEqual(times(50, () => value));
+  expect(sent).toEqual(["a/check", ...times(4, () => "a/v1/batch")]);
+});
+
+test("a scan gets as many entries as its limit allows, even more than a page in CBOR has", async () => {
+  await Promise.all(times(5_001, (n) => node.services.kv.put(`k${n}`, "")));
+  await using client = clientOf();
+  for (const limit of [5_000, 5_001]) expect((await client.kv.scan({ limit })).entries).toHaveLength(limit);
+});
+
 test("entries and jobs that do not fit into a response are fetched separately, and no job loses an attempt", async () => {
   await using client = clientOf();
   const log = node.services.log("jobs");

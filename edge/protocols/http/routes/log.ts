@@ -26,7 +26,7 @@ import { problemReply, replayedHeaders, type Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { writeCondition } from "./conditions.ts";
 import { readLog, readRecord } from "./log_reads.ts";
-import { cborPageItems } from "./pages.ts";
+import { cborPageItems } from "../../../codec/cbor_response.ts";
 
 const noVersions = "records have no versions";
 

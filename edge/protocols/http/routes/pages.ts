@@ -1,7 +1,7 @@
 /**
  * Pages of entries and records. Large ones are encoded in pieces, so that other work can be done in between.
  */
-import { encodeResponse } from "../../../codec/cbor_response.ts";
+import { cborPageItems, encodeResponse } from "../../../codec/cbor_response.ts";
 import { joined } from "../../../text.ts";
 import { envelope, type Format } from "../negotiate.ts";
 import type { Reply } from "../reply.ts";
@@ -10,9 +10,6 @@ import type { TimeSlices } from "../streams/time_slices.ts";
 
 /** Bytes of values that are encoded without a pause. A piece has more if a single item does. */
 const pieceBytes = 64 << 10;
-
-/** Maximum items in a CBOR page: our own decoder refuses more in one value. */
-export const cborPageItems = 5_000;
 
 interface Valued {
   bytes(): Uint8Array;
