@@ -1,14 +1,14 @@
 /** Puts, gets and appends on three nodes, compared with etcd and with the machine's baselines. */
 import { existsSync } from "node:fs";
-import { basename, join } from "node:path";
-import { durabilities, flag, parseFlags, usageError } from "../command/flags.ts";
+import { basename } from "node:path";
+import { durabilities, flag, parseFlags } from "../command/flags.ts";
 import { fill, measure, type Sample } from "../load/measure.ts";
 import type { Dialect, HttpTransport, Operation } from "../protocols/request.ts";
 import { attach, machine, printLine, printTable, progress } from "../report/results.ts";
 import { median, sum } from "../report/statistics.ts";
 import { count, decimal, mebibytes, spread } from "../report/table.ts";
 import { type DiskBaseline, measureDisk, startEcho } from "../systems/baselines.ts";
-import { startCarillon, type Storage } from "../systems/carillon.ts";
+import { carillonOf, startCarillon, type Storage } from "../systems/carillon.ts";
 import { etcdInstalled, startEtcd } from "../systems/etcd.ts";
 import type { System } from "../systems/processes.ts";
 
@@ -53,7 +53,7 @@ const plan = {
   transports: options.via,
   links: options.link,
   security: { tls: options.tls, token: options.token },
-  against: (options.against ?? []).map((root) => ({ root, harness: harnessOf(root) })),
+  against: options.against ?? [],
 };
 
 /** A system and the protocol by which clients reach it. */
@@ -79,6 +79,8 @@ const labels = {
 } as const;
 
 async function main(): Promise<void> {
+  // A wrong path is reported before anything is measured.
+  for (const root of plan.against) carillonOf(root);
   const disk = options["no-yardsticks"] ? [] : await diskBaselines();
   const cells: Cell[] = options["no-yardsticks"] ? [] : await echoBaseline();
   for (const storage of plan.storages) {
@@ -89,14 +91,7 @@ async function main(): Promise<void> {
     );
   }
   report(disk, cells);
-  attach({ plan: { ...plan, against: options.against ?? [] }, disk, cells });
-}
-
-/** A checkout starts its nodes with its own harness, which matches its configuration format. */
-function harnessOf(root: string): string {
-  // Released versions have the first path.
-  return ["carillon.ts", "systems/carillon.ts"].map((name) => join(root, "bench", name)).find(existsSync) ??
-    usageError(`--against needs a checkout of this project, which ${root} is not`);
+  attach({ plan, disk, cells });
 }
 
 async function compare(storage: Storage): Promise<Cell[]> {
@@ -112,11 +107,10 @@ async function compare(storage: Storage): Promise<Cell[]> {
         ).join(""),
       });
     }
-    for (const { root, harness } of plan.against) {
+    for (const root of plan.against) {
       progress(`starting three nodes of ${root}, ${storage}`);
-      const other = await import(harness) as { startCarillon: typeof startCarillon };
       carillons.push({
-        system: await other.startCarillon(options.dir, storage),
+        system: await carillonOf(root, storage).start(options.dir),
         name: ` of ${basename(root)}`,
       });
     }

@@ -4,10 +4,12 @@ import type { Experiment } from "./experiment.ts";
 import { horizontal } from "./horizontal.ts";
 import { log } from "./log.ts";
 import { recovery } from "./recovery.ts";
+import { servers } from "./servers.ts";
 import { vertical } from "./vertical.ts";
 import { ycsb } from "./ycsb.ts";
 
 export const experiments: readonly Experiment<unknown>[] = [
+  servers,
   baseline,
   ycsb,
   log,

@@ -1,12 +1,13 @@
-/** The baseline HTTP server: echoes a request body, and responds to `GET /N` with N bytes. */
+/** The baseline HTTP server: echoes the body of a POST, discards that of a PUT, and responds to `GET /N` with N bytes. */
 Bun.serve({
   hostname: "127.0.0.1",
   port: Number(process.argv[2]),
   http2: true,
-  fetch: async (request) =>
-    new Response(
-      request.method === "GET"
-        ? new Uint8Array(Number(new URL(request.url).pathname.slice(1)))
-        : await request.bytes(),
-    ),
+  async fetch(request) {
+    if (request.method === "GET") {
+      return new Response(new Uint8Array(Number(new URL(request.url).pathname.slice(1))));
+    }
+    const body = await request.bytes();
+    return request.method === "PUT" ? new Response(null, { status: 204 }) : new Response(body);
+  },
 });
