@@ -225,9 +225,13 @@ export class Confirmations {
     this.#bounded = this.#bounded.filter((waiting) => waiting.merge !== merge);
   }
 
-  /** Groups that reads with a bound wait for. */
+  /** Groups that reads with a bound wait for. Under `rr`, a slot that the group has already filled needs no skip. */
   *blockedOn(): Iterable<GroupId> {
-    for (const { merge } of this.#bounded) if (merge.blockedOn !== 0) yield merge.blockedOn;
+    const hasSlots = this.#context.topology.order.merge === "rr";
+    for (const { merge: { blockedOn }, bound, atLeast } of this.#bounded) {
+      const isFilled = hasSlots && bound !== atLeast && bound!.group === blockedOn;
+      if (blockedOn !== 0 && !isFilled) yield blockedOn;
+    }
   }
 
   get wakeAt(): Millis {

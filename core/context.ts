@@ -62,4 +62,6 @@ export interface Context {
   isStopping: boolean;
   /** Heartbeats stay frequent until this time because of a recent proposal or entry. */
   activeUntil: Millis;
+  /** Skips stay frequent until this time, because a merge here or at a peer has waited (merge `rr`). */
+  skipsUntil: Millis;
 }

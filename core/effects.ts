@@ -70,6 +70,8 @@ export type Input =
      * A pure function that returns which of those groups a command waits for. Absent or null: all.
      */
     readonly awaitedBy?: (command: Uint8Array) => readonly GroupId[] | null;
+    /** Commands that start with one of these bytes are delivered, but no group is asked to skip for them. */
+    readonly ignoredPrefixes?: readonly number[];
     /**
      * All subscriptions of a node that set this receive a multi-group command only once all have
      * reached it.

@@ -9,6 +9,9 @@ import type { GroupId, Millis, NodeId } from "./ids.ts";
 import type { Beat, ConsistencyProbe, Heartbeat } from "./message.ts";
 import { metaId, type Topology } from "./topology.ts";
 
+/** How long skips stay frequent after a merge has waited. The first wait after that costs a request to the coordinator. */
+const skipsMs: Millis = 2_000;
+
 export class Heartbeats {
   readonly #context: Context;
   readonly #groups: ReadonlyMap<GroupId, Group>;
@@ -65,8 +68,11 @@ export class Heartbeats {
     this.#due = true;
   }
 
-  /** A local merge is waiting for the group, so request heartbeats. */
+  /** A local merge is waiting for the group, so request heartbeats, or skips under `rr`. */
   hurry(group: GroupId): void {
+    const { topology, now, skipsUntil } = this.#context;
+    if (topology.order.merge === "rr" && now >= skipsUntil) this.#due = true;
+    this.#context.skipsUntil = now + skipsMs;
     if (this.#context.isSparse) {
       const acceptors = this.#groups.get(group)?.spec.acceptors ?? [];
       this.#contacts.watch(acceptors);
@@ -163,6 +169,7 @@ export class Heartbeats {
       this.#hurried.add(from);
       if (message.hurry) {
         this.#context.activeUntil = Math.max(this.#context.activeUntil, now + limits.activeMs);
+        this.#context.skipsUntil = now + skipsMs;
         this.#awaitedBy(from);
       }
     }

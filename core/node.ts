@@ -123,6 +123,7 @@ export class CoreNode {
       wall: 0,
       isStopping: false,
       activeUntil: -Infinity,
+      skipsUntil: -Infinity,
       delivered: 0,
     };
     this.#ceiling = new Ceiling(this.#context);
@@ -353,7 +354,7 @@ export class CoreNode {
         this.#context.out.lose({ subscription, oldest });
         this.#unsubscribe(subscription);
       }
-      if (merge.blockedOn !== 0) this.#heartbeats.hurry(merge.blockedOn);
+      if (merge.isUrgent) this.#heartbeats.hurry(merge.blockedOn);
     });
     this.#confirmations.settle();
     for (const group of this.#confirmations.blockedOn()) if (group !== 0) this.#heartbeats.hurry(group);

@@ -32,7 +32,8 @@ export class Coordinator {
   /** Undecided entries that hold commands. */
   #flightBatches = 0;
   #flightBytes = 0;
-  #skipAt: Millis = Infinity;
+  /** When slots were last levelled; Infinity if this node does not skip. */
+  #levelledAt: Millis = Infinity;
   /** When commands were last proposed. */
   #newestAt: Millis = -Infinity;
   /** Commands accumulate until this time, unless an entry is decided earlier. */
@@ -52,6 +53,12 @@ export class Coordinator {
 
   get #waitMicros(): Micros {
     return this.#schedule.waitMicros - (this.#flightBatches === 0 ? nearMicros : 0);
+  }
+
+  /** A skip costs as much as a command, so it is rare while no merge waits. */
+  get #skipAt(): Millis {
+    const { now, skipsUntil, limits, topology: { skipIntervalMs } } = this.#group.context;
+    return this.#levelledAt + Math.max(skipIntervalMs, now < skipsUntil ? 0 : limits.heartbeatIdleMs);
   }
 
   get wakeAt(): Millis {
@@ -78,7 +85,7 @@ export class Coordinator {
     this.#flightBytes = 0;
     const { order, groups } = context.topology;
     if (order.merge === "rr" && groups.length > 1 && this.#group.id !== metaId) {
-      this.#skipAt = context.now;
+      this.#levelledAt = -Infinity;
     }
     for (let instance = Math.min(base, log.decided) + 1; instance <= log.last; instance++) {
       const entry = log.get(instance);
@@ -103,7 +110,7 @@ export class Coordinator {
     this.#schedule.clear();
     this.#scheduledAt = Infinity;
     this.#taken.clear();
-    this.#skipAt = Infinity;
+    this.#levelledAt = Infinity;
     this.#gathersUntil = Infinity;
   }
 
@@ -311,7 +318,7 @@ export class Coordinator {
   wake(): void {
     const { context, clock, log, node } = this.#group;
     if (context.now < this.#skipAt || this.ballot === 0) return;
-    this.#skipAt = context.now + context.topology.skipIntervalMs;
+    this.#levelledAt = context.now;
     if (log.isClosed || this.#flightEntries >= context.limits.windowEntries) return;
     const paced = Math.floor((clock.state() / 1_000_000) * context.topology.skipRate);
     // Skips to the end of the turn that the fastest group is in. If only part of the turn were skipped, that

@@ -55,6 +55,7 @@ export class Merge {
   #multiGroupEntry: MultiGroupEntry | null = null;
   readonly #context: Context;
   readonly #sources: Source[];
+  readonly #ignoredPrefixes: readonly number[];
   /** Number of commands that may still be delivered before the subscriber asks for more. */
   #demand: number;
   /** Position of the last command delivered, or where the subscription began. */
@@ -81,11 +82,13 @@ export class Merge {
       /** Whether it takes part in the node's barrier: see barrier.ts. */
       readonly usesBarrier?: boolean;
       readonly fullStatePrefixes?: readonly number[];
+      readonly ignoredPrefixes?: readonly number[];
     },
   ) {
     const { after, demand, from, waitFor, awaitedBy } = options;
     this.usesBarrier = options.usesBarrier === true;
     this.fullStatePrefixes = options.fullStatePrefixes ?? [];
+    this.#ignoredPrefixes = options.ignoredPrefixes ?? [];
     this.#context = context;
     this.subscription = subscription;
     this.groups = groups.map((group) => group.id);
@@ -112,6 +115,16 @@ export class Merge {
 
   get blockedOn(): GroupId {
     return this.#blockedOn;
+  }
+
+  /**
+   * Whether the group that blocks this merge should be asked to advance. Under `rr` that takes skips, which a
+   * command is not worth if the subscriber ignores it.
+   */
+  get isUrgent(): boolean {
+    if (this.#blockedOn === 0) return false;
+    return this.#context.topology.order.merge === "ts" || this.#ignoredPrefixes.length === 0 ||
+      this.#sources.some((source) => source.hasOtherThan(this.#ignoredPrefixes));
   }
 
   get delivered(): Position {

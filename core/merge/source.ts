@@ -3,7 +3,7 @@
  * Entries that have left memory are read back from the journal.
  */
 import type { Context } from "../context.ts";
-import { eachCommand, type Entry } from "../entry.ts";
+import { type Batch, eachCommand, type Entry } from "../entry.ts";
 import type { Group } from "../group/group.ts";
 import type { GroupId, Instance } from "../ids.ts";
 import { isMissed } from "../multi_group.ts";
@@ -34,6 +34,10 @@ export class Source {
   #awaited: { readonly entry: Entry; readonly groups: readonly ReturnType<AwaitedBy>[] } | null = null;
   /** The merge waits for no other group. */
   readonly isAlone: boolean;
+  /** The undelivered entries up to here hold only commands that the subscriber ignores. */
+  #ignoredUpTo: Instance = 0;
+  /** The last entry that was found to hold another command. */
+  #wanted: Instance = 0;
 
   constructor(
     context: Context,
@@ -89,6 +93,22 @@ export class Source {
       if (this.#awaited.groups[index]?.includes(group) ?? true) return this.positionOf(entry, index);
     }
     return null;
+  }
+
+  /** Whether an undelivered, decided entry may hold a command that starts with none of these bytes. */
+  hasOtherThan(prefixes: readonly number[]): boolean {
+    const { log, learner } = this.group;
+    const first = this.head?.instance ?? this.next;
+    if (this.#wanted >= first) return true;
+    for (let instance = Math.max(first, this.#ignoredUpTo + 1); instance <= learner.learned; instance++) {
+      const entry = log.get(instance);
+      if (!entry || entry.kind === "batch" && !entry.batches.every((batch) => hasOnly(batch, prefixes))) {
+        this.#wanted = instance;
+        return true;
+      }
+      this.#ignoredUpTo = instance;
+    }
+    return false;
   }
 
   positionOf(entry: Entry, index: number): Position {
@@ -158,6 +178,17 @@ export class Source {
       },
     );
   }
+}
+
+function hasOnly({ bytes }: Batch, prefixes: readonly number[]): boolean {
+  let isOnly = true;
+  try {
+    eachCommand(bytes, (command) => isOnly &&= prefixes.includes(command[0] ?? -1));
+  } catch (error) {
+    if (!(error instanceof RangeError)) throw error;
+    return false;
+  }
+  return isOnly;
 }
 
 function awaitedIn({ batches }: Entry, awaitedBy: AwaitedBy): ReturnType<AwaitedBy>[] {

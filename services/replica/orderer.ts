@@ -54,6 +54,8 @@ export interface SubscribeOptions {
   readonly waitFor?: readonly GroupId[];
   /** Which of them a command waits for. Absent, or null: all. */
   readonly awaitedBy?: (command: Uint8Array) => readonly GroupId[] | null;
+  /** The first bytes of the commands that the subscriber has no use for. Under `rr` they may be delivered late. */
+  readonly ignoredPrefixes?: readonly number[];
   /** Delivers multi-group commands at a barrier with this node's other subscriptions that set this. */
   readonly usesBarrier?: boolean;
   /**

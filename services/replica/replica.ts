@@ -423,6 +423,9 @@ export class Replica {
       onBlocked: (blocked) => this.onBlocked(blocked),
       waitFor: this.#waitForGroups,
       awaitedBy,
+      ignoredPrefixes: this.#machines.flatMap((machine, service) =>
+        machine ? [] : [service, service + keyedBit]
+      ),
       usesBarrier: true,
       fullStatePrefixes: this.#machines[txnService] ? [txnService, txnService + keyedBit] : [],
     });

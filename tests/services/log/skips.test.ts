@@ -1,0 +1,64 @@
+/** Under the merge `rr`, groups skip frequently only while a merge waits for a command that its subscriber uses. */
+import { expect, test } from "bun:test";
+import { parseTopology } from "../../../core/topology.ts";
+import { Cluster } from "../../harness/cluster.ts";
+
+const topology = parseTopology({
+  nodes: ["n1", "n2", "n3"].map((name) => ({ name })),
+  merge: "rr",
+  skipRate: 400,
+  groups: [
+    { name: "local", acceptors: ["n1", "n2", "n3"], keys: [{}] },
+    { name: "global", acceptors: ["n2", "n3", "n1"], shape: "ring", spans: ["local"] },
+  ],
+});
+const hopMs = 1;
+
+async function idleCluster(): Promise<Cluster> {
+  const cluster = await Cluster.start(topology, { delayMs: () => hopMs });
+  await cluster.node("n3").log("events").create();
+  await cluster.sleep(3_000);
+  return cluster;
+}
+
+/** The entries that the global ring decides for each second of `act`. */
+async function skipsPerSecond(cluster: Cluster, act: () => Promise<unknown>): Promise<number> {
+  const decided = (): number => cluster.running("n1").view().groups.find(({ group }) => group === 2)!.decided;
+  const before = decided();
+  const ms = await cluster.time(async () => {
+    for (let count = 0; count < 100; count++) await Promise.all([act(), cluster.sleep(10)]);
+  });
+  return (decided() - before) * 1_000 / ms;
+}
+
+test("puts and gets make the global ring skip no more often than an idle cluster does", async () => {
+  await using cluster = await idleCluster();
+  const { kv } = cluster.node("n3");
+  const use = (): Promise<unknown> =>
+    Promise.all([
+      kv.put("a", "1"),
+      ...[0, 1, 2].map((hops) => cluster.sleep(hops * hopMs).then(() => kv.get("a"))),
+    ]);
+  expect(await skipsPerSecond(cluster, use)).toBeWithin(3, 6);
+});
+
+test("appends make the global ring skip in every interval, until they have ended", async () => {
+  await using cluster = await idleCluster();
+  const log = cluster.node("n3").log("events");
+  expect(await skipsPerSecond(cluster, () => log.append("next"))).toBeGreaterThan(150);
+  await cluster.sleep(3_000);
+  expect(await skipsPerSecond(cluster, () => Promise.resolve())).toBeWithin(3, 6);
+});
+
+test("after a pause, neither an append nor a read behind puts waits for the next rare skip", async () => {
+  await using cluster = await idleCluster();
+  const node = cluster.node("n3");
+  const log = node.log("events");
+  for (
+    const act of [() => log.append("next"), () => log.read(), () => log.append("last"), () => log.read()]
+  ) {
+    await Promise.all(Array.from({ length: 150 }, () => node.kv.put("a", "")));
+    expect(await cluster.time(act)).toBeLessThan(20 * hopMs);
+    await cluster.sleep(2_330);
+  }
+});
