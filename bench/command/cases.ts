@@ -32,7 +32,6 @@ export const cases = {
   footprint: "start-up time, idle CPU time and memory",
   start: "start-up time and memory, with and without the etcd port, and of another build",
   scale: "thousands of groups, nine nodes, and 50 000 logs",
-  soak: "memory and disk growth under steady load",
   store: "a data set larger than memory",
   space: "how soon deleted values leave the disk",
   history: "what the history costs a put, and its memory",

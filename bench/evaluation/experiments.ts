@@ -5,6 +5,7 @@ import { horizontal } from "./horizontal.ts";
 import { log } from "./log.ts";
 import { recovery } from "./recovery.ts";
 import { servers } from "./servers.ts";
+import { soak } from "./soak.ts";
 import { vertical } from "./vertical.ts";
 import { ycsb } from "./ycsb.ts";
 
@@ -16,4 +17,5 @@ export const experiments: readonly Experiment<unknown>[] = [
   vertical,
   horizontal,
   recovery,
+  soak,
 ];

@@ -1,0 +1,212 @@
+/** An hour of mixed load on three regions: whether memory, disk, descriptors and CPU time level off. */
+import { readdirSync } from "node:fs";
+import { roundTripMs } from "../../edge/cli/demo/distances.ts";
+import { open } from "../../mod.ts";
+import { regionNames, untilLeased } from "../../tests/harness/global_data.ts";
+import { RealCluster, type RealNode } from "../../tests/harness/real_cluster.ts";
+import { pairsOf } from "../../tests/harness/regions.ts";
+import { type Call, callsOf, follow, type Mix, offer, prepare } from "../load/mixed.ts";
+import { lineChart, type Point } from "../report/chart.ts";
+import { Histogram } from "../report/histogram.ts";
+import { mean, sum } from "../report/statistics.ts";
+import { count } from "../report/table.ts";
+import { cpuSeconds, directoryBytes, memoryBytes } from "../systems/processes.ts";
+import { type Chart, type Experiment, figure, type Report, type Settings, table } from "./experiment.ts";
+import { type Verdict, verdict } from "./verdict.ts";
+
+const nodesEach = 3;
+const slices = 60;
+/** Garbage collection and compaction make sawteeth, so a slice is the mean of several readings. */
+const readingsEach = 12;
+
+/** The mean of a region's nodes over one slice of the run. */
+interface Usage {
+  readonly memoryMib: number;
+  readonly diskMib: number;
+  readonly journalMib: number;
+  readonly descriptors: number;
+  /** Of all its nodes, for each call that the region's client has made. */
+  readonly cpuMicros: number;
+}
+
+interface Data {
+  readonly minutes: number;
+  readonly keys: number;
+  /** For each region, one for each slice. */
+  readonly usage: readonly (readonly Usage[])[];
+  readonly calls: readonly {
+    readonly name: string;
+    readonly perSecond: number;
+    readonly done: number;
+    readonly p50Ms: number;
+    readonly p99Ms: number;
+  }[];
+  /** By call and error code. */
+  readonly failures: Readonly<Record<string, number>>;
+}
+
+export const soak: Experiment<Data> = {
+  name: "soak",
+  title: "Soak test",
+  seconds: { full: 3_630, quick: 80 },
+  isOptional: true,
+  method:
+    `Measured, once. The demo's three regions have three nodes each, with default settings and synced writes. In each region, a client makes the calls
+of the table on schedule, and keeps a watch, a listener and a queue worker open. The data set is bounded: keys are overwritten or expire, and logs
+have a retention limit. History and idempotency records fill up to their [limits](limits.md#history) in the first third of the run, so the test
+compares the last third with the second. A range covers the three regions.`,
+  measure,
+  report,
+};
+
+async function measure({ dir, command, ms, size, say }: Settings): Promise<Data> {
+  const [forMs, keys] = [ms(3_600, 60), size(20_000, 2_000)];
+  await using stack = new AsyncDisposableStack();
+  const { nodes } = stack.use(
+    await RealCluster.start({
+      parent: dir,
+      command,
+      nodes: regionNames.length * nodesEach,
+      regions: regionNames.flatMap((name) => Array<string>(nodesEach).fill(name)),
+      delays: new Map(pairsOf(regionNames).map(([a, b]) => [`${a}-${b}`, roundTripMs(a, b) / 2])),
+      groups: [...regionNames.map((name) => `[regions.${name}]`), "[global]"],
+    }),
+  );
+  await untilLeased(nodes);
+  const regions = await Promise.all(regionNames.map(async (region, at) => {
+    const own = nodes.slice(at * nodesEach, (at + 1) * nodesEach);
+    const client = stack.use(await open(own.map(({ url }) => url)));
+    const mix: Mix = { region, others: regionNames.filter((name) => name !== region), keys };
+    await prepare(client, mix);
+    return { own, client, mix, calls: callsOf(client, mix), ended: 0, usage: [] as Usage[] };
+  }));
+
+  const latencies = new Map(regions[0]!.calls.map(({ name }) => [name, new Histogram()]));
+  const failures: Record<string, number> = {};
+  const stop = new AbortController();
+  const load = Promise.all(regions.flatMap((region) => {
+    const onEnd = ({ name }: Call, tookMs: number, failure: string | null): void => {
+      region.ended++;
+      if (failure === null) latencies.get(name)!.record(tookMs * 1_000);
+      else failures[`${name}: ${failure}`] = (failures[`${name}: ${failure}`] ?? 0) + 1;
+    };
+    return [offer(region.calls, stop.signal, onEnd), follow(region.client, region.mix, stop.signal)];
+  }));
+  const observe = async (): Promise<void> => {
+    for (let slice = 1; slice <= slices; slice++) {
+      await Promise.all(regions.map(async (region) => {
+        region.usage.push(await usageOver(forMs / slices, region.own, () => region.ended));
+      }));
+      const last = regions.map(({ usage }) => Object.values(usage.at(-1)!).map(count).join(" / "));
+      say(`${slice} of ${slices}: memory / disk / journal / descriptors / CPU ${last.join(", ")}`);
+    }
+    stop.abort();
+  };
+  await Promise.all([load, observe()]);
+
+  const calls = regions[0]!.calls.map(({ name, perSecond }) => {
+    const all = latencies.get(name)!;
+    return {
+      name,
+      perSecond,
+      done: all.total,
+      p50Ms: all.quantile(0.5) / 1e3,
+      p99Ms: all.quantile(0.99) / 1e3,
+    };
+  });
+  return { minutes: forMs / 60_000, keys, usage: regions.map(({ usage }) => usage), calls, failures };
+}
+
+async function usageOver(forMs: number, nodes: readonly RealNode[], ended: () => number): Promise<Usage> {
+  const pids = nodes.map(({ pid }) => pid);
+  const [cpuBefore, endedBefore] = [cpuSeconds(pids), ended()];
+  const readings: number[][] = [];
+  for (let reading = 0; reading < readingsEach; reading++) {
+    await Bun.sleep(forMs / readingsEach);
+    readings.push(...nodes.map(({ pid, directory }) => [
+      memoryBytes([pid]).rss / 2 ** 20,
+      directoryBytes(directory) / 2 ** 20,
+      directoryBytes(directory, "journal-") / 2 ** 20,
+      readdirSync(`/proc/${pid}/fd`).length,
+    ]));
+  }
+  const column = (at: number): number => Math.round(10 * mean(readings.map((row) => row[at]!))) / 10;
+  return {
+    memoryMib: column(0),
+    diskMib: column(1),
+    journalMib: column(2),
+    descriptors: column(3),
+    cpuMicros: Math.round((cpuSeconds(pids) - cpuBefore) * 1e6 / (ended() - endedBefore)),
+  };
+}
+
+interface Resource {
+  readonly name: string;
+  readonly field: keyof Usage;
+  readonly title: string;
+  readonly unit: string;
+  readonly growthMax: number;
+}
+
+const resources: readonly Resource[] = [
+  { name: "memory", field: "memoryMib", title: "Resident memory of a node", unit: "MiB", growthMax: 1.05 },
+  { name: "disk", field: "diskMib", title: "Disk space of a node", unit: "MiB", growthMax: 1.05 },
+  {
+    name: "descriptors",
+    field: "descriptors",
+    title: "File descriptors of a node",
+    unit: "open",
+    growthMax: 1.05,
+  },
+  // The speed of a virtual machine varies by more than 5 %.
+  { name: "cpu", field: "cpuMicros", title: "CPU time for each call", unit: "µs", growthMax: 1.1 },
+];
+
+function report({ minutes, keys, usage, calls, failures }: Data): Report {
+  const third = (series: readonly Usage[], number: number, field: keyof Usage): number =>
+    mean(series.slice((number - 1) * slices / 3, number * slices / 3).map((one) => one[field]));
+  const levelsOff = ({ field, title, growthMax }: Resource): Verdict =>
+    verdict({
+      claim: `${title} levels off`,
+      isAim: true,
+      what: "last third ÷ second third",
+      values: usage.map((series) => third(series, 3, field) / third(series, 2, field)),
+      bound: "≤",
+      threshold: growthMax,
+      finding: (found) => `${title} in the last third of the soak test is ${found} times that in the second.`,
+      miss: "loses",
+      cause: "",
+    });
+  const chart = ({ name, field, title, unit }: Resource): Chart => ({
+    name,
+    svg: lineChart({
+      title: `${title} (measured)`,
+      x: { label: "minutes" },
+      y: { label: unit },
+      series: usage.map((series, at) => ({
+        name: regionNames[at]!,
+        points: series.map((one, slice): Point => [(slice + 1) * minutes / slices, one[field]]),
+      })),
+    }),
+  });
+  const failed = Object.entries(failures);
+  return {
+    run: `${figure(minutes)} minutes, ${count(keys)} keys of 1 KB in each region, ${
+      count(sum(calls.map(({ done }) => done)))
+    } calls. ${
+      failed.length === 0
+        ? "None failed."
+        : `**Failed:** ${failed.map(([what, times]) => `${what} (${count(times)})`).join("; ")}.`
+    }`,
+    verdicts: resources.map(levelsOff),
+    body: [
+      ...resources.map(chart),
+      table(
+        ["call", "per second and region", "p50 ms", "p99 ms"],
+        calls.map((
+          { name, perSecond, p50Ms, p99Ms },
+        ) => [name, count(perSecond), figure(p50Ms), figure(p99Ms)]),
+      ),
+    ],
+  };
+}
