@@ -37,6 +37,8 @@ const holdMs = 30_000;
 /** What is pinned for a peer that installs a checkpoint. */
 interface Hold {
   readonly holder: number;
+  /** The checkpoint that it fetched last. */
+  file: string;
   /** Unpins the data files. */
   release: () => void;
   cancel: () => void;
@@ -171,26 +173,28 @@ export class FileProvider {
   /** Pins the checkpoint's data files and the log after it while a peer installs it. */
   async #hold(from: NodeId, stored: Stored): Promise<void> {
     const name = `${from} ${stored.replica}`;
-    let held = this.#holds.get(name);
-    if (held === undefined) {
-      held = { holder: ++this.#holders, release: () => {}, cancel: () => {} };
-      this.#holds.set(name, held);
-      const { groups } = await this.#options.store.head(stored).catch((error) => {
-        this.#report(error);
-        return { groups: [] };
-      });
-      this.#options.node.submit({
-        kind: "hold",
-        holder: held.holder,
-        peer: from,
-        groups: groups.map(({ group, snapshotMetadata }) => placeOf(group, snapshotMetadata)),
-      });
-    }
-    // After a failure, the peer may switch to a newer checkpoint.
+    const held = this.#holds.get(name) ??
+      { holder: ++this.#holders, file: "", release: () => {}, cancel: () => {} };
+    this.#holds.set(name, held);
     const { release } = held;
     held.release = this.#options.data.hold(stored.files);
     release();
     this.#extend(name, held);
+    // A peer switches to a newer checkpoint after a failure, or if the log outgrew its bound during the transfer. The
+    // bound must then count from the newer one, or the log that it needs would be trimmed as well.
+    if (held.file === stored.file) return;
+    held.file = stored.file;
+    const { groups } = await this.#options.store.head(stored).catch((error) => {
+      this.#report(error);
+      return { groups: [] };
+    });
+    if (this.#holds.get(name) !== held || held.file !== stored.file) return;
+    this.#options.node.submit({
+      kind: "hold",
+      holder: held.holder,
+      peer: from,
+      groups: groups.map(({ group, snapshotMetadata }) => placeOf(group, snapshotMetadata)),
+    });
   }
 
   #extend(name: string, held: Hold): void {

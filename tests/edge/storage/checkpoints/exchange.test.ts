@@ -71,6 +71,7 @@ function exchange(
   self: NodeId,
   send: (message: CheckpointMessage, to: NodeId) => void,
   isReachable: (peer: NodeId) => boolean = () => true,
+  submit: Checkpointing["submit"] = () => {},
 ): {
   readonly files: Files;
   readonly store: CheckpointStore;
@@ -81,7 +82,7 @@ function exchange(
   const store = new CheckpointStore(files, "test", hash, () => {});
   const data = storeOn(files);
   const node = {
-    submit: () => {},
+    submit,
     isReachable,
     send: (to: NodeId, message: CheckpointMessage) => send(message, to),
   } as unknown as Checkpointing;
@@ -144,6 +145,29 @@ test("of two checkpoints at the same position, the one that reaches further in t
   await nodes[1]!.store.write(upTo(9), contents(() => null));
   expect((await wants.find("main", [1, 2, 3], start))!.best!.sources).toEqual([2]);
   expect((await wants.head("main", [1, 2, 3]))!.groups[0]!.snapshotMetadata.instance).toBe(9);
+});
+
+test("the log is pinned after the checkpoint that a peer has fetched last", async () => {
+  const submitted: unknown[] = [];
+  const has = exchange(
+    1,
+    (message) => wants.exchange.onMessage(1, message),
+    () => true,
+    (input) => void submitted.push(input),
+  );
+  const wants = exchange(2, (message) => has.exchange.onMessage(2, message));
+  for (const instance of [8, 900]) {
+    const groups = [{ group: 1, promised: 0, snapshotMetadata: { ...noSnapshotMetadata, instance } }];
+    await has.store.write(
+      { ...head, position: { ...position, major: instance }, groups },
+      contents(() => null),
+    );
+    const { best } = (await wants.exchange.find("main", [1, 2], start))!;
+    for (let times = 0; times < 2; times++) await wants.exchange.download("main", best!);
+  }
+  expect(submitted).toEqual(
+    [8, 900].map((instance) => ({ kind: "hold", holder: 1, peer: 2, groups: [{ group: 1, instance }] })),
+  );
 });
 
 test("a node of the previous release offers its checkpoint under the plain name", async () => {
