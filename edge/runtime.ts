@@ -19,6 +19,9 @@ export interface Clock {
   soon(callback: () => void): void;
 }
 
+/** Awaited before each write, with the bytes written so far. Resolves to the most that the write may have. */
+export type Pace = (filled: number) => Promise<number>;
+
 /**
  * Files of one directory; names are plain (no slashes). Every `done` is called exactly once,
  * later, with null or an error.
@@ -30,7 +33,7 @@ export interface Disk {
   read(file: string, offset: number, length: number): Promise<Uint8Array>;
   size(file: string): Promise<number>;
   /** Creates a file of this many zeros. The file and its name are durable. */
-  preallocate(file: string, bytes: number): Promise<void>;
+  preallocate(file: string, bytes: number, pace?: Pace): Promise<void>;
   /** Opens for positioned writes and reads. */
   open(file: string): Promise<DiskFile>;
   /** Atomic: the file holds either the old bytes or the new, durably. */

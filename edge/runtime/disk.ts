@@ -6,7 +6,7 @@ import { close, constants, open as openFile, read as readFile, write as writeFil
 import { type FileHandle, open as openNow, readdir, rename, rm, stat, statfs } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { platform } from "node:process";
-import type { Disk, DiskFile, DiskSpace } from "../runtime.ts";
+import type { Disk, DiskFile, DiskSpace, Pace } from "../runtime.ts";
 import { CarillonError } from "../../core/errors.ts";
 import { withReservedFiles } from "./files.ts";
 import { lockDirectory } from "./lock.ts";
@@ -70,12 +70,12 @@ export async function openDisk(directory: string, { flags }: { readonly flags: b
         ? { freeBytes: found.bavail * found.bsize, totalBytes: found.blocks * found.bsize }
         : null;
     },
-    async preallocate(file: string, bytes: number): Promise<void> {
+    async preallocate(file: string, bytes: number, pace?: Pace): Promise<void> {
       const handle = await openHandle(path(file), "w", fileMode);
       try {
         const zeros = new Uint8Array(Math.min(bytes, stepBytes));
-        for (let at = 0; at < bytes; at += zeros.byteLength) {
-          const step = zeros.subarray(0, Math.min(zeros.byteLength, bytes - at));
+        for (let at = 0; at < bytes;) {
+          const step = zeros.subarray(0, Math.min(await pace?.(at) ?? Infinity, bytes - at));
           const { bytesWritten } = await handle.write(step, 0, step.byteLength, at);
           if (bytesWritten !== step.byteLength) {
             throw fullDisk(
@@ -83,6 +83,7 @@ export async function openDisk(directory: string, { flags }: { readonly flags: b
             );
           }
           await handle.datasync();
+          at += bytesWritten;
         }
         await syncFile(handle);
       } finally {

@@ -17,6 +17,9 @@ const collector: Readonly<Record<string, string>> = {
   [growth]: "1.3",
   // The same for machines with 16 GiB or more.
   BUN_JSC_heapGrowthMaxIncrease: "0.3",
+  // A collection is a full one if less than this part of the heap is left for new objects. At the default of a third,
+  // the growth above would make every second one full.
+  BUN_JSC_minEdenToOldGenerationRatio: "0.15",
 };
 /** The environment variables that configure the allocator. */
 export const settings: Readonly<Record<string, string>> = {

@@ -79,6 +79,7 @@ export class DiskJournal implements Journal {
       clock,
       reserveBytes,
       pieceBytes: options.segmentBytes,
+      journalBytes: () => this.#pipeline.bytesWritten,
       onSpace,
       onFailure: (error) => this.#pipeline.fail(error),
     });

@@ -7,6 +7,7 @@
 import type { Millis } from "../../../core/ids.ts";
 import type { Clock, Disk } from "../../runtime.ts";
 import { isDiskFull } from "../../runtime/system_errors.ts";
+import { paceBehindJournal } from "./pace.ts";
 import { reuse, Spares } from "./spares.ts";
 
 export const reserveFile = "reserve";
@@ -24,6 +25,8 @@ export interface SpaceOptions {
   readonly reserveBytes: number;
   /** Size of each file of the store's part. */
   readonly pieceBytes: number;
+  /** Total since the process started. */
+  readonly journalBytes: () => number;
   readonly onSpace: (full: boolean) => void;
   /** Called with any error other than a full disk, because waiting does not help then. */
   readonly onFailure: (error: Error) => void;
@@ -41,6 +44,8 @@ export class Space {
   #wanted = 0;
   /** Files are created one at a time, because concurrent attempts would compete for the space. */
   #last: Promise<unknown> = Promise.resolve();
+  /** How many steps run or wait in that order. */
+  #queued = 0;
   /** Segments are created in order, however long one of them waits, because recovery treats a gap as damage. */
   #made: Promise<void> = Promise.resolve();
   #isWaiting = false;
@@ -181,8 +186,10 @@ export class Space {
   }
 
   #serialized<T>(act: () => Promise<T>): Promise<T> {
+    this.#queued++;
     const done = this.#last.then(act);
-    this.#last = done.catch(() => {});
+    const dequeue = (): number => this.#queued--;
+    this.#last = done.then(dequeue, dequeue);
     return done;
   }
 
@@ -243,9 +250,10 @@ export class Space {
 
   /** Creates the whole file or nothing, because a partial file would waste scarce space. */
   async #preallocate(file: string, bytes: number): Promise<void> {
-    const { disk } = this.#options;
+    const { disk, clock, journalBytes } = this.#options;
+    const isUrgent = (): boolean => this.#queued > 1 || this.full || this.#closed;
     try {
-      await disk.preallocate(file, bytes);
+      await disk.preallocate(file, bytes, paceBehindJournal({ clock, journalBytes, isUrgent }));
     } catch (error) {
       if (isDiskFull(error) && (await disk.list()).includes(file)) await disk.remove(file);
       throw error;

@@ -1,5 +1,5 @@
 /**
- * Released segments, kept for a few seconds to be recycled. A new file has to be zero-filled first, so without
+ * Released segments, kept for a while to be recycled. A new file has to be zero-filled first, so without
  * recycling a busy journal would write everything twice. The old frames are harmless, because their sequence
  * numbers are lower than any that a reader looks for.
  *
@@ -12,8 +12,10 @@ import { writeAll } from "./superblock.ts";
 
 /** The number of segments that a checkpoint frees under load. */
 const sparesMax = 4;
-/** A journal that needs no segment for this long has time to preallocate one. */
+/** Spares are kept for at least this long after a segment was needed, and for twice the time that the last one took to fill. */
 export const spareMs: Millis = 5_000;
+/** A journal that is slower than this rarely preallocates. */
+export const fillMsMax: Millis = 30_000;
 /** Fills the last sector of a recycled segment until records overwrite it. */
 const marker = 0xff;
 
@@ -44,6 +46,7 @@ export class Spares {
   readonly #files: string[] = [];
   /** The time until which another segment is expected to be needed. */
   #until: Millis = -Infinity;
+  #takenAt: Millis = -Infinity;
   #cancel: () => void = () => {};
   #removing: Promise<void> = Promise.resolve();
 
@@ -63,7 +66,10 @@ export class Spares {
 
   /** Call this whenever a segment is needed. Returns null if a new file has to be created. */
   take(): string | null {
-    this.#until = this.#clock.now().mono + spareMs;
+    const now = this.#clock.now().mono;
+    const fillMs = now - this.#takenAt;
+    this.#takenAt = now;
+    this.#until = now + Math.max(spareMs, fillMs <= fillMsMax ? 2 * fillMs : 0);
     const file = this.#files.shift() ?? null;
     this.#removeLater();
     return file;

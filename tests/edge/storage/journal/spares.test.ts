@@ -4,7 +4,7 @@ import { runtime } from "#runtime";
 import { inspect } from "../../../../edge/storage/journal/inspect.ts";
 import { segmentName, segmentNumbers } from "../../../../edge/storage/journal/segments.ts";
 import { Space } from "../../../../edge/storage/journal/space.ts";
-import { spareMs } from "../../../../edge/storage/journal/spares.ts";
+import { fillMsMax, spareMs, Spares } from "../../../../edge/storage/journal/spares.ts";
 import { FaultyDisk } from "../../../harness/faulty_disk.ts";
 import { accept, append, base, HandClock, open, rebase, settled } from "./kit.ts";
 
@@ -57,6 +57,25 @@ test("spares are deleted when the journal is idle, when it is closed, and at sta
   }
 });
 
+test.each([
+  [100, spareMs],
+  [6_000, 12_000],
+  [fillMsMax + 1, spareMs],
+])("after a segment that took %d ms to fill, a spare is kept for %d ms", async (fillMs, keptMs) => {
+  const disk = new FaultyDisk();
+  const clock = new HandClock();
+  const spares = new Spares(disk, clock, expect.unreachable);
+  await disk.preallocate("spare", segmentBytes);
+  spares.take();
+  await clock.pass(fillMs);
+  spares.take();
+  expect(spares.keep("spare")).toBe(true);
+  await clock.pass(keptMs - 1);
+  expect(await disk.list()).toEqual(["spare"]);
+  await clock.pass(2);
+  expect(await disk.list()).toEqual([]);
+});
+
 test("spares are deleted when the disk is full, and none is kept while it is", async () => {
   const disk = new FaultyDisk();
   const clock = new HandClock();
@@ -66,6 +85,7 @@ test("spares are deleted when the disk is full, and none is kept while it is", a
     clock,
     reserveBytes,
     pieceBytes: segmentBytes,
+    journalBytes: () => 0,
     onSpace: () => {},
     onFailure: expect.unreachable,
   });
