@@ -4,32 +4,44 @@ import { open } from "../../mod.ts";
 import type { Kv } from "../../services/api.ts";
 import { RealCluster, type RealNode } from "../../tests/harness/real_cluster.ts";
 import { callAll } from "../load/callers.ts";
-import { lineChart, type Point } from "../report/chart.ts";
+import { type Axis, lineChart, type Point } from "../report/chart.ts";
 import { Histogram } from "../report/histogram.ts";
-import { mean, sum } from "../report/statistics.ts";
+import { mean, median } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
-import { duration, type Experiment, type Report, type Settings, table } from "./experiment.ts";
-import { verdict } from "./verdict.ts";
+import { cpuSeconds, directoryBytes, syncDisk } from "../systems/processes.ts";
+import {
+  duration,
+  type Experiment,
+  figure,
+  ranged,
+  type Report,
+  type Settings,
+  table,
+} from "./experiment.ts";
+import { type Verdict, verdict } from "./verdict.ts";
 
 const peakCalls = 256;
 const loadShare = 0.75;
-/** Shares of the time line. */
-const [killAt, restartAt] = [0.2, 0.6];
+const sliceMs = 500;
 /** Beyond this, the generator drops puts, which then count as lost. */
 const pendingMax = 30_000;
+/** A replica is caught up once its state is no older than this. */
+const lagSecondsMax = 0.5;
 const value = crypto.getRandomValues(new Uint8Array(1_024));
 
 const labels = {
   K: "a follower is killed",
-  C: "the coordinator writes a checkpoint",
-  T: "the coordinator trims its log",
+  C: "the coordinator's next checkpoint",
+  T: "its next trim",
   S: "the follower starts",
-  I: "it installs a peer's checkpoint",
-  R: "it is ready",
+  I: "it has installed a peer's checkpoint",
+  R: "it is ready and caught up",
 } as const;
 
+type Label = keyof typeof labels;
+
 interface Mark {
-  readonly label: keyof typeof labels;
+  readonly label: Label;
   readonly ms: number;
 }
 
@@ -39,77 +51,131 @@ interface Slice {
   readonly p99Ms: number;
 }
 
-interface Data {
+interface Plan {
   readonly keys: number;
-  readonly peak: number;
   readonly peakMs: number;
-  readonly sliceMs: number;
+  /** The load runs this long before the kill, and again after the follower is back. */
+  readonly calmMs: number;
+  readonly downMs: number;
+  /** A follower that is not back after this time counts as never back. */
+  readonly waitMsMax: number;
+}
+
+interface Round {
+  readonly peak: number;
   readonly slices: readonly Slice[];
   readonly marks: readonly Mark[];
   /** Puts that failed or were dropped. */
   readonly lost: number;
+  /** The coordinator's data files when the follower starts. */
+  readonly dataBytes: number;
+  /** The cores that the nodes and the generator use while the follower recovers. */
+  readonly cores: number;
+}
+
+interface Data extends Plan {
+  readonly rounds: readonly Round[];
 }
 
 export const recovery: Experiment<Data> = {
   name: "recovery",
   title: "Recovery",
-  seconds: { full: 340, quick: 35 },
+  seconds: { full: 330, quick: 35 },
   paper:
     `Over 300 s at 75 % of the peak load, a replica is killed, the others write checkpoints, the log is trimmed, and the replica recovers.
 Clients do not notice the kill, checkpoints and trims cause short dips, and recovery causes a bounded disturbance.`,
   method:
-    `Measured. Three \`async\` nodes are both acceptors and replicas. The library's client, which knows all three, finds the peak of 1 KB puts
+    `Measured, on a new cluster in each round. Three \`async\` nodes are both acceptors and replicas. The library's client, which knows all three, finds the peak of 1 KB puts
 with ${peakCalls} concurrent calls, and then offers 75 % of it in an open loop. Latency counts from when a put was due. A follower gets SIGKILL, and is
-started again later. The nodes write checkpoints and trim by their own defaults; the marks are their events.`,
+started again later. The load continues until it is ready and at most ${lagSecondsMax} s behind. The nodes write checkpoints and trim by their own defaults.`,
   measure,
   report,
 };
 
-async function measure({ dir, command, ms, size, say }: Settings): Promise<Data> {
-  const [keys, peakMs, forMs] = [size(200_000, 20_000), ms(15, 4), ms(300, 25)];
-  const sliceMs = Math.max(500, Math.round(forMs / 150));
+async function measure(settings: Settings): Promise<Data> {
+  const { ms, size } = settings;
+  const plan: Plan = {
+    keys: size(200_000, 20_000),
+    peakMs: ms(10, 3),
+    calmMs: ms(15, 4),
+    downMs: ms(40, 8),
+    waitMsMax: 90_000,
+  };
+  const rounds: Round[] = [];
+  while (rounds.length < settings.rounds) rounds.push(await measureRound(plan, settings));
+  return { ...plan, rounds };
+}
+
+async function measureRound(plan: Plan, { dir, command, say }: Settings): Promise<Round> {
+  await syncDisk(dir);
   await using cluster = await RealCluster.start({ parent: dir, command, durability: "async" });
   await using client = await open(cluster.nodes.map(({ url }) => url));
-  const put = (): ReturnType<Kv["put"]> => client.kv.put(`key-${Math.floor(Math.random() * keys)}`, value);
-  await callAll(keys, (key) => client.kv.put(`key-${key}`, value));
-  const peak = await peakOf(put, peakMs);
+  const put = (): ReturnType<Kv["put"]> =>
+    client.kv.put(`key-${Math.floor(Math.random() * plan.keys)}`, value);
+  await callAll(plan.keys, (key) => client.kv.put(`key-${key}`, value));
+  const peak = await peakOf(put, plan.peakMs);
   say(`the peak is ${count(peak)} puts per second`);
 
   const coordinator = await cluster.coordinator();
   const victim = cluster.nodes.findLast((node) => node !== coordinator)!;
   const startedAt = Date.now();
   const marks: Mark[] = [];
-  const mark = (label: Mark["label"]): void => {
+  const mark = (label: Label): void => {
     marks.push({ label, ms: Date.now() - startedAt });
     say(labels[label]);
   };
-  const faults = async (): Promise<void> => {
-    await Bun.sleep(killAt * forMs);
+  // A node keeps only its newest events, so they are read soon after they happen.
+  const markEvent = async (
+    label: Label,
+    node: RealNode,
+    kind: NodeEvent["kind"],
+    after: Label,
+  ): Promise<void> => {
+    const times = (await eventsOf(node))
+      .filter((event) => event.kind === kind && "group" in event && event.group === "main")
+      .map(({ at }) => Date.parse(at) - startedAt).filter((ms) => ms >= timeOf({ marks }, after));
+    if (times.length > 0) marks.push({ label, ms: Math.min(...times) });
+  };
+  const faults = async (): Promise<Pick<Round, "dataBytes" | "cores">> => {
+    await Bun.sleep(plan.calmMs);
     mark("K");
     await victim.kill();
-    await Bun.sleep((restartAt - killAt) * forMs);
+    await Bun.sleep(plan.downMs);
+    await markEvent("C", coordinator, "checkpoint-made", "K");
+    await markEvent("T", coordinator, "trimmed", "C");
+    const dataBytes = directoryBytes(coordinator.directory, "data-");
     mark("S");
     victim.start();
-    while (Date.now() < startedAt + forMs) {
-      if (await fetch(`${victim.url}/readyz`).then(({ ok }) => ok, () => false)) return mark("R");
-      await Bun.sleep(100);
-    }
+    const pids = [process.pid, ...cluster.nodes.map(({ pid }) => pid)];
+    const [restartedAt, cpuBefore] = [Date.now(), cpuSeconds(pids)];
+    if (await isBackWithin(victim, plan.waitMsMax)) mark("R");
+    const cores = (cpuSeconds(pids) - cpuBefore) * 1_000 / (Date.now() - restartedAt);
+    await markEvent("I", victim, "checkpoint-installed", "S");
+    await Bun.sleep(plan.calmMs);
+    return { dataBytes, cores };
   };
-  const [load] = await Promise.all([
-    offer(put, loadShare * peak, Math.ceil(forMs / sliceMs), sliceMs),
-    faults(),
+  let isOver = false;
+  const [load, found] = await Promise.all([
+    offer(put, loadShare * peak, () => isOver),
+    faults().finally(() => isOver = true),
   ]);
-  const sources = [[coordinator, "checkpoint-made", "C"], [coordinator, "trimmed", "T"], [
-    victim,
-    "checkpoint-installed",
-    "I",
-  ]] as const;
-  for (const [node, kind, label] of sources) {
-    const times = (await eventsOf(node)).filter((event) => event.kind === kind && event.group === "main")
-      .map(({ at }) => Date.parse(at) - startedAt);
-    marks.push(...times.filter((ms) => ms >= 0 && ms < forMs).map((ms) => ({ label, ms })));
+  return { peak, marks: marks.sort((a, b) => a.ms - b.ms), ...load, ...found };
+}
+
+/** Infinity if it did not happen. */
+function timeOf({ marks }: Pick<Round, "marks">, label: Label): number {
+  return marks.find((mark) => mark.label === label)?.ms ?? Infinity;
+}
+
+/** A node is ready once it has what was decided at its start, which may be seconds ago. */
+async function isBackWithin({ url }: RealNode, ms: number): Promise<boolean> {
+  for (const endsAt = Date.now() + ms; Date.now() < endsAt; await Bun.sleep(200)) {
+    if (!await fetch(`${url}/readyz`).then(({ ok }) => ok, () => false)) continue;
+    const metrics = await (await fetch(`${url}/metrics`)).text();
+    const lag = /^carillon_apply_lag_seconds\{group="main".*\} (.+)$/m.exec(metrics)?.[1];
+    if (Number(lag) <= lagSecondsMax) return true;
   }
-  return { keys, peak, peakMs, sliceMs, marks: marks.sort((a, b) => a.ms - b.ms), ...load };
+  return false;
 }
 
 async function eventsOf({ url }: RealNode): Promise<readonly NodeEvent[]> {
@@ -131,10 +197,9 @@ async function peakOf(put: () => Promise<unknown>, forMs: number): Promise<numbe
 async function offer(
   put: () => Promise<unknown>,
   perSecond: number,
-  length: number,
-  sliceMs: number,
-): Promise<Pick<Data, "slices" | "lost">> {
-  const latencies = Array.from({ length }, () => new Histogram());
+  isOver: () => boolean,
+): Promise<Pick<Round, "slices" | "lost">> {
+  const latencies: Histogram[] = [];
   const startedAt = performance.now();
   const elapsed = (): number => performance.now() - startedAt;
   let [sent, pending, lost] = [0, 0, 0];
@@ -142,18 +207,19 @@ async function offer(
     pending++;
     put().then(() => {
       const now = elapsed();
-      latencies[Math.floor(now / sliceMs)]?.record((now - dueMs) * 1_000);
+      (latencies[Math.floor(now / sliceMs)] ??= new Histogram()).record((now - dueMs) * 1_000);
     }, () => lost++).finally(() => pending--);
   };
-  for (let now = 0; now < length * sliceMs; now = elapsed()) {
+  for (let now = 0; !isOver(); now = elapsed()) {
     for (; sent < now * perSecond / 1_000; sent++) {
       if (pending < pendingMax) send(sent * 1_000 / perSecond);
       else lost++;
     }
     await Bun.sleep(5);
   }
+  const length = Math.floor(elapsed() / sliceMs);
   while (pending > 0) await Bun.sleep(10);
-  const slices = latencies.map((one) => ({
+  const slices = Array.from({ length }, (_, at) => latencies[at] ?? new Histogram()).map((one) => ({
     perSecond: one.total * 1_000 / sliceMs,
     p50Ms: one.quantile(0.5) / 1_000,
     p99Ms: one.quantile(0.99) / 1_000,
@@ -161,119 +227,146 @@ async function offer(
   return { slices, lost };
 }
 
-function report({ keys, peak, peakMs, sliceMs, slices, marks, lost }: Data): Report {
-  const offered = loadShare * peak;
-  const endMs = slices.length * sliceMs;
-  const first = (label: Mark["label"], from = 0): Mark | undefined =>
-    marks.find((one) => one.label === label && one.ms >= from);
-  const [killed, started, ready] = [first("K")!.ms, first("S")!.ms, first("R")?.ms];
-  const between = (from: number, to: number): Slice[] =>
-    slices.slice(Math.floor(from / sliceMs), Math.ceil(to / sliceMs));
-  const shares = (from: number, to: number): number[] =>
-    between(from, to).map(({ perSecond }) => perSecond / offered);
-  const hasTrimmed = (["C", "T"] as const).every((label) => (first(label, killed)?.ms ?? Infinity) < started);
-  // Checkpoints and trims recur, so only the first of each without the follower is drawn.
-  const drawn = (Object.keys(labels) as Mark["label"][]).flatMap((label) => first(label, killed) ?? []);
-  const chart = (
-    title: string,
-    y: { label: string; isLog?: boolean },
-    series: Record<string, (slice: Slice) => number>,
-  ): string =>
+function between({ slices }: Round, fromMs: number, toMs: number): readonly Slice[] {
+  return slices.slice(Math.floor(fromMs / sliceMs), Math.ceil(toMs / sliceMs));
+}
+
+function secondsToRecover(round: Round): number {
+  return (timeOf(round, "R") - timeOf(round, "S")) / 1_000;
+}
+
+function verdicts({ rounds, waitMsMax }: Data): Verdict[] {
+  const shares = (round: Round, fromMs: number, toMs: number): number[] =>
+    between(round, fromMs, toMs).map(({ perSecond }) => perSecond / (loadShare * round.peak));
+  const lowest = (from: (round: Round) => number, to: (round: Round) => number): number[] =>
+    rounds.map((round) => Math.min(...shares(round, from(round), to(round))));
+  const at = (label: Label) => (round: Round): number => timeOf(round, label);
+  const slice = `lowest throughput over ${duration(sliceMs)} ÷ offered`;
+  const calm = `Before the kill, the lowest throughput was ${
+    ranged(lowest(() => sliceMs, at("K")))
+  } of the offered.`;
+  const crowded = `While the follower recovers, the three nodes and the generator use ${
+    ranged(rounds.map(({ cores }) => cores))
+  } cores of the same machine, and one disk.`;
+  return [
+    verdict({
+      claim: "The kill goes unnoticed",
+      what: "throughput in the next 2 s ÷ offered",
+      values: rounds.map((round) => mean(shares(round, timeOf(round, "K"), timeOf(round, "K") + 2_000))),
+      bound: "≥",
+      threshold: 0.9,
+      finding: (found) => `After a follower is killed, throughput is ${found} of the offered load.`,
+      miss: "loses",
+      cause: calm,
+    }),
+    verdict({
+      claim: "Checkpoints and trims cause only dips",
+      what: `while the follower is down: ${slice}`,
+      values: lowest(at("K"), at("S")).map((share, index) =>
+        timeOf(rounds[index]!, "T") < Infinity ? share : NaN
+      ),
+      bound: "≥",
+      threshold: 0.5,
+      finding: (found) => `During checkpoints and trims, throughput dips to ${found} of the offered load.`,
+      miss: "loses",
+      cause: calm,
+    }),
+    verdict({
+      claim: "Recovery is a bounded disturbance",
+      what: `from its start on: ${slice}`,
+      values: lowest(at("S"), () => Infinity),
+      bound: "≥",
+      threshold: 0.5,
+      finding: (found) => `During a recovery, throughput dips to ${found} of the offered load.`,
+      miss: "machine",
+      cause: `${crowded} ${calm}`,
+    }),
+    verdict({
+      claim: "The replica recovers under load",
+      what: "seconds until it is ready and caught up",
+      values: rounds.map(secondsToRecover),
+      bound: "≤",
+      threshold: waitMsMax / 1_000,
+      finding: (found) => `Under load, a restarted replica is caught up after ${found} s.`,
+      miss: "loses",
+      cause: `Its peers have ${
+        ranged(rounds.map(({ dataBytes }) => dataBytes / 1e6))
+      } MB of data files to fetch, while the load replaces them. ${crowded}`,
+    }),
+    verdict({
+      claim: "No put fails",
+      what: "puts that failed or were dropped",
+      values: rounds.map(({ lost }) => lost),
+      bound: "≤",
+      threshold: 0,
+      finding: (found) => `Through the kill and the recovery, ${found} puts fail.`,
+      miss: "machine",
+      cause: `The generator drops puts once ${count(pendingMax)} are waiting. ${crowded}`,
+    }),
+  ];
+}
+
+function report(data: Data): Report {
+  const { keys, peakMs, downMs, rounds } = data;
+  const shown = rounds.find((round) => secondsToRecover(round) === median(rounds.map(secondsToRecover)))!;
+  const chart = (title: string, y: Axis, series: Record<string, (slice: Slice) => number>): string =>
     lineChart({
-      title,
+      title: `${title} while a replica fails and recovers (measured, round ${rounds.indexOf(shown) + 1})`,
       x: { label: "seconds" },
       y,
-      marks: drawn.map(({ label, ms }) => ({ label, meaning: labels[label], x: ms / 1_000 })),
+      marks: shown.marks.map(({ label, ms }) => ({ label, meaning: labels[label], x: ms / 1_000 })),
       series: Object.entries(series).map(([name, pick]) => ({
         name,
         isDashed: name === "offered",
-        points: slices.map((slice, at): Point => [(at + 0.5) * sliceMs / 1_000, pick(slice)]),
+        points: shown.slices.map((slice, at): Point => [(at + 0.5) * sliceMs / 1_000, pick(slice)]),
       })),
     });
-  const times = (label: Mark["label"]): number => sum(marks.map((one) => Number(one.label === label)));
-  const slice = `lowest throughput over ${duration(sliceMs)} ÷ offered`;
+  const since = (round: Round, label: Label): string => {
+    const ms = timeOf(round, label) - timeOf(round, "S");
+    return figure(ms === Infinity ? NaN : ms / 1_000);
+  };
+  const p99 = (round: Round, fromMs: number, toMs: number): string =>
+    figure(median(between(round, fromMs, toMs).map(({ p99Ms }) => p99Ms)));
   return {
-    run: `${count(keys)} keys; a peak of ${count(peak)} puts per second over ${duration(peakMs)}; ${
-      count(offered)
-    } offered for ${duration(endMs)}.`,
-    verdicts: [
-      verdict({
-        claim: "The kill goes unnoticed",
-        what: "throughput in the next 2 s ÷ offered",
-        values: [mean(shares(killed, killed + 2_000))],
-        bound: "≥",
-        threshold: 0.9,
-        finding: (found) => `The kill goes unnoticed: ${found}.`,
-        miss: "loses",
-        cause: "",
-      }),
-      verdict({
-        claim: "Checkpoints and trims cause only dips",
-        what: `while the follower is down: ${slice}`,
-        values: [hasTrimmed ? Math.min(...shares(killed, started)) : NaN],
-        bound: "≥",
-        threshold: 0.5,
-        finding: (found) => `Checkpoints and trims cause only dips: ${found}.`,
-        miss: "loses",
-        cause: "",
-      }),
-      verdict({
-        claim: "Recovery is a bounded disturbance",
-        what: `from its start on: ${slice}`,
-        values: [Math.min(...shares(started, endMs))],
-        bound: "≥",
-        threshold: 0.5,
-        finding: (found) => `Recovery is a bounded disturbance: ${found}.`,
-        miss: "loses",
-        cause: "",
-      }),
-      verdict({
-        claim: "The replica recovers under load",
-        what: "seconds until it is ready",
-        values: [((ready ?? Infinity) - started) / 1_000],
-        bound: "≤",
-        threshold: (endMs - started) / 1_000,
-        finding: (found) => `The replica is ready after ${found} s.`,
-        miss: "loses",
-        cause: "",
-      }),
-      verdict({
-        claim: "No put fails",
-        what: "puts that failed or were dropped",
-        values: [lost],
-        bound: "≤",
-        threshold: 0,
-        finding: (found) => `No put fails: ${found}.`,
-        miss: "loses",
-        cause: "",
-      }),
-    ],
+    run: `${count(keys)} keys; the peak is measured for ${duration(peakMs)}, and the follower is down for ${
+      duration(downMs)
+    }. The charts show the round with the median recovery time.`,
+    verdicts: verdicts(data),
     body: [
       {
         name: "throughput",
-        svg: chart("Throughput while a replica fails and recovers (measured)", { label: "puts per second" }, {
+        svg: chart("Throughput", { label: "puts per second" }, {
           acknowledged: ({ perSecond }) => perSecond,
-          offered: () => offered,
+          offered: () => loadShare * shown.peak,
         }),
       },
       {
         name: "latency",
-        svg: chart("Latency while a replica fails and recovers (measured)", {
-          label: "milliseconds",
-          isLog: true,
-        }, {
+        svg: chart("Latency", { label: "milliseconds", isLog: true }, {
           median: ({ p50Ms }) => p50Ms,
           p99: ({ p99Ms }) => p99Ms,
         }),
       },
       table(
-        ["mark", "event", "first after the kill, s", "times in the run"],
-        drawn.map(({ label, ms }) => [label, labels[label], (ms / 1_000).toFixed(1), String(times(label))]),
-        2,
+        [
+          "round",
+          "offered per second",
+          "data files, MB",
+          "checkpoint installed after, s",
+          "caught up after, s",
+          "typical p99 before the kill, ms",
+          "while it recovers, ms",
+        ],
+        rounds.map((round, at) => [
+          String(at + 1),
+          count(loadShare * round.peak),
+          count(round.dataBytes / 1e6),
+          since(round, "I"),
+          since(round, "R"),
+          p99(round, 0, timeOf(round, "K")),
+          p99(round, timeOf(round, "S"), timeOf(round, "R")),
+        ]),
       ),
-      ready !== undefined && first("I") === undefined
-        ? "The follower caught up from its peers' logs, without a checkpoint."
-        : "",
     ],
   };
 }

@@ -23,12 +23,14 @@ test("the recovery experiment kills and restarts a node under load, and reports 
     ]);
     const { data, mtu } = JSON.parse(readFileSync(join(folder, "recovery.json"), "utf8"));
     if (!stderr.includes("own loopback")) expect(mtu).toBe(1_500);
-    expect(data.peak).toBeGreaterThan(0);
-    expect(data.slices).toHaveLength(25);
-    expect(data.slices.some(({ perSecond }: { perSecond: number }) => perSecond > 0)).toBe(true);
+    const [{ peak, slices, marks }] = data.rounds;
+    expect(peak).toBeGreaterThan(0);
+    expect(marks.at(-1).label).toBe("R");
+    expect(slices.length * 500).toBeGreaterThan(marks.at(-1).ms);
+    expect(slices.some(({ perSecond }: { perSecond: number }) => perSecond > 0)).toBe(true);
     const page = readFileSync(join(out, "evaluation.md"), "utf8");
     expect(page).toMatch(/^\|The kill goes unnoticed\|.*\|(yes|\*\*no\*\*)\|$/m);
-    for (const part of ["|K|", "|S|", "(evaluation/recovery-throughput.svg)", "quick, scale 0.5"]) {
+    for (const part of ["caught up after", "(evaluation/recovery-throughput.svg)", "quick, scale 0.5"]) {
       expect(page).toContain(part);
     }
     expect(page).not.toMatch(/NaN|undefined|Infinity/);
