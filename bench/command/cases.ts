@@ -7,7 +7,6 @@ export const cases = {
   clients: "puts and gets through each system's npm client, compared with etcd and NATS",
   etcd: "puts and linearizable reads of one etcd client, against etcd and our etcd port",
   fanout: "puts to one key, puts with 1 000 watchers, and 100 000 watches, compared with etcd",
-  tail: "p99 of puts at a steady rate, while data files and checkpoints are written",
   txn: "transactions over one and two groups, compared with puts",
   scans: "scans over HTTP, compared with a bare server",
   large: "CPU time per KB of large puts",

@@ -6,11 +6,13 @@ import { log } from "./log.ts";
 import { recovery } from "./recovery.ts";
 import { servers } from "./servers.ts";
 import { soak } from "./soak.ts";
+import { tail } from "./tail.ts";
 import { vertical } from "./vertical.ts";
 import { ycsb } from "./ycsb.ts";
 
 export const experiments: readonly Experiment<unknown>[] = [
   servers,
+  tail,
   baseline,
   ycsb,
   log,

@@ -1,0 +1,164 @@
+/** The latency of puts at a steady rate, on a new cluster of Carillon, of etcd, or of bare servers. */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { open } from "../../edge/open.ts";
+import { RealCluster } from "../../tests/harness/real_cluster.ts";
+import type { Endpoint } from "../protocols/client.ts";
+import type { Dialect } from "../protocols/request.ts";
+import { percentile, sum } from "../report/statistics.ts";
+import { startEtcd } from "../systems/etcd.ts";
+import { freePorts, scratchDirectory, startServers, syncDisk } from "../systems/processes.ts";
+import { connectClients } from "./clients.ts";
+
+export interface Pace {
+  readonly dir: string;
+  readonly perSecond: number;
+  readonly valueBytes: number;
+  readonly warmUpMs: number;
+  readonly forMs: number;
+}
+
+export interface Paced {
+  readonly p50Ms: number;
+  readonly p99Ms: number;
+  readonly p999Ms: number;
+  /**
+   * The largest share of the slowest 1 % of puts that began in the same fifth of a 100 ms cycle; by chance it is little
+   * over 0.2. A host that enforces a CPU quota pauses the whole machine at the end of such cycles.
+   */
+  readonly periodic: number;
+  /** Shares of all cores' time: what the machine's processes used, and what its hypervisor withheld from them. */
+  readonly busy: number;
+  readonly stolen: number;
+}
+
+interface Call {
+  readonly at: number;
+  readonly ms: number;
+}
+
+type Put = (key: number) => Promise<unknown>;
+
+/** Starts the servers, which `stack` stops, and connects to their leader. */
+export type Target = (pace: Pace, stack: AsyncDisposableStack) => Promise<Put>;
+
+export async function measurePaced(target: Target, pace: Pace): Promise<Paced> {
+  await using stack = new AsyncDisposableStack();
+  await syncDisk(pace.dir);
+  const put = await target(pace, stack);
+  let key = 0;
+  await offer(() => put(key++), pace.perSecond, pace.warmUpMs);
+  const before = cpuTicks();
+  const calls = await offer(() => put(key++), pace.perSecond, pace.forMs);
+  const ticks = cpuTicks().map((value, at) => value - before[at]!);
+  const [idle, waiting, , , stolen] = ticks.slice(3).map((value) => value / sum(ticks));
+  const latencies = calls.map(({ ms }) => ms);
+  const p99Ms = percentile(latencies, 0.99);
+  return {
+    p50Ms: percentile(latencies, 0.5),
+    p99Ms,
+    p999Ms: percentile(latencies, 0.999),
+    periodic: periodicShare(calls.filter(({ ms }) => ms >= p99Ms)),
+    busy: 1 - idle! - waiting! - stolen!,
+    stolen: stolen!,
+  };
+}
+
+/** `library`: the library's client, which batches the puts of one tick. `lean`: one request for each. */
+export function carillonTarget(command: readonly string[], client: "library" | "lean"): Target {
+  return async (pace, stack) => {
+    const cluster = stack.use(await RealCluster.start({ parent: pace.dir, command }));
+    if (client === "lean") {
+      return await lean(
+        "carillon",
+        { host: "127.0.0.1", port: (await cluster.coordinator()).httpPort },
+        pace,
+      );
+    }
+    const { kv } = stack.use(await open(cluster.nodes.map(({ url }) => url)));
+    const value = crypto.getRandomValues(new Uint8Array(pace.valueBytes));
+    return (key) => kv.put(`key-${key}`, value);
+  };
+}
+
+export const etcdTarget: Target = async (pace, stack) => {
+  const { endpoints } = stack.adopt(await startEtcd(pace.dir), (system) => system.stop());
+  for (const endpoint of endpoints) {
+    const metrics = await (await fetch(`http://${endpoint.host}:${endpoint.port}/metrics`)).text();
+    if (metrics.includes("\netcd_server_is_leader 1")) return await lean("etcd", endpoint, pace);
+  }
+  throw new Error("Cannot measure etcd: no member is the leader");
+};
+
+export const bareTarget: Target = async (pace, stack) => {
+  const directory = await scratchDirectory(pace.dir);
+  const ports = await freePorts(3);
+  const program = join(import.meta.dirname!, "../programs/bare_replica.ts");
+  const leader = { host: "127.0.0.1", port: ports[0]! };
+  const servers = await startServers({
+    name: "bare servers",
+    directory,
+    commands: ports.map((port, at) =>
+      [process.execPath, program, join(directory, `journal-${at}`), ...at === 0 ? ports : [port]].map(String)
+    ),
+    endpoints: [leader],
+    ready: async ({ host, port }) =>
+      (await fetch(`http://${host}:${port}/`, { method: "PUT", body: "x" })).ok,
+  });
+  stack.defer(() => servers.stop());
+  return await lean("carillon", leader, pace);
+};
+
+async function lean(dialect: Dialect, endpoint: Endpoint, { valueBytes }: Pace): Promise<Put> {
+  // Every server accepts this many streams on a connection. Further connections are used only when the first is full.
+  const [streams, connections] = [100, 16];
+  const free = Array.from({ length: streams * connections }, (_, at) => at).sort((a, b) =>
+    b % connections - a % connections
+  );
+  const waiting: ((client: number) => void)[] = [];
+  const responses: ((status: number) => void)[] = [];
+  const send = await connectClients(
+    { dialect, transport: "h2", valueBytes },
+    endpoint,
+    { clients: free.length, connections },
+    (client, status) => responses[client]!(status),
+  );
+  return async (key) => {
+    const client = free.pop() ?? await new Promise<number>((resolve) => waiting.push(resolve));
+    const status = await new Promise<number>((resolve) => {
+      responses[client] = resolve;
+      send(client, "put", key);
+    });
+    if (waiting.length > 0) waiting.shift()!(client);
+    else free.push(client);
+    if (status < 200 || status >= 300) throw new Error(`Cannot put a key: the status is ${status}`);
+  };
+}
+
+/** Puts are sent on schedule, however long earlier ones take. */
+async function offer(put: () => Promise<unknown>, perSecond: number, forMs: number): Promise<Call[]> {
+  const calls: Call[] = [];
+  const failures: unknown[] = [];
+  const startedAt = performance.now();
+  let sent = 0;
+  for (let now = startedAt; now < startedAt + forMs; now = performance.now()) {
+    const at = now;
+    for (; sent < (now - startedAt) * perSecond / 1_000; sent++) {
+      put().then(() => calls.push({ at, ms: performance.now() - at }), (error) => failures.push(error));
+    }
+    await Bun.sleep(1);
+  }
+  while (calls.length + failures.length < sent) await Bun.sleep(1);
+  if (failures.length > 0) throw failures[0];
+  return calls;
+}
+
+function periodicShare(calls: readonly Call[]): number {
+  const within = (phase: number): number => calls.filter(({ at }) => (at + phase) % 100 < 20).length;
+  return Math.max(...Array.from({ length: 100 }, (_, phase) => within(phase))) / calls.length;
+}
+
+/** The machine's CPU time by state, in the order of proc_stat(5): user, nice, system, idle, iowait, irq, softirq, steal. */
+function cpuTicks(): number[] {
+  return readFileSync("/proc/stat", "latin1").split(/\s+/, 9).slice(1).map(Number);
+}
