@@ -34,6 +34,11 @@ const itemsMax = 2 ** 24;
 const collectedBytes = 64 << 20;
 /** Read-ahead size for sequential reads. */
 const blockBytes = 128 << 10;
+/**
+ * Access is sequential after this many consecutive reads near the one before. One in a hundred random reads is near too,
+ * and a block has a hundred small items, which would evict useful ones.
+ */
+const sequentialReads = 2;
 
 export class DataStore extends DataDirectory implements Storage {
   readonly #options: DataStoreOptions;
@@ -48,6 +53,7 @@ export class DataStore extends DataDirectory implements Storage {
   readonly #waiting = new Set<(error: unknown) => void>();
   /** The most recently read block. */
   #last: { readonly file: DataFile | null; readonly block: number } = { file: null, block: 0 };
+  #nearReads = 0;
   /** Damaged files that are being fetched from other nodes. */
   readonly #repairing = new Map<string, Promise<boolean>>();
   /** Reference counts of pinned files, which may not have a name yet. */
@@ -138,29 +144,33 @@ export class DataStore extends DataDirectory implements Storage {
     const block = Math.floor(startOf(ends, item) / blockBytes);
     const isNear = this.#last.file === file && Math.abs(block - this.#last.block) <= 1;
     this.#last = { file, block };
-    const from = isNear ? firstFrom(ends, block * blockBytes) : item;
-    const to = isNear ? Math.max(item + 1, firstFrom(ends, (block + 1) * blockBytes)) : item + 1;
+    this.#nearReads = isNear ? this.#nearReads + 1 : 0;
+    const isSequential = this.#nearReads >= sequentialReads;
+    const from = isSequential ? firstFrom(ends, block * blockBytes) : item;
+    const to = isSequential ? Math.max(item + 1, firstFrom(ends, (block + 1) * blockBytes)) : item + 1;
     const items = this.itemsOf(file.stored!, from, to);
     for (let each = from; each < to; each++) {
       const near = key + each - item;
       const isWanted = each === item ||
         file.isLive(each) && !this.#reading.has(near) && !this.#cache.has(near);
-      if (isWanted) this.#remember(near, file, each, items.then((all) => all[each - from]!));
+      if (isWanted) this.#remember(near, file, each, items, each - from);
     }
     return this.#reading.get(key)!;
   }
 
   /** Caches an item once it has been read, perhaps together with others. */
-  #remember(key: number, file: DataFile, item: number, read: Promise<Uint8Array>): void {
-    // This item may be intact even if a neighbour is damaged. It is copied, because a view would retain the whole
-    // array.
-    const one = read.then((bytes) => bytes.slice(), async () => (await this.items(file, item, item + 1))[0]!)
-      .then(
-        (bytes) => {
-          this.#cache.set(key, bytes);
-          return bytes;
-        },
-      ).finally(() => this.#reading.delete(key));
+  #remember(key: number, file: DataFile, item: number, read: Promise<Uint8Array[]>, index: number): void {
+    const keep = (view: Uint8Array): Uint8Array => {
+      // A view would retain the whole array.
+      const bytes = view.slice();
+      this.#cache.set(key, bytes);
+      this.#reading.delete(key);
+      return bytes;
+    };
+    // This item may be intact even if a neighbour is damaged.
+    const alone = (): Promise<Uint8Array> =>
+      this.items(file, item, item + 1).finally(() => this.#reading.delete(key)).then(([view]) => keep(view!));
+    const one = read.then((all) => keep(all[index]!), alone);
     this.#reading.set(key, one);
     // A read-ahead may have no caller waiting for it.
     one.catch(() => {});

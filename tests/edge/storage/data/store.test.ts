@@ -141,6 +141,21 @@ test("the read cache and the newest files stay within their memory limit", async
   expect(store.unwrittenBytes).toBe(0);
 });
 
+test("sequential reads are read ahead, but not two that happen to be near each other", async () => {
+  const store = storeOn(memoryFiles(), { cacheBytes: 1 << 20 });
+  const written = new Written(store, 2 << 20);
+  const keyOf = (n: number): string => String(n).padStart(4, "0");
+  for (let n = 0; n < 2_200; n++) {
+    written.apply(kvService, encodePut(keyOf(n), "", new Uint8Array(1_000), "always"));
+  }
+  await store.written(written.replica.files.full);
+  for (const n of [0, 1, 500, 501, 1_000, 1_001]) await written.kv.read(keyOf(n));
+  expect(store.stats().cachedBytes).toBeLessThan(6 * 1_300);
+  const { misses } = store.stats();
+  for (let n = 1_500; n < 1_900; n++) await written.kv.read(keyOf(n));
+  expect(store.stats().misses - misses).toBeLessThanOrEqual(7);
+});
+
 test("garbage is collected each time that 64 MiB have been written", async () => {
   let collected = 0;
   const store = storeOn(memoryFiles(), { collectGarbage: () => collected++ });
