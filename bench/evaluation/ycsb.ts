@@ -85,7 +85,7 @@ costs little. Cassandra, which orders nothing, is fastest except at scans.`,
 at a time, with new data in each round. A record is ten fields of 100 bytes in one value, which an update replaces. Requests are zipfian (0.99), or "latest" in D, and scans
 return 1 to 100 records. NATS has no ordered scans. A Carillon node has the same ${cacheMb} MB of cache as MariaDB, which holds all records; its default is 64 MB.
 Carillon has three partitions, each replicated on all three nodes, and its client sends batches to one node. The partitions are independent, or have
-the paper's merge \`rr\` and a global ring. Unlike the paper's, its key-value replicas never wait for that ring, so the ring costs only its skips.`,
+the paper's merge \`rr\` and a global ring. Unlike the paper's, its key-value replicas never wait for that ring, so the ring costs only its skips, which are frequent only in E.`,
   measure,
   report,
 };
