@@ -9,55 +9,11 @@ import { until } from "../../tests/harness/until.ts";
 import { reply, runChild } from "../command/child.ts";
 import { flag, parseFlags, usageError } from "../command/flags.ts";
 import { printLine, printTable, progress } from "../report/results.ts";
-import { median, percentile, sum } from "../report/statistics.ts";
+import { percentile, sum } from "../report/statistics.ts";
 import { count, decimal, spread } from "../report/table.ts";
-import { cpuMeter, onExit, scratchDirectory, syncDisk } from "../systems/processes.ts";
+import { load, type Loaded, value, workloads } from "../scenarios/cross_region.ts";
+import { onExit, scratchDirectory, syncDisk } from "../systems/processes.ts";
 
-interface Workload {
-  readonly title: string;
-  /** Default: the flag. */
-  readonly callers?: number;
-  /** `name` belongs to this caller alone. */
-  call(client: Carillon, name: string): Promise<unknown>;
-}
-
-const value = "v".repeat(100);
-/** A call that queues behind others must not fail for that. */
-const patient = { timeoutMs: 120_000 };
-
-const workloads = {
-  "put": { title: "local put", call: ({ kv }, name) => kv.put(`fra/${name}`, value, patient) },
-  "local-txn": {
-    title: "local transaction of two puts",
-    call: (client, name) => client.txn().put(`fra/${name}`, value).put(`fra/${name}+`, value).commit(patient),
-  },
-  "local-message": { title: "local message", call: (client) => client.multicast(["fra"], value, patient) },
-  "local-append": { title: "local append", call: (client) => client.log("fra/audit").append(value, patient) },
-  "txn": {
-    title: "two-region transaction",
-    call: (client, name) => client.txn().put(`fra/${name}`, value).put(`sin/${name}`, value).commit(patient),
-  },
-  "message": {
-    title: "two-region message",
-    call: (client) => client.multicast(["fra", "sin"], value, patient),
-  },
-  "append": {
-    title: "append to a log in each region",
-    call: (client) => client.append(["fra/audit", "sin/audit"], [value], patient),
-  },
-  "hot": {
-    title: "transfers between two hot keys, 64 callers",
-    callers: 64,
-    call: (client) => client.txn().sum("fra/hot", -1).sum("sin/hot", 1).commit(patient),
-  },
-  "audited": {
-    title: "transfers with an audit log in each region, 64 callers",
-    callers: 64,
-    call: (client, name) =>
-      client.txn().sum(`fra/sum/${name}`, -1).sum(`sin/sum/${name}`, 1)
-        .append("fra/audit", value).append("sin/audit", value).commit(patient),
-  },
-} as const satisfies Record<string, Workload>;
 type Name = keyof typeof workloads;
 
 const options = parseFlags(
@@ -82,15 +38,9 @@ is that of all nine nodes, including what they use when idle.`,
 );
 const names = [...new Set<Name>(["put", ...options.calls])];
 const forMs = options.seconds * 1_000;
+const plan = { callers: options.callers, warmUpMs: options["warm-up"] * 1_000, measureMs: forMs };
 /** The mean pause between paced local requests. It is random, so that they do not run in step with the transactions. */
 const pauseMs = 10;
-
-interface Loaded {
-  readonly perSecond: number;
-  readonly cpuMicros: number;
-  readonly medianMs: number;
-  readonly failures: number;
-}
 
 interface Paced {
   readonly puts: number[];
@@ -110,36 +60,6 @@ interface Contender {
   readonly name: string;
   readonly command: readonly string[];
   readonly turns: Turn[];
-}
-
-/** Counts the calls that end during the measurement, and times those that begin in it. */
-async function load(regions: Regions, client: Carillon, workload: Workload): Promise<Loaded> {
-  const latencies: number[] = [];
-  let phase = "warm-up" as "warm-up" | "measure" | "drain";
-  let [done, failures] = [0, 0];
-  const callers = Array.from({ length: workload.callers ?? options.callers }, async (_, caller) => {
-    for (let turn = 0; phase !== "drain"; turn++) {
-      const [isTimed, began] = [phase === "measure", performance.now()];
-      try {
-        await workload.call(client, `${caller}/${turn % 20}`);
-        if (phase === "measure") done++;
-        if (isTimed) latencies.push(performance.now() - began);
-      } catch (error) {
-        if (failures++ === 0) progress(`${workload.title}: ${error}`);
-        await Bun.sleep(100);
-      }
-    }
-  });
-  await Bun.sleep(options["warm-up"] * 1_000);
-  const meters = regions.cluster.nodes.map(({ pid }) => cpuMeter(pid));
-  const began = performance.now();
-  phase = "measure";
-  await Bun.sleep(forMs);
-  phase = "drain";
-  const perSecond = 1_000 * done / (performance.now() - began);
-  const cpuMicros = 1e6 * sum(meters.map((used) => used())) / done;
-  await Promise.all(callers);
-  return { perSecond, cpuMicros, medianMs: median(latencies), failures };
 }
 
 /** One caller alternates local puts and gets, while two-region transactions on other keys begin at a steady rate. */
@@ -188,9 +108,9 @@ async function takeTurn(command: readonly string[]): Promise<Turn> {
   const paced: Paced[] = [];
   for (const rate of options.rates) paced.push(await pace(client, rate));
   // The put is the unit of all other rows, so it must not pay for compiling what they share.
-  await load(regions, client, workloads.put);
+  await load(regions, client, workloads.put, plan);
   const loaded: Turn["loaded"] = {};
-  for (const name of names) loaded[name] = await load(regions, client, workloads[name]);
+  for (const name of names) loaded[name] = await load(regions, client, workloads[name], plan);
   return { loaded, paced };
 }
 

@@ -1,14 +1,15 @@
-/** Puts at the coordinator of three distant nodes, with delay and random loss below the IP stack. */
+/** Puts over a lossy path, for any link driver, path and version. */
 import { basename } from "node:path";
 import { builtCommand } from "../../tests/harness/real_cluster.ts";
 import { flag, parseFlags, usageError } from "../command/flags.ts";
-import { measure, type Sample } from "../load/measure.ts";
+import type { Sample } from "../load/measure.ts";
 import { machine, printLine, printTable, progress } from "../report/results.ts";
 import { sum } from "../report/statistics.ts";
 import { count, spread } from "../report/table.ts";
+import { measureLossy, type Start } from "../scenarios/lossy.ts";
 import { etcdInstalled } from "../systems/etcd.ts";
-import { congestionControls, type Network, startNetwork } from "../systems/network.ts";
-import { commandAt, get, startWideCarillon, startWideEtcd, type WideSystem } from "../systems/wide_area.ts";
+import { congestionControls } from "../systems/network.ts";
+import { commandAt, get, startWideCarillon, startWideEtcd } from "../systems/wide_area.ts";
 
 const options = parseFlags(
   "lossy",
@@ -37,8 +38,6 @@ if (options.systems.includes("etcd") && !etcdInstalled()) {
   usageError("this case needs etcd (Debian: etcd-server), or --systems auto,udp,h2");
 }
 
-type Start = (network: Network) => Promise<WideSystem>;
-
 const { dir: directory, against } = options;
 const command = options.binary === undefined ? builtCommand() : commandAt(options.binary);
 const systems = new Map(options.systems.map((driver): [string, Start] => [
@@ -53,28 +52,20 @@ if (against !== undefined) {
   systems.set(`${basename(against)}, auto`, (network) => startWideCarillon(network, other));
 }
 
-async function sample(start: Start, tcp: typeof options.tcp[number], lossPercent: number): Promise<Sample> {
-  const path = { roundTripMs: options.rtt, megabits: options.megabits };
-  await using network = await startNetwork(path, tcp);
-  const system = await start(network);
-  try {
-    const coordinator = await system.coordinator();
-    const udp = { udpLossPercent: options["udp-loss"], udpMegabits: options["udp-megabits"] };
-    await network.set({ ...path, ...udp, lossPercent });
-    const dialect = system.name === "etcd" ? "etcd" : "carillon";
-    const measured = await measure({ ...system, endpoints: [coordinator] }, {
-      work: { dialect, transport: "h2", operation: "put", valueBytes: options.bytes },
-      clients: options.callers,
-      connections: 8,
-      keys: 10_000,
-      warmUpMs: options["warm-up"] * 1_000,
-      measureMs: options.seconds * 1_000,
-    });
-    if (options.links && dialect === "carillon") progress(await (await get(coordinator, "/v1/links")).text());
-    return measured;
-  } finally {
-    await system.stop();
-  }
+function sample(start: Start, tcp: typeof options.tcp[number], lossPercent: number): Promise<Sample> {
+  const udp = { udpLossPercent: options["udp-loss"], udpMegabits: options["udp-megabits"] };
+  return measureLossy(start, {
+    path: { roundTripMs: options.rtt, megabits: options.megabits, lossPercent, ...udp },
+    tcp,
+    callers: options.callers,
+    valueBytes: options.bytes,
+    warmUpMs: options["warm-up"] * 1_000,
+    measureMs: options.seconds * 1_000,
+    async inspect(coordinator) {
+      if (!options.links || start === systems.get("etcd")) return;
+      progress(await (await get(coordinator, "/v1/links")).text());
+    },
+  });
 }
 
 const rows = options.tcp.flatMap((tcp) =>

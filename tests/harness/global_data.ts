@@ -15,7 +15,7 @@ const readPauseMs = 50;
 /** The keys `fra/…` also survive a region and are stored everywhere, but have no leases. Nodes are listed by region. */
 export async function startGlobal(
   nodesEach: number,
-  options: Pick<ClusterOptions, "command" | "middlebox"> = {},
+  options: Pick<ClusterOptions, "command" | "middlebox" | "parent"> = {},
 ): Promise<RealCluster> {
   const cluster = await RealCluster.start({
     ...options,
