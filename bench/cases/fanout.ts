@@ -1,28 +1,18 @@
-/** One node of etcd and one Carillon node in turns: puts to one key, puts with many watchers, and very many watches. */
-import { join } from "node:path";
+/** One node of etcd and one Carillon node in turns: puts with many watchers, and very many watches. */
 import { builtCommand } from "../../tests/harness/real_cluster.ts";
 import { flag, parseFlags, usageError } from "../command/flags.ts";
-import { measure } from "../load/measure.ts";
 import { EtcdConnection, Tally } from "../protocols/etcd_watch.ts";
 import { machine, printLine, printTable, progress } from "../report/results.ts";
 import { count, decimal, spread } from "../report/table.ts";
-import { etcdCommand, etcdInstalled, isEtcdReady } from "../systems/etcd.ts";
-import {
-  cpuMeter,
-  freePorts,
-  memoryBytes,
-  scratchDirectory,
-  startServers,
-  type System,
-} from "../systems/processes.ts";
+import { etcdInstalled } from "../systems/etcd.ts";
+import { cpuMeter, memoryBytes, type System } from "../systems/processes.ts";
+import { startSingle } from "../systems/single.ts";
 
 const options = parseFlags("fanout", {
   quick: flag.quick,
-  parts: flag.choices(["one-key", "watchers", "many"], "what to measure"),
+  parts: flag.choices(["watchers", "many"], "what to measure"),
   systems: flag.choices(["etcd", "carillon"], "systems"),
   rounds: flag.count("rounds, in each of which every system is measured", 5, 1),
-  seconds: flag.number("one-key: duration of each measurement", 2),
-  clients: flag.counts("one-key: closed-loop clients", "1,64"),
   watchers: flag.count("watchers: watches of the key", 1_000),
   streams: flag.counts("watchers: streams that carry them, each on its own connection", "10,1000"),
   puts: flag.count("watchers: puts in each measurement, each after the events of the last", 100, 30),
@@ -35,23 +25,9 @@ const options = parseFlags("fanout", {
 if (options.systems.includes("etcd") && !etcdInstalled()) {
   usageError("this case needs etcd (Debian: etcd-server)");
 }
+const command = options.binary === undefined ? builtCommand() : [options.binary];
 const value = new Uint8Array(options.bytes);
 const watchesPerStream = 1_000;
-
-async function start(name: "etcd" | "carillon"): Promise<System> {
-  const directory = await scratchDirectory(options.dir);
-  const ports = await freePorts(3);
-  const [client, peer, http] = ports.map((port) => `127.0.0.1:${port}`) as [string, string, string];
-  // deno-fmt-ignore
-  const command = name === "etcd"
-    ? etcdCommand(directory, 0, { client: `http://${client}`, peer: `http://${peer}` }, [`http://${peer}`])
-    : [
-      ...options.binary === undefined ? builtCommand() : [options.binary], "start",
-      "--node.data", join(directory, "data"), "--listen.etcd", client, "--listen.link", peer, "--listen.http", http,
-    ];
-  const endpoints = [{ host: "127.0.0.1", port: ports[0]! }];
-  return await startServers({ name, directory, commands: [command], endpoints, ready: isEtcdReady });
-}
 
 /** Watches on one system, and a connection for puts. */
 class Watchers implements Disposable {
@@ -121,19 +97,6 @@ async function inTurns(
   }));
 }
 
-async function oneKey(systems: readonly System[]): Promise<void> {
-  const work = { dialect: "etcd", transport: "h2", operation: "put", valueBytes: options.bytes } as const;
-  for (const clients of [...options.clients].sort((a, b) => b - a)) {
-    const load = { work, clients, connections: Math.min(4, clients), keys: 1, warmUpMs: 100 };
-    const labels = [`put to one key by ${clients} at a time: CPU µs`, "  per second", "  failed"];
-    await inTurns(systems, labels, async (system) => {
-      const sample = await measure(system, { ...load, measureMs: options.seconds * 1_000 });
-      const failed = Object.values(sample.failures).reduce((sum, one) => sum + one, 0);
-      return [sample.systemMicros, sample.operationsPerSecond, failed];
-    });
-  }
-}
-
 async function watchers(systems: readonly System[]): Promise<void> {
   for (const streams of options.streams) {
     const [key, each] = [`key-${streams}`, Math.ceil(options.watchers / streams)];
@@ -185,8 +148,8 @@ async function many(systems: readonly System[]): Promise<void> {
 for (const part of options.parts) {
   const systems: System[] = [];
   try {
-    for (const name of options.systems) systems.push(await start(name));
-    await { "one-key": oneKey, watchers, many }[part](systems);
+    for (const name of options.systems) systems.push(await startSingle(name, options.dir, command));
+    await { watchers, many }[part](systems);
   } finally {
     for (const system of systems) await system.stop();
   }

@@ -6,7 +6,7 @@ export const cases = {
   cluster: "puts, linearizable gets and appends on three nodes, compared with etcd",
   clients: "puts and gets through each system's npm client, compared with etcd and NATS",
   etcd: "puts and linearizable reads of one etcd client, against etcd and our etcd port",
-  fanout: "puts to one key, puts with 1 000 watchers, and 100 000 watches, compared with etcd",
+  fanout: "puts with 1 000 watchers, and 100 000 watches, compared with etcd",
   txn: "transactions over one and two groups, compared with puts",
   scans: "scans over HTTP, compared with a bare server",
   large: "CPU time per KB of large puts",

@@ -79,7 +79,7 @@ export function inTurns<T>(entries: readonly T[], round: number): T[] {
 }
 
 export function duration(ms: number): string {
-  return `${ms / 1_000} s`;
+  return `${Math.round(ms / 10) / 100} s`;
 }
 
 export function rounds(number: number, measureMs: number): string {

@@ -1,8 +1,12 @@
-/** The experiments, in the paper's order. */
+/** The experiments, in the order of the page. */
 import { baseline } from "./baseline.ts";
 import type { Experiment } from "./experiment.ts";
+import { failover } from "./failover.ts";
 import { horizontal } from "./horizontal.ts";
+import { hotKeys } from "./hot_keys.ts";
 import { log } from "./log.ts";
+import { lossy } from "./lossy.ts";
+import { reads } from "./reads.ts";
 import { recovery } from "./recovery.ts";
 import { servers } from "./servers.ts";
 import { soak } from "./soak.ts";
@@ -19,5 +23,9 @@ export const experiments: readonly Experiment<unknown>[] = [
   vertical,
   horizontal,
   recovery,
+  failover,
+  lossy,
+  hotKeys,
+  reads,
   soak,
 ];

@@ -67,7 +67,8 @@ function load(out: string, experiment: Experiment<unknown>): Section {
 
 const verdictsOf = ({ result }: Section): readonly Verdict[] => result?.report.verdicts ?? [];
 const runsOf = (sections: readonly Section[]): Run[] => sections.flatMap(({ result }) => result?.run ?? []);
-const target = ({ bound, threshold }: Verdict): string => `${bound} ${threshold}`;
+const amount = (value: number): string => Number.isInteger(value) ? count(value) : String(value);
+const target = ({ bound, threshold }: Verdict): string => `${bound} ${amount(threshold)}`;
 const isMissed = ({ outcome }: Verdict): boolean => outcome === "misses" || outcome === "straddles";
 
 function link(text: string, { experiment: { title } }: Section): string {
@@ -135,7 +136,7 @@ function findings(sections: readonly Section[]): string[] {
   const explain = (one: Verdict): string =>
     `${sentence(one)} ${one.isAim ? "The aim is" : "The paper's claim needs"} ${
       one.bound === "≥" ? "at least" : "at most"
-    } ${one.threshold}${
+    } ${amount(one.threshold)}${
       one.outcome === "straddles" ? `, which ${one.held} of ${one.tested} rounds met` : ""
     }. ${one.cause || "The cause has not been measured."}`;
   return [
