@@ -76,7 +76,10 @@ export function lineChart({ title, x, y, series, marks = [] }: LineChart): strin
   const exact = series.map(({ points }) =>
     points.map(([x, y]): Pixel => [across.at(middle(x)), up.at(middle(y))])
   );
-  const lines = separate(exact);
+  // A long dashed line is a reference, such as the offered load. It lies on top, and the data show through its gaps.
+  const isReference = series.map(({ isDashed = false, points }) => isDashed && points.length > symbolsMax);
+  const lines = separate(exact.map((line, index) => isReference[index] ? [] : line))
+    .map((line, index) => isReference[index] ? exact[index]! : line);
   const isMoved = lines.some((line, index) => line.some((pixel, at) => pixel !== exact[index]![at]));
   const ranges = series.map(({ points }, index) =>
     points.map(([x, y], at) => {
@@ -112,20 +115,22 @@ export function lineChart({ title, x, y, series, marks = [] }: LineChart): strin
     text((plot.left + plot.right) / 2, plot.bottom + 38, x.label),
     ...drawMarks(marks.map(({ x, label }) => ({ at: across.at(x), label }))),
     ...series.map((one, index) => coloured(one, index, thin(ranges[index]!, "currentColor"))),
-    ...series.map((one, index) => {
-      const line = lines[index]!;
-      const path = line.map((pixel, at) =>
-        isShown(pixel) ? (isShown(line[at - 1]) ? "L" : "M") + pixel.map(round).join(" ") : ""
-      );
-      const dots = line.filter((pixel, at) =>
-        isShown(pixel) && (line.length <= symbolsMax || !isShown(line[at - 1]) && !isShown(line[at + 1]))
-      );
-      return coloured(
-        one,
-        index,
-        stroke(path.join(""), one) + dots.map((pixel) => symbol(pixel, index)).join(""),
-      );
-    }),
+    ...[...series.entries()].sort(([a], [b]) => Number(isReference[a]) - Number(isReference[b])).map(
+      ([index, one]) => {
+        const line = lines[index]!;
+        const path = line.map((pixel, at) =>
+          isShown(pixel) ? (isShown(line[at - 1]) ? "L" : "M") + pixel.map(round).join(" ") : ""
+        );
+        const dots = line.filter((pixel, at) =>
+          isShown(pixel) && (line.length <= symbolsMax || !isShown(line[at - 1]) && !isShown(line[at + 1]))
+        );
+        return coloured(
+          one,
+          index,
+          stroke(path.join(""), one) + dots.map((pixel) => symbol(pixel, index)).join(""),
+        );
+      },
+    ),
   ]);
 }
 

@@ -15,18 +15,26 @@ export function separate(lines: readonly (readonly Pixel[])[]): Pixel[][] {
       point !== undefined &&
       placed.some((other) => other.some((from, at) => distance(point, from, other[at + 1]) < spacing - 0.01));
     const covered = line.map(isCovered);
+    // A line that changed sides from point to point would look noisier than it is.
+    let sides = [1, -1];
     placed.push(line.map((point, at) => {
       const neighbours = [at - 1, at + 1].filter((other) => isShown(line[other]));
       const isHidden = covered[at] && (neighbours.length === 0 || neighbours.some((other) => covered[other]));
-      if (!isHidden) return point;
+      if (!isHidden) {
+        sides = [1, -1];
+        return point;
+      }
       const [before, after] = [at - 1, at + 1].map((other) =>
         neighbours.includes(other) ? line[other]! : point
       );
       const angle = Math.atan2(after![1] - before![1], after![0] - before![0]);
       for (let shift = 1; shift <= shiftMax; shift++) {
-        for (const step of [shift, -shift]) {
+        for (const side of sides) {
+          const step = side * shift;
           const moved: Pixel = [point[0] + step * Math.sin(angle), point[1] - step * Math.cos(angle)];
-          if (!isCovered(moved)) return moved;
+          if (isCovered(moved)) continue;
+          sides = [side];
+          return moved;
         }
       }
       return point;

@@ -60,6 +60,12 @@ test("lines that coincide are moved apart, and lines that cross are not", () => 
   ]);
 });
 
+test("a moved line keeps to one side", () => {
+  const flat: Pixel[] = [[0, 50], [100, 50], [200, 50]];
+  const [, moved] = separate([flat, [[0, 49], [100, 51], [200, 49]]]);
+  expect(moved!.map(([, y]) => y <= 47.01)).toEqual([true, true, true]);
+});
+
 test("rounds are drawn as their median and range, and each label of a mark is in the key once", () => {
   const svg = lineChart({
     title: "",
