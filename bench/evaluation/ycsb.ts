@@ -83,7 +83,7 @@ costs little. Cassandra, which orders nothing, is fastest except at scans.`,
   method:
     `Measured. One Bun process makes ${clients} concurrent calls through each system's own client (Bun's for MariaDB), and the systems run one
 at a time, with new data in each round. A record is ten fields of 100 bytes in one value, which an update replaces. Requests are zipfian (0.99), or "latest" in D, and scans
-return 1 to 100 records. NATS has no ordered scans. A Carillon node has the same ${cacheMb} MB of cache as MariaDB, which holds all records; its default is 64 MB.
+return 1 to 100 records. NATS has no ordered scans. MariaDB and each Carillon node get ${cacheMb} MB of cache, enough for all records; their defaults are 128 and 64 MB.
 Carillon has three partitions, each replicated on all three nodes, and its client sends batches to one node. The partitions are independent, or have
 the paper's merge \`rr\` and a global ring. Unlike the paper's, its key-value replicas never wait for that ring, so the ring costs only its skips, which are frequent only in E.`,
   measure,
@@ -133,7 +133,7 @@ async function measure(settings: Settings): Promise<Data> {
     records: size(100_000, 10_000),
     rounds: settings.rounds,
     warmUpMs: ms(1, 0.3),
-    measureMs: ms(3, 1.1),
+    measureMs: ms(2.5, 1.1),
   };
   const peers = new Peers(settings);
   const other = (peer: Peer, connect: (system: System, clients: number) => Promise<Store>) => ({
@@ -312,13 +312,14 @@ function verdicts(figures: Figures): Verdict[] {
     }),
     verdict({
       claim: "Scans are comparable too",
+      isAim: true,
       what: "workload E, Carillon ÷ MariaDB",
       values: figures.ratios(independent, sql, "E"),
       bound: "≥",
       threshold: comparable,
       finding: (found) => `Short scans (YCSB E) run at ${found} times MariaDB's rate.`,
       miss: "loses",
-      cause: `A scan of 50 records takes ${
+      cause: `The average scan of 50 records takes ${
         micros(independent, (one) => one.busiestMicros)
       } µs of CPU time at its node and ` +
         `${
