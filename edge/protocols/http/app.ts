@@ -99,11 +99,19 @@ function useMiddleware(server: ServerContext): void {
   });
 }
 
-/** Serves the get and put of one key without Hono's context and promise chain (decision 0061). */
+/** Serves the get and put of one key, appends and batches without Hono's context and promise chain (decision 0061). */
 function withShortcut(server: ServerContext): App["fetch"] {
   const { hono, access: { admission }, options: { origins = [] } } = server;
   const keyPath = honoPath("/v1/kv/{key}");
   const [get, put] = [server.route("GET", keyPath), server.route("PUT", keyPath)];
+  const append = server.route("POST", honoPath("/v1/logs/{log}/records"));
+  const batch = server.route("POST", "/v1/batch");
+  const routeOf = ({ method, url }: Request): Route | null => {
+    const path = pathOf(url);
+    if (isAmbiguous(path)) return null;
+    if (method === "POST") return path === "/v1/batch" ? batch : recordsPath.test(path) ? append : null;
+    return !isKeyPath(path) ? null : method === "GET" ? get : method === "PUT" ? put : null;
+  };
   const shed = loadShedder(server);
   const serve = async (route: Route, request: Request): Promise<Response> => {
     const exchange = new Exchange(server, route, request);
@@ -120,11 +128,8 @@ function withShortcut(server: ServerContext): App["fetch"] {
     return exchange.finish(reply);
   };
   return (request) => {
-    const { method } = request;
-    const route = method === "GET" ? get : method === "PUT" ? put : null;
-    if (route === null || !isKeyPath(pathOf(request.url))) {
-      return withDenoStatus(request, hono.fetch(request));
-    }
+    const route = routeOf(request);
+    if (route === null) return withDenoStatus(request, hono.fetch(request));
     const response = admission.full ? shed(route, request) : serve(route, request);
     if (origins.length === 0) return response;
     return Promise.resolve(response).then((response) => withCorsHeaders(origins, request, response));
@@ -132,8 +137,10 @@ function withShortcut(server: ServerContext): App["fetch"] {
 }
 
 function isKeyPath(path: string): boolean {
-  return path.length > "/v1/kv/".length && path.startsWith("/v1/kv/") && !isAmbiguous(path);
+  return path.length > "/v1/kv/".length && path.startsWith("/v1/kv/");
 }
+
+const recordsPath = /^\/v1\/logs\/[^/]+\/records$/;
 
 /** The reply when no route matches: the path is ambiguous or unknown, or does not support the method. */
 function unmatched(hono: Hono<AppEnv>, request: Request): Reply {

@@ -55,12 +55,12 @@ export function announcedBytes(request: Request, limit: number): number {
 
 /** Waits for the body, but for an admitted request no longer than its timeout. */
 function arriving<T>(request: Request, read: Promise<T>): Promise<T> {
-  return (admittedOf(request)?.body(read) ?? read).catch(broken);
+  return admittedOf(request)?.body(read, broken) ?? read.catch((cause) => Promise.reject(broken(cause)));
 }
 
-function broken(cause: unknown): never {
-  if (cause instanceof CarillonError) throw cause;
-  throw new CarillonError("cancelled", "Cannot read the body: the connection broke before its end", {
+function broken(cause: unknown): CarillonError {
+  if (cause instanceof CarillonError) return cause;
+  return new CarillonError("cancelled", "Cannot read the body: the connection broke before its end", {
     cause,
   });
 }

@@ -171,7 +171,7 @@ export class RouteCall<G = unknown> {
   /** The result in the preferred format, with the answer's headers that follow from it and with `more`. */
   answer(result: object, status: number = 200, more?: Record<string, string>): Reply {
     const { replayed: _, ...data } = result as Repeated;
-    const headers = { ...resultHeaders(this.#route.answers[status]!.headers ?? [], result), ...more };
+    const headers = Object.assign(resultHeaders(this.#route.answers[status]!.headers ?? [], result), more);
     const reply = envelope(this.format, status, data, headers);
     // The version of an entry is the position of its write.
     return "etag" in headers ? { ...reply, position: data.version as string } : reply;

@@ -347,8 +347,8 @@ export class Admitted {
     return this.#effects ??= new Effects();
   }
 
-  /** The result of `read`, which reads the body. Throws AbandonedBody if that takes too long. */
-  body<T>(read: Promise<T>): Promise<T> {
+  /** The result of `read`, which reads the body. Throws AbandonedBody if that takes too long, and `broken` of its own error. */
+  body<T>(read: Promise<T>, broken: (cause: unknown) => unknown = (cause) => cause): Promise<T> {
     this.#admission.receive(this);
     return new Promise((resolve, reject) => {
       this.#refuseBody = reject;
@@ -357,7 +357,7 @@ export class Admitted {
         resolve(body);
       }, (error) => {
         this.#admission.received(this);
-        reject(error);
+        reject(broken(error));
       });
     });
   }

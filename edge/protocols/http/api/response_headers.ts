@@ -73,7 +73,9 @@ const ofResults: Readonly<Partial<Record<ResponseHeader, (result: Repeated) => R
 
 /** Those of these headers that follow from the result. */
 export function resultHeaders(names: readonly ResponseHeader[], result: Repeated): Record<string, string> {
-  return Object.assign({}, ...names.map((name) => ofResults[name]?.(result)));
+  const headers: Record<string, string> = {};
+  for (const name of names) Object.assign(headers, ofResults[name]?.(result));
+  return headers;
 }
 
 const ofFailures: Readonly<Partial<Record<ErrorCode, readonly ResponseHeader[]>>> = {

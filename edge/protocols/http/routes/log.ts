@@ -406,7 +406,9 @@ async function append(call: RouteCall<AppendOptions>): Promise<Reply> {
   const { records, single } = await readRecords(call.request, call.limits, true);
   const appendedAtMs = records.map((record) => record.appendedAtMs);
   const isDated = appendedAtMs.some((ms) => ms !== undefined);
-  const options = call.remaining({ ...call.given, ...isDated && { appendedAtMs } });
+  // Copying the options is a measurable part of a plain append.
+  const isPlain = !isDated && Object.keys(call.given).length === 0;
+  const options = call.remaining(isPlain ? undefined : { ...call.given, ...isDated && { appendedAtMs } });
   const { log } = call;
   const result = await (single ? log.append(records[0]!, options) : log.appendAll(records, options));
   if (result.ok) {
