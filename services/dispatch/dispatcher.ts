@@ -1,5 +1,6 @@
 /** Runs a call where its data is. It asks once whether this node serves the data, and then runs here or at a peer. */
 import type { CarillonError } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
 import type { Context } from "../call/context.ts";
 import { followingRedirects, isRedirect } from "../call/peers/redirects.ts";
 import { type Invoker, type Operation, optionsIn, runOn } from "../operations/operation.ts";
@@ -40,11 +41,20 @@ export class Dispatcher implements Invoker {
       : runOn(this.#here, operation, args) as Promise<unknown>;
   }
 
-  async #locateAndRun(call: Call, redirect: CarillonError | null): Promise<unknown> {
-    const located = locate(this.#context, call, redirect);
-    const groups = located instanceof Promise ? await located : located;
-    return await (groups === null
-      ? runOn(this.#here, call.operation, call.args)
-      : forward(this.#context, call, groups));
+  /** Not `async`, because most calls are located immediately and then need no further promise. */
+  #locateAndRun(call: Call, redirect: CarillonError | null): Promise<unknown> {
+    try {
+      const located = locate(this.#context, call, redirect);
+      if (located instanceof Promise) return located.then((groups) => this.#runAt(groups, call));
+      return this.#runAt(located, call);
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+
+  #runAt(groups: readonly GroupId[] | null, call: Call): Promise<unknown> {
+    return groups === null
+      ? runOn(this.#here, call.operation, call.args) as Promise<unknown>
+      : forward(this.#context, call, groups);
   }
 }
