@@ -288,6 +288,7 @@ function verdicts(results: Results, builds: readonly string[]): Verdict[] {
     `With the client, Carillon keeps ${usual(results.cores(ours, load))} cores busy, and ${system} ${
       usual(results.cores(system, load))
     }.`;
+  const profile = "[A profile](decisions/0141-puts-keep-their-general-path.md) shows where the time goes.";
   const aim = { isAim: true, miss: "loses" } as const;
   const faster = (system: string, load: Load, threshold: number) =>
     ({
@@ -305,14 +306,16 @@ function verdicts(results: Results, builds: readonly string[]): Verdict[] {
         `Single puts run at ${found} times the rate of etcd, and ${
           usual(results.lead(natsTitle, "single"))
         } times that of NATS, which does not sync.`,
-      cause: `${compared(etcdTitle, "single")} A bare HTTP server alone takes ${cpu(bare, "single")} µs.`,
+      cause: `${compared(etcdTitle, "single")} A bare HTTP server alone takes ${
+        cpu(bare, "single")
+      } µs. ${profile}`,
     }),
     ...builds.map((build) =>
       verdict({
         ...faster(build, "single", 1),
         claim: `Single puts are no slower than in ${build}`,
         finding: (found) => `Single puts run at ${found} times the rate of ${build}.`,
-        cause: compared(build, "single"),
+        cause: `${compared(build, "single")} ${profile}`,
       })
     ),
     verdict({
