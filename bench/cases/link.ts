@@ -71,6 +71,7 @@ if (options.peer !== undefined) await receive(options.drivers[0]!, options.peer)
 else {
   printLine(`Links on ${runtime.name} ${runtime.version}, two processes, one lane\n`);
   for (const driver of options.drivers) await measure(driver);
+  if (options.drivers.includes("udp")) await measureFloor();
   process.exit();
 }
 
@@ -146,6 +147,33 @@ async function measure(driver: LinkDriver): Promise<void> {
   child.kill();
   await link.close();
   if (dropped > 0) process.exit(1);
+}
+
+/** What a sender cannot avoid for a full datagram on Ethernet. On loopback, the system call includes the delivery. */
+async function measureFloor(): Promise<void> {
+  const [batches, batchSize] = [500, 45];
+  const silent = { onDatagram: () => {}, onError: () => {} };
+  const [from, to] = [await runtime.openDatagrams(listen, silent), await runtime.openDatagrams(listen, silent)];
+  const aead = runtime.cryptography.aead(new Uint8Array(32));
+  const [nonce, header, plain] = [new Uint8Array(12), new Uint8Array(13), new Uint8Array(1_423)];
+  const [seals, sends]: [number[], number[]] = [[], []];
+  for (let turn = 0; turn < batches; turn++) {
+    const began = performance.now();
+    const batch = Array.from(
+      { length: batchSize },
+      () => ({ host: to.host, port: to.port, bytes: aead.seal(nonce, header, plain, header.byteLength) }),
+    );
+    const sealed = performance.now();
+    from.send(batch);
+    sends.push((performance.now() - sealed) * 1_000 / batchSize);
+    seals.push((sealed - began) * 1_000 / batchSize);
+    await sleep(1);
+  }
+  await Promise.all([from.close(), to.close()]);
+  printTable(["floor for a datagram of 1 452 bytes", "p50 µs"], [
+    ["encryption", decimal(percentile(seals, 0.5))],
+    [`sending, ${batchSize} at a time`, decimal(percentile(sends, 0.5))],
+  ]);
 }
 
 async function pings(
