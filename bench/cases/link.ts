@@ -153,7 +153,10 @@ async function measure(driver: LinkDriver): Promise<void> {
 async function measureFloor(): Promise<void> {
   const [batches, batchSize] = [500, 45];
   const silent = { onDatagram: () => {}, onError: () => {} };
-  const [from, to] = [await runtime.openDatagrams(listen, silent), await runtime.openDatagrams(listen, silent)];
+  const [from, to] = [
+    await runtime.openDatagrams(listen, silent),
+    await runtime.openDatagrams(listen, silent),
+  ];
   const aead = runtime.cryptography.aead(new Uint8Array(32));
   const [nonce, header, plain] = [new Uint8Array(12), new Uint8Array(13), new Uint8Array(1_423)];
   const [seals, sends]: [number[], number[]] = [[], []];

@@ -31,6 +31,8 @@ export interface OrderLoad {
 export interface OrderOutcome {
   /** Messages of all nodes, delivered here while measuring. */
   readonly delivered: number;
+  /** The entries that held them. */
+  readonly entries: number;
   readonly seconds: number;
   /** Of this node's own messages, from propose to delivery here. */
   readonly latency: HistogramData;
@@ -50,6 +52,7 @@ const slots = 8_192;
 class Proposer {
   latency = new Histogram();
   delivered = 0;
+  entries = 0;
   readonly #orderer: Orderer;
   readonly #sentAt = new Float64Array(slots);
   #load = { messageBytes: 0, window: 0 };
@@ -95,6 +98,7 @@ class Proposer {
 
   #onDelivery({ entry, from, to, repeated }: Delivery): void {
     this.delivered += to - from;
+    if (from === 0) this.entries++;
     this.#bytes += (to - from) * this.#load.messageBytes;
     if (this.#bytes > checkpointBytes) {
       this.#bytes = 0;
@@ -147,11 +151,13 @@ async function main(): Promise<void> {
     await Bun.sleep(load.warmUpMs);
     const [startedAt, cpu] = [performance.now(), process.cpuUsage()];
     proposer.delivered = 0;
+    proposer.entries = 0;
     proposer.latency = new Histogram();
     await Bun.sleep(load.measureMs);
     const { user, system } = process.cpuUsage(cpu);
     const outcome: OrderOutcome = {
       delivered: proposer.delivered,
+      entries: proposer.entries,
       seconds: (performance.now() - startedAt) / 1_000,
       latency: proposer.latency.toJSON(),
       cpuSeconds: (user + system) / 1e6,
