@@ -151,8 +151,13 @@ function report({ puts, transfers, lineup, callers, ...plan }: Data): Report {
     ratios(put(name, keys, "systemMicros"), put(etcd.name, keys, "systemMicros"));
   const transfer = (keys: string, callers: number, field: keyof Loaded): number[] =>
     transfers.filter((one) => one.keys === keys && one.callers === callers).map((one) => one[field]);
-  const most = callers.at(-1)!;
-  const trips = (keys: string): string => figure(median(transfer(keys, most, "medianMs")) / tripMs);
+  // With the most callers both kinds fill the cores, which hides what conflicts cost. So the worst load counts.
+  const shares = callers.map((some) =>
+    ratios(transfer(hot, some, "perSecond"), transfer(cold, some, "perSecond"))
+  );
+  const medians = shares.map(median);
+  const worst = callers[Math.max(0, medians.indexOf(Math.min(...medians)))]!;
+  const trips = (keys: string): string => figure(median(transfer(keys, worst, "medianMs")) / tripMs);
   const failed = sum([
     ...puts.flatMap(({ failures }) => Object.values(failures)),
     ...transfers.map(({ failures }) => failures),
@@ -181,15 +186,17 @@ function report({ puts, transfers, lineup, callers, ...plan }: Data): Report {
       verdict({
         claim: "Conflicts across regions cost little",
         isAim: true,
-        what: `transfers per second between ${hot} ÷ ${cold}, ${most} callers`,
-        values: ratios(transfer(hot, most, "perSecond"), transfer(cold, most, "perSecond")),
+        what: `transfers per second between ${hot} ÷ ${cold}, at the worst load`,
+        values: shares[0]!.map((_, round) => Math.min(...shares.map((share) => share[round]!))),
         bound: "≥",
         threshold: 0.5,
         finding: (found) =>
           `Transfers between two hot keys in two regions run at ${found} of the rate without conflicts.`,
         miss: "loses",
-        cause: `A conflicting transfer takes ${trips(hot)} round trips instead of ${trips(cold)}, and ${
-          figure(median(ratios(transfer(hot, most, "cpuMicros"), transfer(cold, most, "cpuMicros"))))
+        cause: `With ${worst} callers, a conflicting transfer takes ${trips(hot)} round trips instead of ${
+          trips(cold)
+        }, and ${
+          figure(median(ratios(transfer(hot, worst, "cpuMicros"), transfer(cold, worst, "cpuMicros"))))
         } times the CPU time.`,
       }),
     ],

@@ -146,6 +146,9 @@ function report({ samples, lineup, ...plan }: Data): Report {
       sum(samples.filter((one) => one.system === system).flatMap(({ failures }) => Object.values(failures)))
     }`
   );
+  // Well above 1, it would show that the warm-up was too short.
+  const busiest = of(synced, plan.clients.at(-1)!, "operationsPerSecond");
+  const drift = busiest.at(-1)! / busiest[0]!;
   const comparisons = systems.filter((name) => name !== ours).flatMap((peer) =>
     plan.clients.map((clients) => ({
       peer,
@@ -160,7 +163,11 @@ function report({ samples, lineup, ...plan }: Data): Report {
       plan.compileMs < 60_000
         ? ", too little for its JIT compiler, so its figures are understated"
         : " for its JIT compiler"
-    }. Failed requests: ${failed.join(", ")}.`,
+    }.${
+      plan.rounds > 1 && Number.isFinite(drift)
+        ? ` At the highest load, its last round has ${figure(drift)} times the rate of its first.`
+        : ""
+    } Failed requests: ${failed.join(", ")}.`,
     verdicts: [
       verdict({
         claim: "Higher throughput at every load",
