@@ -2,7 +2,6 @@
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync, rmSync } from "node:fs";
-import { cpus } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
 import { builtCommand } from "../tests/harness/real_cluster.ts";
@@ -48,16 +47,16 @@ const out = options.out ?? join(import.meta.dir, "../docs");
 if (options.scale === 0) usageError("--scale needs a number above 0");
 if (options.rounds === 0) usageError("--rounds needs a number above 0");
 
-/** The share of all cores that other programs use. */
-async function busyShare(): Promise<number> {
-  const ticks = (): { idle: number; all: number } => ({
-    idle: sum(cpus().map(({ times }) => times.idle)),
-    all: sum(cpus().map(({ times }) => sum(Object.values(times)))),
-  });
+/** Returns a function that gives the shares of all cores' time since this call. */
+function coreMeter(): () => { busy: number; stolen: number } {
+  // User, nice, system, idle, I/O wait, interrupts, soft interrupts, stolen.
+  const ticks = (): number[] => readFileSync("/proc/stat", "latin1").split(/\s+/, 9).slice(1).map(Number);
   const before = ticks();
-  await Bun.sleep(500);
-  const after = ticks();
-  return 1 - (after.idle - before.idle) / Math.max(1, after.all - before.all);
+  return () => {
+    const spent = ticks().map((now, at) => now - before[at]!);
+    const all = Math.max(1, sum(spent));
+    return { busy: 1 - (spent[3]! + spent[4]! + spent[7]!) / all, stolen: spent[7]! / all };
+  };
 }
 
 /** The hash of the executable, or else of the source, and the last commit that changed the product. */
@@ -90,14 +89,16 @@ async function measure(name: string): Promise<never> {
     rounds,
   };
   await syncDisk(dir);
-  const [busy, startedAt] = [await busyShare(), performance.now()];
+  const cores = coreMeter();
+  await Bun.sleep(500);
+  const [{ busy }, startedAt] = [cores(), performance.now()];
   const elapsed = (): number => Math.round((performance.now() - startedAt) / 1_000);
   const say = (line: string): void => progress(`  ${String(elapsed()).padStart(4)} s  ${line}`);
   const data = await experiments.find((one) => one.name === name)!.measure(
     settingsOf({ quick, scale, rounds, against, dir, command, say }),
   );
   const date = new Date().toISOString().slice(0, 10);
-  saveRun(out, name, { date, ...conditions, busy, seconds: elapsed(), data });
+  saveRun(out, name, { date, ...conditions, busy, stolen: cores().stolen, seconds: elapsed(), data });
   // The clients of other systems leave timers behind.
   return process.exit(0);
 }

@@ -191,7 +191,7 @@ function report({ puts, transfers, lineup, callers, ...plan }: Data): Report {
         bound: "≥",
         threshold: 0.5,
         finding: (found) =>
-          `Transfers between two hot keys in two regions run at ${found} of the rate without conflicts.`,
+          `Transfers between two hot keys in two regions keep at least ${found} of the rate without conflicts.`,
         miss: "loses",
         cause: `With ${worst} callers, a conflicting transfer takes ${trips(hot)} round trips instead of ${
           trips(cold)

@@ -108,7 +108,7 @@ multicast* (Middleware 2014). The paper used four 32-core servers and four EC2 r
     different.length === 0
       ? ""
       : `**These results are not from one run: they differ in ${
-        different.join(" and ")
+        new Intl.ListFormat("en-GB").format(different)
       }.** See [Conditions](#conditions).`,
     runs.some(({ quick }) => quick)
       ? "**Some results are from the quick form**, which measures for a second or two. Treat a difference of a fifth as none."
@@ -125,13 +125,15 @@ function findings(sections: readonly Section[]): string[] {
   const tally = (some: readonly Verdict[]): string =>
     `${some.filter(({ outcome }) => outcome === "holds").length} of ${some.length}`;
   const sentence = (one: Verdict): string => one.finding(ranged(one.values));
-  const item = (section: Section, text: string): string =>
-    `- ${link(section.experiment.title, section)}: ${text}`;
+  const item = (section: Section, texts: readonly string[]): string[] =>
+    texts.length === 0 ? [] : [
+      [`- ${link(section.experiment.title, section)}:`, ...texts].join(texts.length === 1 ? " " : "\n  - "),
+    ];
   const group = (heading: string, items: readonly string[]): string[] =>
     items.length === 0 ? [] : [`### ${heading}`, items.join("\n")];
   const met = sections.flatMap((section) => {
     const held = verdictsOf(section).filter(({ isAim, outcome }) => isAim && outcome === "holds");
-    return held.length === 0 ? [] : item(section, held.map(sentence).join(" "));
+    return held.length === 0 ? [] : item(section, [held.map(sentence).join(" ")]);
   });
   const explain = (one: Verdict): string =>
     `${sentence(one)} ${one.isAim ? "The aim is" : "The paper's claim needs"} ${
@@ -143,14 +145,13 @@ function findings(sections: readonly Section[]): string[] {
     "## What was found",
     `${tally(all.filter(({ isAim }) => isAim))} aims are met in every round, and ${
       tally(all.filter(({ isAim }) => !isAim))
-    } further claims of the paper hold.`,
+    } other claims hold.`,
     ...group("Aims that are met", met),
     ...Object.entries(headings).flatMap(([miss, heading]) =>
       group(
         heading,
         sections.flatMap((section) =>
-          verdictsOf(section).filter((one) => isMissed(one) && one.miss === miss)
-            .map((one) => item(section, explain(one)))
+          item(section, verdictsOf(section).filter((one) => isMissed(one) && one.miss === miss).map(explain))
         ),
       )
     ),
@@ -185,6 +186,9 @@ function conditions(sections: readonly Section[]): string[] {
     "## Conditions",
     runs.length === 0 ? "" : [
       `- Date: ${[...new Set(runs.map(({ date }) => date))].sort().join(", ")}`,
+      `- CPU time that the hypervisor withheld, in percent: ${
+        ranged(runs.map(({ stolen }) => 100 * stolen))
+      }`,
       ...shared.map(([name, of]) => `- ${name[0]!.toUpperCase()}${name.slice(1)}: ${of(runs[0]!)}`),
     ].join("\n"),
     different.length === 0 ? "" : table(

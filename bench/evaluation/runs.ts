@@ -13,6 +13,8 @@ export interface Run {
   readonly rounds: number;
   /** The share of the machine that was in use before the experiment. */
   readonly busy: number;
+  /** The share of CPU time that a hypervisor gave to other machines during the experiment. */
+  readonly stolen: number;
   readonly seconds: number;
   readonly data: unknown;
 }

@@ -134,7 +134,9 @@ function pageOf(
   const out = mkdtempSync(join(tmpdir(), "carillon-page-"));
   try {
     const usual = { date: "", machine: "m", build: "b", mtu: 1_500, quick: false, scale: 1, rounds: 3 };
-    for (const [at, run] of runs.entries()) saveRun(out, `e${at}`, { ...usual, busy: 0, seconds: 9, ...run });
+    for (const [at, run] of runs.entries()) {
+      saveRun(out, `e${at}`, { ...usual, busy: 0, stolen: 0.02, seconds: 9, ...run });
+    }
     const { problems } = writePage(out, experiments);
     return { page: readFileSync(join(out, "evaluation.md"), "utf8"), problems };
   } finally {
@@ -152,7 +154,7 @@ test("the page opens with each result under its meaning, and a miss has its caus
   );
   expect(page.slice(page.indexOf("## What"), page.indexOf("## Conditions")).split(/\n+/)).toEqual([
     "## What was found",
-    "1 of 4 aims are met in every round, and 0 of 0 further claims of the paper hold.",
+    "1 of 4 aims are met in every round, and 0 of 0 other claims hold.",
     "### Aims that are met",
     "- [E0](#e0): We reach 3.00 (2.00–∞).",
     "### Where Carillon falls short",
@@ -168,7 +170,7 @@ test("the page opens with each result under its meaning, and a miss has its caus
     "|[Fast](#e3)|ours ÷ theirs|≥ 2|–|not tested|",
     "",
   ]);
-  expect(page).toContain("- Build: b\n- Machine: m\n- MTU: 1 500\n- Form: full, 3 rounds");
+  expect(page).toContain("in percent: 2.00\n- Build: b\n- Machine: m\n- MTU: 1 500\n- Form: full, 3 rounds");
   expect(page).not.toMatch(/not from one run|% busy|quick form/);
 });
 
