@@ -8,8 +8,7 @@ import type { Replica } from "../../../services/replica/replica.ts";
 import type { DataFile } from "../../../services/machines/store/data_file.ts";
 import type { DataFiles } from "../../../services/machines/store/data_files.ts";
 import type { Job } from "../../../services/machines/store/compaction.ts";
-import { isDead } from "../../../services/machines/store/snapshot.ts";
-import { startOf, stretch } from "./directory.ts";
+import { stretch } from "./directory.ts";
 import type { DataStore } from "./store.ts";
 
 export interface CompactorOptions {
@@ -23,8 +22,6 @@ export interface CompactorOptions {
 
 /** Number of items moved before yielding to the event loop. */
 const movedPerStep = 1_000;
-/** Reading this many bytes of dead items costs about as much as another read. */
-const gapBytesMax = 64 << 10;
 
 /**
  * Returns whether any file was released. Stops early if the replica's state is replaced. Throws the first failure
@@ -66,20 +63,25 @@ async function rewrite(replica: Replica, { files: victims }: Job, options: Compa
     for (const { file, dead } of victims) {
       await store.written([file]);
       const { ends } = file.stored!;
-      for (const needed of neighbours(ends, dead)) {
-        const [from, to] = [needed[0]!, needed.at(-1)! + 1];
-        const items = await store.items(file, from, to, dead).catch((error) => {
-          if (needed.every((item) => file.isLive(item) && !file.isRetained(item))) throw error;
-          return null;
-        });
-        for (const item of needed) {
-          const bytes = items?.[item - from] ?? await unlessDispensable(files, store, file, item);
-          if (bytes === null) continue;
-          writer.add(bytes);
-          places.push(files.address(file, item));
+      for (let from = 0; from < file.count;) {
+        const to = stretch(ends, from);
+        const isNeeded = (item: number): boolean => (dead[item >>> 3]! & 1 << (item & 7)) === 0;
+        const needed = Array.from({ length: to - from }, (_, index) => from + index).filter(isNeeded);
+        if (needed.length > 0) {
+          const items = await store.items(file, from, to, dead).catch((error) => {
+            if (needed.every((item) => file.isLive(item) && !file.isRetained(item))) throw error;
+            return null;
+          });
+          for (const item of needed) {
+            const bytes = items?.[item - from] ?? await unlessDispensable(files, store, file, item);
+            if (bytes === null) continue;
+            writer.add(bytes);
+            places.push(files.address(file, item));
+          }
+          if (writer.isFull) await writer.flush();
+          await pace(ends[to - 1]! - (from === 0 ? 0 : ends[from - 1]!));
         }
-        if (writer.isFull) await writer.flush();
-        await pace(ends[to - 1]! - startOf(ends, from));
+        from = to;
       }
     }
   } catch (error) {
@@ -104,21 +106,6 @@ async function rewrite(replica: Replica, { files: victims }: Job, options: Compa
     release();
   }
   if (replica.files === files) { for (const { file } of victims) dropEmpty(replica, file); }
-}
-
-/** The live items of a file, in groups that take one read each. */
-function* neighbours(ends: Uint32Array, dead: Uint8Array): Generator<number[]> {
-  let group: number[] = [];
-  let end = 0;
-  for (let item = 0; item < ends.length; item++) {
-    if (isDead(dead, item)) continue;
-    if (group.length > 0 && (item >= end || startOf(ends, item) - ends[group.at(-1)!]! > gapBytesMax)) {
-      yield group;
-      group = [];
-    }
-    if (group.push(item) === 1) end = stretch(ends, item);
-  }
-  if (group.length > 0) yield group;
 }
 
 /** Reads one item. Null if it is damaged and at most the history needs it, which then does without. */

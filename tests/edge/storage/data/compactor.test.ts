@@ -156,32 +156,3 @@ test("history outlasts compaction, and ends once it is evicted", async () => {
   expect((error.facts!["oldest"] as string) > formatPosition(at)).toBe(true);
   expect(await kv.at(replica.applied, all).scan(all)).toEqual({ ...await kv.scan(all), rest: null });
 });
-
-test("a compaction reads the live items of a file, and not the long runs of dead ones between them", async () => {
-  const files = memoryFiles();
-  let readBytes = 0;
-  const store = storeOn({
-    ...files,
-    open: async (name) => {
-      const file = await files.open(name);
-      return { ...file, read: (offset, length) => (readBytes += length, file.read(offset, length)) };
-    },
-  });
-  const written = new Written(store, 2 << 20);
-  const put = (n: number): void =>
-    written.apply(kvService, encodePut(`${n}`, "", new Uint8Array(1_000).fill(n), "always"));
-  for (let n = 0; n < 2_100; n++) put(n);
-  await store.written(written.replica.files.full);
-  const [first] = written.replica.files.full;
-  const kept = [0, 1, 500, 1_000, 1_500];
-  // The next file has to fill before a compaction is planned.
-  for (let n = 0; n < 4_200; n++) if (!kept.includes(n)) put(n);
-  await store.written(written.replica.files.full);
-  const before = await written.kv.scan(all);
-  readBytes = 0;
-  await compact(written.replica, options(store));
-  expect(first!.isDropped).toBe(true);
-  expect(readBytes).toBeGreaterThan(5_000);
-  expect(readBytes).toBeLessThan(200_000);
-  expect(await written.kv.scan(all)).toEqual(before);
-});
