@@ -7,6 +7,7 @@
  * queried in turn.
  *
  * An idle route sends at once. A busy one sends once per tick, so that its commands share packets, entries and syncs.
+ * If several are busy, the distant ones send less often (cadence.ts).
  */
 import { assert } from "../../core/assert.ts";
 import type { Miss } from "../../core/effects.ts";
@@ -25,6 +26,7 @@ import { groupName, isOpen } from "../../core/topology.ts";
 import type { Requests } from "../replica/requests.ts";
 import { freesSpace } from "../summary.ts";
 import type { Tally } from "./tally.ts";
+import { periodOf, waitMsFor } from "./cadence.ts";
 import { type Contact, Contacts, type ContactsOptions, earliestAt, probeMs } from "./contacts.ts";
 import { anyIncarnation } from "./courier.ts";
 import { errorOf, positionOf, type Response } from "./notes.ts";
@@ -82,7 +84,7 @@ interface Route {
   /** The limit on batches in flight. Misses halve it, because retries would sustain an overload. */
   allowed: number;
   halvedMs: Millis;
-  /** When the tick of its last batch ends. */
+  /** When it may send again while it is busy. */
   nextTickMs: Millis;
   /** The last timestamp that it has proposed. */
   newest: Stamp;
@@ -121,6 +123,8 @@ export class Proposer {
   readonly #timestamps = new Timestamps();
   #isFlushDue = false;
   #cancelTick: (() => void) | null = null;
+  /** When that timer fires; Infinity without one. */
+  #tickDueMs: Millis = Infinity;
   #cancelReview: (() => void) | null = null;
   #isClosed = false;
 
@@ -286,8 +290,9 @@ export class Proposer {
     for (const group of route.groups) this.#contacts.onKept(group, batch.isDirect);
   }
 
-  #flushFor({ inFlight }: Route): void {
-    if (inFlight.size < busyBatches || this.#cancelTick === null) this.#flushSoon();
+  #flushFor({ inFlight, nextTickMs }: Route): void {
+    const isAwaited = this.#tickDueMs <= Math.max(nextTickMs, this.#now() + tickMs) + 1;
+    if (inFlight.size < busyBatches || !isAwaited) this.#flushSoon();
   }
 
   #flushSoon(): void {
@@ -300,10 +305,12 @@ export class Proposer {
     this.#isFlushDue = false;
     if (this.#isClosed) return;
     const now = this.#now();
+    let busyRoutes = 0;
+    for (const { inFlight } of this.#routes.values()) if (inFlight.size >= busyBatches) busyRoutes++;
     for (const route of this.#routes.values()) {
       const isBusy = route.inFlight.size >= busyBatches;
       if (isBusy && route.queued.size > 0 && now < route.nextTickMs) {
-        this.#cancelTick ??= this.#options.after(Math.ceil(route.nextTickMs - now), this.#onTick);
+        this.#tickIn(Math.ceil(route.nextTickMs - now));
         continue;
       }
       while (route.queued.size > 0 && route.inFlight.size < route.allowed) {
@@ -318,11 +325,11 @@ export class Proposer {
         const room = Math.min(...rooms);
         // An idle route always sends, so that other traffic on the link cannot starve it.
         if (room >= roomBytesMin || route.inFlight.size < busyBatches) {
-          this.#send(route, contacts, rooms, isBusy);
+          this.#send(route, contacts, rooms, isBusy ? busyRoutes : 0);
         }
         if (room === Infinity) continue;
         // The link has not seen this batch yet, so its room is known again only in the next tick.
-        if (route.queued.size > 0) this.#cancelTick ??= this.#options.after(tickMs, this.#onTick);
+        if (route.queued.size > 0) this.#tickIn(tickMs);
         break;
       }
     }
@@ -330,8 +337,18 @@ export class Proposer {
     if (this.#routes.size > 0) this.#cancelReview ??= this.#options.after(reviewMs, this.#review);
   }
 
+  /** Keeps a timer that fires earlier, or within its resolution. */
+  #tickIn(ms: Millis): void {
+    const dueMs = this.#now() + ms;
+    if (this.#tickDueMs < dueMs + 1) return;
+    this.#cancelTick?.();
+    this.#tickDueMs = dueMs;
+    this.#cancelTick = this.#options.after(ms, this.#onTick);
+  }
+
   readonly #onTick = (): void => {
     this.#cancelTick = null;
+    this.#tickDueMs = Infinity;
     this.#flushSoon();
   };
 
@@ -379,7 +396,8 @@ export class Proposer {
     return false;
   }
 
-  #send(route: Route, contacts: readonly Contact[], rooms: readonly number[], isBusy: boolean): void {
+  /** `busyRoutes` includes this one, and is 0 if it is idle. */
+  #send(route: Route, contacts: readonly Contact[], rooms: readonly number[], busyRoutes: number): void {
     const { orderer } = this.#options;
     const { groups } = route;
     const commands = take(route, rooms).filter((command) => this.#isInTime(command));
@@ -391,10 +409,14 @@ export class Proposer {
     const needed = Math.max(...contacts.map((contact) => earliestAt(contact, sentMs, isDirect))) + extra;
     // Busy nodes aim at the start of a tick, where a coordinator proposes their batches together. Half a tick is left for
     // queues on the link. Nearby groups would lose more time by that than they save.
-    const isAligned = isBusy && needed > clock + tickMicros;
+    const isAligned = busyRoutes > 0 && needed > clock + tickMicros;
     const aim = isAligned ? Math.ceil(needed / tickMicros + 0.5) * tickMicros : needed;
-    route.nextTickMs = (Math.floor(sentMs / tickMs) + 1) * tickMs;
-    const dueMs = sentMs + Math.max(...contacts.map(({ rttMs }) => rttMs)) + extra / 1_000 + orderingMs;
+    const rttMs = Math.max(...contacts.map(({ rttMs }) => rttMs));
+    const period = periodOf(busyRoutes, rttMs, route.bytes);
+    route.nextTickMs = isAligned && period > tickMicros
+      ? sentMs + waitMsFor(period, aim, needed)
+      : (Math.floor(sentMs / tickMs) + 1) * tickMs;
+    const dueMs = sentMs + rttMs + extra / 1_000 + orderingMs;
     const batch = { sentMs, dueMs, isDirect, left: commands.length, isMissed: false };
     route.inFlight.add(batch);
     const lanes = orderer.multiGroup.lanes();

@@ -91,6 +91,21 @@ test("no command is missed at any rate, local puts are not delayed, and load sha
   }
 }, 120_000);
 
+test("a node that is busy with many regions sends to each less often, and no command is missed", async () => {
+  const regions = [..."abcdefghi"];
+  await using cluster = await start(regions, 1);
+  const send = (turn: number): Promise<unknown> =>
+    cluster.at(1).txn().put(`a/${++keys}`, "").put(`${regions[1 + turn % 8]}/${keys}`, "").commit();
+  await paced(cluster, { perSecond: 16, count: 16 }, send);
+  using misses = spyOn(Outbox.prototype, "miss");
+  let packets = 0;
+  cluster.onArrival(() => packets++);
+  const times = await paced(cluster, { perSecond: 1_000, count: 1_000 }, send);
+  expect(misses.mock.calls).toEqual([]);
+  expect(packets / times.length).toBeLessThan(2);
+  expect(percentile(times, 0.5)).toBeLessThanOrEqual(1.4 * roundTripMs);
+}, 60_000);
+
 test.each([[[1, 4]], [[1, 2, 3, 4, 5, 6]]])(
   "sudden load on hot keys through nodes %j is not missed",
   async (nodes) => {
