@@ -1,170 +1,168 @@
 /** Vertical scaling: more groups in one region. */
 import { lineChart, type Point } from "../report/chart.ts";
+import { median } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
-import { duration, type Experiment, figure, type Report, type Settings, table } from "./experiment.ts";
-import {
-  calibrate,
-  type Calibration,
-  describeModel,
-  type Figures,
-  measured,
-  type Modelled,
-  modelled,
-  timingOf,
-} from "./scaling/figures.ts";
+import { type Experiment, figure, ranged, type Report, rounds, type Settings, table } from "./experiment.ts";
 import { localLayout } from "./scaling/layouts.ts";
-import { rateOf, standardLoad } from "./scaling/load.ts";
-import { verdict } from "./verdict.ts";
+import { burst, type Load } from "./scaling/load.ts";
+import {
+  capacitiesOf,
+  describeModel,
+  microsOf,
+  percentOf,
+  type Plan,
+  type Row,
+  type Study,
+  study,
+} from "./scaling/study.ts";
+import { ratios, verdict } from "./verdict.ts";
 
-const sizes = [1, 2, 3, 4, 5];
+const [own, shared] = ["own nodes", "same three nodes"];
+/** Of each group, in the rows that are compared. */
+const standardRate = 640;
 
-interface Row {
-  readonly isShared: boolean;
-  readonly measured: Figures;
-  readonly modelled: Modelled;
-}
-
-interface Data {
-  readonly measureMs: number;
-  readonly calibration: Calibration;
-  readonly rows: readonly Row[];
-}
-
-export const vertical: Experiment<Data> = {
+export const vertical: Experiment<Study> = {
   name: "vertical",
   title: "Vertical scaling",
-  seconds: { full: 400, quick: 45 },
+  seconds: { full: 240, quick: 45 },
   paper:
     `With one to five rings on the same servers, each with its own disk, the log's throughput grows almost linearly, and latency does not change.`,
   method:
     `A node uses one thread, so a larger machine runs more nodes. Each group has either three \`async\` nodes of its own, or the same three as all
-others. Its coordinator gets ${
-      count(rateOf(standardLoad))
-    } appends of 1 KB per second, 32 at a time. One small machine cannot show throughput growing, so the **measured**
-figure is the CPU time of the busiest node for each append to the cluster. It falls as the work is divided, and at this light load it includes
-much fixed cost, such as heartbeats. The **modelled** figure comes from the same nodes and
-load in the simulator, which counts each node's requests, packets and bytes. Their costs are fitted to three real nodes in the same run, and the load is
-extrapolated until one node fills a core. The model has a fixed batch size, loopback's 64 KB packets, and no disk or bandwidth limit
+others. Its coordinator gets appends of 1 KB, ${burst} at a time. One small machine cannot show throughput growing, so the **measured** figure is the
+CPU time of the busiest node at ${
+      count(standardRate)
+    } appends per second and group. For the **modelled** capacity, the simulator runs the same nodes at Ethernet's MTU, and
+counts their calls, packets and bytes. The costs of these are fitted to the real nodes, which also run at higher rates. The simulated rate is then raised until
+the busiest node fills a core. The model has no disk or bandwidth limit, and its nodes do not form larger batches when they are busy
 ([decision 0086](decisions/0086-scaling-is-measured-and-modelled.md)).`,
   measure,
   report,
 };
 
-async function measure(settings: Settings): Promise<Data> {
-  const calibration = await calibrate(settings);
-  const rows: Row[] = [];
-  for (const groups of sizes) {
-    for (const isShared of groups === 1 ? [false] : [false, true]) {
-      const layout = localLayout(groups, isShared);
-      const [real] = await measured(settings, layout, [0]);
-      const [model] = await modelled(calibration.costs, layout, [0]);
-      rows.push({ isShared, measured: real!, modelled: model! });
-      settings.say(
-        `${groups} groups on ${layout.regions.length} nodes: ${
-          figure(real!.busiestMicros)
-        } µs at the busiest`,
-      );
-    }
-  }
-  return { measureMs: timingOf(settings).measureMs, calibration, rows };
+function measure(settings: Settings): Promise<Study> {
+  const plans = (
+    sizes: readonly number[],
+    ratesOf: (groups: number, variant: string) => readonly number[],
+  ): Plan[] =>
+    sizes.flatMap((groups) =>
+      (groups === 1 ? [own] : [own, shared]).map((variant) => ({
+        variant,
+        layout: localLayout(groups, variant === shared),
+        loads: ratesOf(groups, variant).map((perSecond): Load => ({
+          perSecond,
+          crossPercent: 0,
+          isFocused: false,
+        })),
+      }))
+    );
+  return study(settings, { leadMs: settings.ms(0.5, 0.4), measureMs: settings.ms(2.5, 1) }, {
+    // The higher rates are for the cost model.
+    measured: plans(
+      settings.quick ? [1, 5] : [1, 2, 3, 5],
+      (groups, variant) =>
+        groups === 1
+          ? [standardRate, 5_120, 15_360]
+          : variant === shared
+          ? [standardRate, 15_360 / groups]
+          : [standardRate],
+    ),
+    modelled: plans(
+      settings.quick ? [1, 5] : [1, 2, 3, 4, 5],
+      (groups, variant) => [24_000 / (variant === own ? 1 : groups)],
+    ),
+  });
 }
 
-function report({ measureMs, calibration, rows }: Data): Report {
-  // With one group, the two layouts are the same.
-  const along = (isShared: boolean): Row[] =>
-    rows.filter((row) => row.isShared === isShared || row.measured.groups === 1);
-  const [one, most] = [rows[0]!, along(false).at(-1)!];
-  const { groups } = most.measured;
-  const nameOf = (isShared: boolean): string => isShared ? "same three nodes" : "own nodes";
-  const series = (colour: number, kind: string, pick: (row: Row) => number) => {
-    const isShared = colour === 1;
-    const points = along(isShared).map((row): Point => [row.measured.groups, pick(row)]);
-    return { name: `${nameOf(isShared)}, ${kind}`, colour, isDashed: kind === "modelled", points };
-  };
-  const x = { label: "groups", ticks: sizes };
+/** With one group, the two layouts are the same. */
+function along<T extends Row>(rows: readonly T[], variant: string): T[] {
+  return rows.filter((row) => row.variant === variant || row.groups === 1);
+}
+
+function report(data: Study): Report {
+  const standard = data.measured.filter(({ perSecond }) => perSecond === standardRate);
+  const [one, most] = [standard[0]!, along(standard, own).at(-1)!];
+  const [single, largest] = [data.modelled[0]!, along(data.modelled, own).at(-1)!];
+  const x = { label: "groups", ticks: Array.from({ length: largest.groups }, (_, at) => at + 1) };
+  const busy = `${figure(100 * median(most.machine))} % of the machine, against ${
+    figure(100 * median(one.machine))
+  } % with one group`;
   return {
-    run: `one measurement of ${duration(measureMs)} for each row.`,
+    run: `${rounds(data.costs.length, data.measureMs)} for each measured row.`,
     verdicts: [
       verdict({
         claim: "Load per node falls almost linearly",
-        what: `measured, own nodes: CPU time with 1 group ÷ with ${groups}, as a share of linear`,
-        values: [one.measured.busiestMicros / most.measured.busiestMicros / groups],
+        what: `measured, own nodes: CPU time with 1 group ÷ with ${most.groups}, as a share of linear`,
+        values: ratios(microsOf(one), microsOf(most)).map((ratio) => ratio / most.groups),
         bound: "≥",
         threshold: 0.8,
-        finding: (found) => `Load per node falls almost linearly: ${found}.`,
-        miss: "loses",
-        cause: "",
+        finding: (found) => `${most.groups} groups divide the busiest node's work, at ${found} of linear.`,
+        miss: "machine",
+        cause: `${3 * most.groups} nodes share the cores and their caches, and use ${busy}.`,
       }),
       verdict({
         claim: "Throughput grows almost linearly",
-        what: `modelled, own nodes: capacity of ${groups} groups as a share of linear`,
-        values: [most.modelled.capacity / one.modelled.capacity / groups],
+        what: `modelled, own nodes: capacity of ${largest.groups} groups as a share of linear`,
+        values: ratios(capacitiesOf(data, largest), capacitiesOf(data, single)).map((ratio) =>
+          ratio / largest.groups
+        ),
         bound: "≥",
         threshold: 0.8,
-        finding: (found) => `Throughput grows almost linearly: ${found}.`,
+        finding: (found) => `The modelled capacity of ${largest.groups} groups is ${found} of linear.`,
         miss: "loses",
-        cause: "",
+        cause: `Packets take ${
+          percentOf(data, largest.work[0], ["packets"])
+        } % of the busiest node's time, against ${
+          percentOf(data, single.work[0], ["packets"])
+        } % with one group.`,
       }),
       verdict({
         claim: "Latency does not change",
-        what: `measured, own nodes on shared cores: median with ${groups} groups ÷ with 1`,
-        values: [most.measured.localMs / one.measured.localMs],
+        what: `measured, own nodes on shared cores: median with ${most.groups} groups ÷ with 1`,
+        values: ratios(most.localMs, one.localMs),
         bound: "≤",
         threshold: 1.5,
-        finding: (found) => `Latency does not change: ${found}.`,
-        miss: "loses",
-        cause: "",
+        finding: (found) => `With ${most.groups} groups, an append takes ${found} times as long as with one.`,
+        miss: "machine",
+        cause: `The nodes and the generator use ${busy}. In the simulator, the median is ${
+          figure(most.simulatedLocalMs)
+        } ms, against ${figure(one.simulatedLocalMs)} ms.`,
       }),
     ],
     body: [
-      {
-        name: "cpu",
-        svg: lineChart({
-          title: "CPU time of the busiest node for each append to the cluster",
-          x,
-          y: { label: "microseconds" },
-          series: [0, 1].flatMap((colour) =>
-            (["measured", "modelled"] as const).map((kind) =>
-              series(colour, kind, (row) => row[kind].busiestMicros)
-            )
-          ),
-        }),
-      },
       {
         name: "capacity",
         svg: lineChart({
           title: "Capacity with a core for each node (modelled)",
           x,
           y: { label: "appends per second" },
-          series: [0, 1].map((colour) => series(colour, "modelled", (row) => row.modelled.capacity)),
+          series: [own, shared].map((name) => ({
+            name,
+            points: along(data.modelled, name).map((row): Point => [row.groups, capacitiesOf(data, row)]),
+          })),
         }),
       },
       table(
         [
           "layout",
           "groups",
-          "measured: busiest node, µs",
+          "measured: busiest node, µs per append",
           "p50 ms",
           "p99 ms",
-          "modelled: busiest node, µs",
-          "appends per second",
+          "modelled: appends per second",
         ],
-        [...along(false), ...along(true).slice(1)].map(({ isShared, measured, modelled }) => [
-          nameOf(isShared),
-          String(measured.groups),
+        [...along(standard, own), ...along(standard, shared).slice(1)].map((row) => [
+          row.variant,
+          String(row.groups),
           ...[
-            measured.busiestMicros,
-            measured.localMs,
-            measured.localP99Ms,
-            modelled.busiestMicros,
-            modelled.capacity,
-          ].map(figure),
+            microsOf(row),
+            row.localMs,
+            row.localP99Ms,
+            capacitiesOf(data, along(data.modelled, row.variant).find(({ groups }) => groups === row.groups)),
+          ].map(ranged),
         ]),
       ),
-      describeModel(
-        calibration,
-        rows.map(({ measured, modelled }) => [measured.busiestMicros, modelled.busiestMicros]),
-      ),
+      describeModel(data),
     ],
   };
 }

@@ -1,26 +1,44 @@
 /** The cost model of the scaling experiments, and the simulated work that it prices. */
 import { expect, test } from "bun:test";
+import { capacityOf, saturate, type Simulated } from "../../bench/evaluation/scaling/capacity.ts";
+import { cpuOf, errorOf, fit, noWork, units, type Work } from "../../bench/evaluation/scaling/cost_model.ts";
 import {
-  capacityOf,
-  cpuOf,
-  errorOf,
-  fit,
-  units,
-  type Work,
-} from "../../bench/evaluation/scaling/cost_model.ts";
-import { localLayout, regionNames, roundTripMs } from "../../bench/evaluation/scaling/layouts.ts";
+  localLayout,
+  regionalLayout,
+  regionNames,
+  roundTripMs,
+} from "../../bench/evaluation/scaling/layouts.ts";
 import { simulate } from "../../bench/evaluation/scaling/simulated.ts";
 
-const costs = { seconds: 0.004, requests: 200e-6, calls: 10e-6, packets: 30e-6, kilobytes: 2e-6 };
-const works = [[40, 1_280, 400, 2_700], [0, 0, 200, 1_350], [10, 320, 200, 700], [200, 200, 1_300, 500], [
-  0,
-  0,
-  100,
-  45,
-], [40, 40, 380, 100]]
-  .map(([requests, calls, packets, kilobytes]) =>
-    ({ seconds: 1, requests, calls, packets, kilobytes }) as Work
-  );
+const costs = {
+  seconds: 0.004,
+  calls: 10e-6,
+  transactions: 40e-6,
+  parts: 80e-6,
+  packets: 30e-6,
+  kilobytes: 2e-6,
+};
+const works = [
+  [1_280, 0, 0, 400, 2_700],
+  [0, 0, 0, 200, 1_350],
+  [320, 32, 64, 900, 700],
+  [0, 0, 64, 300, 350],
+  [200, 0, 0, 1_300, 500],
+  [0, 0, 0, 100, 45],
+  [40, 40, 40, 380, 100],
+].map(([calls, transactions, parts, packets, kilobytes]) =>
+  ({ seconds: 1, calls, transactions, parts, packets, kilobytes }) as Work
+);
+
+/** An idle node, and one whose packets grow with the root of the rate. It fills its core at about 72 700 per second. */
+function cluster(carriedMax: number): (perSecond: number) => Promise<Simulated> {
+  return (perSecond) =>
+    Promise.resolve({
+      ...{ perSecond, crossPercent: 0, isFocused: false, localMs: 1, crossMs: NaN },
+      work: [noWork(), { ...noWork(), calls: perSecond, packets: 33.75 * Math.sqrt(perSecond) }],
+      isCarried: perSecond <= carriedMax,
+    });
+}
 
 test("the fit finds the costs that produced the observations", () => {
   const found = fit(works.map((work) => ({ work, cpu: cpuOf(costs, work) })));
@@ -35,9 +53,18 @@ test("a cost is zero where a negative one would fit better, and the error shows 
   expect(errorOf(found, observations)).toBeGreaterThan(0.01);
 });
 
-test("capacity is set by the node that fills its core first, not by the one that is busiest now", () => {
-  expect(capacityOf({ perSecond: 100, cpu: [0.5, 0.1, 0.2] }, { perSecond: 200, cpu: [0.51, 0.2, 0.2] }))
-    .toBeCloseTo(1_000);
+test.each([2_000, 500_000])(
+  "a search from %d per second ends with a run that fills the busiest core",
+  async (first) => {
+    const found = await saturate(costs, first, cluster(Infinity));
+    expect(Math.abs(cpuOf(costs, found.work[0]!) - 1)).toBeLessThanOrEqual(0.05);
+    expect(Math.abs(capacityOf(costs, found) / 72_700 - 1)).toBeLessThan(0.01);
+  },
+);
+
+test("a capacity is not extrapolated beyond the rates that were carried", async () => {
+  expect(capacityOf(costs, await saturate(costs, 10_000, cluster(30_000)))).toBeLessThanOrEqual(30_000);
+  expect(capacityOf(costs, await saturate(costs, 10_000, cluster(0)))).toBeNaN();
 });
 
 test("all ten regions have symmetric distances", () => {
@@ -51,13 +78,21 @@ test("all ten regions have symmetric distances", () => {
 
 test("the simulator counts a record once at each follower, and twice at the coordinator", async () => {
   await using simulation = await simulate(localLayout(1, false));
-  const { metered, local } = await simulation.run({ burstsPerSecond: 20, burst: 16, crossPercent: 0 }, {
+  const { metered, local } = await simulation.run({ perSecond: 320, crossPercent: 0, isFocused: false }, {
     leadMs: 100,
     measureMs: 500,
   });
   expect(local).toHaveLength(160);
   expect(metered.map(({ calls }) => calls)).toEqual([320, 0, 0]);
   expect(metered.map(({ kilobytes }) => Math.round(kilobytes / 320))).toEqual([2, 1, 1]);
-  // As on loopback, a burst fits into one packet.
-  expect(metered[1]!.kilobytes / metered[1]!.packets).toBeGreaterThan(1.5);
+});
+
+test("a focused load gives the first region its full work, and the second only the transactions", async () => {
+  await using simulation = await simulate(regionalLayout(2, "ts"));
+  const { metered } = await simulation.run({ perSecond: 320, crossPercent: 25, isFocused: true }, {
+    leadMs: 100,
+    measureMs: 500,
+  });
+  const counts = metered.map(({ calls, transactions, parts }) => [calls, transactions, parts]);
+  expect(counts).toEqual([[320, 80, 160], [0, 0, 160], [0, 0, 160], [80, 80, 160], [0, 0, 160], [0, 0, 160]]);
 });

@@ -1,9 +1,13 @@
 /** A node's CPU time as a linear function of its work, fitted to measurements. */
 import { sum } from "../../report/statistics.ts";
 
-/** `seconds` is always 1, for the fixed cost. Packets and their kilobytes count at the sender and at the receiver. */
-export const units = ["seconds", "requests", "calls", "packets", "kilobytes"] as const;
-type Unit = typeof units[number];
+/**
+ * `seconds` is always 1, for the fixed cost. `calls` and `transactions` count at the node that a client calls, and `parts`
+ * of transactions at each replica. A packet is a datagram or a write to a stream. Packets and their kilobytes count at
+ * the sender and at the receiver.
+ */
+export const units = ["seconds", "calls", "transactions", "parts", "packets", "kilobytes"] as const;
+export type Unit = typeof units[number];
 
 /** What one node does in a second. */
 export type Work = Readonly<Record<Unit, number>>;
@@ -14,6 +18,10 @@ export interface Observation {
   readonly work: Work;
   /** The share of a core. */
   readonly cpu: number;
+}
+
+export function noWork(): Record<Unit, number> {
+  return Object.fromEntries(units.map((unit) => [unit, 0])) as Record<Unit, number>;
 }
 
 export function cpuOf(costs: Costs, work: Work): number {
@@ -29,7 +37,7 @@ export function errorOf(costs: Costs, observations: readonly Observation[]): num
 
 /** Minimizes `errorOf` with costs that are not negative, by coordinate descent. */
 export function fit(observations: readonly Observation[]): Costs {
-  const costs = { seconds: 0, requests: 0, calls: 0, packets: 0, kilobytes: 0 };
+  const costs = noWork();
   const columns = units.map((unit) => observations.map(({ work, cpu }) => work[unit] / cpu));
   const residuals = observations.map(() => 1);
   for (let sweep = 0; sweep < 20_000; sweep++) {
@@ -43,18 +51,4 @@ export function fit(observations: readonly Observation[]): Costs {
     }
   }
   return costs;
-}
-
-/** A cluster's total rate, and the share of a core that each node then uses. */
-export interface OperatingPoint {
-  readonly perSecond: number;
-  readonly cpu: readonly number[];
-}
-
-/** The rate at which the first node fills its core, extrapolated from two rates so that fixed costs stay fixed. */
-export function capacityOf(low: OperatingPoint, high: OperatingPoint): number {
-  return Math.min(...high.cpu.map((cpu, node) => {
-    const each = (cpu - low.cpu[node]!) / (high.perSecond - low.perSecond);
-    return each > 0 ? high.perSecond + (1 - cpu) / each : Infinity;
-  }));
 }

@@ -17,7 +17,8 @@ export interface Layout {
 
 /** In the order in which they are added. */
 export const regionNames = ["fra", "iad", "sin", "pdx", "nrt", "dub", "gru", "sfo", "bom", "syd"];
-const eastwards = ["dub", "fra", "bom", "sin", "syd", "nrt", "pdx", "sfo", "iad", "gru"];
+/** The global ring begins in the first region, so its coordinator is among the nodes that have the full load. */
+const eastwards = ["fra", "bom", "sin", "syd", "nrt", "pdx", "sfo", "iad", "gru", "dub"];
 
 /** Approximate round trips from the regions that the demo lacks, to those before them in `regionNames`. */
 const furtherRoundTrips: Readonly<Record<string, readonly number[]>> = {

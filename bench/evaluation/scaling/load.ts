@@ -1,15 +1,16 @@
 /** The paced appends of the scaling experiments. The same code drives real nodes and simulated ones. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Carillon } from "../../../services/api.ts";
+import { sum } from "../../report/statistics.ts";
 import type { Layout } from "./layouts.ts";
 
-/** What each group's client offers. */
+/** What each group's client offers: commands of 1 KB, which are appends to the group's log. */
 export interface Load {
-  readonly burstsPerSecond: number;
-  /** Concurrent commands of 1 KB, which are appends to the group's log. */
-  readonly burst: number;
+  readonly perSecond: number;
   /** The percentage of commands that instead address this group and another. */
   readonly crossPercent: number;
+  /** Omits the local appends of all groups but the first, whose nodes then have the work that all would have. */
+  readonly isFocused: boolean;
 }
 
 export interface Timing {
@@ -19,8 +20,7 @@ export interface Timing {
 }
 
 /** As in the paper, clients send 32 KB at a time. */
-export const standardLoad: Load = { burstsPerSecond: 20, burst: 32, crossPercent: 0 };
-export const rateOf = ({ burstsPerSecond, burst }: Load): number => burstsPerSecond * burst;
+export const burst = 32;
 
 export interface Site {
   readonly layout: Layout;
@@ -38,6 +38,18 @@ export interface Driven<T> {
   readonly cross: readonly number[];
   /** Commands that the cluster rejected or did not complete. */
   readonly failed: number;
+  /** For each writer, during the measurement. */
+  readonly sent: readonly Sent[];
+  /** The commands that ended during the measurement, as a share of those that began. */
+  readonly carried: number;
+}
+
+export interface Sent {
+  calls: number;
+  /** Those of its calls that are transactions. */
+  transactions: number;
+  /** The transactions of all writers that address its group. */
+  parts: number;
 }
 
 const record = new Uint8Array(1_024).fill(7);
@@ -60,6 +72,9 @@ export async function createLogs({ layout: { writers }, clients, sleep }: Site):
   }));
 }
 
+/** Numbers the transactions, so that each writes new keys. */
+let transactions = 0;
+
 /** Calls `meter` when the measurement begins, and its result when it ends. */
 export async function drive<T>(
   site: Site,
@@ -67,52 +82,61 @@ export async function drive<T>(
   timing: Timing,
   meter: () => () => T,
 ): Promise<Driven<T>> {
-  const { writers } = site.layout;
-  const everyMs = 1_000 / load.burstsPerSecond;
+  const { writers, cluster } = site.layout;
+  const hasRing = cluster.merge === "rr";
+  const everyMs = 1_000 * burst / load.perSecond;
   const [local, cross]: [number[], number[]] = [[], []];
-  let failed = 0;
-  const key = `${load.burstsPerSecond}/${load.crossPercent}`;
-  const write = ({ group }: Layout["writers"][number], at: number): Promise<unknown>[] => {
-    const client = site.clients[at]!;
-    const log = client.log(group);
-    let [appends, crossed] = [0, 0];
-    const across = (other: string): Promise<unknown> =>
-      site.layout.cluster.merge === "rr"
-        ? client.multicast([group, other], record)
-        : client.txn().put(`${group}/${key}/${group}/${crossed}`, half).put(
-          `${other}/${key}/${group}/${crossed}`,
-          half,
-        ).commit();
-    const append = async (isMeasured: boolean): Promise<void> => {
-      const isCross = writers.length > 1 && ++appends * load.crossPercent >= 100 * (crossed + 1);
-      // Each other group in turn.
-      const other = isCross
-        ? writers[(at + 1 + crossed++ % (writers.length - 1)) % writers.length]!.group
-        : null;
-      try {
-        const ms = await site.time(() => other === null ? log.append(record) : across(other));
-        if (isMeasured) (isCross ? cross : local).push(ms);
-      } catch (error) {
-        if (!isTransient(error)) throw error;
-        failed++;
-      }
-    };
-    return Array.from(
-      { length: Math.floor((timing.leadMs + timing.measureMs) / everyMs) },
-      async (_, burst) => {
-        // The groups' bursts are spread evenly.
-        const dueMs = (burst + (at + 0.5) / writers.length) * everyMs;
-        await site.sleep(dueMs);
-        await Promise.all(Array.from({ length: load.burst }, () => append(dueMs >= timing.leadMs)));
-      },
-    );
+  const sent = writers.map((): Sent => ({ calls: 0, transactions: 0, parts: 0 }));
+  let [failed, ended, isMetering] = [0, 0, false];
+
+  /** An append if the two writers are the same. */
+  const call = (from: number, to: number): Promise<unknown> => {
+    const [client, here, there] = [site.clients[from]!, writers[from]!.group, writers[to]!.group];
+    if (isMetering) sent[from]!.calls++;
+    if (from === to) return client.log(here).append(record);
+    if (hasRing) return client.multicast([here, there], record);
+    if (isMetering) {
+      sent[from]!.transactions++;
+      for (const at of [from, to]) sent[at]!.parts++;
+    }
+    const key = transactions++;
+    return client.txn().put(`${here}/${key}`, half).put(`${there}/${key}`, half).commit();
+  };
+  const timed = async (from: number, to: number): Promise<void> => {
+    const isMeasured = isMetering;
+    try {
+      const ms = await site.time(() => call(from, to));
+      if (isMeasured) (from === to ? local : cross).push(ms);
+      if (isMetering) ended++;
+    } catch (error) {
+      if (!isTransient(error)) throw error;
+      failed++;
+    }
+  };
+  const write = (_: unknown, from: number): Promise<unknown>[] => {
+    let [commands, crossed] = [0, 0];
+    // Each other group in turn.
+    const next = (): number =>
+      writers.length > 1 && ++commands * load.crossPercent >= 100 * (crossed + 1)
+        ? (from + 1 + crossed++ % (writers.length - 1)) % writers.length
+        : from;
+    const isSent = (to: number): boolean => !load.isFocused || from === 0 || to !== from;
+    return Array.from({ length: Math.ceil((timing.leadMs + timing.measureMs) / everyMs) }, async (_, at) => {
+      const targets = Array.from({ length: burst }, next).filter(isSent);
+      if (targets.length === 0) return;
+      // The groups' bursts are spread evenly.
+      await site.sleep((at + (from + 0.5) / writers.length) * everyMs);
+      await Promise.all(targets.map((to) => timed(from, to)));
+    });
   };
   const metering = async (): Promise<T> => {
     await site.sleep(timing.leadMs);
     const read = meter();
+    isMetering = true;
     await site.sleep(timing.measureMs);
+    isMetering = false;
     return read();
   };
   const [metered] = await Promise.all([metering(), Promise.all(writers.flatMap(write))]);
-  return { metered, local, cross, failed };
+  return { metered, local, cross, failed, sent, carried: ended / sum(sent.map(({ calls }) => calls)) };
 }

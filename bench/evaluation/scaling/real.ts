@@ -4,11 +4,16 @@ import { RealCluster } from "../../../tests/harness/real_cluster.ts";
 import { cpuMeter } from "../../systems/processes.ts";
 import type { Settings } from "../experiment.ts";
 import { delaysOf, type Layout } from "./layouts.ts";
-import { createLogs, drive, type Driven, type Load, type Site, standardLoad, type Timing } from "./load.ts";
+import { createLogs, drive, type Driven, type Load, type Site, type Timing } from "./load.ts";
+
+/** Shares of a core. */
+export interface Usage {
+  readonly nodes: readonly number[];
+  readonly generator: number;
+}
 
 export interface RealSite extends AsyncDisposable {
-  /** Meters the share of a core that each node uses. */
-  run(load: Load, timing: Timing): Promise<Driven<number[]>>;
+  run(load: Load, timing: Timing): Promise<Driven<Usage>>;
 }
 
 /** TOML's inline tables differ from JSON only in the equals sign. */
@@ -21,7 +26,7 @@ function toml(section: string, settings: object): string {
   ].join("\n");
 }
 
-export async function startReal({ dir, command, ms }: Settings, layout: Layout): Promise<RealSite> {
+export async function startReal({ dir, command }: Settings, layout: Layout): Promise<RealSite> {
   await using stack = new AsyncDisposableStack();
   const { regions, groups, writers } = layout;
   const { nodes } = stack.use(
@@ -54,11 +59,15 @@ export async function startReal({ dir, command, ms }: Settings, layout: Layout):
   };
   const run: RealSite["run"] = (load, timing) =>
     drive(site, load, timing, () => {
-      const [meters, startedAt] = [nodes.map(({ pid }) => cpuMeter(pid)), performance.now()];
-      return () => meters.map((used) => used() * 1_000 / (performance.now() - startedAt));
+      const meters = [process.pid, ...nodes.map(({ pid }) => pid)].map(cpuMeter);
+      const startedAt = performance.now();
+      return () => {
+        const seconds = (performance.now() - startedAt) / 1_000;
+        const [generator, ...nodes] = meters.map((used) => used() / seconds);
+        return { nodes, generator: generator! };
+      };
     });
   await createLogs(site);
-  await run(standardLoad, { leadMs: 0, measureMs: ms(10, 1.2) });
   const owned = stack.move();
   return { run, [Symbol.asyncDispose]: () => owned.disposeAsync() };
 }

@@ -5,8 +5,9 @@ import { median } from "../../report/statistics.ts";
 import { carillon } from "../../systems/carillon.ts";
 import { startDistantEtcd } from "../../systems/distant_etcd.ts";
 import { etcd } from "../../systems/etcd.ts";
-import { duration, figure, type Report, type Settings, table } from "../experiment.ts";
+import { duration, ranged, type Report, type Settings, table } from "../experiment.ts";
 import { type Lineup, losses, Peers, promises } from "../peers.ts";
+import { ratios } from "../verdict.ts";
 import { delaysOf, nodeName, regionNames, roundTripMs } from "./layouts.ts";
 
 const regions = regionNames.slice(0, 3);
@@ -20,10 +21,10 @@ interface Medians {
 
 export interface RegionalLatency {
   readonly measureMs: number;
-  /** For each system, by region. */
+  /** One for each system and round, with its figures by region. */
   readonly rows: readonly { readonly name: string; readonly ms: readonly Medians[] }[];
-  /** The region of etcd's leader. */
-  readonly leader: string;
+  /** The region of etcd's leader in each round. */
+  readonly leaders: readonly string[];
   readonly lineup: Lineup;
 }
 
@@ -106,24 +107,31 @@ async function ofEtcd({ dir }: Settings, forMs: number): Promise<{ ms: Medians[]
 }
 
 export async function measureRegionalLatency(settings: Settings): Promise<RegionalLatency> {
-  const measureMs = settings.ms(30, 2);
+  const measureMs = settings.ms(3, 1);
   const peers = new Peers(settings);
-  settings.say("latency in each region");
-  const ours = await peers.attempt(carillon, () => ofCarillon(settings, measureMs));
-  const theirs = await peers.attempt(etcd, () => ofEtcd(settings, measureMs));
-  const rows = [...ours!, ...theirs === null ? [] : [{ name: etcd.name, ms: theirs.ms }]];
-  return { measureMs, rows, leader: theirs?.leader ?? "", lineup: peers.lineup };
+  const [rows, leaders] = [[] as RegionalLatency["rows"][number][], [] as string[]];
+  for (let round = 0; round < settings.rounds; round++) {
+    settings.say(`round ${round + 1}: latency in each region`);
+    rows.push(...(await peers.attempt(carillon, () => ofCarillon(settings, measureMs)))!);
+    const theirs = await peers.attempt(etcd, () => ofEtcd(settings, measureMs));
+    if (theirs === null) continue;
+    rows.push({ name: etcd.name, ms: theirs.ms });
+    leaders.push(theirs.leader);
+  }
+  return { measureMs, rows, leaders, lineup: peers.lineup };
 }
 
 export function describeRegionalLatency(
-  { measureMs, rows, leader, lineup }: RegionalLatency,
+  { measureMs, rows, leaders, lineup }: RegionalLatency,
 ): Report["body"] {
   const cells = (["put", "get"] as const).flatMap((operation) =>
     regions.map((region, at) => ({
       title: `${operation} in ${region}`,
-      of: (name: string): number => rows.find((row) => row.name === name)?.ms[at]?.[operation] ?? NaN,
+      of: (name: string): number[] =>
+        rows.filter((row) => row.name === name).map(({ ms }) => ms[at]![operation]),
     }))
   );
+  const names = [...new Set(rows.map(({ name }) => name))];
   const distances = [...delaysOf(regions)].map(([pair, ms]) => `${pair} ${2 * ms} ms`).join(", ");
   return [
     "### Latency in each region",
@@ -131,7 +139,7 @@ export function describeRegionalLatency(
       duration(measureMs)
     }. The round trips are
 ${distances}. etcd has a member in each region${
-      leader === "" ? "" : `, and elected its leader in ${leader}`
+      leaders.length === 0 ? "" : `, and elects a leader in each round (${leaders.join(", ")})`
     }. Like etcd, a group with acceptors in all regions
 survives the loss of one; a group with acceptors at home does not.`,
     {
@@ -140,19 +148,19 @@ survives the loss of one; a group with acceptors at home does not.`,
         title: "Median latency in each region (measured)",
         y: { label: "milliseconds" },
         groups: cells.map(({ title }) => title),
-        series: rows.map(({ name }) => ({ name, values: cells.map(({ of }) => of(name)) })),
+        series: names.map((name) => ({ name, values: cells.map(({ of }) => of(name)) })),
       }),
     },
     table(
       ["median, ms", ...cells.map(({ title }) => title)],
-      rows.map(({ name }) => [name, ...cells.map(({ of }) => figure(of(name)))]),
+      names.map((name) => [name, ...cells.map(({ of }) => ranged(of(name)))]),
     ),
     losses(
       "latency with acceptors in all regions",
       cells.map(({ title, of }) => ({
         peer: etcd.name,
         where: `a ${title}`,
-        ratio: of(spread) / of(etcd.name),
+        ratio: median(ratios(of(spread), of(etcd.name))),
       })),
     ),
     ...promises(lineup, true),

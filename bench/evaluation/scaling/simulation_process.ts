@@ -1,22 +1,35 @@
-/** Runs `modelled` in a process of its own, so that simulations can run in parallel and be stopped. */
-import type { Costs } from "./cost_model.ts";
-import { type Modelled, modelled } from "./figures.ts";
-import type { Layout } from "./layouts.ts";
+/** Runs simulations in processes of their own, one for each core. */
+import { availableParallelism } from "node:os";
+import process from "node:process";
+import { withCompiled } from "../../../tests/world/compile.ts";
+import type { Simulated } from "./capacity.ts";
+import type { Job } from "./simulator.ts";
 
-type Arguments = [costs: Costs, layout: Layout, crossPercents: readonly number[]];
+/** Returns the results of each job, in the order of its loads. */
+export type Simulator = (jobs: readonly Job[]) => Promise<Simulated[][]>;
 
-/** Returns the figures, or why there are none. */
-export async function modelledWithin(limitMs: number, ...args: Arguments): Promise<Modelled[] | string> {
-  const child = Bun.spawn([process.execPath, import.meta.path, JSON.stringify(args)], {
-    stdio: ["ignore", "pipe", "inherit"],
-    timeout: Math.max(1, Math.round(limitMs)),
-  });
-  const output = await new Response(child.stdout).text();
-  if (await child.exited === 0) return JSON.parse(output, (_key, value) => value ?? NaN);
-  return child.signalCode === "SIGTERM" ? "exceeded the time limit" : "failed";
+const script = `${import.meta.dir}/simulator.ts`;
+
+/** Compiling the simulator first pays only in a long run. */
+export function withSimulator<T>(isCompiled: boolean, act: (simulator: Simulator) => Promise<T>): Promise<T> {
+  const run = (command: readonly string[]): Promise<T> => act((jobs) => runAll(command, jobs));
+  return isCompiled ? withCompiled(script, run) : run([process.execPath, script]);
 }
 
-if (import.meta.main) {
-  console.log(JSON.stringify(await modelled(...JSON.parse(process.argv[2]!) as Arguments)));
-  process.exit(0);
+async function runAll(command: readonly string[], jobs: readonly Job[]): Promise<Simulated[][]> {
+  const results: Simulated[][] = [];
+  // The largest come last, and should begin first.
+  const waiting = [...jobs.entries()];
+  await Promise.all(Array.from({ length: availableParallelism() }, async () => {
+    for (let next = waiting.pop(); next !== undefined; next = waiting.pop()) {
+      const [at, job] = next;
+      const child = Bun.spawn([...command, JSON.stringify(job)], { stdio: ["ignore", "pipe", "inherit"] });
+      const [output, code] = await Promise.all([new Response(child.stdout).text(), child.exited]);
+      if (code !== 0) {
+        throw new Error(`Cannot simulate ${job.layout.regions.length} nodes: exit code ${code}`);
+      }
+      results[at] = JSON.parse(output, (_key, value) => value ?? NaN);
+    }
+  }));
+  return results;
 }
