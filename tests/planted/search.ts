@@ -13,7 +13,7 @@
 import { join } from "node:path";
 import process from "node:process";
 import { CommandLine, exit } from "../harness/arguments.ts";
-import { withCompiled } from "../world/compile.ts";
+import { withCompiled } from "../harness/compile.ts";
 import { allRules, readBug, type Seeds, writeKnownSeed } from "./bugs.ts";
 import { inCopy, root, run } from "./copy.ts";
 import type { Found } from "./first.ts";

@@ -14,7 +14,7 @@
 import process from "node:process";
 import { anySeed, CommandLine, exit, formatCounts } from "../harness/arguments.ts";
 import { root, run } from "../planted/copy.ts";
-import { withCompiled } from "../world/compile.ts";
+import { withCompiled } from "../harness/compile.ts";
 import { runLeasedSeed, runSeed } from "./run.ts";
 
 const commandLine = new CommandLine("simulate", {
