@@ -1,7 +1,7 @@
 /** Runs simulations in processes of their own, one for each core. */
 import { availableParallelism } from "node:os";
 import process from "node:process";
-import { withCompiled } from "../../../tests/world/compile.ts";
+import { withCompiled } from "../../../tests/harness/compile.ts";
 import type { Simulated } from "./capacity.ts";
 import type { Job } from "./simulator.ts";
 

@@ -110,7 +110,7 @@ async function measure(settings: Settings, { layout, loads }: Plan, timing: Timi
   // New nodes are busy with their start, and the first commands for another region open links.
   await real.run({ ...loads[0]!, perSecond: loads[0]!.perSecond / 4 }, {
     leadMs: 0,
-    measureMs: 2 * timing.leadMs,
+    measureMs: 3 * timing.leadMs,
   });
   const samples: Sample[] = [];
   for (const load of loads) {
