@@ -80,7 +80,7 @@ interface Data extends Plan {
 export const recovery: Experiment<Data> = {
   name: "recovery",
   title: "Recovery",
-  seconds: { full: 330, quick: 35 },
+  seconds: { full: 345, quick: 35 },
   paper:
     `Over 300 s at 75 % of the peak load, a replica is killed, the others write checkpoints, the log is trimmed, and the replica recovers.
 Clients do not notice the kill, checkpoints and trims cause short dips, and recovery causes a bounded disturbance.`,
