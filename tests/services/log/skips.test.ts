@@ -8,7 +8,8 @@ const topology = parseTopology({
   merge: "rr",
   skipRate: 400,
   groups: [
-    { name: "local", acceptors: ["n1", "n2", "n3"], keys: [{}] },
+    // With all three votes needed, a get finds entries that are accepted but not decided.
+    { name: "local", acceptors: ["n1", "n2", "n3"], q2: 3, keys: [{}] },
     { name: "global", acceptors: ["n2", "n3", "n1"], shape: "ring", spans: ["local"] },
   ],
 });
@@ -37,7 +38,7 @@ test("puts and gets make the global ring skip no more often than an idle cluster
   const use = (): Promise<unknown> =>
     Promise.all([
       kv.put("a", "1"),
-      ...[0, 1, 2].map((hops) => cluster.sleep(hops * hopMs).then(() => kv.get("a"))),
+      ...[0, 1.5, 2.5, 3.5].map((hops) => cluster.sleep(hops * hopMs).then(() => kv.get("a"))),
     ]);
   expect(await skipsPerSecond(cluster, use)).toBeWithin(3, 6);
 });
