@@ -3,6 +3,7 @@ import { RealCluster } from "../../tests/harness/real_cluster.ts";
 import { callAll } from "../load/callers.ts";
 import { carillonStore, etcdStore, mariadbStore, natsStore, type Store } from "../load/stores.ts";
 import {
+  anyValue,
   keyAt,
   keyOf,
   recordBytes,
@@ -42,7 +43,6 @@ const [independent, withRing] = ["Carillon", "Carillon, global ring"];
 const [sql, weaker] = [titleOf(mariadb), titleOf(nats)];
 /** The least ratio that counts as comparable. */
 const comparable = 0.8;
-const record = Buffer.from(crypto.getRandomValues(new Uint8Array(recordBytes)));
 /** How long the last requests of a measurement may take. */
 const drainMs = 15_000;
 /** The most that a transaction of etcd may have. */
@@ -82,7 +82,7 @@ export const ycsb: Experiment<Data> = {
 costs little. Cassandra, which orders nothing, is fastest except at scans.`,
   method:
     `Measured. One Bun process makes ${clients} concurrent calls through each system's own client (Bun's for MariaDB), and the systems run one
-at a time, with new data in each round. A record is ten fields of 100 bytes in one value, which an update replaces. Requests are zipfian (0.99), or "latest" in D, and scans
+at a time, with new data in each round. A record is ten fields of 100 bytes in one value, which an update replaces with other bytes. Requests are zipfian (0.99), or "latest" in D, and scans
 return 1 to 100 records. NATS has no ordered scans. MariaDB and each Carillon node get ${cacheMb} MB of cache, enough for all records; their defaults are 128 and 64 MB.
 Carillon has three partitions, each replicated on all three nodes, and its client sends batches to one node. The partitions are independent, or have
 the paper's merge \`rr\` and a global ring. Unlike the paper's, its key-value replicas never wait for that ring, so the ring costs only its skips, which are frequent only in E.`,
@@ -180,13 +180,13 @@ async function measure(settings: Settings): Promise<Data> {
 }
 
 async function load({ put, putAll }: Store, records: number): Promise<void> {
-  if (putAll === undefined) return void await callAll(records, (number) => put(keyOf(number), record));
+  if (putAll === undefined) return void await callAll(records, (number) => put(keyOf(number), anyValue()));
   for (let first = 0; first < records; first += recordsPerLoad) {
     const keys = Array.from(
       { length: Math.min(recordsPerLoad, records - first) },
       (_, at) => keyOf(first + at),
     );
-    await putAll(keys, record);
+    await putAll(keys, anyValue());
   }
 }
 
@@ -199,7 +199,7 @@ async function execute({ store, requests }: Subject, request: YcsbRequest): Prom
     if ((await store.get(key))?.byteLength !== recordBytes) return false;
     if (operation === "read") return true;
   }
-  await store.put(key, record);
+  await store.put(key, anyValue());
   if (operation === "insert") requests.inserted(request.record);
   return true;
 }
@@ -423,7 +423,7 @@ function report(data: Data): Report {
       ...systems.includes(sql)
         ? [
           "Three replicas share this machine, and MariaDB has no replica. The second row compares operations per second " +
-          "of CPU time at the busiest server, which would be the limit if each server had its own machine.",
+          "of CPU time at the busiest server, which would be the limit if each server had one core of its own. MariaDB can use further cores, and a Carillon node hardly can.",
           table(["Carillon ÷ MariaDB", ...workloads], [
             compared("throughput", rate),
             compared("per core of the busiest server", ratePerCore),

@@ -1,4 +1,5 @@
 /** The core workloads of the Yahoo! Cloud Serving Benchmark (YCSB): their mixes, keys and distributions. */
+import { Buffer } from "node:buffer";
 
 export type YcsbOperation = "read" | "update" | "insert" | "scan" | "read-modify-write";
 
@@ -26,6 +27,16 @@ export function keyAt(share: number): string {
 /** A one-to-one hash, which scatters popular and new records over the key space. */
 export function keyOf(record: number): string {
   return keyAt((Math.imul(record, 2_654_435_761) >>> 0) / 2 ** 32);
+}
+
+const values = Array.from(
+  { length: 1_024 },
+  () => Buffer.from(crypto.getRandomValues(new Uint8Array(recordBytes))),
+);
+
+/** The value of a write. MariaDB neither logs nor syncs an update that leaves its row unchanged. */
+export function anyValue(): Buffer {
+  return values[Math.floor(Math.random() * values.length)]!;
 }
 
 export interface YcsbRequest {

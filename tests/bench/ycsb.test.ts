@@ -1,6 +1,13 @@
 /** YCSB's mixes, keys and distributions. */
 import { expect, test } from "bun:test";
-import { keyAt, keyOf, type YcsbRequest, YcsbRequests, type YcsbWorkload } from "../../bench/load/ycsb.ts";
+import {
+  anyValue,
+  keyAt,
+  keyOf,
+  type YcsbRequest,
+  YcsbRequests,
+  type YcsbWorkload,
+} from "../../bench/load/ycsb.ts";
 import { mean, sum } from "../../bench/report/statistics.ts";
 import { Prng } from "../sim/prng.ts";
 
@@ -66,4 +73,11 @@ test("keys are distinct, and spread evenly over the partitions", () => {
   for (const bound of [1 / 3, 2 / 3]) {
     expect(keys.filter((key) => key < keyAt(bound)).length / keys.length).toBeCloseTo(bound, 2);
   }
+});
+
+test("an update almost always changes the record, so that no system can skip it", () => {
+  const values = Array.from({ length: draws }, anyValue);
+  expect(values.filter((value, at) => at > 0 && value.equals(values[at - 1]!)).length).toBeLessThan(
+    draws / 100,
+  );
 });
