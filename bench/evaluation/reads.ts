@@ -116,12 +116,25 @@ function report({ measureMs, rounds: all }: Data): Report {
         } ms; a read that asks another region takes ${figure(median(ms("quorum", 0)))} ms.`,
       }),
       verdict({
+        claim: "Their tail is local too",
+        isAim: true,
+        what: "p99 of gets under a lease ÷ of `local` gets, worst region",
+        values: worstRegion(({ leased, local }) => leased.p99Ms / local.p99Ms),
+        bound: "≤",
+        threshold: 1.5,
+        finding: (found) => `The p99 of linearizable reads is ${found} times that of unchecked ones.`,
+        miss: "loses",
+        cause: `It is at most ${
+          ranged(worstRegion(({ leased }) => leased.p99Ms))
+        } ms; a read that asks another region takes ${figure(median(ms("quorum", 0)))} ms or more.`,
+      }),
+      verdict({
         claim: "A global write takes one round trip",
         isAim: true,
         what: "median put ÷ round trip to the farthest region, worst region",
         values: worstRegion(({ put }, region) => put.p50Ms / farthestMs(region)),
         bound: "≤",
-        threshold: 1.2,
+        threshold: 1.15,
         finding: (found) => `A global write takes ${found} round trips to the farthest region.`,
         miss: "loses",
         cause: `Beyond the round trip, it takes ${
