@@ -193,7 +193,6 @@ function report({ samples, cores, ...plan }: Data): Report {
   const of = (mode: Mode, bytes: number, isPeak: boolean, pick: (sample: Sample) => number): number[] =>
     samples.filter((one) => nameOf(one) === nameOf(mode) && one.bytes === bytes && one.isPeak === isPeak)
       .map((one) => one.perSecond > 0 ? pick(one) : NaN);
-  const typical = (values: readonly number[]): number => median(values.filter(Number.isFinite));
   const rate = ({ perSecond }: Sample): number => perSecond;
   const megabytes = ({ perSecond, bytes }: Sample): number => perSecond * bytes / 1e6;
   const at = (share: number) => ({ ms }: Sample): number => ms[shares.indexOf(share)]!;
@@ -202,19 +201,19 @@ function report({ samples, cores, ...plan }: Data): Report {
   const ring = (durability: Durability): Mode => ({ durability, shape: "ring" });
   const star = (durability: Durability): Mode => ({ durability, shape: "star" });
   const light = (mode: Mode, bytes: number, pick: (sample: Sample) => number): string =>
-    figure(typical(of(mode, bytes, false, pick)));
+    figure(median(of(mode, bytes, false, pick)));
   const peak = (mode: Mode, bytes: number, pick: (sample: Sample) => number): string =>
-    figure(typical(of(mode, bytes, true, pick)));
+    figure(median(of(mode, bytes, true, pick)));
   const ringByStar = (isPeak: boolean): string =>
     ranged(
       sizes.flatMap((bytes) =>
         durabilities.map((one) =>
-          typical(ratios(of(ring(one), bytes, isPeak, rate), of(star(one), bytes, isPeak, rate)))
+          median(ratios(of(ring(one), bytes, isPeak, rate), of(star(one), bytes, isPeak, rate)))
         )
       ),
     );
   const saturated = modes.flatMap((mode) =>
-    sizes.filter((bytes) => typical(of(mode, bytes, true, rate)) < typical(of(mode, bytes, false, rate)))
+    sizes.filter((bytes) => median(of(mode, bytes, true, rate)) < median(of(mode, bytes, false, rate)))
       .map((bytes) => `${nameOf(mode)} at ${sizeOf(bytes)} (${light(mode, bytes, busy)} % busy)`)
   );
   const stalled = samples.filter(({ perSecond }) => perSecond === 0).length;
@@ -294,7 +293,7 @@ function report({ samples, cores, ...plan }: Data): Report {
           series: modes.map((mode) => ({
             name: nameOf(mode),
             isDashed: mode.shape === "star",
-            points: shares.map((share): Point => [typical(of(mode, largest, false, at(share))), 100 * share]),
+            points: shares.map((share): Point => [median(of(mode, largest, false, at(share))), 100 * share]),
           })),
         }),
       },

@@ -1,6 +1,6 @@
 /** The systems of a comparison. One that is missing or fails is left out, and the page says so. */
 import type { Peer } from "../systems/contender.ts";
-import { type Settings, table } from "./experiment.ts";
+import { figure, type Settings, table } from "./experiment.ts";
 
 export interface Lineup {
   readonly systems: (Peer["notes"] & { readonly name: string; readonly version: string })[];
@@ -85,7 +85,7 @@ export function losses(what: string, comparisons: readonly Comparison[]): string
   const lost = Map.groupBy(comparisons.filter(({ ratio }) => ratio > 1), ({ peer }) => peer);
   if (lost.size === 0) return `Carillon loses no case in ${what}.`;
   const parts = [...lost].map(([peer, cases]) =>
-    `to ${peer} in ${cases.map(({ where, ratio }) => `${where} (${ratio.toFixed(2)}×)`).join(", ")}`
+    `to ${peer} in ${cases.map(({ where, ratio }) => `${where} (${figure(ratio)}×)`).join(", ")}`
   );
   return `**Carillon loses in ${what}** ${parts.join("; ")}.`;
 }

@@ -211,7 +211,7 @@ class Results {
   }
 }
 
-const usual = (values: readonly number[]): string => figure(median(values.filter(Number.isFinite)));
+const usual = (values: readonly number[]): string => figure(median(values));
 
 function report(data: Data): Report {
   const results = new Results(data);

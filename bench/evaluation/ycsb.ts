@@ -269,7 +269,7 @@ class Figures {
   }
 
   of(system: string, workload: YcsbWorkload, pick: Metric = rate): number {
-    return medianOf(this.all(system, workload, pick));
+    return median(this.all(system, workload, pick));
   }
 
   ratios(above: string, below: string, workload: YcsbWorkload, pick: Metric = rate): number[] {
@@ -279,18 +279,13 @@ class Figures {
   /** In each round, the median ratio of the workloads that both systems have. */
   overall(above: string, below: string, pick: Metric = rate): number[] {
     const byWorkload = workloads.map((workload) => this.ratios(above, below, workload, pick));
-    return this.#rounds.map((round) => medianOf(byWorkload.map((values) => values[round]!)));
+    return this.#rounds.map((round) => median(byWorkload.map((values) => values[round]!)));
   }
-}
-
-function medianOf(values: readonly number[]): number {
-  const known = values.filter(Number.isFinite);
-  return known.length === 0 ? NaN : median(known);
 }
 
 function verdicts(figures: Figures): Verdict[] {
   const overall = (above: string, below: string, pick: Metric): string =>
-    figure(medianOf(figures.overall(above, below, pick)));
+    figure(median(figures.overall(above, below, pick)));
   const micros = (system: string, pick: Metric): string => figure(figures.of(system, "E", pick));
   const perCore = figures.overall(independent, sql, ratePerCore);
   return [
@@ -303,7 +298,7 @@ function verdicts(figures: Figures): Verdict[] {
       threshold: comparable,
       finding: (found) =>
         `Over YCSB A to F, three replicas reach ${found} times the rate of one MariaDB server.`,
-      miss: medianOf(perCore) >= comparable ? "machine" : "loses",
+      miss: median(perCore) >= comparable ? "machine" : "loses",
       cause:
         `Three replicas and their client share the cores, and need ${overall(independent, sql, allMicros)} ` +
         `times the CPU time of MariaDB and its client. For each core of the busiest server, the ratio is ${
@@ -436,7 +431,7 @@ function report(data: Data): Report {
           workloads.map((where) => ({
             peer,
             where,
-            ratio: medianOf(figures.ratios(peer, independent, where)),
+            ratio: median(figures.ratios(peer, independent, where)),
           }))
         ),
       ),

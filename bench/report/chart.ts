@@ -164,7 +164,7 @@ export function barChart({ title, y, groups, series }: BarChart): string {
   ]);
 }
 
-const middle = (figure: Figure): number => median([figure].flat().filter((value) => !Number.isNaN(value)));
+const middle = (figure: Figure): number => median([figure].flat());
 
 /** A path from the lowest round to the highest, at the pixel `other` of the other axis. Empty if they are equal. */
 function whisker(figure: Figure, scale: Scale, other: number, cap: number, isHorizontal = false): string {

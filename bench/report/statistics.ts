@@ -13,7 +13,8 @@ export function median(values: readonly number[]): number {
   return percentile(values, 0.5);
 }
 
-/** Returns the nearest-rank percentile for a `share` from 0 to 1, or NaN for no values. */
+/** Returns the nearest-rank percentile for a `share` from 0 to 1. NaN is a missing value, and the result if all are. */
 export function percentile(values: readonly number[], share: number): number {
-  return values.toSorted((a, b) => a - b)[Math.max(0, Math.ceil(values.length * share) - 1)] ?? NaN;
+  const known = values.filter((value) => !Number.isNaN(value)).sort((a, b) => a - b);
+  return known[Math.max(0, Math.ceil(known.length * share) - 1)] ?? NaN;
 }

@@ -10,6 +10,7 @@ import { type Run, saveRun } from "../../bench/evaluation/runs.ts";
 import { type Miss, ratios, verdict } from "../../bench/evaluation/verdict.ts";
 import { barChart, lineChart, ticksOf } from "../../bench/report/chart.ts";
 import { type Pixel, separate } from "../../bench/report/separate.ts";
+import { median } from "../../bench/report/statistics.ts";
 import { carillon } from "../../bench/systems/carillon.ts";
 import { etcd } from "../../bench/systems/etcd.ts";
 import { nats } from "../../bench/systems/nats.ts";
@@ -79,6 +80,10 @@ test("rounds are drawn as their median and range, and each label of a mark is in
   }
   expect(svg.match(/>K</g)).toHaveLength(2);
   expect(svg.match(/a node is killed/g)).toHaveLength(1);
+});
+
+test("a median omits the rounds that have no figure", () => {
+  expect([[3, NaN, 1, 2], [5, NaN, NaN], [NaN]].map(median)).toEqual([2, 5, NaN]);
 });
 
 test("each system is first in one round", () => {

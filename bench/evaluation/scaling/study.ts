@@ -171,7 +171,7 @@ export function describeModel({ costs, measured }: Study): string {
     typical[unit as Unit] > 0 ? `${figure(typical[unit as Unit] * 1e6)} µs per ${name}` : []
   );
   const carried = measured.map(({ cpu, predicted }) => ({
-    cpu: median(cpu.filter(Number.isFinite)),
+    cpu: median(cpu),
     predicted,
   }))
     .filter(({ cpu }) => cpu > 0);
