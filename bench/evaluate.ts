@@ -12,9 +12,8 @@ import { experiments } from "./evaluation/experiments.ts";
 import { writePage } from "./evaluation/page.ts";
 import { saveRun } from "./evaluation/runs.ts";
 import { machine, progress } from "./report/results.ts";
-import { sum } from "./report/statistics.ts";
 import { enterNamespace, loopbackMtu } from "./systems/namespace.ts";
-import { onExit, scratchDirectory, syncDisk } from "./systems/processes.ts";
+import { coreMeter, onExit, scratchDirectory, syncDisk } from "./systems/processes.ts";
 
 const options = parseCommand(
   {
@@ -46,18 +45,6 @@ An experiment that fails or is not selected keeps its saved results. The exit co
 const out = options.out ?? join(import.meta.dir, "../docs");
 if (options.scale === 0) usageError("--scale needs a number above 0");
 if (options.rounds === 0) usageError("--rounds needs a number above 0");
-
-/** Returns a function that gives the shares of all cores' time since this call. */
-function coreMeter(): () => { busy: number; stolen: number } {
-  // User, nice, system, idle, I/O wait, interrupts, soft interrupts, stolen.
-  const ticks = (): number[] => readFileSync("/proc/stat", "latin1").split(/\s+/, 9).slice(1).map(Number);
-  const before = ticks();
-  return () => {
-    const spent = ticks().map((now, at) => now - before[at]!);
-    const all = Math.max(1, sum(spent));
-    return { busy: 1 - (spent[3]! + spent[4]! + spent[7]!) / all, stolen: spent[7]! / all };
-  };
-}
 
 /** The hash of the executable, or else of the source, and the last commit that changed the product. */
 function buildOf(command: readonly string[]): string {

@@ -1,13 +1,12 @@
 /** The latency of puts at a steady rate, on a new cluster of Carillon, of etcd, or of bare servers. */
-import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { open } from "../../edge/open.ts";
 import { RealCluster } from "../../tests/harness/real_cluster.ts";
 import type { Endpoint } from "../protocols/client.ts";
 import type { Dialect } from "../protocols/request.ts";
-import { percentile, sum } from "../report/statistics.ts";
+import { percentile } from "../report/statistics.ts";
 import { startEtcd } from "../systems/etcd.ts";
-import { freePorts, scratchDirectory, startServers, syncDisk } from "../systems/processes.ts";
+import { coreMeter, freePorts, scratchDirectory, startServers, syncDisk } from "../systems/processes.ts";
 import { connectClients } from "./clients.ts";
 
 export interface Pace {
@@ -48,10 +47,9 @@ export async function measurePaced(target: Target, pace: Pace): Promise<Paced> {
   const put = await target(pace, stack);
   let key = 0;
   await offer(() => put(key++), pace.perSecond, pace.warmUpMs);
-  const before = cpuTicks();
+  const cores = coreMeter();
   const calls = await offer(() => put(key++), pace.perSecond, pace.forMs);
-  const ticks = cpuTicks().map((value, at) => value - before[at]!);
-  const [idle, waiting, , , stolen] = ticks.slice(3).map((value) => value / sum(ticks));
+  const shares = cores();
   const latencies = calls.map(({ ms }) => ms);
   const p99Ms = percentile(latencies, 0.99);
   return {
@@ -59,8 +57,7 @@ export async function measurePaced(target: Target, pace: Pace): Promise<Paced> {
     p99Ms,
     p999Ms: percentile(latencies, 0.999),
     periodic: periodicShare(calls.filter(({ ms }) => ms >= p99Ms)),
-    busy: 1 - idle! - waiting! - stolen!,
-    stolen: stolen!,
+    ...shares,
   };
 }
 
@@ -156,9 +153,4 @@ async function offer(put: () => Promise<unknown>, perSecond: number, forMs: numb
 function periodicShare(calls: readonly Call[]): number {
   const within = (phase: number): number => calls.filter(({ at }) => (at + phase) % 100 < 20).length;
   return Math.max(...Array.from({ length: 100 }, (_, phase) => within(phase))) / calls.length;
-}
-
-/** The machine's CPU time by state, in the order of proc_stat(5): user, nice, system, idle, iowait, irq, softirq, steal. */
-function cpuTicks(): number[] {
-  return readFileSync("/proc/stat", "latin1").split(/\s+/, 9).slice(1).map(Number);
 }

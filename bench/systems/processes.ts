@@ -52,6 +52,18 @@ function threadSeconds(pid: number): Map<string, number> {
   );
 }
 
+/** Returns a function that gives shares of all cores' time since this call: what was used, and what a hypervisor withheld. */
+export function coreMeter(): () => { busy: number; stolen: number } {
+  // User, nice, system, idle, I/O wait, interrupts, soft interrupts, stolen.
+  const ticks = (): number[] => readFileSync("/proc/stat", "latin1").split(/\s+/, 9).slice(1).map(Number);
+  const before = ticks();
+  return () => {
+    const spent = ticks().map((now, at) => now - before[at]!);
+    const all = Math.max(1, sum(spent));
+    return { busy: 1 - (spent[3]! + spent[4]! + spent[7]!) / all, stolen: spent[7]! / all };
+  };
+}
+
 /** Writes dirty pages, because one system's unsynced writes would slow down the syncs of the next. */
 export async function syncDisk(directory: string): Promise<void> {
   await Bun.spawn(["sync", "--file-system", directory]).exited;
