@@ -1,4 +1,5 @@
 /** The time line of a replica that is killed and recovers under load. */
+import type { CarillonError } from "../../core/errors.ts";
 import type { NodeEvent } from "../../edge/health/event.ts";
 import { open } from "../../mod.ts";
 import type { Kv } from "../../services/api.ts";
@@ -6,9 +7,9 @@ import { RealCluster, type RealNode } from "../../tests/harness/real_cluster.ts"
 import { callAll } from "../load/callers.ts";
 import { type Axis, lineChart, type Point } from "../report/chart.ts";
 import { Histogram } from "../report/histogram.ts";
-import { mean, median } from "../report/statistics.ts";
+import { mean, median, sum } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
-import { cpuSeconds, directoryBytes, syncDisk } from "../systems/processes.ts";
+import { coreMeter, directoryBytes, syncDisk } from "../systems/processes.ts";
 import {
   duration,
   type Experiment,
@@ -27,6 +28,8 @@ const sliceMs = 500;
 const pendingMax = 30_000;
 /** A replica is caught up once its state is no older than this. */
 const lagSecondsMax = 0.5;
+/** A miss is attributed to the machine only if its cores are this busy. */
+const fullMin = 0.85;
 const value = crypto.getRandomValues(new Uint8Array(1_024));
 
 const labels = {
@@ -65,12 +68,12 @@ interface Round {
   readonly peak: number;
   readonly slices: readonly Slice[];
   readonly marks: readonly Mark[];
-  /** Puts that failed or were dropped. */
-  readonly lost: number;
+  /** Puts that were not acknowledged, by error code, or as "dropped" by the generator. */
+  readonly lost: Readonly<Record<string, number>>;
   /** The coordinator's data files when the follower starts. */
   readonly dataBytes: number;
-  /** The cores that the nodes and the generator use while the follower recovers. */
-  readonly cores: number;
+  /** The share of all cores' time that is not idle while the follower recovers. */
+  readonly busy: number;
 }
 
 interface Data extends Plan {
@@ -136,7 +139,7 @@ async function measureRound(plan: Plan, { dir, command, say }: Settings): Promis
       .map(({ at }) => Date.parse(at) - startedAt).filter((ms) => ms >= timeOf({ marks }, after));
     if (times.length > 0) marks.push({ label, ms: Math.min(...times) });
   };
-  const faults = async (): Promise<Pick<Round, "dataBytes" | "cores">> => {
+  const faults = async (): Promise<Pick<Round, "dataBytes" | "busy">> => {
     await Bun.sleep(plan.calmMs);
     mark("K");
     await victim.kill();
@@ -146,13 +149,12 @@ async function measureRound(plan: Plan, { dir, command, say }: Settings): Promis
     const dataBytes = directoryBytes(coordinator.directory, "data-");
     mark("S");
     victim.start();
-    const pids = [process.pid, ...cluster.nodes.map(({ pid }) => pid)];
-    const [restartedAt, cpuBefore] = [Date.now(), cpuSeconds(pids)];
+    const cores = coreMeter();
     if (await isBackWithin(victim, plan.waitMsMax)) mark("R");
-    const cores = (cpuSeconds(pids) - cpuBefore) * 1_000 / (Date.now() - restartedAt);
+    const { busy, stolen } = cores();
     await markEvent("I", victim, "checkpoint-installed", "S");
     await Bun.sleep(plan.calmMs);
-    return { dataBytes, cores };
+    return { dataBytes, busy: busy + stolen };
   };
   let isOver = false;
   const [load, found] = await Promise.all([
@@ -202,18 +204,20 @@ async function offer(
   const latencies: Histogram[] = [];
   const startedAt = performance.now();
   const elapsed = (): number => performance.now() - startedAt;
-  let [sent, pending, lost] = [0, 0, 0];
+  let [sent, pending] = [0, 0];
+  const lost: Record<string, number> = {};
+  const lose = (why: string): void => void (lost[why] = (lost[why] ?? 0) + 1);
   const send = (dueMs: number): void => {
     pending++;
     put().then(() => {
       const now = elapsed();
       (latencies[Math.floor(now / sliceMs)] ??= new Histogram()).record((now - dueMs) * 1_000);
-    }, () => lost++).finally(() => pending--);
+    }, (error: CarillonError) => lose(error.code)).finally(() => pending--);
   };
   for (let now = 0; !isOver(); now = elapsed()) {
     for (; sent < now * perSecond / 1_000; sent++) {
       if (pending < pendingMax) send(sent * 1_000 / perSecond);
-      else lost++;
+      else lose("dropped");
     }
     await Bun.sleep(5);
   }
@@ -245,9 +249,12 @@ function verdicts({ rounds, waitMsMax }: Data): Verdict[] {
   const calm = `Before the kill, the lowest throughput was ${
     ranged(lowest(() => sliceMs, at("K")))
   } of the offered.`;
-  const crowded = `While the follower recovers, the three nodes and the generator use ${
-    ranged(rounds.map(({ cores }) => cores))
-  } cores of the same machine, and one disk.`;
+  const crowded =
+    `While the follower recovers, the three nodes and the generator share one disk, and keep the cores ${
+      ranged(rounds.map(({ busy }) => 100 * busy))
+    } % busy.`;
+  const isFull = median(rounds.map(({ busy }) => busy)) >= fullMin;
+  const reasons = [...new Set(rounds.flatMap(({ lost }) => Object.keys(lost)))];
   return [
     verdict({
       claim: "The kill goes unnoticed",
@@ -278,7 +285,7 @@ function verdicts({ rounds, waitMsMax }: Data): Verdict[] {
       bound: "≥",
       threshold: 0.5,
       finding: (found) => `During a recovery, throughput dips to ${found} of the offered load.`,
-      miss: "machine",
+      miss: isFull ? "machine" : "loses",
       cause: `${crowded} ${calm}`,
     }),
     verdict({
@@ -296,12 +303,14 @@ function verdicts({ rounds, waitMsMax }: Data): Verdict[] {
     verdict({
       claim: "No put fails",
       what: "puts that failed or were dropped",
-      values: rounds.map(({ lost }) => lost),
+      values: rounds.map(({ lost }) => sum(Object.values(lost))),
       bound: "≤",
       threshold: 0,
       finding: (found) => `Through the kill and the recovery, ${found} puts fail.`,
-      miss: "machine",
-      cause: `The generator drops puts once ${count(pendingMax)} are waiting. ${crowded}`,
+      miss: isFull && reasons.every((why) => why === "dropped" || why === "overloaded") ? "machine" : "loses",
+      cause: `They end as ${reasons.map((why) => `\`${why}\``).join(" or ")}; the generator drops puts once ${
+        count(pendingMax)
+      } are waiting. ${crowded}`,
     }),
   ];
 }

@@ -79,6 +79,8 @@ function report({ perSecond, forMs, lineup, rows }: Data): Report {
     : ` Of the slowest puts, ${
       percent(names.library, "periodic")
     } % begin in the same fifth of a 100 ms cycle, the mark of a host that pauses a busy virtual machine.`;
+  // Their own ratio says little: with a short median, it is high even if their p99 would meet Carillon's aim.
+  const floor = ratios(of(names.bare, "p99Ms"), of(names.library, "p50Ms"));
   const percentiles = { median: "p50Ms", p99: "p99Ms", "p99.9": "p999Ms" } as const;
   return {
     run: `${count(perSecond)} puts per second; ${rounds(rows[names.library]!.length, forMs)}, in turns.`,
@@ -92,14 +94,14 @@ function report({ perSecond, forMs, lineup, rows }: Data): Report {
         threshold: mediansMax,
         finding: (found) =>
           `The p99 of paced puts is ${ranged(of(names.library, "p99Ms"))} ms, or ${found} medians.`,
-        miss: median(medians(names.bare)) > mediansMax ? "machine" : "loses",
-        cause: `Servers that only copy and sync have ${
-          ranged(medians(names.bare))
-        } medians on this machine, and etcd has ${
-          ranged(medians(names.etcd))
-        }. Carillon's nodes and the client keep the cores ${percent(names.library, "busy")} % busy, against ${
-          percent(names.bare, "busy")
-        } % with the bare servers, so a put more often waits for a core.${pauses}`,
+        miss: median(floor) > mediansMax ? "machine" : "loses",
+        cause: `Servers that only copy and sync have a p99 of ${
+          ranged(of(names.bare, "p99Ms"))
+        } ms on this machine, which is ${ranged(floor)} of Carillon's medians, and etcd has ${
+          ranged(of(names.etcd, "p99Ms"))
+        } ms. Carillon's nodes and the client keep the cores ${
+          percent(names.library, "busy")
+        } % busy, against ${percent(names.bare, "busy")} % with the bare servers.${pauses}`,
       }),
     ],
     body: [

@@ -35,7 +35,8 @@ CPU time of the busiest node at ${
     } appends per second and group. For the **modelled** capacity, the simulator runs the same nodes at Ethernet's MTU, and
 counts their calls, packets and bytes. The costs of these are fitted to the real nodes, which also run at higher rates. The simulated rate is then raised until
 the busiest node fills a core. The model has no disk or bandwidth limit, and its nodes do not form larger batches when they are busy
-([decision 0086](decisions/0086-scaling-is-measured-and-modelled.md)).`,
+([decision 0086](decisions/0086-scaling-is-measured-and-modelled.md)). Modelled nodes share no hardware, so linear growth shows only that
+the protocol does not couple the groups.`,
   measure,
   report,
 };
@@ -97,8 +98,12 @@ function report(data: Study): Report {
         bound: "≥",
         threshold: 0.8,
         finding: (found) => `${most.groups} groups divide the busiest node's work, at ${found} of linear.`,
-        miss: "machine",
-        cause: `${3 * most.groups} nodes share the cores and their caches, and use ${busy}.`,
+        miss: one.predicted / most.predicted >= 0.8 ? "machine" : "loses",
+        cause: `${
+          3 * most.groups
+        } nodes share the cores and their caches, and use ${busy}. The model, which gives each its own core, predicts ${
+          figure(one.predicted / most.predicted)
+        } of linear.`,
       }),
       verdict({
         claim: "Throughput grows almost linearly",
@@ -123,7 +128,7 @@ function report(data: Study): Report {
         bound: "≤",
         threshold: 1.5,
         finding: (found) => `With ${most.groups} groups, an append takes ${found} times as long as with one.`,
-        miss: "machine",
+        miss: most.simulatedLocalMs / one.simulatedLocalMs <= 1.5 ? "machine" : "loses",
         cause: `The nodes and the generator use ${busy}. In the simulator, the median is ${
           figure(most.simulatedLocalMs)
         } ms, against ${figure(one.simulatedLocalMs)} ms.`,

@@ -220,13 +220,11 @@ function latencyVerdict({ measured }: Data): Verdict {
     threshold: 5,
     finding: (found) =>
       `${many.groups} regions with 10 % cross-region commands add ${found} ms to a local append.`,
-    miss: "machine",
+    miss: many.simulatedLocalMs - one.simulatedLocalMs <= 5 ? "machine" : "loses",
     cause:
-      `The nodes wait for a core: they use ${busy(many)} of the machine, against ${
-        busy(one)
-      } with one region. ` +
-      `In the simulator, the median is ${figure(many.simulatedLocalMs)} ms, against ${
-        figure(one.simulatedLocalMs)
-      } ms.`,
+      `The nodes and the generator use ${busy(many)} of the machine, against ${busy(one)} with one region. ` +
+      `In the simulator, where no node waits for a core, the median is ${
+        figure(many.simulatedLocalMs)
+      } ms, against ${figure(one.simulatedLocalMs)} ms.`,
   });
 }
