@@ -67,6 +67,12 @@ test("a capacity is not extrapolated beyond the rates that were carried", async 
   expect(capacityOf(costs, await saturate(costs, 10_000, cluster(0)))).toBeNaN();
 });
 
+test("a round with much lower costs has a higher capacity", async () => {
+  const found = await saturate(costs, 10_000, cluster(Infinity));
+  const cheap = { ...costs, calls: costs.calls / 2, packets: costs.packets / 2 };
+  expect(capacityOf(cheap, found, costs) / capacityOf(costs, found)).toBeCloseTo(2, 5);
+});
+
 test("all ten regions have symmetric distances", () => {
   for (const a of regionNames) for (const b of regionNames) expect(roundTripMs(a, b)).toBe(roundTripMs(b, a));
   expect([roundTripMs("fra", "sin"), roundTripMs("syd", "bom"), roundTripMs("syd", "syd")]).toEqual([

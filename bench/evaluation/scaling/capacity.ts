@@ -76,8 +76,15 @@ export async function saturate(
   return closest;
 }
 
-/** The rate of one group that fills the busiest core, from a run that came close. Otherwise the rate that was simulated. */
-export function capacityOf(costs: Costs, { perSecond, work, isCarried }: Simulated): number {
-  const cpu = cpuOf(costs, work[0]!);
-  return !isCarried ? NaN : cpu < 1 - extrapolationMax ? perSecond : perSecond / cpu;
+/**
+ * The rate of one group that fills the busiest core, if the run came close by the costs that its search used. Otherwise the
+ * rate that was simulated.
+ */
+export function capacityOf(
+  costs: Costs,
+  { perSecond, work, isCarried }: Simulated,
+  searched = costs,
+): number {
+  if (!isCarried) return NaN;
+  return cpuOf(searched, work[0]!) < 1 - extrapolationMax ? perSecond : perSecond / cpuOf(costs, work[0]!);
 }

@@ -137,7 +137,7 @@ function meanOf(all: readonly Costs[]): Costs {
 
 /** The cluster's commands per second with a core for each node, by the costs of each round. */
 export function capacitiesOf({ costs }: Study, row: Modelled | undefined): number[] {
-  return costs.map((one) => row === undefined ? NaN : row.groups * capacityOf(one, row));
+  return costs.map((one) => row === undefined ? NaN : row.groups * capacityOf(one, row, meanOf(costs)));
 }
 
 /** The CPU time of the busiest node for each command to the cluster, in each round. */
