@@ -131,7 +131,7 @@ async function main(): Promise<void> {
     const usual = options.quick ? seconds.quick : seconds.full;
     progress(`[${index + 1}/${selected.length}] ${name}, usually ${usual} s`);
     const longer = Math.max(1, options.scale) * Math.max(1, options.rounds / (options.quick ? 1 : 3));
-    const failure = await runChild(name, Math.ceil(usual * longer * 2 + 30));
+    const failure = await runChild(name, Math.ceil(usual * longer * 3 + 30));
     if (failure !== null) {
       failed.push(name);
       progress(`${name} failed: ${failure}. Its earlier results, if any, are kept.`);

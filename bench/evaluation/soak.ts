@@ -83,14 +83,20 @@ async function measure({ dir, command, ms, size, say }: Settings): Promise<Data>
 
   const latencies = new Map(regions[0]!.calls.map(({ name }) => [name, new Histogram()]));
   const failures: Record<string, number> = {};
+  const onFailure = (name: string, failure: string): void => {
+    failures[`${name}: ${failure}`] = (failures[`${name}: ${failure}`] ?? 0) + 1;
+  };
   const stop = new AbortController();
   const load = Promise.all(regions.flatMap((region) => {
     const onEnd = ({ name }: Call, tookMs: number, failure: string | null): void => {
       region.ended++;
       if (failure === null) latencies.get(name)!.record(tookMs * 1_000);
-      else failures[`${name}: ${failure}`] = (failures[`${name}: ${failure}`] ?? 0) + 1;
+      else onFailure(name, failure);
     };
-    return [offer(region.calls, stop.signal, onEnd), follow(region.client, region.mix, stop.signal)];
+    return [
+      offer(region.calls, stop.signal, onEnd),
+      follow(region.client, region.mix, stop.signal, onFailure),
+    ];
   }));
   const observe = async (): Promise<void> => {
     for (let slice = 1; slice <= slices; slice++) {

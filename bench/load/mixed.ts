@@ -19,6 +19,8 @@ const value = crypto.getRandomValues(new Uint8Array(1_024));
 /** Large, so that few global writes fill the history of their group. */
 const globalValue = crypto.getRandomValues(new Uint8Array(12_288));
 const [globalKeys, accounts] = [100, 1_000];
+const tickMs = 100;
+const codeOf = (error: Error): string => error instanceof CarillonError ? error.code : error.message;
 const below = (count: number): number => Math.floor(Math.random() * count);
 
 /** Creates the region's keys and logs. */
@@ -68,22 +70,30 @@ export function callsOf(client: Carillon, { region, others, keys }: Mix): Call[]
   return calls.map(([name, perSecond, run]) => ({ name, perSecond, run }));
 }
 
-/** A watch, a listener and a worker, until `signal` aborts. */
-export async function follow(client: Carillon, { region }: Mix, signal: AbortSignal): Promise<void> {
+/** A watch, a listener and a worker, until `signal` aborts. One that fails is reported, and opened again. */
+export async function follow(
+  client: Carillon,
+  { region }: Mix,
+  signal: AbortSignal,
+  onFailure: (name: string, failure: string) => void,
+): Promise<void> {
   const drain = async <T>(
-    stream: AsyncIterable<T>,
+    name: string,
+    open: () => AsyncIterable<T>,
     handle?: (item: T) => Promise<unknown>,
   ): Promise<void> => {
-    try {
-      for await (const item of stream) await handle?.(item);
-    } catch (error) {
-      if (!signal.aborted) throw error;
+    for (; !signal.aborted; await Bun.sleep(tickMs)) {
+      try {
+        for await (const item of open()) await handle?.(item);
+      } catch (error) {
+        if (!signal.aborted) onFailure(name, codeOf(error as Error));
+      }
     }
   };
   await Promise.all([
-    drain(client.kv.watch({ prefix: `${region}/session/` }, { signal })),
-    drain(client.deliveries([region], { signal })),
-    drain(client.log(`${region}/jobs`).consume("worker", { signal }), (job) => job.done()),
+    drain("watch", () => client.kv.watch({ prefix: `${region}/session/` }, { signal })),
+    drain("listener", () => client.deliveries([region], { signal })),
+    drain("worker", () => client.log(`${region}/jobs`).consume("worker", { signal }), (job) => job.done()),
   ]);
 }
 
@@ -93,15 +103,11 @@ export async function offer(
   signal: AbortSignal,
   onEnd: (call: Call, ms: number, failure: string | null) => void,
 ): Promise<void> {
-  const tickMs = 100;
   const open = new Set<Promise<void>>();
   const made = calls.map(() => 0);
   const make = async (call: Call): Promise<void> => {
     const began = performance.now();
-    const failure = await call.run().then(
-      () => null,
-      (error: Error) => error instanceof CarillonError ? error.code : error.message,
-    );
+    const failure = await call.run().then(() => null, codeOf);
     onEnd(call, performance.now() - began, failure);
   };
   for (const began = performance.now(); !signal.aborted; await Bun.sleep(tickMs)) {

@@ -1,5 +1,6 @@
 /** The cost model of the scaling experiments, and the simulated work that it prices. */
 import { expect, test } from "bun:test";
+import { CarillonError } from "../../core/errors.ts";
 import { capacityOf, saturate, type Simulated } from "../../bench/evaluation/scaling/capacity.ts";
 import { cpuOf, errorOf, fit, noWork, units, type Work } from "../../bench/evaluation/scaling/cost_model.ts";
 import {
@@ -8,6 +9,7 @@ import {
   regionNames,
   roundTripMs,
 } from "../../bench/evaluation/scaling/layouts.ts";
+import { drive, type Site } from "../../bench/evaluation/scaling/load.ts";
 import { simulate } from "../../bench/evaluation/scaling/simulated.ts";
 
 const costs = {
@@ -71,6 +73,18 @@ test("a round with much lower costs has a higher capacity", async () => {
   const found = await saturate(costs, 10_000, cluster(Infinity));
   const cheap = { ...costs, calls: costs.calls / 2, packets: costs.packets / 2 };
   expect(capacityOf(cheap, found, costs) / capacityOf(costs, found)).toBeCloseTo(2, 5);
+});
+
+test("a write that times out counts as failed, and does not end the experiment", async () => {
+  const append = () => Promise.reject(new CarillonError("timeout", "late", { outcome: "unknown" }));
+  const site: Site = {
+    layout: localLayout(1, false),
+    clients: [{ log: () => ({ append }) }] as never,
+    sleep: () => Promise.resolve(),
+    time: (act) => act().then(() => 1),
+  };
+  const load = { perSecond: 32, crossPercent: 0, isFocused: false };
+  expect((await drive(site, load, { leadMs: 0, measureMs: 1_000 }, () => () => null)).failed).toBe(32);
 });
 
 test("all ten regions have symmetric distances", () => {

@@ -1,5 +1,6 @@
 /** The load generator: quantiles, response framing, key patching and key order. */
 import { expect, test } from "bun:test";
+import { follow } from "../../bench/load/mixed.ts";
 import { Histogram } from "../../bench/report/histogram.ts";
 import { responseEnd, statusOf } from "../../bench/protocols/http1.ts";
 import { readStatus } from "../../bench/protocols/http2.ts";
@@ -98,4 +99,17 @@ test("messages of NATS are found between its other lines, and one that is not co
   const end = eachMessage(bytes, (line, from, to) => seen.push(to < from ? "ping" : text.slice(line, to)));
   expect(seen).toEqual(["MSG a 1 2\r\nhi", "ping", "HMSG b 1 3 5\r\nh: yo"]);
   expect(text.slice(end)).toBe("MSG a 1 2\r\nh");
+});
+
+test("a stream of the soak test that fails is counted, and opened again", async () => {
+  const stop = new AbortController();
+  const broken = (): never => {
+    throw new Error("broken");
+  };
+  const client = { kv: { watch: broken }, deliveries: () => [], log: () => ({ consume: () => [] }) };
+  const failures: string[] = [];
+  await follow(client as never, { region: "fra", others: [], keys: 1 }, stop.signal, (name, failure) => {
+    if (failures.push(`${name}: ${failure}`) === 2) stop.abort();
+  });
+  expect(failures).toEqual(["watch: broken", "watch: broken"]);
 });

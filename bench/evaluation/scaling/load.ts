@@ -109,7 +109,8 @@ export async function drive<T>(
       if (isMeasured) (from === to ? local : cross).push(ms);
       if (isMetering) ended++;
     } catch (error) {
-      if (!isTransient(error)) throw error;
+      // Under overload, a write may also time out, which is not retryable.
+      if (!isTransient(error) && (error as CarillonError).outcome !== "unknown") throw error;
       failed++;
     }
   };
