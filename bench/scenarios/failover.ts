@@ -157,7 +157,7 @@ function restoreNetwork({ middlebox }: RealCluster, { oneWayMs }: Distance): voi
 
 /** Returns each node's status of the only group, or null if the node does not respond. */
 async function statuses(
-  nodes: readonly RealNode[],
+  nodes: readonly Pick<RealNode, "url">[],
 ): Promise<({ coordinator: string | null; ballot: string } | null)[]> {
   return await Promise.all(nodes.map(async (node) => {
     const response = await fetch(`${node.url}/v1/cluster`, { signal: AbortSignal.timeout(1_000) }).catch(() =>
@@ -169,9 +169,23 @@ async function statuses(
   }));
 }
 
-/** The ballots whose logs these nodes hold. */
-async function ballots(nodes: readonly RealNode[]): Promise<string[]> {
-  return (await statuses(nodes)).flatMap((status) => status?.ballot ?? []);
+/** Returns a function that polls the nodes for a time, and counts the coordinator changes since this call. */
+export async function changeCounter(
+  nodes: readonly Pick<RealNode, "url">[],
+): Promise<(forMs: number) => Promise<number>> {
+  const ballots = async (): Promise<string[]> =>
+    (await statuses(nodes)).flatMap((status) => status?.ballot ?? []);
+  const before = new Set(await ballots());
+  return async (forMs) => {
+    // A node's first ballot skips rounds at random, so the difference of two rounds does not count changes.
+    const seen = new Set(before);
+    const end = performance.now() + forMs;
+    do {
+      for (const ballot of await ballots()) seen.add(ballot);
+      await Bun.sleep(pollMs);
+    } while (performance.now() < end);
+    return seen.size - before.size;
+  };
 }
 
 /** Waits until all nodes are ready, the preferred one coordinates, and writes have been steady for a second. */
@@ -199,7 +213,7 @@ async function attempt(
   const [coordinator, ...others] = cluster.nodes as [RealNode, RealNode, RealNode];
   const [victim, other] = fault.victim === "other" ? [others[0], coordinator] : [coordinator, others[0]];
   const rest = cluster.nodes.filter((node) => node !== victim);
-  const before = new Set(await ballots(rest));
+  const changesWithin = await changeCounter(rest);
   const at = performance.now();
   await fault.begin(cluster, victim, other);
   if (fault.victim === "all") {
@@ -209,13 +223,8 @@ async function attempt(
     await until("a write after the start", () => (load.acknowledgedAt.at(-1) ?? 0) > start);
     return { gapMs: load.acknowledgedAt.find((time) => time > start)! - start, changes: 0 };
   }
-  // A node's first ballot skips rounds at random, so the difference of two rounds does not count changes.
-  const seen = new Set(before);
-  for (const end = performance.now() + distance.faultMs; performance.now() < end; await Bun.sleep(pollMs)) {
-    for (const ballot of await ballots(rest)) seen.add(ballot);
-  }
+  const changes = await changesWithin(distance.faultMs);
   const gapMs = load.gap(at, performance.now());
-  const changes = seen.size - before.size;
   if (!victim.running) await victim.exited();
   await fault.end?.(cluster, victim);
   restoreNetwork(cluster, distance);
