@@ -214,7 +214,7 @@ function report({ samples, cores, ...plan }: Data): Report {
     );
   const saturated = modes.flatMap((mode) =>
     sizes.filter((bytes) => median(of(mode, bytes, true, rate)) < median(of(mode, bytes, false, rate)))
-      .map((bytes) => `${nameOf(mode)} at ${sizeOf(bytes)} (${light(mode, bytes, busy)} % busy)`)
+      .map((bytes) => `${nameOf(mode)} at ${sizeOf(bytes)} (${light(mode, bytes, busy)} %)`)
   );
   const stalled = samples.filter(({ perSecond }) => perSecond === 0).length;
   return {
@@ -327,7 +327,7 @@ function report({ samples, cores, ...plan }: Data): Report {
       } times with 1 MiB. It spares the coordinator's network interface, which is no limit on one machine.` +
       (saturated.length === 0
         ? ""
-        : ` In some rows, ten messages already keep the machine busy, and 1 MiB carries less: ${
+        : ` In some rows, 1 MiB carries less than ten messages, which already keep the machine this busy: ${
           saturated.join(", ")
         }.`),
     ],

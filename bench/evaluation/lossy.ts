@@ -120,7 +120,7 @@ function report({ samples, lineup, losses, ...plan }: Data): Report {
         bound: "≥",
         threshold: 1,
         finding: (found) =>
-          `With loss, puts run at ${found} times the rate of ${bbr}, and ${
+          `At ${worst} % loss, puts run at ${found} times the rate of ${bbr}, and ${
             ranged(ratios(rates(ours, worst), rates(cubic, worst)))
           } times that over CUBIC.`,
         miss: "loses",

@@ -136,7 +136,7 @@ function findings(sections: readonly Section[]): string[] {
     return held.length === 0 ? [] : item(section, [held.map(sentence).join(" ")]);
   });
   const explain = (one: Verdict): string =>
-    `${sentence(one)} ${one.isAim ? "The aim is" : "The paper's claim needs"} ${
+    `${sentence(one)} ${one.isAim ? "The aim is" : "The claim needs"} ${
       one.bound === "≥" ? "at least" : "at most"
     } ${amount(one.threshold)}${
       one.outcome === "straddles" ? `, which ${one.held} of ${one.tested} rounds met` : ""

@@ -288,7 +288,8 @@ function verdicts(results: Results, builds: readonly string[]): Verdict[] {
     `With the client, Carillon keeps ${usual(results.cores(ours, load))} cores busy, and ${system} ${
       usual(results.cores(system, load))
     }.`;
-  const profile = "[A profile](decisions/0141-puts-keep-their-general-path.md) shows where the time goes.";
+  const profile =
+    "[An earlier profile](decisions/0141-puts-keep-their-general-path.md) shows where the time goes.";
   const aim = { isAim: true, miss: "loses" } as const;
   const faster = (system: string, load: Load, threshold: number) =>
     ({

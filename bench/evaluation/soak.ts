@@ -54,7 +54,7 @@ export const soak: Experiment<Data> = {
     `Measured, once. The demo's three regions have three nodes each, with default settings and synced writes. In each region, a client makes the calls
 of the table on schedule, and keeps a watch, a listener and a queue worker open. The data set is bounded: keys are overwritten or expire, and logs
 have a retention limit. History and idempotency records fill up to their [limits](limits.md#history) in the first third of the run, so the test
-compares the last third with the second. A range covers the three regions.`,
+compares the last third with the second. Each region counts as a round.`,
   measure,
   report,
 };
@@ -160,7 +160,7 @@ const resources: readonly Resource[] = [
   {
     name: "descriptors",
     field: "descriptors",
-    title: "File descriptors of a node",
+    title: "The descriptor count of a node",
     unit: "open",
     growthMax: 1.05,
   },
@@ -171,6 +171,8 @@ const resources: readonly Resource[] = [
 function report({ minutes, keys, usage, calls, failures }: Data): Report {
   const third = (series: readonly Usage[], number: number, field: keyof Usage): number =>
     mean(series.slice((number - 1) * slices / 3, number * slices / 3).map((one) => one[field]));
+  const growth = (field: keyof Usage): string =>
+    count(mean(usage.map((series) => third(series, 3, field) - third(series, 2, field))));
   const levelsOff = ({ field, title, growthMax }: Resource): Verdict =>
     verdict({
       claim: `${title} levels off`,
@@ -179,9 +181,11 @@ function report({ minutes, keys, usage, calls, failures }: Data): Report {
       values: usage.map((series) => third(series, 3, field) / third(series, 2, field)),
       bound: "≤",
       threshold: growthMax,
-      finding: (found) => `${title} in the last third of the soak test is ${found} times that in the second.`,
+      finding: (found) => `${title} changes by a factor of ${found} from the second third to the last.`,
       miss: "loses",
-      cause: "",
+      cause: field === "diskMib"
+        ? `It grows by ${growth("diskMib")} MiB, and the journal in it by ${growth("journalMib")} MiB.`
+        : "",
     });
   const chart = ({ name, field, title, unit }: Resource): Chart => ({
     name,

@@ -333,7 +333,9 @@ function verdicts(figures: Figures): Verdict[] {
       bound: "≥",
       threshold: comparable,
       finding: (found) =>
-        `With the paper's merge and an idle global ring, the store keeps ${found} of its throughput.`,
+        `With the paper's merge and an idle global ring, the store keeps ${found} of its throughput, and ${
+          figure(median(figures.ratios(withRing, independent, "E")))
+        } for scans.`,
       miss: "loses",
       cause: `With the merge \`rr\` and the ring, the nodes need ${
         overall(withRing, independent, (one) => one.serverMicros)

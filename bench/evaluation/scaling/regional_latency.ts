@@ -140,7 +140,7 @@ export function describeRegionalLatency(
     }. The round trips are
 ${distances}. etcd has a member in each region${
       leaders.length === 0 ? "" : `, and elects a leader in each round (${leaders.join(", ")})`
-    }. Like etcd, a group with acceptors in all regions
+    }, whereas each Carillon client has a group that its own region coordinates. Like etcd, a group with acceptors in all regions
 survives the loss of one; a group with acceptors at home does not.`,
     {
       name: "etcd",
