@@ -10,7 +10,7 @@ import {
   type Target,
 } from "../load/paced.ts";
 import { barChart } from "../report/chart.ts";
-import { median } from "../report/statistics.ts";
+import { median, sum } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
 import { carillon } from "../systems/carillon.ts";
 import { etcd } from "../systems/etcd.ts";
@@ -36,7 +36,7 @@ export const tail: Experiment<Data> = {
   seconds: { full: 165, quick: 20 },
   method:
     `Measured, on a new cluster each time. One process sends 1 KB puts of new keys at a steady rate, and a put is acknowledged when two of three servers have synced it.
-Latency counts from the call. The first row uses the library's client; the others send one HTTP/2 request for each put to the leader. In a full round, Carillon
+Latency counts from the call, and is infinite for a put that fails. The first row uses the library's client; the others send one HTTP/2 request for each put to the leader. In a full round, Carillon
 writes a data file, a checkpoint and two journal segments. The [bare servers](../bench/programs/bare_replica.ts) only copy and sync the values: they show this machine's floor.`,
   measure,
   report,
@@ -124,6 +124,7 @@ function report({ perSecond, forMs, lineup, rows }: Data): Report {
           "p99, ms",
           "p99.9, ms",
           "p99 ÷ median",
+          "failed",
           "cores busy, %",
           "withheld by the hypervisor, %",
           "slowest 1 % in one fifth of 100 ms, %",
@@ -132,6 +133,7 @@ function report({ perSecond, forMs, lineup, rows }: Data): Report {
           name,
           ...Object.values(percentiles).map((figure) => ranged(of(name, figure))),
           ranged(medians(name)),
+          count(sum(of(name, "failed"))),
           percent(name, "busy"),
           percent(name, "stolen"),
           percent(name, "periodic"),

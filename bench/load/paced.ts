@@ -21,6 +21,8 @@ export interface Paced {
   readonly p50Ms: number;
   readonly p99Ms: number;
   readonly p999Ms: number;
+  /** Puts that failed. In the percentiles, they take for ever. */
+  readonly failed: number;
   /**
    * The largest share of the slowest 1 % of puts that began in the same fifth of a 100 ms cycle; by chance it is little
    * over 0.2. A host that enforces a CPU quota pauses the whole machine at the end of such cycles.
@@ -56,6 +58,7 @@ export async function measurePaced(target: Target, pace: Pace): Promise<Paced> {
     p50Ms: percentile(latencies, 0.5),
     p99Ms,
     p999Ms: percentile(latencies, 0.999),
+    failed: latencies.filter((ms) => ms === Infinity).length,
     periodic: periodicShare(calls.filter(({ ms }) => ms >= p99Ms)),
     ...shares,
   };
@@ -132,8 +135,8 @@ async function lean(dialect: Dialect, endpoint: Endpoint, { valueBytes }: Pace):
   };
 }
 
-/** Puts are sent on schedule, however long earlier ones take. */
-async function offer(put: () => Promise<unknown>, perSecond: number, forMs: number): Promise<Call[]> {
+/** Puts are sent on schedule, however long earlier ones take. After a pause of the machine, a server may refuse some. */
+export async function offer(put: () => Promise<unknown>, perSecond: number, forMs: number): Promise<Call[]> {
   const calls: Call[] = [];
   const failures: unknown[] = [];
   const startedAt = performance.now();
@@ -141,12 +144,15 @@ async function offer(put: () => Promise<unknown>, perSecond: number, forMs: numb
   for (let now = startedAt; now < startedAt + forMs; now = performance.now()) {
     const at = now;
     for (; sent < (now - startedAt) * perSecond / 1_000; sent++) {
-      put().then(() => calls.push({ at, ms: performance.now() - at }), (error) => failures.push(error));
+      put().then(() => calls.push({ at, ms: performance.now() - at }), (error) => {
+        failures.push(error);
+        calls.push({ at, ms: Infinity });
+      });
     }
     await Bun.sleep(1);
   }
-  while (calls.length + failures.length < sent) await Bun.sleep(1);
-  if (failures.length > 0) throw failures[0];
+  while (calls.length < sent) await Bun.sleep(1);
+  if (failures.length > sent / 2) throw failures[0];
   return calls;
 }
 

@@ -1,6 +1,7 @@
 /** The load generator: quantiles, response framing, key patching and key order. */
 import { expect, test } from "bun:test";
 import { follow } from "../../bench/load/mixed.ts";
+import { offer } from "../../bench/load/paced.ts";
 import { Histogram } from "../../bench/report/histogram.ts";
 import { responseEnd, statusOf } from "../../bench/protocols/http1.ts";
 import { readStatus } from "../../bench/protocols/http2.ts";
@@ -112,4 +113,11 @@ test("a stream of the soak test that fails is counted, and opened again", async 
     if (failures.push(`${name}: ${failure}`) === 2) stop.abort();
   });
   expect(failures).toEqual(["watch: broken", "watch: broken"]);
+});
+
+test("a paced put that is refused counts as the slowest, and does not end the measurement", async () => {
+  const put = (key: number) => key === 0 ? Promise.reject(new Error("refused")) : Promise.resolve();
+  let key = 0;
+  const calls = await offer(() => put(key++), 500, 500);
+  expect([calls.length, calls.filter(({ ms }) => ms === Infinity).length]).toEqual([key, 1]);
 });

@@ -9,7 +9,7 @@ test.each([[5, "loses"], [13, "machine"]])(
     const row = (
       p50Ms: number,
       p99Ms: number,
-    ) => [{ p50Ms, p99Ms, p999Ms: 30, periodic: 0.2, busy: 0.5, stolen: 0 }];
+    ) => [{ p50Ms, p99Ms, p999Ms: 30, failed: 0, periodic: 0.2, busy: 0.5, stolen: 0 }];
     const { verdicts } = tail.report({
       ...{ perSecond: 1, valueBytes: 1, warmUpMs: 1, forMs: 1, lineup: { systems: [], absent: [] } },
       rows: { "Carillon, library": row(4, 20), etcd: [], "bare servers": row(0.5, p99Ms) },
