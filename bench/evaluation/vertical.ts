@@ -85,6 +85,9 @@ function report(data: Study): Report {
   const [one, most] = [standard[0]!, along(standard, own).at(-1)!];
   const [single, largest] = [data.modelled[0]!, along(data.modelled, own).at(-1)!];
   const x = { label: "groups", ticks: Array.from({ length: largest.groups }, (_, at) => at + 1) };
+  const linear = ratios(capacitiesOf(data, largest), capacitiesOf(data, single)).map((ratio) =>
+    ratio / largest.groups
+  );
   const busy = `${figure(100 * median(most.machine))} % of the machine, against ${
     figure(100 * median(one.machine))
   } % with one group`;
@@ -98,19 +101,17 @@ function report(data: Study): Report {
         bound: "≥",
         threshold: 0.8,
         finding: (found) => `${most.groups} groups divide the busiest node's work, at ${found} of linear.`,
-        miss: one.predicted / most.predicted >= 0.8 ? "machine" : "loses",
+        miss: median(linear) >= 0.8 ? "machine" : "loses",
         cause: `${
           3 * most.groups
         } nodes share the cores and their caches, and use ${busy}. The model, which gives each its own core, predicts ${
-          figure(one.predicted / most.predicted)
+          ranged(linear)
         } of linear.`,
       }),
       verdict({
         claim: "Throughput grows almost linearly",
         what: `modelled, own nodes: capacity of ${largest.groups} groups as a share of linear`,
-        values: ratios(capacitiesOf(data, largest), capacitiesOf(data, single)).map((ratio) =>
-          ratio / largest.groups
-        ),
+        values: linear,
         bound: "≥",
         threshold: 0.8,
         finding: (found) => `The modelled capacity of ${largest.groups} groups is ${found} of linear.`,
