@@ -1,5 +1,6 @@
 /** Under the merge `rr`, groups skip frequently only while a merge waits for a command that its subscriber uses. */
 import { expect, test } from "bun:test";
+import { formatPosition, parsePosition } from "../../../core/position.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { Cluster } from "../../harness/cluster.ts";
 
@@ -60,6 +61,36 @@ test("after a pause, neither an append nor a read behind puts waits for the next
   ) {
     await Promise.all(Array.from({ length: 150 }, () => node.kv.put("a", "")));
     expect(await cluster.time(act)).toBeLessThan(20 * hopMs);
+    await cluster.sleep(2_330);
+  }
+});
+
+test("after a pause, a listener does not wait for the next rare skip, also with a new coordinator", async () => {
+  await using cluster = await idleCluster();
+  const node = cluster.node("n3");
+  const events = node.deliveries(["local"])[Symbol.asyncIterator]();
+  expect((await events.next()).value).toMatchObject({ kind: "caught-up" });
+  for (const restarted of [[], ["n2"]]) {
+    await cluster.restart(restarted);
+    await cluster.sleep(3_330);
+    await Promise.all(Array.from({ length: 150 }, () => node.kv.put("a", "")));
+    const ms = await cluster.time(async () => {
+      await node.multicast(["local"], "next");
+      while ((await events.next()).value.kind !== "message");
+    });
+    expect(ms).toBeLessThan(20 * hopMs);
+  }
+});
+
+test("a read after a slot that its own group has not filled does not wait for the next rare skip", async () => {
+  await using cluster = await idleCluster();
+  const { kv } = cluster.node("n3");
+  for (let count = 0; count < 3; count++) {
+    const written = parsePosition((await kv.put("a", "") as { version: string }).version)!;
+    // In this time, 16 more slots become due.
+    await cluster.sleep(40);
+    const after = formatPosition({ ...written, major: written.major + 10 });
+    expect(await cluster.time(() => kv.get("a", { consistency: "session", after }))).toBeLessThan(20 * hopMs);
     await cluster.sleep(2_330);
   }
 });
