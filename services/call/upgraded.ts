@@ -13,7 +13,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { NodeId } from "../../core/ids.ts";
 import { isPartial, metaId, type NodeSpec } from "../../core/topology.ts";
-import type { CallOptions, Kv } from "../api.ts";
+import type { CallOptions, Consistency, Kv } from "../api.ts";
 import { currentLevel, type Level, oldestLevel } from "./command_levels.ts";
 import { outageMs } from "./outages.ts";
 import type { Orderer } from "../replica/orderer.ts";
@@ -165,6 +165,9 @@ export class Upgraded {
       isLate = true;
       this.#wake();
     });
+    // Concurrent with the wait, so that both end within the caller's timeout.
+    const catchingUp = this.#orderer.startedEmpty && !this.#hasWaited ? this.#catchUp(options) : null;
+    catchingUp?.catch(() => {});
     try {
       for (;;) {
         try {
@@ -177,6 +180,8 @@ export class Upgraded {
         }
         await new Promise<void>((resolve) => this.#waiting.add(resolve));
       }
+      await catchingUp;
+      if (this.reached(level)) return true;
     } catch (error) {
       // Whether the level was recorded has no bearing on the caller's command, which has not been proposed.
       if (!(error instanceof CarillonError) || error.outcome === "none") throw error;
@@ -189,6 +194,19 @@ export class Upgraded {
     return false;
   }
 
+  /**
+   * A new or wiped node may serve calls before its replica of the configuration group has the record. Some fallbacks are final,
+   * such as a watch that ends with `compacted`, so it asks that group first. Calls fall back if that has no quorum, and fail
+   * if the read times out.
+   */
+  async #catchUp(options: CallOptions): Promise<void> {
+    try {
+      await this.#raise(options, false, "linearizable");
+    } catch (error) {
+      if (!(error instanceof CarillonError) || error.code !== "no-quorum") throw error;
+    }
+  }
+
   /** A node is ready before the configuration group has a coordinator, and may refuse writes to it until then. */
   #isElecting(error: unknown): boolean {
     if (!(error instanceof CarillonError) || error.code !== "no-quorum") return false;
@@ -196,12 +214,12 @@ export class Upgraded {
   }
 
   /** Adopts the recorded levels and, if `records`, records those that all nodes have. */
-  async #raise(options: CallOptions, records: boolean): Promise<void> {
+  async #raise(options: CallOptions, records: boolean, consistency: Consistency = "local"): Promise<void> {
     const cluster = this.#cluster!;
     for (const [level, entries] of keys) {
       if (this.#recorded >= level) continue;
       for (const [key, value] of Object.entries(entries)) {
-        if (await cluster.get(key, { ...options, consistency: "local" }) !== null) continue;
+        if (await cluster.get(key, { ...options, consistency }) !== null) continue;
         // A node that started standalone has had the current level from the start, and so have those that joined it.
         if (!records || this.#level < currentLevel && this.#below(level).length > 0) return;
         if (key === "commands") await this.#noteNative(options);

@@ -6,9 +6,15 @@ import { Upgraded } from "../../../services/call/upgraded.ts";
 
 /** One of two current nodes. Its writes to the configuration group are refused until `group.isElected`. */
 function start(outage = null as { missing: number[]; forMs: number } | null, more = {}) {
-  const group = { isElected: false, keys: new Map<string, string>() };
+  const group = { isElected: false, isBehind: false, keys: new Map<string, string>() };
   const kv = {
-    get: (key: string) => Promise.resolve(group.keys.get(key) ?? null),
+    get(key: string, { consistency }: { consistency?: string }) {
+      if (!group.isBehind) return Promise.resolve(group.keys.get(key) ?? null);
+      if (consistency === "local") return Promise.resolve(null);
+      return group.isElected
+        ? Promise.resolve(group.keys.get(key) ?? null)
+        : Promise.reject(new CarillonError("no-quorum", "no coordinator", { retryable: true }));
+    },
     put: (key: string, value: string) =>
       group.isElected
         ? Promise.resolve(group.keys.set(key, value))
@@ -88,6 +94,18 @@ test("it ends when the node closes", async () => {
   await advance(50);
   expect(call.state).toBe("no-quorum, outcome none");
 });
+
+test.each([true, false])(
+  "a wiped node asks for the level before it falls back (quorum: %p)",
+  async (hasQuorum) => {
+    const { upgraded, group, advance } = start(null, { startedEmpty: true, tell: () => {} });
+    for (const key of ["commands", "commands/2", "commands/3"]) group.keys.set(key, "1");
+    Object.assign(group, { isBehind: true, isElected: hasQuorum });
+    const supports = upgraded.supports(3);
+    await advance(1_600);
+    expect(await supports).toBe(hasQuorum);
+  },
+);
 
 /** n2 responds to polls with `response`. n3, if listed, has never been heard. */
 async function levelWith(response: number[], { isSparse = false, startedEmpty = true, nodes = 3 } = {}) {
