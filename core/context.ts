@@ -12,7 +12,7 @@ import type { Reads } from "./reads.ts";
 import type { Timekeeper } from "./timekeeper.ts";
 import type { Topology } from "./topology.ts";
 
-/** Total bytes of the entries that this process has appended to any of its logs. */
+/** Total bytes of the entries that this process has appended to any of its logs, or of its journal if that is more. */
 export interface Volume {
   bytes: number;
 }

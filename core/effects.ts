@@ -117,6 +117,8 @@ export type Input =
   }
   /** Trims every log to its present end as soon as checkpoints allow, without retaining entries for slow readers. */
   | { readonly kind: "purge" }
+  /** How much has been written to the journal in all. With their padding, small entries take many times their size. */
+  | { readonly kind: "written"; readonly bytes: number }
   /**
    * The node resumes from a checkpoint, its own or a peer's. Everything that the checkpoint covers
    * is decided, and those entries are no longer needed.

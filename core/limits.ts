@@ -45,8 +45,8 @@ export interface Limits {
   readonly sparseIndexBytes: number;
   /**
    * Newest entries kept per group although no replica needs them, for nodes and readers that were away for a
-   * while. They are kept only until all groups together have written four times as much, because the groups
-   * share a journal.
+   * while. They are kept only until the journal has grown by four times as much, because all groups
+   * share it.
    */
   readonly retainBytes: number;
   /**

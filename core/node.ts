@@ -287,6 +287,9 @@ export class CoreNode {
         return;
       case "purge":
         return this.#groups.forEach(({ trimmer }) => trimmer.purge());
+      case "written":
+        this.#context.volume.bytes = Math.max(this.#context.volume.bytes, input.bytes);
+        return this.#groups.forEach(({ trimmer }) => trimmer.trimAgreed());
       case "resume":
         for (const from of input.from) this.#groups.get(from.group)?.restart.resume(from);
         return;

@@ -10,7 +10,7 @@ import type { Disk } from "../../runtime.ts";
 export interface Checkpointing {
   /** Null for a node without a disk. */
   readonly disk: Disk | null;
-  submit(input: Input & { readonly kind: "checkpointed" | "purge" | "resume" | "hold" }): void;
+  submit(input: Input & { readonly kind: "checkpointed" | "purge" | "written" | "resume" | "hold" }): void;
   /** Schedules a rebase of the journal, so that recovery starts from the current state. */
   rebase(): void;
   /** As `Journal.retire`. */

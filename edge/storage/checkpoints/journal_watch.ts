@@ -31,6 +31,8 @@ export class JournalWatch {
   /** Bytes written to the journal as of the last poll and the last rebase. */
   #polledAt = 0;
   #rebasedAt: number;
+  /** The journal's growth as last reported to the core. */
+  #reported = 0;
   /** When the journal last grew significantly, and its byte count at that time. */
   #active: { readonly at: Millis; readonly bytes: number };
 
@@ -123,6 +125,8 @@ export class JournalWatch {
       );
     }
     this.#throttled = throttled;
+    // What earlier processes wrote counts only at the limit, so that a restart does not cost readers the newest entries.
+    this.#report(throttled ? Math.max(bytes, bytesWritten) : bytesWritten);
     if ((throttled || late || isBacklogged) !== (this.#reason !== null)) {
       this.#reason = throttled || late
         ? `${size}, and a checkpoint has to be written first`
@@ -134,6 +138,14 @@ export class JournalWatch {
     // Rebase even if no checkpoint can be written here, because the checkpoints of peers also let this node trim.
     this.#rebaseAfter(Math.max((this.isQuiet ? 1 : 4) * limits.everyBytes, rebaseBytesMin));
     return bytesWritten;
+  }
+
+  /** The entries that a quiet group retains pin segments full of other groups' entries. The core releases them as the journal grows. */
+  #report(bytes: number): void {
+    const { node, limits } = this.#options;
+    if (bytes - this.#reported < limits.slackBytes / 64) return;
+    this.#reported = bytes;
+    node.submit({ kind: "written", bytes });
   }
 
   /** Rebases if this many bytes have been written since the last rebase. */

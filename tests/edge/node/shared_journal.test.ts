@@ -1,0 +1,58 @@
+/** What a quiet group retains must not fill the journal that it shares with a busy one. */
+import { expect, test } from "bun:test";
+import { parseTopology } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document.ts";
+import { Cluster } from "../../harness/cluster.ts";
+
+/** The default sizes, divided by 256. Sectors keep theirs. */
+const segmentBytes = 64 << 10;
+
+function start(): Promise<Cluster> {
+  const groups = [{ name: "busy", keys: [{ from: "", to: "q" }] }, { name: "quiet", keys: [{ from: "q" }] }];
+  return Cluster.start(withMeta(parseTopology({ nodes: [{ name: "n1" }], groups })), {
+    durability: "sync",
+    hasPageCache: true,
+    segmentBytes,
+    limits: { retainBytes: 2 * segmentBytes, sparseIndexBytes: segmentBytes / 4 },
+    options: () => ({ checkpoints: { everyBytes: segmentBytes, slackBytes: 12 * segmentBytes, restMs: 0 } }),
+  });
+}
+
+/** Each small put takes a sector of its own, and every segment gets an entry of the quiet group. */
+async function write(cluster: Cluster, puts: number): Promise<void> {
+  const { kv } = cluster.node("n1");
+  for (let put = 0; put < puts; put++) {
+    for (let tries = 1;; tries++) {
+      try {
+        await kv.put(put % 5 === 0 ? "quiet" : "busy", `${put}`);
+        break;
+      } catch (error) {
+        if (tries === 30) throw error;
+        await cluster.sleep(1_000);
+      }
+    }
+    await cluster.sleep(200);
+  }
+}
+
+const refusals = ({ notices }: Cluster): string[] =>
+  notices.filter((one) => one.includes("Writes are refused"));
+
+test("small writes, which take far more of the journal than their size, are never refused", async () => {
+  await using cluster = await start();
+  await cluster.ready();
+  await write(cluster, 600);
+  expect(refusals(cluster)).toEqual([]);
+});
+
+test("writes resume if restarts have kept a quiet group's entries until the journal is at its limit", async () => {
+  await using cluster = await start();
+  await cluster.ready();
+  while (refusals(cluster).length === 0) {
+    await write(cluster, 50);
+    await cluster.restart(["n1"]);
+    await cluster.ready();
+  }
+  await write(cluster, 10);
+  expect((await cluster.node("n1").kv.get("busy"))?.text()).toBe("9");
+});
