@@ -280,8 +280,8 @@ function frontiers(): void {
 }
 
 function orders(): void {
-  /** A standalone node with an instant disk. Returns what it delivers for `subscription`, as text. */
-  const run = (merge: "ts" | "rr", groups: readonly number[]): string[] => {
+  /** A standalone node with an instant disk. Returns what it delivers for each subscription, as text. */
+  const run = (merge: "ts" | "rr", ...subscriptions: (readonly number[])[]): string[][] => {
     const topology = parseTopology({
       nodes: [{ name: "a" }],
       groups: [{ name: "x" }, { name: "y" }, { name: "z" }],
@@ -297,17 +297,17 @@ function orders(): void {
       seed: 7,
       incarnation: 7,
     });
-    const delivered: string[] = [];
+    const delivered = subscriptions.map((): string[] => []);
     let lsn = 0;
     let now = 0;
     const settle = (): void => {
       for (let turn = 0; turn < 4; turn++) {
         const { records, deliveries } = node.drain();
-        for (const { group, entry, from, to } of deliveries) {
+        for (const { subscription, group, entry, from, to } of deliveries) {
           let at = 0;
           for (const batch of entry.batches) {
             eachCommand(batch.bytes, (payload) => {
-              if (at >= from && at < to) delivered.push(`${group}:${payload.join()}`);
+              if (at >= from && at < to) delivered[subscription - 1]!.push(`${group}:${payload.join()}`);
               at++;
             });
           }
@@ -321,7 +321,9 @@ function orders(): void {
       node.step(input, { mono: ++now, wall: now * 1_000 });
       settle();
     };
-    step({ kind: "subscribe", subscription: 1, groups, after: null, demand: Infinity });
+    for (const [at, groups] of subscriptions.entries()) {
+      step({ kind: "subscribe", subscription: at + 1, groups, after: null, demand: Infinity });
+    }
     for (let turn = 0; turn < 100; turn++) step({ kind: "wake" });
     for (let value = 0; value < 9; value++) {
       step({ kind: "propose", ticket: value + 1, group: value % 3 + 1, payload: new Uint8Array([value]) });
@@ -332,21 +334,21 @@ function orders(): void {
 
   test("core: subscriptions to different groups agree on what they share, under both merges", () => {
     for (const merge of ["ts", "rr"] as const) {
-      const all = run(merge, [1, 2, 3]);
+      const [all = [], two, one] = run(merge, [1, 2, 3], [3, 1], [2]);
       equal(
         [...all].sort(),
         ["1:0", "1:3", "1:6", "2:1", "2:4", "2:7", "3:2", "3:5", "3:8"],
         `set of deliveries under ${merge}`,
       );
       equal(
-        run(merge, [3, 1]),
+        two,
         all.filter((command) => !command.startsWith("2")),
         `order of two groups under ${merge}`,
       );
-      equal(run(merge, [2]), ["2:1", "2:4", "2:7"], `order of one group under ${merge}`);
+      equal(one, ["2:1", "2:4", "2:7"], `order of one group under ${merge}`);
     }
     equal(
-      run("ts", [1, 2, 3]),
+      run("ts", [1, 2, 3])[0],
       ["1:0", "2:1", "3:2", "1:3", "2:4", "3:5", "1:6", "2:7", "3:8"],
       "order of stamps",
     );
