@@ -33,12 +33,14 @@ export class JournalWatch {
   #rebasedAt: number;
   /** The journal's growth as last reported to the core. */
   #reported = 0;
+  readonly #firstBase: number;
   /** When the journal last grew significantly, and its byte count at that time. */
   #active: { readonly at: Millis; readonly bytes: number };
 
   constructor(options: JournalWatchOptions) {
     this.#options = options;
-    const { bytesWritten, bytesSinceRebase } = options.node.journalStats();
+    const { bytesWritten, bytesSinceRebase, baseSegment } = options.node.journalStats();
+    this.#firstBase = baseSegment;
     // Include what earlier processes wrote.
     this.#rebasedAt = bytesWritten - bytesSinceRebase;
     this.#active = { at: options.clock.now().mono, bytes: bytesWritten };
@@ -105,7 +107,7 @@ export class JournalWatch {
    */
   #poll(): number {
     const { node, clock, limits, fileBytes, unwrittenBytes, log } = this.#options;
-    const { bytes, bytesWritten } = node.journalStats();
+    const { bytes, bytesWritten, segments, baseSegment } = node.journalStats();
     if (bytesWritten - this.#active.bytes > limits.everyBytes / 16) {
       this.#active = { at: clock.now().mono, bytes: bytesWritten };
     }
@@ -125,8 +127,10 @@ export class JournalWatch {
       );
     }
     this.#throttled = throttled;
+    // A rebase leaves the rest of a segment unused.
+    const grown = Math.max(bytesWritten, (baseSegment - this.#firstBase) * bytes / Math.max(1, segments));
     // What earlier processes wrote counts only at the limit, so that a restart does not cost readers the newest entries.
-    this.#report(throttled ? Math.max(bytes, bytesWritten) : bytesWritten);
+    this.#report(throttled ? Math.max(bytes, grown) : grown);
     if ((throttled || late || isBacklogged) !== (this.#reason !== null)) {
       this.#reason = throttled || late
         ? `${size}, and a checkpoint has to be written first`

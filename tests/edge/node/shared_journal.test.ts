@@ -45,6 +45,20 @@ test("small writes, which take far more of the journal than their size, are neve
   expect(refusals(cluster)).toEqual([]);
 });
 
+test("the unused ends of segments count too, which each rebase leaves", async () => {
+  await using cluster = await start();
+  await cluster.ready();
+  const { checkpointing } = cluster.running("n1");
+  let most = 0;
+  for (let round = 0; round < 60; round++) {
+    await write(cluster, 9);
+    checkpointing.rebase();
+    most = Math.max(most, checkpointing.journalStats().segments);
+  }
+  // Eight segments are retained. The others are the first, the next, and those at both ends.
+  expect(most).toBeLessThanOrEqual(13);
+});
+
 test("writes resume if restarts have kept a quiet group's entries until the journal is at its limit", async () => {
   await using cluster = await start();
   await cluster.ready();
