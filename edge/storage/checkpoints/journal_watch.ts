@@ -33,6 +33,8 @@ export class JournalWatch {
   #rebasedAt: number;
   /** The journal's growth as last reported to the core. */
   #reported = 0;
+  /** The part of that which earlier processes wrote. It stays counted, or later growth would be hidden behind it. */
+  #inherited = 0;
   readonly #firstBase: number;
   /** When the journal last grew significantly, and its byte count at that time. */
   #active: { readonly at: Millis; readonly bytes: number };
@@ -130,7 +132,8 @@ export class JournalWatch {
     // A rebase leaves the rest of a segment unused.
     const grown = Math.max(bytesWritten, (baseSegment - this.#firstBase) * bytes / Math.max(1, segments));
     // What earlier processes wrote counts only at the limit, so that a restart does not cost readers the newest entries.
-    this.#report(throttled ? Math.max(bytes, grown) : grown);
+    if (throttled) this.#inherited = Math.max(this.#inherited, bytes - grown);
+    this.#report(this.#inherited + grown);
     if ((throttled || late || isBacklogged) !== (this.#reason !== null)) {
       this.#reason = throttled || late
         ? `${size}, and a checkpoint has to be written first`

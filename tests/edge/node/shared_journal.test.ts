@@ -59,14 +59,17 @@ test("the unused ends of segments count too, which each rebase leaves", async ()
   expect(most).toBeLessThanOrEqual(13);
 });
 
-test("writes resume if restarts have kept a quiet group's entries until the journal is at its limit", async () => {
+test("writes resume for good if restarts have kept a quiet group's entries until the journal is at its limit", async () => {
   await using cluster = await start();
   await cluster.ready();
   while (refusals(cluster).length === 0) {
-    await write(cluster, 50);
     await cluster.restart(["n1"]);
     await cluster.ready();
+    await write(cluster, 50);
   }
-  await write(cluster, 10);
-  expect((await cluster.node("n1").kv.get("busy"))?.text()).toBe("9");
+  const refused = refusals(cluster).length;
+  // Enough to fill the journal again, unless its growth counts from there.
+  await write(cluster, 600);
+  expect(refusals(cluster)).toHaveLength(refused);
+  expect((await cluster.node("n1").kv.get("busy"))?.text()).toBe("599");
 });
