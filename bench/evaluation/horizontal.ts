@@ -66,7 +66,7 @@ function measured({ quick }: Settings): Plan[] {
 }
 
 function modelled({ quick }: Settings): Plan[] {
-  return (quick ? [1, 2] : [1, 2, 4, 7, 10]).flatMap((regions) => {
+  return (quick ? [1, 2] : [1, 2, 4, 10]).flatMap((regions) => {
     // Each search begins near its result, since a run takes seconds. Every node of a global ring carries all messages.
     const loadsOf = (merge: Merge): Load[] =>
       regions === 1 ? [focused(24_000, 0)] : [

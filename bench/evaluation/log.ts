@@ -52,7 +52,8 @@ every load.`,
   method:
     `Measured. Three nodes of each system take turns under one closed-loop generator, which sends each 1 KB record as a request of its own,
 so Carillon's client does not batch here. A record is an append to one log, a publish to a stream, or a sequential node. ZooKeeper stands in for
-BookKeeper as the system that syncs on a majority. A single client calls each node in turn, because the leader responds sooner.`,
+BookKeeper as the system that syncs on a majority. A single client calls each node in turn, because the leader responds sooner.
+The clusters stay up through all rounds, so the tree that ZooKeeper writes to its snapshots keeps growing.`,
   measure,
   report,
 };

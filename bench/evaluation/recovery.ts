@@ -28,6 +28,7 @@ const sliceMs = 500;
 const pendingMax = 30_000;
 /** A replica is caught up once its state is no older than this. */
 const lagSecondsMax = 0.5;
+const recoverySecondsMax = 90;
 /** A miss is attributed to the machine only if its cores are this busy. */
 const fullMin = 0.85;
 const value = crypto.getRandomValues(new Uint8Array(1_024));
@@ -101,8 +102,8 @@ async function measure(settings: Settings): Promise<Data> {
     keys: size(200_000, 20_000),
     peakMs: ms(10, 3),
     calmMs: ms(15, 4),
-    downMs: ms(40, 8),
-    waitMsMax: 90_000,
+    downMs: ms(25, 8),
+    waitMsMax: 180_000,
   };
   const rounds: Round[] = [];
   while (rounds.length < settings.rounds) rounds.push(await measureRound(plan, settings));
@@ -239,7 +240,7 @@ function secondsToRecover(round: Round): number {
   return (timeOf(round, "R") - timeOf(round, "S")) / 1_000;
 }
 
-function verdicts({ rounds, waitMsMax }: Data): Verdict[] {
+function verdicts({ rounds }: Data): Verdict[] {
   const shares = (round: Round, fromMs: number, toMs: number): number[] =>
     between(round, fromMs, toMs).map(({ perSecond }) => perSecond / (loadShare * round.peak));
   const lowest = (from: (round: Round) => number, to: (round: Round) => number): number[] =>
@@ -293,7 +294,7 @@ function verdicts({ rounds, waitMsMax }: Data): Verdict[] {
       what: "seconds until it is ready and caught up",
       values: rounds.map(secondsToRecover),
       bound: "≤",
-      threshold: waitMsMax / 1_000,
+      threshold: recoverySecondsMax,
       finding: (found) => `Under load, a restarted replica is caught up after ${found} s.`,
       miss: "loses",
       cause: `Its peers have ${

@@ -10,7 +10,7 @@ import { lineChart, type Point } from "../report/chart.ts";
 import { Histogram } from "../report/histogram.ts";
 import { mean, sum } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
-import { cpuSeconds, directoryBytes, memoryBytes } from "../systems/processes.ts";
+import { coreMeter, cpuSeconds, directoryBytes, memoryBytes } from "../systems/processes.ts";
 import { type Chart, type Experiment, figure, type Report, type Settings, table } from "./experiment.ts";
 import { type Verdict, verdict } from "./verdict.ts";
 
@@ -18,20 +18,36 @@ const nodesEach = 3;
 const slices = 60;
 /** Garbage collection and compaction make sawteeth, so a slice is the mean of several readings. */
 const readingsEach = 12;
+/** Enough to keep the nodes' heartbeats frequent. */
+const tricklePerSecond = 10;
+const isPut = ({ name }: Call): boolean => name === "put with an idempotency key";
 
 /** The mean of a region's nodes over one slice of the run. */
 interface Usage {
   readonly memoryMib: number;
+  readonly cacheMib: number;
   readonly diskMib: number;
   readonly journalMib: number;
   readonly descriptors: number;
   /** Of all its nodes, for each call that the region's client has made. */
   readonly cpuMicros: number;
+  /** Of the region's own puts. */
+  readonly putP99Ms: number;
+}
+
+/** What a region's client has completed in the current slice. */
+interface Tally {
+  calls: number;
+  puts: Histogram;
 }
 
 interface Data {
   readonly minutes: number;
   readonly keys: number;
+  /** The cores that all nodes use under a trickle of puts, before the run. */
+  readonly trickleCores: number;
+  /** The share of the machine that is used during the run. */
+  readonly busy: number;
   /** For each region, one for each slice. */
   readonly usage: readonly (readonly Usage[])[];
   readonly calls: readonly {
@@ -78,20 +94,24 @@ async function measure({ dir, command, ms, size, say }: Settings): Promise<Data>
     const client = stack.use(await open(own.map(({ url }) => url)));
     const mix: Mix = { region, others: regionNames.filter((name) => name !== region), keys };
     await prepare(client, mix);
-    return { own, client, mix, calls: callsOf(client, mix), ended: 0, usage: [] as Usage[] };
+    const tally: Tally = { calls: 0, puts: new Histogram() };
+    return { own, client, mix, calls: callsOf(client, mix), tally, usage: [] as Usage[] };
   }));
+  const trickle = regions.map(({ calls }) => ({ ...calls.find(isPut)!, perSecond: tricklePerSecond }));
+  const trickleCores = await coresUnder(trickle, nodes, ms(10, 2));
 
   const latencies = new Map(regions[0]!.calls.map(({ name }) => [name, new Histogram()]));
   const failures: Record<string, number> = {};
   const onFailure = (name: string, failure: string): void => {
     failures[`${name}: ${failure}`] = (failures[`${name}: ${failure}`] ?? 0) + 1;
   };
-  const stop = new AbortController();
+  const [stop, cores] = [new AbortController(), coreMeter()];
   const load = Promise.all(regions.flatMap((region) => {
-    const onEnd = ({ name }: Call, tookMs: number, failure: string | null): void => {
-      region.ended++;
-      if (failure === null) latencies.get(name)!.record(tookMs * 1_000);
-      else onFailure(name, failure);
+    const onEnd = (call: Call, tookMs: number, failure: string | null): void => {
+      region.tally.calls++;
+      if (isPut(call)) region.tally.puts.record(tookMs * 1_000);
+      if (failure === null) latencies.get(call.name)!.record(tookMs * 1_000);
+      else onFailure(call.name, failure);
     };
     return [
       offer(region.calls, stop.signal, onEnd),
@@ -101,10 +121,12 @@ async function measure({ dir, command, ms, size, say }: Settings): Promise<Data>
   const observe = async (): Promise<void> => {
     for (let slice = 1; slice <= slices; slice++) {
       await Promise.all(regions.map(async (region) => {
-        region.usage.push(await usageOver(forMs / slices, region.own, () => region.ended));
+        region.usage.push(await usageOver(forMs / slices, region.own, region.tally));
       }));
       const last = regions.map(({ usage }) => Object.values(usage.at(-1)!).map(count).join(" / "));
-      say(`${slice} of ${slices}: memory / disk / journal / descriptors / CPU ${last.join(", ")}`);
+      say(
+        `${slice} of ${slices}: memory / cache / disk / journal / descriptors / CPU / p99 ${last.join(", ")}`,
+      );
     }
     stop.abort();
   };
@@ -120,12 +142,37 @@ async function measure({ dir, command, ms, size, say }: Settings): Promise<Data>
       p99Ms: all.quantile(0.99) / 1e3,
     };
   });
-  return { minutes: forMs / 60_000, keys, usage: regions.map(({ usage }) => usage), calls, failures };
+  const usage = regions.map((region) => region.usage);
+  return { minutes: forMs / 60_000, keys, trickleCores, busy: cores().busy, usage, calls, failures };
 }
 
-async function usageOver(forMs: number, nodes: readonly RealNode[], ended: () => number): Promise<Usage> {
+async function coresUnder(
+  calls: readonly Call[],
+  nodes: readonly RealNode[],
+  forMs: number,
+): Promise<number> {
   const pids = nodes.map(({ pid }) => pid);
-  const [cpuBefore, endedBefore] = [cpuSeconds(pids), ended()];
+  const before = cpuSeconds(pids);
+  const began = performance.now();
+  await offer(calls, AbortSignal.timeout(forMs), ({ name }, _ms, failure) => {
+    if (failure !== null) {
+      throw new Error(`Cannot measure the nodes under a light load: a ${name} failed with ${failure}`);
+    }
+  });
+  return (cpuSeconds(pids) - before) * 1_000 / (performance.now() - began);
+}
+
+/** NaN if the node does not respond, which must not end the run. */
+async function cacheBytes({ url }: RealNode): Promise<number> {
+  const metrics = await fetch(`${url}/metrics`).then((response) => response.text()).catch(() => "");
+  return Number(/^carillon_cache_bytes (\S+)$/m.exec(metrics)?.[1]);
+}
+
+async function usageOver(forMs: number, nodes: readonly RealNode[], tally: Tally): Promise<Usage> {
+  const pids = nodes.map(({ pid }) => pid);
+  const cpuBefore = cpuSeconds(pids);
+  tally.calls = 0;
+  tally.puts = new Histogram();
   const readings: number[][] = [];
   for (let reading = 0; reading < readingsEach; reading++) {
     await Bun.sleep(forMs / readingsEach);
@@ -139,10 +186,12 @@ async function usageOver(forMs: number, nodes: readonly RealNode[], ended: () =>
   const column = (at: number): number => Math.round(10 * mean(readings.map((row) => row[at]!))) / 10;
   return {
     memoryMib: column(0),
+    cacheMib: Math.round(mean(await Promise.all(nodes.map(cacheBytes))) / 2 ** 20),
     diskMib: column(1),
     journalMib: column(2),
     descriptors: column(3),
-    cpuMicros: Math.round((cpuSeconds(pids) - cpuBefore) * 1e6 / (ended() - endedBefore)),
+    cpuMicros: Math.round((cpuSeconds(pids) - cpuBefore) * 1e6 / tally.calls),
+    putP99Ms: Math.round(tally.puts.quantile(0.99) / 1e3),
   };
 }
 
@@ -168,11 +217,15 @@ const resources: readonly Resource[] = [
   { name: "cpu", field: "cpuMicros", title: "CPU time for each call", unit: "µs", growthMax: 1.1 },
 ];
 
-function report({ minutes, keys, usage, calls, failures }: Data): Report {
+function report({ minutes, keys, trickleCores, busy, usage, calls, failures }: Data): Report {
   const third = (series: readonly Usage[], number: number, field: keyof Usage): number =>
     mean(series.slice((number - 1) * slices / 3, number * slices / 3).map((one) => one[field]));
   const growth = (field: keyof Usage): string =>
     count(mean(usage.map((series) => third(series, 3, field) - third(series, 2, field))));
+  const causes: Partial<Record<keyof Usage, string>> = {
+    memoryMib: `It grows by ${growth("memoryMib")} MiB, and the cache in it by ${growth("cacheMib")} MiB.`,
+    diskMib: `It grows by ${growth("diskMib")} MiB, and the journal in it by ${growth("journalMib")} MiB.`,
+  };
   const levelsOff = ({ field, title, growthMax }: Resource): Verdict =>
     verdict({
       claim: `${title} levels off`,
@@ -183,11 +236,9 @@ function report({ minutes, keys, usage, calls, failures }: Data): Report {
       threshold: growthMax,
       finding: (found) => `${title} changes by a factor of ${found} from the second third to the last.`,
       miss: "loses",
-      cause: field === "diskMib"
-        ? `It grows by ${growth("diskMib")} MiB, and the journal in it by ${growth("journalMib")} MiB.`
-        : "",
+      cause: causes[field] ?? "",
     });
-  const chart = ({ name, field, title, unit }: Resource): Chart => ({
+  const chart = ({ name, field, title, unit }: Omit<Resource, "growthMax">): Chart => ({
     name,
     svg: lineChart({
       title: `${title} (measured)`,
@@ -200,6 +251,8 @@ function report({ minutes, keys, usage, calls, failures }: Data): Report {
     }),
   });
   const failed = Object.entries(failures);
+  const cores = sum(usage.map((series) => third(series, 3, "cpuMicros"))) *
+    sum(calls.map(({ perSecond }) => perSecond)) / 1e6;
   return {
     run: `${figure(minutes)} minutes, ${count(keys)} keys of 1 KB in each region, ${
       count(sum(calls.map(({ done }) => done)))
@@ -211,6 +264,10 @@ function report({ minutes, keys, usage, calls, failures }: Data): Report {
     verdicts: resources.map(levelsOff),
     body: [
       ...resources.map(chart),
+      `The nine nodes use ${figure(cores)} cores, and already ${figure(trickleCores)} with ${tricklePerSecond} puts per second in each region: ` +
+      `with a global group, an active node sends [100 heartbeats a second](sizing.md#what-a-node-holds) to each other node. So only a large growth ` +
+      `in the work for each call would show. With the clients, the machine is ${count(100 * busy)} % busy, and calls wait for a core.`,
+      chart({ name: "latency", field: "putP99Ms", title: "The p99 of local puts", unit: "milliseconds" }),
       table(
         ["call", "per second and region", "p50 ms", "p99 ms"],
         calls.map((

@@ -33,7 +33,7 @@ interface Data extends Omit<Pace, "dir"> {
 export const tail: Experiment<Data> = {
   name: "tail",
   title: "Tail latency",
-  seconds: { full: 165, quick: 20 },
+  seconds: { full: 200, quick: 20 },
   method:
     `Measured, on a new cluster each time. One process sends 1 KB puts of new keys at a steady rate, and a put is acknowledged when two of three servers have synced it.
 Latency counts from the call, and is infinite for a put that fails. The first row uses the library's client; the others send one HTTP/2 request for each put to the leader. In a full round, Carillon
@@ -78,7 +78,9 @@ function report({ perSecond, forMs, lineup, rows }: Data): Report {
     ? ""
     : ` Of the slowest puts, ${
       percent(names.library, "periodic")
-    } % begin in the same fifth of a 100 ms cycle, the mark of a host that pauses a busy virtual machine.`;
+    } % begin in the same fifth of a 100 ms cycle, and ${
+      percent(names.etcd, "periodic")
+    } % of etcd's. A cycle that both share points to a host that pauses a busy virtual machine.`;
   // Their own ratio says little: with a short median, it is high even if their p99 would meet Carillon's aim.
   const floor = ratios(of(names.bare, "p99Ms"), of(names.library, "p50Ms"));
   const percentiles = { median: "p50Ms", p99: "p99Ms", "p99.9": "p999Ms" } as const;

@@ -298,7 +298,7 @@ function verdicts(figures: Figures): Verdict[] {
       threshold: comparable,
       finding: (found) =>
         `Over YCSB A to F, three replicas reach ${found} times the rate of one MariaDB server.`,
-      miss: median(perCore) >= comparable ? "machine" : "loses",
+      miss: "loses",
       cause:
         `Three replicas and their client share the cores, and need ${overall(independent, sql, allMicros)} ` +
         `times the CPU time of MariaDB and its client. For each core of the busiest server, the ratio is ${

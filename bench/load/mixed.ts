@@ -48,10 +48,10 @@ export function callsOf(client: Carillon, { region, others, keys }: Mix): Call[]
     for await (const change of kv.watch({ key: user() })) if (change.kind === "caught-up") break;
   };
   const calls: [string, number, Call["run"]][] = [
-    ["get", 200, () => kv.get(user())],
+    ["get", 80, () => kv.get(user())],
     ["put with an idempotency key", 150, () => kv.put(user(), value, once())],
     ["append", 50, () => client.log(`${region}/events`).append(value)],
-    ["get of global data", 25, () => kv.get(global())],
+    ["get of global data", 10, () => kv.get(global())],
     [
       "put of a new key with a TTL",
       25,
@@ -59,10 +59,10 @@ export function callsOf(client: Carillon, { region, others, keys }: Mix): Call[]
     ],
     ["delete", 10, () => kv.delete(user())],
     ["job", 2, () => client.log(`${region}/jobs`).append(value)],
-    ["scan", 5, () => kv.scan({ start: user(), end: `${region}/user0`, limit: 20 })],
-    ["two-region transaction", 3, transfer],
+    ["scan", 2, () => kv.scan({ start: user(), end: `${region}/user0`, limit: 20 })],
+    ["two-region transaction", 1, transfer],
     ["put of global data", 2, () => kv.put(global(), globalValue)],
-    ["get in another region", 2, () => kv.get(`${other()}/user/${below(keys)}`)],
+    ["get in another region", 1, () => kv.get(`${other()}/user/${below(keys)}`)],
     ["two-region message", 1, () => client.multicast([region, other()], value)],
     ["lock", 1, async () => await (await kv.lock(`${region}/lock/${crypto.randomUUID()}`)).release()],
     ["short watch", 1, watchBriefly],

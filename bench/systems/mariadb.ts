@@ -55,6 +55,8 @@ async function startMariaDb(parent: string): Promise<System> {
       ...[binary, ...common, "--bind-address=127.0.0.1", `--port=${port}`, "--skip-name-resolve"],
       ...[`--socket=${join(directory, "socket")}`, `--init-file=${schema}`],
       ...["--innodb-flush-log-at-trx-commit=1", `--innodb-buffer-pool-size=${cacheMb}M`],
+      // The default redo log fills during a run, and forces flushing.
+      `--innodb-log-file-size=${cacheMb}M`,
     ]],
     endpoints: [{ host: "127.0.0.1", port: port! }],
     ready: async (endpoint) => {

@@ -87,6 +87,20 @@ test("a write that times out counts as failed, and does not end the experiment",
   expect((await drive(site, load, { leadMs: 0, measureMs: 1_000 }, () => () => null)).failed).toBe(32);
 });
 
+test("a load is not carried if its cross-region commands pile up, although they are few", async () => {
+  const measured = Promise.withResolvers();
+  const txn = { put: () => txn, commit: () => measured.promise };
+  const client = { log: () => ({ append: () => Promise.resolve() }), txn: () => txn };
+  const site: Site = {
+    layout: regionalLayout(2, "ts"),
+    clients: [client, client] as never,
+    sleep: (ms) => Bun.sleep(ms),
+    time: (act) => act().then(() => 1),
+  };
+  const load = { perSecond: 32_000, crossPercent: 10, isFocused: false };
+  expect((await drive(site, load, { leadMs: 0, measureMs: 100 }, () => measured.resolve)).carried).toBe(0);
+});
+
 test("all ten regions have symmetric distances", () => {
   for (const a of regionNames) for (const b of regionNames) expect(roundTripMs(a, b)).toBe(roundTripMs(b, a));
   expect([roundTripMs("fra", "sin"), roundTripMs("syd", "bom"), roundTripMs("syd", "syd")]).toEqual([

@@ -40,7 +40,10 @@ export interface Driven<T> {
   readonly failed: number;
   /** For each writer, during the measurement. */
   readonly sent: readonly Sent[];
-  /** The commands that ended during the measurement, as a share of those that began. */
+  /**
+   * The commands that ended during the measurement, as a share of those that began; or that share of the cross-region
+   * commands, if it is lower. They are too few to show in the total when they pile up.
+   */
   readonly carried: number;
 }
 
@@ -52,6 +55,8 @@ export interface Sent {
   parts: number;
 }
 
+/** The share of fewer cross-region commands is mostly chance. */
+const crossingMin = 100;
 const record = new Uint8Array(1_024).fill(7);
 const half = record.subarray(512);
 
@@ -88,6 +93,7 @@ export async function drive<T>(
   const [local, cross]: [number[], number[]] = [[], []];
   const sent = writers.map((): Sent => ({ calls: 0, transactions: 0, parts: 0 }));
   let [failed, ended, isMetering] = [0, 0, false];
+  const crossing = { begun: 0, ended: 0 };
 
   /** An append if the two writers are the same. */
   const call = (from: number, to: number): Promise<unknown> => {
@@ -104,10 +110,12 @@ export async function drive<T>(
   };
   const timed = async (from: number, to: number): Promise<void> => {
     const isMeasured = isMetering;
+    if (isMeasured && from !== to) crossing.begun++;
     try {
       const ms = await site.time(() => call(from, to));
       if (isMeasured) (from === to ? local : cross).push(ms);
       if (isMetering) ended++;
+      if (isMetering && from !== to) crossing.ended++;
     } catch (error) {
       // Under overload, a write may also time out, which is not retryable.
       if (!isTransient(error) && (error as CarillonError).outcome !== "unknown") throw error;
@@ -139,5 +147,9 @@ export async function drive<T>(
     return read();
   };
   const [metered] = await Promise.all([metering(), Promise.all(writers.flatMap(write))]);
-  return { metered, local, cross, failed, sent, carried: ended / sum(sent.map(({ calls }) => calls)) };
+  const carried = Math.min(
+    ended / sum(sent.map(({ calls }) => calls)),
+    crossing.begun < crossingMin ? Infinity : crossing.ended / crossing.begun,
+  );
+  return { metered, local, cross, failed, sent, carried };
 }

@@ -63,7 +63,7 @@ export function report(data: Data): Report {
           "local p50 ms",
           "cross-region p50 ms",
         ],
-        data.modelled.filter(({ groups, isFocused }) => isFocused && [1, 2, most].includes(groups)).map((
+        data.modelled.filter(({ isFocused }) => isFocused).map((
           row,
         ) => [
           row.variant,

@@ -49,6 +49,9 @@ interface Sample extends Record<"machine" | "localMs" | "localP99Ms" | "crossMs"
   readonly nodes: readonly number[];
 }
 
+/** On a fuller machine, nodes wait for a core and form larger batches, which the simulated ones do not. */
+const machineMax = 0.9;
+
 /** The rates of the `modelled` loads are where their searches begin. */
 export async function study(
   settings: Settings,
@@ -127,7 +130,8 @@ async function measure(settings: Settings, { layout, loads }: Plan, timing: Timi
 }
 
 /** Only the first group's nodes: the many others would outweigh them, and may have less than the full load. */
-function observed({ nodes }: Sample, { work, isCarried }: Simulated): Observation[] {
+function observed({ nodes, machine }: Sample, { work, isCarried }: Simulated): Observation[] {
+  if (machine > machineMax) return [];
   return work.slice(0, 3).flatMap((work, at) => isCarried && nodes[at]! > 0 ? { work, cpu: nodes[at]! } : []);
 }
 
@@ -170,15 +174,14 @@ export function describeModel({ costs, measured }: Study): string {
   const prices = Object.entries(unitNames).flatMap(([unit, name]) =>
     typical[unit as Unit] > 0 ? `${figure(typical[unit as Unit] * 1e6)} µs per ${name}` : []
   );
-  const carried = measured.map(({ cpu, predicted }) => ({
-    cpu: median(cpu),
-    predicted,
-  }))
+  const carried = measured.filter(({ machine }) => median(machine) <= machineMax)
+    .map(({ cpu, predicted }) => ({ cpu: median(cpu), predicted }))
     .filter(({ cpu }) => cpu > 0);
   const ratios = carried.map(({ cpu, predicted }) => predicted / cpu);
   const error = Math.sqrt(mean(ratios.map((ratio) => (ratio - 1) ** 2)));
   const percent = (share: number): string => `${figure(100 * share)} %`;
   return `**The model** charges a node ${percent(typical.seconds)} of a core, plus ${prices.join(", ")}. ` +
+    `It leaves out rows that use over ${100 * machineMax} % of the machine, where nodes wait for a core. ` +
     `Fitted without the cluster that it predicts, it gives ${figure(Math.min(...ratios))} to ${
       figure(Math.max(...ratios))
     } times the measured CPU time of the busiest node: an error of ${
