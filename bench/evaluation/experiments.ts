@@ -9,7 +9,7 @@ import { lossy } from "./lossy.ts";
 import { reads } from "./reads.ts";
 import { recovery } from "./recovery.ts";
 import { servers } from "./servers.ts";
-import { soak } from "./soak.ts";
+import { acceleratedSoak, soak } from "./soak.ts";
 import { tail } from "./tail.ts";
 import { vertical } from "./vertical.ts";
 import { ycsb } from "./ycsb.ts";
@@ -28,4 +28,5 @@ export const experiments: readonly Experiment<unknown>[] = [
   hotKeys,
   reads,
   soak,
+  acceleratedSoak,
 ];

@@ -69,7 +69,9 @@ const verdictsOf = ({ result }: Section): readonly Verdict[] => result?.report.v
 const runsOf = (sections: readonly Section[]): Run[] => sections.flatMap(({ result }) => result?.run ?? []);
 const amount = (value: number): string => Number.isInteger(value) ? count(value) : String(value);
 const target = ({ bound, threshold }: Verdict): string => `${bound} ${amount(threshold)}`;
-const isMissed = ({ outcome }: Verdict): boolean => outcome === "misses" || outcome === "straddles";
+const isMostlyMet = ({ outcome, held, tested }: Verdict): boolean =>
+  outcome === "straddles" && 2 * held > tested;
+const isMissed = (one: Verdict): boolean => one.held < one.tested && !isMostlyMet(one);
 
 function link(text: string, { experiment: { title } }: Section): string {
   return `[${text}](#${title.toLowerCase().replaceAll(/[^\w -]/g, "").replaceAll(" ", "-")})`;
@@ -141,19 +143,17 @@ function findings(sections: readonly Section[]): string[] {
     } ${amount(one.threshold)}${
       one.outcome === "straddles" ? `, which ${one.held} of ${one.tested} rounds met` : ""
     }. ${one.cause || "The cause has not been measured."}`;
+  const explained = (isListed: (one: Verdict) => boolean): string[] =>
+    sections.flatMap((section) => item(section, verdictsOf(section).filter(isListed).map(explain)));
   return [
     "## What was found",
     `${tally(all.filter(({ isAim }) => isAim))} aims are met in every round, and ${
       tally(all.filter(({ isAim }) => !isAim))
     } other claims hold.`,
     ...group("Aims that are met", met),
+    ...group("Met in most rounds", explained(isMostlyMet)),
     ...Object.entries(headings).flatMap(([miss, heading]) =>
-      group(
-        heading,
-        sections.flatMap((section) =>
-          item(section, verdictsOf(section).filter((one) => isMissed(one) && one.miss === miss).map(explain))
-        ),
-      )
+      group(heading, explained((one) => isMissed(one) && one.miss === miss))
     ),
   ];
 }

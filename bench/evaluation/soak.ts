@@ -1,4 +1,4 @@
-/** An hour of mixed load on three regions: whether memory, disk, descriptors and CPU time level off. */
+/** Long runs of mixed load on three regions: whether memory, disk, descriptors and CPU time level off. */
 import { readdirSync } from "node:fs";
 import { roundTripMs } from "../../edge/cli/demo/distances.ts";
 import { open } from "../../mod.ts";
@@ -14,13 +14,21 @@ import { coreMeter, cpuSeconds, directoryBytes, memoryBytes } from "../systems/p
 import { type Chart, type Experiment, figure, type Report, type Settings, table } from "./experiment.ts";
 import { type Verdict, verdict } from "./verdict.ts";
 
-const nodesEach = 3;
 const slices = 60;
 /** Garbage collection and compaction make sawteeth, so a slice is the mean of several readings. */
 const readingsEach = 12;
 /** Enough to keep the nodes' heartbeats frequent. */
 const tricklePerSecond = 10;
 const isPut = ({ name }: Call): boolean => name === "put with an idempotency key";
+
+interface Plan {
+  readonly nodesEach: number;
+  /** Multiplies the rate of every call. */
+  readonly speed: number;
+  readonly forMs: number;
+}
+
+const acceleration = 15;
 
 /** The mean of a region's nodes over one slice of the run. */
 interface Usage {
@@ -71,12 +79,28 @@ export const soak: Experiment<Data> = {
 of the table on schedule, and keeps a watch, a listener and a queue worker open. The data set is bounded: keys are overwritten or expire, and logs
 have a retention limit. History and idempotency records fill up to their [limits](limits.md#history) in the first third of the run, so the test
 compares the last third with the second. Each region counts as a round.`,
-  measure,
-  report,
+  measure: (settings) => measure(settings, { nodesEach: 3, speed: 1, forMs: settings.ms(3_600, 60) }),
+  report: reportHour,
 };
 
-async function measure({ dir, command, ms, size, say }: Settings): Promise<Data> {
-  const [forMs, keys] = [ms(3_600, 60), size(20_000, 2_000)];
+export const acceleratedSoak: Experiment<Data> = {
+  name: "accelerated",
+  title: "Accelerated soak test",
+  seconds: { full: 630, quick: 40 },
+  isOptional: true,
+  method:
+    `Measured, once. The [soak test](#soak-test) at ${acceleration} times its rates, with one node in each region, so that the machine can carry them. Each node has
+the same replicas as there. This shows growth with the number of calls, but not with time.`,
+  measure: (settings) =>
+    measure(settings, { nodesEach: 1, speed: acceleration, forMs: settings.ms(600, 20) }),
+  report: (data) => report(data, ` at ${acceleration} times the rates`),
+};
+
+async function measure(
+  { dir, command, ms, size, say }: Settings,
+  { nodesEach, speed, forMs }: Plan,
+): Promise<Data> {
+  const keys = size(20_000, 2_000);
   await using stack = new AsyncDisposableStack();
   const { nodes } = stack.use(
     await RealCluster.start({
@@ -95,7 +119,8 @@ async function measure({ dir, command, ms, size, say }: Settings): Promise<Data>
     const mix: Mix = { region, others: regionNames.filter((name) => name !== region), keys };
     await prepare(client, mix);
     const tally: Tally = { calls: 0, puts: new Histogram() };
-    return { own, client, mix, calls: callsOf(client, mix), tally, usage: [] as Usage[] };
+    const calls = callsOf(client, mix).map((call) => ({ ...call, perSecond: speed * call.perSecond }));
+    return { own, client, mix, calls, tally, usage: [] as Usage[] };
   }));
   const trickle = regions.map(({ calls }) => ({ ...calls.find(isPut)!, perSecond: tricklePerSecond }));
   const trickleCores = await coresUnder(trickle, nodes, ms(10, 2));
@@ -217,28 +242,12 @@ const resources: readonly Resource[] = [
   { name: "cpu", field: "cpuMicros", title: "CPU time for each call", unit: "µs", growthMax: 1.1 },
 ];
 
-function report({ minutes, keys, trickleCores, busy, usage, calls, failures }: Data): Report {
-  const third = (series: readonly Usage[], number: number, field: keyof Usage): number =>
-    mean(series.slice((number - 1) * slices / 3, number * slices / 3).map((one) => one[field]));
-  const growth = (field: keyof Usage): string =>
-    count(mean(usage.map((series) => third(series, 3, field) - third(series, 2, field))));
-  const causes: Partial<Record<keyof Usage, string>> = {
-    memoryMib: `It grows by ${growth("memoryMib")} MiB, and the cache in it by ${growth("cacheMib")} MiB.`,
-    diskMib: `It grows by ${growth("diskMib")} MiB, and the journal in it by ${growth("journalMib")} MiB.`,
-  };
-  const levelsOff = ({ field, title, growthMax }: Resource): Verdict =>
-    verdict({
-      claim: `${title} levels off`,
-      isAim: true,
-      what: "last third ÷ second third",
-      values: usage.map((series) => third(series, 3, field) / third(series, 2, field)),
-      bound: "≤",
-      threshold: growthMax,
-      finding: (found) => `${title} changes by a factor of ${found} from the second third to the last.`,
-      miss: "loses",
-      cause: causes[field] ?? "",
-    });
-  const chart = ({ name, field, title, unit }: Omit<Resource, "growthMax">): Chart => ({
+function third(series: readonly Usage[], number: number, field: keyof Usage): number {
+  return mean(series.slice((number - 1) * slices / 3, number * slices / 3).map((one) => one[field]));
+}
+
+function chart({ minutes, usage }: Data, { name, field, title, unit }: Omit<Resource, "growthMax">): Chart {
+  return {
     name,
     svg: lineChart({
       title: `${title} (measured)`,
@@ -249,10 +258,34 @@ function report({ minutes, keys, trickleCores, busy, usage, calls, failures }: D
         points: series.map((one, slice): Point => [(slice + 1) * minutes / slices, one[field]]),
       })),
     }),
-  });
+  };
+}
+
+/** `when` tells the claims of the two tests apart. */
+function report(data: Data, when: string): Report {
+  const { minutes, keys, usage, calls, failures } = data;
+  const growth = (field: keyof Usage): string =>
+    count(mean(usage.map((series) => third(series, 3, field) - third(series, 2, field))));
+  const causes: Partial<Record<keyof Usage, string>> = {
+    memoryMib: `It grows by ${growth("memoryMib")} MiB, and the cache in it by ${growth("cacheMib")} MiB.`,
+    diskMib: `It grows by ${growth("diskMib")} MiB, and the journal in it by ${growth("journalMib")} MiB.`,
+    descriptors: `It grows by ${
+      growth("descriptors")
+    }. A node keeps up to 64 data files open once it has read from them.`,
+  };
+  const levelsOff = ({ field, title, growthMax }: Resource): Verdict =>
+    verdict({
+      claim: `${title} levels off${when}`,
+      isAim: true,
+      what: "last third ÷ second third",
+      values: usage.map((series) => third(series, 3, field) / third(series, 2, field)),
+      bound: "≤",
+      threshold: growthMax,
+      finding: (found) => `${title} in the last third is ${found} times that in the second.`,
+      miss: "loses",
+      cause: causes[field] ?? "",
+    });
   const failed = Object.entries(failures);
-  const cores = sum(usage.map((series) => third(series, 3, "cpuMicros"))) *
-    sum(calls.map(({ perSecond }) => perSecond)) / 1e6;
   return {
     run: `${figure(minutes)} minutes, ${count(keys)} keys of 1 KB in each region, ${
       count(sum(calls.map(({ done }) => done)))
@@ -262,12 +295,32 @@ function report({ minutes, keys, trickleCores, busy, usage, calls, failures }: D
         : `**Failed:** ${failed.map(([what, times]) => `${what} (${count(times)})`).join("; ")}.`
     }`,
     verdicts: resources.map(levelsOff),
+    body: resources.map((resource) => chart(data, resource)),
+  };
+}
+
+function reportHour(data: Data): Report {
+  const { trickleCores, busy, usage, calls } = data;
+  const common = report(data, "");
+  const cores = sum(usage.map((series) => third(series, 3, "cpuMicros"))) *
+    sum(calls.map(({ perSecond }) => perSecond)) / 1e6;
+  return {
+    ...common,
     body: [
-      ...resources.map(chart),
-      `The nine nodes use ${figure(cores)} cores, and already ${figure(trickleCores)} with ${tricklePerSecond} puts per second in each region: ` +
+      ...common.body,
+      `The nine nodes use ${figure(cores)} cores, and already ${
+        figure(trickleCores)
+      } with ${tricklePerSecond} puts per second in each region: ` +
       `with a global group, an active node sends [100 heartbeats a second](sizing.md#what-a-node-holds) to each other node. So only a large growth ` +
-      `in the work for each call would show. With the clients, the machine is ${count(100 * busy)} % busy, and calls wait for a core.`,
-      chart({ name: "latency", field: "putP99Ms", title: "The p99 of local puts", unit: "milliseconds" }),
+      `in the work for each call would show. With the clients, the machine is ${
+        count(100 * busy)
+      } % busy, and calls wait for a core.`,
+      chart(data, {
+        name: "latency",
+        field: "putP99Ms",
+        title: "The p99 of local puts",
+        unit: "milliseconds",
+      }),
       table(
         ["call", "per second and region", "p50 ms", "p99 ms"],
         calls.map((

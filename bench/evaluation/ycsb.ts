@@ -83,7 +83,7 @@ costs little. Cassandra, which orders nothing, is fastest except at scans.`,
   method:
     `Measured. One Bun process makes ${clients} concurrent calls through each system's own client (Bun's for MariaDB), and the systems run one
 at a time, with new data in each round. A record is ten fields of 100 bytes in one value, which an update replaces with other bytes. Requests are zipfian (0.99), or "latest" in D, and scans
-return 1 to 100 records. NATS has no ordered scans. MariaDB and each Carillon node get ${cacheMb} MB of cache, enough for all records; their defaults are 128 and 64 MB.
+return 1 to 100 records. NATS has no ordered scans, and etcd visits all later keys for each, to count them. MariaDB and each Carillon node get ${cacheMb} MB of cache, enough for all records; their defaults are 128 and 64 MB.
 Carillon has three partitions, each replicated on all three nodes, and its client sends batches to one node. The partitions are independent, or have
 the paper's merge \`rr\` and a global ring. Unlike the paper's, its key-value replicas never wait for that ring, so the ring costs only its skips, which are frequent only in E.`,
   measure,

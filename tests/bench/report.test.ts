@@ -156,14 +156,17 @@ test("the page opens with each result under its meaning, and a miss has its caus
     { data: { ours: [1, 25, 300], theirs } },
     { data: { ours: [1, 10, NaN], theirs, miss: "machine" } },
     { data: { ours: [1, 10, 100], theirs: [] } },
+    { data: { ours: [1, 10, 300], theirs } },
   );
   expect(page.slice(page.indexOf("## What"), page.indexOf("## Conditions")).split(/\n+/)).toEqual([
     "## What was found",
-    "1 of 4 aims are met in every round, and 0 of 0 other claims hold.",
+    "1 of 5 aims are met in every round, and 0 of 0 other claims hold.",
     "### Aims that are met",
     "- [E0](#e0): We reach 3.00 (2.00–∞).",
-    "### Where Carillon falls short",
+    "### Met in most rounds",
     "- [E1](#e1): We reach 2.50 (1.00–3.00). The aim is at least 2, which 2 of 3 rounds met. The disk is slow.",
+    "### Where Carillon falls short",
+    "- [E4](#e4): We reach 1.00 (1.00–3.00). The aim is at least 2, which 1 of 3 rounds met. The disk is slow.",
     "### What this machine cannot show",
     "- [E2](#e2): We reach 1.00. The aim is at least 2. The disk is slow.",
     "## Aims",
@@ -173,6 +176,7 @@ test("the page opens with each result under its meaning, and a miss has its caus
     "|[Fast](#e1)|ours ÷ theirs|≥ 2|2.50 (1.00–3.00)|**in 2 of 3 rounds**|",
     "|[Fast](#e2)|ours ÷ theirs|≥ 2|1.00|**no**|",
     "|[Fast](#e3)|ours ÷ theirs|≥ 2|–|not tested|",
+    "|[Fast](#e4)|ours ÷ theirs|≥ 2|1.00 (1.00–3.00)|**in 1 of 3 rounds**|",
     "",
   ]);
   expect(page).toContain("in percent: 2.00\n- Build: b\n- Machine: m\n- MTU: 1 500\n- Form: full, 3 rounds");
