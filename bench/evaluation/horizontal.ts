@@ -55,10 +55,10 @@ function measured({ quick }: Settings): Plan[] {
   // The first load also opens the links between the regions.
   const standard = crossPercents.toReversed().map((percent) => whole(standardRate, percent));
   return [
-    plan("ts", 1, [whole(standardRate, 0), focused(15_360, 0)]),
+    plan("ts", 1, [whole(standardRate, 0), focused(12_800, 0)]),
     plan("rr", 1, [whole(standardRate, 0), focused(7_680, 0)]),
-    plan("ts", 2, [focused(2_560, 10), focused(5_120, 10), focused(7_680, 1)]),
-    ...quick ? [] : [plan("rr", 2, [focused(3_200, 10), focused(7_680, 1)])],
+    plan("ts", 2, [focused(1_280, 10), focused(3_200, 10), focused(5_120, 1)]),
+    ...quick ? [] : [plan("rr", 2, [focused(1_280, 10), focused(3_200, 1)])],
     plan("ts", 3, standard),
     plan("rr", 3, standard),
     ...quick ? [] : [plan("ts", 5, [focused(standardRate, 3)])],

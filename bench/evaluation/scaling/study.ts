@@ -49,9 +49,6 @@ interface Sample extends Record<"machine" | "localMs" | "localP99Ms" | "crossMs"
   readonly nodes: readonly number[];
 }
 
-/** On a fuller machine, nodes wait for a core and form larger batches, which the simulated ones do not. */
-const machineMax = 0.9;
-
 /** The rates of the `modelled` loads are where their searches begin. */
 export async function study(
   settings: Settings,
@@ -130,8 +127,7 @@ async function measure(settings: Settings, { layout, loads }: Plan, timing: Timi
 }
 
 /** Only the first group's nodes: the many others would outweigh them, and may have less than the full load. */
-function observed({ nodes, machine }: Sample, { work, isCarried }: Simulated): Observation[] {
-  if (machine > machineMax) return [];
+function observed({ nodes }: Sample, { work, isCarried }: Simulated): Observation[] {
   return work.slice(0, 3).flatMap((work, at) => isCarried && nodes[at]! > 0 ? { work, cpu: nodes[at]! } : []);
 }
 
@@ -174,24 +170,27 @@ export function describeModel({ costs, measured }: Study): string {
   const prices = Object.entries(unitNames).flatMap(([unit, name]) =>
     typical[unit as Unit] > 0 ? `${figure(typical[unit as Unit] * 1e6)} µs per ${name}` : []
   );
-  const carried = measured.filter(({ machine }) => median(machine) <= machineMax)
-    .map(({ cpu, predicted }) => ({ cpu: median(cpu), predicted }))
+  const carried = measured.map(({ variant, cpu, predicted }) => ({ variant, cpu: median(cpu), predicted }))
     .filter(({ cpu }) => cpu > 0);
-  const ratios = carried.map(({ cpu, predicted }) => predicted / cpu);
-  const error = Math.sqrt(mean(ratios.map((ratio) => (ratio - 1) ** 2)));
   const percent = (share: number): string => `${figure(100 * share)} %`;
+  const errors = [...Map.groupBy(carried, ({ variant }) => variant)].map(([variant, rows]) => {
+    const ratios = rows.map(({ cpu, predicted }) => predicted / cpu);
+    const error = Math.sqrt(mean(ratios.map((ratio) => (ratio - 1) ** 2)));
+    const range = `${figure(Math.min(...ratios))} to ${figure(Math.max(...ratios))}`;
+    return { variant, error, text: `${range} for "${variant}" (root mean square error ${percent(error)})` };
+  });
+  const unreliable = errors.filter(({ error }) => error > 0.25).map(({ variant }) => `"${variant}"`);
   return `**The model** charges a node ${percent(typical.seconds)} of a core, plus ${prices.join(", ")}. ` +
-    `It leaves out rows that use over ${100 * machineMax} % of the machine, where nodes wait for a core. ` +
-    `Fitted without the cluster that it predicts, it gives ${figure(Math.min(...ratios))} to ${
-      figure(Math.max(...ratios))
-    } times the measured CPU time of the busiest node: an error of ${
-      percent(error)
-    } (root mean square of ${ratios.length} rows). ` +
+    `Fitted without the cluster that it predicts, its CPU time of the busiest node ÷ the measured one is ${
+      errors.map(({ text }) => text).join(", and ")
+    }. ` +
     `The busiest real node used ${
       percent(Math.max(...carried.map(({ cpu }) => cpu)))
     } of a core, and the largest real cluster had ${
       Math.max(...measured.map(({ groups }) => groups))
     } groups; beyond that, the same costs are assumed. ` +
     "The range of a modelled figure comes from fitting each round separately, and does not include that error." +
-    (error > 0.25 ? " **This error is large, so do not rely on the modelled capacities.**" : "");
+    (unreliable.length === 0
+      ? ""
+      : ` **It is large for ${unreliable.join(" and ")}, so do not rely on those capacities.**`);
 }
