@@ -28,7 +28,7 @@ interface Plan {
   readonly forMs: number;
 }
 
-const acceleration = 15;
+const acceleration = 8;
 
 /** The mean of a region's nodes over one slice of the run. */
 interface Usage {
@@ -86,13 +86,13 @@ compares the last third with the second. Each region counts as a round.`,
 export const acceleratedSoak: Experiment<Data> = {
   name: "accelerated",
   title: "Accelerated soak test",
-  seconds: { full: 630, quick: 40 },
+  seconds: { full: 1_230, quick: 40 },
   isOptional: true,
   method:
     `Measured, once. The [soak test](#soak-test) at ${acceleration} times its rates, with one node in each region, so that the machine can carry them. Each node has
 the same replicas as there. This shows growth with the number of calls, but not with time.`,
   measure: (settings) =>
-    measure(settings, { nodesEach: 1, speed: acceleration, forMs: settings.ms(600, 20) }),
+    measure(settings, { nodesEach: 1, speed: acceleration, forMs: settings.ms(1_200, 20) }),
   report: (data) => report(data, ` at ${acceleration} times the rates`),
 };
 
