@@ -9,7 +9,7 @@ import { type Plan, study } from "./scaling/study.ts";
 export const horizontal: Experiment<Data> = {
   name: "horizontal",
   title: "Horizontal scaling",
-  seconds: { full: 780, quick: 180 },
+  seconds: { full: 660, quick: 180 },
   paper:
     `With a ring in each of one to four regions and a global ring, throughput grows almost linearly. More regions do not hurt local latency,
 except for the wait for the global ring.`,

@@ -7,6 +7,7 @@ import { ratios, type Verdict, verdict } from "../verdict.ts";
 import type { Merge } from "./layouts.ts";
 import { describeRegionalLatency, type RegionalLatency } from "./regional_latency.ts";
 import {
+  accuracyOf,
   capacitiesOf,
   describeModel,
   fullnessOf,
@@ -167,7 +168,10 @@ function capacityVerdicts(data: Data, sizes: readonly number[]): Verdict[] {
       bound: "≥",
       threshold: 4,
       finding: (found) =>
-        `With 10 % cross-region commands, ten modelled regions carry ${found} times what two do.`,
+        `With 10 % cross-region commands, ten modelled regions carry ${found} times what two do. ` +
+        `The model predicts real nodes with an error of ${
+          count(100 * accuracyOf(data.measured, titles.ts).error)
+        } %.`,
       miss: "loses",
       cause: `A region's transactions are spread over nine peers instead of one, so fewer share a packet. ` +
         `Packets take ${packets(ten)} % of the busiest node's time, against ${

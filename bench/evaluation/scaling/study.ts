@@ -165,17 +165,24 @@ export function fullnessOf({ costs }: Study, { work }: Modelled): number {
   return cpuOf(meanOf(costs), work[0]!);
 }
 
+/** Predicted ÷ measured CPU time in the rows that were carried, and the root mean square of its error. */
+export function accuracyOf(
+  measured: readonly Measured[],
+  variant: string,
+): { ratios: number[]; error: number } {
+  const ratios = measured.filter((row) => row.variant === variant)
+    .map(({ cpu, predicted }) => predicted / median(cpu)).filter(Number.isFinite);
+  return { ratios, error: Math.sqrt(mean(ratios.map((ratio) => (ratio - 1) ** 2))) };
+}
+
 export function describeModel({ costs, measured }: Study): string {
   const typical = meanOf(costs);
   const prices = Object.entries(unitNames).flatMap(([unit, name]) =>
     typical[unit as Unit] > 0 ? `${figure(typical[unit as Unit] * 1e6)} µs per ${name}` : []
   );
-  const carried = measured.map(({ variant, cpu, predicted }) => ({ variant, cpu: median(cpu), predicted }))
-    .filter(({ cpu }) => cpu > 0);
   const percent = (share: number): string => `${figure(100 * share)} %`;
-  const errors = [...Map.groupBy(carried, ({ variant }) => variant)].map(([variant, rows]) => {
-    const ratios = rows.map(({ cpu, predicted }) => predicted / cpu);
-    const error = Math.sqrt(mean(ratios.map((ratio) => (ratio - 1) ** 2)));
+  const errors = [...new Set(measured.map(({ variant }) => variant))].map((variant) => {
+    const { ratios, error } = accuracyOf(measured, variant);
     const range = `${figure(Math.min(...ratios))} to ${figure(Math.max(...ratios))}`;
     return { variant, error, text: `${range} for "${variant}" (root mean square error ${percent(error)})` };
   });
@@ -185,12 +192,12 @@ export function describeModel({ costs, measured }: Study): string {
       errors.map(({ text }) => text).join(", and ")
     }. ` +
     `The busiest real node used ${
-      percent(Math.max(...carried.map(({ cpu }) => cpu)))
+      percent(Math.max(...measured.map(({ cpu }) => median(cpu) || 0)))
     } of a core, and the largest real cluster had ${
       Math.max(...measured.map(({ groups }) => groups))
     } groups; beyond that, the same costs are assumed. ` +
     "The range of a modelled figure comes from fitting each round separately, and does not include that error." +
     (unreliable.length === 0
       ? ""
-      : ` **It is large for ${unreliable.join(" and ")}, so do not rely on those capacities.**`);
+      : ` **The error is large for ${unreliable.join(" and ")}, so do not rely on those capacities.**`);
 }
