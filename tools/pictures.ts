@@ -1,6 +1,6 @@
 /**
  * `npm run pictures`: starts a demo, cuts off a region and repairs it, and takes the screenshots of the console for the
- * documentation. It needs Chromium.
+ * documentation. It needs Chromium. On a small machine, set TEST_BINARY to the executable: nodes that run from source are too slow.
  */
 import { open } from "../edge/open.ts";
 import { Browser } from "../tests/console/browser.ts";
@@ -57,6 +57,7 @@ await page.shows(".order header p", "none differs");
 
 await page.value(`location.hash = "#/keys?prefix=fra/&key=fra/user/ada"`);
 await page.shows(".rows", "fra/user/ada");
+await page.shows("body", "9 nodes, healthy");
 await Bun.sleep(500);
 await take(page, "keys");
 
@@ -65,7 +66,7 @@ await page.shows(".matrix", /ms[^]*ms[^]*ms[^]*ms[^]*ms[^]*ms/);
 await write(demo.url, 15_000);
 await take(page, "health");
 
-await page.look({ ...view, height: 320 });
+await page.look({ ...view, height: 360 });
 await page.show("#/cluster");
 await page.shows(".facts", "Singapore");
 await take(page, "cluster");

@@ -5,6 +5,8 @@ export type Pixel = readonly [x: number, y: number];
 
 /** The least distance between lines: their width, and a pixel between them. */
 const spacing = 3;
+/** Further away, a point would show a wrong value. */
+const shiftMax = spacing + 1;
 
 /** Earlier lines stay where they are, and so do lines that merely cross. */
 export function separate(lines: readonly (readonly Pixel[])[]): Pixel[][] {
@@ -27,7 +29,7 @@ export function separate(lines: readonly (readonly Pixel[])[]): Pixel[][] {
         neighbours.includes(other) ? line[other]! : point
       );
       const angle = Math.atan2(after![1] - before![1], after![0] - before![0]);
-      for (let shift = 1; shift <= spacing * (placed.length + 1); shift++) {
+      for (let shift = 1; shift <= shiftMax; shift++) {
         for (const side of sides) {
           const step = side * shift;
           const moved: Pixel = [point[0] + step * Math.sin(angle), point[1] - step * Math.cos(angle)];

@@ -61,6 +61,11 @@ test("lines that coincide are moved apart, and lines that cross are not", () => 
   ]);
 });
 
+test("a line in a crowd stays at its values", () => {
+  const lines = [50, 47, 53, 44, 56, 51].map((y): Pixel[] => [[0, y], [100, y]]);
+  expect(separate(lines)).toEqual(lines);
+});
+
 test("a moved line keeps to one side", () => {
   const flat: Pixel[] = [[0, 50], [100, 50], [200, 50]];
   const [, moved] = separate([flat, [[0, 49], [100, 51], [200, 49]]]);
