@@ -94,7 +94,10 @@ test("a load is not carried if its cross-region commands pile up, although they 
   const site: Site = {
     layout: regionalLayout(2, "ts"),
     clients: [client, client] as never,
-    sleep: (ms) => Bun.sleep(ms),
+    // A microtask stands for a millisecond.
+    async sleep(ms) {
+      for (let turn = 0; turn < ms; turn++) await null;
+    },
     time: (act) => act().then(() => 1),
   };
   const load = { perSecond: 32_000, crossPercent: 10, isFocused: false };
