@@ -327,7 +327,7 @@ function report({ samples, cores, ...plan }: Data): Report {
       } times with 1 MiB. It spares the coordinator's network interface, which is no limit on one machine.` +
       (saturated.length === 0
         ? ""
-        : ` In some rows, 1 MiB carries less than ten messages, which keep the machine this busy: ${
+        : ` In these rows, throughput is lower with 1 MiB in flight than with ten messages (CPU use with ten in parentheses): ${
           saturated.join(", ")
         }.`),
     ],

@@ -89,7 +89,7 @@ export const acceleratedSoak: Experiment<Data> = {
   seconds: { full: 1_230, quick: 40 },
   isOptional: true,
   method:
-    `Measured, once. The [soak test](#soak-test) at ${acceleration} times its rates, with one node in each region, so that the machine can carry them. Each node has
+    `Measured, once. The [soak test](#soak-test) at ${acceleration} times its rates, with one node in each region, to save CPU time. Each node has
 the same replicas as there. This shows growth with the number of calls, but not with time.`,
   measure: (settings) =>
     measure(settings, { nodesEach: 1, speed: acceleration, forMs: settings.ms(1_200, 20) }),

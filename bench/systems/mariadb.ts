@@ -55,7 +55,7 @@ async function startMariaDb(parent: string): Promise<System> {
       ...[binary, ...common, "--bind-address=127.0.0.1", `--port=${port}`, "--skip-name-resolve"],
       ...[`--socket=${join(directory, "socket")}`, `--init-file=${schema}`],
       ...["--innodb-flush-log-at-trx-commit=1", `--innodb-buffer-pool-size=${cacheMb}M`],
-      // The default redo log fills during a run, and forces flushing.
+      // A full redo log would force flushing, and the default one is smaller than the data set.
       `--innodb-log-file-size=${cacheMb}M`,
     ]],
     endpoints: [{ host: "127.0.0.1", port: port! }],

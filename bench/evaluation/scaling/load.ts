@@ -55,7 +55,7 @@ export interface Sent {
   parts: number;
 }
 
-/** The share of fewer cross-region commands is mostly chance. */
+/** With fewer cross-region commands, the share that ends during the measurement is mostly noise. */
 const crossingMin = 100;
 const record = new Uint8Array(1_024).fill(7);
 const half = record.subarray(512);

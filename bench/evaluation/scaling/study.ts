@@ -188,7 +188,7 @@ export function describeModel({ costs, measured }: Study): string {
   });
   const unreliable = errors.filter(({ error }) => error > 0.25).map(({ variant }) => `"${variant}"`);
   return `**The model** charges a node ${percent(typical.seconds)} of a core, plus ${prices.join(", ")}. ` +
-    `Fitted without the cluster that it predicts, its CPU time of the busiest node ÷ the measured one is ${
+    `Each real cluster is predicted from a fit to the others. For the busiest node, predicted ÷ measured CPU time is ${
       errors.map(({ text }) => text).join(", and ")
     }. ` +
     `The busiest real node used ${
