@@ -1,5 +1,4 @@
 /** Long runs of mixed load on three regions: whether memory, disk, descriptors and CPU time level off. */
-import { readdirSync } from "node:fs";
 import { roundTripMs } from "../../edge/cli/demo/distances.ts";
 import { open } from "../../mod.ts";
 import { regionNames, untilLeased } from "../../tests/harness/global_data.ts";
@@ -10,13 +9,13 @@ import { lineChart, type Point } from "../report/chart.ts";
 import { Histogram } from "../report/histogram.ts";
 import { mean, sum } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
-import { coreMeter, cpuSeconds, directoryBytes, memoryBytes } from "../systems/processes.ts";
+import { coreMeter, cpuSeconds, directoryBytes, memoryBytes, openFiles } from "../systems/processes.ts";
 import { type Chart, type Experiment, figure, type Report, type Settings, table } from "./experiment.ts";
 import { type Verdict, verdict } from "./verdict.ts";
 
 const slices = 60;
 /** Garbage collection and compaction make sawteeth, so a slice is the mean of several readings. */
-const readingsEach = 12;
+const readEveryMs = 5_000;
 /** Enough to keep the nodes' heartbeats frequent. */
 const tricklePerSecond = 10;
 const isPut = ({ name }: Call): boolean => name === "put with an idempotency key";
@@ -28,7 +27,7 @@ interface Plan {
   readonly forMs: number;
 }
 
-const acceleration = 8;
+const acceleration = 4;
 
 /** The mean of a region's nodes over one slice of the run. */
 interface Usage {
@@ -37,6 +36,8 @@ interface Usage {
   readonly diskMib: number;
   readonly journalMib: number;
   readonly descriptors: number;
+  /** Those of the descriptors that are data files. */
+  readonly dataFiles: number;
   /** Of all its nodes, for each call that the region's client has made. */
   readonly cpuMicros: number;
   /** Of the region's own puts. */
@@ -86,13 +87,13 @@ compares the last third with the second. Each region counts as a round.`,
 export const acceleratedSoak: Experiment<Data> = {
   name: "accelerated",
   title: "Accelerated soak test",
-  seconds: { full: 1_230, quick: 40 },
+  seconds: { full: 3_630, quick: 80 },
   isOptional: true,
   method:
     `Measured, once. The [soak test](#soak-test) at ${acceleration} times its rates, with one node in each region, to save CPU time. Each node has
 the same replicas as there. This shows growth with the number of calls, but not with time.`,
   measure: (settings) =>
-    measure(settings, { nodesEach: 1, speed: acceleration, forMs: settings.ms(1_200, 20) }),
+    measure(settings, { nodesEach: 1, speed: acceleration, forMs: settings.ms(3_600, 60) }),
   report: (data) => report(data, ` at ${acceleration} times the rates`),
 };
 
@@ -153,9 +154,8 @@ async function measure(
         `${slice} of ${slices}: memory / cache / disk / journal / descriptors / CPU / p99 ${last.join(", ")}`,
       );
     }
-    stop.abort();
   };
-  await Promise.all([load, observe()]);
+  await Promise.all([load, observe().finally(() => stop.abort())]);
 
   const calls = regions[0]!.calls.map(({ name, perSecond }) => {
     const all = latencies.get(name)!;
@@ -179,17 +179,18 @@ async function coresUnder(
   const pids = nodes.map(({ pid }) => pid);
   const before = cpuSeconds(pids);
   const began = performance.now();
+  const failures: string[] = [];
   await offer(calls, AbortSignal.timeout(forMs), ({ name }, _ms, failure) => {
-    if (failure !== null) {
-      throw new Error(`Cannot measure the nodes under a light load: a ${name} failed with ${failure}`);
-    }
+    if (failure !== null) failures.push(`a ${name} failed with ${failure}`);
   });
+  if (failures.length > 0) throw new Error(`Cannot measure the nodes under a light load: ${failures[0]}`);
   return (cpuSeconds(pids) - before) * 1_000 / (performance.now() - began);
 }
 
 /** NaN if the node does not respond, which must not end the run. */
 async function cacheBytes({ url }: RealNode): Promise<number> {
-  const metrics = await fetch(`${url}/metrics`).then((response) => response.text()).catch(() => "");
+  const metrics = await fetch(`${url}/metrics`, { signal: AbortSignal.timeout(readEveryMs) })
+    .then((response) => response.text()).catch(() => "");
   return Number(/^carillon_cache_bytes (\S+)$/m.exec(metrics)?.[1]);
 }
 
@@ -199,14 +200,19 @@ async function usageOver(forMs: number, nodes: readonly RealNode[], tally: Tally
   tally.calls = 0;
   tally.puts = new Histogram();
   const readings: number[][] = [];
-  for (let reading = 0; reading < readingsEach; reading++) {
-    await Bun.sleep(forMs / readingsEach);
-    readings.push(...nodes.map(({ pid, directory }) => [
-      memoryBytes([pid]).rss / 2 ** 20,
-      directoryBytes(directory) / 2 ** 20,
-      directoryBytes(directory, "journal-") / 2 ** 20,
-      readdirSync(`/proc/${pid}/fd`).length,
-    ]));
+  const times = Math.ceil(forMs / readEveryMs);
+  for (let reading = 0; reading < times; reading++) {
+    await Bun.sleep(forMs / times);
+    readings.push(...nodes.map(({ pid, directory }) => {
+      const files = openFiles(pid);
+      return [
+        memoryBytes([pid]).rss / 2 ** 20,
+        directoryBytes(directory) / 2 ** 20,
+        directoryBytes(directory, "journal-") / 2 ** 20,
+        files.length,
+        files.filter((path) => path.includes("/data-")).length,
+      ];
+    }));
   }
   const column = (at: number): number => Math.round(10 * mean(readings.map((row) => row[at]!))) / 10;
   return {
@@ -215,6 +221,7 @@ async function usageOver(forMs: number, nodes: readonly RealNode[], tally: Tally
     diskMib: column(1),
     journalMib: column(2),
     descriptors: column(3),
+    dataFiles: column(4),
     cpuMicros: Math.round((cpuSeconds(pids) - cpuBefore) * 1e6 / tally.calls),
     putP99Ms: Math.round(tally.puts.quantile(0.99) / 1e3),
   };

@@ -20,6 +20,8 @@ const value = crypto.getRandomValues(new Uint8Array(1_024));
 const globalValue = crypto.getRandomValues(new Uint8Array(12_288));
 const [globalKeys, accounts] = [100, 1_000];
 const tickMs = 100;
+/** For the calls that would otherwise wait for ever. */
+const waitMs = 10_000;
 const codeOf = (error: Error): string => error instanceof CarillonError ? error.code : error.message;
 const below = (count: number): number => Math.floor(Math.random() * count);
 
@@ -45,7 +47,13 @@ export function callsOf(client: Carillon, { region, others, keys }: Mix): Call[]
     client.txn().sum(`${region}/account/${below(accounts)}`, -1)
       .sum(`${other()}/account/${below(accounts)}`, 1).commit();
   const watchBriefly = async (): Promise<void> => {
-    for await (const change of kv.watch({ key: user() })) if (change.kind === "caught-up") break;
+    for await (const change of kv.watch({ key: user() }, { signal: AbortSignal.timeout(waitMs) })) {
+      if (change.kind === "caught-up") return;
+    }
+    throw new Error("not caught up in time");
+  };
+  const lockBriefly = async (): Promise<void> => {
+    await (await kv.lock(`${region}/lock/${crypto.randomUUID()}`, { waitMs })).release();
   };
   const calls: [string, number, Call["run"]][] = [
     ["get", 80, () => kv.get(user())],
@@ -64,7 +72,7 @@ export function callsOf(client: Carillon, { region, others, keys }: Mix): Call[]
     ["put of global data", 2, () => kv.put(global(), globalValue)],
     ["get in another region", 1, () => kv.get(`${other()}/user/${below(keys)}`)],
     ["two-region message", 1, () => client.multicast([region, other()], value)],
-    ["lock", 1, async () => await (await kv.lock(`${region}/lock/${crypto.randomUUID()}`)).release()],
+    ["lock", 1, lockBriefly],
     ["short watch", 1, watchBriefly],
   ];
   return calls.map(([name, perSecond, run]) => ({ name, perSecond, run }));

@@ -1,5 +1,5 @@
 /** Starts and stops the processes under test, and measures their CPU time, memory and disk usage. Needs Linux's /proc. */
-import { readdirSync, readFileSync, rmSync, statSync } from "node:fs";
+import { readdirSync, readFileSync, readlinkSync, rmSync, statSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -79,6 +79,18 @@ export function memoryBytes(pids: readonly number[]): { rss: number; pss: number
     pss += Number(/^Pss: +(\d+)/m.exec(rollup)?.[1] ?? 0) * 1_024;
   }
   return { rss, pss };
+}
+
+/** What each descriptor of a process refers to: a path, or a name such as `socket:[1234]`. */
+export function openFiles(pid: number): string[] {
+  return readdirSync(`/proc/${pid}/fd`).flatMap((descriptor) => {
+    try {
+      return readlinkSync(`/proc/${pid}/fd/${descriptor}`);
+    } catch {
+      // It was closed after the directory was read.
+      return [];
+    }
+  });
 }
 
 /** Returns the total size of the files whose names start with `prefix`. */

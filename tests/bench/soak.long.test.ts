@@ -2,11 +2,12 @@
 import { expect, test } from "bun:test";
 import { tmpdir } from "node:os";
 import { settingsOf } from "../../bench/evaluation/experiment.ts";
-import { soak } from "../../bench/evaluation/soak.ts";
+import { acceleratedSoak, soak } from "../../bench/evaluation/soak.ts";
 import { builtCommand } from "../harness/real_cluster.ts";
 
+// The three nodes of the accelerated form, because nine would take both cores from the tests beside this one.
 test("a short soak test completes each kind of call, and has a figure for each resource", async () => {
-  const data = await soak.measure(settingsOf({
+  const data = await acceleratedSoak.measure(settingsOf({
     ...{ quick: true, scale: 0.05, rounds: 1, against: [] },
     ...{ dir: tmpdir(), command: builtCommand(), say: () => {} },
   }));
@@ -15,5 +16,5 @@ test("a short soak test completes each kind of call, and has a figure for each r
     const { memoryMib, diskMib, descriptors } = series.at(-1)!;
     expect(Math.min(memoryMib, diskMib, descriptors)).toBeGreaterThan(0);
   }
-  expect(soak.report(data).verdicts).toHaveLength(4);
+  for (const { report } of [soak, acceleratedSoak]) expect(report(data).verdicts).toHaveLength(4);
 }, 180_000);
