@@ -71,15 +71,23 @@ const amount = (value: number): string => Number.isInteger(value) ? count(value)
 const target = ({ bound, threshold }: Verdict): string => `${bound} ${amount(threshold)}`;
 const isMostlyMet = ({ outcome, held, tested }: Verdict): boolean =>
   outcome === "straddles" && 2 * held > tested;
-const isMissed = (one: Verdict): boolean => one.held < one.tested && !isMostlyMet(one);
+
+/** The heading under which a claim is explained, if it has not been shown. */
+function missOf(one: Verdict): Miss | null {
+  if (one.outcome === "doubtful") return "machine";
+  return one.held < one.tested && !isMostlyMet(one) ? one.miss : null;
+}
 
 function link(text: string, { experiment: { title } }: Section): string {
   return `[${text}](#${title.toLowerCase().replaceAll(/[^\w -]/g, "").replaceAll(" ", "-")})`;
 }
 
-function answer({ outcome, held, tested }: Verdict): string {
-  const straddles = `**in ${held} of ${tested} rounds**`;
-  return { holds: "yes", misses: "**no**", straddles, untested: "not tested" }[outcome];
+const share = ({ held, tested, samples = "rounds" }: Verdict): string => `${held} of ${tested} ${samples}`;
+
+function answer(one: Verdict): string {
+  const straddles = `**in ${share(one)}**`;
+  const doubtful = "**within the error**";
+  return { holds: "yes", doubtful, misses: "**no**", straddles, untested: "not tested" }[one.outcome];
 }
 
 /** What must be equal in all runs for their figures to belong together. */
@@ -140,9 +148,9 @@ function findings(sections: readonly Section[]): string[] {
   const explain = (one: Verdict): string =>
     `${sentence(one)} ${one.isAim ? "The aim is" : "The claim needs"} ${
       one.bound === "≥" ? "at least" : "at most"
-    } ${amount(one.threshold)}${
-      one.outcome === "straddles" ? `, which ${one.held} of ${one.tested} rounds met` : ""
-    }. ${one.cause || "The cause has not been measured."}`;
+    } ${amount(one.threshold)}${one.outcome === "straddles" ? `, which ${share(one)} met` : ""}. ${
+      one.outcome === "doubtful" ? one.doubt : one.cause || "The cause has not been measured."
+    }`;
   const explained = (isListed: (one: Verdict) => boolean): string[] =>
     sections.flatMap((section) => item(section, verdictsOf(section).filter(isListed).map(explain)));
   return [
@@ -153,7 +161,7 @@ function findings(sections: readonly Section[]): string[] {
     ...group("Aims that are met", met),
     ...group("Met in most rounds", explained(isMostlyMet)),
     ...Object.entries(headings).flatMap(([miss, heading]) =>
-      group(heading, explained((one) => isMissed(one) && one.miss === miss))
+      group(heading, explained((one) => missOf(one) === miss))
     ),
   ];
 }

@@ -79,7 +79,7 @@ export const soak: Experiment<Data> = {
     `Measured, once. The demo's three regions have three nodes each, with default settings and synced writes. In each region, a client makes the calls
 of the table on schedule, and keeps a watch, a listener and a queue worker open. The data set is bounded: keys are overwritten or expire, and logs
 have a retention limit. History and idempotency records fill up to their [limits](limits.md#history) in the first third of the run, so the test
-compares the last third with the second. Each region counts as a round.`,
+compares the last third with the second. A figure is the median of the three regions.`,
   measure: (settings) => measure(settings, { nodesEach: 3, speed: 1, forMs: settings.ms(3_600, 60) }),
   report: reportHour,
 };
@@ -284,6 +284,7 @@ function report(data: Data, when: string): Report {
     verdict({
       claim: `${title} levels off${when}`,
       isAim: true,
+      samples: "regions",
       what: "last third ÷ second third",
       values: usage.map((series) => third(series, 3, field) / third(series, 2, field)),
       bound: "≤",

@@ -95,13 +95,20 @@ function report({ perSecond, forMs, lineup, rows }: Data): Report {
         bound: "≤",
         threshold: mediansMax,
         finding: (found) =>
-          `The p99 of paced puts is ${ranged(of(names.library, "p99Ms"))} ms, or ${found} medians.`,
+          `The p99 of paced puts is ${ranged(of(names.library, "p99Ms"))} ms, or ${found} medians. ` +
+          `With a request for each put, it is ${ranged(of(names.lean, "p99Ms"))} ms, or ${
+            ranged(medians(names.lean))
+          } medians.`,
         miss: median(floor) > mediansMax ? "machine" : "loses",
         cause: `Servers that only copy and sync have a p99 of ${
           ranged(of(names.bare, "p99Ms"))
-        } ms on this machine, which is ${ranged(floor)} of Carillon's medians, and etcd has ${
-          ranged(of(names.etcd, "p99Ms"))
-        } ms. Carillon's nodes and the client keep the cores ${
+        } ms on this machine. That of etcd is ${ranged(of(names.etcd, "p99Ms"))} ms, or ${
+          ranged(medians(names.etcd))
+        } medians, while the hypervisor withholds ${
+          percent(names.etcd, "stolen")
+        } % of the CPU time, against ${
+          percent(names.library, "stolen")
+        } % for Carillon. Carillon's nodes and the client keep the cores ${
           percent(names.library, "busy")
         } % busy, against ${percent(names.bare, "busy")} % with the bare servers.${pauses}`,
       }),
@@ -129,7 +136,7 @@ function report({ perSecond, forMs, lineup, rows }: Data): Report {
           "failed",
           "cores busy, %",
           "withheld by the hypervisor, %",
-          "slowest 1 % in one fifth of 100 ms, %",
+          "periodic, %",
         ],
         measured.map((name) => [
           name,
@@ -141,6 +148,8 @@ function report({ perSecond, forMs, lineup, rows }: Data): Report {
           percent(name, "periodic"),
         ]),
       ),
+      "The last column is the share of the slowest 1 % of puts that begin in the same fifth of a 100 ms cycle. A high share points to a host that " +
+      "pauses a busy virtual machine at that interval.",
       lineup.absent.join(" "),
     ],
   };

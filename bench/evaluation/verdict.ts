@@ -19,6 +19,10 @@ export interface Claim {
   readonly miss: Miss;
   /** The measured cause of a miss, in a sentence or two. Shown unless every round holds. */
   readonly cause: string;
+  /** Why the claim is not shown even if every round holds. */
+  readonly doubt?: string;
+  /** What gives one value each, if not "rounds". */
+  readonly samples?: string;
 }
 
 /** Carillon is worse than it should be; it is better than the paper expects; or this machine cannot show the effect. */
@@ -26,7 +30,7 @@ export type Miss = "loses" | "beats" | "machine";
 
 export interface Verdict extends Claim {
   /** "straddles": some rounds hold and some do not. */
-  readonly outcome: "holds" | "misses" | "straddles" | "untested";
+  readonly outcome: "holds" | "doubtful" | "misses" | "straddles" | "untested";
   /** How many rounds have a figure, and in how many the claim holds. */
   readonly tested: number;
   readonly held: number;
@@ -40,7 +44,7 @@ export function verdict(claim: Claim): Verdict {
   const outcome = values.length === 0
     ? "untested"
     : held === values.length
-    ? "holds"
+    ? claim.doubt ? "doubtful" : "holds"
     : held === 0
     ? "misses"
     : "straddles";

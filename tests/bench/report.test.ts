@@ -130,11 +130,11 @@ function pageOf(
   const experiments = runs.map((_, at): Experiment<Rates> => ({
     ...{ name: `e${at}`, title: `E${at}`, seconds: { full: 1, quick: 1 }, method: "" },
     measure: () => Promise.reject(new Error("not measured")),
-    report: ({ ours, theirs, miss = "loses" }) => ({
+    report: ({ ours, theirs, doubt, miss = "loses" }) => ({
       run: "",
       body: [],
       verdicts: [verdict({
-        ...{ claim: "Fast", isAim: true, what: "ours ÷ theirs", bound: "≥", threshold: 2, miss },
+        ...{ claim: "Fast", isAim: true, what: "ours ÷ theirs", bound: "≥", threshold: 2, miss, doubt },
         values: ratios(ours, theirs),
         finding: (found) => `We reach ${found}.`,
         cause: "The disk is slow.",
@@ -186,6 +186,19 @@ test("the page opens with each result under its meaning, and a miss has its caus
   ]);
   expect(page).toContain("in percent: 2.00\n- Build: b\n- Machine: m\n- MTU: 1 500\n- Form: full, 3 rounds");
   expect(page).not.toMatch(/not from one run|% busy|quick form/);
+});
+
+test("a result within its error does not count as met, and a miss stays a miss", () => {
+  const doubt = "The error is 35 %.";
+  const { page } = pageOf({ data: { ours: [3], theirs: [1], doubt } }, {
+    data: { ours: [1], theirs: [1], doubt },
+  });
+  expect(page).toContain("0 of 2 aims are met");
+  expect(page).toContain(`cannot show\n\n- [E0](#e0): We reach 3.00. The aim is at least 2. ${doubt}\n`);
+  expect(page).toContain("|3.00|**within the error**|");
+  expect(page).toContain(
+    "falls short\n\n- [E1](#e1): We reach 1.00. The aim is at least 2. The disk is slow.\n",
+  );
 });
 
 test("the page warns of mixed builds, a busy machine and the quick form", () => {

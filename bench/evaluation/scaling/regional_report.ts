@@ -152,7 +152,23 @@ function capacityVerdicts(data: Data, sizes: readonly number[]): Verdict[] {
       miss: "loses",
       cause,
     });
+  const againstRing = (regions: number): Verdict =>
+    verdict({
+      claim: `Our merge carries as much as a global ring (${regions} regions)`,
+      what: "modelled, 10 % cross-region: our merge ÷ global ring",
+      values: over(at("ts", regions, 10), at("rr", regions, 10)),
+      bound: "≥",
+      threshold: 1,
+      finding: (found) =>
+        `With ${regions} regions and 10 % cross-region commands, our merge carries ${found} times what a global ring does.`,
+      miss: "loses",
+      cause: `A transaction does more than a message: it is parked, voted on and resolved. That takes ${
+        commits(at("ts", regions, 10))
+      } % of the busiest node's time.`,
+    });
   const [two, ten] = [at("ts", 2, 10), at("ts", 10, 10)];
+  const { error } = accuracyOf(data.measured, titles.ts);
+  const overOne = (row: Modelled | undefined): string => figure(median(over(row, at("ts", 1, 0))));
   const crossing = at("ts", most, 10);
   const crossCause =
     `Transactions take ${commits(crossing)} % of the busiest node's time, and packets ${
@@ -168,10 +184,15 @@ function capacityVerdicts(data: Data, sizes: readonly number[]): Verdict[] {
       bound: "≥",
       threshold: 4,
       finding: (found) =>
-        `With 10 % cross-region commands, ten modelled regions carry ${found} times what two do. ` +
-        `The model predicts real nodes with an error of ${
-          count(100 * accuracyOf(data.measured, titles.ts).error)
-        } %.`,
+        `With 10 % cross-region commands, ten modelled regions carry ${found} times what two do, ` +
+        `and ${overOne(ten)} times what one does: two carry ${
+          overOne(two)
+        } times as much as one, which has no such commands.`,
+      doubt: median(over(ten, two)) >= 4 * (1 + error)
+        ? ""
+        : `The margin is less than the model's error of ${
+          count(100 * error)
+        } %, and [another fit](decisions/0086-scaling-is-measured-and-modelled.md) misses the aim.`,
       miss: "loses",
       cause: `A region's transactions are spread over nine peers instead of one, so fewer share a packet. ` +
         `Packets take ${packets(ten)} % of the busiest node's time, against ${
@@ -195,19 +216,7 @@ function capacityVerdicts(data: Data, sizes: readonly number[]): Verdict[] {
         packets(at("rr", few, 0))
       } % of the busiest node's time, against ${packets(at("rr", 1, 0))} % with one region.`,
     ),
-    verdict({
-      claim: "Our merge carries as much as a global ring",
-      what: `modelled, ${most} regions, 10 % cross-region: our merge ÷ global ring`,
-      values: over(crossing, at("rr", most, 10)),
-      bound: "≥",
-      threshold: 1,
-      finding: (found) =>
-        `Our merge carries ${found} times what a global ring does, with ${most} regions and 10 % cross-region commands.`,
-      miss: "loses",
-      cause: `A transaction does more than a message: it is parked, voted on and resolved. That takes ${
-        commits(crossing)
-      } % of the busiest node's time.`,
-    }),
+    ...[...new Set([2, few, most])].map(againstRing),
   ];
 }
 
