@@ -10,7 +10,15 @@ import { Histogram } from "../report/histogram.ts";
 import { mean, sum } from "../report/statistics.ts";
 import { count } from "../report/table.ts";
 import { coreMeter, cpuSeconds, directoryBytes, memoryBytes, openFiles } from "../systems/processes.ts";
-import { type Chart, type Experiment, figure, type Report, type Settings, table } from "./experiment.ts";
+import {
+  type Chart,
+  type Experiment,
+  figure,
+  ranged,
+  type Report,
+  type Settings,
+  table,
+} from "./experiment.ts";
 import { type Verdict, verdict } from "./verdict.ts";
 
 const slices = 60;
@@ -91,10 +99,10 @@ export const acceleratedSoak: Experiment<Data> = {
   isOptional: true,
   method:
     `Measured, once. The [soak test](#soak-test) at ${acceleration} times its rates, with one node in each region, to save CPU time. Each node has
-the same replicas as there. This shows growth with the number of calls, but not with time.`,
+the same replicas as there. Its stores are full after a few minutes, so the rest of the hour shows the steady state.`,
   measure: (settings) =>
     measure(settings, { nodesEach: 1, speed: acceleration, forMs: settings.ms(3_600, 60) }),
-  report: (data) => report(data, ` at ${acceleration} times the rates`),
+  report: reportAccelerated,
 };
 
 async function measure(
@@ -268,17 +276,20 @@ function chart({ minutes, usage }: Data, { name, field, title, unit }: Omit<Reso
   };
 }
 
-/** `when` tells the claims of the two tests apart. */
-function report(data: Data, when: string): Report {
+/** The last third ÷ the second, for each region. */
+function growthOf({ usage }: Data, field: keyof Usage): number[] {
+  return usage.map((series) => third(series, 3, field) / third(series, 2, field));
+}
+
+/** `when` tells the claims of the two tests apart, and `hint` follows the cause of a miss. */
+function report(data: Data, when: string, hint = ""): Report {
   const { minutes, keys, usage, calls, failures } = data;
   const growth = (field: keyof Usage): string =>
     count(mean(usage.map((series) => third(series, 3, field) - third(series, 2, field))));
   const causes: Partial<Record<keyof Usage, string>> = {
     memoryMib: `It grows by ${growth("memoryMib")} MiB, and the cache in it by ${growth("cacheMib")} MiB.`,
     diskMib: `It grows by ${growth("diskMib")} MiB, and the journal in it by ${growth("journalMib")} MiB.`,
-    descriptors: `It grows by ${
-      growth("descriptors")
-    }. A node keeps up to 64 data files open once it has read from them.`,
+    descriptors: `It grows by ${growth("descriptors")}.`,
   };
   const levelsOff = ({ field, title, growthMax }: Resource): Verdict =>
     verdict({
@@ -286,12 +297,12 @@ function report(data: Data, when: string): Report {
       isAim: true,
       samples: "regions",
       what: "last third ÷ second third",
-      values: usage.map((series) => third(series, 3, field) / third(series, 2, field)),
+      values: growthOf(data, field),
       bound: "≤",
       threshold: growthMax,
       finding: (found) => `${title} in the last third is ${found} times that in the second.`,
       miss: "loses",
-      cause: causes[field] ?? "",
+      cause: field in causes ? `${causes[field]} ${hint}`.trim() : "",
     });
   const failed = Object.entries(failures);
   return {
@@ -307,9 +318,40 @@ function report(data: Data, when: string): Report {
   };
 }
 
+function latencyOf(data: Data): Report["body"] {
+  return [
+    `The p99 of local puts in the last third is ${
+      ranged(growthOf(data, "putP99Ms"))
+    } times that in the second.`,
+    chart(data, { name: "latency", field: "putP99Ms", title: "The p99 of local puts", unit: "milliseconds" }),
+  ];
+}
+
+function reportAccelerated(data: Data): Report {
+  const common = report(data, ` at ${acceleration} times the rates`);
+  const all = data.usage.flat();
+  return {
+    ...common,
+    body: [
+      ...common.body,
+      `Over all minutes, ${
+        ranged(all.map(({ dataFiles }) => dataFiles))
+      } of the descriptors are data files, of which a node keeps up to 64 ` +
+      `open, and ${
+        ranged(all.map(({ descriptors, dataFiles }) => descriptors - dataFiles))
+      } are others. The machine is ${count(100 * data.busy)} % busy.`,
+      ...latencyOf(data),
+    ],
+  };
+}
+
 function reportHour(data: Data): Report {
   const { trickleCores, busy, usage, calls } = data;
-  const common = report(data, "");
+  const common = report(
+    data,
+    "",
+    "The [accelerated test](#accelerated-soak-test) makes more calls in the same time.",
+  );
   const cores = sum(usage.map((series) => third(series, 3, "cpuMicros"))) *
     sum(calls.map(({ perSecond }) => perSecond)) / 1e6;
   return {
@@ -323,12 +365,7 @@ function reportHour(data: Data): Report {
       `in the work for each call would show. With the clients, the machine is ${
         count(100 * busy)
       } % busy, and calls wait for a core.`,
-      chart(data, {
-        name: "latency",
-        field: "putP99Ms",
-        title: "The p99 of local puts",
-        unit: "milliseconds",
-      }),
+      ...latencyOf(data),
       table(
         ["call", "per second and region", "p50 ms", "p99 ms"],
         calls.map((
