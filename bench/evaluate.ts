@@ -140,12 +140,15 @@ async function main(): Promise<void> {
     writePage(out, experiments);
   }
   const { verdicts, problems } = writePage(out, experiments);
-  console.log([...verdicts, `Wrote ${join(out, "evaluation.md")}`].join("\n"));
+  const fresh = selected.map(({ name }) => name).filter((name) => !failed.includes(name));
+  const shown = verdicts.filter((line) => options.page || fresh.some((name) => line.startsWith(`${name}: `)));
+  console.log([...shown, `Wrote ${join(out, "evaluation.md")}`].join("\n"));
   for (const problem of problems) console.error(problem);
   if (problems.length > 0) process.exitCode = 1;
   if (failed.length === 0) return;
-  const again = `npm run evaluate --${options.quick ? " --quick" : ""} --only ${failed.join(",")}`;
-  console.error(`Failed: ${failed.join(", ")}. To repeat: ${again}`);
+  console.error(
+    `Some experiments failed. To repeat them, use the same flags with --only ${failed.join(",")}`,
+  );
   process.exitCode = 1;
 }
 

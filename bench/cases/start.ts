@@ -5,11 +5,12 @@ import { lines } from "../load/measure.ts";
 import { printTable } from "../report/results.ts";
 import { decimal, spread } from "../report/table.ts";
 import { memoryBytes } from "../systems/processes.ts";
+import { commandAt } from "../systems/wide_area.ts";
 
 const options = parseFlags("start", {
   quick: flag.quick,
   rounds: flag.count("starts of each variant, in turns", 25, 3),
-  against: flag.path("the executable of another version; build this one too"),
+  against: flag.path("an executable or checkout of another version; build this one too"),
 });
 
 async function start(
@@ -33,7 +34,7 @@ const dev = ["dev", "--port", "0"];
 const variants = Object.entries({
   "this version": [...fastestCommand(), ...dev],
   "with the etcd port": [...fastestCommand(), ...dev, "--etcd-port", "0"],
-  ...options.against !== undefined && { [options.against]: [options.against, ...dev] },
+  ...options.against !== undefined && { [options.against]: [...commandAt(options.against), ...dev] },
 }).map(([name, command]) => ({ name, command, samples: [] as Awaited<ReturnType<typeof start>>[] }));
 
 for (let round = 0; round < options.rounds; round++) {

@@ -1,4 +1,5 @@
 /** Declares, parses and documents the flags of a case. A usage error prints one message and exits with 2. */
+import { statSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { resolve } from "node:path";
 import process from "node:process";
@@ -85,6 +86,11 @@ function choices<const T extends string>(
   };
 }
 
+function existingDirectory(text: string): string {
+  if (statSync(text, { throwIfNoEntry: false })?.isDirectory()) return resolve(text);
+  throw new Error(`an existing directory, not "${text}"`);
+}
+
 const path = flagType("PATH", resolve);
 const internal: Flag<string | undefined> = { value: "TEXT", help: null, parse: String };
 
@@ -104,7 +110,7 @@ export const flag = {
   /** Passed by a case to its own child process. */
   internal,
   quick: toggle("a short run with smaller defaults"),
-  directory: path("where data directories are created", tmpdir()),
+  directory: flagType("PATH", existingDirectory)("where data directories are created", tmpdir()),
   storage: choice(durabilities, "durability mode", "sync"),
   binary: path("the executable (default: dist/carillon, rebuilt if it is out of date)"),
   hostNetwork: toggle("use the machine's loopback, instead of a network namespace with an MTU of 1 500"),

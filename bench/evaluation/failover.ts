@@ -68,7 +68,7 @@ function report({ trials }: Data): Report {
           place === places[0] ? "Without distance" : `With nodes ${place}`
         }, a killed coordinator pauses writes for ${
           ranged(gaps(place, "killed"))
-        } ms, and the worst fault for ${found} ms.`,
+        } ms, and the slowest of the three faults in each round for ${found} ms.`,
       miss: "loses",
       cause: `In the longest pause, the coordinator was ${worst.fault} and was replaced ${
         worst.changes === 1 ? "once" : `${worst.changes} times`

@@ -215,7 +215,9 @@ npm run evaluate                     # about ${
     } minutes; rewrites this page, its data and its charts
 npm run evaluate -- --quick          # about ${minutes("quick")} minutes
 npm run evaluate -- --only recovery  # keeps the results of the other experiments
+npm run evaluate -- --only soak,accelerated  # an hour each, so they run only when named
 \`\`\``,
+    `To compare with an earlier release such as [c2bd5cb](compatibility.md), build it in a checkout of that name, and add \`--against ../c2bd5cb\`.`,
   ];
 }
 

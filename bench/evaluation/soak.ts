@@ -159,7 +159,9 @@ async function measure(
       }));
       const last = regions.map(({ usage }) => Object.values(usage.at(-1)!).map(count).join(" / "));
       say(
-        `${slice} of ${slices}: memory / cache / disk / journal / descriptors / CPU / p99 ${last.join(", ")}`,
+        `${slice} of ${slices}: memory / cache / disk / journal / descriptors / data files / CPU / p99 ${
+          last.join(", ")
+        }`,
       );
     }
   };
@@ -305,6 +307,7 @@ function report(data: Data, when: string, hint = ""): Report {
       cause: field in causes ? `${causes[field]} ${hint}`.trim() : "",
     });
   const failed = Object.entries(failures);
+  const caveat = minutes < 60 ? " **In less than an hour, the stores may still be filling.**" : "";
   return {
     run: `${figure(minutes)} minutes, ${count(keys)} keys of 1 KB in each region, ${
       count(sum(calls.map(({ done }) => done)))
@@ -312,7 +315,7 @@ function report(data: Data, when: string, hint = ""): Report {
       failed.length === 0
         ? "None failed."
         : `**Failed:** ${failed.map(([what, times]) => `${what} (${count(times)})`).join("; ")}.`
-    }`,
+    }${caveat}`,
     verdicts: resources.map(levelsOff),
     body: resources.map((resource) => chart(data, resource)),
   };

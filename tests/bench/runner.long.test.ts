@@ -39,6 +39,7 @@ test.each([
   ["queue --job 1", /unknown flag --job.*--jobs/],
   ["queue --jobs many", /--jobs needs a non-negative number, not "many"/],
   ["queue --jobs 1.5", /--jobs needs an integer/],
+  ["store --dir /no/such", /--dir needs an existing directory/],
   ["queue 7", /npm run bench -- queue --help/],
   // Without a case name, flags belong to the default case.
   ["--only put,scan", /--only needs one of put, get, append, not "scan"/],
