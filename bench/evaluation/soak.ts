@@ -99,7 +99,7 @@ export const acceleratedSoak: Experiment<Data> = {
   isOptional: true,
   method:
     `Measured, once. The [soak test](#soak-test) at ${acceleration} times its rates, with one node in each region, to save CPU time. Each node has
-the same replicas as there. Its stores are full after a few minutes, so the rest of the hour shows the steady state.`,
+the same replicas as there. History and idempotency records reach their limits in a few minutes, so the rest of the hour shows the steady state.`,
   measure: (settings) =>
     measure(settings, { nodesEach: 1, speed: acceleration, forMs: settings.ms(3_600, 60) }),
   report: reportAccelerated,
@@ -307,7 +307,7 @@ function report(data: Data, when: string, hint = ""): Report {
       cause: field in causes ? `${causes[field]} ${hint}`.trim() : "",
     });
   const failed = Object.entries(failures);
-  const caveat = minutes < 60 ? " **In less than an hour, the stores may still be filling.**" : "";
+  const caveat = minutes < 60 ? " **In less than an hour, the history may still be growing.**" : "";
   return {
     run: `${figure(minutes)} minutes, ${count(keys)} keys of 1 KB in each region, ${
       count(sum(calls.map(({ done }) => done)))

@@ -121,6 +121,7 @@ interface Rates {
   readonly ours: number[];
   readonly theirs: number[];
   readonly miss?: Miss;
+  readonly doubt?: string;
 }
 
 /** The page of one experiment for each run, named e0, e1, … */
