@@ -131,7 +131,7 @@ function pageOf(
   const experiments = runs.map((_, at): Experiment<Rates> => ({
     ...{ name: `e${at}`, title: `E${at}`, seconds: { full: 1, quick: 1 }, method: "" },
     measure: () => Promise.reject(new Error("not measured")),
-    report: ({ ours, theirs, doubt, miss = "loses" }) => ({
+    report: ({ ours, theirs, doubt = "", miss = "loses" }) => ({
       run: "",
       body: [],
       verdicts: [verdict({
