@@ -337,12 +337,10 @@ function reportAccelerated(data: Data): Report {
     ...common,
     body: [
       ...common.body,
-      `Over all minutes, ${
-        ranged(all.map(({ dataFiles }) => dataFiles))
-      } of the descriptors are data files, of which a node keeps up to 64 ` +
-      `open, and ${
+      `A node has ${ranged(all.map(({ dataFiles }) => dataFiles))} data files open, with a limit of 64, ` +
+      `and ${
         ranged(all.map(({ descriptors, dataFiles }) => descriptors - dataFiles))
-      } are others. The machine is ${count(100 * data.busy)} % busy.`,
+      } other descriptors. The machine is ${count(100 * data.busy)} % busy.`,
       ...latencyOf(data),
     ],
   };

@@ -86,9 +86,10 @@ export function openFiles(pid: number): string[] {
   return readdirSync(`/proc/${pid}/fd`).flatMap((descriptor) => {
     try {
       return readlinkSync(`/proc/${pid}/fd/${descriptor}`);
-    } catch {
+    } catch (error) {
       // It was closed after the directory was read.
-      return [];
+      if ((error as { code?: string }).code === "ENOENT") return [];
+      throw error;
     }
   });
 }

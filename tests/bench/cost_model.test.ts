@@ -52,7 +52,7 @@ test("a cost is zero where a negative one would fit better, and the error shows 
   const found = fit(observations);
   expect(found.calls).toBe(0);
   expect(Math.min(...Object.values(found))).toBe(0);
-  expect(errorOf(found, observations)).toBeGreaterThan(0.01);
+  expect(errorOf(observations.map(({ work, cpu }) => cpuOf(found, work) / cpu))).toBeGreaterThan(0.01);
 });
 
 test.each([2_000, 500_000])(

@@ -28,11 +28,9 @@ export function cpuOf(costs: Costs, work: Work): number {
   return sum(units.map((unit) => costs[unit] * work[unit]));
 }
 
-/** The root mean square of the relative errors. */
-export function errorOf(costs: Costs, observations: readonly Observation[]): number {
-  return Math.sqrt(
-    sum(observations.map(({ work, cpu }) => (cpuOf(costs, work) / cpu - 1) ** 2)) / observations.length,
-  );
+/** The root mean square of the relative errors, from ratios of predicted to measured CPU time. */
+export function errorOf(ratios: readonly number[]): number {
+  return Math.sqrt(sum(ratios.map((ratio) => (ratio - 1) ** 2)) / ratios.length);
 }
 
 /** Minimizes `errorOf` with costs that are not negative, by coordinate descent. */

@@ -184,10 +184,10 @@ function capacityVerdicts(data: Data, sizes: readonly number[]): Verdict[] {
       bound: "≥",
       threshold: 4,
       finding: (found) =>
-        `With 10 % cross-region commands, ten modelled regions carry ${found} times what two do, ` +
-        `and ${overOne(ten)} times what one does: two carry ${
-          overOne(two)
-        } times as much as one, which has no such commands.`,
+        `With 10 % cross-region commands, ten modelled regions carry ${found} times what two do. ` +
+        `Compared with one region, which has no such commands, ten carry ${
+          overOne(ten)
+        } times as much, and two ${overOne(two)} times.`,
       doubt: median(over(ten, two)) >= 4 * (1 + error)
         ? ""
         : `The margin is less than the model's error of ${

@@ -3,7 +3,16 @@ import { availableParallelism } from "node:os";
 import { mean, median, percentile, sum } from "../../report/statistics.ts";
 import { figure, inTurns, type Settings } from "../experiment.ts";
 import { busiestOf, capacityOf, type Simulated } from "./capacity.ts";
-import { type Costs, cpuOf, fit, type Observation, type Unit, units, type Work } from "./cost_model.ts";
+import {
+  type Costs,
+  cpuOf,
+  errorOf,
+  fit,
+  type Observation,
+  type Unit,
+  units,
+  type Work,
+} from "./cost_model.ts";
 import type { Layout } from "./layouts.ts";
 import type { Load, Timing } from "./load.ts";
 import { startReal } from "./real.ts";
@@ -172,7 +181,7 @@ export function accuracyOf(
 ): { ratios: number[]; error: number } {
   const ratios = measured.filter((row) => row.variant === variant)
     .map(({ cpu, predicted }) => predicted / median(cpu)).filter(Number.isFinite);
-  return { ratios, error: Math.sqrt(mean(ratios.map((ratio) => (ratio - 1) ** 2))) };
+  return { ratios, error: errorOf(ratios) };
 }
 
 export function describeModel({ costs, measured }: Study): string {
