@@ -21,10 +21,10 @@ import {
 } from "../machines/command.ts";
 import { readDate } from "../machines/log/time.ts";
 
-/** 2: 3731bca9, the oldest release that may run beside this one. */
-export type Level = 2 | 3;
+/** 2: 3731bca9, the oldest release that may run beside this one. 3: 0.2.0. */
+export type Level = 2 | 3 | 4;
 export const oldestLevel: Level = 2;
-export const currentLevel: Level = 3;
+export const currentLevel: Level = 4;
 
 /** `bytes` includes room for the header, but no idempotency key. */
 export function levelOf(service: number, bytes: Uint8Array): Level {
@@ -54,8 +54,8 @@ export function levelOf(service: number, bytes: Uint8Array): Level {
 }
 
 /** A command that is longer or shorter than the release expects does not belong to that release. */
-function ifDone(reader: Reader): Level {
-  return reader.done ? 2 : currentLevel;
+function ifDone(reader: Reader, level: Level = 2): Level {
+  return reader.done ? level : currentLevel;
 }
 
 // The numbers below are literal on purpose: they are frozen with the releases, even if the constants change.
@@ -63,7 +63,7 @@ function ifDone(reader: Reader): Level {
 function kvLevel(reader: Reader): Level {
   const op = reader.u8();
   const condition = reader.u8();
-  if (op < 1 || op > 18 || condition > 3) return currentLevel;
+  if (op < 1 || op > 19 || condition > 3) return currentLevel;
   switch (op) {
     // These end with a value or with idempotency records, so they cannot gain fields.
     case 1:
@@ -79,8 +79,9 @@ function kvLevel(reader: Reader): Level {
       if (op === 10) reader.skip(7);
       return ifDone(reader);
     case 11:
+    case 19:
       for (let left = reader.u16(); left > 0 && reader.ok; left--) skipRange(reader);
-      return ifDone(reader);
+      return ifDone(reader, op === 19 ? 3 : 2);
     case 12:
       if (!reader.done) reader.skip(7);
       return ifDone(reader);
@@ -88,7 +89,9 @@ function kvLevel(reader: Reader): Level {
     default:
       skipRange(reader);
       reader.skip(op < 14 ? 8 : 12);
-      return ifDone(reader);
+      if (reader.done || op !== 14 && op !== 15) return ifDone(reader);
+      reader.skip(2);
+      return ifDone(reader, 3);
   }
 }
 
@@ -140,8 +143,13 @@ function catalogLevel(reader: Reader): Level {
 
 function txnLevel(reader: Reader): Level {
   const count = reader.u16();
-  for (let left = count; left > 0 && reader.ok; left--) skipTxnOperation(reader, reader.u8());
-  return count === 0 ? currentLevel : ifDone(reader);
+  let level: Level = 2;
+  for (let left = count; left > 0 && reader.ok; left--) {
+    const kind = reader.u8();
+    if (kind >= 14) level = 3;
+    skipTxnOperation(reader, kind);
+  }
+  return count === 0 ? currentLevel : ifDone(reader, level);
 }
 
 function skipTxnOperation(reader: Reader, kind: number): void {
@@ -177,18 +185,63 @@ function skipTxnOperation(reader: Reader, kind: number): void {
     case 10:
     case 12:
     case 13:
+    case 14:
       if (flag(reader)) reader.skip(reader.u16());
-      reader.skip({ 7: 2, 10: 6, 12: positionBytes + 7, 13: 0 }[kind]);
+      reader.skip({ 7: 2, 10: 6, 12: positionBytes + 7, 13: 0, 14: 4 }[kind]);
+      break;
+    case 15:
+      if (reader.u8() > 0) reader.fail();
+      reader.skip(7);
+      skipContent(reader);
+      skipKnownHead(reader);
+      break;
+    case 16:
+      skipEtcdAction(reader);
+      skipKnownHead(reader);
       break;
     default:
       reader.fail();
   }
 }
 
+function skipEtcdAction(reader: Reader): void {
+  switch (reader.u8()) {
+    case 0:
+      flag(reader);
+      reader.skip(reader.u8());
+      reader.skip(reader.u32());
+      break;
+    case 1:
+    case 5:
+      break;
+    case 2:
+      if (reader.u8() > 3 || reader.u8() > 7) reader.fail();
+      reader.skip(reader.u8());
+      break;
+    case 3:
+      reader.skip(reader.u8() + positionBytes);
+      for (let left = reader.u16(); left > 0 && reader.ok; left--) reader.skip(reader.u16());
+      break;
+    case 4:
+      reader.skip(7);
+      break;
+    default:
+      reader.fail();
+  }
+}
+
+function skipKnownHead(reader: Reader): void {
+  if (!flag(reader)) return;
+  reader.skip(positionBytes);
+  skipType(reader);
+  const length = reader.u8();
+  if (length !== 255) reader.skip(length);
+}
+
 function queueLevel(reader: Reader): Level {
   const op = reader.u8();
   reader.skip(reader.u8());
-  if (op < 9) reader.skip(reader.u8());
+  if (op < 9 || op > 11) reader.skip(reader.u8());
   switch (op) {
     case 1:
     case 5:
@@ -224,6 +277,13 @@ function queueLevel(reader: Reader): Level {
     case 11:
       reader.skip(14 * reader.u16());
       break;
+    case 12:
+      reader.skip(18);
+      return ifDone(reader, 3);
+    case 13:
+      reader.skip(7);
+      reader.skip(14 * reader.u16());
+      return ifDone(reader, 3);
     default:
       return currentLevel;
   }

@@ -21,13 +21,17 @@ import type { Orderer } from "../replica/orderer.ts";
 const request = 16;
 const response = 17;
 
-/** The keys that record each level. 3731bca9 reads the first two, in this order. */
+/**
+ * The keys that record each level. 3731bca9 reads the first two, in this order. The later levels follow from the newest down,
+ * so a cluster skips those that it does not need.
+ */
 const keys: readonly (readonly [Level, Readonly<Record<string, string>>])[] = [
   [2, { "commands": "1", "commands/2": "2" }],
+  [4, { "commands/4": "4" }],
   [3, { "commands/3": "3" }],
 ];
 
-/** Recorded by a cluster that no earlier release has run. */
+/** Recorded by a cluster that no release before 0.2.0 has run. */
 const nativeKey = "commands/native";
 
 const pollMsMin = 50;
@@ -216,12 +220,15 @@ export class Upgraded {
   /** Adopts the recorded levels and, if `records`, records those that all nodes have. */
   async #raise(options: CallOptions, records: boolean, consistency: Consistency = "local"): Promise<void> {
     const cluster = this.#cluster!;
-    for (const [level, entries] of keys) {
+    levels: for (const [level, entries] of keys) {
       if (this.#recorded >= level) continue;
       for (const [key, value] of Object.entries(entries)) {
         if (await cluster.get(key, { ...options, consistency }) !== null) continue;
         // A node that started standalone has had the current level from the start, and so have those that joined it.
-        if (!records || this.#level < currentLevel && this.#below(level).length > 0) return;
+        if (!records || this.#level < currentLevel && this.#below(level).length > 0) {
+          if (level === oldestLevel) return;
+          continue levels;
+        }
         if (key === "commands") await this.#noteNative(options);
         await cluster.put(key, value, options);
       }

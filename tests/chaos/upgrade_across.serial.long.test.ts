@@ -40,7 +40,7 @@ for (const [commit, upgrade] of [["3731bca9", nodeByNode], ["c2bd5cb", allAtOnce
         regions.names.map((region) => regions.nodesOf(region)[place]!)
       );
       await upgrade(order, () => pairs[0]!.progress(2));
-      for (const node of order) await reachesLevel(node, 3);
+      for (const node of order) await reachesLevel(node, 4);
 
       // This also checks every command since the start.
       const { served, refused, trimmedMessages } = await rideOut(regions, pairs, {

@@ -156,7 +156,7 @@ export class Cluster implements AsyncDisposable {
     await this.ready();
     await until(
       "all nodes have the latest command level",
-      () => this.ids.every((node) => this.at(node).commandLevel() === 3),
+      () => this.ids.every((node) => this.at(node).commandLevel() === 4),
     );
   }
 

@@ -59,7 +59,7 @@ export async function settled(cluster: Cluster, name: string): Promise<void> {
   await cluster.ready(name);
   await until(
     `${name} knows that all nodes are upgraded`,
-    async () => (await node.status()).commandLevel === 3,
+    async () => (await node.status()).commandLevel === 4,
   );
   await node.logs();
 }

@@ -21,7 +21,7 @@ needsRelease("3731bca9")(
         await load.progress(6);
       }
       // Commands are in flight when the nodes change to the protocol of the new level, one after the other.
-      for (const node of nodes) await reachesLevel(node, 3);
+      for (const node of nodes) await reachesLevel(node, 4);
       await load.progress(20);
       await load.stop();
       for (const node of nodes) await load.verify(await regions.client([node]));

@@ -63,7 +63,7 @@ needsRelease("3731bca9")(
         await progress();
         await restart([node]);
       }
-      for (const node of cluster.nodes) await reachesLevel(node, 3);
+      for (const node of cluster.nodes) await reachesLevel(node, 4);
       await progress();
     } finally {
       isRunning = false;

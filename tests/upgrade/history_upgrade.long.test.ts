@@ -43,7 +43,7 @@ needsRelease("3731bca9")(
     expect(n1.output).not.toMatch(/Cannot restore|damaged/);
 
     for (const node of [n1, n3]) await restart([node]);
-    for (const node of cluster.nodes) await reachesLevel(node, 3);
+    for (const node of cluster.nodes) await reachesLevel(node, 4);
     const { position } = await client.kv.scan({ limit: 1 });
     await client.kv.put("first", "replaced");
     for (let n = 0; n < 40; n++) await client.kv.put(`large/${n % 5}`, megabyte);

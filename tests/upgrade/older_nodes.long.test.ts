@@ -86,8 +86,8 @@ for (const release of ["d04397d", "c2bd5cb"]) {
       await restart([n3]);
       await until("n3 has caught up", async () => await ownCopy(n3, "meanwhile") === "n2");
       expect([await ownCopy(n3, "before"), await ownCopy(n3, "count")]).toEqual(["n3", "1"]);
-      for (const node of cluster.nodes) await reachesLevel(node, 3);
-      await expect(restart([n1], older.command)).rejects.toThrow("its format is 5");
+      for (const node of cluster.nodes) await reachesLevel(node, 4);
+      await expect(restart([n1], older.command)).rejects.toThrow("its format is 6");
     },
     120_000,
   );

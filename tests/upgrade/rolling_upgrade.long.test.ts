@@ -92,7 +92,7 @@ needsRelease(commit)(
     await useAll();
     for (const node of [n1, n2, n3, n4]) await reachesLevel(node, 2);
     for (const node of [n4, n1]) await restart([node]);
-    for (const node of cluster.nodes) await reachesLevel(node, 3);
+    for (const node of cluster.nodes) await reachesLevel(node, 4);
     await useAll();
 
     // From now on that release neither joins nor starts on a node's directory.
@@ -101,7 +101,7 @@ needsRelease(commit)(
     n5.args = ["--node.data", n5.directory, "--join", printed.match(/ci1_[\w-]+/)![0]];
     n5.start();
     expect([await n5.exited() === 0, n5.output]).toEqual([false, expect.stringContaining("Cannot join")]);
-    await expect(restart([n4], older.command)).rejects.toThrow("its format is 5");
+    await expect(restart([n4], older.command)).rejects.toThrow("its format is 6");
   },
   180_000,
 );
@@ -121,9 +121,9 @@ needsRelease(commit)(`a node that is down does not hold up an upgrade from ${com
 test("a cluster records its level without being asked, and keeps it while a node is down", async () => {
   await using cluster = await RealCluster.start();
   const [n1, , n3] = cluster.nodes as [RealNode, RealNode, RealNode];
-  await reachesLevel(n1, 3);
+  await reachesLevel(n1, 4);
   await untilVotingIsRecorded(...cluster.nodes.map(({ directory }) => directory));
   await n3.kill();
   await restart([n1]);
-  await reachesLevel(n1, 3);
+  await reachesLevel(n1, 4);
 }, 120_000);

@@ -2,7 +2,7 @@
  * Keeps this node apart from peers whose release cannot apply its commands, because a replica that skips a command
  * diverges permanently (docs/decisions/0112). Every message passes here, and every heartbeat shows its sender's release:
  *
- * - This release or a later one is admitted. It keeps older nodes out in the same way.
+ * - 0.2.0 or a later release is admitted, until the cluster has a higher level. It keeps older nodes out in the same way.
  * - c2bd5cb and d04397d are refused.
  * - 3731bca9 would pass our commands on to those two. So it is admitted only once every node of the cluster is known to
  *   have level 2, and only until the cluster has a higher level.
@@ -10,8 +10,10 @@
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { Heartbeat, Message } from "../../../core/message.ts";
 import type { Topology } from "../../../core/topology.ts";
-import { currentLevel, oldestLevel } from "../../../services/call/command_levels.ts";
+import { oldestLevel } from "../../../services/call/command_levels.ts";
 
+/** The level of 0.2.0, the first release that has this gate. */
+const gatedLevel = 3;
 /** A refused peer that has been silent for this long has stopped, and may return with another release. */
 const silentMs: Millis = 3_000;
 /** A peer of 3731bca9 is usually admitted within a round of heartbeats, which is not worth a report. */
@@ -49,7 +51,7 @@ export class ReleaseGate {
     const { markedLevel, topology } = options;
     this.#options = options;
     this.#markedLevel = markedLevel;
-    // A higher mark proves nothing about the other nodes: see `onCommands`.
+    // A mark of 3 proves nothing about the other nodes: see `onCommands`.
     if (markedLevel === oldestLevel || topology.unmixedVersion !== undefined) {
       this.#clusterLevel = oldestLevel;
     }
@@ -70,7 +72,7 @@ export class ReleaseGate {
    * a node that was upgraded too early can go back. Afterwards, 3731bca9 may do so only if it can meet no older node.
    */
   onCommands(): void {
-    if (this.#markedLevel === 0) this.#mark(this.#clusterLevel || currentLevel);
+    if (this.#markedLevel === 0) this.#mark(this.#clusterLevel || gatedLevel);
   }
 
   /** Whether the node may process this message. */
@@ -110,7 +112,12 @@ export class ReleaseGate {
   }
 
   #admits({ level }: Peer): boolean {
-    return level >= (this.#clusterLevel || currentLevel);
+    return level >= (this.#provenLevel || gatedLevel);
+  }
+
+  /** Only `raise` marks a directory above `gatedLevel`, so such a mark holds before the node has read the cluster's record. */
+  get #provenLevel(): number {
+    return this.#markedLevel > gatedLevel ? this.#markedLevel : this.#clusterLevel;
   }
 
   #hasStopped({ lastAt }: Peer): boolean {
@@ -126,7 +133,7 @@ export class ReleaseGate {
     }
     peer.lastAt = now;
     if (this.#admits(peer)) return;
-    if (level === oldestLevel && this.#clusterLevel === 0) {
+    if (level === oldestLevel && this.#provenLevel === 0) {
       const unproven = this.#unproven();
       if (unproven.length === 0) return this.raise(oldestLevel);
       this.#options.contact(unproven);
@@ -155,8 +162,8 @@ export class ReleaseGate {
       return `node ${name} is refused, because it runs 0.1.0 (c2bd5cb) or 0.1.0 (d04397d), which cannot run beside ` +
         `this release. ${steps}`;
     }
-    if (this.#clusterLevel > 0) {
-      return `node ${name} is refused, because its release cannot apply the commands of level ${this.#clusterLevel}, ` +
+    if (this.#provenLevel > 0) {
+      return `node ${name} is refused, because its release cannot apply the commands of level ${this.#provenLevel}, ` +
         `which the cluster uses. Upgrade it`;
     }
     const others = this.#unproven().map(nameOf).join(", ");

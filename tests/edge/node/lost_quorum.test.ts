@@ -40,7 +40,7 @@ beforeAll(async () => {
   });
   [n1, , n3] = cluster.nodes as [RealNode, RealNode, RealNode];
   client = await open(n1.url);
-  await until("all nodes vote on transactions", async () => (await client.status()).commandLevel === 3);
+  await until("all nodes vote on transactions", async () => (await client.status()).commandLevel === 4);
   await client.log("jobs").create({ group: "sin" });
   await client.kv.put("sin/a", "before");
   version = (await client.kv.get("sin/a"))!.version;

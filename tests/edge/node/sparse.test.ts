@@ -59,7 +59,7 @@ test("a node knows all nodes and groups, and has the configuration promptly, whi
         }
       })
     );
-  expect(cluster.ids.map((node) => cluster.at(node).commandLevel())).toEqual(cluster.ids.map(() => 3));
+  expect(cluster.ids.map((node) => cluster.at(node).commandLevel())).toEqual(cluster.ids.map(() => 4));
   expect(cluster.running(18).view().groups.map(({ group }) => group)).toEqual([6]);
   expect(linksOf(cluster, 18)).toEqual([16, 17]);
   expect([suspectedBy(cluster, 18), orderer.coordinatorOf(3), orderer.coordinatorOf(metaId)]).toEqual([

@@ -113,15 +113,39 @@ for (const [what, number, body, isOpen] of released) {
   });
 }
 
+const head = [1, ...zeros(10), 0, ...name];
+const single = (kind: number, ...rest: number[]) => [...u16(2), ...step(kind, ...rest), ...step(3)];
+
+test.each([
+  ["read lock", service.kvService, [19, 0, ...u16(1), ...range]],
+  ["open a key move from a named source", service.kvService, [14, 0, ...range, ...zeros(14)]],
+  ["hand over from a named source", service.kvService, [15, 0, ...range, ...zeros(14)]],
+  ["numbered erase", service.txnService, single(14, 1, ...key, ...zeros(4))],
+  ["update", service.txnService, single(15, 0, ...zeros(7), ...content, ...head)],
+  ["etcd put", service.txnService, single(16, 0, 0, ...name, 1, 0, 0, 0, 120, 1, ...zeros(10), 0, 255)],
+  ["etcd delete", service.txnService, single(16, 1, ...head)],
+  ["etcd compare", service.txnService, single(16, 2, 3, 5, 1, 48, 0)],
+  ["etcd revoke", service.txnService, single(16, 3, ...name, ...zeros(10), ...u16(1), ...key, 0)],
+  ["etcd begin", service.txnService, single(16, 4, ...zeros(7), 0)],
+  ["etcd revision", service.txnService, single(16, 5, 0)],
+  ["bounded take", service.queueService, [12, ...name, ...name, ...zeros(18)]],
+  ["postpone", service.queueService, [13, ...name, 0, ...zeros(7), ...u16(1), ...zeros(14)]],
+])("%s has level 3", (_, number, body) => {
+  expect([levelOf(number, command(body)), levelOf(number, command([...body, 0]))]).toEqual([3, currentLevel]);
+});
+
 test("an op, a step, a decision, a condition or a service that no release knows has the current level", () => {
   const unknown: [number, number[]][] = [
-    [service.kvService, [19, 0, ...range, ...zeros(12)]],
+    [service.kvService, [20, 0, ...range, ...zeros(12)]],
+    [service.kvService, [16, 0, ...range, ...zeros(14)]],
     [service.kvService, [1, 4, ...key, 0, 120]],
     [service.logService, [6, ...log]],
     [service.catalogService, [8, ...name]],
-    [service.txnService, [...u16(2), ...step(3), ...step(14)]],
+    [service.txnService, [...u16(2), ...step(3), ...step(17)]],
+    [service.txnService, single(15, 1, ...zeros(7), ...content, 0)],
+    [service.txnService, single(16, 6, 0)],
     [service.txnService, [...u16(1), ...step(4, 3, ...zeros(8), 0)]],
-    [service.queueService, [12, ...name]],
+    [service.queueService, [14, ...name, ...name]],
     [service.queueService, [2, ...name, ...name, 0, ...u16(1), ...verdict(5)]],
     [service.parkingService, [...u16(1), ...zeros(17), 3, ...u16(0)]],
     [service.retentionService, [2, 0, ...zeros(21), ...name]],

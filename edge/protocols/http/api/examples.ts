@@ -132,7 +132,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
   Cluster: {
     cluster: "orders",
     node: "n1",
-    version: "0.2.0",
+    version: "0.3.0",
     merge: "ts",
     durability: "sync",
     position,
@@ -210,7 +210,7 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
       outcome: "applied",
     }],
   },
-  Version: { name: "carillon", version: "0.2.0", api: "v1", node: "n1", runtime: "bun 1.4.5" },
+  Version: { name: "carillon", version: "0.3.0", api: "v1", node: "n1", runtime: "bun 1.4.5" },
   Explanation: {
     code: "no-quorum",
     status: 503,

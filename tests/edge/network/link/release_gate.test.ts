@@ -7,7 +7,8 @@ import { ReleaseGate } from "../../../../edge/network/link/release_gate.ts";
 const heartbeats = {
   c2bd5cb: { kind: "heartbeat" },
   "3731bca9": { kind: "heartbeat", mode: "neighbour" },
-  current: { kind: "heartbeat", mode: "neighbour", level: 3 },
+  "0.2.0": { kind: "heartbeat", mode: "neighbour", level: 3 },
+  current: { kind: "heartbeat", mode: "neighbour", level: 4 },
 };
 const kinds = ["heartbeat", "submit", "accept", "entries", "piece"];
 
@@ -77,6 +78,19 @@ test("at level 3, 3731bca9 is refused", () => {
   const { gate, hears, sends, marks } = start(2);
   gate.raise(3);
   expect([hears(2, "3731bca9"), sends(2), marks]).toEqual([false, [], [3]]);
+});
+
+test.each([0, 2, 3])("0.2.0 is admitted until the cluster has level 4 (directory marked %d)", (marked) => {
+  const { gate, hears, sends, marks } = start(marked);
+  expect([hears(2, "0.2.0"), sends(2), marks.includes(4)]).toEqual([true, kinds, false]);
+  gate.raise(4);
+  expect([hears(2, "0.2.0"), sends(2), marks.at(-1)]).toEqual([false, [], 4]);
+});
+
+test("a node that restarts at level 4 refuses 0.2.0 from its first heartbeat", () => {
+  const { hears, logged } = start(4, { unmixedVersion: 1 });
+  expect([hears(2, "0.2.0"), hears(3, "current")]).toEqual([false, true]);
+  expect(logged).toEqual([expect.stringContaining("cannot apply the commands of level 4")]);
 });
 
 test("a node can go back to its earlier release until it has exchanged commands", () => {

@@ -133,7 +133,7 @@ test("a directory of format 1 is migrated, also across a crash", async () => {
   const newerSum = runtime.crc32(new TextEncoder().encode(other)).toString(16).padStart(8, "0");
   await newer.replace("identity", new TextEncoder().encode(`${other}\n${newerSum}\n`));
   await expect(open(newer)).rejects.toThrow(
-    'Cannot use "/test": its format is 9, and this version reads formats 1 to 5',
+    'Cannot use "/test": its format is 9, and this version reads formats 1 to 6',
   );
 });
 
@@ -150,9 +150,9 @@ function inFormat(disk: FaultyDisk, format: number): void {
 
 test("a superblock of a newer format is refused as such", async () => {
   const disk = await made();
-  inFormat(disk, 6);
+  inFormat(disk, 7);
   await expect(open(disk)).rejects.toThrow(
-    'Cannot use "/test": its format is 6, and this version reads formats 1 to 5',
+    'Cannot use "/test": its format is 7, and this version reads formats 1 to 6',
   );
 });
 
@@ -221,7 +221,10 @@ test("the empty directory of a replicated node stays rejoining until the rejoin 
   await third.journal.close();
 });
 
-test("a stored superblock of format 5 has command level 3", async () => {
-  const sector = await Bun.file(join(import.meta.dir, "../../../data/superblock_5.bin")).bytes();
-  expect(decodeCopy(sector, 0, runtime.crc32)).toMatchObject({ cluster: "carillon", node: 1, level: 3 });
-});
+test.each([[5, 3], [6, 4]])(
+  "a stored superblock of format %d has command level %d",
+  async (format, level) => {
+    const sector = await Bun.file(join(import.meta.dir, `../../../data/superblock_${format}.bin`)).bytes();
+    expect(decodeCopy(sector, 0, runtime.crc32)).toMatchObject({ cluster: "carillon", node: 1, level });
+  },
+);
