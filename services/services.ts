@@ -12,7 +12,7 @@ import { takeBackup } from "./dispatch/gather/backup.ts";
 import type { Level } from "./call/command_levels.ts";
 import type { CommandEvent, CommandOptions } from "./stream/commands.ts";
 import { barrier, hasLoggedCommits } from "./call/barrier.ts";
-import type { Endable } from "./call/context.ts";
+import type { Context, Endable } from "./call/context.ts";
 import { Freshness } from "./call/freshness.ts";
 import { type KeySpace, unlimitedKeys } from "./call/key_space.ts";
 import { ReadGate } from "./call/read_gate.ts";
@@ -115,6 +115,8 @@ export interface Services
   reclaimKeys(move: KeyMove): Promise<void>;
   discardKeys(move: KeyMove): Promise<void>;
   readonly logMover: LogMover;
+  /** Only for the check of the whole cluster, whose invariants make peer calls and order commands. */
+  readonly context: Context;
   /** Resolves when the local replicas have applied the commands in flight in their groups. */
   barrier(): Promise<void>;
   /** Whether all commits that this node has decided with the commit vote of a lost group are in the logs. */
@@ -280,6 +282,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     reclaimKeys: (move) => reclaimKeys(context, move),
     discardKeys: (move) => discardKeys(context, move),
     logMover: new LogMover(context),
+    context,
     barrier: () => barrier(context),
     hasLoggedCommits: (lost) => hasLoggedCommits(context, lost),
     cluster,

@@ -3,6 +3,7 @@
  * node and over HTTP, and knows no protocol.
  */
 import type { Carillon } from "../../services/api.ts";
+import type { CheckReport, RepairReport } from "../cluster/check/report.ts";
 import type { ClusterConfig } from "../cluster/config_view.ts";
 import type {
   GlobalRemoval,
@@ -49,6 +50,7 @@ import type {
 export type * from "../cluster/config_view.ts";
 export type * from "./arguments.ts";
 export type * from "./results.ts";
+export type { CheckReport, RepairReport };
 export type { GlobalRemoval, NewGlobal, NewRegion, RegionRemoval, RegionUpdate };
 export type { AuditRecord } from "../security/credentials/audit_record.ts";
 export type { Issuer } from "../security/credentials/issuer.ts";
@@ -123,6 +125,8 @@ export interface AdminChanges {
   ): Promise<{ readonly groups: readonly string[] }>;
   /** Removes the lost nodes from the configuration, once every group has a quorum again. */
   finishRecovery(lost: readonly string[], options?: RecoveryOptions): Promise<ClusterConfig>;
+  /** Repairs what `check` finds, and checks again. It continues if the caller times out. */
+  repair(options?: AdminOptions): Promise<RepairReport>;
 }
 
 /** The methods that change credentials. Adding one needs a root token at the node. */
@@ -144,6 +148,8 @@ export interface AdminService extends AdminChanges, CredentialChanges {
   audit(options?: AuditOptions): Promise<AuditPage>;
   config(options?: AdminOptions): Promise<ClusterConfig>;
   recoveryStatus(options?: AdminOptions): Promise<RecoveryStatus>;
+  /** Compares all groups with each other, the configuration and the catalog. A group without a quorum is `unchecked`. */
+  check(options?: AdminOptions): Promise<CheckReport>;
   links(options?: AdminOptions): Promise<LinkReport>;
   /** Which keys clients write through this node, from a sample. Empty while all nodes are in one region. */
   writes(options?: AdminOptions): Promise<WriteReport>;

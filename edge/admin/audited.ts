@@ -28,6 +28,7 @@ const descriptionsAt = (nowMs: () => number): {
     const http = options?.http?.replace(/\/\/.*@/s, "//");
     return [name, { region: options?.region, link: options?.link, http }];
   },
+  repair: () => ["cluster", {}],
   splitKeys: (key, group) => [group, { key }],
   // These validate first, because malformed input could have a token in any field.
   createToken: (name, terms) => {

@@ -107,6 +107,8 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
   recoveryStatus: call("GET /v1/recovery"),
   forceRecovery: call("POST /v1/recovery", { lost }, args.RecoveryOptions),
   finishRecovery: call("DELETE /v1/recovery", { lost }, args.RecoveryOptions),
+  check: call("GET /v1/check"),
+  repair: call("POST /v1/repair"),
   whoami: call("GET /v1/whoami"),
   credentials: call("GET /v1/credentials", {}, args.ListOptions),
   audit: call("GET /v1/audit", {}, args.AuditOptions),

@@ -149,6 +149,8 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
       if (kv !== undefined) await skipLostRevisions(kv);
       return config;
     },
+    check: async (options) => await control(options).check(),
+    repair: async (options) => await control(options).repair(),
 
     links: () => linkReport(sources),
     async writes() {

@@ -18,6 +18,8 @@ import { Partitions } from "../../services/call/partitions.ts";
 import { etcdKeys } from "../protocols/facades/etcd/prefix.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { type Change, invite, type Invited } from "./changes.ts";
+import type { ClusterCheck } from "./check/check.ts";
+import type { CheckReport, RepairReport } from "./check/report.ts";
 import type { ClusterConfig, Emptied, GroupConfig, QuorumLoss } from "./config_view.ts";
 import { type ClusterDocument, initialDocument, type PublicKeys } from "./document.ts";
 import { addGroup, keepingTogether, type NewGroup, startMove } from "./keys.ts";
@@ -62,6 +64,7 @@ export type { ClusterConfig };
 
 export interface ControlOptions {
   readonly configStore: ConfigStore | null;
+  readonly check: Pick<ClusterCheck, "check" | "repair">;
   /** If absent, nodes of any release may join. */
   readonly commandLevel?: () => number;
   readonly topology: Topology;
@@ -366,6 +369,15 @@ export class ClusterControl {
       situation.emptied,
     );
     return this.#configOf(await this.#configStore.change(change, { lost }));
+  }
+
+  check(): Promise<CheckReport> {
+    return this.#options.check.check(this.#options.signal);
+  }
+
+  repair(): Promise<RepairReport> {
+    this.#options.effects?.add();
+    return this.#options.check.repair();
   }
 
   /** Of the nodes that can be reached. */

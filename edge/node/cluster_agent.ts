@@ -4,6 +4,7 @@ import { replaceTopology } from "../../core/topology.ts";
 import { plainName } from "../../services/machines/log/command.ts";
 import type { Services } from "../../services/services.ts";
 import type { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
+import { ClusterCheck } from "../cluster/check/check.ts";
 import { ClusterControl } from "../cluster/control.ts";
 import { type ClusterDocument, publicKeysOf } from "../cluster/document.ts";
 import { Reconciler } from "../cluster/reconciler.ts";
@@ -108,6 +109,7 @@ export class ClusterAgent {
       log,
     });
     this.control = new ClusterControl({
+      check: new ClusterCheck({ services, configStore: this.#configStore, topology, log }),
       configStore: this.#configStore,
       topology,
       keys: () => this.#keys,

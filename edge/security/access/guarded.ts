@@ -189,6 +189,7 @@ function guardedAdmin(pipeline: Pipeline): AdminService {
   return {
     config: guard("config", toObserve),
     recoveryStatus: guard("recoveryStatus", toObserve),
+    check: guard("check", toObserve),
     links: guard("links", toObserve),
     events: guard("events", toObserve),
     followEvents: (options) => pipeline.stream(toObserve, [], ({ admin }) => admin.followEvents(options)),
@@ -213,6 +214,7 @@ function guardedAdmin(pipeline: Pipeline): AdminService {
     mergeKeys: guard("mergeKeys", toAdminister),
     forceRecovery: guard("forceRecovery", toAdminister),
     finishRecovery: guard("finishRecovery", toAdminister),
+    repair: guard("repair", toAdminister),
     whoami: guard("whoami", toIdentify),
     credentials: guard("credentials", toInspectAccess),
     writes: guard("writes", toInspectAccess),

@@ -300,6 +300,7 @@ describe("a client whose node misbehaves", () => {
     mergeKeys: ["k"],
     forceRecovery: [["n"]],
     finishRecovery: [["n"]],
+    repair: [],
   };
 
   test("a change whose response is unusable has an unknown outcome, and is sent once", async () => {

@@ -83,6 +83,24 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     ...changes,
     curl: 'curl -X DELETE "localhost:4100/v1/recovery?lost=gone-1,gone-2"',
   },
+  "GET /v1/check": {
+    id: "checkCluster",
+    summary: "Compare the groups with each other, the configuration and the catalog",
+    answers: {
+      200: { description: "The findings, and the groups that did not respond.", body: { json: "Check" } },
+    },
+    errors: guarded,
+    curl: "curl localhost:4100/v1/check",
+  },
+  "POST /v1/repair": {
+    id: "repairCluster",
+    summary: "Repair what the check finds",
+    answers: {
+      200: { description: "What was changed or lost, and what remains.", body: { json: "Repair" } },
+    },
+    errors,
+    curl: "curl -X POST localhost:4100/v1/repair",
+  },
   "POST /v1/regions": {
     id: "addRegion",
     summary: "Give a region a group and a key prefix",

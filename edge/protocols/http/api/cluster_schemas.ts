@@ -10,6 +10,7 @@ import {
   UsageReport,
   WriteReport,
 } from "../../../admin/results.ts";
+import { CheckReport, RepairReport } from "../../../cluster/check/report.ts";
 import { ClusterConfig, keyRange } from "../../../cluster/config_view.ts";
 import {
   about,
@@ -84,6 +85,8 @@ export const clusterSchemas = {
   Usage: UsageReport,
   Losses: RecoveryStatus,
   Recovered: object({ groups: texts }),
+  Check: CheckReport,
+  Repair: RepairReport,
   Invitation: InviteResult,
   Cluster: object({
     cluster: text,

@@ -1,0 +1,191 @@
+/**
+ * Compares the groups with each other, the configuration and the catalog, and repairs what a loss of history has left.
+ * Groups are read at different moments, so a violation counts only if two passes find it.
+ */
+import { CarillonError } from "../../../core/errors.ts";
+import type { GroupId } from "../../../core/ids.ts";
+import { allGroups, type Topology } from "../../../core/topology.ts";
+import type { CallOptions } from "../../../services/api.ts";
+import type { Services } from "../../../services/services.ts";
+import type { ConfigStore } from "../config_store.ts";
+import { type ClusterDocument, documentKey, initialDocument, readDocument } from "../document.ts";
+import type { Invariant, Pass, Violation } from "./invariant.ts";
+import { invariants } from "./invariants.ts";
+import { type CheckReport, repairCommand, type RepairReport } from "./report.ts";
+
+/** Short enough that a client with the default timeout learns which group is silent. */
+const askMs = 3_000;
+const repairStepMs = 10_000;
+const betweenPassesMs = 300;
+const passesMax = 5;
+/** One repair can uncover the need for another. */
+const repairRoundsMax = 4;
+
+export interface CheckOptions {
+  readonly services: Services;
+  readonly configStore: ConfigStore | null;
+  readonly topology: Topology;
+  readonly log: (sentence: string) => void;
+}
+
+interface Found extends Violation {
+  readonly invariant: Invariant;
+}
+
+class Unchecked {
+  readonly reasons = new Map<GroupId, string>();
+  /** These groups are not asked again, since each question would wait for its timeout. */
+  readonly silent = new Set<GroupId>();
+
+  readonly add: Pass["skip"] = (group, reason) => {
+    if (!this.reasons.has(group)) this.reasons.set(group, reason);
+  };
+}
+
+interface Inspection {
+  readonly found: readonly Found[];
+  readonly unchecked: Unchecked;
+}
+
+export class ClusterCheck {
+  readonly #options: CheckOptions;
+  #repairing: Promise<RepairReport> | null = null;
+  /** The sentences of a repair that has failed go into the report of the next. */
+  readonly #unreported = new Set<string>();
+
+  constructor(options: CheckOptions) {
+    this.#options = options;
+  }
+
+  async check(signal?: AbortSignal): Promise<CheckReport> {
+    return this.#reportOf(await this.#inspect({ timeoutMs: askMs, ...signal && { signal } }));
+  }
+
+  /** A repair outlasts a caller that times out, whose next call joins it. */
+  repair(): Promise<RepairReport> {
+    return this.#repairing ??= this.#repair().finally(() => this.#repairing = null);
+  }
+
+  async #repair(): Promise<RepairReport> {
+    let inspection = await this.#inspect({ timeoutMs: askMs });
+    let failure: CarillonError | undefined;
+    for (let round = 0; round < repairRoundsMax && inspection.found.length > 0; round++) {
+      const before = this.#unreported.size;
+      failure = await this.#repairEach(inspection);
+      inspection = await this.#inspect({ timeoutMs: askMs });
+      if (this.#unreported.size === before) break;
+    }
+    if (failure !== undefined && inspection.found.length > 0) {
+      const { code, message, retryable } = failure;
+      const text = `Cannot finish the repair: ${message}. It is safe to repeat: ${repairCommand}`;
+      throw new CarillonError(code, text, { outcome: "unknown", retryable, cause: failure });
+    }
+    const repaired = [...this.#unreported];
+    this.#unreported.clear();
+    return { ...this.#reportOf(inspection), repaired };
+  }
+
+  /** Returns the first failure, which does not prevent the other repairs. */
+  async #repairEach({ found, unchecked }: Inspection): Promise<CarillonError | undefined> {
+    const options = { timeoutMs: repairStepMs };
+    let failure: CarillonError | undefined;
+    for (const invariant of invariants) {
+      const own = found.filter((one) => one.invariant === invariant);
+      if (own.length === 0) continue;
+      try {
+        const pass = this.#pass(await this.#document(options), options, unchecked);
+        for await (const sentence of invariant.repair(pass, own)) {
+          this.#options.log(`Repair: ${sentence}`);
+          this.#unreported.add(sentence);
+        }
+      } catch (error) {
+        if (!(error instanceof CarillonError)) throw error;
+        failure ??= error;
+      }
+    }
+    return failure;
+  }
+
+  async #inspect(options: CallOptions): Promise<Inspection> {
+    const { services, topology } = this.#options;
+    const unchecked = new Unchecked();
+    let earlier: readonly Found[] = [];
+    try {
+      for (let passes = 1; passes <= passesMax; passes++) {
+        const pass = this.#pass(await this.#document(options), options, unchecked);
+        const found = (await Promise.all(
+          invariants.map(async (invariant) =>
+            (await invariant.inspect(pass)).map((one) => ({ ...one, invariant }))
+          ),
+        )).flat();
+        const known = new Set(earlier.map(identityOf));
+        const again = found.filter((one) => known.has(identityOf(one)));
+        if (found.length === 0 || passes > 1 && again.length === 0) return { found: [], unchecked };
+        if (passes > 1 && (await this.#document(options)).version === pass.document.version) {
+          return { found: again, unchecked };
+        }
+        earlier = found;
+        await new Promise<void>((resolve) => services.context.after(betweenPassesMs, resolve));
+      }
+      for (const { group } of earlier) unchecked.add(group, "the configuration kept changing");
+    } catch (error) {
+      for (const { id } of allGroups(topology)) unchecked.add(id, reasonOf(error));
+    }
+    return { found: [], unchecked };
+  }
+
+  async #document(options: CallOptions): Promise<ClusterDocument> {
+    const { services, topology } = this.#options;
+    const entry = await services.cluster?.get(documentKey, options);
+    const document = entry ? readDocument(entry.json()) : initialDocument(topology, {});
+    if (document !== null) return document;
+    throw new CarillonError("config", "Cannot check the cluster: its configuration has a newer format");
+  }
+
+  #pass(document: ClusterDocument, options: CallOptions, unchecked: Unchecked): Pass {
+    const { services, services: { context }, configStore } = this.#options;
+    const ask: Pass["ask"] = async (call, group, args) => {
+      if (unchecked.silent.has(group)) return null;
+      try {
+        const calling = { what: () => "check the group", options, avoidsLag: true };
+        return await context.peers.call(call, [group], { group, args }, calling);
+      } catch (error) {
+        unchecked.add(group, reasonOf(error));
+        unchecked.silent.add(group);
+        return null;
+      }
+    };
+    const askAll: Pass["askAll"] = async (call) => {
+      const all = await Promise.all(document.groups.map(({ id }) => ask(call, id, null)));
+      return new Map(all.flatMap((facts, at) => facts === null ? [] : [[document.groups[at]!.id, facts]]));
+    };
+    return { document, services, context, configStore, options, ask, askAll, skip: unchecked.add };
+  }
+
+  #reportOf({ found, unchecked }: Inspection): CheckReport {
+    const { topology } = this.#options;
+    const names = new Map(
+      [...allGroups(topology), ...topology.lostGroups ?? []].map(({ id, name }) => [id, name]),
+    );
+    const nameOf = (id: GroupId): string => names.get(id) ?? String(id);
+    return {
+      findings: found.map(({ kind, group, message, command = repairCommand }) => (
+        { kind, group: nameOf(group), message, command }
+      )),
+      unchecked: [...unchecked.reasons].sort(([a], [b]) => a - b).map(([id, reason]) => ({
+        group: nameOf(id),
+        reason,
+      })),
+    };
+  }
+}
+
+function identityOf({ kind, group, message, subject = message }: Violation): string {
+  return `${kind} ${group} ${subject}`;
+}
+
+/** Rethrows an error that says nothing about a group. */
+function reasonOf(error: unknown): string {
+  if (!(error instanceof CarillonError) || ["cancelled", "closed"].includes(error.code)) throw error;
+  return error.message.replace(/^Cannot [^:]*: /, "");
+}
