@@ -2,6 +2,7 @@
  * The coordinator's choice of holders (R21): the nodes that the topology names, as long as they ask for a lease and keep up with
  * the log. Safety does not depend on it. It bounds how long, and how often, a holder can delay writes.
  */
+import { assert } from "../../assert.ts";
 import { type Instance, type Millis, type NodeId, type Origin, origin, originNode } from "../../ids.ts";
 import type { Enrol } from "../../message.ts";
 import type { Holder, Roster } from "../../roster.ts";
@@ -57,7 +58,13 @@ export class Enrolment {
       }
     }
     this.#wishes.clear();
-    return kept === newest.length && kept === roster.length ? null : roster;
+    if (kept === newest.length && kept === roster.length) return null;
+    // Acknowledgements and grants are kept by process, so they could not tell two terms apart.
+    assert(
+      roster.slice(kept).every((added) => newest.every(({ origin }) => origin !== added.origin)),
+      "Cannot enrol a holder of a read lease: its previous term has not ended",
+    );
+    return roster;
   }
 
   /** The holders that have left an entry unacknowledged for too long. */

@@ -2,6 +2,7 @@
  * Keeps an entry undecided until every holder of a read lease has it (R22). Deliveries, frontiers, receipts, checkpoints and
  * what peers are told all follow the decided prefix, so none of them can show a write of which a holder is unaware.
  */
+import { assert } from "../../assert.ts";
 import type { Ballot, Instance, NodeId, Origin } from "../../ids.ts";
 import type { Acknowledged, Decided, Lapsed, Marked, Promise1 } from "../../message.ts";
 import { reachedByQuorum } from "../../quorum.ts";
@@ -70,6 +71,7 @@ export class Gate {
     const lapses = spec.acceptors.map((node) => this.#inBallot(this.#lapsed.get(node)));
     const lapsed = reachedByQuorum(lapses, spec.q2, 0);
     const changes = rosters.from(log.decided);
+    assert(changes[0]!.instance <= log.decided, "Cannot decide: the holders of read leases are not known");
     let limit = voted;
     changes.forEach(({ instance, roster }, index) => {
       // A roster applies up to and including the entry that replaces it.

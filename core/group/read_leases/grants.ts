@@ -2,6 +2,7 @@
  * An acceptor's part in read leases (R23, R24). It grants a lease while its log names the holder. Once the log has removed a
  * holder, it reports when its last grant has run out. Nothing is stored: after a restart, any lease may just have been granted.
  */
+import { assert } from "../../assert.ts";
 import { ballotNode, type Instance, type Millis, type NodeId, type Origin } from "../../ids.ts";
 import type { Renew } from "../../message.ts";
 import { lapsesMs, names } from "../../roster.ts";
@@ -53,6 +54,10 @@ export class Grants {
   flush(): void {
     const { epochs, isAcceptor, voting, log, context: { now } } = this.#group;
     if (now >= this.#forceAt) {
+      assert(
+        [...this.#grantedAt.values()].every((at) => now >= at + lapsesMs),
+        "Cannot force an epoch: a read lease that this node granted is still running",
+      );
       this.#forceAt = Infinity;
       epochs.force();
     }
@@ -79,6 +84,10 @@ export class Grants {
       upTo = instance;
     }
     if (upTo === 0) return;
+    assert(
+      upTo > log.decided && upTo <= log.last,
+      "Cannot report a lapse: the log has no such undecided removal",
+    );
     if (now >= this.#reportedAt + repeatMs) {
       this.#reportedAt = now;
       readLeases.tell([ballotNode(log.ballot)], { kind: "lapsed", group, ballot: log.ballot, upTo });

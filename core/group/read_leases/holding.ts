@@ -2,6 +2,7 @@
  * This node as a holder of a read lease (R22, R23): it asks to be named, acknowledges the entries that it receives, and renews
  * its lease. Its log is its set of marks: a read under the lease waits for the undelivered entries that write what it reads.
  */
+import { assert } from "../../assert.ts";
 import type { Entry } from "../../entry.ts";
 import {
   type Ballot,
@@ -93,6 +94,10 @@ export class Holding {
     const renewal = this.#renewals.get(request);
     if (holder !== this.#origin || renewal?.since !== since) return;
     if (renewal.grants.add(from).size < acceptors.length - q2 + 1) return;
+    assert(
+      this.#lease === null || renewal.askedAt.mono >= this.#lease.askedAt.mono,
+      "Cannot renew a read lease: the renewal is older than the lease",
+    );
     this.#lease = renewal;
     for (const earlier of this.#renewals.keys()) if (earlier <= request) this.#renewals.delete(earlier);
   }
@@ -138,6 +143,7 @@ export class Holding {
     for (const [request, { askedAt }] of this.#renewals) {
       if (now >= askedAt.mono + servesMs) this.#renewals.delete(request);
     }
+    assert(since <= this.#group.log.decided, "Cannot renew a read lease: its enrolment is not decided");
     const request = ++this.#request;
     // The lease counts from now: an acceptor counts from its grant, which may take any time to arrive.
     this.#renewals.set(request, { since, askedAt: { mono: now, wall }, grants: new Set() });
