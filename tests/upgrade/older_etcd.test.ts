@@ -3,24 +3,14 @@
  * with writes before and after its checkpoint, and what it last returned. Files are stored as in older_directories.test.ts.
  */
 import { expect, test } from "bun:test";
-import { truncateSync, writeFileSync } from "node:fs";
-import { inflateRawSync } from "node:zlib";
 import written from "../data/etcd_3731bca9.json";
 import { bytes, Client, eventsOf, openWithEtcd, span, text } from "../edge/protocols/facades/etcd/kit.ts";
 import { Scratch } from "../edge/protocols/facades/etcd/programs.ts";
-import { runProgram } from "../harness/program.ts";
-
-async function unpack(scratch: Scratch): Promise<void> {
-  for (const [name, file] of Object.entries(written.files)) {
-    writeFileSync(scratch.file(name), inflateRawSync(Buffer.from(file.deflated, "base64")), { mode: 0o600 });
-    truncateSync(scratch.file(name), file.bytes);
-  }
-  expect(await runProgram(["journal", "adopt", scratch.path, "--moved"])).toMatchObject({ code: 0 });
-}
+import { unpack } from "./unpack.ts";
 
 test("an emptied store does not start over", async () => {
   using scratch = new Scratch();
-  await unpack(scratch);
+  await unpack(written.files, scratch.path);
   await using node = await openWithEtcd({ data: scratch.path });
   await node.kv.deleteRange({ everything: true });
   using etcd = new Client(node.etcdUrl);
@@ -29,7 +19,7 @@ test("an emptied store does not start over", async () => {
 
 test("keys keep their revisions and leases, and counting continues above them", async () => {
   using scratch = new Scratch();
-  await unpack(scratch);
+  await unpack(written.files, scratch.path);
   await using node = await openWithEtcd({ data: scratch.path });
   using etcd = new Client(node.etcdUrl);
   const { kvs, header } = await etcd.range(span("k/"));

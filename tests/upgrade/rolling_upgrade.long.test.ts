@@ -1,4 +1,4 @@
-/** A cluster of 3731bca9 is upgraded node by node. All the time, every kind of call works through nodes of both releases. */
+/** A cluster of an earlier release is upgraded node by node. All the time, every kind of call works through nodes of both releases. */
 import { expect, test } from "bun:test";
 import { type Carillon, open } from "../../mod.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
@@ -8,7 +8,8 @@ import { until } from "../harness/until.ts";
 import { untilVotingIsRecorded } from "../harness/voting.ts";
 import { reachesLevel, restart, statusAt } from "./kit.ts";
 
-const commit = "3731bca9";
+/** With their command levels. */
+const releases = [["3731bca9", 2], ["a419f3e2", 3]] as const;
 
 /** Every node lacks a group, so calls are forwarded, gathered and delegated. */
 const groups = [
@@ -50,73 +51,75 @@ async function useEverything(client: Carillon, round: number): Promise<void> {
   await client.multicast(["a", "z"], text);
 }
 
-needsRelease(commit)(
-  `a cluster of ${commit} serves all calls through both releases, and rolls back`,
-  async () => {
+for (const [commit, level] of releases) {
+  needsRelease(commit)(
+    `a cluster of ${commit} serves all calls through both releases, and rolls back`,
+    async () => {
+      await using older = await OlderRelease.of(commit);
+      const olderLibrary = await older.library();
+      await using cluster = await RealCluster.start({ nodes: 4, command: older.command, groups });
+      const [n1, n2, n3, n4] = cluster.nodes as [RealNode, RealNode, RealNode, RealNode];
+      for (const node of cluster.nodes) await reachesLevel(node, level);
+      await using first = await open(n1.url);
+      for (const group of ["a", "z"]) await first.log(`in-${group}`).create({ group, consumers: ["worker"] });
+
+      let round = 0;
+      const useAll = async (): Promise<void> => {
+        for (const node of cluster.nodes) {
+          await until(`${node.name} is connected`, async () => {
+            const { nodes, groups } = (await statusAt(node))!;
+            return nodes.every(({ connected }) => connected) &&
+              groups.every(({ coordinator }) => coordinator !== null);
+          });
+        }
+        for (const node of cluster.nodes) {
+          // Each node meets the clients of both releases in turn.
+          await using client = await (++round % 3 === 0 ? olderLibrary.open : open)(node.url);
+          await useEverything(client, round);
+          const backup = await fetch(`${node.url}/v1/backup`);
+          expect([backup.status, await backup.text()]).toEqual([200, expect.stringContaining("z/sum")]);
+          const other = cluster.nodes[round % 4]!.name;
+          expect(await (await fetch(`${node.url}/v1/cluster?node=${other}`)).json()).toMatchObject({
+            node: other,
+          });
+        }
+      };
+
+      // One group has only nodes of this release, and the other only older ones.
+      for (const node of [n1, n2]) await restart([node]);
+      await useAll();
+      // Each group has both.
+      await restart([n1], older.command);
+      await restart([n3]);
+      await useAll();
+      for (const node of [n1, n2, n3, n4]) await reachesLevel(node, level);
+      for (const node of [n4, n1]) await restart([node]);
+      for (const node of cluster.nodes) await reachesLevel(node, 4);
+      await useAll();
+
+      // From now on that release neither joins nor starts on a node's directory.
+      const n5 = await newMachine(cluster, "n5", { command: older.command });
+      const printed = await succeed(n1, `nodes invite n5 --link 127.0.0.1:${n5.linkPort}`);
+      n5.args = ["--node.data", n5.directory, "--join", printed.match(/ci1_[\w-]+/)![0]];
+      n5.start();
+      expect([await n5.exited() === 0, n5.output]).toEqual([false, expect.stringContaining("Cannot join")]);
+      await expect(restart([n4], older.command)).rejects.toThrow("its format is 6");
+    },
+    180_000,
+  );
+
+  needsRelease(commit)(`a node that is down does not hold up an upgrade from ${commit}`, async () => {
     await using older = await OlderRelease.of(commit);
-    const olderLibrary = await older.library();
-    await using cluster = await RealCluster.start({ nodes: 4, command: older.command, groups });
-    const [n1, n2, n3, n4] = cluster.nodes as [RealNode, RealNode, RealNode, RealNode];
-    for (const node of cluster.nodes) await reachesLevel(node, 2);
-    await using first = await open(n1.url);
-    for (const group of ["a", "z"]) await first.log(`in-${group}`).create({ group, consumers: ["worker"] });
-
-    let round = 0;
-    const useAll = async (): Promise<void> => {
-      for (const node of cluster.nodes) {
-        await until(`${node.name} is connected`, async () => {
-          const { nodes, groups } = (await statusAt(node))!;
-          return nodes.every(({ connected }) => connected) &&
-            groups.every(({ coordinator }) => coordinator !== null);
-        });
-      }
-      for (const node of cluster.nodes) {
-        // Each node meets the clients of both releases in turn.
-        await using client = await (++round % 3 === 0 ? olderLibrary.open : open)(node.url);
-        await useEverything(client, round);
-        const backup = await fetch(`${node.url}/v1/backup`);
-        expect([backup.status, await backup.text()]).toEqual([200, expect.stringContaining("z/sum")]);
-        const other = cluster.nodes[round % 4]!.name;
-        expect(await (await fetch(`${node.url}/v1/cluster?node=${other}`)).json()).toMatchObject({
-          node: other,
-        });
-      }
-    };
-
-    // One group has only nodes of this release, and the other only older ones.
-    for (const node of [n1, n2]) await restart([node]);
-    await useAll();
-    // Each group has both.
-    await restart([n1], older.command);
-    await restart([n3]);
-    await useAll();
-    for (const node of [n1, n2, n3, n4]) await reachesLevel(node, 2);
-    for (const node of [n4, n1]) await restart([node]);
-    for (const node of cluster.nodes) await reachesLevel(node, 4);
-    await useAll();
-
-    // From now on that release neither joins nor starts on a node's directory.
-    const n5 = await newMachine(cluster, "n5", { command: older.command });
-    const printed = await succeed(n1, `nodes invite n5 --link 127.0.0.1:${n5.linkPort}`);
-    n5.args = ["--node.data", n5.directory, "--join", printed.match(/ci1_[\w-]+/)![0]];
-    n5.start();
-    expect([await n5.exited() === 0, n5.output]).toEqual([false, expect.stringContaining("Cannot join")]);
-    await expect(restart([n4], older.command)).rejects.toThrow("its format is 6");
-  },
-  180_000,
-);
-
-needsRelease(commit)(`a node that is down does not hold up an upgrade from ${commit}`, async () => {
-  await using older = await OlderRelease.of(commit);
-  await using cluster = await RealCluster.start({ command: older.command });
-  const [n1, , n3] = cluster.nodes as [RealNode, RealNode, RealNode];
-  await reachesLevel(n1, 2);
-  await untilVotingIsRecorded(...cluster.nodes.map(({ directory }) => directory));
-  await n3.kill();
-  await restart([n1]);
-  await using client = await open(n1.url);
-  expect(await client.kv.increment("count", 1, { ttlMs: 60_000 })).toMatchObject({ value: 1 });
-}, 120_000);
+    await using cluster = await RealCluster.start({ command: older.command });
+    const [n1, , n3] = cluster.nodes as [RealNode, RealNode, RealNode];
+    await reachesLevel(n1, level);
+    await untilVotingIsRecorded(...cluster.nodes.map(({ directory }) => directory));
+    await n3.kill();
+    await restart([n1]);
+    await using client = await open(n1.url);
+    expect(await client.kv.increment("count", 1, { ttlMs: 60_000 })).toMatchObject({ value: 1 });
+  }, 120_000);
+}
 
 test("a cluster records its level without being asked, and keeps it while a node is down", async () => {
   await using cluster = await RealCluster.start();
