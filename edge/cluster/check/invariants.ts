@@ -1,5 +1,6 @@
 /** The invariants of the whole cluster. */
 import type { Invariant } from "./invariant.ts";
+import { parked } from "./parked.ts";
 
 /** In the order of their repair. A parked command may hold keys that the later ones have to change. */
-export const invariants: readonly Invariant[] = [];
+export const invariants: readonly Invariant[] = [parked];

@@ -78,6 +78,8 @@ export type MultiGroupId = CommandId & Pick<Parked, "name" | "service" | "partic
 /** A reader asks about its lock within a round trip, and takes another if it has been forgotten. */
 const readLocksKept = 4_096;
 
+const resolved = { kind: "resolved" } as const;
+
 export class Parking implements Machine {
   events: ParkingEvents = { onCommitVote: () => {}, changed: () => {}, onConflict: () => {} };
   commits: Commits = new Commits();
@@ -256,7 +258,7 @@ export class Parking implements Machine {
     else this.#speculation.advance(decided);
     this.#release(decided);
     if (resolve.progress.length > 0) this.commits.advance(resolve.progress);
-    return null;
+    return resolved;
   }
 
   get isBlank(): boolean {
