@@ -5,7 +5,9 @@
 import { formatPosition, start } from "../core/position.ts";
 import type * as api from "../services/api.ts";
 import { parseAfter } from "../services/call/parse.ts";
+import type { Pausing } from "../services/call/rate_pacer.ts";
 import { getMany } from "../services/kv/get_many.ts";
+import { list } from "../services/kv/list.ts";
 import { carillonOperations } from "../services/operations/carillon.ts";
 import { InvokedKv } from "../services/operations/kv.ts";
 import { InvokedConsumer, InvokedLog } from "../services/operations/log.ts";
@@ -15,7 +17,7 @@ import { transact } from "./transact.ts";
 
 /** What a session passes its calls to. */
 export interface Calls extends Omit<api.Session, "transact" | "sessionToken"> {
-  readonly callers?: Callers;
+  readonly callers?: Callers & Pausing;
 }
 
 /** How the client keeps the parts of a call with their caller (decision 0101). */
@@ -46,7 +48,7 @@ export class TrackedSession implements api.Session {
     this.#platform = platform;
     this.#state = new State(kind, token);
     this.#invoker = new Tracker(calls, this.#state);
-    this.kv = new TrackedKv(calls.kv, this.#state, calls.callers ?? oneCaller);
+    this.kv = new TrackedKv(calls.kv, this.#state, calls.callers);
   }
 
   /** Throws `bad-position`. */
@@ -126,7 +128,9 @@ class State {
   /** The consistency is left out, so that a node that ignores the token reads linearizably. */
   optionsFor(options: api.ReadOptions | undefined): api.ReadOptions {
     const { consistency: _, ...rest } = options ?? {};
-    if (this.token !== empty) return { ...rest, session: this.token };
+    // A node ignores `after` without a consistency.
+    const session = rest.after !== undefined && rest.after > this.token ? rest.after : this.token;
+    if (session !== empty) return { ...rest, session };
     return rest.maxStalenessMs === undefined ? { ...rest, consistency: "session" } : rest;
   }
 }
@@ -161,11 +165,13 @@ class Tracker implements Invoker {
 class TrackedKv extends InvokedKv {
   readonly #state: State;
   readonly #callers: Callers;
+  readonly #pausing: Pausing | undefined;
 
-  constructor(kv: api.Kv, state: State, callers: Callers) {
+  constructor(kv: api.Kv, state: State, callers: Calls["callers"]) {
     super(new Tracker(kv, state));
     this.#state = state;
-    this.#callers = callers;
+    this.#callers = callers ?? oneCaller;
+    this.#pausing = callers;
   }
 
   override get(key: api.Key, options?: api.KvReadOptions): Promise<api.Entry | null> {
@@ -175,19 +181,12 @@ class TrackedKv extends InvokedKv {
 
   override getMany(keys: readonly api.Key[], options?: api.KvReadOptions): Promise<(api.Entry | null)[]> {
     if (!this.#state.followsAbsence(options)) return super.getMany(keys, options);
-    return this.#callers.together(() => getMany(this, keys, options));
+    return this.#callers.together(() => getMany(this, keys, options, this.#pausing));
   }
 
   override list(options?: api.ScanOptions): AsyncIterable<api.Entry> {
     if (!this.#state.followsAbsence(options)) return super.list(options);
-    return this.#callers.owned(this.#pages(options));
-  }
-
-  async *#pages(options: api.ScanOptions | undefined): AsyncGenerator<api.Entry> {
-    for (let page = await this.scan(options);; page = await this.scan({ ...options, cursor: page.cursor })) {
-      yield* page.entries;
-      if (page.cursor === null) return;
-    }
+    return this.#callers.owned(list(this, options, this.#pausing));
   }
 }
 

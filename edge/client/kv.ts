@@ -84,6 +84,7 @@ import {
 import { laneOf } from "./lanes.ts";
 import { inWorkerd } from "./platform.ts";
 import type { FullAnswer, Transport } from "./transport.ts";
+import { list } from "../../services/kv/list.ts";
 
 const { keyBytesMax } = defaultServiceLimits;
 /** A failed condition then reports the value that it has found. */
@@ -107,7 +108,7 @@ class RemoteKv implements Kv {
   }
 
   getMany(keys: readonly Key[], options?: KvReadOptions): Promise<(Entry | null)[]> {
-    return this.#transport.together(() => getMany(this, keys, options));
+    return this.#transport.together(() => getMany(this, keys, options, this.#transport));
   }
 
   read(
@@ -308,16 +309,7 @@ class RemoteKv implements Kv {
   }
 
   list(options: ScanOptions = {}): AsyncIterable<Entry> {
-    return this.#transport.owned(this.#list(options));
-  }
-
-  async *#list(options: ScanOptions): AsyncGenerator<Entry> {
-    let cursor = options.cursor ?? null;
-    do {
-      const page: Page = await this.scan(cursor === null ? options : { ...options, cursor });
-      yield* page.entries;
-      cursor = page.cursor;
-    } while (cursor !== null);
+    return this.#transport.owned(list(this, options, this.#transport));
   }
 
   async count(options: CountOptions = {}): Promise<Counted> {

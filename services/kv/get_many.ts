@@ -2,14 +2,16 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Entry, Key, Kv, KvReadOptions } from "../api.ts";
 import { isPosition } from "../call/moment.ts";
+import { type Pausing, RatePacer } from "../call/rate_pacer.ts";
 
 const getManyKeysMax = 1_000;
 
-/** Concurrent gets share one quorum round, and in the client their requests. */
+/** Concurrent gets share one quorum round, and in the client their requests. `pausing`: for a caller that may have a rate. */
 export async function getMany(
   kv: Pick<Kv, "get" | "read">,
   keys: readonly Key[],
   options: KvReadOptions | undefined,
+  pausing?: Pausing,
 ): Promise<(Entry | null)[]> {
   if (!Array.isArray(keys)) {
     throw new CarillonError("bad-request", "Cannot get several entries: pass an array of keys");
@@ -25,5 +27,8 @@ export async function getMany(
     // Each get would turn "10m ago" into another position.
     options = { ...options, at: (await kv.read(keys[0]!, options)).position };
   }
-  return await Promise.all(Array.from(keys, (key) => kv.get(key, options)));
+  const pacer = pausing && new RatePacer(pausing);
+  const get = (key: Key): Promise<Entry | null> =>
+    pacer === undefined ? kv.get(key, options) : pacer.run(options, (options) => kv.get(key, options));
+  return await Promise.all(Array.from(keys, get));
 }

@@ -9,6 +9,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { Activities, type After, sleep } from "../call/activities.ts";
 import type { Kv, Lock, LockOptions, Version } from "../api.ts";
 import { checkDuration, type DurationRange, formatDuration } from "../call/duration.ts";
+import { isOverQuota } from "../call/rate_pacer.ts";
 
 const ttlMsDefault = 10_000;
 /** With a shorter TTL, a brief delay would lose the lock. */
@@ -185,7 +186,7 @@ class Ticket implements Lock {
       keysOnly: true,
       limit: 2,
     };
-    for (;;) {
+    for (let tries = 1;; tries++) {
       try {
         const { entries: [own, before], position } = await this.#kv.scan({ ...range, signal: stop });
         if (own?.key !== this.#key) return false;
@@ -196,6 +197,11 @@ class Ticket implements Lock {
         else await aborted(AbortSignal.any([other.#deleted.signal, stop]));
       } catch (error) {
         if (this.signal.aborted && !signal.aborted) return false;
+        // Queueing may have used up the credential's rate, and would do so at every attempt.
+        if (now && tries === 1 && isOverQuota(error)) {
+          await sleep(this.#after, error.retryAfterMs ?? againMs(this.#ttlMs), stop);
+          continue;
+        }
         // The place in the queue is kept as long as the entry can be renewed.
         if (now || signal.aborted || !(error instanceof CarillonError) || !error.retryable) throw error;
         await sleep(this.#after, againMs(this.#ttlMs), stop);
