@@ -120,11 +120,15 @@ function isDestructive({ flags = [] }: Command): boolean {
 function checkUnambiguous(command: Command, argv: readonly string[], next: string): void {
   const { options } = splitArguments(flagsOf(command), argv);
   const typed = argv.includes("--") ? argv.slice(0, argv.indexOf("--")) : argv;
-  for (const { name, value, many } of command.flags ?? []) {
+  for (const { name, value, many, maybeEmpty } of command.flags ?? []) {
     const given = new Set(options.filter((option) => option.split("=")[0] === `--${name}`));
     // Commands that write local files are often wrapped, with defaults that later flags override.
     if (command.client && !many && given.size > 1) {
       throw new UsageError(`Cannot use --${name} twice with different values: give one`, next);
+    }
+    const isBare = (word: string, at: number): boolean => word === `--${name}` && typed[at + 1] !== "";
+    if (maybeEmpty === "if-written" && given.has(`--${name}`) && typed.some(isBare)) {
+      throw new UsageError(`Cannot use --${name}: it needs a value, ${value}`, next);
     }
     const unclear = typed.find((word) => word.startsWith(`--${name}=`) && !/=(true|1|yes|false)$/.test(word));
     if (value === undefined && unclear !== undefined) {

@@ -17,8 +17,8 @@ export interface Flag {
   readonly value?: string;
   /** May be given several times. */
   readonly many?: boolean;
-  /** `--name=` gives an empty value; without this it is an error. */
-  readonly maybeEmpty?: boolean;
+  /** `--name=` gives an empty value; without this it is an error. `if-written`: a bare `--name` still is. */
+  readonly maybeEmpty?: true | "if-written";
   readonly help: string;
 }
 

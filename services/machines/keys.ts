@@ -107,7 +107,7 @@ export function parseBounds(bounds: KeyBounds, limits: Pick<ServiceLimits, "keyB
   return parseRange({ prefix, start, end } as WatchRange, limits);
 }
 
-/** Throws `bad-request` unless the range has either bounds or `everything`, and for a bound without a value. */
+/** Throws `bad-request` unless the range has either bounds or `everything`, and for a missing bound that leaves it open. */
 export function parseErased(
   range: DeletedRange,
   limits: Pick<ServiceLimits, "keyBytesMax">,
@@ -124,8 +124,8 @@ export function parseErased(
   }
   const keys = parseRange(given, limits);
   if (keys.from !== "" || keys.to !== null) {
-    // With both ends named, a missing prefix cannot extend the range beyond them.
-    if (key !== undefined || start !== undefined && end !== undefined) return keys;
+    // A key, a prefix or both ends close the range, so a missing field cannot extend it beyond what is named.
+    if (key !== undefined || prefix?.length || start !== undefined && end !== undefined) return keys;
     refuseUndefined(given, ["key", "prefix", "start", "end"]);
     if (prefix?.length === 0) throw missingLimit("prefix", "empty");
     return keys;

@@ -38,7 +38,7 @@ const ranges: readonly (readonly [string, object])[] = [
   ["everything", { prefix: "tmp/", everything: true }],
   ["to", { start: "tmp/", to: "tmp0" }],
   ["end", { start: "tmp/", end: undefined }],
-  ["end", { prefix: "tmp/", end: undefined }],
+  ["start", { start: undefined, end: "tmp0" }],
   ["prefix", { prefix: undefined, end: "tmp0" }],
   ["prefix", { prefix: "", end: "tmp0" }],
   ["limit", { prefix: "tmp/", limit: 1 }],
@@ -126,6 +126,8 @@ describe.each(["embedded", "client"])("%s", (flavour) => {
         () => kv.deleteRange({ key: "x" } as never),
         () => kv.deleteRange({ prefix: "x", everything: false, keysOnly: true } as never, shared),
         () => kv.deleteRange({ prefix: undefined, start: "x", end: "y" } as never),
+        () => kv.deleteRange({ prefix: "x", start: undefined, end: undefined } as never),
+        () => carillon().txn().deleteRange({ prefix: "x", end: undefined } as never).commit(),
       ]
     ) {
       await kv.put("x", "");
@@ -141,9 +143,25 @@ test("an empty prefix does not contradict everything", async () => {
   expect(await other.kv.deleteRange({ prefix: "", everything: true } as never)).toMatchObject({ deleted: 1 });
 });
 
+test.each(["start=&end=m", "start64=&end=m", "prefix=a&start=", "prefix=&start=a&end=m"])(
+  "HTTP deletes the range %s",
+  async (query) => {
+    await using other = await open();
+    await other.txn().put("a", "").put("z", "").commit();
+    await other.fetch(new Request(`http://localhost/v1/kv?${query}`, { method: "DELETE" }));
+    expect((await other.kv.scan()).entries.map(({ key }) => key)).toEqual(["z"]);
+  },
+);
+
+test("a range on the command line may start at the empty key", () => {
+  for (const start of [["--start="], ["--start", ""]]) {
+    expect(parseCommandLine(commands, ["kv", "del", ...start, "--end", "m"]).flags.get("start")).toBe("");
+  }
+});
+
 const requests: [string, RequestInit][] = [
   ["DELETE /v1/kv?prefix=&end=u", {}],
-  ["DELETE /v1/kv?start=&end=u", {}],
+  ["DELETE /v1/kv?start=", {}],
   ["POST /v1/revert?to=1h+ago", {}],
   ["POST /v1/revert?to=1h+ago&prefix=", {}],
   ["POST /v1/revert?to=1h+ago&prefix=tmp/&dryrun", {}],
@@ -192,7 +210,6 @@ test("a body without a length, as in HTTP/2, is refused unless it is blank", asy
 });
 
 test.each([
-  "kv del --start= --end m",
   "kv del --start --end m",
   "kv del --everything=no",
   "kv del --everything=",

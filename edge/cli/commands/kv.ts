@@ -31,7 +31,7 @@ const start: Flag = { name: "start", value: "KEY", help: "start at this key", ma
 const end: Flag = { name: "end", value: "KEY", help: "stop before this key" };
 const destructiveRange: readonly Flag[] = [
   { name: "prefix", value: "PREFIX", help: "all keys with this prefix" },
-  { ...start, maybeEmpty: false, help: "all keys at or after this key" },
+  { ...start, maybeEmpty: "if-written", help: "all keys at or after this key" },
   { ...end, help: "all keys before this key" },
   { name: "everything", help: "all keys" },
 ];

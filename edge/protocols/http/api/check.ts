@@ -41,7 +41,7 @@ const conditions = [
   "carillon-generation",
   "carillon-expect-offset",
 ];
-const limits = ["prefix", "prefix64", "start", "start64"];
+const limits = ["prefix", "prefix64"];
 /** Some clients send `{}` or `null` with every request. */
 const blankBytesMax = 4;
 
@@ -51,7 +51,8 @@ function refuseIgnored(headers: Headers, query: Query, ignored: readonly string[
     throw unclearArgument(header, "this route cannot check that header; leave it out");
   }
   const empty = limits.find((name) => query.get(name) === "");
-  if (empty !== undefined) throw missingLimit(empty, "empty");
+  const hasBothEnds = ["start", "end"].every((name) => query.has(name) || query.has(`${name}64`));
+  if (empty !== undefined && !hasBothEnds) throw missingLimit(empty, "empty");
   if (!readsBody && Number(headers.get("content-length")) > blankBytesMax) throw unreadBody();
 }
 
