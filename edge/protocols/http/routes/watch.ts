@@ -9,17 +9,23 @@ import { changeData, keyData } from "../../formats/documents.ts";
 import { joined } from "../../../text.ts";
 import { every, type Timers } from "../../../timer.ts";
 import * as parameter from "../api/parameters.ts";
-import { streamItem } from "../negotiate.ts";
+import { lastEventId, streamItem } from "../negotiate.ts";
 import { checkedMoment } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { traced } from "../sessions.ts";
 import { resumedAfter, streamFor, streamReply } from "../streams/streams.ts";
+import { isEventSource } from "../streams/event_source.ts";
 
 /** Each report of progress needs a quorum. */
 const progressMsMin = 100;
 /** The smallest queue of a stream (readers.ts), so a slow client holds little more than that. */
 const pieceBytesMax = 4 << 10;
+/**
+ * The id of an EventSource until it has all existing entries. It is a position before any command, so a node of an earlier
+ * release either replays every change or reports `compacted`.
+ */
+const loadingId = "00000000000000000001";
 
 export const watchRoutes: Routes = {
   "GET /v1/watch": route({
@@ -68,7 +74,8 @@ function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
   const { server, request, format, service: { kv } } = call;
   const { limit = Infinity, progress: progressMs = null, stalls: reportsStalls, ...range } = call.given;
   const stalls = reportsStalls && new StallRelay();
-  const after = resumedAfter(call, checkedMoment);
+  const resumed = resumedAfter(call, checkedMoment);
+  const after = resumed === loadingId ? undefined : resumed;
   // The initial entries arrive in no order. A client that resumed after one of them would miss others, so it gets no
   // position to resume from until it has caught up.
   let isResumable = after !== undefined;
@@ -102,9 +109,18 @@ function watch(call: RouteCall<WatchRange & WatchQuery>): Promise<Reply> {
     return items.length === 1 ? items[0]! : joined(items);
   };
   call.authorize(range);
+  // A browser reconnects without telling its page, which would keep the entries that have been deleted meanwhile.
+  if (lastEventId(request, format) === loadingId) {
+    throw new CarillonError(
+      "compacted",
+      "Cannot continue this watch: it broke before all existing entries were sent; discard those that have arrived, " +
+        "because it begins again",
+    );
+  }
   return streamReply({
     ...streamFor(server, request),
     format,
+    initialId: () => after === undefined && isEventSource(request) ? loadingId : null,
     resume: () => last === undefined ? undefined : { after: last },
     open: async function* (signal) {
       const options = {

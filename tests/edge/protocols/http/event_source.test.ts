@@ -73,3 +73,19 @@ test("a browser whose offset has been trimmed resumes at the oldest record", asy
   expect(await (await follow({ ...browser, "last-event-id": id! })).text()).toContain('"text":"d"');
   expect((await follow({ ...curl, "last-event-id": "0" })).status).toBe(410);
 });
+
+test("a browser that reconnects among the existing entries is told to discard them", async () => {
+  await using cluster = await startNodes({ nodes: [{ name: "n1" }] });
+  const { request, services } = cluster.nodes[0]!;
+  await services.txn().put("a", "").put("b", "").commit();
+  const first = async (headers: Record<string, string>, query = ""): Promise<Record<string, string>> =>
+    await fieldsOf(await request(`/v1/watch?prefix=&limit=1${query}`, { headers }));
+  const loading = (await first(browser)).id!;
+  await services.kv.delete("a");
+  const { event, id, data } = await first({ ...browser, "last-event-id": loading });
+  expect([event, id, JSON.parse(data!).code]).toEqual(["problem", "", "compacted"]);
+  // A page that opens a new EventSource with its last id begins again, as it does without one.
+  expect(JSON.parse((await first(browser, `&after=${loading}`)).data!).key).toBe("b");
+  // The client library would take an id for a position to resume from.
+  expect((await first(curl)).id).toBeUndefined();
+});
