@@ -6,6 +6,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Millis, Now } from "../../core/ids.ts";
 import { comparePositions, latest, type Position, start } from "../../core/position.ts";
 import type { ReadOptions } from "../api.ts";
+import { everything } from "../replica/marks.ts";
 import type { Replica } from "../replica/replica.ts";
 import { checkDuration } from "./duration.ts";
 import { parseAfter } from "./parse.ts";
@@ -18,6 +19,8 @@ const refreshMsMin = 25;
 const refreshedBoundMsMax = 60_000;
 /** Refreshing ends this long after the last read that needed it, or after two bounds. */
 const demandMs = 10_000;
+/** Reads under a lease update the age at most this often. */
+const sampleMs = 100;
 
 /** What a read requires of a replica. */
 export interface Wanted {
@@ -54,6 +57,8 @@ interface Known {
   /** When the last completed quorum read began. The writes acknowledged by then are at or before `confirmed`. */
   began: Now | null;
   confirmed: Position;
+  /** When a lease was last used in place of a quorum read. */
+  sampledAt: Millis;
   /** The replica has every command up to here, even if its last one is earlier. */
   passed: Position;
   /** The tightest bound that is in demand, and until when. */
@@ -93,6 +98,11 @@ export class Freshness {
     return ageMs(known, now) < boundMs;
   }
 
+  /** The replica has all writes that were acknowledged longer ago than this. */
+  ageMs(replica: Replica): Millis {
+    return ageMs(this.#of(replica), this.#now());
+  }
+
   hasPassed(replica: Replica, position: Position): boolean {
     return comparePositions(replica.applied, position) >= 0 ||
       comparePositions(this.#of(replica).passed, position) >= 0;
@@ -112,13 +122,19 @@ export class Freshness {
     // Not when it ends: the acceptors may have responded long before that, and accepted more since.
     const began = this.#now();
     return replica.confirm(replica.groups, () => {
-      const known = this.#of(replica);
-      if (known.began === null || known.began.mono <= began.mono) {
-        known.began = began;
-        known.confirmed = replica.applied;
-      }
+      this.#remember(replica, began);
       callback();
     });
+  }
+
+  /** Call after a read under a lease. The holder has received every acknowledged write, so that proves as much as a quorum. */
+  onLeasedRead(replica: Replica): void {
+    const [known, began] = [this.#of(replica), this.#now()];
+    if (began.mono < known.sampledAt + sampleMs) return;
+    known.sampledAt = began.mono;
+    const marked = replica.underLease(() => [everything]);
+    if (marked === null) this.#remember(replica, began);
+    else if (marked !== "no-lease") replica.confirm([], () => this.#remember(replica, began), marked);
   }
 
   /** The position up to which a read has to wait for parked writers, once `ready` has let it pass. */
@@ -162,12 +178,21 @@ export class Freshness {
     });
   }
 
+  /** The replica has just applied all writes that were acknowledged before `began`. */
+  #remember(replica: Replica, began: Now): void {
+    const known = this.#of(replica);
+    if (known.began !== null && known.began.mono > began.mono) return;
+    known.began = began;
+    known.confirmed = replica.applied;
+  }
+
   #of(replica: Replica): Known {
     let known = this.#known.get(replica);
     if (known === undefined) {
       known = {
         began: null,
         confirmed: start,
+        sampledAt: -Infinity,
         passed: start,
         boundMs: Infinity,
         wantedUntil: -Infinity,

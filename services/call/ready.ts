@@ -27,7 +27,7 @@ export function ready(
   const consistency = options?.consistency ?? "linearizable";
   switch (consistency) {
     case "linearizable": {
-      const marked = underLease(replica, options, reads);
+      const marked = underLease(context, replica, options, reads);
       if (marked === null) return done;
       return confirmed(context, replica, options, what, marked === "no-lease" ? undefined : marked);
     }
@@ -56,11 +56,14 @@ type Reads = () => readonly Claim[];
 
 /** The position of a strict read must follow all acknowledged writes, whichever keys they have written. */
 function underLease(
+  { freshness }: Context,
   replica: Replica,
   options: CallOptions | undefined,
   reads: Reads | undefined,
 ): ReturnType<Replica["underLease"]> {
-  return reads === undefined || options?.strict === true ? "no-lease" : replica.underLease(reads);
+  const marked = reads === undefined || options?.strict === true ? "no-lease" : replica.underLease(reads);
+  if (marked !== "no-lease") freshness.onLeasedRead(replica);
+  return marked;
 }
 
 /** A weak read may be stale, but must not come from a replica that has lost the group's history, or has another. */
@@ -93,7 +96,7 @@ async function confirmed(
       (request) => {
         context.outages.beforeQuorum(replica, what);
         const settle = (): void => context.requests.settle(request, undefined);
-        cancel = replica.confirm(replica.groups, settle);
+        cancel = context.freshness.confirm(replica, settle);
         if (marked === undefined) return;
         context.requests.enterPhase(request, "conflict");
         cancelMarked = replica.confirm([], settle, marked);
@@ -116,7 +119,8 @@ async function recent(
   const { freshness, requests, orderer, outages } = context;
   const { boundMs, after } = parseWanted(options);
   const isRecent = freshness.isRecent(replica, boundMs) && !orderer.isUnreliable(replica.home);
-  if (isRecent && freshness.hasPassed(replica, after) || underLease(replica, options, reads) === null) return;
+  if (isRecent && freshness.hasPassed(replica, after)) return;
+  if (underLease(context, replica, options, reads) === null) return;
   checkFollows(context, replica, what);
   const cancels: (() => void)[] = [];
   try {

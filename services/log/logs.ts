@@ -1,5 +1,5 @@
 /** All logs of a cluster: creates and finds them in the catalog, and appends to several in one call. */
-import { CarillonError } from "../../core/errors.ts";
+import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { formatPosition, parsePosition } from "../../core/position.ts";
 import { groupById, groupsReaching, isOpen } from "../../core/topology.ts";
@@ -63,6 +63,8 @@ import { timeOfMajor } from "../machines/log/time.ts";
 import { parseRetention } from "./arguments.ts";
 import { groupedBy } from "../memory/grouped.ts";
 import { pastMs } from "../call/time.ts";
+
+const ofOutage: readonly ErrorCode[] = ["unreachable", "no-quorum", "timeout"];
 
 const describeCall = peerCall(
   "logs",
@@ -205,36 +207,53 @@ export class Logs {
     }
     const machine = await readCatalog(this.context, options, what);
     const logs: LogInfo[] = [];
+    const down = options?.consistency === "local" ? new Set<GroupId>() : undefined;
     for (let after = cursor; logs.length < limit;) {
       const listed = machine.all(after, limit - logs.length).map(({ name }) => machine.find(name)!);
       if (listed.length === 0) break;
       after = plainName(listed.at(-1)!.name);
-      const described = await this.#describeAll(listed, options);
+      const described = await this.#describeAll(listed, options, down);
       for (const log of described.sort((a, b) => a.name < b.name ? -1 : 1)) logs.push(log);
     }
     return logs;
   }
 
-  /** Asks the group of each log. Omits those that have been deleted. */
-  async #describeAll(logs: readonly Homed[], options: ReadOptions | undefined): Promise<LogInfo[]> {
+  /**
+   * Asks the group of each log. Omits those that have been deleted.
+   * With `down`, it also omits those of the groups that do not respond, and collects these groups there.
+   */
+  async #describeAll(
+    logs: readonly Homed[],
+    options: ReadOptions | undefined,
+    down?: Set<GroupId>,
+  ): Promise<LogInfo[]> {
     const { context } = this;
     const what = () => "list logs";
     const { signal: _, ...state } = options ?? {};
     const described = await Promise.all(
       Array.from(groupedBy(logs, ({ home }) => home), ([home, logs]) => {
         const groups = groupsReaching(context.orderer.topology, home);
-        return context.peers.call(describeCall, groups, { home, logs, state }, {
-          what,
-          options,
-          avoidsLag: true,
-        });
+        const args = { home, logs, state };
+        if (down === undefined) {
+          return context.peers.call(describeCall, groups, args, { what, options, avoidsLag: true });
+        }
+        const nothing = { infos: [], left: [] };
+        if (down.has(home)) return nothing;
+        // A group that hangs must leave time to list the others.
+        const timeoutMs = Math.ceil((options?.timeoutMs ?? context.limits.timeoutMs) / 3);
+        return context.peers.call(describeCall, groups, args, { what, options: { ...options, timeoutMs } })
+          .catch((error: unknown) => {
+            if (!(error instanceof CarillonError) || !ofOutage.includes(error.code)) throw error;
+            down.add(home);
+            return nothing;
+          });
       }),
     );
     const infos = described.flatMap(({ infos }) => infos);
     const left = described.flatMap(({ left }) => left);
     if (left.length === 0) return infos;
     const found = await Promise.all(left.map((log) => relocated(context, log, withoutConsistency(options))));
-    return infos.concat(await this.#describeAll(found.filter((log) => log !== undefined), options));
+    return infos.concat(await this.#describeAll(found.filter((log) => log !== undefined), options, down));
   }
 
   /** Describes those of the group's logs that have not been deleted. `left`: those that it has no copy of any more. */

@@ -30,7 +30,7 @@ interface Mark {
   readonly claims: readonly Claim[];
 }
 
-const everything: Claim = { from: "", to: "~", writes: true };
+export const everything: Claim = { from: "", to: "~", writes: true };
 /** An expiry names no keys, and may delete any that has a TTL. */
 const expiry: Claim = { from: "x", to: null, writes: true };
 const expired: Claim = { ...expiry, writes: false };
