@@ -41,6 +41,7 @@ import { unusedSettings } from "./config/unused.ts";
 import { unknownVariables, Values } from "./config/values.ts";
 import type { TokenCredential } from "./security/credentials/record.ts";
 import { didYouMean } from "./suggest.ts";
+import { literalWarnings } from "./security/credentials/subjects.ts";
 
 export type { ConfigSources, Origin };
 
@@ -159,6 +160,7 @@ export function loadConfig(sources: ConfigSources): Config {
   const etcd = values.get("listen.etcd");
   const origins = values.get("listen.origins");
   const memoryMb = values.get("node.memoryMb");
+  const credentials = file.tokens === undefined ? undefined : readTokens(file.tokens);
   const watches = values.get("node.watches");
   return {
     self,
@@ -173,7 +175,7 @@ export function loadConfig(sources: ConfigSources): Config {
     link,
     tokens: rootTokens(values.secrets("listen.token"), values.place("listen.token")),
     tokenFiles: values.secretFiles("listen.token"),
-    ...(file.tokens === undefined ? {} : { credentials: readTokens(file.tokens) }),
+    ...credentials && { credentials },
     keyFile: keyFileOf(values),
     joinFile: joinFileOf(values),
     keys,
@@ -196,6 +198,8 @@ export function loadConfig(sources: ConfigSources): Config {
     warnings: [
       ...unknownVariables(sources.environment),
       ...unusedSettings(values, listed, isLinked),
+      ...values.durationWarnings(),
+      ...credentials?.flatMap(literalWarnings) ?? [],
       ...sources.environment["CARILLON_LISTEN_TOKEN"] === "" && !values.isGiven("listen.token")
         ? ["CARILLON_LISTEN_TOKEN is empty, so the node has no token and accepts every request"]
         : [],

@@ -1,6 +1,6 @@
 /** Runs one command line, and returns the exit code. */
 import { CarillonError } from "../../core/errors.ts";
-import { parseCommandLine } from "./arguments.ts";
+import { flagsOf, parseCommandLine } from "./arguments.ts";
 import { Call, type Command, exits, UsageError } from "./command.ts";
 import { commands } from "./commands.ts";
 import { type Failure, failureOf } from "./failure.ts";
@@ -8,6 +8,7 @@ import { commandHelp, familyHelp, overview } from "./help.ts";
 import { Output } from "./io/output.ts";
 import { ownSystem, type System } from "./system.ts";
 import { version } from "../version.ts";
+import { durationWarnings } from "../../services/call/duration.ts";
 
 type Environment = Readonly<Record<string, string | undefined>>;
 
@@ -43,6 +44,12 @@ export async function run(
       await commandHelp(output, command);
       return exits.fine;
     }
+    for (const { name, value = "" } of flagsOf(command)) {
+      if (!timePlaceholders.includes(value)) continue;
+      for (const warning of durationWarnings(flags.get(name), `--${name}`)) {
+        await output.note(`${output.paint("yellow", "!", "stderr")} ${warning}`);
+      }
+    }
     return await command.run(new Call({ command, operands, flags, output, environment, system }));
   } catch (error) {
     const failure = failureOf(error, words, given, target);
@@ -55,6 +62,9 @@ export async function run(
     return failure.exit;
   }
 }
+
+/** Those of the flags that take a duration or an age. */
+const timePlaceholders: readonly string[] = ["TIME", "AGE", "DURATION", "WHEN"];
 
 /** The failure as JSON, for standard output. `outcome` reports whether a write may have been applied. */
 function failureDocument(error: unknown, { exit, message, next }: Failure): Record<string, unknown> {

@@ -1,6 +1,9 @@
 /** Allowed CORS origins: the setting `listen.origins` and the option `origins`. */
 import { refuse } from "./read.ts";
 
+/** A host name has at most 253 characters. */
+const originLengthMax = 300;
+
 /** Normalizes an origin as browsers send it: lower case, without a path or the default port. Throws `config`. */
 export function asOrigin(text: string, place: string): string {
   if (text === "*" || text === "null") {
@@ -19,4 +22,27 @@ export function asOrigin(text: string, place: string): string {
     refuse(`${place}: an origin has no path; write "${origin}", not ${JSON.stringify(text)}`);
   }
   return origin;
+}
+
+/**
+ * Whether an origin has wildcards that match. They must be below a fixed domain, because `https://*.com` would admit
+ * anyone's pages.
+ */
+export function isPattern(origin: string): boolean {
+  return /^[^*]+:\/\/.*\*[^*]*\.([^*.:]+\.[a-z][^*.:]*|localhost)(:\d+)?\/?$/i.test(origin);
+}
+
+/** `allowed`: results of `asOrigin`. A leading `*.` stands for any subdomain, and another `*` for part of one label. */
+export function allowsOrigin(allowed: readonly string[], origin: string): boolean {
+  return allowed.includes(origin) ||
+    origin.length <= originLengthMax &&
+      allowed.some((one) => isPattern(one) && expressionOf(one).test(origin));
+}
+
+function expressionOf(pattern: string): RegExp {
+  const source = pattern.replace(
+    /(?<=\/\/)\*\.|\*+|[^\w]/g,
+    (part) => part === "*." ? "(?:[\\w-]+\\.)+" : part.startsWith("*") ? "[\\w-]{1,63}" : `\\${part}`,
+  );
+  return new RegExp(`^${source}$`);
 }

@@ -23,6 +23,7 @@ interface Kind<T> {
   readonly kind: "text" | "path" | "address" | "number" | "choice" | "secrets" | "names";
   readonly schema: Schema<T>;
   readonly choices?: readonly string[];
+  readonly isDuration?: true;
 }
 
 interface Described<T, Fallback = string | number | null> extends Kind<T> {
@@ -130,7 +131,7 @@ export const settingsByKey = {
     "megabytes of history on disk for watches, reads of the past and reverts, per partition (default: 64)",
   ),
   "store.history": setting(
-    { kind: "text", schema: history },
+    { kind: "text", schema: history, isDuration: true },
     null,
     "also retain all changes of this time, such as 24h, as far as memory and disk allow",
   ),
@@ -145,7 +146,7 @@ export const settingsByKey = {
     "destinations of single regions, as REGION=URL, instead of backup.to",
   ),
   "backup.every": setting(
-    { kind: "text", schema: backupEvery },
+    { kind: "text", schema: backupEvery, isDuration: true },
     defaultBackup.every,
     "interval of scheduled backups, the same at all nodes (default: 1h)",
   ),
@@ -223,7 +224,11 @@ export const settingsByKey = {
     9_000,
     "merge rr: slots per second that each group fills, with skips if it is idle (λ)",
   ),
-  "cluster.skipIntervalMs": setting(numeric(millis), 5, "merge rr: milliseconds between skip proposals (Δ)"),
+  "cluster.skipIntervalMs": setting(
+    { ...numeric(millis), isDuration: true },
+    5,
+    "merge rr: milliseconds between skip proposals (Δ)",
+  ),
   "link.driver": setting(
     oneOf("auto", "udp", "h2"),
     "auto",
@@ -261,7 +266,7 @@ function durationFrom(minMs: number): Kind<number> {
     const ms = parseDuration(value) === 0 ? 0 : readDuration(value, { minMs, maxMs: 7 * 86_400_000 });
     return typeof ms === "number" ? ms : reject(ms.trouble);
   });
-  return { kind: "text", schema };
+  return { kind: "text", schema, isDuration: true };
 }
 
 function numeric(schema: Schema<number>): Kind<number> {

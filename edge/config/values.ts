@@ -13,6 +13,7 @@ import {
   variableOf,
 } from "./settings.ts";
 import type { ConfigSources, Origin } from "./sources.ts";
+import { durationWarnings } from "../../services/call/duration.ts";
 
 /** Maximum secrets per list. A rotation needs two, so a longer list means that old ones were not removed. */
 const secretsMax = 8;
@@ -73,6 +74,12 @@ export class Values {
   place(key: SettingKey): string {
     const { origin } = this.#find(key);
     return origin === "default" || origin.startsWith("file") ? key : `${key} (${origin})`;
+  }
+
+  durationWarnings(): string[] {
+    return settings.flatMap(({ key, isDuration }) =>
+      isDuration ? durationWarnings(this.#find(key).value, this.place(key)) : []
+    );
   }
 
   origins(): Origin[] {

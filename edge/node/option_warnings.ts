@@ -5,10 +5,11 @@ import type { ClusterInput, GlobalInput, RegionInput } from "../cluster/regions/
 import { type Address, read, refuse } from "../config/read.ts";
 import { mtuBytes, settingsByKey } from "../config/settings.ts";
 import { rootTokens } from "../config/tokens.ts";
-import { unusedWildcards } from "../config/unused.ts";
+import { unusedHosts, unusedOrigins } from "../config/unused.ts";
 import type { NodeOptions } from "./options.ts";
 import { defined, type Known } from "../../services/operations/options.ts";
 import { checkOptions, nested, warnOnce } from "../warnings/check.ts";
+import { durationWarnings } from "../../services/call/duration.ts";
 
 const inMemory = "starts a private in-memory node, whose data is lost when the process ends";
 
@@ -177,6 +178,9 @@ function unusedOptions(options: NodeOptions): string[] {
   ];
   return [
     ...rules.flatMap(([applies, warning]) => applies ? [warning] : []),
-    ...unusedWildcards([hosts ?? [], origins ?? []].flat().map(String), "hosts or origins"),
+    ...unusedHosts([hosts ?? []].flat().map(String), "hosts"),
+    ...unusedOrigins([origins ?? []].flat().map(String), "origins"),
+    ...durationWarnings(options.store?.history, "store.history"),
+    ...durationWarnings(options.backup?.every, "backup.every"),
   ];
 }

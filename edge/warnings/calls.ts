@@ -21,11 +21,12 @@ import {
 } from "../../services/operations/operation.ts";
 import { call, type Known, type Names } from "../../services/operations/options.ts";
 import { type StepSignature, stepSignatures as steps } from "../../services/operations/steps.ts";
-import type { CarillonWithAdmin } from "../admin/api.ts";
+import type { Admin, CarillonWithAdmin } from "../admin/api.ts";
 import type { ConnectOptions } from "../client.ts";
 import { copyOfOperand, copyOfOptions } from "../copies.ts";
+import { literalWarnings } from "../security/credentials/subjects.ts";
 import { transactRefusesKey } from "../transact.ts";
-import { asksForDryRun, checkOptions, refuseIgnored, warnOnce } from "./check.ts";
+import { asksForDryRun, checkOptions, refuseIgnored, warnOfMonths, warnOnce } from "./check.ts";
 
 /** The methods that return a handle, and take no options. */
 const handles = {
@@ -45,10 +46,23 @@ export function checked(carillon: CarillonWithAdmin): CarillonWithAdmin {
     session: (token) => checkedSession(carillon.session(token)),
     deliveries: (...args) => checker.invoke(carillonOperations.deliveries, args),
     status: (...args) => checkedCall(carillon, status, args),
-    admin: carillon.admin,
+    admin: checkedAdmin(carillon.admin),
     fetch: carillon.fetch,
     close: () => carillon.close(),
     [Symbol.asyncDispose]: () => carillon[Symbol.asyncDispose](),
+  };
+}
+
+/** Warns after the call, which has validated the grants. */
+function checkedAdmin(admin: Admin): Admin {
+  const warn = <T extends Parameters<typeof literalWarnings>[0]>(credential: T): T => {
+    literalWarnings(credential).forEach(warnOnce);
+    return credential;
+  };
+  return {
+    ...admin,
+    createToken: (...args) => admin.createToken(...args).then(warn),
+    createIssuer: (...args) => admin.createIssuer(...args).then(warn),
   };
 }
 
@@ -198,12 +212,37 @@ function checkedTransaction(tx: api.Transaction): api.Transaction {
 
 /** Warns about the options that the method ignores, and calls it with copies of the arguments. */
 function checkedCall<Result>(target: object, signature: Signature, args: unknown[]): Result {
+  if (args.length > signature.parameters.length + 1) args = withSurplus(signature, args);
   for (let at = 0; at < args.length; at++) {
     const names = namesAt(signature, at);
     if (names) checkOptions(signature.label, args[at], names);
+    else if (signature.parameters[at] === "moment") warnOfMonths(args[at], signature.label);
     args[at] = names ? copyOfOptions(args[at], names) : copyOfOperand(args[at]);
   }
   return callOn<Result>(target, signature, args);
+}
+
+/**
+ * For arguments after the options. A scan or count has its range among its options, but is easily called like a watch, with
+ * the two apart. Any other surplus is ignored.
+ */
+function withSurplus({ label, parameters, options }: Signature, args: unknown[]): unknown[] {
+  const [given, surplus] = args.slice(parameters.length);
+  if (surplus === undefined || surplus === null || isCallback(args)) return args;
+  if (
+    "prefix" in options && typeof (given ?? {}) === "object" && typeof surplus === "object" &&
+    !(surplus instanceof AbortSignal)
+  ) {
+    // The range comes last, so that shared options cannot widen it.
+    return [{ ...copyOfOptions(surplus, options), ...copyOfOptions(given as object, options) }];
+  }
+  warnOnce(`${label} ignores argument ${parameters.length + 2}; pass all options in one object`);
+  return args;
+}
+
+/** `keys.map(kv.delete)` also passes an index and the array; `forEach` of a set, the key again and the set. */
+function isCallback(args: readonly unknown[]): boolean {
+  return typeof args[1] === "number" && Array.isArray(args[2]) || args[2] instanceof Set;
 }
 
 /** The known fields of an argument. Null if it is no such object, and undefined if it follows the options. */
@@ -233,9 +272,7 @@ function refusalOf(signature: Signature, args: readonly unknown[]): Error | null
 }
 
 function refuseAllIgnored(signature: Signature, args: readonly unknown[]): void {
-  // `keys.map(kv.delete)` also passes an index and the array; `forEach` of a set, the key again and the set.
-  const isCallback = typeof args[1] === "number" && Array.isArray(args[2]) || args[2] instanceof Set;
-  const count = isCallback ? 1 : args.length;
+  const count = isCallback(args) ? 1 : args.length;
   for (let at = 0; at < count; at++) {
     const names = namesAt(signature, at);
     if (names !== null) refuseIgnored(signature.label, args[at], names ?? {});

@@ -2,6 +2,7 @@
  * Finds the options that a library call would silently ignore. Most calls warn about them and continue. A call that
  * deletes refuses them, because they may have been meant to limit it.
  */
+import { durationWarnings } from "../../services/call/duration.ts";
 import { refuseUndefined, unclearArgument } from "../../services/machines/destructive.ts";
 import type { Known, Names, Rule } from "../../services/operations/options.ts";
 import { suggest } from "../suggest.ts";
@@ -49,6 +50,12 @@ export function warnOnce(message: string): void {
   console.warn(`carillon: ${printable(message)}`);
 }
 
+/** Omits the value, so that a node's clients cannot use up its warnings. */
+export function warnOfMonths(value: unknown, place: string): void {
+  if (durationWarnings(value, place).length === 0) return;
+  warnOnce(`the unit M in ${place} means minutes, not months; write m for minutes, or d for days`);
+}
+
 /** `call` names the function in warnings, such as "kv.put". */
 export function checkOptions(call: string, options: unknown, known: Names): void {
   if (options === undefined || options === null) return;
@@ -64,7 +71,7 @@ export function checkOptions(call: string, options: unknown, known: Names): void
     if (rule === true) continue;
     if (!Object.hasOwn(known, name)) warnUnknown(call, name, known);
     else {
-      const problem = rule!((options as Record<string, unknown>)[name], call);
+      const problem = rule!((options as Record<string, unknown>)[name], call, options);
       if (problem !== null) warnOnce(problem);
     }
   }

@@ -24,6 +24,8 @@ export interface DurationRange {
 
 const bareNumber = /^\d+(\.\d+)?$/;
 const part = /(\d+(?:\.\d+)?) ?(ms|[smhdw])/giy;
+/** After a larger unit, as in `1H30M`, it is clearly minutes. */
+const months = /^\s*(\d{1,9}(?:\.\d{1,9})?) ?M(?![a-zA-Z])/;
 
 /**
  * Milliseconds from `250ms`, `1.5s`, `1h30m`, `7d` or `2w`, to the microsecond; null for any other text. A number
@@ -56,6 +58,18 @@ export function readDuration(
     ? `, at most ${formatDuration(maxMs)}`
     : "";
   return { trouble: `must be a duration such as 250ms or 2s${limit}` };
+}
+
+/**
+ * Units are case-insensitive, so `1M` is a minute, although many programs write a month that way. Returns at most one
+ * warning, also for an age such as "1M ago". `place` names the input.
+ */
+export function durationWarnings(value: unknown, place: string): string[] {
+  const count = typeof value === "string" ? months.exec(value)?.[1] : undefined;
+  if (count === undefined) return [];
+  return [
+    `${count}M in ${place} means minutes, not months; write ${count}m or ${Math.round(Number(count) * 30)}d`,
+  ];
 }
 
 /** Checks an option of the library, and rounds it up to whole milliseconds. Throws `bad-request`. */

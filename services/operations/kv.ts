@@ -3,13 +3,13 @@ import type * as api from "../api.ts";
 import type { Kv } from "../api.ts";
 import { lockPrefix } from "../kv/lock.ts";
 import { type ArgsOf, type Invoker, type Operations, operationsOf, type ResultOf } from "./operation.ts";
-import { call, defined, idempotent, isIdempotent, type Known, read } from "./options.ts";
+import { call, defined, idempotent, isIdempotent, type Known, moment, read } from "./options.ts";
 
 export const bounds: Known<api.KeyBounds> = { prefix: true, start: true, end: true };
 const range: Known<api.WatchRange> = { ...bounds, key: true };
 export const deletedRange: Known<api.DeletedRange> = { ...range, everything: true };
 
-const kvRead: Known<api.KvReadOptions> = { ...read, at: true };
+const kvRead: Known<api.KvReadOptions> = { ...read, at: moment };
 const expiring: Known<api.LastingOptions> = { ...idempotent, ttlMs: true };
 const conditional: Known<api.WriteOptions> = {
   ...idempotent,
@@ -76,7 +76,7 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     ...writes,
     deletes: true,
     scope: erased,
-    parameters: [deletedRange, "other"],
+    parameters: [deletedRange, "moment"],
     options: { ...call, dryRun: true, paged: true, cursor: true },
     refusesKey: ["revert keys", "a revert to a position is safe to repeat"],
   },
@@ -95,7 +95,7 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
     isStream: true,
     scope: (range) => range,
     parameters: [range],
-    options: { after: true, signal: true, onStalled: true },
+    options: { after: moment, signal: true, onStalled: true },
   },
 });
 

@@ -8,7 +8,17 @@ import { unusableKey } from "../call/idempotency.ts";
 import type { Known, Names } from "./options.ts";
 
 /** An argument before the options. One that is an object with known fields is given by their names. */
-export type Parameter = "key" | "value" | "values" | "groups" | "by" | "version" | "ttlMs" | "other" | Names;
+export type Parameter =
+  | "key"
+  | "value"
+  | "values"
+  | "groups"
+  | "by"
+  | "version"
+  | "ttlMs"
+  | "moment"
+  | "other"
+  | Names;
 
 /** How a method is called. */
 export interface Signature {

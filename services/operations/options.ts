@@ -1,8 +1,9 @@
 /** The names of the options that many operations share. */
 import type { CallOptions, IdempotentOptions, ReadOptions } from "../api.ts";
+import { durationWarnings } from "../call/duration.ts";
 
 /** Checks the value of a known option, and returns what is wrong with it, or null. */
-export type Rule = (value: unknown, call: string) => string | null;
+export type Rule = (value: unknown, call: string, options: object) => string | null;
 
 /** Every option of `T`, so that the compiler reports one that is missing. */
 export type Known<T> = { readonly [Name in T extends unknown ? keyof T : never]-?: true | Rule };
@@ -14,10 +15,20 @@ export const idempotent: Known<IdempotentOptions> = { ...call, idempotencyKey: t
 export const read: Known<ReadOptions> = {
   ...call,
   consistency: true,
-  after: true,
+  after(value, call, { consistency, maxStalenessMs }: ReadOptions) {
+    const isIgnored = consistency === "local" || consistency === undefined && maxStalenessMs !== undefined;
+    return value !== undefined && isIgnored
+      ? `${call} got after with ${
+        consistency === "local" ? 'consistency "local"' : "maxStalenessMs"
+      }, so it may not wait for that position; pass only consistency "session" with it`
+      : null;
+  },
   maxStalenessMs: true,
   session: true,
 };
+
+/** For a position or a time. */
+export const moment: Rule = (value, call) => durationWarnings(value, call)[0] ?? null;
 
 /** The usual reason in `Operation.refusesKey`. */
 export const isIdempotent = "the operation is already idempotent";

@@ -16,6 +16,7 @@ import { objectOf, refuseField } from "./json_object.ts";
 import { badRequest, quote } from "./problems.ts";
 import type { Typed } from "./records.ts";
 import { txnOfJson, txnOfMap, type TxnSteps } from "./txn_body.ts";
+import { warnOfMonths } from "../../warnings/check.ts";
 
 export const batchCallsMax = 1_000;
 
@@ -272,6 +273,7 @@ function valueOf({ json, text, base64, bytes, type }: Fields): Typed {
 /** Milliseconds, to the microsecond. */
 function durationOf(name: string, value: unknown): number {
   if (typeof value === "number") return Math.round(value * 1_000_000) / 1_000;
+  warnOfMonths(value, name);
   return (typeof value === "string" ? parseDuration(value) : null) ??
     refuse(name, 'a number of seconds, or a duration such as "10m"');
 }

@@ -14,6 +14,7 @@ import { isArray, isObject, type Span, spansOf, textAt } from "./json.ts";
 import { objectOf, refuseField } from "./json_object.ts";
 import { badRequest, quote } from "./problems.ts";
 import type { Typed } from "./records.ts";
+import { warnOfMonths } from "../../warnings/check.ts";
 
 /** Adds all steps to a transaction. Throws `bad-request`, and the transaction's own errors. */
 export type TxnSteps = (txn: Txn) => void;
@@ -277,6 +278,7 @@ class Item {
     const value = this.get(name);
     if (value === undefined && !this.has(name)) return undefined;
     if (typeof value === "number" || value instanceof JsonNumber) return this.number(name)! * 1_000;
+    warnOfMonths(value, name);
     return (typeof value === "string" ? parseDuration(value) : null) ??
       this.#refuse(name, 'a number of seconds, or a duration such as "10m"');
   }

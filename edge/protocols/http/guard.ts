@@ -8,6 +8,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { NodeSpec } from "../../../core/topology.ts";
 import type { Session } from "../../security/access/session.ts";
 import type { HttpOptions, ServerContext } from "./context.ts";
+import { allowsOrigin } from "../../config/origins.ts";
 
 /** Names the node that has forwarded a request: one with `?node=`, or any for whose data 3731bca9 has no replica. */
 export const hopHeader = "carillon-hop";
@@ -73,7 +74,7 @@ export function checkHostAndOrigin(
     );
   }
   const origin = request.headers.get("origin");
-  if (origin !== null && hostOf(origin) !== host && !origins?.includes(origin)) {
+  if (origin !== null && hostOf(origin) !== host && !allowsOrigin(origins ?? [], origin)) {
     throw new CarillonError(
       "forbidden",
       `Cannot serve this request: this node has no token, so pages of ${

@@ -4,6 +4,7 @@
  */
 import type { MiddlewareHandler } from "hono";
 import { commonHeaders, responseHeaders } from "./api/response_headers.ts";
+import { allowsOrigin } from "../../config/origins.ts";
 
 const exposed = Object.keys({ ...responseHeaders, ...commonHeaders }).join(", ");
 const methods = "GET, HEAD, PUT, POST, DELETE";
@@ -17,7 +18,7 @@ export function cors(origins: readonly string[]): MiddlewareHandler {
     const origin = request.headers.get("origin");
     // Every preflight of a listed origin succeeds: a page can read why its request is refused, but not why a preflight is.
     if (
-      origin !== null && origins.includes(origin) && request.method === "OPTIONS" &&
+      origin !== null && allowsOrigin(origins, origin) && request.method === "OPTIONS" &&
       request.headers.has("access-control-request-method")
     ) {
       return new Response(null, { status: 204, headers: preflightHeaders(request, origin) });
@@ -32,7 +33,7 @@ export function withCorsHeaders(origins: readonly string[], request: Request, re
   const origin = request.headers.get("origin");
   // A cache must not reuse a response for another origin, or one for a request without an origin.
   response.headers.append("vary", "origin");
-  if (origin !== null && origins.includes(origin)) {
+  if (origin !== null && allowsOrigin(origins, origin)) {
     response.headers.set("access-control-allow-origin", origin);
     response.headers.set("access-control-expose-headers", exposed);
   }

@@ -21,6 +21,7 @@ import { badRequest, quote } from "../formats/problems.ts";
 import { didYouMean } from "../../suggest.ts";
 import type { HttpLimits } from "./limits.ts";
 import { admittedOf, timed, traced } from "./sessions.ts";
+import { warnOfMonths } from "../../warnings/check.ts";
 
 export type Query = ReadonlyMap<string, string>;
 export type Mutable<T> = { -readonly [K in keyof T]: T[K] };
@@ -166,6 +167,7 @@ export function checkedPosition(text: string, name: string): string {
 export function checkedMoment(text: string, name: string): string {
   try {
     parseMoment(text);
+    warnOfMonths(text, name);
     return text;
   } catch (error) {
     const { message } = error as CarillonError;
@@ -178,6 +180,7 @@ export function checkedMoment(text: string, name: string): string {
 /** Whole milliseconds; a number without a unit is in seconds. */
 export function duration(text: string, name: string, minMs: number, maxMs: number): number {
   const ms = readDuration(text, { minMs, maxMs });
+  warnOfMonths(text, name);
   if (typeof ms === "number") return ms;
   throw badRequest(`Cannot use ${name} ${quote(text)}: it ${ms.trouble}`, { parameter: name });
 }

@@ -11,6 +11,7 @@ import { failureLog } from "../../failure_log.ts";
 import type { Timers } from "../../timer.ts";
 import { type CredentialChange, full, isSame } from "./changes.ts";
 import type { Credential, IssuerCredential, TokenCredential } from "./record.ts";
+import { literalWarnings } from "./subjects.ts";
 
 /** In the configuration group, whose keys no data route can name. */
 export const credentialsKey = "credentials";
@@ -187,7 +188,11 @@ export class CredentialStore {
     this.#version = version;
     // A format that this release cannot read may have revoked any of them.
     this.#isReadable = credentials !== null;
+    const known = new Set(this.#stored);
     this.#stored = reusing(this.#stored, credentials ?? []);
+    for (const warning of this.#stored.filter((one) => !known.has(one)).flatMap(literalWarnings)) {
+      this.#options.log?.(`The ${warning}`);
+    }
     this.#index();
   }
 

@@ -41,3 +41,23 @@ export function grantsOfSubject(grants: readonly Grant[], subject: string): read
     return fits.test(subject) ? [{ ...grant, [field]: parts.join(subject) }] : [];
   });
 }
+
+/** Warns of grants that look like templates or patterns. They are valid, because a key may contain any character. */
+export function literalWarnings(
+  { name, grants }: { readonly name: string; readonly grants: readonly Grant[] },
+): string[] {
+  return grants.flatMap((grant) => {
+    if (grant.kind !== "keys") return [];
+    const text = grant.name ?? grant.prefix;
+    const literal = text.match(/\$?\{+[^{}]*\}+|\*/g)?.find((part) => part !== placeholder);
+    if (literal === undefined) return [];
+    const why = literal === "*"
+      ? "a prefix covers all keys that begin with it, and needs no wildcard"
+      : "the only placeholder is exactly {sub}, in the grants of an issuer";
+    return [
+      `credential "${name}" takes ${shown(literal.replace(placeholder, "…"))} in ${
+        shown(text)
+      } literally: ${why}`,
+    ];
+  });
+}

@@ -9,6 +9,7 @@ import { badRequest, quote } from "../../formats/problems.ts";
 import { defaultHttpLimits as limits, type HttpLimits } from "../limits.ts";
 import { checkedMoment, checkedNames, duration as durationOf, fromOf, isOn, wholeNumber } from "../params.ts";
 import type { Parameter, Parameters, Parse, Parsed, Schema } from "./operation.ts";
+import { warnOfMonths } from "../../../warnings/check.ts";
 
 /** A parameter that is only described here. */
 export function plain(description: string, example: string, schema: Schema = {}): Parameter {
@@ -309,6 +310,7 @@ export function ttl(description: string): Parsed<number> & { readonly fills: "tt
     "ttlMs",
     parsed(described, (text, header) => {
       const ttlMs = parseDuration(text);
+      warnOfMonths(text, "Carillon-TTL");
       if (ttlMs !== null) return ttlMs;
       const forms = "a number of seconds such as 30 or 0.5, or a duration such as 10m";
       throw badRequest(`Cannot use Carillon-TTL ${quote(text)}: it must be ${forms}`, { header });

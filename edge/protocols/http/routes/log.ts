@@ -27,6 +27,7 @@ import { route, type RouteCall, type Routes } from "../route.ts";
 import { writeCondition } from "./conditions.ts";
 import { readLog, readRecord } from "./log_reads.ts";
 import { cborPageItems } from "../../../codec/cbor_response.ts";
+import { warnOfMonths } from "../../../warnings/check.ts";
 
 const noVersions = "records have no versions";
 
@@ -346,6 +347,7 @@ function limit<Name extends LimitName>(name: Name, described: Parameter) {
   return parameter.filling<(typeof limits)[Name]["field"], Parsed<number>>(
     limits[name].field,
     parameter.parsed(described, (text) => {
+      if (name === "max-age") warnOfMonths(text, name);
       const amount = limits[name].read(text);
       if (typeof amount === "number") return amount;
       throw badRequest(`Cannot use ${name} ${quote(text)}: ${amount.trouble}`, { parameter: name });
