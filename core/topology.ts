@@ -68,6 +68,8 @@ export interface GroupSpec extends Quorums {
    * The group's target epoch, with the acceptors above. Absent while it has its initial acceptors.
    */
   readonly epoch?: Epoch;
+  /** The last epoch that a recovery has forced, possibly with a loss of history. 0.2.0 did not record it. */
+  readonly forcedEpoch?: number;
   /** The acceptors of the first epoch. Absent if they are those above. */
   readonly founders?: Founders;
   readonly shape: Shape;
@@ -88,6 +90,8 @@ export interface GroupSpec extends Quorums {
 export interface LostGroup {
   readonly id: GroupId;
   readonly name: string;
+  /** The group that took its place. 0.2.0 did not record it. */
+  readonly successor?: GroupId;
   /** The nodes that have logged their commits with it, and decide no more. Absent once all have. */
   readonly fenced?: readonly NodeId[];
 }
