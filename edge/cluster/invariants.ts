@@ -4,8 +4,9 @@
  */
 import { assert } from "../../core/assert.ts";
 import { allGroups, type GroupSpec, nextGroupOf } from "../../core/topology.ts";
+import { RangeSet } from "../../services/machines/sorted_ranges.ts";
 import { type ClusterDocument, isActive, type MoveProgress, movesOf } from "./document.ts";
-import { overlap } from "./ranges.ts";
+import { binaryRange, overlap } from "./ranges.ts";
 
 /** Checks only what has changed, so that a flaw in a stored document does not prevent its repair. */
 export function assertChange(before: ClusterDocument, after: ClusterDocument): void {
@@ -41,9 +42,9 @@ function assertQuorums(old: GroupSpec | undefined, { name, acceptors, q1, q2, ep
 }
 
 function assertOnlyOwner({ groups }: ClusterDocument, group: GroupSpec): void {
-  const others = groups.flatMap((other) => other === group ? [] : other.keys);
+  const others = new RangeSet(groups.flatMap((other) => other === group ? [] : other.keys.map(binaryRange)));
   holds(
-    group.keys.every((range) => others.every((other) => !overlap(range, other))),
+    group.keys.every((range) => !others.overlaps(binaryRange(range))),
     `group ${group.name} would share keys with another`,
   );
 }

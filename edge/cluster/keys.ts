@@ -341,10 +341,9 @@ export function without(range: KeyRange, gone: KeyRange): KeyRange[] {
 /** Merges adjacent ranges. */
 function joined(ranges: readonly KeyRange[]): KeyRange[] {
   const sorted = ranges.toSorted((a, b) => isBefore(a.from, b.from) ? -1 : 1);
-  return sorted.reduce<KeyRange[]>((all, range) => {
-    const last = all.at(-1);
-    return last !== undefined && last.to === range.from
-      ? [...all.slice(0, -1), { from: last.from, to: range.to }]
-      : [...all, range];
-  }, []);
+  const all: KeyRange[] = [];
+  for (const range of sorted) {
+    all.push(all.at(-1)?.to === range.from ? { from: all.pop()!.from, to: range.to } : range);
+  }
+  return all;
 }

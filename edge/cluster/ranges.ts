@@ -8,6 +8,11 @@ export function isBefore(a: string, b: string, orEqual = false): boolean {
   return one < other || orEqual && one === other;
 }
 
+/** The same range with binary strings as bounds, which `<` compares correctly. */
+export function binaryRange({ from, to }: KeyRange): KeyRange {
+  return { from: textBinary(from), to: to === null ? null : textBinary(to) };
+}
+
 export function contains(outer: KeyRange, inner: KeyRange): boolean {
   return isBefore(outer.from, inner.from, true) &&
     (outer.to === null || inner.to !== null && isBefore(inner.to, outer.to, true));

@@ -2,6 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
+import { rangeFrom } from "../machines/sorted_ranges.ts";
 import { binaryText, textBinary } from "../memory/text.ts";
 
 export interface Partition {
@@ -59,7 +60,10 @@ export class Partitions {
   /** The parts of `from ≤ key < to` that belong to a group, in key order or in reverse. */
   within(from: string, to: string | null, reverse: boolean): Partition[] {
     const parts: Partition[] = [];
-    for (const range of this.#ranges) {
+    const ranges = this.#ranges;
+    for (let at = rangeFrom(ranges, from); at < ranges.length; at++) {
+      const range = ranges[at]!;
+      if (to !== null && range.from >= to) break;
       const low = range.from > from ? range.from : from;
       const high = range.to === null || to !== null && to < range.to ? to : range.to;
       if (high === null || low < high) parts.push({ from: low, to: high, group: range.group });

@@ -2,7 +2,7 @@
 import type { GroupId } from "../../core/ids.ts";
 import type { GroupSpec } from "../../core/topology.ts";
 import type { Context } from "../call/context.ts";
-import { Partitions } from "../call/partitions.ts";
+import { partitionsOf } from "../call/partitions.ts";
 
 /**
  * A name with a slash is placed like the key of that name. Other names are not: programs rely on the logs that they
@@ -10,7 +10,7 @@ import { Partitions } from "../call/partitions.ts";
  */
 export function defaultGroup(context: Context, name: string): GroupId {
   const { topology } = context.orderer;
-  const [owner] = name.includes("/") ? new Partitions(topology).within(name, `${name}\0`, false) : [];
+  const [owner] = name.includes("/") ? partitionsOf(topology).within(name, `${name}\0`, false) : [];
   return owner?.group ?? nearest(context);
 }
 

@@ -4,9 +4,11 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { type KeyRange, parseTopology, type TopologyInput } from "../../../core/topology.ts";
+import { RangeSet } from "../../../services/machines/sorted_ranges.ts";
+import { groupedBy } from "../../../services/memory/grouped.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import { didYouMean } from "../../suggest.ts";
-import { contains } from "../ranges.ts";
+import { binaryRange, contains } from "../ranges.ts";
 import { prefixRange } from "../prefixes.ts";
 import { planRoles } from "./plan.ts";
 import {
@@ -166,9 +168,12 @@ function keysOf(regions: readonly RegionInput[], groups: readonly GroupInput[]):
   const claims = regions.flatMap(({ name, prefixes = [defaultPrefix(name)] }, index) =>
     [...new Set(prefixes)].map((prefix) => ({ ...prefixRange(prefix), name, index }))
   ).sort((a, b) => b.from.length - a.from.length);
+  const byPrefix = groupedBy(claims, ({ from }) => from);
+  const explicitKeys = new RangeSet(explicit.map(binaryRange));
   for (const { from, to, name } of claims) {
-    const other = claims.find((claim) => claim.from === from && claim.name !== name);
+    const other = byPrefix.get(from)!.find((claim) => claim.name !== name);
     if (other !== undefined) refuse(`regions "${name}" and "${other.name}" have the same prefix "${from}"`);
+    if (!explicitKeys.has(textBinary(from))) continue;
     const owner = [...groups, ...regions].find((one) =>
       rangesOf(one).some((range) => contains(range, { from, to }))
     );
@@ -183,10 +188,14 @@ function keysOf(regions: readonly RegionInput[], groups: readonly GroupInput[]):
   const bounds = [...new Set(["", ...[...explicit, ...claims].flatMap(({ from, to }) => [from, to ?? ""])])]
     .sort((a, b) => textBinary(a) < textBinary(b) ? -1 : 1);
   const owned = regions.map((): KeyRange[] => []);
+  // Prefixes nest, so the last one that has begun and not ended is the longest.
+  const begun: typeof claims = [];
   bounds.forEach((from, at) => {
     const part = { from, to: bounds[at + 1] ?? null };
-    if (explicit.some((range) => contains(range, part))) return;
-    const claim = claims.find((one) => contains(one, part));
+    begun.push(...byPrefix.get(from) ?? []);
+    while (begun.length > 0 && !contains(begun.at(-1)!, part)) begun.pop();
+    if (explicitKeys.has(textBinary(from))) return;
+    const claim = begun.at(-1);
     if (claim === undefined && isGlobal(regions[0]!)) return;
     const ranges = owned[claim?.index ?? 0]!;
     ranges.push(ranges.at(-1)?.to === from ? { from: ranges.pop()!.from, to: part.to } : part);
