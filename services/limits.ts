@@ -112,6 +112,9 @@ export function scanBytesOf({ pageBytesMax, scanBytes }: ServiceLimits): number 
 /** The highest setting of `valueBytesMax`. With its keys, the command must fit the 2 MiB that all releases order. */
 export const valueBytesCeiling: number = 1_792 << 10;
 
+/** The limit in the configuration group. It exceeds every setting, so that a full configuration can still be changed. */
+export const clusterValueBytesMax: number = 2_040 << 10;
+
 /** For code that does not know the settings of the node, which makes the exact check. */
 export const widestServiceLimits: ServiceLimits = {
   ...defaultServiceLimits,

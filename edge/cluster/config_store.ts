@@ -9,6 +9,7 @@ import type { NodeView } from "../../core/view.ts";
 import { sleep } from "../../services/call/activities.ts";
 import type { Kv } from "../../services/api.ts";
 import { carrying, type Effects } from "../../services/call/effects.ts";
+import { defaultServiceLimits } from "../../services/limits.ts";
 import { failureLog } from "../failure_log.ts";
 import type { Change } from "./changes.ts";
 import {
@@ -18,6 +19,7 @@ import {
   type PublicKeys,
   readDocument,
 } from "./document.ts";
+import { checkRoom } from "./document_size.ts";
 import { assertChange } from "./invariants.ts";
 import { withAcceptorsRestored } from "./recovery.ts";
 import { silentIn } from "./placement.ts";
@@ -40,6 +42,8 @@ export interface ConfigStoreOptions {
   readonly isUnmixed?: () => boolean;
   /** Adds what follows from the rest of a document. Returns the same one if nothing is missing. */
   readonly complete?: (document: ClusterDocument) => ClusterDocument;
+  /** The node's limit for values. See `checkRoom`. */
+  readonly valueBytesMax?: number;
   /** Applies the document to this node. */
   readonly adopt: (document: ClusterDocument) => Promise<void>;
   readonly after: (ms: number, callback: () => void) => () => void;
@@ -109,18 +113,18 @@ export class ConfigStore {
   /**
    * Applies `make` to the newest document with compare-and-set, and calls it again after a conflict. An error from
    * `make` refuses the change. Resolves to the new document, which this node may not have adopted yet. `lost`:
-   * permanently lost nodes.
+   * permanently lost nodes. Only a recovery passes it, and may then use the space that is reserved in the document.
    */
   async change(
     make: Change,
-    { dryRun = false, lost = [], effects, signal }: {
+    { dryRun = false, lost, effects, signal }: {
       readonly dryRun?: boolean;
       readonly lost?: readonly string[];
       readonly effects?: Effects | undefined;
       readonly signal?: AbortSignal | undefined;
     } = {},
   ): Promise<ClusterDocument> {
-    const { kv } = this.#options;
+    const { kv, valueBytesMax = defaultServiceLimits.valueBytesMax } = this.#options;
     const call = signal === undefined ? {} : { signal };
     // Before the first change, nodes of an earlier release may not be members of the configuration group.
     if (this.#document === null) this.#checkAllSeen(lost);
@@ -137,6 +141,7 @@ export class ConfigStore {
       const made = make(withAcceptorsRestored(document, view), silentIn(view));
       const next = this.#options.complete?.(made) ?? made;
       assertChange(document, next);
+      if (lost === undefined) checkRoom(document, next, valueBytesMax);
       if (next === document || dryRun) return next;
       const version = document.version + 1;
       const changed = { ...next, version, ...this.#options.isUnmixed?.() && { unmixedVersion: version } };
@@ -219,14 +224,14 @@ export class ConfigStore {
    * The document on which the first change builds. By then every node except the `lost` ones must take part in the
    * configuration group.
    */
-  #initial(lost: readonly string[]): ClusterDocument {
+  #initial(lost: readonly string[] = []): ClusterDocument {
     const { topology, keys } = this.#options;
     this.#checkAllSeen(lost);
     return initialDocument(topology, keys());
   }
 
   /** Throws CarillonError `joining` while another node does not take part in the configuration group. */
-  #checkAllSeen(lost: readonly string[]): void {
+  #checkAllSeen(lost: readonly string[] = []): void {
     const { topology } = this.#options;
     const gone = topology.nodes.filter(({ name }) => lost.includes(name)).map(({ id }) => id);
     const unseen = (this.#meta?.unseen ?? []).filter((node) => !gone.includes(node));

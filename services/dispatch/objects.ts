@@ -4,6 +4,7 @@
  */
 import { formatPosition } from "../../core/position.ts";
 import type * as api from "../api.ts";
+import { clusterValueBytesMax } from "../limits.ts";
 import type { Context } from "../call/context.ts";
 import { Partitions, partitionsOf } from "../call/partitions.ts";
 import { passedByAll } from "../call/strict.ts";
@@ -49,7 +50,10 @@ export function clusterKv(context: Context): api.Kv | null {
   const { topology } = context.orderer;
   if (topology.meta === undefined) return null;
   const partitions = new Partitions({ ...topology, groups: [topology.meta] });
-  return new DispatchedKv(context, partitions, new Runner(localKv(context, partitions)));
+  const limits = { ...context.limits, valueBytesMax: clusterValueBytesMax };
+  // A copy would call the context's getters before their values exist.
+  const widened: Context = Object.create(context, { limits: { value: limits } });
+  return new DispatchedKv(context, partitions, new Runner(localKv(widened, partitions)));
 }
 
 class DispatchedKv extends InvokedKv {
