@@ -119,6 +119,13 @@ export const LogMoveStatus = object(
   "It has either `name` or `prefix`. Its `number` is counted apart from key moves.",
 );
 
+export type FailedMove = Static<typeof FailedMove>;
+export const FailedMove = object({
+  kind: one("keys", "logs"),
+  number: about(count, "As in `moves` or `logMoves`."),
+  message: text,
+});
+
 export type ClusterConfig = Static<typeof ClusterConfig>;
 export const ClusterConfig = object({
   version: about(count, "The number of runtime changes; 0 while the configuration files define the cluster."),
@@ -135,6 +142,10 @@ export const ClusterConfig = object({
   ),
   moves: maybe(list(MoveStatus), "Unfinished key moves, oldest first."),
   logMoves: maybe(list(LogMoveStatus), "Unfinished log moves, oldest first."),
+  failedMoves: maybe(
+    list(FailedMove),
+    "The latest moves that were cancelled because their copy differed, oldest first.",
+  ),
   regions: maybe(
     list(RegionConfig),
     "Every region that has a node or a policy. Absent in responses of earlier releases.",

@@ -12,6 +12,7 @@ import {
 } from "../../core/topology.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
+import type { FailedMove } from "./config_view.ts";
 import type { RegionalTopology } from "./regions/policy.ts";
 
 /**
@@ -92,6 +93,8 @@ export interface ClusterDocument extends RegionalTopology {
   /** The log moves that have steps left, oldest first, and the number of their batches so far. Command level 2. */
   readonly logMoves?: readonly LogMove[];
   readonly logBatches?: number;
+  /** The latest moves that failed their verification, oldest first. */
+  readonly failedMoves?: readonly FailedMove[];
   /** The latest departures, oldest first. They distinguish a repeated `nodes replace` from a conflicting one. */
   readonly departures?: readonly Departure[];
   /** The id of the next node. Ids are never reused, because peers remember a node's promises by its id. */

@@ -24,6 +24,7 @@ export class Deadlines {
   readonly #views = new Set<Tree>();
   /** Called when a new deadline is earlier than all others. */
   onFirst: () => void = () => {};
+  onSet: (key: string) => void = () => {};
   /** Whether a move keeps the key from expiring. */
   #isSuspended: (key: string) => boolean = () => false;
   /** All earlier keys of `#byTime` are suspended. There may be millions, so they are passed only once. */
@@ -81,6 +82,7 @@ export class Deadlines {
   }
 
   set(key: string, at: Micros): void {
+    this.onSet(key);
     this.#keep(key, this.#forget(key));
     this.#byKey.find(key);
     this.#byKey.set({ ...start, major: at }, 0);

@@ -15,6 +15,7 @@ import { KeyIndex } from "../store/key_index.ts";
 import { Deadlines } from "./deadlines.ts";
 import type { KeyRange } from "../keys.ts";
 import type { CurrentEntry, Stored } from "./outcome.ts";
+import { RangeDigests } from "./range_digests.ts";
 
 export interface KvRange extends KeyRange {
   readonly reverse: boolean;
@@ -40,6 +41,7 @@ export class Entries {
   readonly index = new KeyIndex();
   readonly deadlines = new Deadlines();
   readonly files: DataFiles;
+  readonly digests: RangeDigests = new RangeDigests(this);
   /** Total size of all keys and values. */
   bytes = 0;
   /** No entry is larger. Deletions do not lower it. */
@@ -48,6 +50,7 @@ export class Entries {
 
   constructor(files: DataFiles) {
     this.files = files;
+    this.deadlines.onSet = (key) => this.digests.touch(key);
   }
 
   /**
@@ -75,6 +78,7 @@ export class Entries {
     writePosition(bytes, at + versionAt, position);
     entry.copy(left, bytes, at + keyAt);
     this.index.set(position, address);
+    if (!this.digests.isEmpty) this.digests.touch(this.index.key);
     if (deadline !== null) this.deadlines.set(this.index.key, deadline);
     else if (this.deadlines.size > 0) this.deadlines.deleteBytes(bytes, at + keyAt, keyLength);
     return address;
@@ -82,6 +86,7 @@ export class Entries {
 
   /** Deletes the entry that the index has found. */
   delete(): void {
+    if (!this.digests.isEmpty) this.digests.touch(this.index.key);
     if (this.deadlines.size > 0) this.deadlines.delete(this.index.key);
     this.#subtract();
     this.index.remove();
