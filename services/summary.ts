@@ -112,6 +112,7 @@ const keys = byOp({ ...kv, ...moves }, {
   opReclaim: move,
   opDiscard: move,
   opRemember: move,
+  opRememberScoped: move,
   opAdopt: (reader) => {
     reader.skip(1);
     const from = reader.binary(reader.u16());
@@ -150,6 +151,7 @@ const logMoves = byOp(logMove, {
   opOpen: moveLogs,
   opCopy: moveLogs,
   opRemember: moveLogs,
+  opRememberScoped: moveLogs,
   opHandOver: moveLogs,
   opOwn: moveLogs,
   opClear: moveLogs,
@@ -355,7 +357,12 @@ const endingMoves: ReadonlySet<number> = new Set([
   moves.opDiscard,
 ]);
 /** A log can leave a group whose disks are full. */
-const copyingLogs: ReadonlySet<number> = new Set([logMove.opOpen, logMove.opCopy, logMove.opRemember]);
+const copyingLogs: ReadonlySet<number> = new Set([
+  logMove.opOpen,
+  logMove.opCopy,
+  logMove.opRemember,
+  logMove.opRememberScoped,
+]);
 /** Kinds of transaction steps. */
 const storesNothing: ReadonlySet<string> = new Set([
   "check",

@@ -1,13 +1,16 @@
 /**
- * Copies the idempotency keys of a move's source group to its target, so that a request retried after the
+ * Copies the idempotency records of moving data to the target group, so that a request retried after the
  * move is not applied twice.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { type Position, start } from "../../core/position.ts";
 import { type KeyedRecord, keyedRecordBytes, writeKeyedRecord } from "../machines/idempotency/record.ts";
+import { narrowed, type ScopeFilter } from "../machines/idempotency/scope.ts";
+import { ageMicrosMax } from "../machines/idempotency/table.ts";
 import { Writer } from "../memory/bytes.ts";
 import type { Context } from "./context.ts";
+import { pause } from "./move_steps.ts";
 import { order } from "./order.ts";
 import type { Step } from "./order_at.ts";
 import { peerCall } from "./peers/operations.ts";
@@ -15,15 +18,23 @@ import { StepPipeline } from "./step_pipeline.ts";
 
 /** The size of one command. */
 const pageBytes = 128 << 10;
+/** The bytes of records that are examined between two pauses. */
+const stepBytes = 512 << 10;
+
+interface MovingData {
+  readonly filter: ScopeFilter;
+  /** Whether the step takes records with scopes. */
+  readonly hasScopes: boolean;
+}
 
 /** Appends the records that the target lacks to the step, and orders it. Returns the kind of its result, if any. */
 const rememberCall = peerCall(
   "move-idempotency",
   async (context, { step, records }: { step: Step; records: readonly KeyedRecord[] }, options) => {
     const { replica, machine } = context.replicas.kv(step.group);
-    const own = replica.idempotency.ofHome;
+    // The group may have a record among its own, but that stopped naming the data when the data left.
     const missing = records.filter((record) =>
-      !machine.adopted.has(record) && own.outcomeAt(record.position, replica.applied) !== record.outcome
+      !machine.adopted.has(record) && replica.applied.major - record.position.major <= ageMicrosMax
     );
     if (missing.length === 0) return null;
     const size = missing.reduce((sum, record) => sum + keyedRecordBytes(record), step.bytes.byteLength);
@@ -37,12 +48,14 @@ export class IdempotencyCopier {
   readonly #context: Context;
   readonly #source: GroupId;
   readonly #step: Step;
+  readonly #moving: MovingData;
   readonly #pipeline: StepPipeline;
   /** The idempotency keys of commands before this position have been copied. */
   #next: Position = start;
 
   /** `step`: the target's `remember` command without records. */
-  constructor(context: Context, source: GroupId, step: Step) {
+  constructor(context: Context, source: GroupId, step: Step, moving: MovingData) {
+    this.#moving = moving;
     this.#context = context;
     this.#source = source;
     this.#step = step;
@@ -50,8 +63,8 @@ export class IdempotencyCopier {
   }
 
   /**
-   * Copies those added since the last call. The source cannot tell which belong to the moving data, so all
-   * are copied. Throws `in-progress` if the target no longer accepts them from this attempt.
+   * Copies those added since the last call. A record without a scope may belong to the moving data, so it
+   * is copied too. Throws `in-progress` if the target no longer accepts them from this attempt.
    */
   async copy(): Promise<void> {
     const from = this.#next;
@@ -59,8 +72,15 @@ export class IdempotencyCopier {
     this.#next = parking.executedUpTo(applied);
     let page: KeyedRecord[] = [];
     let bytes = 0;
-    for (const record of this.#records(from)) {
-      page.push(record);
+    let examined = 0;
+    for (const whole of this.#records(from)) {
+      if ((examined += keyedRecordBytes(whole)) >= stepBytes) {
+        examined = 0;
+        await pause(this.#context);
+      }
+      const record = narrowed(whole, this.#moving.filter);
+      if (record === null) continue;
+      page.push(this.#moving.hasScopes ? record : { ...record, scope: undefined });
       bytes += keyedRecordBytes(record);
       if (bytes < pageBytes) continue;
       await this.#pipeline.add(bytes, () => this.#send(page));

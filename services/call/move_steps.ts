@@ -26,6 +26,11 @@ export function beforeRetry({ after }: Context): Promise<void> {
   return new Promise((resolve) => after(retryMs, resolve));
 }
 
+/** Lets the node do other work. */
+export function pause({ after }: Context): Promise<void> {
+  return new Promise((resolve) => after(0, resolve));
+}
+
 export function checkNotCancelled(signal: AbortSignal, what: string): void {
   if (!signal.aborted) return;
   throw new CarillonError(

@@ -13,6 +13,7 @@ import { peerCall } from "../call/peers/operations.ts";
 import { ready } from "../call/ready.ts";
 import { executed, readable } from "../call/blocked.ts";
 import { type KeyRange, overlap, within } from "../machines/keys.ts";
+import { amongKeys } from "../machines/idempotency/scope.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
 import { kvService } from "../machines/command.ts";
 import { Copies } from "./copies.ts";
@@ -35,6 +36,7 @@ import {
   opOwn,
   opReclaim,
   opRemember,
+  opRememberScoped,
   opYield,
 } from "../machines/kv/moves.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
@@ -71,6 +73,7 @@ export interface Concurrent {
 export async function moveKeys(context: Context, move: KeyMove, signal: AbortSignal): Promise<void> {
   const { source, target, concurrent } = move;
   const named = await context.upgraded.supports(3, { signal }) ? source : undefined;
+  const hasLevel4 = await context.upgraded.supports(4, { signal });
   const [open, handOver] = concurrent === undefined
     ? [encodeStep(opBegin, move), encodeStep(opYield, move)]
     : [opOpen, opHandOver].map((op) => encodeConcurrentStep(op, move, concurrent.settled, named));
@@ -85,9 +88,9 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
   const idempotency = new IdempotencyCopier(context, source, {
     group: target,
     service: kvService,
-    bytes: encodeStep(opRemember, move),
+    bytes: encodeStep(hasLevel4 ? opRememberScoped : opRemember, move),
     what,
-  });
+  }, { filter: amongKeys(move), hasScopes: hasLevel4 });
   try {
     const began = await syncRange(context, move, copies, signal);
     const before = await follow(context, move, copies, began, signal);

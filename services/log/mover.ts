@@ -11,6 +11,8 @@ import { checkNotCancelled, orderStep, overtaken } from "../call/move_steps.ts";
 import { passed } from "../call/ready.ts";
 import { StepPipeline } from "../call/step_pipeline.ts";
 import { logMoveService } from "../machines/command.ts";
+import { amongLogs } from "../machines/idempotency/scope.ts";
+import { plainName } from "../machines/log/command.ts";
 import type { Reply } from "../machines/machine.ts";
 import { encodeRehome } from "../machines/log/catalog.ts";
 import * as command from "../machines/log/move_command.ts";
@@ -58,7 +60,8 @@ export class LogMover {
     const { result } = await step(context, task, "source", command.opSelect, { logs: wanted });
     if (result.kind !== "batch") return "over";
     const { logs } = result;
-    const copier = new Copier(context, task, logs, signal);
+    const hasLevel4 = await context.upgraded.supports(4, { signal });
+    const copier = new Copier(context, task, logs, signal, hasLevel4);
     let after = start;
     if (await copier.open() && await copier.copyWhileInUse()) {
       const { kind } = (await step(context, task, "source", command.opHandOver, { logs })).result;
@@ -137,20 +140,32 @@ class Copier {
   #bytes = 0;
   #commands = 0;
 
-  constructor(context: Context, task: LogMoveTask, logs: readonly command.MovingLog[], signal: AbortSignal) {
+  constructor(
+    context: Context,
+    task: LogMoveTask,
+    logs: readonly command.MovingLog[],
+    signal: AbortSignal,
+    hasLevel4: boolean,
+  ) {
     this.#context = context;
     this.#task = task;
     this.#logs = logs;
     this.#signal = signal;
     this.#pipeline = new StepPipeline(context, 1);
-    const bytes = command.encodeStep(command.opRemember, {
+    const bytes = command.encodeStep(hasLevel4 ? command.opRememberScoped : command.opRemember, {
       ...task,
       other: task.source,
       after: start,
       logs: [],
     });
     const remember = { group: task.target, service: logMoveService, bytes, what };
-    this.#idempotency = new IdempotencyCopier(context, task.source, remember);
+    // A transaction that appended to an earlier generation of a log is retried at the current one.
+    const names = new Set(logs.map(({ name }) => plainName(name)));
+    const filter = amongLogs((name) => names.has(plainName(name)));
+    this.#idempotency = new IdempotencyCopier(context, task.source, remember, {
+      filter,
+      hasScopes: hasLevel4,
+    });
   }
 
   /** This and the next method return false if the move is over in the target. */

@@ -47,6 +47,7 @@ import { revisionsKind } from "../machines/kv/etcd_revisions.ts";
 import { PositionHooks } from "./position_hooks.ts";
 import { BorrowedPositions } from "./borrowed.ts";
 import { Marks } from "./marks.ts";
+import { scopeOf } from "./scopes.ts";
 import { Gaps } from "./gaps.ts";
 import { KnownPositions } from "./known_positions.ts";
 import { hasState, type Machine, type Reply } from "../machines/machine.ts";
@@ -172,6 +173,9 @@ export class Replica {
       limits,
       this.#machines[kvService]?.adopted,
     );
+    const body = new Reader();
+    this.idempotency.scopeOf = ({ service, position, bytes, bodyAt, end }) =>
+      scopeOf(this.home, service, machines[service] ?? null, position, body.reset(bytes, bodyAt, end));
     machines[parkingService] = this.parking = new Parking({
       home: this.home,
       limits: options.limits ?? defaultServiceLimits,
@@ -516,12 +520,21 @@ export class Replica {
     const [before] = known;
     if (before === undefined) {
       // Kept even if another replica has the machine: all replicas of the group must know the used keys.
+      const scope = this.idempotency.scopeOf({
+        service: bytes[at]! - keyedBit,
+        position,
+        bytes,
+        bodyAt: reader.at,
+        end,
+      });
       this.keyed = keyed;
       const result = machine?.outcomes === undefined ? null : machine.apply(position, reader, true, ours);
       this.keyed = null;
       this.#files.settle();
       const outcome = result === null ? "" : machine!.outcomes!.write(result);
-      if (outcome !== null) this.idempotency.for(position).keep(key, { fingerprint, position, outcome });
+      if (outcome !== null) {
+        this.idempotency.for(position).keep(key, { fingerprint, position, outcome, scope });
+      }
       if (ours && result !== null) {
         this.#requests.settle(request, { position, result } satisfies Reply<object>, this.home);
       }

@@ -112,6 +112,7 @@ export class Replicas {
   readonly #historyBytes: number;
   readonly #files: DataFilesOptions;
   #storesHistory = false;
+  #storesScopes = false;
   /** The groups that this node served at the last call of `haveLeft`. */
   #served: readonly GroupId[];
 
@@ -150,6 +151,12 @@ export class Replicas {
   storeHistory(): void {
     this.#storesHistory = true;
     for (const replica of this.all) replica.storesHistory = true;
+  }
+
+  /** Like `storeHistory`, for the scopes of idempotency records and command level 4. */
+  storeScopes(): void {
+    this.#storesScopes = true;
+    for (const replica of this.all) replica.idempotency.storeScopes();
   }
 
   /** Creates replicas for groups that are new to this node. */
@@ -419,6 +426,7 @@ export class Replicas {
       limits: this.#limits,
     });
     replica.storesHistory = this.#storesHistory;
+    if (this.#storesScopes) replica.idempotency.storeScopes();
     replica.parking.events = {
       onCommitVote: (command, vote) => this.parkingEvents.onCommitVote(command, vote),
       changed: (command) => this.parkingEvents.changed(command),

@@ -11,12 +11,15 @@ import type { Keyed } from "../command.ts";
 import type { State } from "../machine.ts";
 import type { Loader } from "../restore.ts";
 import { IdempotencyItems, IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "./record.ts";
+import { except, narrowed, type ScopeFilter } from "./scope.ts";
 import { ageMicrosMax } from "./table.ts";
 import type { Items } from "../snapshot.ts";
 
 const none: readonly KeyedRecord[] = [];
 
 export class AdoptedRecords implements State {
+  /** Called with what `forget` keeps, for the group's own records. */
+  onForget: (kept: ScopeFilter) => void = () => {};
   readonly #countMax: number;
   /**
    * By `nameOf`, in arrival order. Each group records its own part of a transaction, so a request has several records
@@ -50,7 +53,7 @@ export class AdoptedRecords implements State {
 
   has(record: KeyedRecord): boolean {
     const known = this.#records.get(nameOf(record)) ?? none;
-    return known.some(({ outcome }) => outcome === record.outcome);
+    return known.some(({ outcome, scope }) => outcome === record.outcome && scope === record.scope);
   }
 
   *[Symbol.iterator](): Generator<KeyedRecord> {
@@ -67,6 +70,17 @@ export class AdoptedRecords implements State {
     if (this.size > 2 * this.#countMax) this.#hold([...this.#records].slice(-this.#countMax));
   }
 
+  /** Drops what the records have of data that the group has deleted because another owns it. */
+  forget(data: ScopeFilter): void {
+    const kept = except(data);
+    this.onForget(kept);
+    const before = [...this];
+    const after = before.map((record) => narrowed(record, kept));
+    if (after.every((record, at) => record === before[at])) return;
+    this.#hold([]);
+    for (const record of after) if (record !== null) this.keep(record);
+  }
+
   /** Derives everything from the records, so that a replica restored from a checkpoint evicts at the same command. */
   #hold(records: readonly (readonly [string, readonly KeyedRecord[]])[]): void {
     this.#records = new Map(records);
@@ -76,7 +90,7 @@ export class AdoptedRecords implements State {
 
   snapshot(): Items {
     const kept = [...this];
-    return new IdempotencyItems(kept.map(({ key }) => key), kept, 0);
+    return new IdempotencyItems(kept.map(({ key }) => key), kept, 0, true);
   }
 
   restore(): Loader {

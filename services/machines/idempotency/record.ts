@@ -5,6 +5,7 @@
  *   end:    0 u8
  *
  * A longer outcome has the length 65535 · 0 u8 · length u32. Only JSON gets that long, and it never begins with 0.
+ * From command level 4, the top bit of the fingerprint's first byte announces a scope after the outcome: length u32 · scope.
  */
 import type { Position } from "../../../core/position.ts";
 import { positionBytes, Reader, readU32, type Writer } from "../../memory/bytes.ts";
@@ -15,6 +16,7 @@ import type { Items } from "../snapshot.ts";
 const middleBytes = fingerprintBytes + positionBytes;
 const shortBytesMax = 0xffff;
 const longLengthBytes = 5;
+const scopedBit = 128;
 
 /** What is stored for one command with an idempotency key. */
 export interface IdempotencyRecord {
@@ -22,20 +24,29 @@ export interface IdempotencyRecord {
   readonly position: Position;
   /** The result as the machine wrote it; empty if the command had no part for this replica. */
   readonly outcome: string;
+  /** See scope.ts. Absent if the record has passed through a checkpoint or a move below command level 4. */
+  readonly scope?: string | undefined;
 }
 
 export type KeyedRecord = IdempotencyRecord & Keyed;
 
-export function keyedRecordBytes({ key, outcome }: Pick<KeyedRecord, "key" | "outcome">): number {
+export function keyedRecordBytes(
+  { key, outcome, scope }: Pick<KeyedRecord, "key" | "outcome" | "scope">,
+): number {
   return 3 + key.length + middleBytes + outcome.length +
-    (outcome.length > shortBytesMax ? longLengthBytes : 0);
+    (outcome.length > shortBytesMax ? longLengthBytes : 0) + (scope === undefined ? 0 : 4 + scope.length);
 }
 
-export function writeKeyedRecord(writer: Writer, { key, fingerprint, position, outcome }: KeyedRecord): void {
+export function writeKeyedRecord(
+  writer: Writer,
+  { key, fingerprint, position, outcome, scope }: KeyedRecord,
+): void {
   writer.u8(key.length).binary(key).binary(fingerprint).position(position);
+  if (scope !== undefined) writer.out[writer.at - middleBytes]! |= scopedBit;
   if (outcome.length > shortBytesMax) writer.u16(shortBytesMax).u8(0).u32(outcome.length);
   else writer.u16(outcome.length);
   writer.binary(outcome);
+  if (scope !== undefined) writer.u32(scope.length).binary(scope);
 }
 
 /** Emits the records from index `from` to the current end of two append-only lists. */
@@ -43,10 +54,12 @@ export class IdempotencyItems implements Items {
   readonly #keys: readonly string[];
   readonly #kept: readonly IdempotencyRecord[];
   readonly #to: number;
+  readonly #hasScopes: boolean;
   #at: number;
   #ended = false;
 
-  constructor(keys: readonly string[], kept: readonly IdempotencyRecord[], from: number) {
+  constructor(keys: readonly string[], kept: readonly IdempotencyRecord[], from: number, hasScopes: boolean) {
+    this.#hasScopes = hasScopes;
     this.#keys = keys;
     this.#kept = kept;
     this.#to = keys.length;
@@ -55,9 +68,7 @@ export class IdempotencyItems implements Items {
 
   next(): number {
     if (this.#ended) return 0;
-    return this.#at === this.#to
-      ? 1
-      : keyedRecordBytes({ key: this.#keys[this.#at]!, outcome: this.#kept[this.#at]!.outcome });
+    return this.#at === this.#to ? 1 : keyedRecordBytes(this.#record);
   }
 
   write(writer: Writer): void {
@@ -66,12 +77,23 @@ export class IdempotencyItems implements Items {
       writer.u8(0);
       return;
     }
-    writeKeyedRecord(writer, { key: this.#keys[this.#at]!, ...this.#kept[this.#at]! });
+    writeKeyedRecord(writer, this.#record);
     this.#at++;
   }
 
   close(): void {
     this.#ended = true;
+  }
+
+  get #record(): KeyedRecord {
+    const { fingerprint, position, outcome, scope } = this.#kept[this.#at]!;
+    return {
+      key: this.#keys[this.#at]!,
+      fingerprint,
+      position,
+      outcome,
+      scope: this.#hasScopes ? scope : undefined,
+    };
   }
 }
 
@@ -82,7 +104,11 @@ export function readKeyedRecord(reader: Reader): KeyedRecord | null {
   const fingerprint = reader.binary(fingerprintBytes);
   const position = reader.position();
   const outcome = readOutcome(reader);
-  return reader.ok ? { key, fingerprint, position, outcome } : null;
+  const first = fingerprint.charCodeAt(0);
+  if ((first & scopedBit) === 0) return reader.ok ? { key, fingerprint, position, outcome } : null;
+  const scope = reader.binary(reader.u32());
+  const plain = String.fromCharCode(first - scopedBit) + fingerprint.slice(1);
+  return reader.ok ? { key, fingerprint: plain, position, outcome, scope } : null;
 }
 
 function readOutcome(reader: Reader): string {
@@ -109,7 +135,9 @@ export class IdempotencyLoader implements Loader {
     if (end - at < head) return head;
     const length = bytes[at + head - 2]! | bytes[at + head - 1]! << 8;
     const isLong = length === shortBytesMax && end - at >= head + longLengthBytes && bytes[at + head] === 0;
-    return head + (isLong ? longLengthBytes + readU32(bytes, at + head + 1) : length);
+    const size = head + (isLong ? longLengthBytes + readU32(bytes, at + head + 1) : length);
+    if (bytes[at + 1 + bytes[at]!]! < scopedBit) return size;
+    return size + 4 + (end - at < size + 4 ? 0 : readU32(bytes, at + size));
   }
 
   take(bytes: Uint8Array, at: number, end: number): boolean {

@@ -11,6 +11,7 @@ import { comparePositions, type Order, type Position, start } from "../../../cor
 import type { Hash } from "../../memory/hash.ts";
 import type { Loader } from "../restore.ts";
 import { IdempotencyItems, IdempotencyLoader, type IdempotencyRecord, type KeyedRecord } from "./record.ts";
+import { narrowed, type ScopeFilter } from "./scope.ts";
 import type { Items } from "../snapshot.ts";
 
 /** An idempotency key expires after a day, measured by the timestamps of the group's commands. */
@@ -33,6 +34,8 @@ export function idempotencyLimits(
 }
 
 export class IdempotencyTable {
+  /** Whether snapshots include the scopes, which 0.2.0 cannot read. Replicas may differ in which scopes they know. */
+  storesScopes = false;
   readonly #limits: IdempotencyLimits;
   #records = new Map<string, IdempotencyRecord>();
   /**
@@ -111,10 +114,25 @@ export class IdempotencyTable {
     this.#kept.splice(at, 0, record);
   }
 
+  /** Removes names from the scopes. The rest of a record is replicated state, which must not depend on them. */
+  narrow(filter: ScopeFilter): void {
+    // When the data returns, a replica of 0.2.0 would not adopt the records that it still has.
+    if (!this.storesScopes) return;
+    this.#keys = this.#keys.slice(this.#oldest);
+    this.#kept = this.#kept.slice(this.#oldest).map((record, at) => {
+      const left = record.scope === "" ? record : narrowed(record, filter);
+      if (left === record) return record;
+      const changed = { ...record, scope: left?.scope ?? "" };
+      this.#records.set(this.#keys[at]!, changed);
+      return changed;
+    });
+    this.#oldest = 0;
+  }
+
   /** Captures the current records. Later changes do not affect the snapshot. */
   snapshot(): Items {
     this.#isShared = true;
-    return new IdempotencyItems(this.#keys, this.#kept, this.#oldest);
+    return new IdempotencyItems(this.#keys, this.#kept, this.#oldest, this.storesScopes);
   }
 
   /** Loads a snapshot taken at `position`. */
@@ -133,6 +151,8 @@ export class IdempotencyTable {
       this.#keys = [...records.keys()];
       this.#kept = [...records.values()];
       this.#oldest = 0;
+      // After a restart, the node learns the cluster's level only a moment later.
+      this.storesScopes ||= this.#kept.some(({ scope }) => scope !== undefined);
     });
   }
 

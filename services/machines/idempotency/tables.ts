@@ -13,7 +13,18 @@ import type { Outcomes } from "../machine.ts";
 import type { IdempotencyRecord, KeyedRecord } from "./record.ts";
 import { type IdempotencyLimits, IdempotencyTable } from "./table.ts";
 
+interface CommandBody {
+  readonly service: number;
+  readonly position: Position;
+  readonly bytes: Uint8Array;
+  readonly bodyAt: number;
+  /** Default: the end of `bytes`. */
+  readonly end?: number;
+}
+
 export class IdempotencyTables {
+  /** Derives the scope for a command's record. The replica sets it, since it has the machines. */
+  scopeOf: (command: CommandBody) => string | undefined = () => undefined;
   readonly #home: GroupId;
   readonly #own: ReadonlyMap<GroupId, IdempotencyTable>;
   readonly #adopted: AdoptedRecords | undefined;
@@ -27,6 +38,12 @@ export class IdempotencyTables {
     this.#home = home;
     this.#own = new Map(groups.map((group) => [group, new IdempotencyTable(limits)]));
     this.#adopted = adopted;
+    if (adopted !== undefined) adopted.onForget = (kept) => this.#own.forEach((table) => table.narrow(kept));
+  }
+
+  /** From now on, checkpoints include the scopes. Call it once all nodes have command level 4. */
+  storeScopes(): void {
+    for (const table of this.#own.values()) table.storesScopes = true;
   }
 
   /** The number of idempotency keys, excluding adopted ones. */

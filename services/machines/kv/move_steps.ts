@@ -6,6 +6,7 @@ import { skipType } from "../../memory/content.ts";
 import type { AdoptedRecords } from "../idempotency/adopted.ts";
 import { badRequest } from "../machine.ts";
 import { readKeyedRecord } from "../idempotency/record.ts";
+import { amongKeys } from "../idempotency/scope.ts";
 import { ttlBytes } from "./command.ts";
 import type { Entries } from "./entries.ts";
 import type { History } from "./history.ts";
@@ -23,6 +24,7 @@ import {
   opOwn,
   opReclaim,
   opRemember,
+  opRememberScoped,
   opYield,
 } from "./moves.ts";
 import type { KvResult } from "./outcome.ts";
@@ -74,6 +76,7 @@ export class MoveSteps {
       if (!reader.done) return badRequest;
       moves.settle(settled);
     }
+    if (op === opOwn || op === opDiscard) entries.digests.drop(move);
     // These clean up after a move, so they apply even when it is over.
     if (op === opCancel) return this.#cancel(move);
     if (op === opReclaim) return this.#reclaim(move, position);
@@ -90,6 +93,7 @@ export class MoveSteps {
       case opAdopt:
         return moves.check(move) ?? this.#adopt(from, position, reader, entries);
       case opRemember:
+      case opRememberScoped:
         return moves.check(move) ?? this.#remember(reader);
       case opYield:
         return moves.yield(move);
@@ -134,6 +138,7 @@ export class MoveSteps {
     if (!moves.hasCopies(move)) return taken;
     const more = this.#deleteSome(move, entries);
     if (!more) moves.dropCopies(move);
+    if (!more) this.#adopted.forget(amongKeys(move));
     this.departures++;
     return { kind: "moving", more };
   }
@@ -148,7 +153,9 @@ export class MoveSteps {
     const overtaken = hasLeft ? null : moves.check(move);
     if (overtaken !== null) return overtaken;
     if (hasLeft) this.departures++;
-    return { kind: "moving", more: this.#deleteSome(move, entries) };
+    const more = this.#deleteSome(move, entries);
+    if (hasLeft && !more) this.#adopted.forget(amongKeys(move));
+    return { kind: "moving", more };
   }
 
   /**

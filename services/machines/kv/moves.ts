@@ -3,7 +3,7 @@
  * all its replicas apply it at the same position:
  *
  *  1. The target group opens the range (`open`) and receives a copy of every entry with its version (`adopt`), and
- *     the source group's idempotency records (`remember`). Clients still use the source.
+ *     their idempotency records (`remember`). Clients still use the source.
  *  2. The source gives up the range (`hand over`). From then on, writes to it return `moved`.
  *  3. Once the target has the last changes, it takes ownership (`own`) and the cluster's configuration is updated.
  *     The source deletes its copies (`clear`).
@@ -27,6 +27,7 @@ import { typeBytes, writeType } from "../../memory/content.ts";
 import { headerBytes } from "../command.ts";
 import { always, type OpsOf, ttlBytes } from "./command.ts";
 import { contains, type KeyRange, overlap } from "../keys.ts";
+import { RangeSet } from "../sorted_ranges.ts";
 
 export const opBegin = 3;
 export const opClear = 4;
@@ -39,6 +40,8 @@ export const opHandOver = 15;
 export const opReclaim = 16;
 export const opDiscard = 17;
 export const opCancel = 18;
+/** `remember` for records that may have a scope. Command level 4. */
+export const opRememberScoped = 22;
 export type MoveOp = OpsOf<typeof import("./moves.ts")>;
 
 /** Bounds the deletions of one `clear`, so that it does not block other commands. */
@@ -146,12 +149,30 @@ interface State {
 
 const nothing: State = { coming: null, away: [], attempt: 0, done: 0 };
 
+/** Every write looks its key up, and thousands of tenants may have left. */
+interface AwayIndex {
+  readonly ranges: State["away"];
+  readonly all: RangeSet;
+  readonly suspended: RangeSet;
+}
+
+function indexOf(ranges: State["away"]): AwayIndex {
+  const suspended = ranges.filter(({ source }) => source !== undefined);
+  return { ranges, all: new RangeSet(ranges), suspended: new RangeSet(suspended) };
+}
+
 export class Moves {
   #state: State = nothing;
+  #indexed: AwayIndex = indexOf(nothing.away);
+
+  get #away(): AwayIndex {
+    const { away } = this.#state;
+    return away === this.#indexed.ranges ? this.#indexed : this.#indexed = indexOf(away);
+  }
 
   /** Whether this group has handed the key over. */
   hasLeft(key: string): boolean {
-    return this.#state.away.some((range) => contains(range, key));
+    return this.#away.all.has(key);
   }
 
   /** Whether another group owns the key, which has moved away or is still incoming. */
@@ -164,7 +185,7 @@ export class Moves {
   isSuspended(key: string): boolean {
     if (this.isEmpty) return false;
     const suspends = (range: MovedRange): boolean => range.source !== undefined && contains(range, key);
-    return this.#state.away.some(suspends) || this.#coming.some(suspends);
+    return this.#away.suspended.has(key) || this.#coming.some(suspends);
   }
 
   /** The source of a move that this group has opened or handed over; null if watches cannot follow that move. */
@@ -174,6 +195,7 @@ export class Moves {
 
   /** A key of the range that has moved away; null if there is none. */
   leftOf(range: KeyRange): string | null {
+    if (!this.#away.all.overlaps(range)) return null;
     const away = this.#state.away.find((away) => overlap(away, range));
     return away === undefined ? null : away.from > range.from ? away.from : range.from;
   }

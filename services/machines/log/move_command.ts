@@ -32,6 +32,8 @@ export const opClear = 7;
 export const opCancel = 8;
 export const opReclaim = 9;
 export const opDiscard = 10;
+/** `remember` for records that may have a scope. Command level 4. */
+export const opRememberScoped = 11;
 
 export const itemKinds = { records: 1, deleted: 2, retention: 3, queue: 4 } as const;
 

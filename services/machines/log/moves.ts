@@ -1,8 +1,8 @@
 /**
  * Moves a batch of logs between groups, as the replicas of both see it. Each step is a command in the group's log:
  *
- *  1. The source fixes the batch (`select`). The target opens it (`open`), and receives the records (`copy`) and the
- *     source's idempotency records (`remember`). Clients still use the source.
+ *  1. The source fixes the batch (`select`). The target opens it (`open`), and receives the records (`copy`) and their
+ *     idempotency records (`remember`). Clients still use the source.
  *  2. The source gives the logs up (`hand over`). From then on, their commands return `moved`, so their state is final.
  *  3. The target receives the last records, the retention policies and the queues, and takes ownership (`own`). The
  *     catalog is updated, and the source deletes its copies (`clear`).
@@ -19,6 +19,7 @@ import type { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
 import type { AdoptedRecords } from "../idempotency/adopted.ts";
 import { readKeyedRecord } from "../idempotency/record.ts";
+import { amongLogs } from "../idempotency/scope.ts";
 import { type BadRequest, badRequest, type Machine } from "../machine.ts";
 import { type Claim, logClaim } from "../parking/claims.ts";
 import type { Loader } from "../restore.ts";
@@ -68,6 +69,7 @@ const conflict = { kind: "conflict" } as const;
 
 /** These change whether the group serves the logs, or delete them, so they must not overtake parked commands. */
 const claiming: readonly number[] = [command.opHandOver, command.opOwn, command.opClear, command.opReclaim];
+const carrying: readonly number[] = [command.opCopy, command.opRemember, command.opRememberScoped];
 
 export class LogMoves implements Machine {
   /** Counts the steps that have deleted logs of another group. */
@@ -110,8 +112,8 @@ export class LogMoves implements Machine {
   apply(position: Position, reader: Reader): LogMoveResult {
     const op = reader.u8();
     const step = command.readStep(reader);
-    if (step === null || op < command.opSelect || op > command.opDiscard) return badRequest;
-    if (op !== command.opCopy && op !== command.opRemember && !reader.done) return badRequest;
+    if (step === null || op < command.opSelect || op > command.opRememberScoped) return badRequest;
+    if (!carrying.includes(op) && !reader.done) return badRequest;
     this.#settle(step.settled);
     const { number } = step;
     const batch = this.#state.batches.get(number);
@@ -240,6 +242,8 @@ export class LogMoves implements Machine {
   /** Frees the logs. Without a record of where they are, a node with a stale catalog would take them for empty. */
   #leave({ logs, other }: Batch, moved: 0 | 1): void {
     this.departures++;
+    const names = new Set(logs.map(({ name }) => name));
+    this.#machines.adopted.forget(amongLogs((name) => names.has(name)));
     for (const { name, moves } of logs) {
       this.#state.residences.set(name, { moves: moves + moved, other });
       this.#machines.logs.drop(name);

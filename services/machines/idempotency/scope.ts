@@ -1,0 +1,106 @@
+/**
+ * The scope of an idempotency record: the keys and logs of its command in this group. A move takes along only the records
+ * whose scope it touches (decision 0155).
+ *
+ *   scope: for each part: result u16 · from · to (empty for a single key or log)
+ *   name:  bytes shared with the preceding `from` u8 · length of the rest u8 · rest
+ *
+ * Names are those of claims: "k" and a key, or "l" and a log's stored name.
+ */
+import { type KeyRange, prefixEnd } from "../keys.ts";
+import type { IdempotencyRecord } from "./record.ts";
+
+export interface ScopePart {
+  readonly from: string;
+  /** Exclusive. Null for `from` alone. */
+  readonly to: string | null;
+  /** The number of the transaction's operation, unless it is a check. */
+  readonly result?: number;
+}
+
+/** Returns what to keep of a part: itself, a narrower one, or null. */
+export type ScopeFilter = (part: ScopePart) => ScopePart | null;
+
+/** A longer name is widened to all that begin like it, which bounds the memory of a record. */
+const nameBytesMax = 255;
+const noResult = 0xffff;
+
+export function encodeScope(parts: readonly ScopePart[]): string {
+  const pieces: string[] = [];
+  let previous = "";
+  for (const part of parts) {
+    const { result = noResult } = part;
+    const [from, last] = [part.from.slice(0, nameBytesMax), part.to ?? part.from];
+    const to = last.length > nameBytesMax ? prefixEnd(last.slice(0, nameBytesMax))! : part.to ?? "";
+    pieces.push(
+      String.fromCharCode(result & 0xff, result >>> 8),
+      encodeName(from, previous),
+      encodeName(to, from),
+    );
+    previous = from;
+  }
+  // Unlike a concatenation, this retains none of the pieces.
+  return pieces.join("");
+}
+
+function encodeName(name: string, previous: string): string {
+  let shared = 0;
+  while (shared < previous.length && name[shared] === previous[shared]) shared++;
+  return String.fromCharCode(shared, name.length - shared) + name.slice(shared);
+}
+
+function decodeScope(scope: string): ScopePart[] {
+  const parts: ScopePart[] = [];
+  let [at, from] = [0, ""];
+  const name = (): string => {
+    const [shared, length] = [scope.charCodeAt(at), scope.charCodeAt(at + 1)];
+    return from.slice(0, shared) + scope.slice(at + 2, at += 2 + length);
+  };
+  while (at < scope.length) {
+    const result = scope.charCodeAt(at++) | scope.charCodeAt(at++) << 8;
+    from = name();
+    parts.push({ from, to: name() || null, result });
+  }
+  return parts;
+}
+
+/** The record without the names and results that the filter rejects; null if nothing is left. One without a scope stays whole. */
+export function narrowed<Kept extends IdempotencyRecord>(record: Kept, filter: ScopeFilter): Kept | null {
+  if (record.scope === undefined) return record;
+  const all = decodeScope(record.scope);
+  const parts = all.map(filter).filter((part) => part !== null);
+  if (parts.length === 0) return null;
+  if (all.every((part, index) => part === parts[index])) return record;
+  return { ...record, scope: encodeScope(parts), outcome: outcomeOf(parts, record.outcome) };
+}
+
+/** Only the outcome of a transaction, which is JSON, has values. A retry collects the results of all its groups. */
+function outcomeOf(parts: readonly ScopePart[], outcome: string): string {
+  if (outcome[0] !== "{") return outcome;
+  const whole = JSON.parse(outcome) as { done?: readonly { kind: string; number: number; part?: object }[] };
+  // A range deletion below command level 3 would be counted once for each different outcome that has it.
+  if (whole.done === undefined || whole.done.some(({ kind, part }) => kind === "erase" && !part)) {
+    return outcome;
+  }
+  const results = new Set(parts.map(({ result }) => result));
+  return JSON.stringify({ ...whole, done: whole.done.filter(({ number }) => results.has(number)) });
+}
+
+export function amongKeys(keys: KeyRange): ScopeFilter {
+  const [from, to] = [`k${keys.from}`, keys.to === null ? "l" : `k${keys.to}`];
+  return (part) => {
+    if (part.from >= to || (part.to === null ? part.from < from : part.to <= from)) return null;
+    if (part.to === null || part.from >= from && part.to <= to) return part;
+    return { ...part, from: part.from > from ? part.from : from, to: part.to < to ? part.to : to };
+  };
+}
+
+/** `isMeant` gets a stored name. */
+export function amongLogs(isMeant: (name: string) => boolean): ScopeFilter {
+  return (part) => part.from[0] === "l" && isMeant(part.from.slice(1)) ? part : null;
+}
+
+/** Keeps the parts that `filter` does not cover completely. */
+export function except(filter: ScopeFilter): ScopeFilter {
+  return (part) => filter(part) === part ? null : part;
+}
