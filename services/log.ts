@@ -34,6 +34,7 @@ import { type Logs, unexpectedResult } from "./log/logs.ts";
 import { parseFrom, parseOffset, pastTail, resolveOffset, trimmed } from "./log/offsets.ts";
 import { dated, OneRecord } from "./log/record.ts";
 import { listedRetentions, orderRetention } from "./log/retain.ts";
+import { refuseLostRecords } from "./log/tail.ts";
 import { parseTimes } from "./log/arguments.ts";
 
 export class OneLog implements Omit<Log, "tail" | "consume" | "consumer"> {
@@ -119,6 +120,11 @@ export class OneLog implements Omit<Log, "tail" | "consume" | "consumer"> {
     const clamp = options?.clamp ?? options?.from === undefined;
     const log = await findToRead(context, this.name, options, () => `read log "${this.name}"`);
     const { replica, machine } = log;
+    if (
+      options?.consistency === "session" && options.after !== undefined && options.generation !== undefined
+    ) {
+      refuseLostRecords(context, log.home, this.name, options.after);
+    }
 
     const from = resolveOffset(this.name, machine.extent(log.name), wanted, clamp);
     if (waitMs > 0 && from === machine.extent(log.name).next) {

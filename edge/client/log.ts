@@ -180,17 +180,24 @@ class RemoteLog implements Log {
       : await this.#startOf(options.from ?? "tail-0", signal);
     // Every reconnect sends the generation, so that the stream cannot continue in a recreated log.
     let generation = options.generation ?? first.generation;
+    // Nor after a recovery or a restore that has lost records which it has seen, and whose offsets are used again.
+    let after: string | undefined;
     const events = follow(this.#transport, {
-      path: (last) => `${this.#path}/records?from=${last === null ? first.offset : Number(last) + 1}`,
-      headers: () => headersOf({ generation }),
+      path: (last) =>
+        `${this.#path}/records?from=${last === null ? first.offset : Number(last) + 1}` +
+        (after === undefined ? "" : "&consistency=session"),
+      headers: () => headersOf({ generation, after }),
       onOpen(response) {
         const text = response.header("carillon-generation");
         if (text !== null) generation ??= Number(text);
+        after = response.header("carillon-position") ?? after;
       },
       signal,
     });
     for await (const event of events) {
-      yield recordOf(parseDocument(event.data));
+      const record = recordOf(parseDocument(event.data));
+      if (after !== undefined && record.position > after) after = record.position;
+      yield record;
     }
   }
 

@@ -99,6 +99,9 @@ function succeeded(document: ClusterDocument, lost: GroupSpec, ids: readonly Gro
   const keys = leaving.reduce((left, move) => left.flatMap((range) => without(range, move)), lost.keys);
   return {
     ...document,
+    lostGroups: document.lostGroups!.map((one) =>
+      one.id === lost.id ? { ...one, successor: successor.id } : one
+    ),
     groups: groups.with(-1, { ...successor, keys }),
     ...regions && {
       regions: regions.map((policy) => ({
@@ -138,7 +141,8 @@ export function settleLoss(id: GroupId): Change {
   return (document) => {
     const lost = document.lostGroups?.find((one) => one.id === id);
     if (lost?.fenced === undefined || unacknowledgedBy(document, lost.fenced).length > 0) return document;
-    return replaced(document, { id, name: lost.name });
+    const { fenced: _, ...settled } = lost;
+    return replaced(document, settled);
   };
 }
 

@@ -5,6 +5,7 @@
  */
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { allGroups, type GroupSpec, type LostGroup, metaId } from "../../core/topology.ts";
+import { announceLoss } from "../../services/losses/announce.ts";
 import type { Replica } from "../../services/replica/replica.ts";
 import type { Services } from "../../services/services.ts";
 import { failureLog } from "../failure_log.ts";
@@ -12,6 +13,7 @@ import { announce, dismiss, type NodeInfo, setMetaVoters } from "./changes.ts";
 import type { ClusterDocument } from "./document.ts";
 import { markFenced, settleLoss } from "./give_up.ts";
 import { markReady } from "./learners.ts";
+import { givenUp, successorOf } from "./losses.ts";
 import { chosenAmong, MoveDriver, type MoveDriverOptions } from "./move_driver.ts";
 import { forcedGroups } from "./recovery.ts";
 import { closeGroup, endRemoval, unacknowledgedBy } from "./removal.ts";
@@ -30,7 +32,7 @@ export interface ReconcilerOptions extends MoveDriverOptions, Pick<KeeperOptions
   readonly handOver: (group: GroupId) => void;
   readonly services:
     & MoveDriverOptions["services"]
-    & Pick<Services, "barrier" | "hasLoggedCommits" | "replicas">;
+    & Pick<Services, "barrier" | "context" | "hasLoggedCommits" | "replicas">;
   /** Checkpoints every replica that has changed since its last checkpoint. */
   readonly makeCheckpoints: () => Promise<void>;
   /** The names of the logs in a group. Throws CarillonError `unreachable` if this node cannot tell. */
@@ -48,6 +50,8 @@ export class Reconciler {
   readonly #closing = new AbortController();
   /** Tasks that outlast a poll. */
   readonly #inProgress = new Set<Replica | string>();
+  /** The lost groups whose loss this node has announced. */
+  readonly #announced = new Set<GroupId>();
   readonly #moves: MoveDriver;
   /** The better acceptors that the latest polls have found, and how many polls agreed. */
   #planned = { voters: "", polls: 0 };
@@ -204,10 +208,21 @@ export class Reconciler {
     }
   }
 
-  /** Every node acknowledges the loss. One deletes the group's logs, and settles the loss once all have. */
-  async #giveUp(document: ClusterDocument, { id, fenced = [] }: LostGroup): Promise<void> {
+  /** Every node acknowledges the loss. One announces it, deletes the group's logs, and settles it once all have. */
+  async #giveUp(document: ClusterDocument, lost: LostGroup): Promise<void> {
+    const { id, fenced = [] } = lost;
     const { configStore, self, services } = this.#options;
     const removes = this.#removes(document);
+    const successor = successorOf(document, lost);
+    if (
+      removes && successor !== undefined && !this.#announced.has(id) && services.context.upgraded.reached(4)
+    ) {
+      // The other groups' commands must not wait for the successor's quorum.
+      this.#begin(`announce ${id}`, async () => {
+        await announceLoss(services.context, successor, givenUp);
+        this.#announced.add(id);
+      });
+    }
     if (removes) await services.logMover.forget(id);
     if (!fenced.includes(self)) {
       if (await services.hasLoggedCommits(id)) await configStore.change(markFenced(id, self));

@@ -5,12 +5,13 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { formatPosition, latest, type Position, start } from "../../core/position.ts";
+import { comparePositions, formatPosition, latest, type Position, start } from "../../core/position.ts";
 import { groupName } from "../../core/topology.ts";
 import type { Change, Stall } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { followHistory } from "../call/history_check.ts";
 import type { KeyRange } from "../machines/keys.ts";
+import { lostError } from "../machines/kv/losses.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
 import { keysOf, overlaps, rangeClaim } from "../machines/parking/claims.ts";
 import type { Parked } from "../machines/parking/parked.ts";
@@ -120,6 +121,7 @@ export class Changes {
           if (this.#hasArrivals(hosted)) return this.interrupt();
           const cursor = hosted.machine.history.open(after, keys.from, keys.to);
           if (cursor === null) throw this.#compacted();
+          this.#refuseLost(hosted.machine);
           const local = source = new LocalChanges(context, hosted, cursor, feed);
           this.#local.push(local);
           if (isCurrent || until !== undefined) local.hasCaughtUp = true;
@@ -160,6 +162,7 @@ export class Changes {
       isStale ||= local.isStale;
     }
     if (!merger.continues) {
+      for (const { hosted } of this.#local) this.#refuseLost(hosted.machine);
       if (this.#hasMoved) return this.#end();
       if (isBetweenOwners) return null;
     }
@@ -188,6 +191,16 @@ export class Changes {
     if (onEnd === undefined) throw this.#compacted(this.#merger.furthest, { moved: true });
     onEnd(this.#merger.emitted);
     return null;
+  }
+
+  #refuseLost({ losses, history }: KvMachine): void {
+    const { emitted } = this.#merger;
+    const loss = losses.after(emitted);
+    // A reader that has seen nothing has nothing to discard.
+    if (loss === undefined || comparePositions(emitted, start) === 0) return;
+    // Nor has one that began in this cluster, for which a restore consists of ordinary writes.
+    if (loss.cause === "restore" && this.#watched.readsEntries) return;
+    throw lostError("continue this watch", loss, history.oldest);
   }
 
   /** Whether some of the changes were made in another group, even if this node's topology has never shown that. */
@@ -223,6 +236,7 @@ export class Changes {
         continue;
       }
       if (local.head !== null || local.isLost) continue;
+      this.#refuseLost(local.hosted.machine);
       const source = remote!(local.group, merger, latest(after, local.passed));
       if (source === null) continue;
       local.stop();

@@ -2,9 +2,12 @@
  * Reads a log at this node's replica as it grows. Nothing is buffered for a slow reader: it reads from the machine at its
  * own pace, and gets `trimmed` if the log is trimmed past its offset.
  */
+import type { GroupId } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
 import type { LogRecord, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
+import { parseAfter } from "../call/parse.ts";
+import { lostError } from "../machines/kv/losses.ts";
 import { generationOf, plainName } from "../machines/log/command.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
 import { deleted, type Found, hasArrived, knownLog } from "./find.ts";
@@ -14,17 +17,33 @@ import { dated, OneRecord } from "./record.ts";
 /** The size of a page, which is held until the reader has taken it. */
 export const tailPage = { limit: 64, bytes: 64 << 10 } as const;
 
+/** Throws `compacted` if a reader at this position may have seen records whose offsets a recovery has given to others. */
+export function refuseLostRecords({ replicas }: Context, home: GroupId, name: string, after: Version): void {
+  const loss = replicas.kvs.get(home)?.machine.losses.between(parseAfter(after));
+  if (loss?.cause === "recovery") throw lostError(`continue reading log "${name}"`, loss);
+}
+
 export class LocalTail {
   readonly stop: () => void;
   readonly #context: Context;
   readonly #log: Found;
 
-  /** Null unless this node has a usable replica of the log. `changed` is called inside `apply`, and while a replica lags. */
-  static open(context: Context, name: string, generation: number, changed: () => void): LocalTail | null {
+  /**
+   * Null unless this node has a usable replica of the log, in the history that has the reader's position `after`. `changed`
+   * is called inside `apply`, and while a replica lags.
+   */
+  static open(
+    context: Context,
+    name: string,
+    { generation, after }: { readonly generation: number; readonly after: Version },
+    changed: () => void,
+  ): LocalTail | null {
     const log = knownLog(context, name);
     const hosted = log && context.replicas.logs.get(log.home);
     if (log === undefined || hosted === undefined || generationOf(log.name) !== generation) return null;
     const { replica, machine } = hosted;
+    if (formatPosition(replica.applied) < after || replica.gaps.has(parseAfter(after))) return null;
+    refuseLostRecords(context, log.home, name, after);
     const isUsable = replica.groups.every((group) => context.peers.serves(group)) &&
       replica.withheld === null &&
       !context.orderer.isUnreliable(log.home) && hasArrived(context, log) && !machine.isElsewhere(log.name);

@@ -10,6 +10,7 @@ import type { GroupId } from "../../core/ids.ts";
 import {
   comparePositions,
   formatPosition,
+  latest,
   parsePosition,
   type Position,
   start,
@@ -18,6 +19,7 @@ import type { Version } from "../api.ts";
 import { Feed } from "./feed.ts";
 import { followHistory } from "../call/history_check.ts";
 import { parseAfter } from "../call/parse.ts";
+import { type Loss, type Losses, lostError } from "../machines/kv/losses.ts";
 import { learns, unreachableGroup } from "../replica/replicas.ts";
 import { type Joinable, Shared, type StreamContext, type Subscriber } from "./shared.ts";
 import { type Filter, type Notice, type Positioned, Source, type StartPoint } from "./source.ts";
@@ -91,6 +93,9 @@ class Merged<E extends Positioned> implements Subscriber {
   readonly #first: (E | Notice)[] = [];
   #cancelConfirm = () => {};
   #cancelHistoryCheck = () => {};
+  /** The first loss of history that the stream has to cross. It ends there. */
+  #loss: Loss | undefined;
+  #unlisten: readonly (() => void)[] = [];
   #stopped = false;
 
   constructor(
@@ -100,7 +105,11 @@ class Merged<E extends Positioned> implements Subscriber {
   ) {
     this.#context = context;
     this.#merging = merging;
-    this.#feed = new Feed({ take: () => this.#take(), stop: () => this.#stop() }, context.feeds, signal);
+    this.#feed = new Feed(
+      { take: () => this.#takeUntilLoss(), stop: () => this.#stop() },
+      context.feeds,
+      signal,
+    );
     this.#onBegin = this.#feed.guard(onBegin);
   }
 
@@ -110,7 +119,11 @@ class Merged<E extends Positioned> implements Subscriber {
       this.#cancelHistoryCheck = followHistory(this.#context, after, (error) => this.#feed.fail(error));
     }
     if (this.#stopped) return this.#feed;
-    this.#floor = after === "now" ? this.#behindNow(groups) : after ?? start;
+    const losses = groups.flatMap((id) => this.#context.replicas.kvs.get(id)?.machine.losses ?? []);
+    const lastLoss = lostCommands(losses).at(-1)?.until ?? start;
+    this.#floor = after === "now" ? latest(this.#behindNow(groups), lastLoss) : after ?? start;
+    // A reader that asks for the oldest command has seen nothing that could have been lost.
+    this.#followLosses(losses, comparePositions(this.#floor, start) === 0 ? lastLoss : this.#floor);
     this.#begin(after);
     this.#onBegin(formatPosition(this.#floor));
     return this.#feed;
@@ -180,6 +193,31 @@ class Merged<E extends Positioned> implements Subscriber {
       }
       this.#feed.wake();
     }, isAdvancing ? this.#floor : undefined);
+  }
+
+  #followLosses(losses: readonly Losses[], after: Position): void {
+    const find = (): void => {
+      this.#loss = lostCommands(losses).find(({ until }) => comparePositions(until, after) > 0);
+    };
+    find();
+    this.#unlisten = losses.map((one) =>
+      one.listen(() => {
+        find();
+        // The replica is in the middle of a command.
+        void Promise.resolve().then(() => this.#feed.wake());
+      })
+    );
+  }
+
+  /** The surviving events come first, so a reader that resumes after the loss misses none of them. */
+  #takeUntilLoss(): E | Notice | null {
+    const [event, loss] = [this.#take(), this.#loss];
+    if (loss === undefined) return event;
+    const isReached = event === null
+      ? this.#sentCaughtUp && this.#isEmpty && this.#own?.isCaughtUp !== false
+      : "position" in event && event.position >= formatPosition(loss.until);
+    if (isReached) throw lostError("continue these deliveries", loss);
+    return event;
   }
 
   #take(): E | Notice | null {
@@ -295,9 +333,16 @@ class Merged<E extends Positioned> implements Subscriber {
 
   #stop(): void {
     this.#stopped = true;
+    for (const unlisten of this.#unlisten) unlisten();
     this.#cancelHistoryCheck();
     this.#cancelConfirm();
     this.#own?.close();
     this.#shared?.leave(this);
   }
+}
+
+/** Oldest first. The announcement of a restore concerns only keys, and may cover commands that this cluster has ordered. */
+function lostCommands(losses: readonly Losses[]): readonly Loss[] {
+  return losses.flatMap(({ all }) => all).filter(({ cause }) => cause !== "restore")
+    .sort((a, b) => comparePositions(a.until, b.until));
 }

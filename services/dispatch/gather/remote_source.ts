@@ -43,7 +43,12 @@ export interface GroupRequest {
   readonly takesStalls?: boolean;
 }
 
-export type GroupReply<E> = GroupItem<E> | GroupItem<E>[];
+/** A list in a `Kind` of its own. It arrives as its items, unless this node serves the stream itself. */
+interface Wrapped<E> {
+  readonly items: readonly GroupItem<E>[];
+}
+
+export type GroupReply<E> = GroupItem<E> | GroupItem<E>[] | Wrapped<E>;
 
 type Connection<E> = PeerConnection<GroupReply<E>, Version>;
 
@@ -69,6 +74,14 @@ const itemBytes = 128;
 /** Whether a new stream reads the group from this node's replica. It always does for the configuration. */
 export function isReadHere({ peers }: Context, group: GroupId): boolean {
   return !peers.isNeeded || group === metaId || peers.serves(group);
+}
+
+/** An open stream need not wait for the announcement in the group that takes the lost one's place. */
+export function refuseGivenUp({ orderer }: Context, group: GroupId): void {
+  const lost = orderer.topology.lostGroups?.find(({ id }) => id === group);
+  if (lost === undefined) return;
+  const why = `group ${lost.name} was given up with all its data; start again from the current state`;
+  throw new CarillonError("compacted", `Cannot continue this stream: ${why}`, { facts: { lost: "give-up" } });
 }
 
 export class RemoteSource<E, Args> implements GroupSource<E> {
@@ -158,7 +171,8 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
         const connection = await peers.open(stream, [this.group], request, opening);
         for await (const reply of connection) {
           if (signal.aborted) return;
-          for (const item of Array.isArray(reply) ? reply : [reply]) this.#accept(connection, item);
+          const items = Array.isArray(reply) ? reply : "items" in reply ? reply.items : [reply];
+          for (const item of items) this.#accept(connection, item);
           if (this.isConnected) retryMs = 0;
           reader.wake();
           while (!this.#hasRoom && !signal.aborted) {
@@ -176,6 +190,7 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
         signal.removeEventListener("abort", abort);
         abort();
       }
+      refuseGivenUp(this.#context, this.group);
       if (!hasGroup(orderer.topology, this.group)) {
         throw new CarillonError(
           "not-found",
@@ -217,13 +232,13 @@ export class RemoteSource<E, Args> implements GroupSource<E> {
 
 /**
  * The serving side. A reply costs far more than an event, so it has all events that are ready. `itemOf` returns null for an
- * event that is not sent, or not yet. `listOf` may wrap a list in a `Kind` that arrives as that list.
+ * event that is not sent, or not yet.
  */
 export async function* repliesOf<T, E>(
   { takesLists = false }: GroupRequest,
   feed: Feed<T>,
   itemOf: (event: T) => GroupItem<E> | null,
-  listOf: (items: GroupItem<E>[]) => object = (items) => items,
+  listOf: (items: GroupItem<E>[]) => GroupReply<E> = (items) => items,
 ): AsyncGenerator<GroupReply<E>> {
   for await (const first of feed) {
     const items: GroupItem<E>[] = [];
@@ -234,6 +249,6 @@ export async function* repliesOf<T, E>(
       if (item?.kind === "events") bytes += item.bytes + itemBytes;
       event = takesLists && bytes < replyBytesMax ? feed.poll() : null;
     }
-    if (items.length > 0) yield takesLists ? listOf(items) as GroupItem<E>[] : items[0]!;
+    if (items.length > 0) yield takesLists ? listOf(items) : items[0]!;
   }
 }

@@ -4,7 +4,6 @@
  */
 import type { Log, LogPage, LogRecord, TailOptions, Version } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
-import { boundary } from "../../call/peers/positions.ts";
 import { parseFrom } from "../../log/offsets.ts";
 import { LocalTail, tailPage } from "../../log/tail.ts";
 import { Feed } from "../../stream/feed.ts";
@@ -21,7 +20,10 @@ export function tail(
   const stop = new AbortController();
   const { signal } = stop;
   let local: LocalTail | null = null;
-  /** Where the next page begins. `position` makes a replica wait that lags behind the one that served the last. */
+  /**
+   * Where the next page begins. `position` makes a replica wait that lags behind the one that served the last, and refuse
+   * if a recovery has lost that page.
+   */
   let [next, generation, position]: [number, number, Version] = [0, 0, ""];
   let page: readonly LogRecord[] = [];
   let taken = 0;
@@ -49,11 +51,11 @@ export function tail(
     if (feed.hasPendingRead) Promise.resolve().then(() => feed.wake());
   };
   const readNext = (): void => {
-    local ??= LocalTail.open(context, log.name, generation, changed);
+    local ??= LocalTail.open(context, log.name, { generation, after: position }, changed);
     const records = local?.read(next) ?? null;
     if (records !== null) return records instanceof Promise ? waitFor(records) : turn(records);
     if (local !== null && local.position > position) position = local.position;
-    const after = boundary(context, position);
+    const after = position;
     local?.stop();
     local = null;
     const poll = (): Promise<LogPage> => log.read({ ...longPoll, from: next, generation, after, signal });

@@ -31,7 +31,14 @@ import { byPosition, ChangeList } from "./change_list.ts";
 import { type FormerOwners, formerOwners } from "./former_owners.ts";
 import { persistently } from "./persistently.ts";
 import { positionOf, readParts } from "./reads.ts";
-import { type GroupReply, type GroupRequest, isReadHere, RemoteSource, repliesOf } from "./remote_source.ts";
+import {
+  type GroupReply,
+  type GroupRequest,
+  isReadHere,
+  refuseGivenUp,
+  RemoteSource,
+  repliesOf,
+} from "./remote_source.ts";
 
 /** A page of existing entries is held until the reader has taken it. One from another node costs a round trip. */
 const localPage = { limit: 256, bytes: 64 << 10 };
@@ -201,6 +208,7 @@ class Watcher {
     const { signal } = this.#stop;
     this.#changes!.stop();
     this.#changes = null;
+    for (const { group } of this.#parts) refuseGivenUp(context, group);
     const find = (): Promise<FormerOwners | null> => {
       this.#parts = this.#partsFrom(this.#keys.from);
       return formerOwners(context, this.#parts, position, { signal });

@@ -34,6 +34,7 @@ export const opExpire = 12;
 // 13 to 18 move keys too.
 /** A multi-group command that changes nothing. While it is parked, writes to its ranges wait. */
 export const opReadLock = 19;
+// 20 announces lost history: see losses.ts.
 export const ttlBytes = 7;
 
 /** The values of a module's `op…` constants. */

@@ -38,8 +38,13 @@ export const revisionGap = 1_000_000_000;
 /** No jump goes further, so that counting stays exact whatever has been written to the counter. */
 export const jumpMax: number = 2 ** 52;
 
-export function jumpFrom(revision: number): number {
-  return Math.min(revision + revisionGap, jumpMax);
+/** The configuration group records the revision whenever it has risen by this much. */
+export const recordedStep: number = 10 * revisionGap;
+/** How far revisions jump after a loss, which may include jumps and the last update of that record. */
+export const lossGap: number = 10 * recordedStep;
+
+export function jumpFrom(revision: number, gap: number = revisionGap): number {
+  return Math.min(revision + gap, jumpMax);
 }
 
 export function encodeCounter({ revision, writtenAt, first, origin, beganAt }: Counter): Uint8Array {

@@ -18,8 +18,11 @@ import {
   counterKey,
   decodeCounter,
   encodeCounter,
+  etcdKeys,
   jumpFrom,
+  jumpMax,
   keysPrefix,
+  lossGap,
   stamped,
   storedKeys,
 } from "./etcd_layout.ts";
@@ -42,6 +45,7 @@ export class EtcdRevisions implements State {
   isHeld: (range: KeyRange) => boolean = () => false;
   /** While a parked command executes, the timestamp that the log has reached. */
   releasedAt: () => Micros = () => 0;
+  onRevision: (revision: number) => void = () => {};
   readonly #entry: CounterEntry;
   /** Null until the group has had the counter. */
   #counter: Counter | null = null;
@@ -86,6 +90,22 @@ export class EtcdRevisions implements State {
     const first = Math.max(counter.revision + 1, jumpFrom(Math.max(counter.revision, copied)));
     this.#write(position, first, { ...counter, first });
     return null;
+  }
+
+  /**
+   * Returns the revision from which counting must continue after a loss, at least `least`. Jumps there, unless that would
+   * overtake a parked command.
+   */
+  skipLost(position: Position, least: number): number {
+    const { counter } = this;
+    if (counter === null) return least;
+    const first = Math.max(
+      counter.revision + 1,
+      jumpFrom(counter.revision, lossGap),
+      Math.min(least, jumpMax),
+    );
+    if (!this.isHeld(etcdKeys)) this.#write(position, first, { ...counter, first });
+    return first;
   }
 
   /** For a key that exists. Returns whether it may be deleted. */
@@ -174,5 +194,6 @@ export class EtcdRevisions implements State {
     this.#counter = { revision, writtenAt: position.major, first, origin, beganAt };
     this.#counted = position;
     this.#entry.write(position, encodeCounter(this.#counter));
+    this.onRevision(revision);
   }
 }

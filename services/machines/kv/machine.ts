@@ -39,6 +39,7 @@ import { EtcdRevisions } from "./etcd_revisions.ts";
 import { History } from "./history.ts";
 import { historyItems } from "./history_snapshot.ts";
 import type { KeyRange } from "../keys.ts";
+import { isAnnounced, Losses, lostError, opAnnounce, readAnnounce } from "./losses.ts";
 import { MoveSteps } from "./move_steps.ts";
 import { type MoveOp, Moves } from "./moves.ts";
 import { kvOutcomes, type KvResult, type Stored } from "./outcome.ts";
@@ -70,6 +71,7 @@ export class KvMachine implements Machine {
   readonly history: History;
   /** The key ranges that have moved in or out. */
   readonly moves = new Moves();
+  readonly losses: Losses = new Losses();
   readonly adopted: AdoptedRecords;
   readonly revisions: EtcdRevisions = new EtcdRevisions({
     writtenAt: () => this.moves.isForeign(counterKey) ? undefined : this.versionOf(counterKey)?.major,
@@ -276,6 +278,8 @@ export class KvMachine implements Machine {
         return locked;
       case opExpire:
         return this.#expire(position, reader);
+      case opAnnounce:
+        return this.#announce(position, reader);
       default: {
         const result = this.#steps.apply(op satisfies MoveOp, position, reader, this.#entries);
         this.publish();
@@ -354,6 +358,19 @@ export class KvMachine implements Machine {
     return { kind: "erased", count: keys.length, more: keys.length === expiredPerCommand };
   }
 
+  #announce(position: Position, reader: Reader): KvResult {
+    const loss = readAnnounce(position, reader);
+    if (loss === null) return badRequest;
+    if (!isAnnounced(this.losses.all, loss)) {
+      this.losses.add({
+        ...loss,
+        revision: loss.revision && this.revisions.skipLost(position, loss.revision),
+      });
+      this.history.wake({ from: "", to: null });
+    }
+    return { kind: "announced" };
+  }
+
   read(key: string): Stored | Promise<Stored> | null {
     return this.#entries.get(key);
   }
@@ -389,7 +406,7 @@ export class KvMachine implements Machine {
 
   /** Whether a command after this position may have changed the range, or is parked and may change it. */
   hasChanged(range: KeyRange, after: Position): boolean {
-    if (this.history.arrivals.after(after, [range]).length > 0) return true;
+    if (this.history.arrivals.after(after, [range]).length > 0 || this.losses.after(after)) return true;
     const cursor = this.history.open(after, range.from, range.to);
     if (cursor === null || this.history.seek(cursor) !== null || cursor.heldAt !== null) return true;
     const { renewals } = this.history;
@@ -408,6 +425,7 @@ export class KvMachine implements Machine {
   /** The state immediately after `position`, which the replica must have passed. Throws `compacted`. */
   at(position: Position, { from, to }: KeyRange): HistoricalEntries {
     const oldest = this.history.oldestOf(from, to);
+    this.#refuseLost(position, position, oldest);
     if (comparePositions(oldest, position) > 0) {
       throw compactedError(position, oldest, comparePositions(oldest, this.history.oldest) > 0);
     }
@@ -420,8 +438,19 @@ export class KvMachine implements Machine {
    */
   replaced(key: string, position: Position, until: Position): Stored | Promise<Stored> | null | undefined {
     const { oldest } = this.history;
+    this.#refuseLost(position, until, oldest);
     if (comparePositions(oldest, position) > 0) throw compactedError(position, oldest);
     return new HistoricalEntries(position, this.#entries, this.history).replaced(key, until);
+  }
+
+  /** Whether the state at this position is neither evicted nor lost. */
+  retains(position: Position): boolean {
+    return comparePositions(this.history.oldest, position) <= 0 && !this.losses.between(position);
+  }
+
+  #refuseLost(from: Position, to: Position, oldest: Position): void {
+    const loss = this.losses.between(from, to);
+    if (loss !== undefined) throw lostError(`read at position ${formatPosition(from)}`, loss, oldest);
   }
 
   /** The number of entries in the range, and the total size of their keys and values. */
@@ -457,6 +486,7 @@ export class KvMachine implements Machine {
   digest(): string {
     const hash = this.#entries.addTo(new Hash());
     if (!this.moves.isEmpty) hash.text(binaryString(this.moves.write()));
+    if (this.losses.all.length > 0) hash.bytes(this.losses.write()!);
     this.adopted.addTo(hash);
     return hash.digest();
   }
@@ -467,7 +497,8 @@ export class KvMachine implements Machine {
   }
 
   get isBlank(): boolean {
-    return this.#isKeyless && this.#entries.index.size === 0 && this.moves.isEmpty;
+    return this.#isKeyless && this.#entries.index.size === 0 && this.moves.isEmpty &&
+      this.losses.all.length === 0;
   }
 
   snapshot(): KvItems {
@@ -476,6 +507,7 @@ export class KvMachine implements Machine {
       { newest: this.#newest, entries: index.size, bytes },
       this.moves.isEmpty ? null : this.moves.write(),
       deadlines.size === 0 ? null : deadlines.view(),
+      this.losses.write(),
     );
   }
 
@@ -513,10 +545,11 @@ export class KvMachine implements Machine {
     return comparePositions(newest, changedAt) >= 0 ? newest : changedAt;
   }
 
-  #replace(position: Position, { entries, newest, moves, history }: KvState): void {
+  #replace(position: Position, { entries, newest, moves, history, losses = [] }: KvState): void {
     this.moves.restore(moves);
     this.#steps.changedAt = newest;
     this.#entries = this.#listening(entries);
+    this.losses.restore(losses);
     this.history.restart(position, newest, entries.files, history);
     this.onDeadline();
   }
@@ -529,4 +562,4 @@ export class KvMachine implements Machine {
 }
 
 /** The ops that `apply` does not handle inline. Unknown ones are rejected with the move steps. */
-type RareOp = Exclude<KvOp, typeof opPut | typeof opDelete | typeof opPutFor> | MoveOp;
+type RareOp = Exclude<KvOp, typeof opPut | typeof opDelete | typeof opPutFor> | MoveOp | typeof opAnnounce;

@@ -42,6 +42,7 @@ export type KvResult =
   /** `more`: there may be further entries to delete. */
   | { readonly kind: "erased"; readonly count: number; readonly more: boolean }
   | { readonly kind: "locked" }
+  | { readonly kind: "announced" }
   | MoveResult
   | BadRequest;
 
@@ -84,6 +85,7 @@ function written(result: KvResult): Writer {
     case "renewed":
     case "erased":
     case "locked":
+    case "announced":
     case "moving":
     case "overtaken":
     case "early":

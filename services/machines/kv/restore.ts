@@ -7,7 +7,8 @@ import { ttlBytes } from "./command.ts";
 import type { Entries } from "./entries.ts";
 import type { StoredHistory } from "./history.ts";
 import { KvHistoryLoader } from "./history_snapshot.ts";
-import { deadlinesFollow, type KvTotals, movesFollow, totalsBytes } from "./snapshot.ts";
+import { type Loss, readLosses } from "./losses.ts";
+import { deadlinesFollow, type KvTotals, lossesFollow, movesFollow, totalsBytes } from "./snapshot.ts";
 
 /** The whole state of a KV machine. */
 export interface KvState {
@@ -18,6 +19,7 @@ export interface KvState {
   readonly moves: Uint8Array | null;
   /** Null if the checkpoint has none. */
   readonly history: StoredHistory | null;
+  readonly losses?: readonly Loss[];
 }
 
 export class KvLoader implements ItemLoader {
@@ -28,7 +30,9 @@ export class KvLoader implements ItemLoader {
   readonly #reader = new Reader();
   #totals: KvTotals | null = null;
   #moves: Uint8Array | null = null;
+  #losses: readonly Loss[] = [];
   /** What is still to come after the totals. */
+  #lossesFollow = false;
   #movesFollow = false;
   #deadlinesFollow = false;
   #last = "";
@@ -43,7 +47,7 @@ export class KvLoader implements ItemLoader {
 
   measure(bytes: Uint8Array, at: number, end: number): number {
     if (this.#totals === null) return totalsBytes;
-    if (this.#movesFollow) return end - at < 4 ? 4 : 4 + readU32(bytes, at);
+    if (this.#lossesFollow || this.#movesFollow) return end - at < 4 ? 4 : 4 + readU32(bytes, at);
     if (end - at < 2) return 2;
     const key = bytes[at]! | bytes[at + 1]! << 8;
     return key === 0 ? 2 : 2 + key + ttlBytes;
@@ -56,9 +60,13 @@ export class KvLoader implements ItemLoader {
       if (!reader.done || comparePositions(newest, this.#position) > 0) {
         throw corrupt("its last change is invalid");
       }
-      this.#totals = { newest, entries, bytes: size % deadlinesFollow };
+      this.#totals = { newest, entries, bytes: size % lossesFollow };
+      this.#lossesFollow = size % deadlinesFollow >= lossesFollow;
       this.#movesFollow = size >= movesFollow;
       this.#deadlinesFollow = size % movesFollow >= deadlinesFollow;
+    } else if (this.#lossesFollow) {
+      this.#losses = readLosses(bytes.subarray(at + 4, end));
+      this.#lossesFollow = false;
     } else if (this.#movesFollow) {
       this.#moves = bytes.slice(at + 4, end);
       this.#movesFollow = false;
@@ -69,7 +77,7 @@ export class KvLoader implements ItemLoader {
       this.#entries.deadlines.set(key, reader.u53());
       this.#last = key;
     }
-    return this.#movesFollow || this.#deadlinesFollow;
+    return this.#lossesFollow || this.#movesFollow || this.#deadlinesFollow;
   }
 
   takeItem(head: Reader, address: number, size: number): void {
@@ -95,6 +103,7 @@ export class KvLoader implements ItemLoader {
       newest: this.#totals!.newest,
       moves: this.#moves,
       history: this.history.stored,
+      losses: this.#losses,
     });
   }
 }

@@ -4,7 +4,8 @@
  *
  * If keys have moved in or out, 2^52 is added to the bytes, and the move state follows: size u32 · JSON. If entries
  * have deadlines, 2^51 is added, and the deadlines come last, in key order: key length u16 · key · deadline u53, and
- * 0 u16 at the end. Versions without these features reject such a checkpoint.
+ * 0 u16 at the end. If history was lost, 2^50 is added, and the losses come first: size u32 · see losses.ts.
+ * Versions without these features reject such a checkpoint.
  */
 import type { Position } from "../../../core/position.ts";
 import { positionBytes, type Writer } from "../../memory/bytes.ts";
@@ -21,11 +22,13 @@ export interface KvTotals {
 export const totalsBytes = positionBytes + 14;
 export const movesFollow = 2 ** 52;
 export const deadlinesFollow = 2 ** 51;
+export const lossesFollow = 2 ** 50;
 /** Deadlines that are looked up at a time. */
 const pageDeadlines = 1_000;
 
 export class KvItems implements Items {
   #totals: KvTotals | null;
+  #losses: Uint8Array | null;
   #moves: Uint8Array | null;
   #deadlines: DeadlinesView | null;
   /** The current page, and the first key after it; `#next` is null after the last page. */
@@ -33,8 +36,14 @@ export class KvItems implements Items {
   #at = 0;
   #next: string | null = "";
 
-  /** `moves` is the serialized move state, or null if no keys have moved. `deadlines` is null if there are none. */
-  constructor(totals: KvTotals, moves: Uint8Array | null, deadlines: DeadlinesView | null) {
+  /** `moves` is the serialized move state, or null if no keys have moved. The others are null if there are none. */
+  constructor(
+    totals: KvTotals,
+    moves: Uint8Array | null,
+    deadlines: DeadlinesView | null,
+    losses: Uint8Array | null,
+  ) {
+    this.#losses = losses;
     this.#totals = totals;
     this.#moves = moves;
     this.#deadlines = deadlines;
@@ -42,6 +51,7 @@ export class KvItems implements Items {
 
   next(): number {
     if (this.#totals !== null) return totalsBytes;
+    if (this.#losses !== null) return 4 + this.#losses.byteLength;
     if (this.#moves !== null) return 4 + this.#moves.byteLength;
     if (this.#deadlines === null) return 0;
     while (this.#at === this.#page.length && this.#next !== null) {
@@ -58,9 +68,12 @@ export class KvItems implements Items {
     if (this.#totals !== null) {
       const { newest, entries, bytes } = this.#totals;
       const follow = (this.#moves === null ? 0 : movesFollow) +
-        (this.#deadlines === null ? 0 : deadlinesFollow);
+        (this.#deadlines === null ? 0 : deadlinesFollow) + (this.#losses === null ? 0 : lossesFollow);
       writer.position(newest).u53(entries).u53(bytes + follow);
       this.#totals = null;
+    } else if (this.#losses !== null) {
+      writer.u32(this.#losses.byteLength).bytes(this.#losses);
+      this.#losses = null;
     } else if (this.#moves !== null) {
       writer.u32(this.#moves.byteLength).bytes(this.#moves);
       this.#moves = null;
@@ -75,6 +88,7 @@ export class KvItems implements Items {
   }
 
   close(): void {
+    this.#losses = null;
     this.#totals = null;
     this.#moves = null;
     this.#deadlines?.close();

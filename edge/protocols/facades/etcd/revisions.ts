@@ -42,6 +42,8 @@ export class Revisions {
   /** The latest counter that has been seen, and the last position at which it is known to be current. */
   #latest: { readonly counter: Counter; until: Version } | null = null;
   #isCounting = false;
+  /** The group in which the counter was found. One that replaces a lost group has none. */
+  #countedIn: GroupId = 0;
   #preparing: Promise<void> | null = null;
   readonly #found = new Map<number, Version>();
 
@@ -52,6 +54,11 @@ export class Revisions {
   /** Whether the replicas count, and apply etcd's writes themselves. */
   get isCounting(): boolean {
     return this.#isCounting;
+  }
+
+  /** Whether `prepare` has nothing to do. */
+  get isPrepared(): boolean {
+    return this.#isCounting && this.#countedIn === this.#host.home();
   }
 
   /** The revision to which the counter last jumped, after a restore or a recovery; otherwise at most 1. */
@@ -68,17 +75,19 @@ export class Revisions {
 
   async #prepare(call: { options(): CallOptions }): Promise<void> {
     const { service } = this.#host.own;
-    while (!this.#isCounting && await this.#canCount(call)) {
+    while (!this.isPrepared && await this.#canCount(call)) {
+      const home = this.#host.home();
+      const found = (): void => void ([this.#isCounting, this.#countedIn] = [true, home]);
       const { entry, position } = await service.kv.read(counterKey, {
         consistency: "local",
         ...call.options(),
       });
-      if (this.#note(entry, position) !== null) return void (this.#isCounting = true);
+      if (this.#note(entry, position) !== null) return found();
       const begin = { name: "begin", origin: await this.#origin(entry, call.options()) } as const;
       const result = await service.txn().etcd(counterKey, begin).commit(call.options());
       // A parked command holds etcd's keys.
       if (!result.ok) await sleep(this.#host.clock, beginRetryMs);
-      else this.#isCounting = await this.#counterAt(result.position, call.options()) !== null;
+      else if (await this.#counterAt(result.position, call.options()) !== null) found();
     }
   }
 
@@ -176,6 +185,10 @@ export class Revisions {
   }
 
   #uncounted(position: Version): number {
+    if (this.#latest !== null && position > this.#latest.until) {
+      const why = "its counter was lost with the group's data, and the next call begins a new one; try again";
+      throw new CarillonError("joining", `Cannot tell etcd's revision: ${why}`, { retryable: true });
+    }
     return Math.min(timestampOf(position), this.#latest?.counter.origin ?? Infinity);
   }
 
@@ -197,7 +210,7 @@ export class Revisions {
     const isCounter = counter !== null && counter.writtenAt === timestampOf(entry!.version);
     if (this.#latest === null || position > this.#latest.until) {
       if (isCounter) this.#latest = { counter, until: position };
-      else this.#isCounting = false;
+      else this.#countedIn = 0;
     }
     return isCounter ? counter : null;
   }

@@ -118,7 +118,7 @@ export class EtcdServer {
       const timeoutMs = timeoutMsOf(exchange.header("grpc-timeout"));
       const { revisions, own } = this.#facade;
       // Health checks respond without a quorum, and have no revision.
-      if (!revisions.isCounting && !method.name.includes("Health/")) {
+      if (!method.name.includes("Health/") && !revisions.isPrepared) {
         await revisions.prepare(new Call(this.#facade, own));
       }
       if (method.kind !== "stream") await this.#unary(method, session, wire, peer, timeoutMs, exchange);

@@ -109,10 +109,7 @@ export class WatchFeed {
         let offers = 0;
         for (const batch of await run.reader.take()) {
           if (offers > offersPerTick) offers = await nextTick(facade).then(() => 0);
-          const { jumpedTo } = facade.revisions;
-          if (!signal.aborted && run.reached.revision < jumpedTo && jumpedTo <= batch.revision) {
-            for (const watcher of [...this.#watchers]) watcher.stream.jump(watcher, jumpedTo);
-          }
+          this.#reportJump(run, batch);
           if (signal.aborted) return;
           for (const [watchers, events] of this.#watchers.match(batch.events)) {
             offers += watchers.size;
@@ -124,13 +121,23 @@ export class WatchFeed {
       } catch (error) {
         if (!hasCode(error, "compacted")) throw error;
         await sleep(facade.clock, restartMs);
-        const now = await whenAvailable(facade.clock, signal, () => markOf(linearizableSnapshot(facade)));
+        const now = await whenAvailable(facade.clock, signal, async () => {
+          await facade.revisions.prepare(new Call(facade, facade.own));
+          return await markOf(linearizableSnapshot(facade));
+        });
+        this.#reportJump(run, now);
         if (signal.aborted) return;
         for (const watcher of this.#watchers) watcher.stream.skip(watcher, now);
         [run.reader, run.reached] = [this.#readerAfter(now), now];
       }
       this.#release();
     }
+  }
+
+  #reportJump({ stop, reached }: Run, next: Mark): void {
+    const { jumpedTo } = this.#facade.revisions;
+    if (stop.signal.aborted || reached.revision >= jumpedTo || jumpedTo > next.revision) return;
+    for (const watcher of [...this.#watchers]) watcher.stream.jump(watcher, jumpedTo);
   }
 
   #release(): void {
