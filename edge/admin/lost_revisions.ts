@@ -1,4 +1,7 @@
-/** A group that was forced to continue would hand out the etcd revisions of its lost writes again. */
+/**
+ * A group that was forced to continue would hand out the etcd revisions of its lost writes again. From command level 4 on,
+ * the announcement of the loss prevents that instead.
+ */
 import { CarillonError } from "../../core/errors.ts";
 import type { Kv } from "../../services/api.ts";
 import { counterKey } from "../../services/machines/kv/etcd_layout.ts";

@@ -1,7 +1,7 @@
 /** Parses a scan, and reads one page of it from one group, in key order. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { comparePositions, type Position, start } from "../../core/position.ts";
+import { type Position, start } from "../../core/position.ts";
 import type { KvReadOptions, ScanOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { scanBytesOf, type ServiceLimits } from "../limits.ts";
