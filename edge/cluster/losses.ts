@@ -42,7 +42,8 @@ export async function announceForced(context: Context, id: GroupId, view: () => 
   // An earlier recovery whose announcement is missing has lost older history.
   const announced = context.replicas.kvs.get(id)?.machine.losses.all ?? [];
   const isOnlyLoss = recordedLosses(orderer.topology, group).every((one) => isAnnounced(announced, one));
-  const since = isOnlyLoss ? before.frontier : start;
+  const wholeStamp = orderer.topology.order.merge === "ts" && { group: 0xffff, minor: 0xff };
+  const since = isOnlyLoss ? { ...before.frontier, ...wholeStamp } : start;
   for (const end = mono() + withinMs; mono() < end && !requests.closed;) {
     await new Promise<void>((resolve) => after(pollMs, resolve));
     const { epoch } = seen() ?? before;

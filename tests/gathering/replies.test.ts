@@ -25,7 +25,7 @@ async function replies(takesLists: boolean, bytes: number): Promise<unknown[]> {
   const seen: unknown[] = [];
   try {
     for await (const reply of repliesOf({ group: 1, after: "start", takesLists }, feed, itemOf)) {
-      seen.push(Array.isArray(reply) ? reply.map(eventOf) : eventOf(reply));
+      seen.push(Array.isArray(reply) ? reply.map(eventOf) : eventOf(reply as GroupItem<number>));
     }
   } catch (error) {
     seen.push((error as Error).message);

@@ -16,13 +16,13 @@ import {
   readRanges,
 } from "./command.ts";
 import { opAnnounce } from "./losses.ts";
-import { type MoveOp, Moves, opAdopt, opCancel, opRemember } from "./moves.ts";
+import { type MoveOp, Moves, opAdopt, opCancel, opRemember, opRememberScoped } from "./moves.ts";
 
 export function claimsOf(position: Position, reader: Reader): readonly Claim[] {
   const op = reader.u8() as KvOp | MoveOp | typeof opAnnounce;
   const condition = reader.u8();
   // Expiry skips the keys of parked commands instead, so that it never waits.
-  if (op === opExpire || op === opRemember || op === opCancel) return [];
+  if (op === opExpire || op === opRemember || op === opRememberScoped || op === opCancel) return [];
   // The loss may be the reason why commands are parked.
   if (op === opAnnounce) return [];
   if (op === opErase) return readRanges(reader)?.map((range) => rangeClaim(range, true)) ?? [];

@@ -478,6 +478,10 @@ export class KvMachine implements Machine {
     return this.#entries.deadlines;
   }
 
+  get digests(): Entries["digests"] {
+    return this.#entries.digests;
+  }
+
   stats(): { readonly entries: number; readonly bytes: number; readonly heldBytes: number } {
     const { index, bytes, files } = this.#entries;
     return { entries: index.size, bytes, heldBytes: files.heldBytes };
