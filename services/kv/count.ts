@@ -1,6 +1,6 @@
 /** Counts one group's entries of a range in the index, without loading values. */
 import type { GroupId } from "../../core/ids.ts";
-import { comparePositions, type Position } from "../../core/position.ts";
+import type { Position } from "../../core/position.ts";
 import type { KvReadOptions } from "../api.ts";
 import { executed, readable } from "../call/blocked.ts";
 import type { Context } from "../call/context.ts";
@@ -36,7 +36,7 @@ export async function countGroup(
   const executedUpTo = (): Position => replica.parking.executedUpTo(replica.applied, claim);
   // The state before a parked command may be gone, as after a checkpoint was loaded.
   const skipsParked = isLocal ||
-    isRelaxed(options) && comparePositions(machine.history.oldest, executedUpTo()) <= 0;
+    isRelaxed(options) && machine.retains(executedUpTo());
   const position = asked ?? (skipsParked ? executedUpTo() : replica.applied);
   const release = machine.history.keep(position);
   try {
