@@ -284,7 +284,7 @@ export function withAcceptorsRestored(document: ClusterDocument, view: NodeView)
     if (!alone.includes(group)) return group;
     const { acceptors, q1, q2, founders = { acceptors, q1, q2 } } = group;
     const { epoch } = everyGroup(view).find((one) => one.group === group.id)!;
-    return { ...group, founders, epoch: { number: epoch + 1, acceptors, q1, q2 } };
+    return { ...group, founders, forcedEpoch: epoch, epoch: { number: epoch + 1, acceptors, q1, q2 } };
   };
   return { ...document, groups: document.groups.map(again), meta: again(document.meta) };
 }
