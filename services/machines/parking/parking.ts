@@ -547,13 +547,19 @@ export class Parking implements Machine {
     this.commits.add({ position, origin, service, others, isAbort }, name);
   }
 
-  #remember({ keyed, position, service }: Parked, result: object): void {
+  #remember(parked: Parked, result: object): void {
+    const { keyed, position, service } = parked;
     const outcome = keyed === null ? null : this.#host.machines[service]!.outcomes?.write(result) ?? null;
     if (outcome === null) return;
     const { key, fingerprint } = keyed as Keyed;
     const idempotency = this.#host.idempotency.for(position);
     if (idempotency.find(key, position) === undefined) {
-      idempotency.keep(key, { fingerprint, position, outcome });
+      idempotency.keep(key, {
+        fingerprint,
+        position,
+        outcome,
+        scope: this.#host.idempotency.scopeOf(parked),
+      });
     }
   }
 
