@@ -19,7 +19,9 @@ export function listedNow(context: Context): readonly Listed[] {
   if (catalog === undefined) return [];
   return listedIn(context, catalog.machine).map((log) => {
     const { moved } = catalog.machine.find(log.name)!;
-    return moved === undefined ? log : { ...log, origin: groupName(context.orderer.topology, moved.origin) };
+    return moved === undefined
+      ? log
+      : { ...log, origin: groupName(context.orderer.topology, moved.origin), moves: moved.count };
   });
 }
 

@@ -1,6 +1,12 @@
-/** While keys move, both groups store them. This decides which of the two a backup omits as a copy. */
+/**
+ * While keys move, both groups store them. So does a group that has missed their move, until it is repaired. This decides
+ * which entries a backup omits as copies.
+ */
+import type { GroupId } from "../../core/ids.ts";
+import type { Partitions } from "../call/partitions.ts";
+import { type KeyRange, overlap } from "../machines/keys.ts";
 import type { KvMachine } from "../machines/kv/machine.ts";
-import type { MovingKeys } from "../machines/kv/moves.ts";
+import { type MovingKeys, without } from "../machines/kv/moves.ts";
 
 /** The entries of a moving range that a group stores at the backup position. */
 export interface MovingEntries extends MovingKeys {
@@ -10,6 +16,36 @@ export interface MovingEntries extends MovingKeys {
 
 export function movingIn(machine: KvMachine): readonly MovingEntries[] {
   return machine.moves.moving.map((keys) => ({ ...keys, ...machine.measure(keys) }));
+}
+
+/** The entries that the group treats as its own, and `partitions` assign to another. They may just have arrived. */
+export function unassignedIn(
+  machine: KvMachine,
+  group: GroupId,
+  partitions: Partitions,
+): readonly MovingEntries[] {
+  const { moving } = machine.moves;
+  return partitions.within("", null, false)
+    .filter((range) => range.group !== group && machine.measure(range).entries > 0)
+    .flatMap(({ from, to }) =>
+      moving.reduce<KeyRange[]>((left, one) => left.flatMap((range) => without(range, one)), [{ from, to }])
+    )
+    .map((range) => ({ ...range, isComing: false, ...machine.measure(range) }))
+    .filter(({ entries }) => entries > 0);
+}
+
+/**
+ * Whether other groups own the whole range at the backup position: they did before it, by `partitions`, and have not handed
+ * it over. `movingOf` is undefined for a group that cannot confirm this.
+ */
+export function isOwnedElsewhere(
+  range: KeyRange,
+  partitions: Partitions,
+  movingOf: (group: GroupId) => readonly KeyRange[] | undefined,
+): boolean {
+  const owned = partitions.within(range.from, range.to, false)
+    .filter((part) => movingOf(part.group)?.some((one) => overlap(one, part)) === false);
+  return owned.reduce((left, part) => left.flatMap((one) => without(one, part)), [range]).length === 0;
 }
 
 /**

@@ -54,6 +54,8 @@ class Snapshot {
 
 export class KeysView {
   readonly moving: readonly MovingEntries[];
+  /** See `unassignedIn`. */
+  readonly unassigned: readonly MovingEntries[];
   readonly #machine: KvMachine;
   readonly #filesNow: () => FilesView;
   readonly #size: Size;
@@ -63,7 +65,13 @@ export class KeysView {
   readonly #segments: readonly Segment[];
 
   /** `written`: the ranges that the parked commands write. */
-  constructor(machine: KvMachine, filesNow: () => FilesView, written: readonly KeyRange[]) {
+  constructor(
+    machine: KvMachine,
+    filesNow: () => FilesView,
+    written: readonly KeyRange[],
+    unassigned: readonly MovingEntries[],
+  ) {
+    this.unassigned = unassigned;
     this.#machine = machine;
     this.#filesNow = filesNow;
     this.#size = machine.stats();
@@ -71,7 +79,7 @@ export class KeysView {
     const source = new Snapshot(machine, filesNow());
     this.#snapshots = [source];
     // A segment must not partly overlap copies, which are not counted.
-    this.#segments = split(written, this.moving).map((range) => {
+    this.#segments = split(written, [...this.moving, ...unassigned]).map((range) => {
       const size = machine.measure(range);
       return { ...range, before: size, size, source };
     });
@@ -92,7 +100,7 @@ export class KeysView {
     this.#snapshots = [first!, ...later.filter((one) => used.has(one))];
   }
 
-  /** `copies`: the ranges of `moving` to omit, here and in `entries`. */
+  /** `copies`: the ranges of `moving` and `unassigned` to omit, here and in `entries`. */
   size(copies: readonly MovingEntries[]): Size {
     const own = this.#segments.filter(({ from }) => !copies.some((range) => contains(range, from)));
     const total = (what: keyof Size): number =>

@@ -34,6 +34,8 @@ export interface Listed {
   readonly retention: Retention | null;
   /** The group in which it was created, if it has moved. Only in lists from this node's catalog. */
   readonly origin?: string;
+  /** With `origin`: how often it has moved. */
+  readonly moves?: number;
 }
 
 /** The contents of the catalog. */
@@ -61,7 +63,7 @@ export function logsOf(
   isPart: boolean,
 ): { readonly logs: readonly BackedUpLog[]; readonly absent: readonly Listed[] } {
   const byGroup = new Map(views.filter(({ logs }) => logs !== null).map((one) => [one.group, one]));
-  const locate = locator(orderer.topology, byGroup, isPart);
+  const locate = locator(orderer.topology, byGroup, listing.before, isPart);
   const newest = new Map(listing.before.map((log) => [log.name, locate(log)]));
   // A log may have arrived in a group after the position, and would look empty in that group's view. The views show
   // only the moves up to the position, so the search starts from an earlier group.
@@ -130,6 +132,7 @@ export function deletedAfterMove(
 function locator(
   topology: Topology,
   views: ReadonlyMap<string, GroupView>,
+  before: readonly Listed[],
   isPart: boolean,
 ): (log: Listed) => Listed {
   type Held = Holding & { readonly group: string };
@@ -140,11 +143,17 @@ function locator(
       if (holding.moves > (latest.get(name)?.moves ?? -1)) latest.set(name, { ...holding, group });
     }
   }
+  const listed = new Map(before.map((log) => [storedName(log.name, log.generation), log]));
   return (log) => {
     const stored = storedName(log.name, log.generation);
     const [holder, last] = [holders.get(stored), former.get(stored)];
     const latest = (last?.moves ?? -1) > (holder?.moves ?? -1) ? last : holder;
     if (latest === undefined) return log;
+    // A recovery has brought back a copy from before a move.
+    const { moves = 0, group } = listed.get(stored) ?? log;
+    if (listed.has(stored) && latest.data === "live" && latest.moves < moves && !views.has(group)) {
+      return { ...log, group };
+    }
     const other = latest.other === undefined ? undefined : groupName(topology, latest.other);
     // A group without a view may own the log by now.
     if (other !== undefined && !views.has(other)) {

@@ -4,6 +4,7 @@ import { type KeyRange, overlap } from "../machines/keys.ts";
 import { plainName } from "../machines/log/command.ts";
 import { type NamedKey, namedKey } from "../memory/text.ts";
 import { keysOf, logOf } from "../machines/parking/claims.ts";
+import { RangeSet } from "../machines/sorted_ranges.ts";
 import { Partitions } from "../call/partitions.ts";
 import { type Cut, writtenBy } from "./parked.ts";
 import type { GroupView } from "./view.ts";
@@ -63,9 +64,11 @@ export function missingKeys(
     spans.length > 0 || views.some(({ group }) => group === name)
   );
   if (isWhole) return [];
+  const omitted = new Map(views.map((view) => [view, new RangeSet(copies.get(view)!)]));
   return new Partitions(topology).within("", null, false).flatMap((partition) => {
     const group = topology.groups.find(({ id }) => id === partition.group)!.name;
     const view = views.find((one) => one.group === group);
+    if (view !== undefined && !omitted.get(view)!.overlaps(partition)) return [];
     // Keys that a group has handed over may be in a missing group.
     const lacking = view === undefined
       ? [partition]

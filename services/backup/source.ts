@@ -26,7 +26,7 @@ import type { LogSummary, ReplicaView } from "./view.ts";
 
 export type SourceRequest =
   | { readonly kind: "take"; readonly position: Position }
-  /** `copies`: indexes into `moving`. */
+  /** `copies`: indexes into `moving`, followed by `unassigned`. */
   | { readonly kind: "keys"; readonly copies: readonly number[] }
   | { readonly kind: "records"; readonly logs: readonly string[] };
 
@@ -34,6 +34,8 @@ export interface ViewSummary {
   readonly size: Size;
   /** With the amounts by which `size` is smaller if the range is omitted. */
   readonly moving: readonly (MovingEntries & { readonly omitted: Size })[];
+  /** Absent if there are none, and before 0.3.0. */
+  readonly unassigned?: ViewSummary["moving"];
   /** Null if the serving node has no replica of the group's logs. */
   readonly logs: readonly (readonly [stored: string, summary: LogSummary])[] | null;
   /** The catalog, if this group held it at the position. */
@@ -150,8 +152,9 @@ async function* respond(source: Source, requests: AsyncIterable<Pending>): Async
       continue;
     }
     const { keys } = viewWith(cuts, "keys")!;
+    const omissible = [...keys!.moving, ...keys!.unassigned];
     const sections = request.kind === "keys"
-      ? [() => keys!.entries(request.copies.map((index) => keys!.moving[index]!))]
+      ? [() => keys!.entries(request.copies.map((index) => omissible[index]!))]
       : request.logs.map((name) => () => viewWith(cuts, "logs")!.records(name));
     for (const section of sections) {
       for await (const item of inBatches(section())) {
@@ -181,15 +184,17 @@ async function take(source: Source, position: Position): Promise<SourceItem> {
   if (why !== null) return { kind: "invalidated", why };
   const keys = viewWith(cuts, "keys")!.keys!;
   const size = keys.size([]);
-  const moving = keys.moving.map((range) => {
+  const measured = (range: MovingEntries): ViewSummary["moving"][number] => {
     const { entries, bytes } = keys.size([range]);
     return { ...range, omitted: { entries: size.entries - entries, bytes: size.bytes - bytes } };
-  });
+  };
+  const moving = keys.moving.map(measured);
+  const unassigned = keys.unassigned.length > 0 && { unassigned: keys.unassigned.map(measured) };
   const logs = viewWith(cuts, "logs")?.logs ?? null;
   const undecided = undecidedIn(context.orderer.topology, cuts);
   return {
     kind: "taken",
-    summary: { size, moving, logs: logs && Array.from(logs, summarize), listed, undecided },
+    summary: { size, moving, ...unassigned, logs: logs && Array.from(logs, summarize), listed, undecided },
     absentLogs: source.absentLogs,
   };
 }

@@ -1,12 +1,13 @@
 /** A backup as the union of the views of all groups at one position. */
 import { formatPosition, type Position } from "../../core/position.ts";
-import type { Topology } from "../../core/topology.ts";
+import { groupName, type Topology } from "../../core/topology.ts";
 import type { Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
+import { Partitions } from "../call/partitions.ts";
 import { KvEntry } from "../kv/entry.ts";
 import { contains } from "../machines/keys.ts";
 import type { BackedUpEntry, Backup, Part } from "./backup.ts";
-import { copiesAmong, type MovingEntries } from "./copies.ts";
+import { copiesAmong, isOwnedElsewhere, type MovingEntries } from "./copies.ts";
 import { type BackedUpLog, deletedAfterMove, type Listing, logsOf } from "./logs.ts";
 import { type Lack, type Missing, missingKeys } from "./missing.ts";
 import type { GroupView } from "./view.ts";
@@ -38,9 +39,19 @@ export class Taken implements Backup {
     const moving = views.flatMap(({ keys }) => keys.moving);
     const copies = new Map(views.map((view) => [view, copiesAmong(view.keys.moving, moving)]));
     // A part keeps what it has handed over, since the target may be in another part and not own it yet.
-    this.#copies = isPart && lack !== null
+    const omitted = isPart && lack !== null
       ? new Map(views.map((view) => [view, view.keys.moving.filter(({ isComing }) => isComing)]))
       : copies;
+    const partitions = new Partitions(topology);
+    const staleIn = (view: GroupView): readonly MovingEntries[] =>
+      view.keys.unassigned.filter((range) =>
+        isOwnedElsewhere(
+          range,
+          partitions,
+          (id) => views.find((one) => one !== view && one.group === groupName(topology, id))?.keys.moving,
+        )
+      );
+    this.#copies = new Map(views.map((view) => [view, [...omitted.get(view)!, ...staleIn(view)]]));
     const sizes = views.map((view) => view.keys.size(this.#copies.get(view)!));
     const parts = views.flatMap(({ logs }) => [...logs?.values() ?? []]);
     this.position = formatPosition(position);

@@ -16,6 +16,8 @@ import type { QueueMachine } from "../machines/queue/machine.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Hosted } from "../replica/replicas.ts";
 import { FilesView } from "../machines/store/view.ts";
+import { partitionsOf } from "../call/partitions.ts";
+import { unassignedIn } from "./copies.ts";
 import { KeysView } from "./keys.ts";
 import type { Times } from "../../core/timekeeper.ts";
 
@@ -42,7 +44,7 @@ interface CapturedLog extends LogSummary {
 export interface GroupView {
   /** The name of the group whose state this is. */
   readonly group: string;
-  readonly keys: Pick<KeysView, "moving" | "size" | "entries">;
+  readonly keys: Pick<KeysView, "moving" | "unassigned" | "size" | "entries">;
   /** By stored name. Null if the group's logs are unavailable. */
   readonly logs: ReadonlyMap<string, LogSummary> | null;
   /** Yields all records of a log that has been written, in batches. */
@@ -87,7 +89,12 @@ export class ReplicaView {
     this.#now = replica.applied.major;
     this.#times = times();
     const ranges = written.flatMap((claim) => keysOf(claim) ?? []);
-    this.keys = kv === undefined ? null : new KeysView(kv, () => this.#filesOfKeys(), ranges);
+    this.keys = kv === undefined ? null : new KeysView(
+      kv,
+      () => this.#filesOfKeys(),
+      ranges,
+      unassignedIn(kv, replica.home, partitionsOf(orderer.topology)),
+    );
     const files = this.#files = machines && new FilesView(replica.files);
     this.logs = machines && new Map(namesIn(machines).map((name) => [name, this.#capture(name, files!)]));
   }

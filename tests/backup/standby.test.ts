@@ -1,7 +1,7 @@
 /** A backup continues at a second replica when the one that it reads from dies, and is still one snapshot. */
 import { afterEach, expect, test } from "bun:test";
 import { type BackupSection, readBackup, writeBackup } from "../../edge/storage/backup/content.ts";
-import { SentKeys } from "../../services/backup/sent_keys.ts";
+import { KeyHashes } from "../../services/backup/key_hashes.ts";
 import { failure } from "../harness/failure.ts";
 import { PeerNetwork } from "../harness/peer_network.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
@@ -78,7 +78,7 @@ test("a backup of another region continues over links when the node that sends i
 });
 
 test("sent keys are recognized in any order, and others are not", () => {
-  const sent = new SentKeys();
+  const sent = new KeyHashes();
   const keys = Array.from({ length: 20_000 }, (_, n) => `user/${n}`);
   const isSent = (_: string, n: number): boolean => n % 3 === 0;
   for (const key of keys.filter(isSent).reverse()) sent.add(key);

@@ -18,7 +18,7 @@ import { confirmCatalog, listedNow } from "../../backup/catalog.ts";
 import type { MovingEntries } from "../../backup/copies.ts";
 import { awaitingVotes, invalidated, unavailable, what } from "../../backup/errors.ts";
 import { lackOf, unionOf } from "../../backup/missing.ts";
-import { SentKeys } from "../../backup/sent_keys.ts";
+import { KeyHashes } from "../../backup/key_hashes.ts";
 import type { Absence } from "../../backup/reach.ts";
 import {
   appliedIn,
@@ -291,9 +291,10 @@ class SourceView implements GroupView {
   #upcoming: string[] = [];
 
   constructor(source: Connection, summary: ViewSummary, standby: Promise<Standby | null> | undefined) {
-    const { size, moving, logs } = summary;
+    const { size, moving, unassigned = [], logs } = summary;
+    const omissible = [...moving, ...unassigned];
     const indexesOf = (copies: readonly MovingEntries[]): number[] =>
-      moving.flatMap((range, index) => copies.includes(range) ? [index] : []);
+      omissible.flatMap((range, index) => copies.includes(range) ? [index] : []);
     this.group = source.group.name;
     this.summary = summary;
     this.#source = source;
@@ -301,8 +302,9 @@ class SourceView implements GroupView {
     this.logs = logs && new Map(logs);
     this.keys = {
       moving,
+      unassigned,
       size: (copies) =>
-        indexesOf(copies).map((index) => moving[index]!.omitted).reduce(
+        indexesOf(copies).map((index) => omissible[index]!.omitted).reduce(
           (rest, { entries, bytes }) => ({ entries: rest.entries - entries, bytes: rest.bytes - bytes }),
           size,
         ),
@@ -344,7 +346,7 @@ class SourceView implements GroupView {
 
   async *#entries(expected: number): AsyncGenerator<readonly Stored[]> {
     const first = this.#source;
-    const sent = new SentKeys();
+    const sent = new KeyHashes();
     let count = 0;
     for await (const batch of this.#read<Stored>(keysSection)) {
       const entries = this.#source === first ? batch : batch.filter(({ key }) => !sent.has(key));
@@ -380,6 +382,12 @@ class SourceView implements GroupView {
     const standby = await this.#standby;
     this.#standby = undefined;
     if (!standby || !isSameView(this.summary, standby.summary)) throw error;
+    // These ranges depend on each node's release and configuration.
+    const omitsUnassigned = this.#copies.some((index) => index >= this.summary.moving.length);
+    if (
+      omitsUnassigned &&
+      JSON.stringify(this.summary.unassigned) !== JSON.stringify(standby.summary.unassigned)
+    ) throw error;
     const sections = this.#upcoming.toReversed();
     this.#source = standby.source;
     this.#upcoming = [];
