@@ -2,6 +2,10 @@
 import { CarillonError, restated } from "../../../core/errors.ts";
 import type { Log, LogInfo } from "../../../services/api.ts";
 import { widestServiceLimits } from "../../../services/limits.ts";
+import { keysPrefix, metadataOf } from "../../../services/machines/kv/etcd_layout.ts";
+import { binaryString } from "../../../services/memory/bytes.ts";
+import { hasPrefix } from "../../protocols/formats/etcd_entries.ts";
+import { SortBuffer } from "../../storage/backup/etcd_order.ts";
 import { withRetries } from "../../storage/backup/retry.ts";
 import { isOverfull, writeEntries } from "../../storage/backup/write_entries.ts";
 import { LogWriter, noRecords } from "../../storage/backup/write_log.ts";
@@ -206,7 +210,10 @@ async function inBatches<T extends NewEntry | NumberedRecord>(
         return await writeLines(lines.slice(lines.length >> 1));
       }
       const named = lines.find(({ item }) => "offset" in item && item.offset === error.facts["offset"]);
-      const where = named === undefined ? place(lines[0]!.number, lines.at(-1)!.number) : place(named.number);
+      const numbers = lines.map(({ number }) => number);
+      const where = named === undefined
+        ? place(Math.min(...numbers), Math.max(...numbers))
+        : place(named.number);
       throw after(causedBy(where, error), isRefused ? "correct the line, " : "");
     }
     done += lines.length;
@@ -219,8 +226,18 @@ async function inBatches<T extends NewEntry | NumberedRecord>(
     bytes = 0;
     await progress.show(count(done, what), total);
   };
+  const add = async (lines: readonly Line<T>[]): Promise<void> => {
+    for (const line of lines) {
+      // A batch must fit in one append, so that it is written atomically.
+      const size = sizeOf(line.item);
+      if (isOverfull(bytes + size, batch.length + 1)) await flush();
+      batch.push(line);
+      bytes += size;
+    }
+  };
   const all = async (): Promise<void> => {
     const lines = linesOf(chunksOf(call, path), name);
+    const order = new LineOrder<T>();
     for (;;) {
       let item: T;
       try {
@@ -231,15 +248,13 @@ async function inBatches<T extends NewEntry | NumberedRecord>(
         item = readLine(line, place(number), source, read);
         checkItem(item, place(number), widestServiceLimits, call.clock.unixMs());
       } catch (error) {
+        await add(order.rest());
         await flush();
         throw after(error, "correct the line, ");
       }
-      // A batch must fit in one append, so that it is written atomically.
-      const size = item.bytes.byteLength + ("key" in item ? item.key.byteLength : 0);
-      if (isOverfull(bytes + size, batch.length + 1)) await flush();
-      batch.push({ number, item });
-      bytes += size;
+      await add(order.next({ number, item }));
     }
+    await add(order.rest());
     await flush();
   };
   try {
@@ -251,6 +266,35 @@ async function inBatches<T extends NewEntry | NumberedRecord>(
   }
   if (done === 0) await call.output.note(`${name} is empty`);
   return done;
+}
+
+/** Sorts consecutive lines with etcd's keys by revision. */
+class LineOrder<T extends NewEntry | NumberedRecord> {
+  readonly #held = new SortBuffer<Line<T>>();
+  readonly #keys = new Set<string>();
+
+  /** Returns the lines that are due. */
+  next(line: Line<T>): readonly Line<T>[] {
+    const { item } = line;
+    if (!("key" in item) || !hasPrefix(item.key, keysPrefix)) return [...this.rest(), line];
+    const key = binaryString(item.key);
+    // Of two lines with one key, the later one wins.
+    const due = this.#held.isFull || this.#keys.has(key) ? this.rest() : [];
+    const { mod } = metadataOf(item.type, Infinity, null);
+    this.#held.add(line, mod === Infinity ? 0 : mod, sizeOf(item));
+    this.#keys.add(key);
+    return due;
+  }
+
+  rest(): readonly Line<T>[] {
+    if (this.#keys.size === 0) return [];
+    this.#keys.clear();
+    return this.#held.take();
+  }
+}
+
+function sizeOf(item: NewEntry | NumberedRecord): number {
+  return item.bytes.byteLength + ("key" in item ? item.key.byteLength : 0);
 }
 
 function readLine<T>(line: Uint8Array, what: string, source: string, read: Work<T>["read"]): T {

@@ -1,6 +1,6 @@
 /**
  * A cluster whose etcd port has been used has a counter even when it is empty. A restore makes that jump past the
- * revisions of the backup, before it writes their keys. A cluster without one continues from the restored entry later.
+ * revisions of the backup, before it writes their keys. A cluster without one continues from the restored entry.
  */
 import type { Carillon } from "../../../services/api.ts";
 import { counterKey, encodeCounter, keysPrefix } from "../../../services/machines/kv/etcd_layout.ts";
@@ -10,7 +10,7 @@ import type { Written } from "./write_entries.ts";
 
 type Write = (entries: readonly NewEntry[], keep: boolean) => Promise<Written>;
 
-/** Wraps `write`, which must then get the entries of the backup in key order. Existing keys are kept. */
+/** Wraps `write`, which must then get the counter before the keys. Existing keys are kept. */
 export function advancingCounter(
   { kv }: Pick<Carillon, "kv">,
   write: Write,

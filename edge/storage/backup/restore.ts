@@ -3,6 +3,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { Carillon } from "../../../services/api.ts";
 import type { Missing } from "../../../services/backup/missing.ts";
 import type { BackupSection, SavedEntry, SavedLog } from "./content.ts";
+import { EtcdOrder } from "./etcd_order.ts";
 import { refusePartial } from "./missing.ts";
 import { type Retry, withRetries } from "./retry.ts";
 import { LogRestore } from "./restore_log.ts";
@@ -56,6 +57,7 @@ export class Restore {
   readonly #options: RestoreOptions;
   /** Maps each saved group to a target group. Its logs stay together, as a queue and its dead-letter log must. */
   readonly #groups: Map<string, string>;
+  readonly #etcd = new EtcdOrder();
   #log: LogRestore | null = null;
   #confirmedKeys = 0;
 
@@ -78,11 +80,12 @@ export class Restore {
           if (this.#options.partial !== true) refusePartial(content);
           ({ keys, missing: this.missing } = content);
         } else if (kind === "keys") {
-          const write = this.#writeKeys(content);
+          const write = this.#writeKeys(this.#etcd.hold(this.#selected(content)));
           writing.add(write);
           // A failed write stays in the set, and throws where the set is awaited.
           write.then(() => writing.delete(write), () => {});
           if (writing.size >= concurrentBlocks) await Promise.race(writing);
+          await this.#writeEtcd(false);
         } else if (kind === "log") {
           await this.#finishLog();
           await this.#openLog(content);
@@ -92,6 +95,7 @@ export class Restore {
         await this.#options.onProgress?.();
       }
       await Promise.all(writing);
+      await this.#writeEtcd(true);
     } finally {
       await Promise.allSettled(writing);
     }
@@ -103,10 +107,21 @@ export class Restore {
     );
   }
 
-  async #writeKeys(saved: readonly SavedEntry[]): Promise<void> {
+  #selected(saved: readonly SavedEntry[]): readonly SavedEntry[] {
     const { only } = this.#options;
     const entries = only === undefined ? saved : saved.filter(({ key }) => only.hasKey(key));
     this.#confirmedKeys += saved.length - entries.length;
+    return entries;
+  }
+
+  async #writeEtcd(isLast: boolean): Promise<void> {
+    for (const batch of this.#etcd.release(isLast)) {
+      await this.#writeKeys(batch);
+      await this.#options.onProgress?.();
+    }
+  }
+
+  async #writeKeys(entries: readonly SavedEntry[]): Promise<void> {
     if (entries.length === 0) return;
     const { written, existing, ended = 0 } = await this.#options.writeEntries(entries);
     this.counts.keys += written;

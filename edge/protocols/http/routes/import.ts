@@ -2,6 +2,7 @@
 import { CarillonError, restated } from "../../../../core/errors.ts";
 import { formatPosition, start } from "../../../../core/position.ts";
 import type { Kv, WriteResult } from "../../../../services/api.ts";
+import { counterKey, keysPrefix } from "../../../../services/machines/kv/etcd_layout.ts";
 import { binaryString } from "../../../../services/memory/bytes.ts";
 import { kvOperations } from "../../../../services/operations/kv.ts";
 import { cborItems } from "../../formats/cbor_items.ts";
@@ -13,6 +14,7 @@ import {
   type NewEntry,
   remainingTtl,
 } from "../../formats/entries.ts";
+import { hasPrefix, sourceMetadata, withCreation } from "../../formats/etcd_entries.ts";
 import { jsonOf } from "../../formats/json_object.ts";
 import { asCarillonError, badRequest } from "../../formats/problems.ts";
 import { linesOf } from "../../formats/records.ts";
@@ -24,6 +26,7 @@ import type { Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { sessionOf } from "../sessions.ts";
 import { writeCondition } from "./conditions.ts";
+import { countAbove } from "./import_etcd.ts";
 
 export const importRoutes: Routes = {
   "POST /v1/kv": route({
@@ -82,7 +85,25 @@ async function writeEntries(call: RouteCall): Promise<Reply> {
       ? kv.insert(entry.key, entry, options)
       : kv.put(entry.key, entry, options);
   };
-  return call.answer(await written(entries, write));
+  const hasEtcd = entries.some(({ key }) => hasPrefix(key, keysPrefix));
+  return call.answer(await written(entries, hasEtcd ? await afterCounter(call, entries, write) : write));
+}
+
+/** Null for an entry that has expired. */
+type Write = (entry: NewEntry) => ReturnType<Kv["put"]> | null;
+
+/** Writes etcd's counter ahead of its keys. If that fails, the writes of all other entries fail. */
+async function afterCounter(call: RouteCall, entries: readonly Listed[], write: Write): Promise<Write> {
+  const counter = entries.findLast(({ key }) => binaryString(key) === counterKey);
+  const result = counter === undefined ? null : write(counter);
+  const created = entries.map((entry) => sourceMetadata(entry)?.create ?? 0).filter(Number.isSafeInteger);
+  try {
+    await result;
+    await countAbove(call.service, Math.max(0, ...created), () => call.remaining());
+  } catch (error) {
+    write = () => Promise.reject(error);
+  }
+  return (entry) => entry === counter ? result : write(entry);
 }
 
 interface Listed extends NewEntry {
@@ -97,7 +118,7 @@ function entriesIn(body: Uint8Array, type: string, limits: HttpLimits, nowMs: nu
     const what = line ?? `item ${entries.length}`;
     const entry = read(bytes, what);
     checkItem(entry, what, limits, nowMs);
-    entries.push({ ...entry, line });
+    entries.push({ ...withCreation(entry), line });
     if (entries.length <= limits.pageItemsMax) return;
     throw new CarillonError(
       "too-large",
@@ -111,13 +132,10 @@ function entriesIn(body: Uint8Array, type: string, limits: HttpLimits, nowMs: nu
   return entries;
 }
 
-/**
- * Writes all entries concurrently. Of several entries with one key, only the last is written. `write` returns null for
- * an entry that has expired.
- */
+/** Writes all entries concurrently, in their order. Of several entries with one key, only the last is written. */
 async function written(
   entries: readonly Listed[],
-  write: (entry: NewEntry) => ReturnType<Kv["put"]> | null,
+  write: Write,
 ): Promise<Record<string, unknown>> {
   const latest = new Map(entries.map((entry) => [binaryString(entry.key), entry]));
   const writes = [...latest.values()].flatMap((entry) => {
