@@ -7,6 +7,7 @@ import { counterKey } from "../../../services/machines/kv/etcd_layout.ts";
 import { binaryBytes, binaryString } from "../../../services/memory/bytes.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import type { Admin, CarillonWithAdmin } from "../../admin/api.ts";
+import { rangeText } from "../../cluster/keys.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
 import type { NewEntry } from "../../protocols/formats/entries.ts";
 import { advancingCounter } from "../../storage/backup/etcd_counter.ts";
@@ -15,6 +16,7 @@ import { type BackupSource, type Joined, joinParts } from "../../storage/backup/
 import { Restore, type RestoreOptions, type Selection } from "../../storage/backup/restore.ts";
 import { retriesOn } from "../../storage/backup/retry.ts";
 import { writeEntries, type Written } from "../../storage/backup/write_entries.ts";
+import { checkCluster } from "./restore_check.ts";
 import { type CredentialsMode, hasRevoked, restoreCredentials } from "./restore_credentials.ts";
 import { type LayoutMode, restoreLayout } from "./restore_layout.ts";
 import { noteMissing } from "./save.ts";
@@ -126,6 +128,7 @@ async function restoreInto(
     ? null
     : await restoreData(call, carillon, backup, request, only, layout.homes);
   await noteMissing(call, head.missing);
+  await noteStale(call, backup);
   const mode = addsCredentials ? "add" : request.credentials ?? (only === undefined ? "report" : "skip");
   const credentials = await restoreCredentials(call, carillon.admin, head, mode);
   const { changes, relocations, differences } = layout;
@@ -134,6 +137,7 @@ async function restoreInto(
       { layout: { changes, relocations, differences } },
     ...credentials && { credentials },
   };
+  if (restoring?.problems.size === 0) await checkCluster(call, carillon.admin);
   if (restoring !== null) return await report(call, restoring, settings);
   if (call.output.format !== "text") await call.output.json({ dryRun: true, ...settings });
   else await call.output.note("Nothing was changed (dry run)");
@@ -179,6 +183,18 @@ async function restoreData(
     await progress.clear();
   }
   return restoring;
+}
+
+async function noteStale({ output }: Call, { staleKeys }: Joined): Promise<void> {
+  if (!staleKeys?.numbers.size) return;
+  const { numbers, ranges } = staleKeys;
+  const where = ranges.length === 0 ? "" : `: ${ranges.map(rangeText).join(", ")}`;
+  await output.note(
+    `! The backup has ${
+      count(numbers.size, "stale value")
+    } from a group that had missed a move, which a restore skips. ` +
+      `It may still bring back keys that were deleted after that move${where}`,
+  );
 }
 
 async function verified(call: Call, sources: readonly BackupSource[]): Promise<Joined> {

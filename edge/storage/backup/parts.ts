@@ -3,14 +3,17 @@
  * parts is in both, and only their union tells which copy is valid.
  */
 import { CarillonError } from "../../../core/errors.ts";
+import { KeyHashes } from "../../../services/backup/key_hashes.ts";
 import type { LogCopy } from "../../../services/backup/logs.ts";
 import { type Missing, unionOf } from "../../../services/backup/missing.ts";
+import { binaryString } from "../../../services/memory/bytes.ts";
 import { type BackupSection, type Head, readBackup, type SavedEntry, type SavedLog } from "./content.ts";
+import { findStaleKeys, type KeysFile, type StaleKeys } from "./stale_keys.ts";
 
 export interface BackupSource {
   /** Identifies it in messages. */
   readonly name: string;
-  /** Called twice: to verify the file, and to read it. */
+  /** Called at least twice: to verify the file, and to read it. */
   open(): AsyncIterable<Uint8Array>;
   /** A pipe, which is verified only while it is read. */
   readonly isReadOnce?: boolean;
@@ -21,6 +24,8 @@ export interface Joined {
   readonly head: Head;
   /** Absent for a pipe. */
   readonly logs?: readonly SavedLog[];
+  /** The entries that `head` and `sections` omit because their group did not own them. Absent for a pipe. */
+  readonly staleKeys?: StaleKeys;
   /** Begins with `head`. For a pipe, it may be called once. */
   sections(): AsyncIterable<BackupSection>;
 }
@@ -41,7 +46,8 @@ export async function joinParts(sources: readonly BackupSource[], onProgress?: O
   const pipe = sources.find(({ isReadOnce }) => isReadOnce);
   if (pipe !== undefined) return await fromPipe(pipe, sources.length > 1);
   const surveys: Survey[] = [];
-  for (const source of sources) surveys.push(await survey(source, onProgress));
+  const keys = new KeyHashes();
+  for (const source of sources) surveys.push(await survey(source, keys, onProgress));
   checkOneBackup(surveys);
   const arriving = new Set(surveys.flatMap(({ head }) => head.part?.arriving ?? []));
   const owners = logOwners(surveys);
@@ -54,17 +60,37 @@ export async function joinParts(sources: readonly BackupSource[], onProgress?: O
   const { part, missing: own, credentials: _, ...common } = newest;
   const missing = part === undefined ? own : missingFrom(surveys, newest, owners);
   const credentials = newest.credentials ?? surveys.find(({ head }) => head.credentials)?.head.credentials;
+  const isValid = ({ move }: SavedEntry): boolean => move === undefined || arriving.has(move);
+  const staleKeys = await findStaleKeys(
+    surveys.map((one) => keysFile(one, isValid)),
+    newest,
+    keys.repeated(),
+  );
   const head: Head = {
     ...common,
     ...missing && { missing },
     ...credentials && { credentials },
-    keys: sum((one) => one.head.keys - stale(one)),
+    keys: sum((one) => one.head.keys - stale(one)) - staleKeys.numbers.size,
     logs: owners.size,
     bytes: sum((one) => one.head.bytes),
   };
-  const isValid = ({ move }: SavedEntry): boolean => move === undefined || arriving.has(move);
   const logs = surveys.flatMap((one) => one.logs.filter(({ name }) => owners.get(name) === one));
-  return { head, logs, sections: () => sectionsOf(head, surveys, isValid, owners) };
+  const sections = (): AsyncIterable<BackupSection> => {
+    let number = 0;
+    return sectionsOf(head, surveys, (entry) => isValid(entry) && !staleKeys.numbers.has(number++), owners);
+  };
+  return { head, logs, staleKeys, sections };
+}
+
+function keysFile({ head, source }: Survey, isValid: (entry: SavedEntry) => boolean): KeysFile {
+  return {
+    head,
+    async *entries() {
+      for await (const { kind, content } of readBackup(source.open(), source.name)) {
+        if (kind === "keys") yield content.filter(isValid);
+      }
+    },
+  };
 }
 
 async function fromPipe({ name, open }: BackupSource, hasOthers: boolean): Promise<Joined> {
@@ -80,12 +106,44 @@ async function fromPipe({ name, open }: BackupSource, hasOthers: boolean): Promi
     head,
     async *sections() {
       yield { kind: "head", content: head };
-      yield* rest;
+      yield* head.groups.length > 1 ? withoutDuplicates(rest, name) : rest;
     },
   };
 }
 
-async function survey(source: BackupSource, onProgress: OnProgress | undefined): Promise<Survey> {
+/** Throws after the last key if one has come twice: only a second reading could tell which copy is valid. */
+async function* withoutDuplicates(
+  sections: AsyncIterable<BackupSection>,
+  name: string,
+): AsyncGenerator<BackupSection> {
+  // Among many millions of keys, one kind of hash alone would collide.
+  const [plain, salted] = [new KeyHashes(), new KeyHashes()];
+  let isChecked = false;
+  for await (const section of sections) {
+    if (section.kind === "keys") {
+      for (const key of section.content.map(({ key }) => binaryString(key))) {
+        plain.add(key);
+        salted.add(`+${key}`);
+      }
+    } else if (!isChecked) {
+      isChecked = true;
+      if (plain.repeated().size > 0 && salted.repeated().size > 0) {
+        throw new CarillonError(
+          "corrupt",
+          `Cannot restore ${name} from a pipe: it has keys twice, so some may have stale values now; ` +
+            "save it as a file, and restore that into an empty cluster, or with --existing replace",
+        );
+      }
+    }
+    yield section;
+  }
+}
+
+async function survey(
+  source: BackupSource,
+  keys: KeyHashes,
+  onProgress: OnProgress | undefined,
+): Promise<Survey> {
   let head!: Head;
   let bytes = 0;
   const logs: SavedLog[] = [];
@@ -94,6 +152,7 @@ async function survey(source: BackupSource, onProgress: OnProgress | undefined):
     if (kind === "head") head = content;
     else if (kind === "log") logs.push(content);
     else if (kind === "keys") {
+      for (const { key } of content) keys.add(binaryString(key));
       for (const { move } of content) if (move !== undefined) moves.set(move, (moves.get(move) ?? 0) + 1);
     }
     if (kind === "keys" || kind === "records") { for (const item of content) bytes += item.bytes.byteLength; }

@@ -1,0 +1,31 @@
+/** The calls with which a restore begins and ends. A token without the right, or an older node, prevents no restore. */
+import { CarillonError } from "../../../core/errors.ts";
+import type { Admin } from "../../admin/api.ts";
+import type { Call } from "../command.ts";
+import { timeoutOf } from "../connect.ts";
+
+/** Throws if the cluster has findings. */
+export async function checkCluster(call: Call, admin: Admin): Promise<void> {
+  const report = await admin.check(timeoutOf(call)).catch(reasonOf);
+  if (typeof report === "string") {
+    return await call.output.note(`! The cluster was not checked (${report}); try: carillon doctor`);
+  }
+  const { findings, unchecked } = report;
+  for (const { group, reason } of unchecked) {
+    await call.output.note(`! Group ${group} was not checked: ${reason}`);
+  }
+  if (findings.length === 0) return;
+  const found = findings.map(({ message }) => message).join(". ");
+  throw new CarillonError(
+    "internal",
+    `The backup is restored, but the cluster fails its check. ${found}; try: ${findings[0]!.command}`,
+    { outcome: "applied", retryable: false },
+  );
+}
+
+function reasonOf(error: unknown): string {
+  if (!(error instanceof CarillonError) || error.code === "cancelled") throw error;
+  return error.code === "not-found"
+    ? "the node runs an earlier release"
+    : error.message.replace(/; try: .*$/, "");
+}
