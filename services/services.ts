@@ -13,6 +13,7 @@ import type { Level } from "./call/command_levels.ts";
 import type { CommandEvent, CommandOptions } from "./stream/commands.ts";
 import { barrier, hasLoggedCommits } from "./call/barrier.ts";
 import type { Context, Endable } from "./call/context.ts";
+import { AgeProbes } from "./call/age_probes.ts";
 import { Freshness } from "./call/freshness.ts";
 import { type KeySpace, unlimitedKeys } from "./call/key_space.ts";
 import { ReadGate } from "./call/read_gate.ts";
@@ -236,6 +237,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const upgraded = new Upgraded(orderer, cluster, options.after);
   upgraded.onLevel((level) => level >= 3 && replicas.storeHistory());
   const catalogMove = new CatalogMove(context);
+  const ageProbes = new AgeProbes(context);
   const expiry = new Expiry(context);
   orderer.timekeeping.onLeap((leap) => {
     expiry.onLeap(leap);
@@ -252,6 +254,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     peers.start();
     upgraded.start();
     catalogMove.start();
+    if (options.now !== undefined) ageProbes.start();
   };
   // Any stream may have been reading that replica.
   replicas.onWithheld = (error) => {
@@ -264,6 +267,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     remap: () => {
       replicas.adopt();
       expiry.adopt();
+      ageProbes.adopt();
       upgraded.start();
       catalogMove.start();
       endStreams();
@@ -315,6 +319,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
       requests.close();
       context.outages.close();
       context.freshness.close();
+      ageProbes.close();
       outcomeQueries.close();
       commit.close();
       upgraded.close();

@@ -10,6 +10,7 @@ import { Freshness } from "../../../services/call/freshness.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
+import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 
 const learners = ["n1", "n2", "n3"];
 
@@ -78,6 +79,52 @@ test("a replica that is cut off serves a bounded read until the bound, and then 
   await cluster.sleep(2_000);
   expect(await cluster.time(async () => expect(await textAt3(cluster)).toBe("new"))).toBe(0);
 });
+
+test.each([["a linearizable read", 4_000], ["only following", 15_000]])(
+  "after %s, a replica that is cut off serves a bound of %d ms",
+  async (before, maxStalenessMs) => {
+    await using cluster = await start();
+    await cluster.sleep(17_000);
+    if (before !== "only following") await textAt3(cluster, {});
+    cluster.partition([3]);
+    await cluster.sleep(3_000);
+    expect(await textAt3(cluster, { maxStalenessMs })).toBe("old");
+    expect(await textAt3(cluster, { maxStalenessMs: 3_000 })).toBe("no-quorum");
+  },
+);
+
+test("after a read under a lease, a replica that is cut off serves a bounded read", async () => {
+  const nodes = ["fra", "sin"].map((region) => ({ name: region, region }));
+  await using cluster = await Cluster.start(
+    withMeta(parseCluster({ nodes, regions: [{ name: "fra", localReads: "all" }] })),
+    { delayMs: () => 50 },
+  );
+  await cluster.settled();
+  await cluster.sleep(7_000);
+  const { kv } = cluster.node("sin");
+  expect(await cluster.time(() => kv.get("a"))).toBe(0);
+  cluster.partition(["sin"]);
+  await cluster.sleep(3_000);
+  expect(await kv.get("a", { maxStalenessMs: 4_000 })).toBeNull();
+  expect((await failure(kv.get("a", { maxStalenessMs: 3_000 }))).code).toBe("no-quorum");
+});
+
+test.each(["kill", "pause"] as const)(
+  "a local list omits the logs that have no replica left after a %s",
+  async (fault) => {
+    const nodes = ["fra", "iad", "sin"].map((region) => ({ name: region, region }));
+    await using cluster = await Cluster.start(
+      withMeta(parseCluster({ nodes, regions: nodes.map(({ name }) => ({ name })) })),
+    );
+    await cluster.settled();
+    const client = await cluster.client("fra");
+    for (const name of ["fra/a", "iad/b", "iad/c", "sin/d"]) await client.log(name).create();
+    cluster[fault]("iad");
+    const logs = await client.logs({ consistency: "local", limit: 2, timeoutMs: 1_000 });
+    expect(logs.map(({ name }) => name)).toEqual(["fra/a", "sin/d"]);
+    expect((await failure(client.logs())).retryable).toBe(true);
+  },
+);
 
 test("the age counts from when the quorum read began", async () => {
   await using cluster = await start();
@@ -149,7 +196,7 @@ test("a bound reaches the replica through HTTP, batches, the CLI and a node with
   await using cluster = await start();
   const minute = { maxStalenessMs: 60_000 };
   const { kv } = await cluster.client(4);
-  await cluster.node(3).kv.scan(minute);
+  await cluster.node(3).kv.scan();
   cluster.partition([3, 4]);
   await cluster.node(1).kv.put("a", "new");
   expect((await kv.get("a", minute))?.text()).toBe("old");
@@ -186,6 +233,7 @@ test("Deno's eventual endpoint is local, and at most five seconds old", async ()
     return pb.decode(SnapshotReadOutput, await response.bytes()).ranges.map(({ values }) => values.length);
   };
   await cluster.node(1).kv.put("deno/app/\x02a\0", "1");
+  await textAt3(cluster, {});
   expect(await read()).toEqual([1, 0]);
   cluster.partition([3]);
   await cluster.node(1).kv.put("deno/app/\x02b\0", "1");
