@@ -1,8 +1,11 @@
 /** Runs a call where its data is. It asks once whether this node serves the data, and then runs here or at a peer. */
 import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
+import { latest, parsePosition, start } from "../../core/position.ts";
+import type { CallOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { followingRedirects, isRedirect } from "../call/peers/redirects.ts";
+import { checkStrict, passedByAll } from "../call/strict.ts";
 import { type Invoker, type Operation, optionsIn, runOn } from "../operations/operation.ts";
 import { forward } from "./forward.ts";
 import { locate } from "./locate.ts";
@@ -21,6 +24,29 @@ export class Dispatcher implements Invoker {
   }
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
+    return operation.leavesStrict && optionsIn<CallOptions>(operation, args)?.strict === true
+      ? this.#strictly(operation, args) as Result
+      : this.#dispatch(operation, args);
+  }
+
+  async #strictly(operation: Operation, args: unknown[]): Promise<unknown> {
+    const options = optionsIn<CallOptions>(operation, args);
+    checkStrict(this.#context, options);
+    const result = await this.#dispatch(operation, args);
+    const parts = [result].flat() as { readonly position: Version }[];
+    const position = parts.map(({ position }) => parsePosition(position)!).reduce(latest, start);
+    const what = (): string => describe({ subject: this.#subject, operation, args });
+    await passedByAll(
+      this.#context,
+      position,
+      operation.effect === "read" ? "none" : "applied",
+      what,
+      options,
+    );
+    return result;
+  }
+
+  #dispatch<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
     // Without peers no redirect can be followed, so the call needs no further promise.
     if (!this.#context.peers.isReady) return runOn(this.#here, operation, args);
     return this.#attempt(operation, args, null).catch((error: unknown) => {

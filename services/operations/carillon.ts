@@ -14,6 +14,7 @@ export const carillonOperations: Operations<CarillonCalls> = operationsOf<Carill
     scope: "catalog",
     right: "read",
     effect: "read",
+    leavesStrict: true,
     parameters: [],
     options: { ...read, limit: true, cursor: true },
   },

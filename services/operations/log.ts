@@ -16,6 +16,7 @@ const append: Known<api.AppendOptions> = {
 const leasing = { leaseMs: true, maxTries: true, failures: true } as const;
 
 const reads = { scope: "log", right: "read", effect: "read" } as const;
+const describes = { ...reads, leavesStrict: true, parameters: [] as [], options: read };
 const appends = { scope: "log", right: "append", effect: "write" } as const;
 const manages = { scope: "log", right: "manage", effect: "write" } as const;
 const consumes = { scope: "log", right: "consume" } as const;
@@ -38,8 +39,8 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     options: call,
     refusesKey: ["change the retention of a log", isIdempotent],
   },
-  delete: { ...manages, deletes: true, parameters: [], options: idempotent },
-  info: { ...reads, parameters: [], options: read },
+  delete: { ...manages, leavesStrict: true, deletes: true, parameters: [], options: idempotent },
+  info: describes,
   append: { ...appends, verb: "append", parameters: ["value"], options: append },
   appendAll: { ...appends, verb: "appendAll", parameters: ["values"], options: append },
   read: {
@@ -49,7 +50,13 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
   },
   tail: { ...reads, isStream: true, parameters: [], options: { from: true, generation: true, signal: true } },
   trim: { ...manages, deletes: true, parameters: ["other"], options: { ...idempotent, generation: true } },
-  delay: { ...manages, parameters: ["other"], options: call, refusesKey: ["delay records", isIdempotent] },
+  delay: {
+    ...manages,
+    leavesStrict: true,
+    parameters: ["other"],
+    options: call,
+    refusesKey: ["delay records", isIdempotent],
+  },
   consume: {
     ...consumes,
     effect: "ongoing",
@@ -57,13 +64,14 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
     parameters: ["other"],
     options: { ...leasing, batch: true, onError: true, signal: true },
   },
-  consumers: { ...reads, parameters: [], options: read },
+  consumers: describes,
 });
 
 export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("consumer.", {
   take: {
     ...consumes,
     verb: "take",
+    leavesStrict: true,
     effect: "repeatable",
     parameters: [],
     options: { ...call, ...leasing, limit: true, waitMs: true, generation: true },
@@ -72,6 +80,7 @@ export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("
   settle: {
     ...consumes,
     verb: "settle",
+    leavesStrict: true,
     isRenewal: true,
     effect: "repeatable",
     parameters: [],
@@ -89,9 +98,10 @@ export const consumerOperations: Operations<Consumer> = operationsOf<Consumer>("
     },
     refusesKey: ["settle records", isIdempotent],
   },
-  info: { ...reads, parameters: [], options: read },
+  info: describes,
   seek: {
     ...consumes,
+    leavesStrict: true,
     effect: "write",
     deletes: true,
     parameters: ["other"],

@@ -50,6 +50,8 @@ export interface Operation<Args extends unknown[] = unknown[], Result = unknown>
   readonly isStream?: boolean;
   /** A write that is one command, after which nothing can throw. Its errors need no correction. */
   readonly isOneCommand?: boolean;
+  /** It leaves `strict` to the dispatcher, which waits for the position in its result. */
+  readonly leavesStrict?: boolean;
   /** A lock or lease is lost if it is refused for long, so it has room on an overloaded node. */
   readonly isRenewal?: boolean;
   /** For a write that cannot honour an idempotency key, and must not ignore one. `what` completes "Cannot …". */
@@ -104,6 +106,7 @@ export function operationsOf<T>(
     deletes: false,
     isStream: false,
     isOneCommand: false,
+    leavesStrict: false,
     isRenewal: false,
     refusesKey: undefined,
     verb: undefined,
