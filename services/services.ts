@@ -40,6 +40,7 @@ import { Peers } from "./call/peers/peers.ts";
 import type { PeerTransport } from "./call/peers/transport.ts";
 import { kindsOf } from "./dispatch/kinds.ts";
 import { clusterKv, dispatched } from "./dispatch/objects.ts";
+import { RevisionRecorder } from "./losses/revisions.ts";
 import type { Orderer } from "./replica/orderer.ts";
 import type { Replica } from "./replica/replica.ts";
 import { Requests } from "./replica/requests.ts";
@@ -236,8 +237,10 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const cluster = clusterKv(context);
   const upgraded = new Upgraded(orderer, cluster, options.after);
   upgraded.onLevel((level) => level >= 3 && replicas.storeHistory());
+  upgraded.onLevel((level) => level >= 4 && replicas.storeScopes());
   const catalogMove = new CatalogMove(context);
   const ageProbes = new AgeProbes(context);
+  const revisions = new RevisionRecorder(context, cluster);
   const expiry = new Expiry(context);
   orderer.timekeeping.onLeap((leap) => {
     expiry.onLeap(leap);
@@ -251,6 +254,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   };
   const start = (): void => {
     replicas.start();
+    revisions.adopt();
     peers.start();
     upgraded.start();
     catalogMove.start();
@@ -268,6 +272,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
       replicas.adopt();
       expiry.adopt();
       ageProbes.adopt();
+      revisions.adopt();
       upgraded.start();
       catalogMove.start();
       endStreams();
@@ -324,6 +329,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
       commit.close();
       upgraded.close();
       catalogMove.close();
+      revisions.close();
       for (const feed of [...feeds]) {
         feed.fail(new CarillonError("closed", "Cannot continue this stream: this node is closing"));
       }
