@@ -179,9 +179,14 @@ export function cancelMoves(from: string, to: string | null, targetName: string)
     if (moved !== undefined && cancellable.length === 0) {
       refuse(`${rangeText(moved)} have already moved to group ${targetName}`, "keys ls");
     }
-    const withoutLogs = cancelled(document, (logs) => cancellable.some((move) => follows(logs, move)));
-    return cancellable.reduce((next, move) => withMove(next, { ...move, stage: "cancelled" }), withoutLogs);
+    return withCancelled(document, cancellable);
   };
+}
+
+/** Cancels moves that are still copying, and the logs that would follow them. */
+export function withCancelled(document: ClusterDocument, moves: readonly KeyMove[]): ClusterDocument {
+  const withoutLogs = cancelled(document, (logs) => moves.some((move) => follows(logs, move)));
+  return moves.reduce((next, move) => withMove(next, { ...move, stage: "cancelled" }), withoutLogs);
 }
 
 /** Advances the move to `stage` if it is still in the preceding one. */

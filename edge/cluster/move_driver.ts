@@ -4,10 +4,13 @@
  *
  *   copying → committed → over, and the source's copies are cleared
  *   copying → cancelled → reclaimed, and the target's copies are discarded
+ *
+ * A move is cancelled by an operator, or because its copy differs from the source.
  */
 import type { GroupId, NodeId } from "../../core/ids.ts";
 import { metaId } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
+import { MoveMismatch } from "../../services/call/move_steps.ts";
 import { textBinary } from "../../services/memory/text.ts";
 import type { Services } from "../../services/services.ts";
 import type { Change } from "./changes.ts";
@@ -22,6 +25,7 @@ import {
 } from "./document.ts";
 import { advanceMove, endMove, groupsNeeded, moveIn, switchKeys } from "./keys.ts";
 import { advanceBatch, batchIn, endBatch, waitsForKeys } from "./log_moves.ts";
+import { failBatch, failMove } from "./move_failures.ts";
 
 export interface MoveDriverOptions {
   readonly configStore: ConfigStore;
@@ -34,6 +38,7 @@ export interface MoveDriverOptions {
   >;
   /** Returns an unpredictable number from 1 to 2^32 - 1. */
   readonly newAttempt: () => number;
+  readonly log: (sentence: string) => void;
 }
 
 /** What differs between the move of a key range and that of a batch of logs. */
@@ -43,7 +48,9 @@ interface Steps {
   advance(stage: "committed" | "moved" | "reclaimed"): Change;
   /** Copies the data, commits, and lets the target serve it. `over`: the source has nothing to move. */
   copy(signal: AbortSignal): Promise<"moved" | "over" | "cancelled">;
-  clear(): Promise<void>;
+  /** The change that cancels the move after a `MoveMismatch`. */
+  fail(reason: string): Change;
+  clear(document: ClusterDocument): Promise<void>;
   reclaim(): Promise<void>;
   discard(): Promise<void>;
   /** The change that ends the move, whose last stage was seen in `document`. */
@@ -123,7 +130,7 @@ export class MoveDriver {
       }
     }
     if (move.stage === "reclaimed") await steps.discard();
-    else if (steps.find(document)!.isOver) await steps.clear();
+    else if (steps.find(document)!.isOver) await steps.clear(document);
     await configStore.change(await steps.end(document));
   }
 
@@ -132,7 +139,24 @@ export class MoveDriver {
     const copying = new AbortController();
     this.#copying.set(copying, (document) => isActive(steps.find(document) ?? { isOver: true }));
     if (this.#isClosed) copying.abort();
-    return await steps.copy(copying.signal).finally(() => this.#copying.delete(copying));
+    try {
+      return await steps.copy(copying.signal);
+    } catch (error) {
+      if (!(error instanceof MoveMismatch)) throw error;
+      const { configStore, log } = this.#options;
+      let isRecorded = false;
+      const changed = await configStore.change((document) => {
+        const next = steps.fail(error.reason)(document);
+        isRecorded = next !== document;
+        return next;
+      });
+      if (isRecorded) log(changed.failedMoves!.at(-1)!.message);
+      // A committed move starts over. After the end of a move, the groups differ because one deletes its copies.
+      if (isActive(steps.find(changed) ?? { isOver: true })) throw error;
+      return "cancelled";
+    } finally {
+      this.#copying.delete(copying);
+    }
   }
 
   /** Records that the move can no longer be cancelled. False if it has been cancelled, or completed. */
@@ -145,6 +169,7 @@ export class MoveDriver {
     const { services, newAttempt } = this.#options;
     const concurrent = {
       settled: movesOf(document)[0]!.number - 1,
+      isCommitted: move.stage === "committed",
       commit: (): Promise<boolean> => this.#commit(steps),
     };
     const task = {
@@ -159,7 +184,13 @@ export class MoveDriver {
       advance: (stage) => stage === "moved" ? switchKeys(move) : advanceMove(move, stage),
       // If the move was cancelled, `switchKeys` does nothing.
       copy: (signal) => services.moveKeys(task, signal).then(() => "moved"),
-      clear: () => move.isSourceLost ? Promise.resolve() : services.clearKeys(move.source, task),
+      fail: (reason) => failMove(move, reason),
+      async clear({ groups }) {
+        // There is none if the keys have moved on, or the target has been given up.
+        const owner = groups.find(({ arrivals }) => arrivals?.some((one) => one.move === move.number));
+        const cleared = { ...task, owner: owner?.id };
+        if (!move.isSourceLost) await services.clearKeys(move.source, cleared);
+      },
       reclaim: () => services.reclaimKeys(task),
       discard: () => services.discardKeys(task),
       end: () => endMove(move),
@@ -177,12 +208,14 @@ export class MoveDriver {
       target,
       settled: Math.min(...document.logMoves!.map((one) => one.number)) - 1,
       epoch: view().groups.find(({ group }) => group === source)?.epoch ?? 0,
+      isCommitted: move.stage === "committed",
       commit: (): Promise<boolean> => this.#commit(steps),
     };
     const steps: Steps = {
       find: (now) => batchIn(now, number),
       advance: (stage) => advanceBatch(move, stage),
       copy: (signal) => logMover.move(task, signal),
+      fail: (reason) => failBatch(move, reason),
       clear: () => logMover.clear(task),
       reclaim: () => logMover.reclaim(task),
       discard: () => logMover.discard(task),

@@ -1,8 +1,13 @@
 /** How the steps of key moves and log moves are ordered, retried and cancelled. edge/cluster/move_driver.ts has the stages. */
 import { CarillonError } from "../../core/errors.ts";
+import type { GroupId } from "../../core/ids.ts";
+import type { Position } from "../../core/position.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
+import type { Claim } from "../machines/parking/claims.ts";
+import { executed } from "./blocked.ts";
 import type { Context } from "./context.ts";
 import { orderAt, type Step } from "./order_at.ts";
+import { passed } from "./ready.ts";
 
 const retryMs = 5;
 
@@ -20,6 +25,19 @@ export async function orderStep<R extends { readonly kind: string }>(
     if (reply.result.kind !== "early") return reply;
     await beforeRetry(context);
   }
+}
+
+/** Waits until this node's replica has executed the step at `position`, which writes these claims. */
+export async function executedHere(
+  context: Context,
+  group: GroupId,
+  position: Position,
+  claims: readonly Claim[],
+  what: string,
+): Promise<void> {
+  const { replica } = context.replicas.kv(group);
+  await passed(context, replica, position, undefined, () => what);
+  for (const claim of claims) await executed(context, replica, claim, position, undefined, () => what);
 }
 
 export function beforeRetry({ after }: Context): Promise<void> {
@@ -43,4 +61,29 @@ export function overtaken(what: string): CarillonError {
   return new CarillonError("in-progress", `Cannot ${what} yet: another move or node is working on them`, {
     retryable: true,
   });
+}
+
+/** The target's copy of moving data differs from the source. */
+export class MoveMismatch extends Error {
+  /** Completes "Cannot …: ". */
+  readonly reason: string;
+  readonly #isShort: boolean;
+
+  /** `items`: a plural. Without counts, only their hashes differ. */
+  constructor(items: string, inSource = 0, inTarget = 0) {
+    const reason = inSource === inTarget
+      ? `the copies of the ${items} differ from the originals`
+      : `the number of ${items} is ${inSource} in the source, and ${inTarget} in the copy`;
+    super(`Cannot complete a move: ${reason}`);
+    this.reason = reason;
+    this.#isShort = inTarget < inSource;
+  }
+
+  /**
+   * Throws this, unless the move has to complete regardless. One that `isCommitted` cannot be cancelled, and its target may
+   * have newer data than a source that has been recovered since. It only starts over if the target has less.
+   */
+  raise(isCommitted: boolean): void {
+    if (!isCommitted || this.#isShort) throw this;
+  }
 }

@@ -3,16 +3,17 @@
  * entries, then follows their changes, and blocks writers only for the final catch-up. A restarted move
  * copies only what still differs. It runs at a replica of the source, which need not replicate the target.
  */
+import { assert } from "../../core/assert.ts";
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, parsePosition, type Position } from "../../core/position.ts";
 import type { Context } from "../call/context.ts";
 import { binaryString } from "../memory/bytes.ts";
-import { beforeRetry, checkNotCancelled, orderStep, overtaken } from "../call/move_steps.ts";
+import { beforeRetry, checkNotCancelled, executedHere, orderStep, overtaken } from "../call/move_steps.ts";
 import { peerCall } from "../call/peers/operations.ts";
 import { ready } from "../call/ready.ts";
 import { executed, readable } from "../call/blocked.ts";
-import { type KeyRange, overlap, within } from "../machines/keys.ts";
+import { contains, type KeyRange, overlap, within } from "../machines/keys.ts";
 import { amongKeys } from "../machines/idempotency/scope.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
 import { kvService } from "../machines/command.ts";
@@ -43,12 +44,15 @@ import type { Stored } from "../machines/kv/outcome.ts";
 import { keepAliveRanges } from "../machines/kv/renewals.ts";
 import { IdempotencyCopier } from "../call/idempotency_copier.ts";
 import { orderAfter } from "./step_order.ts";
+import { checkArrived, KeyVerifier } from "./verify_move.ts";
 import { watchGroup } from "./watch.ts";
 
 /** The number of keys compared at a time. */
 const pageKeys = 1_000;
 /** Changes are collected up to this size before they are copied. */
 const changesBytesMax = 4 << 20;
+/** Each pass hashes and copies what was written during the previous one. */
+const preparingPasses = 3;
 const what = "move keys";
 
 export interface KeyMove extends Move {
@@ -62,16 +66,19 @@ export interface KeyMove extends Move {
 export interface Concurrent {
   /** See `encodeConcurrentStep`. */
   readonly settled: number;
+  /** An earlier attempt has called `commit`. */
+  readonly isCommitted?: boolean;
   /** Records that the move can no longer be cancelled. False if it has been cancelled, or completed. */
   readonly commit: () => Promise<boolean>;
 }
 
 /**
  * Resolves when the target owns the keys and only the topology remains to be updated, or when the move turns
- * out to be cancelled. Throws `in-progress` if another attempt has started.
+ * out to be cancelled. Throws `in-progress` if another attempt has started, and `MoveMismatch` if the copy differs.
  */
 export async function moveKeys(context: Context, move: KeyMove, signal: AbortSignal): Promise<void> {
   const { source, target, concurrent } = move;
+  assert(source !== target, "Cannot move keys: their source is their target");
   const named = await context.upgraded.supports(3, { signal }) ? source : undefined;
   const hasLevel4 = await context.upgraded.supports(4, { signal });
   const [open, handOver] = concurrent === undefined
@@ -80,9 +87,14 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
   if ((await step(context, target, open!)).isDone) return;
   // A replica that lags may not have the keys of an earlier move yet. They arrive without a change that `follow` would see.
   await ready(context, context.replicas.kv(source).replica, { signal }, () => what);
+  let isCopied = false;
   const copies = new Copies(
     context,
-    async (copy) => void await step(context, target, encodeAdopt(move, copy)),
+    async (copy) => {
+      assert(contains(move, copy.key), "Cannot copy a key: it is outside the moving range");
+      assert(!isCopied, "Cannot copy a key: the copy is being verified");
+      await step(context, target, encodeAdopt(move, copy));
+    },
   );
   const renewed = new RenewalCopier(context, move, copies, signal);
   const idempotency = new IdempotencyCopier(context, source, {
@@ -91,14 +103,28 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     bytes: encodeStep(hasLevel4 ? opRememberScoped : opRemember, move),
     what,
   }, { filter: amongKeys(move), hasScopes: hasLevel4 });
+  // Earlier releases cannot hash a range.
+  const verifier = hasLevel4 ? new KeyVerifier(context, move, signal) : null;
   try {
     const began = await syncRange(context, move, copies, signal);
-    const before = await follow(context, move, copies, began, signal);
+    let before = await follow(context, move, copies, began, signal);
+    for (let pass = 0; pass < preparingPasses && await verifier?.prepare(); pass++) {
+      await renewed.copy();
+      await idempotency.copy();
+      before = await follow(context, move, copies, before, signal);
+    }
     await syncKeepAlives(context, move, copies, began, signal);
     await renewed.copy();
     await idempotency.copy();
     await orderAfter(context, target, source);
-    if ((await step(context, source, handOver!)).isDone) return;
+    const handedOver = await step(context, source, handOver!);
+    if (handedOver.isDone) return;
+    assert(
+      comparePositions(began, handedOver.position) < 0,
+      "Cannot move keys: their hand-over precedes the state that was copied",
+    );
+    // Another replica may have ordered it, and the last idempotency records are read from this one.
+    await executedHere(context, source, handedOver.position, [rangeClaim(move)], what);
     // From here on, writers wait.
     await Promise.all([
       idempotency.copy(),
@@ -107,7 +133,10 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     ]);
     await syncKeepAlives(context, move, copies, before, signal);
     await renewed.copy();
+    isCopied = true;
+    (await verifier?.compare())?.raise(concurrent === undefined || concurrent.isCommitted === true);
   } finally {
+    verifier?.close();
     renewed.close();
   }
   // After `own` the target accepts writes, so a cancel must be ruled out before it is even proposed.
@@ -130,12 +159,13 @@ export async function discardKeys(context: Context, move: KeyMove): Promise<void
   );
 }
 
-/** Deletes the entries that a group still stores but no longer owns. */
+/** Deletes the entries that a group still stores but no longer owns. `owner`: a group that must have received them. */
 export async function clearKeys(
   context: Context,
   group: GroupId,
-  move: Move & { readonly target?: GroupId },
+  move: Move & { readonly target?: GroupId; readonly owner?: GroupId | undefined },
 ): Promise<void> {
+  if (move.owner !== undefined) await checkArrived(context, move.owner, move);
   if (move.target !== undefined) await orderAfter(context, move.target, group);
   while ((await step(context, group, encodeStep(opClear, move))).more);
 }
@@ -305,7 +335,7 @@ async function follow(
   const changes = new Map<string, Copy>();
   let bytes = 0;
   const send = async (): Promise<void> => {
-    for (const copy of changes.values()) await copies.add(copy);
+    for (const copy of changes.values()) await copies.add(withRenewal(context, move, copy));
     changes.clear();
     bytes = 0;
   };
@@ -335,7 +365,16 @@ async function follow(
   return await follow(context, move, copies, await syncRange(context, move, copies, signal), signal);
 }
 
+/** A change has the deadline of its write, which would undo a renewal that has been copied already. */
+function withRenewal(context: Context, { source }: KeyMove, copy: Copy): Copy {
+  const { machine } = context.replicas.kv(source);
+  const version = copy.deadline === null ? null : machine.versionOf(copy.key);
+  if (version === null || comparePositions(version, copy.version) !== 0) return copy;
+  return { ...copy, deadline: machine.deadlines.of(copy.key) };
+}
+
 interface Stepped {
+  readonly position: Position;
   /** The step has more to do. */
   readonly more: boolean;
   /** The move is over in this group. */
@@ -344,7 +383,12 @@ interface Stepped {
 
 async function step(context: Context, group: GroupId, bytes: Uint8Array): Promise<Stepped> {
   // A late duplicate of a copy could undo a later deletion. After a failure, the next attempt fences it off.
-  const { result } = await orderStep<MoveResult>(context, { service: kvService, group, bytes, what }, false);
+  const { result, position } = await orderStep<MoveResult>(context, {
+    service: kvService,
+    group,
+    bytes,
+    what,
+  }, false);
   if (result.kind === "overtaken" && !result.isDone) throw overtaken(what);
-  return { more: result.kind === "moving" && result.more, isDone: result.kind === "overtaken" };
+  return { position, more: result.kind === "moving" && result.more, isDone: result.kind === "overtaken" };
 }

@@ -3,11 +3,12 @@
  * the records while clients use the logs, and blocks them only for the last records and the state of the queues. A
  * restarted move continues where the copy ends.
  */
+import { assert } from "../../core/assert.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, type Position, start } from "../../core/position.ts";
 import type { Context } from "../call/context.ts";
 import { IdempotencyCopier } from "../call/idempotency_copier.ts";
-import { checkNotCancelled, orderStep, overtaken } from "../call/move_steps.ts";
+import { checkNotCancelled, executedHere, orderStep, overtaken } from "../call/move_steps.ts";
 import { passed } from "../call/ready.ts";
 import { StepPipeline } from "../call/step_pipeline.ts";
 import { logMoveService } from "../machines/command.ts";
@@ -19,10 +20,12 @@ import * as command from "../machines/log/move_command.ts";
 import type { LogMoveResult } from "../machines/log/moves.ts";
 import type { Extent } from "../machines/log/outcome.ts";
 import { tombstoneOffset } from "../machines/log/tombstone.ts";
+import { logClaim } from "../machines/parking/claims.ts";
 import { orderInCatalog } from "./catalog_calls.ts";
 import { removeFromCatalog } from "./delete.ts";
 import { selectedLogs } from "./selected_logs.ts";
 import type { LogSelection } from "./selection.ts";
+import { LogVerifier, notArrived } from "./verify_move.ts";
 
 /** Bounds the size of a step, and the work while clients wait. */
 export const logsPerBatch = 100;
@@ -37,6 +40,8 @@ export interface LogMoveTask extends Pick<command.Step, "number" | "settled" | "
   readonly source: GroupId;
   readonly target: GroupId;
   readonly selection: LogSelection;
+  /** An earlier attempt has called `commit`. */
+  readonly isCommitted?: boolean;
   /** Records that the move can no longer be cancelled. False if it has been cancelled, or completed. */
   readonly commit: () => Promise<boolean>;
 }
@@ -51,10 +56,11 @@ export class LogMover {
 
   /**
    * Resolves to `moved` when the catalog lists the logs in the target, and to `over` if the source has no such batch to
-   * move.
+   * move. Throws `MoveMismatch` if the copy differs.
    */
   async move(task: LogMoveTask, signal: AbortSignal): Promise<"moved" | "over" | "cancelled"> {
     const context = this.#context;
+    assert(task.source !== task.target, "Cannot move logs: their source is their target");
     const listed = await selectedLogs(context, task.selection, { group: task.source, limit: logsPerBatch });
     const wanted = listed.map(({ name, moved }) => ({ name, moves: moved?.count ?? 0 }));
     const { result } = await step(context, task, "source", command.opSelect, { logs: wanted });
@@ -64,20 +70,34 @@ export class LogMover {
     const copier = new Copier(context, task, logs, signal, hasLevel4);
     let after = start;
     if (await copier.open() && await copier.copyWhileInUse()) {
-      const { kind } = (await step(context, task, "source", command.opHandOver, { logs })).result;
-      if (kind === "over") return "over";
+      const handedOver = await step(context, task, "source", command.opHandOver, { logs });
+      if (handedOver.result.kind === "over") return "over";
+      // Another replica may have ordered it, and the rest is read from this one.
+      await executedHere(
+        context,
+        task.source,
+        handedOver.position,
+        logs.map(({ name }) => logClaim(name)),
+        what,
+      );
       // From here on, clients wait.
       after = context.replicas.kv(task.source).replica.applied;
       await copier.copyRest();
     }
     // After `own` the target accepts writes, so a cancel must be ruled out before it is even proposed.
     if (!await task.commit()) return "cancelled";
-    const { position } = await step(context, task, "target", command.opOwn, { logs, after });
+    const { position, result: owned } = await step(context, task, "target", command.opOwn, { logs, after });
+    // A source that was recovered from before `select` may have chosen other logs than those that have moved.
+    const missing = owned.kind === "over" ? await notArrived(context, task.target, logs) : [];
     await orderInCatalog(context, {
-      bytes: encodeRehome(task.target, logs),
+      bytes: encodeRehome(task.target, logs.filter((log) => !missing.includes(log))),
       what: () => what,
       options: undefined,
     });
+    if (missing.length > 0) {
+      await this.reclaim(task);
+      return "over";
+    }
     // A backup at a position before `own` takes the logs from the source, so `clear` must get a later one.
     await passed(context, context.replicas.kv(task.source).replica, position, undefined, () => what);
     return "moved";
@@ -86,7 +106,13 @@ export class LogMover {
   /** Deletes the source's copies of logs that have moved. */
   async clear(task: LogMoveTask): Promise<void> {
     const { result } = await step(this.#context, task, "source", command.opSelect);
-    if (result.kind === "batch") await step(this.#context, task, "source", command.opClear, result);
+    if (result.kind !== "batch") return;
+    for (const { name } of await notArrived(this.#context, task.target, result.logs)) {
+      // Unless it was given up with its group, this is the only complete copy.
+      const listed = await this.list({ name: plainName(name) }, { group: task.target });
+      if (listed.some((log) => log.name === name)) throw overtaken(what);
+    }
+    await step(this.#context, task, "source", command.opClear, result);
   }
 
   /** Ends a cancelled move in its source, which serves the logs again if it had handed them over. */
@@ -127,6 +153,8 @@ class Copier {
   readonly #logs: readonly command.MovingLog[];
   readonly #signal: AbortSignal;
   readonly #idempotency: IdempotencyCopier;
+  /** Null while some node runs an earlier release, which cannot hash its logs. */
+  readonly #verifier: LogVerifier | null;
   readonly #pipeline: StepPipeline;
   /** What the target has of each log. Null once the move is over there. */
   #copied: readonly Extent[] | null = null;
@@ -151,6 +179,7 @@ class Copier {
     this.#task = task;
     this.#logs = logs;
     this.#signal = signal;
+    this.#verifier = hasLevel4 ? new LogVerifier(context, task, logs.map(({ name }) => name), signal) : null;
     this.#pipeline = new StepPipeline(context, 1);
     const bytes = command.encodeStep(hasLevel4 ? command.opRememberScoped : command.opRemember, {
       ...task,
@@ -177,11 +206,14 @@ class Copier {
   async copyWhileInUse(): Promise<boolean> {
     await this.#idempotency.copy();
     const { window } = this.#pipeline;
+    let isBehind: boolean;
     do {
       this.#commands = 0;
       await this.#addRecords();
       await this.#flushInOrder();
-    } while (this.#commands > Math.max(lastCommands, window.bytes / commandBytes) && this.#copied !== null);
+      const calls = await this.#verify(this.#copied ?? []);
+      isBehind = calls > 1 || this.#commands > Math.max(lastCommands, window.bytes / commandBytes);
+    } while (isBehind && this.#copied !== null);
     if (this.#copied !== null) await this.#idempotency.copy();
     return this.#copied !== null;
   }
@@ -189,6 +221,14 @@ class Copier {
   /** Call this once the logs have been handed over. */
   async copyRest(): Promise<void> {
     await Promise.all([this.#idempotency.copy(), this.#copyState()]);
+  }
+
+  /** See `LogVerifier.compare`. */
+  async #verify(copied: readonly Extent[] | "all"): Promise<number> {
+    if (this.#verifier === null || this.#copied === null) return 0;
+    const calls = await this.#verifier.compare(copied);
+    this.#verifier.mismatch?.raise(this.#task.isCommitted === true);
+    return calls;
   }
 
   async #copyState(): Promise<void> {
@@ -203,6 +243,8 @@ class Copier {
       }
     }
     await this.#flushInOrder();
+    assert(this.#items.length === 0, "Cannot verify moved logs: some of their state has not been sent");
+    await this.#verify("all");
     const { machine } = replicas.log(source);
     const isComplete = this.#copied?.every(({ first, next }, index) => {
       const original = machine.extent(this.#logs[index]!.name);
@@ -238,6 +280,10 @@ class Copier {
         const isWanted = from < Math.min(end, next);
         if (!isWanted && copy.first >= first) break;
         const records = isWanted ? await machine.read(name, from, recordsPerItem, bytesPerItem) : [];
+        assert(
+          records.every(({ offset }, at) => offset === from + at),
+          `Cannot copy log "${name}": its records from ${from} on are not consecutive`,
+        );
         await this.#add(command.recordsItem(name, first, records));
         this.#ends.set(index, from + records.length);
         copy = this.#copied === null ? undefined : { first, next: from + records.length };
@@ -283,6 +329,10 @@ class Copier {
     checkNotCancelled(this.#signal, what);
     const { result, position } = await step(this.#context, this.#task, "target", op, fields);
     const extents = result.kind === "copies" ? result.extents : null;
+    assert(
+      extents === null || extents.length === this.#logs.length,
+      "Cannot copy logs: the target has another batch",
+    );
     // Responses may overtake each other too.
     if (comparePositions(position, this.#copiedAt) >= 0) [this.#copied, this.#copiedAt] = [extents, position];
     return extents;

@@ -6,6 +6,7 @@ import {
   type GroupField,
   groupRemoved,
   groupSet,
+  moveFailed,
   nodeDrained,
   nodeRemoved,
   nodeReplaced,
@@ -180,8 +181,10 @@ export function change(
     }
     const end = call.clock.mono() + withinMs;
     const asked = config;
+    const failure = (): Outcome | null => moveFailed(config, asked, awaited(asked, asked));
     // The node that responds next may not have seen the change yet.
-    const isUnderWay = (): boolean => config.version < asked.version || awaited(config, asked).length > 0;
+    const isUnderWay = (): boolean =>
+      config.version < asked.version || awaited(config, asked).length > 0 && failure() === null;
     const wait = async (): Promise<void> => {
       for (let told = ""; isUnderWay() && call.clock.mono() < end;) {
         const state = awaited(config, asked).join("; ") || told;
@@ -208,7 +211,7 @@ export function change(
       );
       return exits.unavailable;
     }
-    const outcome = await judge(config, asked);
+    const outcome = failure() ?? await judge(config, asked);
     if ("failed" in outcome) {
       await output.note(`${output.paint("red", "✗", "stderr")} ${outcome.failed}`);
       return exits.precondition;

@@ -7,6 +7,7 @@ import type { ClusterConfig } from "../../cluster/control.ts";
 import { rangeText } from "../../cluster/keys.ts";
 import { contains } from "../../cluster/ranges.ts";
 import type { MoveStatus } from "../../cluster/config_view.ts";
+import { isPending } from "../../cluster/move_status.ts";
 import { quote } from "../../cluster/refusals.ts";
 import { groupCalled } from "../../cluster/regions/view.ts";
 
@@ -98,6 +99,21 @@ export function keysMoved(range: KeyRange, group: string): Judge {
     const outcome = owning(now, range, group, `The keys now belong to group ${group}`);
     return "done" in outcome && asked.moves?.length ? { ...outcome, note: erasureNote } : outcome;
   };
+}
+
+/** Null unless a move that the command waits for has failed, and been cleaned up. `awaited`: sentences of `asked`. */
+export function moveFailed(
+  now: ClusterConfig,
+  asked: ClusterConfig,
+  awaited: readonly string[],
+): Outcome | null {
+  const failure = now.failedMoves?.find(({ kind, number }) => {
+    const [before, left] = [asked, now].map(({ moves, logMoves }) =>
+      (kind === "keys" ? moves : logMoves)?.find((move) => move.number === number)
+    );
+    return before?.state === "moving" && awaited.includes(before.description) && !(left && isPending(left));
+  });
+  return failure === undefined ? null : { failed: failure.message };
 }
 
 export function movesCancelled(group: string, isOwn: IsOwn): Judge {

@@ -37,7 +37,7 @@ import {
 import { Consumer, delayedMax, type Open, openMax } from "./consumer.ts";
 import { OffsetHeap } from "./heap.ts";
 import { bytesOf, ConsumersItems, ConsumersLoader, emptyState, type QueueState } from "./snapshot.ts";
-import { mergePiece, piecesOf } from "./transfer.ts";
+import { itemsOf, mergePiece, piecesOf } from "./transfer.ts";
 
 export interface LeasedRecord {
   readonly offset: number;
@@ -233,6 +233,10 @@ export class QueueMachine implements Machine {
   /** The consumers and delays of a log, for `adopt` in another group. */
   pieces(log: string): readonly Uint8Array[] {
     return piecesOf(this.#state, log);
+  }
+
+  items(log: string): Iterable<Uint8Array> {
+    return itemsOf(this.#state, log);
   }
 
   /** Returns false if the piece is malformed. */

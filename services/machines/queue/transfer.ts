@@ -35,6 +35,14 @@ export function piecesOf({ consumers, delays }: QueueState, log: string): readon
   return pieces;
 }
 
+/** The checkpoint items of one queue. Unlike its pieces, they depend on the state alone. */
+export function itemsOf({ consumers, delays }: QueueState, log: string): Iterable<Uint8Array> {
+  const part = emptyState();
+  if (consumers.has(log)) part.consumers.set(log, new Map(consumers.get(log)));
+  if (delays.has(log)) part.delays.set(log, delays.get(log)!);
+  return bytesOf(part);
+}
+
 /** Returns false, and changes nothing, if the piece is malformed. */
 export function mergePiece(state: QueueState, log: string, piece: Reader): boolean {
   const part = parse(piece);

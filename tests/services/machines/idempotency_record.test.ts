@@ -9,6 +9,7 @@ import {
   keyedRecordBytes,
   writeKeyedRecord,
 } from "../../../services/machines/idempotency/record.ts";
+import { amongKeys, encodeScope, narrowed } from "../../../services/machines/idempotency/scope.ts";
 import { encodeTxn, readTxn } from "../../../services/machines/txn/command.ts";
 import { Reader, Writer } from "../../../services/memory/bytes.ts";
 
@@ -27,6 +28,39 @@ test.each([
   for (let needed; (needed = loader.measure(writer.out.subarray(0, end), 0, end)) > end;) end = needed;
   loader.take(writer.out, 0, end);
   expect(loaded).toEqual([record]);
+});
+
+test("a record with a scope has these bytes", () => {
+  const scope = encodeScope([{ from: "kab", to: null, result: 1 }, { from: "kac", to: "kb" }]);
+  const record = { key: "k", fingerprint: "f".repeat(16), position: start, outcome: "\x01", scope };
+  const stored = Buffer.from(
+    `016be6${"66".repeat(15)}${"00".repeat(10)}010001` + "11000000" + "010000036b61620000" +
+      "ffff020163010162",
+    "hex",
+  );
+  const writer = new Writer(keyedRecordBytes(record));
+  writeKeyedRecord(writer, record);
+  expect([...writer.out]).toEqual([...stored]);
+  const loaded: KeyedRecord[] = [];
+  const loader = new IdempotencyLoader((one) => loaded.push(one) > 0, () => {});
+  let end = 1;
+  for (let needed; (needed = loader.measure(stored.subarray(0, end), 0, end)) > end;) end = needed;
+  loader.take(stored, 0, end);
+  expect(loaded).toEqual([record]);
+});
+
+test("the scope of a long key is short, and still covers it", () => {
+  const key = "a".repeat(2_000);
+  const record = {
+    fingerprint: "",
+    position: start,
+    outcome: "",
+    scope: encodeScope([{ from: `k${key}`, to: null }]),
+  };
+  const keys = amongKeys({ from: key, to: `${key}\0` });
+  expect(record.scope.length).toBeLessThan(300);
+  expect(narrowed(narrowed(record, keys)!, keys)).toEqual(record);
+  expect(narrowed(record, amongKeys({ from: "b", to: null }))).toBeNull();
 });
 
 test("a numbered part of a range deletion needs level 3", () => {

@@ -1,0 +1,61 @@
+/** A move takes along the idempotency records of its own data, and nothing of other tenants. */
+import { expect, spyOn, test } from "bun:test";
+import type { Cluster } from "../../harness/cluster.ts";
+import { fra, iad, move, twoSites } from "./two_sites.ts";
+
+/** All that a group has in its idempotency records. */
+function recordsOf(cluster: Cluster, group: number): string {
+  const { machine, replica } = cluster.at(group).movingMachines.kvs.get(group)!;
+  return JSON.stringify([...machine.adopted, ...replica.idempotency.from({ major: 0, group: 0, minor: 0 })]);
+}
+
+/** One write of each kind. Returns their results. */
+async function write(cluster: Cluster, tenant: string, amount: number): Promise<object[]> {
+  const { kv, txn, log } = cluster.node(fra);
+  const once = (name: string) => ({ idempotencyKey: `${tenant}-${name}` });
+  await log(`${tenant}/log`).create();
+  return [
+    await kv.put(`${tenant}/key`, "", once("put")),
+    await kv.add(`${tenant}/list/`, "", once("add")),
+    await txn().sum(`${tenant}/sum`, amount).commit(once("sum")),
+    await txn().add(`${tenant}/list/`, "").commit(once("txn-add")),
+    await txn().append(`${tenant}/log`, "").commit(once("txn-append")),
+    await txn().sum(`${tenant}/far`, amount).put("z", "").commit({ idempotencyKey: `far-${tenant[0]}` }),
+    await log(`${tenant}/log`).append("", once("append")),
+    await log(`${tenant}/log`).append("", { ...once("delay"), delayMs: 60_000 }),
+  ];
+}
+
+const replays = (results: readonly object[]): object[] =>
+  results.map((result) => ({ ...result, replayed: true }));
+
+test("only the moving tenant's records leave, and they follow it back and forth", async () => {
+  await using cluster = await twoSites();
+  const writeAll = async (): Promise<object[]> => [
+    ...await write(cluster, "stays", 7391846205),
+    ...await write(cluster, "leaves", 5028461937),
+    await cluster.node(fra).txn().sum("stays/both", 7391846205).sum("leaves/both").commit({
+      idempotencyKey: "both",
+    }),
+  ];
+  const first = replays(await writeAll());
+  await cluster.node(fra).multicast(["fra"], "", { idempotencyKey: "stays-message" });
+  await cluster.restart([fra]);
+  for (const group of ["iad", "fra", "iad"]) {
+    expect((await move(cluster, group, "leaves/")).code).toBe(0);
+    expect(recordsOf(cluster, iad)).not.toMatch(/stays|7391846205/);
+    expect(recordsOf(cluster, group === "iad" ? fra : iad)).not.toMatch(
+      group === "iad" ? "leaves/" : /leaves|5028461937/,
+    );
+    expect(await writeAll()).toEqual(first);
+  }
+});
+
+test("records from the checkpoint of an earlier release name no data, and go with every move", async () => {
+  await using cluster = await twoSites();
+  const { idempotency } = cluster.at(fra).movingMachines.kvs.get(fra)!.replica;
+  using _ = spyOn(idempotency, "scopeOf").mockReturnValue(undefined);
+  const first = replays(await write(cluster, "leaves", 1));
+  expect((await move(cluster, "iad", "leaves/")).code).toBe(0);
+  expect(await write(cluster, "leaves", 1)).toEqual(first);
+});
