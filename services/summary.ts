@@ -5,6 +5,7 @@
  */
 import type { GroupId } from "../core/ids.ts";
 import * as kv from "./machines/kv/command.ts";
+import { opAnnounce } from "./machines/kv/losses.ts";
 import type { KeyRange } from "./machines/keys.ts";
 import * as moves from "./machines/kv/moves.ts";
 import * as catalog from "./machines/log/catalog.ts";
@@ -384,6 +385,7 @@ export function freesSpace(command: Uint8Array): boolean {
     return readTxn(reader)?.every(({ kind }) => storesNothing.has(kind)) ?? false;
   }
   if (service === header.kvService && command[reader.at] === kv.opReadLock) return true;
+  if (service === header.kvService && command[reader.at] === opAnnounce) return true;
   if (service === header.kvService && endingMoves.has(reader.u8())) return true;
   if (service === header.logMoveService) return !copyingLogs.has(reader.u8());
   if (service === header.catalogService && reader.u8() === catalog.opRehome) return true;
