@@ -210,6 +210,7 @@ export interface Log {
   consumers(options?: ReadOptions): Promise<readonly ConsumerInfo[]>;
 }
 
+/** With `consistency: "local"`, the list omits the logs of which no replica responds. */
 export interface LogsOptions extends ReadOptions {
   /** The maximum number of logs to return. Default: all. */
   readonly limit?: number;

@@ -23,11 +23,12 @@ export async function getMany(
       { facts: { limit: getManyKeysMax } },
     );
   }
+  const pacer = pausing && new RatePacer(pausing);
   if (options?.at !== undefined && !isPosition(options.at) && keys.length > 1) {
     // Each get would turn "10m ago" into another position.
-    options = { ...options, at: (await kv.read(keys[0]!, options)).position };
+    const read = (options: KvReadOptions): ReturnType<Kv["read"]> => kv.read(keys[0]!, options);
+    options = { ...options, at: (await (pacer?.run(options, read) ?? read(options))).position };
   }
-  const pacer = pausing && new RatePacer(pausing);
   const get = (key: Key): Promise<Entry | null> =>
     pacer === undefined ? kv.get(key, options) : pacer.run(options, (options) => kv.get(key, options));
   return await Promise.all(Array.from(keys, get));
