@@ -28,6 +28,8 @@ test.each([
   ['listen.link = ":4101"', "listen.link"],
   ['link = { driver = "h2", mtu = 1400 }\n[nodes.a]\nlink = "a:1"\n[nodes.b]\nlink = "b:1"', "link.mtu"],
   ['tls = { cert = "c", key = "k", etcdClientCa = "ca" }', "tls.etcdClientCa"],
+  ['backup = { to = "/backups", s3Region = "north" }', "backup.s3Region"],
+  ['backup.ca = "ca.pem"', "backup.ca"],
   ['listen.origins = ["https://*.example"]', "listen.origins"],
 ])("%j is reported as having no effect", (text, key) => {
   expect(load(text).warnings).toEqual([expect.stringContaining(`${key} has no effect`)]);

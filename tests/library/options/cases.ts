@@ -96,6 +96,14 @@ const shared: Record<string, Case> = {
 
 /** By operation and option. */
 const own: Record<string, Case> = {
+  async "kv.get after"(s) {
+    const rest = await shared.after!(s);
+    return async () => {
+      await rest!();
+      // Without a consistency, which a session supplies.
+      expect(await s.outcome({ after: (await s.kv.add(s.prefix, "")).version })).toBe("no-quorum");
+    };
+  },
   async "kv.list limit"(s) {
     // It is the size of a page, and the second page is read later.
     const entries = s.open({ limit: 2, consistency: "linearizable" });
