@@ -47,7 +47,12 @@ export class GroupProgress {
     }
     return [...asked.values()].flatMap(([group, service]): Progress | readonly Progress[] => {
       if (local.isRemoved(group)) return { group, service, upTo: replica.applied, open: [] };
-      return this.#local(replica.home, group, service) ?? this.#remote(replica.home, group, service) ?? [];
+      const progress = this.#local(replica.home, group, service) ??
+        this.#remote(replica.home, group, service);
+      if (progress === undefined) return [];
+      // After a recovery, a command can be open again. Its dropped commit must not pass for an abort: see lost_decisions.ts.
+      const open = progress.open.filter((position) => !commits.hasDecided(group, service, position));
+      return { ...progress, open };
     });
   }
 

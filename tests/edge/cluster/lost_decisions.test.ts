@@ -96,6 +96,10 @@ test("the check finds them after a recovery without a repair, which aborts nothi
     await recover(cluster);
   }
   const { admin, kv } = cluster.node("eu1");
+  // Later commits tell ap how far us has got, which must not abort them silently.
+  for (let round = 0; round < 8; round++) {
+    await cluster.at("eu1").txn().put("ap/c", "").put("us/c", "").commit();
+  }
   expect((await failure(kv.get("us/a"))).code).toBe("no-quorum");
   expect((await admin.check()).findings).toEqual([{
     kind: "lost-decision",

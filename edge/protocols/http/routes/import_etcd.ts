@@ -24,6 +24,7 @@ export async function countAbove(
     // Without a counter, the revisions of these keys will be their timestamps.
     if (entry === null) return;
     const counter = decodeCounter(entry.bytes());
+    if (counter === null && created === 0) return;
     if (counter?.writtenAt !== parsePosition(entry.version)!.major) {
       await begin(service, jumpFrom(Math.max(counter?.revision ?? 0, created)), options);
     } else if (counter.revision < created) {
