@@ -3,6 +3,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
+import { originAfterLosses } from "../losses/revisions.ts";
 import { keysPrefix, stamped, unstamped } from "../machines/kv/etcd_layout.ts";
 import type { Operation } from "../machines/txn/command.ts";
 import { readsHead } from "../machines/txn/etcd_action.ts";
@@ -16,8 +17,11 @@ export async function placeEtcd(
   what: () => string,
   { options, isRetry }: { readonly options: CallOptions | undefined; readonly isRetry: boolean },
 ): Promise<Operation> {
-  // The clients of an earlier release may hold timestamps as revisions, even if the store is empty.
-  if (action.name === "begin" && !await context.upgraded.isNative(options)) action = { ...action, origin: 0 };
+  if (action.name === "begin") {
+    // The clients of an earlier release may hold timestamps as revisions, even if the store is empty.
+    const origin = await context.upgraded.isNative(options) ? action.origin : 0;
+    action = { ...action, origin: await originAfterLosses(context, origin, options) };
+  }
   const entry = readsHead(action)
     ? await (isRetry ? loadAnywhere : load)(context, { group, key, bytesMax: Infinity }, what, options)
     : null;
