@@ -4,6 +4,7 @@
  */
 import type { CarillonError } from "../../core/errors.ts";
 import { withOutcome } from "../../services/call/effects.ts";
+import { isOverQuota } from "../../services/call/rate_pacer.ts";
 import { randomFraction } from "../timer.ts";
 import { isRefusedStream, neverSent, NoResponse } from "./failure.ts";
 import type { Node, Nodes } from "./nodes.ts";
@@ -66,7 +67,8 @@ export class Attempts {
     const order = this.#order ??= this.#nodes.from(this.node);
     this.node = order[++this.#tried % order.length]!;
     if (this.#tried < order.length) return 0;
-    if (isOverload && this.#throttle.isEnabled && error.retryAfterMs !== undefined) {
+    const waits = isOverload ? this.#throttle.isEnabled : this.#nodes.waitsForRate && isOverQuota(error);
+    if (waits && error.retryAfterMs !== undefined) {
       // With jitter, so that the refused calls do not all return together.
       const waitMs = error.retryAfterMs * (1 + randomFraction(platform) / 2);
       if (platform.clock.mono() + waitMs < this.#endsAt) return waitMs;

@@ -25,6 +25,8 @@ export interface Node {
 export class Nodes {
   readonly platform: Platform;
   readonly all: readonly Node[];
+  /** See `TransportOptions`. */
+  readonly waitsForRate: boolean;
   /** The node that gets the next call. */
   current: Node;
   /** Whether any node has ever responded. */
@@ -32,8 +34,9 @@ export class Nodes {
   /** The current node has responded, and has not failed since. */
   #isResponsive = false;
 
-  constructor(platform: Platform, urls: readonly string[]) {
+  constructor(platform: Platform, urls: readonly string[], waitsForRate: boolean = false) {
     this.platform = platform;
+    this.waitsForRate = waitsForRate;
     this.all = urls.map((url) => ({
       url,
       rank: 0,

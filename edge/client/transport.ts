@@ -38,6 +38,7 @@ import { Scheduler } from "./scheduler.ts";
 import type { Answer, Pass, Send } from "./send.ts";
 import { Throttle } from "./throttle.ts";
 import { askForToken, type TokenFunction, withRenewal } from "./token.ts";
+import { UnresolvedWrites } from "./unresolved.ts";
 
 export type { Call, FullAnswer };
 
@@ -54,6 +55,8 @@ export interface TransportOptions {
   readonly mayShare?: () => boolean;
   readonly nearest?: boolean;
   readonly backOff?: boolean;
+  /** A call that exceeds its credential's rate waits, until its timeout, instead of failing. */
+  readonly waitsForRate?: boolean;
 }
 
 const pingMs = 2_000;
@@ -78,6 +81,7 @@ export class Transport {
   readonly #mayShare: () => boolean;
   readonly #quietMs: number;
   readonly #closing = new Closing();
+  readonly #unresolved = new UnresolvedWrites();
   /** For the requests that bypass the scheduler. */
   readonly #throttle: Throttle;
   /** Null in workerd, where each call gets its own. */
@@ -86,11 +90,12 @@ export class Transport {
   #scope: Scope | null = null;
 
   constructor(
-    { platform, urls, send, pass, token, quietMs, mayShare, nearest, backOff = false }: TransportOptions,
+    { platform, urls, send, pass, token, quietMs, mayShare, nearest, backOff = false, waitsForRate }:
+      TransportOptions,
   ) {
     this.platform = platform;
     this.clock = platform.clock;
-    const nodes = this.#nodes = new Nodes(platform, urls);
+    const nodes = this.#nodes = new Nodes(platform, urls, waitsForRate);
     this.#sendPublic = send;
     this.#pass = pass;
     this.#token = typeof token === "function" ? null : token;
@@ -113,7 +118,12 @@ export class Transport {
     if (this.#tokenFunction === null) return scheduler.run(operation, this.#mayShare());
     return this.#withToken(
       operation.settings,
-      (settings) => scheduler.run({ ...operation, settings }, this.#mayShare()),
+      (settings) =>
+        this.#unresolved.send(
+          settings,
+          operation.lane,
+          () => scheduler.run({ ...operation, settings }, this.#mayShare()),
+        ),
     );
   }
 
@@ -138,7 +148,8 @@ export class Transport {
    */
   callNow(call: Call): Promise<FullAnswer> {
     this.#nearest?.poll();
-    return this.#withToken(call, (call) => this.#request(call, null));
+    if (this.#tokenFunction === null) return this.#request(call, null);
+    return this.#withToken(call, (call) => this.#unresolved.send(call, "", () => this.#request(call, null)));
   }
 
   /** Whether the program's own code may run for a request. */
