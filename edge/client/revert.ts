@@ -1,7 +1,9 @@
 /** A revert over HTTP: one request for each step, so that no request outlasts its timeout. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Kv, Reverted, RevertedKey } from "../../services/api.ts";
+import { carrying, Effects } from "../../services/call/effects.ts";
 import { momentText } from "../../services/call/moment.ts";
+import { RatePacer } from "../../services/call/rate_pacer.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
 import { binaryBytes } from "../../services/memory/bytes.ts";
 import { inSteps, parseReverted } from "../../services/revert/steps.ts";
@@ -24,19 +26,21 @@ export async function remoteRevert(
   const asked = { ...keys, to: momentText(moment), paged: true };
   return await inSteps(options || {}, ({ dryRun, cursor, ...options }) => {
     const path = withQuery("/v1/revert", { ...asked, dryRun, cursor });
-    return transport.run({
-      item: null,
-      bytes: 0,
-      lane: laneOf(from),
-      writes: !dryRun,
-      settings: callOf(options),
-      request: () => ({ method: "POST", path, onlyReads: Boolean(dryRun) }),
-      fromResult: revertedOf,
-    }).catch((error: unknown) => {
-      if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
-      const why = "the node runs an earlier release; upgrade all nodes";
-      throw new CarillonError("bad-request", `Cannot revert these keys: ${why}`, { cause: error });
-    });
+    return new RatePacer(transport).run(options, (options) =>
+      transport.run({
+        item: null,
+        bytes: 0,
+        lane: laneOf(from),
+        writes: !dryRun,
+        // A step may have written nothing, which `inSteps` knows better than the transport.
+        settings: carrying(callOf(options), new Effects()),
+        request: () => ({ method: "POST", path, onlyReads: Boolean(dryRun) }),
+        fromResult: revertedOf,
+      })).catch((error: unknown) => {
+        if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
+        const why = "the node runs an earlier release; upgrade all nodes";
+        throw new CarillonError("bad-request", `Cannot revert these keys: ${why}`, { cause: error });
+      });
   });
 }
 

@@ -5,7 +5,7 @@ import type { CallOptions, Version } from "./common.ts";
 export interface RevertOptions extends CallOptions {
   /** Reports the changes without making them. */
   readonly dryRun?: boolean;
-  /** Returns after one step of up to 1 000 keys, with a `cursor` if more may follow. */
+  /** Returns after one step, which writes up to 1 000 keys, with a `cursor` if more may follow. */
   readonly paged?: boolean;
   /** The `cursor` of the previous step. It carries the position, so "10m ago" does not move. */
   readonly cursor?: string;
@@ -28,7 +28,7 @@ export interface Reverted {
   readonly skipped: number;
   /** With more than one, the revert is not atomic. */
   readonly transactions: number;
-  /** The first 1 000 keys that differ, in order. A step has no more than that. */
+  /** The first 1 000 keys that differ, in order. With `paged`, all keys of the step. */
   readonly changes: readonly RevertedKey[];
   /** Null if the revert is complete. */
   readonly cursor: string | null;
@@ -40,8 +40,8 @@ export interface RevertedKey {
   /** The key had another value and is `restored`, was deleted and is `recreated`, or was created and is `deleted`. */
   readonly action: "restored" | "recreated" | "deleted" | "skipped";
   /**
-   * Why it is `skipped`: it was `written` during the revert, its old entry would have `expired` by now, or it belongs
-   * to a `lock` or an etcd `lease`.
+   * Why it is `skipped`: it was `written` during a revert of several transactions, its old entry would have `expired` by
+   * now, or it belongs to a `lock` or an etcd `lease`.
    */
   readonly reason?: "written" | "expired" | "lock" | "lease";
 }

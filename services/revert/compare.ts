@@ -4,22 +4,23 @@
  */
 import type { GroupId, Micros } from "../../core/ids.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../core/position.ts";
-import type { CallOptions, RevertedKey, Version } from "../api.ts";
+import type { CallOptions, Entry, RevertedKey, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { parseAfter } from "../call/parse.ts";
 import { partitionsOf } from "../call/partitions.ts";
 import { type PeerCall, peerCall } from "../call/peers/operations.ts";
-import type { KvEntry } from "../kv/entry.ts";
 import { KvStore } from "../kv/kv.ts";
 import { scanGroup } from "../kv/scan.ts";
-import type { KeyRange } from "../machines/keys.ts";
-import { keysPrefix, metadataOf, unstamped } from "../machines/kv/etcd_layout.ts";
+import { type KeyRange, overlap } from "../machines/keys.ts";
+import { keysPrefix, unstamped } from "../machines/kv/etcd_layout.ts";
 import { compactedError } from "../machines/kv/historical_entries.ts";
 import type { History } from "../machines/kv/history.ts";
 import type { Stored } from "../machines/kv/outcome.ts";
 import { binaryBytes } from "../memory/bytes.ts";
 import type { Content } from "../memory/content.ts";
 import { Transaction } from "../txn/txn.ts";
+import { type Attachment, EtcdKey } from "./etcd.ts";
+import { hasDeadline, lastDeadline } from "./expiry.ts";
 import { hold, release } from "./holds.ts";
 import { stepKeysMax } from "./steps.ts";
 
@@ -30,6 +31,8 @@ export interface Plan {
   readonly from: Version;
   /** How far timestamps have leapt since `to`. A TTL does not count that. */
   readonly skipped: Micros;
+  /** The caller writes attachments. A node of 0.2.0 does not. */
+  readonly attaches?: true;
 }
 
 export interface Difference extends Pick<RevertedKey, "action" | "reason"> {
@@ -40,6 +43,9 @@ export interface Difference extends Pick<RevertedKey, "action" | "reason"> {
   /** The value to write, and when it expires. */
   readonly content?: Content;
   readonly deadline?: Micros | null;
+  /** When the entry with `version` expires. */
+  readonly expires?: Micros;
+  readonly attachment?: Attachment;
 }
 
 /** What still fits into the transaction. An empty one takes a value of any size. */
@@ -75,8 +81,6 @@ const pagesPerCall = 20;
 const concurrentLoads = 16;
 /** An upper bound on what a check and a write take in a command, besides keys and content. */
 const operationBytes = 48;
-/** A restored TTL ends a little later than the original. That must not make a repeated revert write the key again. */
-const deadlineToleranceMicros: Micros = 2_000_000;
 
 /** Deleting a lock's entry would give the lock two holders, and recreating one would block it. */
 const lockEntry = /\.lock\/[0-9a-f]{20}$/;
@@ -123,24 +127,51 @@ export const compareCall: PeerCall<Part & { readonly plan: Plan; readonly room: 
       for (let at = 0; at < page.pairs.length; at += concurrentLoads) {
         const pairs = page.pairs.slice(at, at + concurrentLoads);
         for (
-          const one of await Promise.all(pairs.map((pair) => differenceOf(context, pair, plan, options)))
+          const one of await Promise.all(
+            pairs.map((pair) => differenceOf(context, group, pair, plan, options)),
+          )
         ) {
           if (one === null) continue;
-          const bytes = room.bytes - sizeOf(one);
-          if (room.keys === 0 || bytes < 0 && room.keys < stepKeysMax) {
-            return { differences, room, rest: one.key, isFull: true };
+          const left = roomAfter(room, one);
+          const isFull = left === null;
+          if (isFull || differences.length === stepKeysMax) {
+            return { differences, room, rest: one.key, isFull };
           }
           differences.push(one);
-          room = { keys: room.keys - 1, bytes };
+          room = left;
         }
       }
-      rest = page.rest;
+      const { history } = context.replicas.kv(group).machine;
+      rest = page.rest && firstChanged(history, { from: page.rest, to: range.to }, plan);
       // Nothing else has to wait for the disk or the network, so other requests get their turn here.
       if (rest !== null) await new Promise<void>((resolve) => void context.after(0, resolve));
     }
     return { differences, room, rest, isFull: false };
   },
 );
+
+/** Null if the difference does not fit. A skipped key takes no room. */
+function roomAfter(room: Room, one: Difference): Room | null {
+  if (one.action === "skipped") return room;
+  const left = { keys: room.keys - (one.attachment ? 2 : 1), bytes: room.bytes - sizeOf(one) };
+  return left.keys < 0 || left.bytes < 0 && room.keys < stepKeysMax ? null : left;
+}
+
+/**
+ * Passes over the keys that have not been written since `to`, so that a few changes in a large range take one step. Null if
+ * that is all of them. The replica must have passed `from`.
+ */
+function firstChanged(history: History, range: KeyRange, plan: Plan): string | null {
+  const [to, from] = [parseAfter(plan.to), parseAfter(plan.from)];
+  const isParked = [...history.changes.held.values()].some(({ position, ranges }) =>
+    comparePositions(position, from) <= 0 && ranges.some((one) => overlap(one, range))
+  );
+  // The next scan waits or fails.
+  if (isParked || comparePositions(history.oldestOf(range.from, range.to), to) > 0) return range.from;
+  const unchanged = { ...range };
+  history.changes.each(to, unchanged, (run, record) => unchanged.to = run.key(record));
+  return unchanged.to === range.to ? null : unchanged.to;
+}
 
 /** The keys with different versions among the first of the range, in order. */
 async function changedKeys(
@@ -168,6 +199,7 @@ async function changedKeys(
 /** Null if the key has been written, but is as it was. */
 async function differenceOf(
   context: Context,
+  group: GroupId,
   pair: Pair,
   plan: Plan,
   options: CallOptions,
@@ -182,33 +214,47 @@ async function differenceOf(
   if (lockEntry.test(key)) return skip("lock");
   const partitions = partitionsOf(context.orderer.topology);
   const kv = new KvStore(context, partitions, (what) => new Transaction(context, partitions, what));
-  const load = (at: Version): Promise<KvEntry | null> =>
-    kv.get(binaryBytes(key), { ...options, at }) as Promise<KvEntry | null>;
-  const old = pair.old && await load(plan.to);
-  const current = pair.current && (old || key.startsWith(keysPrefix)) ? await load(plan.from) : null;
-  const deadline = old?.deadline ? old.deadline + plan.skipped : null;
-  if (old && current && isSame(old, current, deadline)) return null;
-  if (
-    key.startsWith(keysPrefix) &&
-    [old, current].some((entry) => metadataOf(entry?.type ?? "", 0, null).lease !== "")
-  ) {
-    return skip("lease");
+  const load = (key: string, at: Version): Promise<Entry | null> =>
+    kv.get(binaryBytes(key), { ...options, at });
+  const isEtcd = key.startsWith(keysPrefix);
+  const old = pair.old ? await load(key, plan.to) : null;
+  const current = pair.current && (old || isEtcd) ? await load(key, plan.from) : null;
+  const { history, revisions } = context.replicas.kv(group).machine;
+  const etcd = isEtcd ? new EtcdKey(key, old, current, revisions.counter) : null;
+  const since = { to: parseAfter(plan.to), skipped: plan.skipped, times: context.times() };
+  const deadline = pair.old ? lastDeadline(history, pair.old, since) : null;
+  if (old && current && isSame(old, current, etcd) && hasDeadline(history, pair.current!, deadline)) {
+    return null;
   }
+  if (etcd?.hasNewOwner || etcd?.isReleasedLock) return skip("lease");
   const version = pair.current ? formatPosition(pair.current.version) : null;
-  if (!old || deadline !== null && deadline <= parseAfter(plan.from).major) {
-    return version === null ? skip("expired") : { key, version, action: "deleted" };
+  const checked = { key, version, ...pair.current?.deadline && { expires: pair.current.deadline } };
+  const absent = (reason: "expired" | "lease"): Difference =>
+    version === null ? skip(reason) : { ...checked, action: "deleted" };
+  if (!old || deadline !== null && deadline <= Math.max(parseAfter(plan.from).major, context.now())) {
+    return absent("expired");
   }
-  const content = { type: old.type, bytes: old.bytes() };
-  return { key, version, action: version === null ? "recreated" : "restored", content, deadline };
+  const content = { type: etcd?.type ?? old.type, bytes: old.bytes() };
+  const write: Difference = {
+    ...checked,
+    action: version === null ? "recreated" : "restored",
+    content,
+    deadline,
+  };
+  if (!etcd?.lostGrant) return write;
+  if (!plan.attaches || partitions.groupOf(etcd.lostGrant) !== group) return skip("lease");
+  const attachment = etcd.attachment(await load(etcd.lostGrant, plan.from), plan.to);
+  return attachment === null ? absent("lease") : { ...write, attachment };
 }
 
-function isSame(old: KvEntry, current: KvEntry, deadline: Micros | null): boolean {
+function isSame(old: Entry, current: Entry, etcd: EtcdKey | null): boolean {
   const [a, b] = [old.bytes(), current.bytes()];
-  return unstamped(old.type) === unstamped(current.type) &&
-    Math.abs((deadline ?? 0) - (current.deadline ?? 0)) <= deadlineToleranceMicros &&
+  return (etcd?.hasSameType ?? unstamped(old.type) === unstamped(current.type)) &&
     a.length === b.length && a.every((byte, at) => byte === b[at]);
 }
 
-function sizeOf({ key, content }: Difference): number {
-  return operationBytes + 2 * key.length + (content ? content.type.length + content.bytes.byteLength : 0);
+function sizeOf({ key, content, attachment }: Difference): number {
+  const attaching = attachment ? operationBytes + attachment.grant.length + attachment.note.length : 0;
+  return attaching + operationBytes + 2 * key.length +
+    (content ? content.type.length + content.bytes.byteLength : 0);
 }

@@ -27,7 +27,7 @@ export async function inSteps(
       throw options.dryRun ? error : interrupted(error, done.to, done.transactions > 0);
     }
   }
-  return done;
+  return options.paged ? done : { ...done, changes: done.changes.slice(0, stepKeysMax) };
 }
 
 /** The result of a revert so far, with that of its next step. */

@@ -1,7 +1,7 @@
 /** carillon kv revert: shows and undoes the changes to a range of keys since a time or position. */
 import { CarillonError, restated } from "../../../core/errors.ts";
 import type { Key, Kv, Reverted, RevertedKey } from "../../../services/api.ts";
-import { interrupted, joined } from "../../../services/revert/steps.ts";
+import { interrupted, joined, stepKeysMax } from "../../../services/revert/steps.ts";
 import { shellWord } from "../../escape.ts";
 import { storedRange } from "../../protocols/facades/deno/keys.ts";
 import { revertedData, revertedKeyData } from "../../protocols/formats/documents.ts";
@@ -46,6 +46,7 @@ export async function revert({ call, kv, output }: Connected): Promise<void> {
     );
   }
   const shown: RevertedKey[] = [];
+  const skipped = new Map<string, number>();
   let done: Reverted | null = null;
   do {
     const cursor: string | undefined = done?.cursor ?? undefined;
@@ -57,6 +58,9 @@ export async function revert({ call, kv, output }: Connected): Promise<void> {
       throw dryRun ? error : suggesting(interrupted(error, to, (done?.transactions ?? 0) > 0), again);
     });
     done = done === null ? step : joined(done, step);
+    for (const { reason } of step.changes) {
+      if (reason !== undefined) skipped.set(reasons[reason], (skipped.get(reasons[reason]) ?? 0) + 1);
+    }
     if (output.format === "ndjson") {
       for (const change of step.changes) await output.json(revertedKeyData(change));
     } else if (output.human) {
@@ -72,12 +76,18 @@ export async function revert({ call, kv, output }: Connected): Promise<void> {
       );
     }
   } while (done.cursor !== null);
-  if (output.format === "json") return await output.json(revertedData(done));
+  if (done.skipped > 0) {
+    const which = Array.from(skipped, ([reason, keys]) => `${count(keys, "key")} (${reason})`).join(", ");
+    await output.note(`warning: the revert ${dryRun ? "would skip" : "skipped"} ${which}`);
+  }
+  if (output.format === "json") {
+    return await output.json(revertedData({ ...done, changes: done.changes.slice(0, stepKeysMax) }));
+  }
   if (shown.length > 0) await showKeys(call, kv, done, shown);
   if (dryRun && done.deleted > 0 && await wasEmpty(call, kv, range, to)) {
     await output.note("warning: none of these keys existed at that time, so the revert deletes them all");
   }
-  const summary = summaryOf(call, done, shown.length);
+  const summary = summaryOf(call, done, shown.length, skipped.has(reasons.written));
   await (output.human ? output.line(summary) : output.note(summary));
 }
 
@@ -149,7 +159,7 @@ async function showKeys(call: Call, kv: Kv, done: Reverted, shown: readonly Reve
   await call.output.line();
 }
 
-function summaryOf(call: Call, done: Reverted, shown: number): string {
+function summaryOf(call: Call, done: Reverted, shown: number, isPartial: boolean): string {
   const { to, toAtMs, transactions } = done;
   const when = toAtMs === undefined ? `position ${to}` : new Date(toAtMs).toISOString();
   if (totalOf(done) === 0) return `Nothing to revert: no key differs from what it was at ${when}.`;
@@ -157,9 +167,11 @@ function summaryOf(call: Call, done: Reverted, shown: number): string {
   const counts = actions.filter((action) => done[action] > 0)
     .map((action) => `${dryRun ? verbs[action] : action} ${count(done[action], "key")}`).join(", ");
   if (transactions === 0) return `Nothing ${dryRun ? "would be" : "was"} reverted to ${when}: ${counts}.`;
-  const how = transactions === 1 ? "atomically" : `in ${transactions} transactions, not atomically`;
+  const how = transactions === 1 && !isPartial
+    ? "atomically"
+    : `in ${count(transactions, "transaction")}, not atomically`;
   if (!dryRun) {
-    return `Reverted to ${when}, ${how}: ${counts}.\n${
+    return `${isPartial ? "Partly reverted" : "Reverted"} to ${when}, ${how}: ${counts}.\n${
       offer(call, "To undo this", commandFor(call, done.from))
     }`;
   }
@@ -195,7 +207,10 @@ function commandFor(call: Call, to: string, ...more: string[]): string {
 
 /** failure.ts prints the command on a line of its own. */
 function suggesting(error: unknown, command: string): unknown {
-  if (!(error instanceof CarillonError) || error.outcome === "none" && error.code !== "compacted") {
+  if (
+    !(error instanceof CarillonError) ||
+    error.outcome === "none" && !["compacted", "check-failed"].includes(error.code)
+  ) {
     return error;
   }
   return restated(error, `${error.message}; try: ${command}`);

@@ -1,6 +1,7 @@
 /**
  * `kv.revert` on any node (decision 0126). It undoes the changes between two positions: `to`, and `from`, at which it
- * began. Each write checks that its key is still as it was at `from`, so a concurrent write is never lost.
+ * began. Each write checks that its key is still as it was at `from`, so a concurrent write is never lost. It makes a
+ * revert of one transaction fail, and a larger one skip that key.
  */
 import { CarillonError, restated } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
@@ -25,6 +26,17 @@ interface Target {
   readonly isDry: boolean;
 }
 
+/** Where a step begins. */
+interface Progress {
+  readonly plan: Plan;
+  readonly rest: string;
+  /** No earlier step has had anything to write. */
+  readonly isUntouched: boolean;
+}
+
+/** How many skipped keys a step lists rather than splitting writes that fit one transaction. */
+const listedMax = 20 * stepKeysMax;
+
 const what = (): string => "revert these keys";
 
 export async function revert(
@@ -36,13 +48,17 @@ export async function revert(
   return await inSteps(options || {}, async (options) => {
     await context.upgraded.check(what, limitsOf(options), 3);
     const target = { keys, isDry: Boolean(options.dryRun) };
-    const { plan, rest } = options.cursor === undefined
-      ? { plan: await begin(context, target, positionAt(context, to), limitsOf(options)), rest: keys.from }
+    const progress: Progress = options.cursor === undefined
+      ? {
+        plan: await begin(context, target, positionAt(context, to), limitsOf(options)),
+        rest: keys.from,
+        isUntouched: true,
+      }
       : resume(context, target, options.cursor);
     try {
-      return await step(context, newTxn, keys, plan, rest, options);
+      return await step(context, newTxn, keys, progress, options);
     } catch (error) {
-      throw interrupted(withReach(context, error), plan.to, false);
+      throw interrupted(withReach(context, error), progress.plan.to, false);
     }
   });
 }
@@ -75,8 +91,8 @@ async function begin(context: Context, target: Target, to: Version, options: Cal
 }
 
 /** A cursor can only narrow the range, which is what has been authorized. */
-function resume(context: Context, target: Target, cursor: string): { plan: Plan; rest: string } {
-  const [, to, from, key = ""] = /^([0-9a-f]{20})([0-9a-f]{20})(.*)$/.exec(cursor) ?? [];
+function resume(context: Context, target: Target, cursor: string): Progress {
+  const [, to, from, key = "", untouched] = /^([0-9a-f]{20})([0-9a-f]{20})(.*?)(~)?$/.exec(cursor) ?? [];
   if (to === undefined) {
     throw new CarillonError("bad-cursor", "Cannot continue from this cursor: it does not come from a revert");
   }
@@ -84,25 +100,31 @@ function resume(context: Context, target: Target, cursor: string): { plan: Plan;
   return {
     plan: planOf(context, target, to, from!),
     rest: rest > target.keys.from ? rest : target.keys.from,
+    isUntouched: untouched !== undefined,
   };
 }
 
 function planOf(context: Context, { keys, isDry }: Target, to: Version, from: Version): Plan {
   // A dry run has its own holds, so that its end does not release those of a real one.
   const name = JSON.stringify([to, keys.from, keys.to, isDry]);
-  return { name, to, from, skipped: skippedSince(parseAfter(to).major, context.times()) };
+  return { name, to, from, skipped: skippedSince(parseAfter(to).major, context.times()), attaches: true };
 }
 
 async function step(
   context: Context,
   newTxn: () => Txn,
   keys: KeyRange,
-  plan: Plan,
-  first: string,
+  { plan, rest: first, isUntouched }: Progress,
   options: RevertOptions,
 ): Promise<Reverted> {
   const { differences, rest } = await gather(context, { from: first, to: keys.to }, plan, limitsOf(options));
-  const position = options.dryRun ? null : await write(context, newTxn, differences, options);
+  // A node of 0.2.0 would refuse a cursor with the mark.
+  const mark = isUntouched && !differences.some(isWrite) && context.upgraded.reached(4) ? "~" : "";
+  const onConflict = (at: number): void => {
+    if (isUntouched && rest === null) throw conflict(differences[at]!.key, plan);
+    differences[at] = { ...differences[at]!, action: "skipped", reason: "written" };
+  };
+  const position = options.dryRun ? null : await write(context, newTxn, differences, onConflict, options);
   if (rest === null) release(context, keys, plan.name);
   const count = (action: RevertedKey["action"]): number =>
     differences.filter((one) => one.action === action).length;
@@ -121,7 +143,7 @@ async function step(
     changes: differences.map(({ key, action, reason }) => (
       { key: binaryText(key), keyBytes: binaryBytes(key), action, ...reason && { reason } }
     )),
-    cursor: rest === null ? null : to + from + formatCursor(false, rest),
+    cursor: rest === null ? null : to + from + formatCursor(false, rest) + mark,
   };
 }
 
@@ -157,10 +179,14 @@ async function gather(
       });
       if (found === null) break;
       differences.push(...found.differences);
-      if (found.differences.length > 0) room = found.room;
+      if (found.differences.some(isWrite)) room = found.room;
       if (orderer.topology.order.merge !== "ts" && found.differences.some(isWrite)) only = found.part.group;
       from = found.rest ?? (found.part.to === keys.to ? null : found.part.to);
-      if (found.isFull || isLate) return { differences, rest: from };
+      // Once there is something to write, ending the step early costs the revert its atomicity.
+      const isLong = differences.some(isWrite)
+        ? differences.length >= listedMax || isLate && found.rest !== null
+        : differences.length >= stepKeysMax || isLate;
+      if (found.isFull || isLong) return { differences, rest: from };
     }
     return { differences, rest: null };
   } finally {
@@ -168,11 +194,12 @@ async function gather(
   }
 }
 
-/** Marks the keys that have been written since `from` as skipped. Returns null if nothing is left to write. */
+/** Calls `onConflict` for each key that has been written since `from`. Returns null if nothing is left to write. */
 async function write(
   context: Context,
   newTxn: () => Txn,
   differences: Difference[],
+  onConflict: (at: number) => void,
   options: RevertOptions,
 ): Promise<Version | null> {
   for (;;) {
@@ -189,16 +216,34 @@ async function write(
           deadline ? { ttlMs: Math.max(1, (deadline - context.now()) / 1_000) } : {},
         );}
     }
+    const attaching = pending.filter((at) => differences[at]!.attachment);
+    for (const { grant, version, note } of attaching.map((at) => differences[at]!.attachment!)) {
+      txn.check(grant, version).put(binaryBytes(note), new Uint8Array());
+    }
     const result = await txn.commit({ ...limitsOf(options), strict: options.strict === true });
     if (result.ok) return result.position;
-    for (const { check } of result.failed) {
-      differences[pending[check]!] = {
-        ...differences[pending[check]!]!,
-        action: "skipped",
-        reason: "written",
-      };
+    for (const { check, version } of result.failed) {
+      const at = pending[check] ?? attaching[check - pending.length]!;
+      const one = differences[at]!;
+      const hasExpired = check < pending.length && version === null &&
+        (one.expires ?? Infinity) <= parseAfter(result.position).major;
+      // An expiry is no write that has to be kept.
+      if (hasExpired) differences[at] = { ...one, version };
+      else onConflict(at);
     }
   }
+}
+
+/** The holds stay, so that the revert can be repeated. */
+function conflict(key: string, { to }: Plan): CarillonError {
+  return new CarillonError(
+    "check-failed",
+    `Cannot ${what()}: ${
+      JSON.stringify(binaryText(key))
+    } was written during the revert; nothing was changed. ` +
+      "Stop its writers and repeat the revert, which then undoes their writes too",
+    { facts: { to } },
+  );
 }
 
 /** A hold that this does not reach expires. */

@@ -199,3 +199,30 @@ test(
     expect(text).not.toContain("kv ls");
   }),
 );
+
+test("a revert that has skipped keys says so first", async () => {
+  await using cluster = await started(1);
+  const node = cluster.node("n1");
+  const to = await fill(node, "t/", 1, () => "old");
+  await fill(node, "t/", 1, () => "bad");
+  await using _ = await node.kv.lock("t/job");
+  const [code, text] = await typed(`carillon kv revert --prefix t/ --to ${to}`, at(cluster));
+  expect([code, text.split("\n")[0]]).toEqual([0, "warning: the revert skipped 1 key (belongs to a lock)"]);
+});
+
+test("beside a busy writer it fails, and prints the command that repeats it", async () => {
+  await using cluster = await started(2, { delayMs: () => 20 });
+  const { kv } = cluster.node("n2");
+  const { version: to } = await kv.increment("t/n");
+  const writes = [kv.increment("t/n")];
+  const timer = setInterval(() => writes.push(kv.increment("t/n")), 10);
+  const [code, text] = await typed(`carillon kv revert --prefix t/ --to ${to}`, at(cluster));
+  clearInterval(timer);
+  await Promise.all(writes);
+  expect([code, text]).toEqual([
+    4,
+    expect.stringContaining('"t/n" was written during the revert; nothing was changed'),
+  ]);
+  await typed(lastCommand(text), at(cluster));
+  expect(await state(kv)).toEqual({ "t/n": "1" });
+});

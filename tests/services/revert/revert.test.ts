@@ -1,6 +1,7 @@
 /** `kv.revert` on whole nodes. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import type { Kv, Reverted } from "../../../services/api.ts";
+import * as scans from "../../../services/kv/scan.ts";
 import { root, tokenFor } from "../../edge/security/credentials/callers.ts";
 import { failure } from "../../harness/failure.ts";
 import { startThreeRegions } from "../../harness/three_regions.ts";
@@ -83,7 +84,7 @@ test("an entry gets its old expiry time, and one that would have expired stays a
   expect((await kv.revert({ everything: true }, to)).transactions).toBe(0);
 });
 
-test("locks, and etcd's leases with their keys, are left alone", async () => {
+test("locks, etcd's leases, and the keys of ended and new leases are left alone", async () => {
   await using cluster = await started(1);
   const { kv } = cluster.node("n1");
   const leased = { bytes: new Uint8Array(), type: "application/x-etcd;v=1;version=1;lease=00000000000000aa" };
@@ -275,4 +276,72 @@ test("it needs the right to write the range, and a cursor does not widen that", 
   const { cursor }: Reverted = await admin.kv.revert({ everything: true }, to, { paged: true, dryRun: true });
   await writer.revert({ prefix: "t/" }, to, { cursor: cursor! });
   expect(await state(admin.kv)).toEqual({ "t/k": "old" });
+});
+
+test.each([0, 1_500])(
+  "what fits one transaction is all or nothing, also among %d skipped keys",
+  async (skipped) => {
+    await using cluster = await started(2, { delayMs: () => 20 });
+    const node = cluster.node("n1");
+    const { kv } = await cluster.client("n2");
+    const { position: to } = await node.txn().sum("t/a", 100).sum("t/b", 100).sum("t/c", 100).commit();
+    for (const name of ["t/0", "t/a"]) await fill(node, `${name}.lock/000000000000000`, skipped, () => "");
+    await node.txn().sum("t/a", -50).sum("t/b", 50).commit();
+    const balances = async () => (await kv.getMany(["t/a", "t/b", "t/c"])).map((one) => one!.json());
+    const transfers: Promise<unknown>[] = [];
+    const timer = setInterval(() => transfers.push(node.txn().sum("t/b", 1).sum("t/c", -1).commit()), 10);
+    const refused = await failure(kv.revert({ prefix: "t/" }, to).finally(() => clearInterval(timer)));
+    const { length } = await Promise.all(transfers);
+    expect(refused).toMatchObject({ code: "check-failed", outcome: "none", facts: { to } });
+    expect(await balances()).toEqual([50, 150 + length, 100 - length]);
+    expect(await kv.revert({ prefix: "t/" }, to)).toMatchObject({
+      restored: 3,
+      skipped: 2 * skipped,
+      transactions: 1,
+    });
+    expect(await balances()).toEqual([100, 100, 100]);
+  },
+);
+
+test("keys that expire during the revert do not make it fail", async () => {
+  await using cluster = await started(2, { delayMs: () => 100 });
+  const node = cluster.node("n2");
+  const to = await fill(node, "k", 100, () => "old");
+  const before = await state(node.kv);
+  await Promise.all(Object.keys(before).map((key, at) => node.kv.put(key, "bad", { ttlMs: 10 + at * 15 })));
+  expect(await node.kv.revert({ prefix: "k" }, to)).toMatchObject({ skipped: 0, transactions: 1 });
+  expect(await state(node.kv)).toEqual(before);
+});
+
+test("it does not read the keys between two changes", async () => {
+  await using cluster = await started(1);
+  const node = cluster.node("n1");
+  const to = await fill(node, "k", 8_000, () => "old");
+  await node.txn().delete("k00000").put("k05000", "bad").put("k05001", "bad").commit();
+  using pages = spyOn(scans, "scanGroup");
+  expect(lines(await node.kv.revert({ prefix: "k" }, to))).toEqual([
+    "recreated k00000",
+    "restored k05000",
+    "restored k05001",
+  ]);
+  expect(pages).toHaveBeenCalledTimes(5);
+});
+
+test("renewals stay in force: those before the mistake, and those before a repeat", async () => {
+  await using cluster = await started(1, { simulation: { stepMs: 100 } });
+  const node = cluster.node("n1");
+  const { kv } = node;
+  const keys = ["deleted", "ended", "overwritten"];
+  const { position: to } = await keys.reduce((txn, key) => txn.put(key, "good", { ttlMs: 3_000 }), node.txn())
+    .commit();
+  for (const key of keys) await kv.renew(key, to, key === "ended" ? 6_000 : 60_000);
+  const { expiresAtMs } = (await kv.get("overwritten"))!;
+  await cluster.sleep(4_000);
+  await node.txn().delete("deleted").put("ended", "bad").put("overwritten", "bad").commit();
+  await cluster.sleep(3_000);
+  const done = await kv.revert({ everything: true }, to);
+  expect(lines(done)).toEqual(["recreated deleted", "deleted ended", "restored overwritten"]);
+  expect(Math.abs((await kv.get("overwritten"))!.expiresAtMs! - expiresAtMs!)).toBeLessThan(500);
+  await kv.renew("overwritten", done.position, 600_000);
+  expect(lines(await kv.revert({ everything: true }, to))).toEqual(["skipped ended expired"]);
 });

@@ -179,7 +179,8 @@ export const kvRoutes: Routes = {
     summary: "Restore what a range held at an earlier time",
     runs: kvOperations.revert,
     details: "Restores values, content types and TTLs, and deletes the keys created since. " +
-      "Equal keys are not written, and concurrent writes are kept. It is atomic up to 1 000 keys and 1 MiB. " +
+      "Equal keys are not written, and concurrent writes are kept. " +
+      "Up to 1 000 keys and 1 MiB it is atomic, and fails if one of them is written meanwhile. " +
       "If the history does not reach back that far, nothing is changed.",
     query: {
       ...parameter.key,
@@ -191,7 +192,9 @@ export const kvRoutes: Routes = {
         missing: "Cannot revert these keys: specify a time or position with ?to=, such as to=10m+ago",
       },
       "dry-run": parameter.filling("dryRun", parameter.flag("Report the changes without making them.")),
-      paged: parameter.flag("Return after one step of up to 1 000 keys, with a `cursor` if more may follow."),
+      paged: parameter.flag(
+        "Return after one step, which writes up to 1 000 keys, with a `cursor` if more may follow.",
+      ),
       cursor: parameter.text(
         "The `cursor` of the previous step.",
         "0000000000000001000000000000000000010000AXU",
@@ -199,7 +202,7 @@ export const kvRoutes: Routes = {
     },
     refuses: parameter.noConditions("a revert checks each key itself"),
     answers: { 200: { description: "What was changed, or would be.", body: { json: "RevertedEntries" } } },
-    errors: ["bad-key", "bad-position", "bad-cursor", "compacted", "behind"],
+    errors: ["bad-key", "bad-position", "bad-cursor", "compacted", "behind", "check-failed"],
     curl: "curl -X POST 'localhost:4100/v1/revert?prefix=session/&to=10m+ago&dry-run'",
     serve: revert,
   }),
