@@ -1,6 +1,6 @@
 /** Transactions over HTTP. They are validated like embedded ones, before anything is sent. */
 import { CarillonError } from "../../core/errors.ts";
-import { formatPosition } from "../../core/position.ts";
+import { formatPosition, type Position } from "../../core/position.ts";
 import type { IdempotentOptions, TxnOutcome, TxnResult } from "../../services/api.ts";
 import { widestServiceLimits } from "../../services/limits.ts";
 import type { Content } from "../../services/memory/content.ts";
@@ -89,6 +89,7 @@ function stepData(step: Step, contentData: ContentData): Document {
       return {
         ...keyed("key", step.key),
         version: step.version === null ? null : formatPosition(step.version),
+        ...unrenewedData(step),
       };
     case "value":
       return { ...keyed("key", step.key), ...contentData(step.content) };
@@ -99,7 +100,7 @@ function stepData(step: Step, contentData: ContentData): Document {
         ...ttlData(step),
       };
     case "unchanged":
-      return { range: boundsData(step), since: formatPosition(step.since) };
+      return { range: boundsData(step), since: formatPosition(step.since), ...unrenewedData(step) };
     case "erase":
       return { deleteRange: step.key === "" && step.to === null ? { everything: true } : boundsData(step) };
     case "add":
@@ -130,6 +131,10 @@ function stepData(step: Step, contentData: ContentData): Document {
 
 function boundsData({ key, to }: { readonly key: string; readonly to: string | null }): Document {
   return { ...keyed("start", key), ...to !== null && keyed("end", to) };
+}
+
+function unrenewedData({ unrenewedSince }: { readonly unrenewedSince?: Position }): Document {
+  return unrenewedSince === undefined ? {} : { unrenewedSince: formatPosition(unrenewedSince) };
 }
 
 function ttlData({ micros }: { readonly micros: number }): Document {

@@ -11,8 +11,8 @@ import type { IdempotentOptions, Key, Value, Version } from "./common.ts";
  * separate statements: there, declare the variable as `Txn` and narrow the results by their `kind`.
  */
 export interface Txn<Results extends Outcomes = Outcomes> {
-  /** Requires that the key still has this entry or version or, for null, does not exist. */
-  check(key: Key, expected: Pick<Entry, "version"> | Version | null): this;
+  /** Requires that the key still has this entry or version or, for null, does not exist. A renewal keeps the version. */
+  check(key: Key, expected: Pick<Entry, "version"> | Version | null, options?: CheckOptions): this;
   /**
    * Requires that the entry has this value and content type, whatever its version. It also fails if the key is written
    * during the commit, even with the same value.
@@ -22,7 +22,7 @@ export interface Txn<Results extends Outcomes = Outcomes> {
    * Requires that the range has the same entries as at `since`, usually the `position` of a scan: none was
    * written, inserted or deleted. It also fails if the node's history no longer reaches back that far.
    */
-  checkRange(range: KeyBounds, since: Version): this;
+  checkRange(range: KeyBounds, since: Version, options?: CheckOptions): this;
   /** Creates or overwrites an entry. */
   put: Adds<this, [key: Key, value: Value, options?: Expiring], "put">;
   /** Deletes an entry, if it exists. */
@@ -85,6 +85,14 @@ export type NewTxn = Txn<Outcomes & { readonly isEmpty?: never }>;
 
 type Outcomes = readonly TxnOutcome[];
 
+export interface CheckOptions {
+  /**
+   * The check also fails if a TTL has been extended after this position, usually that of the read, or if the node's log of
+   * renewals no longer reaches back that far.
+   */
+  readonly unrenewedSince?: Version;
+}
+
 interface Expiring {
   readonly ttlMs?: number;
 }
@@ -106,7 +114,10 @@ type IfKnown<R> = R extends readonly [unknown, ...unknown[]] ? unknown
   : "isEmpty" extends keyof R ? unknown
   : never;
 
-/** It has the fields of this kind, but can be narrowed to any, because earlier statements may have added operations. */
+/**
+ * It has the fields of this kind, but can be narrowed to any, because earlier statements may have added operations. An
+ * exact `kind` would be wrong then, and would not compile with that narrowing (decision 0156).
+ */
 type Expected<Kind> = TxnOutcome & Omit<Extract<TxnOutcome, { kind: Kind }>, "kind">;
 
 /** The tuple stays open-ended, because later statements may add operations to the same object. */

@@ -17,6 +17,7 @@ import { carillonOperations } from "../operations/carillon.ts";
 import { kvOperations } from "../operations/kv.ts";
 import { consumerOperations, logOperations } from "../operations/log.ts";
 import { type Operation, optionsIn, runOn } from "../operations/operation.ts";
+import { requireRenewalChecks } from "../txn/renewals.ts";
 import { type Step, writes } from "../txn/steps.ts";
 import { Transaction } from "../txn/txn.ts";
 import { type Call, describe, localObject, type Subject } from "./subject.ts";
@@ -54,8 +55,11 @@ export function forward(context: Context, call: Call, groups: readonly GroupId[]
       const ids = parseGroups(context, names).map(({ id }) => id);
       return send(multicastCall, { args: { names, groups: ids, content: args[1] as Content }, passed });
     }
-    case "steps":
-      return send(txnCall, { args: { steps: args[0] as Step[], action: what() }, passed });
+    case "steps": {
+      const steps = args[0] as Step[];
+      const commit = (): Promise<unknown> => send(txnCall, { args: { steps, action: what() }, passed });
+      return requireRenewalChecks(context, steps, options)?.then(commit) ?? commit();
+    }
     default: {
       const method = operation.scope === "catalog" ? listMethod : operation.method;
       return send(methodCall, { subject, method, args: [...args, portableOptions(operation, options)] });

@@ -1,5 +1,5 @@
 /** The methods that add a step to a transaction. Its rights and scope follow from the steps when it is committed. */
-import type { Txn } from "../api.ts";
+import type { CheckOptions, Txn } from "../api.ts";
 import { bounds, deletedRange } from "./kv.ts";
 import type { Parameter, Signature } from "./operation.ts";
 import type { Known, Names } from "./options.ts";
@@ -9,11 +9,12 @@ export interface StepSignature extends Signature {
 }
 
 const ttl: Known<NonNullable<Parameters<Txn["put"]>[2]>> = { ttlMs: true };
+const unrenewed: Known<CheckOptions> = { unrenewedSince: true };
 
 export const stepSignatures: Readonly<Record<Exclude<keyof Txn, "commit">, StepSignature>> = {
-  check: step("check", "reads", ["key", "other"]),
+  check: step("check", "reads", ["key", "other"], unrenewed),
   checkValue: step("checkValue", "reads", ["key", "value"]),
-  checkRange: step("checkRange", "reads", [bounds, "version"]),
+  checkRange: step("checkRange", "reads", [bounds, "version"], unrenewed),
   get: step("get", "reads", ["key"]),
   list: step("list", "reads", ["key", "other"]),
   put: step("put", "writes", ["key", "value"], ttl),

@@ -5,6 +5,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Position } from "../../core/position.ts";
 import type {
+  CheckOptions,
   DeletedRange,
   Entry,
   IdempotentOptions,
@@ -48,10 +49,10 @@ import { isRead } from "../machines/txn/reads.ts";
 export type Step =
   & { readonly number: number; readonly key: string }
   & (
-    | { readonly kind: "check"; readonly version: Position | null }
+    | { readonly kind: "check"; readonly version: Position | null } & Unrenewed
     | { readonly kind: "value"; readonly content: Content }
     | { readonly kind: "put"; readonly micros: number; readonly content: Content }
-    | { readonly kind: "unchanged"; readonly to: string | null; readonly since: Position }
+    | { readonly kind: "unchanged"; readonly to: string | null; readonly since: Position } & Unrenewed
     | { readonly kind: "add"; readonly micros: number; readonly content: Content; readonly suffix: string }
     | { readonly kind: "erase"; readonly to: string | null }
     | { readonly kind: "delete" | "get" }
@@ -61,6 +62,10 @@ export type Step =
     | { readonly kind: "append"; readonly content: Content }
     | { readonly kind: "list"; readonly limit: number }
   );
+
+interface Unrenewed {
+  readonly unrenewedSince?: Position;
+}
 
 /** A transaction of an adapter. */
 export interface UpdatingTxn extends Txn {
@@ -98,12 +103,13 @@ export abstract class Steps implements Txn<never> {
     this.#limits = limits;
   }
 
-  check(key: Key, expected: Pick<Entry, "version"> | Version | null): this {
+  check(key: Key, expected: Pick<Entry, "version"> | Version | null, options?: CheckOptions): this {
     const version = typeof expected === "string" ? expected : versionOf(expected, "the condition of a check");
     return this.#check({
       kind: "check",
       key: this.#key(key),
       version: version === null ? null : parseAfter(version),
+      ...unrenewedOf(options),
     });
   }
 
@@ -111,9 +117,15 @@ export abstract class Steps implements Txn<never> {
     return this.#check({ kind: "value", key: this.#key(key), content: this.#content(value) });
   }
 
-  checkRange(range: KeyBounds, since: Version): this {
+  checkRange(range: KeyBounds, since: Version, options?: CheckOptions): this {
     const { from, to } = parseBounds(range, this.#limits);
-    return this.#check({ kind: "unchanged", key: from, to, since: parseAfter(since) });
+    return this.#check({
+      kind: "unchanged",
+      key: from,
+      to,
+      since: parseAfter(since),
+      ...unrenewedOf(options),
+    });
   }
 
   put(key: Key, value: Value, options?: { readonly ttlMs?: number }): this {
@@ -277,6 +289,12 @@ export function setsKey({ kind, action }: { readonly kind: string; readonly acti
 /** The replicas compute the new value from the old one. */
 export function isComputed(kind: string): boolean {
   return kind === "number" || kind === "update";
+}
+
+function unrenewedOf(options: CheckOptions | undefined): Unrenewed | undefined {
+  return options?.unrenewedSince === undefined
+    ? undefined
+    : { unrenewedSince: parseAfter(options.unrenewedSince) };
 }
 
 function microsOf(options: { readonly ttlMs?: number } | undefined): number {

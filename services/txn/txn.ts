@@ -16,6 +16,7 @@ import { binaryText } from "../memory/text.ts";
 import { awaitMove, firstMoved, load, loadAnywhere } from "./lookups.ts";
 import { learns } from "../replica/replicas.ts";
 import { countSince, partsOf } from "./ranges.ts";
+import { requireRenewalChecks, withDeadlines } from "./renewals.ts";
 import { distinctFailures, distinctResults } from "./replay.ts";
 import type { Content } from "../memory/content.ts";
 import { refuseNewKey } from "../call/new_keys.ts";
@@ -79,6 +80,8 @@ export class Transaction extends Steps {
   async run(steps: readonly Step[], options?: IdempotentOptions): Promise<TxnResult> {
     const context = this.#context;
     if (steps.some((step) => "micros" in step && step.micros !== 0)) checkTimed(context, "set a TTL");
+    const upgrading = requireRenewalChecks(context, steps, options);
+    if (upgrading !== undefined) await upgrading;
     const numbersParts = options?.idempotencyKey !== undefined &&
       steps.some(({ kind }) => kind === "erase") &&
       await context.upgraded.supports(3, options);
@@ -128,9 +131,25 @@ export class Transaction extends Steps {
               step.since,
               options,
             );
-            return { ...step, key: from, to, group, count };
+            const check = { ...step, key: from, to, group, count };
+            return await withDeadlines(this.#context, check, step.unrenewedSince, options);
           }),
         );
+      case "check": {
+        const { version: since, unrenewedSince } = step;
+        const check = this.#placePlain(step, attempt) as Operation;
+        if (since === null || unrenewedSince === undefined) return check;
+        const range = {
+          kind: "unchanged",
+          number,
+          group: check.group,
+          key,
+          to: `${key}\0`,
+          since,
+          count: 1,
+        } as const;
+        return [check, await withDeadlines(this.#context, range, unrenewedSince, options)];
+      }
       case "value": {
         const group = this.#partitions.groupOf(key);
         const wanted = { group, key, bytesMax: step.content.bytes.byteLength };
@@ -401,12 +420,12 @@ export class Transaction extends Steps {
 function isPlain(step: Step): step is PlainStep {
   const { kind } = step;
   return kind !== "append" && kind !== "value" && kind !== "unchanged" && kind !== "etcd" &&
-    !isComputed(kind);
+    !isComputed(kind) && !("unrenewedSince" in step);
 }
 
 /**
  * Returns the step as the caller requested it, without looked-up data. It identifies the transaction under
- * its idempotency key.
+ * its idempotency key. It omits `unrenewedSince`, which a retry drops for a node of an earlier release.
  */
 function asked(step: Step): Operation {
   const { key, number } = step;

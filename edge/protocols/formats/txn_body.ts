@@ -3,7 +3,7 @@
  * operation, and the fields that it accepts.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Key, KeyBounds, Txn, TxnResult } from "../../../services/api.ts";
+import type { CheckOptions, Key, KeyBounds, Txn, TxnResult } from "../../../services/api.ts";
 import { parseDuration } from "../../../services/call/duration.ts";
 import { parseOperandText } from "../../../services/machines/txn/numbers.ts";
 import { fromBase64 } from "../../../services/memory/text.ts";
@@ -155,12 +155,12 @@ function addOperation(txn: Txn, item: Item): void {
 /** A check has the version of its key, or a value; or a range and a position. */
 function addCheck(txn: Txn, item: Item): void {
   if (item.has("range")) {
-    item.refuseOthers("range", ["since"]);
+    item.refuseOthers("range", ["since", "unrenewedSince"]);
     const since = item.get("since");
     if (typeof since !== "string") throw badRequest(`Cannot read ${item.what}: "since" must be a position`);
-    return void txn.checkRange(item.range("range"), since);
+    return void txn.checkRange(item.range("range"), since, checkOptionsOf(item));
   }
-  item.refuseOthers("key", ["version"], true);
+  item.refuseOthers("key", item.has("version") ? ["version", "unrenewedSince"] : ["version"], true);
   const key = item.key("key");
   const hasValue = item.valueFields.some((field) => item.has(field));
   if (hasValue === item.has("version")) {
@@ -174,7 +174,14 @@ function addCheck(txn: Txn, item: Item): void {
       `Cannot read ${item.what}: "version" must be text, or null if there must be no entry`,
     );
   }
-  txn.check(key, version);
+  txn.check(key, version, checkOptionsOf(item));
+}
+
+function checkOptionsOf(item: Item): CheckOptions | undefined {
+  if (!item.has("unrenewedSince")) return undefined;
+  const unrenewedSince = item.get("unrenewedSince");
+  if (typeof unrenewedSince === "string") return { unrenewedSince };
+  throw badRequest(`Cannot read ${item.what}: "unrenewedSince" must be a position`);
 }
 
 /** A check or an operation, as it was sent. */

@@ -28,6 +28,10 @@
  *   numbered erase 14: index u16 · count u16
  *   update 15:         rule u8 · ttl 7 bytes (0: none) · content · known u8 · (version 10 bytes · head)
  *   etcd 16:           action (see etcd_action.ts) · known u8 · (version 10 bytes · head)
+ *
+ * Level 4 extends kind 12:
+ *
+ *   unrenewed 17: sum of the deadlines 7 bytes
  */
 import type { GroupId, Micros } from "../../../core/ids.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
@@ -63,6 +67,8 @@ export type Operation =
       readonly to: string | null;
       readonly since: Position;
       readonly count: number;
+      /** Their `deadlineSum`, if they must not be renewed either. */
+      readonly deadlines?: number;
     }
     /** With `suffix`, the key is only the prefix: the position and the suffix follow. */
     | { readonly kind: "put"; readonly micros: Micros; readonly content: Content; readonly suffix?: string }
@@ -115,6 +121,7 @@ const kinds = [
   "erase",
   "update",
   "etcd",
+  "unchanged",
 ] as const;
 const float = new DataView(new ArrayBuffer(8));
 
@@ -135,6 +142,7 @@ export function encodeTxn(operations: readonly Operation[]): Uint8Array {
     write(writer, operation);
     if ("part" in operation) writer.u16(operation.part!.index).u16(operation.part!.count);
     if ("exact" in operation) writer.u53(operation.exact!.micros);
+    if ("deadlines" in operation) writer.u53(operation.deadlines!);
     if ("bytesMax" in operation) writer.u32(operation.bytesMax!);
     if ("suffix" in operation) writer.u16(operation.suffix!.length).binary(operation.suffix!);
   }
@@ -143,7 +151,8 @@ export function encodeTxn(operations: readonly Operation[]): Uint8Array {
 
 function extensionBytes(operation: Operation): number {
   if ("suffix" in operation) return 2 + operation.suffix!.length;
-  return "exact" in operation ? 7 : "bytesMax" in operation || "part" in operation ? 4 : 0;
+  if ("exact" in operation || "deadlines" in operation) return 7;
+  return "bytesMax" in operation || "part" in operation ? 4 : 0;
 }
 
 function sizeOf(operation: Operation): number {
@@ -280,6 +289,7 @@ function extended(reader: Reader, operation: Operation, position: Position | und
       : { ...operation, key: operation.key + formatPosition(position) + suffix };
   }
   if (operation.kind === "erase") return { ...operation, part: { index: reader.u16(), count: reader.u16() } };
+  if (operation.kind === "unchanged") return { ...operation, deadlines: reader.u53() };
   if (operation.kind === "number") return { ...operation, exact: { micros: reader.u53() } };
   return { ...operation as Operation & { kind: "get" | "list" }, bytesMax: reader.u32() };
 }

@@ -33,9 +33,23 @@ export function coversRange(operation: Operation): boolean {
  */
 export function failedRange(
   kv: KvMachine,
-  { number, key: from, to, since, count }: Operation & { readonly kind: "unchanged" },
+  { number, key: from, to, since, count, deadlines }: Operation & { readonly kind: "unchanged" },
 ): Failed | null {
   const newest: Position | null = kv.newestIn({ from, to });
   const isWritten = newest !== null && comparePositions(newest, since) > 0;
-  return isWritten || kv.count({ from, to }) !== count ? { check: number, version: newest } : null;
+  const isRenewed = deadlines !== undefined && deadlineSum(kv, { from, to }) !== deadlines;
+  return isWritten || isRenewed || kv.count({ from, to }) !== count
+    ? { check: number, version: newest }
+    : null;
+}
+
+/** The modulus of `deadlineSum`, so a check with it fails. */
+export const impossibleSum: number = 2 ** 52;
+
+/** A renewal only raises a deadline, so it changes this sum over the same entries. */
+export function deadlineSum(kv: KvMachine, range: KeyRange): number {
+  return kv.keys(range).reduce(
+    (sum, key) => (sum + (kv.deadlines.of(key) ?? 0) % impossibleSum) % impossibleSum,
+    0,
+  );
 }

@@ -3,6 +3,8 @@ import { afterEach, expect, spyOn, test } from "bun:test";
 import { Prng } from "../../../core/prng.ts";
 import { replaceTopology } from "../../../core/topology.ts";
 import type { Txn, TxnResult } from "../../../services/api.ts";
+import { levelOf } from "../../../services/call/command_levels.ts";
+import { txnService } from "../../../services/machines/command.ts";
 import { encodeTxn } from "../../../services/machines/txn/command.ts";
 import { failure } from "../../harness/failure.ts";
 import { closedAfterEach, type ServicesCluster } from "../../harness/services_cluster.ts";
@@ -233,4 +235,22 @@ test("the bytes of the range operations never change", () => {
   expect(Buffer.from(bytes).toString("hex")).toBe(
     "0000000000000003000b01000200010061030000000000000100000000090100730c010002000100610101006204000000000000050000060000000000000d0100020001006100",
   );
+});
+
+test("the bytes of a check for renewals never change, and need level 4", () => {
+  const since = { major: 4, group: 5, minor: 0 };
+  const bytes = encodeTxn([{
+    number: 1,
+    group: 2,
+    key: "a",
+    kind: "unchanged",
+    to: "b",
+    since,
+    count: 6,
+    deadlines: 7,
+  }]);
+  expect([Buffer.from(bytes).toString("hex"), levelOf(txnService, bytes)]).toEqual([
+    "000000000000000100110100020001006101010062040000000000000500000600000000000007000000000000",
+    4,
+  ]);
 });

@@ -33,6 +33,11 @@ export const txnDescription: Operation = {
             "key64?": key64,
             "range?": object(bounds),
             "since?": { type: "string", pattern: positionPattern },
+            "unrenewedSince?": {
+              type: "string",
+              pattern: positionPattern,
+              description: "The check also fails if a TTL has been extended after this position.",
+            },
             "version?": { type: ["string", "null"] },
             ...newValue,
           }),
