@@ -1,10 +1,11 @@
 /** `Carillon.transact`, for an embedded node and for the client: optimistic concurrency control (decision 0137). */
-import { CarillonError } from "../core/errors.ts";
+import { CarillonError, restated } from "../core/errors.ts";
 import type * as api from "../services/api.ts";
 import { checkDuration } from "../services/call/duration.ts";
 import { withOutcome } from "../services/call/effects.ts";
 import { refuseIdempotencyKey } from "../services/call/idempotency.ts";
 import { parseCount } from "../services/call/parse.ts";
+import { RatePacer } from "../services/call/rate_pacer.ts";
 import { getMany } from "../services/kv/get_many.ts";
 import { defaultServiceLimits as limits } from "../services/limits.ts";
 import {
@@ -19,8 +20,17 @@ import { addedRange } from "../services/machines/txn/ranges.ts";
 import { binaryBytes, binaryString } from "../services/memory/bytes.ts";
 import { binaryText } from "../services/memory/text.ts";
 import { type Platform, randomFraction, randomId, type Timers } from "./timer.ts";
+import { continuations, Nesting, Read } from "./transact_misuse.ts";
+import { warnOnce } from "./warnings/check.ts";
 
 type Store = Pick<api.Session, "kv" | "txn">;
+
+interface Check {
+  readonly name: string;
+  /** The position of the read, once the function has looked at an expiry time in its result. */
+  unrenewedSince?: api.Version;
+  addTo(txn: api.Txn, options: api.CheckOptions): void;
+}
 
 /** Three times that of one call, which leaves time to learn the outcome of a commit that has timed out. */
 const defaultTimeoutMs = 30_000;
@@ -46,11 +56,31 @@ export async function transact<T>(
     );
   }
   refuseIdempotencyKey(options, ...transactRefusesKey);
+  const deadline = new Deadline(platform.clock, options ?? {});
+  const nesting = new Nesting();
+  try {
+    return await retrying(
+      () => new Run(store, deadline, nesting),
+      platform,
+      deadline,
+      (tx) => nesting.run(() => body(tx)),
+    );
+  } catch (error) {
+    throw nesting.correct(error);
+  }
+}
+
+async function retrying<T>(
+  newRun: () => Run,
+  platform: Platform,
+  deadline: Deadline,
+  body: (tx: api.Transaction) => Promise<T>,
+): Promise<T> {
   const { clock } = platform;
-  const deadline = new Deadline(clock, options ?? {});
+  deadline.checkSignal();
   for (let tries = 1;; tries++) {
     const beganAt = clock.mono();
-    const run = new Run(store, deadline);
+    const run = newRun();
     let result: { readonly value: T } | { readonly thrown: unknown };
     try {
       result = { value: await body(run) };
@@ -76,7 +106,10 @@ class Run implements api.Transaction {
   readonly #store: Store;
   readonly #deadline: Deadline;
   readonly #entries = new Map<string, Promise<api.Entry | null>>();
-  readonly #checks: { readonly name: string; readonly addTo: (txn: api.Txn) => void }[] = [];
+  readonly #nesting: Nesting;
+  readonly #checks: Check[] = [];
+  /** The reads in progress, each with a promise of its end. */
+  readonly #pending = new Map<Read<unknown>, Promise<unknown>>();
   readonly #writes: ((txn: api.Txn) => void)[] = [];
   readonly #written: KeyRange[] = [];
   /** Never committed. It makes an invalid write throw where the function makes it. */
@@ -84,15 +117,22 @@ class Run implements api.Transaction {
   readonly #failedReads = new Set<unknown>();
   /** A range whose snapshot was lost between two pages. */
   #lost: string | null = null;
-  #isOver = false;
+  /** `returned`: the function has, but the commit has not begun. `unfinished`: it has left work behind, so there is none. */
+  #state: "running" | "returned" | "unfinished" | "over" = "running";
+  #checksRenewals = true;
 
-  constructor(store: Store, deadline: Deadline) {
+  constructor(store: Store, deadline: Deadline, nesting: Nesting) {
+    this.#nesting = nesting;
     this.#store = store;
     this.#deadline = deadline;
     this.#trial = store.txn();
   }
 
-  async get(key: api.Key): Promise<api.Entry | null> {
+  get(key: api.Key): Promise<api.Entry | null> {
+    return this.#track(this.#get(key));
+  }
+
+  async #get(key: api.Key): Promise<api.Entry | null> {
     const range = rangeOfKey(key);
     this.#checkReadable(range);
     const { from: binary } = range;
@@ -102,16 +142,23 @@ class Run implements api.Transaction {
 
   async #load(binary: string): Promise<api.Entry | null> {
     const key = binaryBytes(binary);
-    const entry = await this.#read((options) => this.#store.kv.get(key, { ...options, ...current }));
-    this.#checks.push({ name: quoted(binary), addTo: (txn) => txn.check(key, entry) });
+    const { entry, position } = await this.#read((options) =>
+      this.#store.kv.read(key, { ...options, ...current })
+    );
+    const check: Check = { name: quoted(binary), addTo: (txn, options) => txn.check(key, entry, options) };
+    this.#addCheck(check, entry === null ? [] : [entry], position);
     return entry;
   }
 
   getMany(keys: readonly api.Key[]): Promise<(api.Entry | null)[]> {
-    return getMany({ get: (key) => this.get(key), read: this.#store.kv.read }, keys, undefined);
+    return this.#track(getMany({ get: (key) => this.#get(key), read: this.#store.kv.read }, keys, undefined));
   }
 
-  async scan(wanted: api.TransactionScan = {}): Promise<api.Entry[]> {
+  scan(wanted: api.TransactionScan = {}): Promise<api.Entry[]> {
+    return this.#track(this.#scan(wanted));
+  }
+
+  async #scan(wanted: api.TransactionScan): Promise<api.Entry[]> {
     let range = parseBounds(wanted, limits);
     this.#checkReadable(range);
     const { reverse = false, keysOnly = false } = wanted;
@@ -138,7 +185,11 @@ class Run implements api.Transaction {
       if (reverse) range = { from: last, to: range.to };
       else if (last.length < limits.keyBytesMax) range = { from: range.from, to: `${last}\0` };
     }
-    this.#checks.push({ name, addTo: (txn) => txn.checkRange(boundsOf(range), position) });
+    const check: Check = {
+      name,
+      addTo: (txn, options) => txn.checkRange(boundsOf(range), position, options),
+    };
+    this.#addCheck(check, entries, position);
     return entries;
   }
 
@@ -167,17 +218,13 @@ class Run implements api.Transaction {
   }
 
   async commit(idempotencyKey: string): Promise<string | null> {
-    this.#isOver = true;
+    await this.#finish();
     if (this.#writes.length === 0 || this.#lost !== null) return await this.#validate();
-    // A read that the function has not awaited may still add a check, and a resend must be the same request.
-    const checks = [...this.#checks];
     for (let isDoubtful = false;;) {
       try {
-        const txn = this.#store.txn();
-        for (const { addTo } of checks) addTo(txn);
-        for (const addTo of this.#writes) addTo(txn);
-        const result = await txn.commit({ ...this.#deadline.forCommit(), idempotencyKey });
-        return result.ok ? null : checks[result.failed[0]!.check]!.name;
+        const conflict = await this.#send(this.#writes, { idempotencyKey });
+        if (conflict === null) this.#nesting.noteCommit();
+        return conflict;
       } catch (error) {
         if (!(error instanceof CarillonError)) throw error;
         isDoubtful ||= error.outcome === "unknown";
@@ -186,33 +233,90 @@ class Run implements api.Transaction {
           ? error.retryable || error.code === "unreachable" || error.code === "timeout"
           : error.code === "overloaded";
         if (resends && await this.#deadline.pause(error.retryAfterMs ?? resendMs)) continue;
-        throw isDoubtful ? withOutcome(error, "unknown") : error;
+        if (isDoubtful || error.outcome === "applied") this.#nesting.noteCommit();
+        if (!isDoubtful) throw error;
+        throw withOutcome(restated(error, error.message.replace(`; ${notApplied}`, "")), "unknown");
       }
     }
   }
 
   async abort(thrown: unknown): Promise<string | null> {
-    this.#isOver = true;
+    this.#state = "over";
     return this.#failedReads.has(thrown) ? this.#lost : await this.#validate();
+  }
+
+  /** Throws `bad-request` if part of the function is still running, since the commit would lack that part's writes. */
+  async #finish(): Promise<void> {
+    this.#state = "returned";
+    const reads = [...this.#pending.keys()];
+    await continuations();
+    // A read that was started in advance, and then not needed, is no mistake.
+    if (!reads.some(({ isAwaited }) => isAwaited)) await Promise.all(this.#pending.values());
+    const isFinished = this.#state === "returned" && !reads.some(({ isAwaited }) => isAwaited);
+    this.#state = isFinished ? "over" : "unfinished";
+    if (isFinished) return this.#deadline.checkSignal();
+    throw new CarillonError(
+      "bad-request",
+      "Cannot commit a transaction: its function returned before its reads and writes had ended; nothing was written, " +
+        "so await them all, as with for…of or Promise.all in place of forEach(async …)",
+    );
+  }
+
+  async #send(
+    writes: readonly ((txn: api.Txn) => void)[],
+    options: api.IdempotentOptions,
+  ): Promise<string | null> {
+    const txn = this.#store.txn();
+    const checksRenewals = this.#checksRenewals && this.#checks.some((check) => "unrenewedSince" in check);
+    for (const check of this.#checks) check.addTo(txn, checksRenewals ? check : {});
+    for (const addTo of writes) addTo(txn);
+    try {
+      const result = await txn.commit({ ...this.#deadline.forCommit(), ...options });
+      return result.ok ? null : this.#checks[result.failed[0]!.check]!.name;
+    } catch (error) {
+      if (!checksRenewals || !isFromEarlierRelease(error)) throw error;
+      warnOnce("transact cannot detect a concurrent renewal of a TTL until all nodes run 0.3.0 or later");
+      this.#checksRenewals = false;
+      return await this.#send(writes, options);
+    }
   }
 
   async #validate(): Promise<string | null> {
     // One linearizable read is a transaction already.
     if (this.#checks.length < 2 || this.#lost !== null) return this.#lost;
-    const txn = this.#store.txn();
-    for (const { addTo } of this.#checks) addTo(txn);
-    const result = await txn.commit(this.#deadline.forCommit()).catch((error: unknown) => {
+    return await this.#deadline.paced(() => this.#send([], {})).catch((error: unknown) => {
       if (!(error instanceof CarillonError) || error.outcome === "none") throw error;
       const message =
         "Cannot check what a transaction has read: its groups did not respond; nothing was written";
       throw new CarillonError(error.code, message, { retryable: error.retryable, cause: error });
     });
-    return result.ok ? null : this.#checks[result.failed[0]!.check]!.name;
+  }
+
+  /** Only a function that depends on an expiry time conflicts with renewals. Others may read a key with a fast heartbeat. */
+  #addCheck(check: Check, entries: readonly api.Entry[], position: api.Version): void {
+    this.#checks.push(check);
+    for (const entry of entries) {
+      const { expiresAtMs } = entry;
+      if (expiresAtMs === undefined) continue;
+      Object.defineProperty(entry, "expiresAtMs", {
+        get(): number {
+          check.unrenewedSince = position;
+          return expiresAtMs;
+        },
+      });
+    }
+  }
+
+  #track<T>(reading: Promise<T>): Promise<T> {
+    const read = new Read<T>((resolve, reject) => void reading.then(resolve, reject));
+    const end = (): boolean => this.#pending.delete(read);
+    this.#pending.set(read, reading.then(end, end));
+    return read;
   }
 
   async #read<T>(read: (options: api.CallOptions) => Promise<T>): Promise<T> {
     try {
-      return await read(this.#deadline.forRead());
+      return await this.#deadline.paced(() => read(this.#deadline.forRead()));
     } catch (error) {
       this.#failedReads.add(error);
       throw error;
@@ -240,10 +344,13 @@ class Run implements api.Transaction {
   }
 
   #checkOpen(): void {
-    if (!this.#isOver) return;
+    // The call reports this. An exception here would be an unhandled rejection, which ends the process.
+    if (this.#state === "returned") this.#state = "unfinished";
+    if (this.#state !== "over") return;
     throw new CarillonError(
       "bad-request",
-      "Cannot use a transaction after its function has returned: await all of its work in the function",
+      "Cannot use a transaction after its function has returned: this call has no effect, although earlier writes may " +
+        "have been committed; await all of its work in the function",
     );
   }
 }
@@ -254,12 +361,19 @@ class Deadline {
   readonly #options: api.CallOptions;
   readonly #timeoutMs: number;
   readonly #endsAt: number;
+  readonly #pacer: RatePacer;
 
   constructor(clock: Timers, options: api.CallOptions) {
     this.#clock = clock;
     this.#options = options;
     this.#timeoutMs = checkDuration(options.timeoutMs ?? defaultTimeoutMs, "timeoutMs", { minMs: 1 });
     this.#endsAt = clock.mono() + this.#timeoutMs;
+    this.#pacer = new RatePacer({ clock, pause: async (ms) => void await this.pause(ms) });
+  }
+
+  /** Repeats a request that exceeds the credential's rate. */
+  paced<T>(request: () => Promise<T>): Promise<T> {
+    return this.#pacer.run({ timeoutMs: this.#timeoutMs }, request);
   }
 
   forRead(): api.CallOptions {
@@ -268,7 +382,7 @@ class Deadline {
     if (leftMs > 0) return { timeoutMs: Math.min(leftMs, limits.timeoutMs), ...signal && { signal } };
     throw new CarillonError(
       "timeout",
-      `Cannot finish a transaction within ${this.#timeoutMs} ms; nothing was written`,
+      `Cannot finish a transaction within ${this.#timeoutMs} ms; ${notApplied}`,
       {
         retryable: true,
       },
@@ -295,20 +409,32 @@ class Deadline {
     return this.#clock.mono() < this.#endsAt && !signal?.aborted;
   }
 
+  checkSignal(): void {
+    if (this.#options.signal?.aborted) throw cancelled();
+  }
+
   gaveUp(tries: number, conflict: string): CarillonError {
-    if (this.#options.signal?.aborted) {
-      return new CarillonError(
-        "cancelled",
-        "Cannot finish a transaction: it was cancelled; nothing was written",
-      );
-    }
+    if (this.#options.signal?.aborted) return cancelled();
     return new CarillonError(
       "timeout",
       `Cannot commit a transaction within ${this.#timeoutMs} ms: each of its ${tries} runs met a conflict, the last ` +
-        `on ${conflict}; nothing was written, so try again, or use increment, which does not conflict`,
+        `on ${conflict}; ${notApplied}. Try again, or use increment, which does not conflict`,
       { retryable: true, facts: { tries } },
     );
   }
+}
+
+/** True even if the function has written through another handle, which cannot always be detected. */
+const notApplied = "its own writes were not applied, but any that its function made without tx remain";
+
+function cancelled(): CarillonError {
+  return new CarillonError("cancelled", `Cannot finish a transaction: it was cancelled; ${notApplied}`);
+}
+
+/** Whether a check for renewals was refused by such a node, or because the cluster still has one. */
+function isFromEarlierRelease(error: unknown): boolean {
+  return error instanceof CarillonError && error.outcome === "none" &&
+    (error.facts["field"] === "unrenewedSince" || error.code === "joining" && "nodes" in error.facts);
 }
 
 /** Also in a session, where reads are weaker by default. */

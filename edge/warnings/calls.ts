@@ -4,6 +4,7 @@
  */
 import type * as api from "../../services/api.ts";
 import { refuseIdempotencyKey, unusableKey } from "../../services/call/idempotency.ts";
+import { refuseUndefined } from "../../services/machines/destructive.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
 import { bounds, InvokedKv, kvOperations } from "../../services/operations/kv.ts";
 import {
@@ -156,7 +157,9 @@ class CheckedLog extends InvokedLog {
 
 function checkedTxn(txn: api.Txn, deferred: Error | null): api.NewTxn {
   let hasDeletion = false;
+  let isCommitted = false;
   const add = (step: StepSignature, args: unknown[]): never => {
+    if (isCommitted) warnOnce(`${step.label} has no effect after commit(); add all steps before it`);
     if (step.deletes) refuseAllIgnored(step, args);
     const refusal = step.writes ? deferredRefusal(step, args) : null;
     hasDeletion ||= step.deletes === true;
@@ -181,6 +184,7 @@ function checkedTxn(txn: api.Txn, deferred: Error | null): api.NewTxn {
     deleteRange: (...args: unknown[]) => add(steps.deleteRange, args),
     commit(...args) {
       const refusal = hasDeletion || asksForDryRun(args[0]) ? refusalOf(commit, args) ?? deferred : null;
+      isCommitted ||= refusal === null;
       return refusal === null ? checkedCall(txn, commit, args) : Promise.reject(refusal);
     },
   };
@@ -191,16 +195,29 @@ const scanned: Known<api.TransactionScan> = { ...bounds, limit: true, reverse: t
 const getMany: Signature = { ...steps.get, label: "txn.getMany", method: "getMany" };
 const scan: Signature = { label: "txn.scan", method: "scan", parameters: [], options: scanned };
 
-/** A write refuses what it would ignore, such as a condition. */
+/**
+ * A write refuses what it would ignore, such as a condition. A deletion also refuses an earlier scan that may have returned
+ * more than was meant.
+ */
 function checkedTransaction(tx: api.Transaction): api.Transaction {
+  let unclearScan: Error | null = null;
   const write = (step: Signature) => (...args: unknown[]): void => {
     refuseAllIgnored(step, args);
+    if (unclearScan !== null) {
+      if (step.deletes) throw unclearScan;
+      warnOnce(
+        `${step.label} follows a scan with an undefined bound or an unknown option, which does not limit it`,
+      );
+    }
     checkedCall(tx, step, args);
   };
   return {
     get: (...args) => checkedCall(tx, steps.get, args),
     getMany: (...args) => checkedCall(tx, getMany, args),
-    scan: (...args) => checkedCall(tx, scan, args),
+    scan(...args) {
+      unclearScan ??= refusalOfScan(args);
+      return checkedCall(tx, scan, args);
+    },
     put: write(steps.put),
     delete: write(steps.delete),
     deleteRange: write(steps.deleteRange),
@@ -208,6 +225,25 @@ function checkedTransaction(tx: api.Transaction): api.Transaction {
     increment: write(steps.increment),
     append: write(steps.append),
   };
+}
+
+/** The rules of a range deletion, except that a scan may name no range at all. */
+function refusalOfScan(args: readonly unknown[]): Error | null {
+  const parts = args.filter((one) => typeof one === "object" && !Array.isArray(one));
+  const range: api.TransactionScan = Object.assign({}, ...parts.reverse());
+  const { prefix, start, end, limit, reverse } = range;
+  try {
+    refuseIgnored(scan.label, range, scanned);
+    if (prefix?.length || start !== undefined && end !== undefined) return null;
+    // The first of several pages has no key to continue from.
+    refuseUndefined(
+      range,
+      limit === undefined ? ["prefix", "start", "end"] : ["prefix", reverse ? "start" : "end"],
+    );
+    return null;
+  } catch (error) {
+    return error as Error;
+  }
 }
 
 /** Warns about the options that the method ignores, and calls it with copies of the arguments. */

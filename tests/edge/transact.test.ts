@@ -6,9 +6,12 @@ import { withMeta } from "../../edge/cluster/document.ts";
 import { transact } from "../../edge/transact.ts";
 import { globalPlatform } from "../../edge/client/platform.ts";
 import { checked } from "../../edge/warnings/calls.ts";
+import * as warnings from "../../edge/warnings/check.ts";
 import type { Carillon, Entry, Transaction, Txn } from "../../mod.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
+import { started } from "../services/revert/kit.ts";
+import { root } from "./security/credentials/callers.ts";
 
 async function start(): Promise<Cluster> {
   const topology = withMeta(parseTopology({
@@ -134,6 +137,117 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     expect(await carillon.kv.get("b")).toBeNull();
   });
 
+  test("a function that returns before its work has ended commits nothing", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    const debit = async (tx: Transaction, key: string, pauseMs = 0): Promise<void> => {
+      const entry = await tx.get(key);
+      if (pauseMs > 0) await cluster.sleep(pauseMs);
+      tx.put(key, { json: numberOf(entry) - 1 });
+    };
+    const bodies: ((tx: Transaction) => unknown)[] = [
+      (tx) => ["a", "z"].forEach((key) => debit(tx, key)),
+      (tx) => void debit(tx, "z", 100),
+      (tx) => tx.get("a").then(() => void debit(tx, "a")),
+      (tx) => void tx.scan({ prefix: "z" }).then(() => tx.delete("z")),
+      (tx) => void tx.getMany(["z"]).then(() => tx.delete("z")),
+    ];
+    for (const body of bodies) {
+      expect(await failure(carillon.transact((tx) => (tx.put("order", "paid"), body(tx)))))
+        .toMatchObject({ code: "bad-request", outcome: "none", message: expect.stringContaining("forEach") });
+    }
+    await cluster.sleep(200);
+    expect((await carillon.kv.getMany(["order", "a", "z"])).map(numberOf)).toEqual([0, 50, 50]);
+    await carillon.transact((tx) => (tx.get("z"), tx.increment("order")));
+    expect(numberOf(await carillon.kv.get("order")), "an unused read is harmless").toBe(1);
+  });
+
+  test("a nested call is warned of, and the outer error does not deny its writes", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    using warn = spyOn(warnings, "warnOnce");
+    await Promise.all([carillon.transact(transfer), carillon.transact(transfer)]);
+    const { later } = await carillon.transact(() => ({
+      later: cluster.sleep(50).then(() => carillon.transact(transfer)),
+    }));
+    await later;
+    expect(warn).not.toHaveBeenCalled();
+    const { outcome, message, facts } = await failure(carillon.transact(async (tx) => {
+      await tx.get("a");
+      await carillon.transact(transfer);
+      tx.put("b", "1");
+    }, { timeoutMs: 1_000 }));
+    expect([outcome, facts!["nestedCommits"]]).toEqual([
+      "unknown",
+      47 - numberOf(await carillon.kv.get("a")),
+    ]);
+    expect(message).not.toContain("nothing was written");
+    expect(warn).toHaveBeenCalledWith(expect.stringContaining("nested"));
+  });
+
+  test.each(["login", "session"])(
+    "a renewal of %s conflicts if the function has used the expiry time",
+    async (key) => {
+      await using cluster = await start();
+      const carillon = await handleOf(cluster);
+      await carillon.kv.put(key, "v", { ttlMs: 60_000 });
+      const entry = (await carillon.kv.get(key))!;
+      let ttlMs = 60_000;
+      const renew = () => carillon.kv.renew(key, entry.version, ttlMs *= 2);
+      const runs = async (body: (tx: Transaction) => Promise<unknown>) =>
+        (await runsOf(carillon, body, renew)).length;
+      expect(await runs(async (tx) => (await tx.get(key))!.expiresAtMs)).toBe(2);
+      expect(await runs(async (tx) => (await tx.scan({ start: "d" })).map((one) => one.expiresAtMs))).toBe(2);
+      expect(await runs(async (tx) => (await tx.get(key))!.text())).toBe(1);
+      expect((await carillon.txn().check(key, entry).commit()).ok).toBeTrue();
+    },
+  );
+
+  test("a deletion is refused after a scan whose limit has no effect", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    const clear = (range: object): Promise<void> =>
+      carillon.transact(async (tx) => (await tx.scan(range)).forEach(({ key }) => tx.delete(key)));
+    for (
+      const range of [
+        { prefix: undefined },
+        { prefix: undefined, limit: 9 },
+        { start: "a", end: undefined },
+        { key: "a" },
+      ]
+    ) {
+      expect(await failure(clear(range))).toMatchObject({ code: "bad-request", outcome: "none" });
+    }
+    expect(keysOf(await carillon.transact((tx) => tx.scan({ prefix: undefined } as object)))).toBe("a z");
+    await clear({ prefix: "z", start: undefined });
+    await clear({ start: undefined, limit: 1 });
+    expect((await carillon.kv.count()).count).toBe(0);
+  });
+
+  test("each option of a transaction has its effect, or is reported", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    const ttl = { ttlMs: 60_000 };
+    const write = (tx: Pick<Transaction, "put" | "increment" | "add">, prefix: string): void => {
+      tx.put(`${prefix}put`, "1", ttl);
+      tx.increment(`${prefix}sum`, 1, ttl);
+      tx.add(prefix, "1", { ...ttl, suffix: "add" });
+    };
+    const txn: Txn = carillon.txn();
+    write(txn, "k/1");
+    await txn.commit();
+    await carillon.transact((tx) => write(tx, "k/2"));
+    const entries = await carillon.transact((tx) => tx.scan({ prefix: "k/", keysOnly: true }));
+    expect(entries.map((one) => [one.key.slice(-3), one.text(), typeof one.expiresAtMs]))
+      .toEqual(["add", "put", "sum", "add", "put", "sum"].map((name) => [name, "", "number"]));
+    expect(await failure(carillon.transact(() => 1, { signal: AbortSignal.abort() }))).toMatchObject({
+      code: "cancelled",
+    });
+    using warn = spyOn(warnings, "warnOnce");
+    txn.put("late", "1");
+    expect(warn.mock.calls).toEqual([["txn.put has no effect after commit(); add all steps before it"]]);
+  });
+
   test("mistakes are refused, and write nothing", async () => {
     await using cluster = await start();
     const carillon = await handleOf(cluster);
@@ -192,4 +306,25 @@ test("an error after a lost response does not claim that nothing was written", a
   const denied = new CarillonError("forbidden", "Cannot commit: no right");
   expect(await withErrors(cluster.node(1), [lost, denied]))
     .toEqual({ runs: 1, result: "forbidden unknown", a: 49 });
+});
+
+test("a renewal that is ordered just before the commit fails its check", async () => {
+  await using cluster = await start();
+  const { kv, txn } = cluster.node(1);
+  await kv.put("session", "v", { ttlMs: 60_000 });
+  const { entry, position } = await kv.read("session");
+  const [, result] = await Promise.all([
+    kv.renew("session", entry!.version, 120_000),
+    txn().check("session", entry, { unrenewedSince: position }).delete("session").commit(),
+  ]);
+  expect(result).toMatchObject({ ok: false, failed: [{ check: 0, version: entry!.version }] });
+});
+
+test("a function may read more keys than its credential's rate allows in a second", async () => {
+  await using cluster = await started(1, { options: () => ({ token: root }) });
+  const grants = [{ kind: "keys", prefix: "", rights: ["read"] }] as const;
+  const { token } = await cluster.node(1).admin.createToken("app", { grants, rate: 20 });
+  const client = await cluster.client(1, token!);
+  const keys = Array.from({ length: 25 }, (_, at) => `k${at}`);
+  expect(await client.transact((tx) => tx.getMany(keys))).toEqual(keys.map(() => null));
 });

@@ -70,4 +70,9 @@ needsRelease("3731bca9")("a node of 3731bca9 gets in batches only the calls that
     tx.put("m", `${(await tx.get("n"))!.text()} ${(await tx.scan()).length}`)
   );
   expect((await client.kv.get("m"))!.text()).toBe("2 1");
+
+  // It refuses a check for renewals.
+  await client.kv.put("login", "v", { ttlMs: 60_000 });
+  await client.transact(async (tx) => tx.put("m", typeof (await tx.get("login"))!.expiresAtMs));
+  expect((await client.kv.get("m"))!.text()).toBe("number");
 }, 120_000);
