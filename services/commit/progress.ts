@@ -50,7 +50,7 @@ export class GroupProgress {
       const progress = this.#local(replica.home, group, service) ??
         this.#remote(replica.home, group, service);
       if (progress === undefined) return [];
-      // After a recovery, a command can be open again. Its dropped commit must not pass for an abort: see lost_decisions.ts.
+      // After a recovery, a command can be open again. Its dropped commit must not pass for an abort: see losses/decisions.ts.
       const open = progress.open.filter((position) => !commits.hasDecided(group, service, position));
       return { ...progress, open };
     });

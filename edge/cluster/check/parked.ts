@@ -6,7 +6,7 @@ import type { GroupId } from "../../../core/ids.ts";
 import { groupName, hasGroup, nextGroupOf } from "../../../core/topology.ts";
 import { orderAt } from "../../../services/call/order_at.ts";
 import { itemsMax } from "../../../services/commit/exchange.ts";
-import { affectedCall, recollectCall, undecidedCall } from "../../../services/commit/lost_decisions.ts";
+import { affectedCall, recollectCall, undecidedCall } from "../../../services/losses/decisions.ts";
 import { parkingService } from "../../../services/machines/command.ts";
 import { plainName } from "../../../services/machines/log/command.ts";
 import { type Claim, keysOf, logOf } from "../../../services/machines/parking/claims.ts";

@@ -12,9 +12,9 @@ import { before, comparePositions, type Position, start } from "../../../core/po
 import { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
 import { type Keyed, kvService } from "../command.ts";
-import { badRequest, type Machine, type Memo, type Reply } from "../machine.ts";
+import { badRequest, type Machine, type Memo } from "../machine.ts";
 import type { Loader } from "../restore.ts";
-import { type IdempotencyTables, replayResult } from "../idempotency/tables.ts";
+import { replayResult } from "../idempotency/tables.ts";
 import { keyReused } from "../idempotency/table.ts";
 import { Chunker, type Items } from "../snapshot.ts";
 import { CertainVotes } from "./certain_votes.ts";
@@ -22,6 +22,7 @@ import { type Claim, ClaimTable } from "./claims.ts";
 import { readResolve } from "./command.ts";
 import { Commits } from "./commits.ts";
 import { KeyInUse, lostVote, tooMany } from "./errors.ts";
+import type { ParkingHost, ParkingLimits } from "./host.ts";
 import { LateWrites } from "./late_writes.ts";
 import { Speculation, willCommit } from "./speculation.ts";
 import {
@@ -40,28 +41,7 @@ import {
 } from "./parked.ts";
 import { parkingItems, parkingLoader } from "./snapshot.ts";
 
-/** Replicas reject commands by these limits, so they must be the same at every node. */
-export interface ParkingLimits {
-  readonly parkedCommands: number;
-  readonly parkedBytes: number;
-}
-
-/** What the replica provides. */
-export interface ParkingHost {
-  readonly home: GroupId;
-  readonly limits: ParkingLimits;
-  /** By service number. */
-  readonly machines: readonly (Machine | null)[];
-  readonly idempotency: IdempotencyTables;
-  isOurs(origin: Origin): boolean;
-  /** Applies a command as if it came from the log now, at its own position. */
-  run(command: Taken): void;
-  /** To be called after each command that a machine has applied. */
-  applied(): void;
-  /** Only for this node's own commands without participants. */
-  answer(request: number, reply: Reply<object> | CarillonError): void;
-  report(error: unknown): void;
-}
+export type { ParkingLimits };
 
 /** Notifications for other parts of the node. */
 export interface ParkingEvents {

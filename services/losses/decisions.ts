@@ -11,7 +11,7 @@ import { passed } from "../call/ready.ts";
 import type { Claim } from "../machines/parking/claims.ts";
 import { isReadLock, type Parked } from "../machines/parking/parked.ts";
 import type { MultiGroupId } from "../machines/parking/parking.ts";
-import { voteStatusOf } from "./votes.ts";
+import { voteStatusOf } from "../commit/votes.ts";
 
 /** `dropped`: this group knows that the asker had logged the decision. `available`: it responds to queries as usual. */
 export type Recollection = "committed" | "dropped" | "available";
