@@ -7,6 +7,7 @@ import type { Carillon } from "../../../../services/api.ts";
 import { counterKey, encodeCounter } from "../../../../services/machines/kv/etcd_layout.ts";
 import { binaryBytes, binaryString } from "../../../../services/memory/bytes.ts";
 import { binaryText } from "../../../../services/memory/text.ts";
+import { SortBuffer } from "../../../storage/backup/etcd_order.ts";
 import { withRetries } from "../../../storage/backup/retry.ts";
 import { isOverfull, writeEntries } from "../../../storage/backup/write_entries.ts";
 import type { NewEntry } from "../../formats/entries.ts";
@@ -116,15 +117,25 @@ async function copyKeys(
 ): Promise<{ readonly keys: number; readonly bytes: number; readonly leases: Set<bigint> }> {
   const writer = new BatchWriter(carillon);
   const leases = new Set<bigint>();
+  const held = new SortBuffer<NewEntry>();
+  const release = async (): Promise<void> => {
+    for (const entry of held.take()) await writer.add(entry);
+  };
   let [keys, bytes] = [0, 0];
   for await (const kv of keysAt(source, revision)) {
-    await writer.add({ key: binaryBytes(storedKey(kv.key)), ...contentOf(kv) });
+    held.add(
+      { key: binaryBytes(storedKey(kv.key)), ...contentOf(kv) },
+      kv.mod_revision,
+      kv.key.length + kv.value.length,
+    );
+    if (held.isFull) await release();
     if (kv.lease !== 0n) {
       leases.add(kv.lease);
       await writer.add({ key: attachedKey(kv.lease, kv.key), type: "", bytes: noBytes });
     }
     await onProgress(`${++keys} keys copied`, bytes += kv.value.length);
   }
+  await release();
   await writer.flush();
   return { keys, bytes, leases };
 }

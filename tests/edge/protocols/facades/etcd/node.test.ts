@@ -163,6 +163,7 @@ test("an import copies keys and leases, refuses existing data, and notices a dif
       ...(await original.get("k/7"))!,
       mod_revision: expect.any(Number),
     });
+    expect((await copy.get("k/7"))!.mod_revision).toBeGreaterThan((await copy.get("k/99"))!.mod_revision);
     expect(await copy.call("Lease/LeaseTimeToLive", { ID: idle })).toMatchObject({ grantedTTL: 300 });
     await expect(copy.list("k/", { revision })).rejects.toThrow("compacted");
     await copy.call("Lease/LeaseRevoke", { ID: lease });
