@@ -159,6 +159,7 @@ const logMoves = byOp(logMove, {
   opCancel: moveLogs,
   opReclaim: moveLogs,
   opDiscard: moveLogs,
+  opAssign: moveLogs,
 });
 
 const retentions = byOp(retention, {

@@ -3,7 +3,7 @@
  * node and over HTTP, and knows no protocol.
  */
 import type { Carillon } from "../../services/api.ts";
-import type { CheckReport, RepairReport } from "../cluster/check/report.ts";
+import type { CheckReport, RecoveryResult, RepairReport } from "../cluster/check/report.ts";
 import type { ClusterConfig } from "../cluster/config_view.ts";
 import type {
   GlobalRemoval,
@@ -50,7 +50,7 @@ import type {
 export type * from "../cluster/config_view.ts";
 export type * from "./arguments.ts";
 export type * from "./results.ts";
-export type { CheckReport, RepairReport };
+export type { CheckReport, RecoveryResult, RepairReport };
 export type { GlobalRemoval, NewGlobal, NewRegion, RegionRemoval, RegionUpdate };
 export type { AuditRecord } from "../security/credentials/audit_record.ts";
 export type { Issuer } from "../security/credentials/issuer.ts";
@@ -123,10 +123,12 @@ export interface AdminChanges {
     lost: readonly string[],
     options?: RecoveryOptions,
   ): Promise<{ readonly groups: readonly string[] }>;
-  /** Removes the lost nodes from the configuration, once every group has a quorum again. */
-  finishRecovery(lost: readonly string[], options?: RecoveryOptions): Promise<ClusterConfig>;
+  /** Removes the lost nodes from the configuration, once every group has a quorum again. Ends with `repair`, and throws if a finding remains. */
+  finishRecovery(lost: readonly string[], options?: RecoveryOptions): Promise<RecoveryResult>;
   /** Repairs what `check` finds, and checks again. It continues if the caller times out. */
   repair(options?: AdminOptions): Promise<RepairReport>;
+  /** Call before restoring a backup. Reads from before the cluster's first write then get `compacted`. False during an upgrade. */
+  announceRestore(options?: AdminOptions): Promise<{ readonly announced: boolean }>;
 }
 
 /** The methods that change credentials. Adding one needs a root token at the node. */

@@ -29,6 +29,7 @@ const descriptionsAt = (nowMs: () => number): {
     return [name, { region: options?.region, link: options?.link, http }];
   },
   repair: () => ["cluster", {}],
+  announceRestore: () => ["cluster", {}],
   splitKeys: (key, group) => [group, { key }],
   // These validate first, because malformed input could have a token in any field.
   createToken: (name, terms) => {

@@ -140,16 +140,14 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
     }),
     async finishRecovery(lost, options) {
       const cluster = control(options);
-      const kv = cluster.wasForced(counterKey) ? sources.carillon.kv : undefined;
-      const config =
-        await (options?.giveUp === undefined
-          ? cluster.removeLost(lost)
-          : cluster.giveUp(lost, options.giveUp));
+      const kv = cluster.wasForcedUnannounced(counterKey) ? sources.carillon.kv : undefined;
+      const config = await cluster.finishRecovery(lost, options?.giveUp);
       // Not earlier: a transaction that waits for a lost group may hold the counter.
       if (kv !== undefined) await skipLostRevisions(kv);
       return config;
     },
     check: async (options) => await control(options).check(),
+    announceRestore: async (options) => ({ announced: await control(options).announceRestore() }),
     repair: async (options) => await control(options).repair(),
 
     links: () => linkReport(sources),

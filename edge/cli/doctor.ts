@@ -1,9 +1,11 @@
 /** carillon doctor: queries every reachable node, and reports problems with their remedies. */
 import { CarillonError } from "../../core/errors.ts";
 import type { Admin, AdminOptions, CarillonWithAdmin, ClusterConfig, WriteReport } from "../admin/api.ts";
+import { quoted } from "../cluster/refusals.ts";
 import { type Call, exits } from "./command.ts";
 import { peerUrl, timeoutOf, urlsOf, withNode } from "./connect.ts";
 import { authorityFindings, caExpiriesIn, certificateFindings } from "./doctor/certificates.ts";
+import { checkFindings } from "./doctor/check.ts";
 import { configurationFindings } from "./doctor/configuration.ts";
 import { exposureFindings, listenerIn } from "./doctor/exposure.ts";
 import { type Finding, findingsOf, type Report } from "./doctor/findings.ts";
@@ -33,14 +35,20 @@ export async function doctor(call: Call): Promise<number> {
   );
   const { node: first, nodes } = status;
   const invited = invitedIn(cluster);
-  const reports = await Promise.all(
+  const examined = Promise.all(
     nodes.filter(({ name }) => !invited.includes(name)).map(async ({ name, http }) => {
       const urls = name === first ? urlsOf(call) : http === "" ? [] : [await peerUrl(call, http, nodeMs)];
       return urls.length === 0 ? unanswered(name, "", "") : examine(call, name, urls);
     }),
   );
+  const urlFlag = ` --url ${quoted(urlsOf(call)[0])}`;
+  const [reports, checked] = await Promise.all([
+    examined,
+    cluster === null ? [] : withNode(call, ({ admin }) => checkFindings(admin, urlFlag)),
+  ]);
   const findings = [
     ...findingsOf(reports.map((report) => withoutExpected(report, cluster))),
+    ...checked,
     ...timeFindings(reports),
     ...memoryFindings(reports),
     ...historyFindings(reports),

@@ -22,7 +22,16 @@ import { createIssuer } from "../admin/issuers.ts";
 import { backupChunks } from "./backup.ts";
 import { failureOf } from "./failure.ts";
 import { follow } from "./follow.ts";
-import { type Document, documentIn, documentsOf, numberOf, parseDocument, textOf, textsOf } from "./items.ts";
+import {
+  type Document,
+  documentIn,
+  documentsOf,
+  malformed,
+  numberOf,
+  parseDocument,
+  textOf,
+  textsOf,
+} from "./items.ts";
 import { type Pass, sendBy } from "./send.ts";
 import { type Call, type FullAnswer, Transport } from "./transport.ts";
 import type { Platform } from "../timer.ts";
@@ -78,6 +87,11 @@ export function remoteAdmin(transport: Transport): Admin {
     finishRecovery: call("finishRecovery", configOf),
     check: call("check", withLists<CheckReport>("findings", "unchecked")),
     repair: call("repair", withLists<RepairReport>("findings", "unchecked")),
+    announceRestore: call(
+      "announceRestore",
+      ({ announced }) =>
+        typeof announced === "boolean" ? { announced } : malformed('"announced" is not a boolean'),
+    ),
     whoami: call("whoami", identityOf),
     credentials: call("credentials", withLists<CredentialList>("credentials", "configured")),
     audit: call("audit", withLists<AuditPage>("records")),

@@ -12,14 +12,15 @@ import {
   type Topology,
 } from "../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../core/view.ts";
+import type { CallOptions } from "../../services/api.ts";
 import { currentLevel } from "../../services/call/command_levels.ts";
-import type { Effects } from "../../services/call/effects.ts";
+import { carrying, type Effects } from "../../services/call/effects.ts";
 import { Partitions } from "../../services/call/partitions.ts";
 import { etcdKeys } from "../protocols/facades/etcd/prefix.ts";
 import type { LogSelection } from "../../services/log/selection.ts";
 import { type Change, invite, type Invited } from "./changes.ts";
 import type { ClusterCheck } from "./check/check.ts";
-import type { CheckReport, RepairReport } from "./check/report.ts";
+import type { CheckReport, RecoveryResult, RepairReport } from "./check/report.ts";
 import type { ClusterConfig, Emptied, GroupConfig, QuorumLoss } from "./config_view.ts";
 import { type ClusterDocument, initialDocument, type PublicKeys } from "./document.ts";
 import { addGroup, keepingTogether, type NewGroup, startMove } from "./keys.ts";
@@ -64,7 +65,7 @@ export type { ClusterConfig };
 
 export interface ControlOptions {
   readonly configStore: ConfigStore | null;
-  readonly check: Pick<ClusterCheck, "check" | "repair">;
+  readonly check: ClusterCheck;
   /** If absent, nodes of any release may join. */
   readonly commandLevel?: () => number;
   readonly topology: Topology;
@@ -82,6 +83,7 @@ export interface ControlOptions {
   readonly logsIn: (group: string) => Promise<readonly string[]>;
   /** The groups that have some of these logs. If absent, there are no logs. */
   readonly homesOf?: (selection: LogSelection) => Promise<readonly GroupId[]>;
+  readonly announceRestore?: (options: CallOptions) => Promise<boolean>;
   /** Returns a new join token and its listing. */
   readonly newToken: () => { readonly token: string; readonly join: string };
   /** Whether this node has an etcd port, whose keys must not be split over groups. */
@@ -331,8 +333,9 @@ export class ClusterControl {
     ) => name);
   }
 
-  /** Whether an unfinished recovery has forced the group that owns this key. */
-  wasForced(key: string): boolean {
+  /** Whether an unfinished recovery has forced the group that owns this key, and an upgrade delays its announcement. */
+  wasForcedUnannounced(key: string): boolean {
+    if ((this.#options.commandLevel?.() ?? currentLevel) >= 4) return false;
     const { topology, view } = this.#options;
     return forcedGroups(topology, view()).some((group) =>
       topology.groups.includes(group) &&
@@ -369,6 +372,20 @@ export class ClusterControl {
       situation.emptied,
     );
     return this.#configOf(await this.#configStore.change(change, { lost }));
+  }
+
+  /** Removes the lost nodes, and brings the groups into line with the cluster. */
+  async finishRecovery(lost: readonly string[], giveUp?: readonly string[]): Promise<RecoveryResult> {
+    const { check, effects } = this.#options;
+    await check.beforeRecovery();
+    const config = await (giveUp === undefined ? this.removeLost(lost) : this.giveUp(lost, giveUp));
+    effects?.add();
+    return { ...config, ...await check.afterRecovery() };
+  }
+
+  async announceRestore(): Promise<boolean> {
+    const { announceRestore, effects, signal } = this.#options;
+    return await announceRestore?.(carrying({ ...signal && { signal } }, effects)) ?? false;
   }
 
   check(): Promise<CheckReport> {
@@ -541,6 +558,7 @@ export function configOf(document: ClusterDocument): Omit<ClusterConfig, "moves"
       state: node.isLeaving ? "leaving" : isInvited(node) ? "invited" : node.isDrained ? "drained" : "member",
     })),
     groups: groups.map(groupConfig),
+    ...document.failedMoves && { failedMoves: document.failedMoves },
     // A cluster has no configuration group if a data group uses its id.
     ...document.meta !== undefined && { configurationGroup: { ...groupConfig(document.meta), keys: [] } },
   };

@@ -1,12 +1,14 @@
 /** Keeps a node in step with the cluster's stored configuration, and lets operators change that configuration. */
 import { CarillonError } from "../../core/errors.ts";
 import { replaceTopology } from "../../core/topology.ts";
+import { announceRestore } from "../../services/losses/announce.ts";
 import { plainName } from "../../services/machines/log/command.ts";
 import type { Services } from "../../services/services.ts";
 import type { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
 import { ClusterCheck } from "../cluster/check/check.ts";
 import { ClusterControl } from "../cluster/control.ts";
 import { type ClusterDocument, publicKeysOf } from "../cluster/document.ts";
+import { announceForced } from "../cluster/losses.ts";
 import { Reconciler } from "../cluster/reconciler.ts";
 import { isListing } from "../cluster/refusals.ts";
 import { withLeaseHolders } from "../cluster/regions/leases.ts";
@@ -72,6 +74,7 @@ export class ClusterAgent {
       kv,
       topology,
       saved: document,
+      valueBytesMax: services.context.limits.valueBytesMax,
       keys: () => this.#keys,
       view,
       isUnmixed: () => node.releases.clusterLevel > 0,
@@ -109,14 +112,18 @@ export class ClusterAgent {
       log,
     });
     this.control = new ClusterControl({
-      check: new ClusterCheck({ services, configStore: this.#configStore, topology, log }),
+      check: new ClusterCheck({ services, configStore: this.#configStore, topology, view, log }),
       configStore: this.#configStore,
       topology,
       keys: () => this.#keys,
       view,
       self,
       commandLevel: () => services.commandLevel(),
-      force: (group) => node.force(group),
+      announceRestore: (options) => announceRestore(services.context, options),
+      force: (group) => {
+        void announceForced(services.context, group, view);
+        node.force(group);
+      },
       survey: (nodes) => node.survey(nodes),
       after,
       // The node that finally removes the group checks again.

@@ -1,7 +1,8 @@
 /** carillon recover: restores a quorum after most acceptors of a group are permanently lost. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Carillon, ClusterStatus } from "../../../services/api.ts";
-import type { Admin, ClusterConfig, RecoveryStatus } from "../../admin/api.ts";
+import type { Admin, CheckReport, ClusterConfig, RecoveryResult, RecoveryStatus } from "../../admin/api.ts";
+import { repairCommand } from "../../cluster/check/report.ts";
 import type { Emptied } from "../../cluster/config_view.ts";
 import { givingUp } from "../../cluster/give_up.ts";
 import { rangeText } from "../../cluster/keys.ts";
@@ -15,7 +16,7 @@ import {
 } from "../../cluster/recovery.ts";
 import { quoted } from "../../cluster/refusals.ts";
 import { unconfirmedReason } from "../../../core/founding.ts";
-import { type Call, exits } from "../command.ts";
+import { type Call, exits, UsageError } from "../command.ts";
 import { peerUrl, timeoutOf, urlsOf, withNode } from "../connect.ts";
 import { interruptible } from "../io/interruptible.ts";
 import { warnOfPolicies } from "./cluster.ts";
@@ -28,6 +29,7 @@ const askMs = 2_000;
 const connectMs = 3_000;
 
 export function recover(call: Call): Promise<number> {
+  if (call.on("repair")) return repair(call);
   return withNode(call, async (node) => {
     const { admin } = node;
     const { output } = call;
@@ -41,6 +43,7 @@ export function recover(call: Call): Promise<number> {
       losses.length + uncopied.length === 0 && !(lost !== undefined && await isUnfinished(call, admin, lost))
     ) {
       await checkCoordinators(call, node);
+      await checkUndamaged(call, admin);
       throw new CarillonError(
         "bad-request",
         "Cannot recover: every group has a quorum, so nothing is lost. " +
@@ -96,12 +99,16 @@ export function recover(call: Call): Promise<number> {
     const givenUp = uncopied.length > 0 || giveUp !== undefined
       ? checkSurvivors(config, namesIn(lost), giveUp, emptied)
       : [];
-    const run = async (): Promise<void> => {
+    const run = async (): Promise<RecoveryResult> => {
       await regainQuorums(call, admin, lost, giveUp);
-      await retry(call, () => admin.finishRecovery(namesIn(lost), { ...timeoutOf(call), giveUp }));
+      const result = await retry(
+        call,
+        () => admin.finishRecovery(namesIn(lost), { ...timeoutOf(call), giveUp }),
+      );
       if (givenUp.length > 0) await retry(call, () => checkGivenUp(call, admin));
+      return result;
     };
-    await interruptible(
+    const { repaired = [], unchecked } = await interruptible(
       call,
       "the recovery",
       run,
@@ -114,6 +121,19 @@ export function recover(call: Call): Promise<number> {
       if (kept.length > 0) parts.push(`the old data of ${kept.join(", ")}`);
       await output.line(`The cluster continues without ${parts.join(", ")}`);
     }
+    for (const sentence of repaired) await output.note(`${sentence}.`);
+    await output.note("Logs may use the offsets of lost records again.");
+    if (config.groups.length > 1) {
+      await output.note(
+        "Transactions, appends and messages among the lost writes stay applied in their other groups.",
+      );
+    }
+    if (unchecked !== undefined) await noteUnchecked(call, unchecked);
+    else {await output.note(
+        `The groups are unchecked, because the node is older than 0.3.0. After upgrading, run: ${
+          at(call, repairCommand)
+        }`,
+      );}
     await warnOfPolicies(call, await admin.config(timeoutOf(call)), config);
     for (const { name } of givenUp) {
       const { acceptors } = (await admin.config(timeoutOf(call))).groups.find((group) =>
@@ -130,6 +150,57 @@ export function recover(call: Call): Promise<number> {
     }
     return exits.fine;
   });
+}
+
+function repair(call: Call): Promise<number> {
+  if (call.text("lose") !== undefined || call.text("give-up") !== undefined) {
+    throw new UsageError(
+      "Cannot use --repair with --lose or --give-up: every recovery ends with a repair",
+      "carillon recover --help",
+    );
+  }
+  return withNode(call, async ({ admin }) => {
+    const { output } = call;
+    const run = () => retry(call, () => admin.repair(timeoutOf(call)));
+    const report = await interruptible(call, "the repair", run, `; try: ${at(call, repairCommand)}`);
+    const { repaired, findings, unchecked } = report;
+    const isFine = findings.length + unchecked.length === 0;
+    if (output.format !== "text") await output.json(report);
+    else {
+      for (const sentence of repaired) await output.line(`${sentence}.`);
+      if (isFine) await output.line("The groups agree with each other and the configuration");
+    }
+    for (const { message, command } of findings) {
+      await output.note(`Not repaired: ${message}; try: ${at(call, command)}`);
+    }
+    await noteUnchecked(call, unchecked);
+    return isFine ? exits.fine : exits.failed;
+  });
+}
+
+async function noteUnchecked(call: Call, unchecked: CheckReport["unchecked"]): Promise<void> {
+  for (const { group, reason } of unchecked) {
+    await call.output.note(`Group ${group} is unchecked: ${reason}.`);
+  }
+  if (unchecked.length > 0) await call.output.note(`Once they respond, run: ${at(call, repairCommand)}`);
+}
+
+/** An earlier recovery may have been interrupted before its repair, or have had none. */
+async function checkUndamaged(call: Call, admin: Admin): Promise<void> {
+  const report = await admin.check(timeoutOf(call)).catch((error) => {
+    if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
+  });
+  const finding = report?.findings[0];
+  if (finding === undefined) return;
+  throw new CarillonError(
+    "bad-request",
+    `Cannot recover: every group has a quorum, but the cluster is damaged. ${finding.message}. ` +
+      `Nothing was changed; try: ${at(call, finding.command)}`,
+  );
+}
+
+function at(call: Call, command: string): string {
+  return `${command} --url ${quoted(urlsOf(call)[0])}`;
 }
 
 /** A node that has just started is silent until its links are up, and a recovery would remove it. So it is asked directly. */
@@ -267,11 +338,11 @@ async function regainQuorums(
 }
 
 /** Retries, because the configuration group may have only just recovered. */
-async function retry(call: Call, act: () => Promise<unknown>): Promise<void> {
+async function retry<T>(call: Call, act: () => Promise<T>): Promise<T> {
   const end = call.clock.mono() + withinMs;
   for (;;) {
     try {
-      return void await act();
+      return await act();
     } catch (error) {
       if (!(error instanceof CarillonError) || !error.retryable || call.clock.mono() > end) throw error;
       await sleep(call.clock, pollMs);

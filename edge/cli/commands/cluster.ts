@@ -107,15 +107,19 @@ export const clusterCommands: readonly Command[] = [
       name: "give-up",
       value: "REGION,…",
       help: "regions or groups with no copy left; they continue empty",
+    }, {
+      name: "repair",
+      help: "only repair what doctor finds among the groups, as every recovery does",
     }],
     client: true,
     examples: [
       "recover  # shows what is missing, and changes nothing",
       "recover --lose fra-1,fra-2",
       "recover --lose sin-1,sin-2,sin-3 --give-up sin",
+      "recover --repair",
     ],
     notes: [
-      "Recovery is refused while every group has a quorum.",
+      "Without --repair, recovery is refused while every group has a quorum.",
       "It is also refused while a node that --lose does not name is unreachable.",
       "Named nodes are removed, unless they are up with an empty disk.",
     ],

@@ -5,10 +5,12 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { allGroups, type Topology } from "../../../core/topology.ts";
+import type { NodeView } from "../../../core/view.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import type { Services } from "../../../services/services.ts";
 import type { ConfigStore } from "../config_store.ts";
 import { type ClusterDocument, documentKey, initialDocument, readDocument } from "../document.ts";
+import { configStores, configuration } from "./configuration.ts";
 import type { Invariant, Pass, Violation } from "./invariant.ts";
 import { invariants } from "./invariants.ts";
 import { type CheckReport, repairCommand, type RepairReport } from "./report.ts";
@@ -20,11 +22,14 @@ const betweenPassesMs = 300;
 const passesMax = 5;
 /** One repair can uncover the need for another. */
 const repairRoundsMax = 4;
+/** After a recovery, groups change their acceptors, and the successors of lost ones have yet to start. */
+const settleTriesMax = 4;
 
 export interface CheckOptions {
   readonly services: Services;
   readonly configStore: ConfigStore | null;
   readonly topology: Topology;
+  readonly view: () => NodeView;
   readonly log: (sentence: string) => void;
 }
 
@@ -55,6 +60,7 @@ export class ClusterCheck {
 
   constructor(options: CheckOptions) {
     this.#options = options;
+    configStores.set(options.services.context, options.configStore);
   }
 
   async check(signal?: AbortSignal): Promise<CheckReport> {
@@ -64,6 +70,39 @@ export class ClusterCheck {
   /** A repair outlasts a caller that times out, whose next call joins it. */
   repair(): Promise<RepairReport> {
     return this.#repairing ??= this.#repair().finally(() => this.#repairing = null);
+  }
+
+  /** Call before a recovery changes the configuration, so that it builds on the newest version that any node has. */
+  async beforeRecovery(): Promise<void> {
+    const options = { timeoutMs: askMs };
+    // Without a quorum, the change that follows fails with a better explanation.
+    const document = await this.#document(options).catch(() => null);
+    if (document !== null) {
+      await this.#record(configuration.repair(this.#pass(document, options, new Unchecked()), []));
+    }
+  }
+
+  /** Repairs the cluster. Throws if a finding remains. */
+  async afterRecovery(): Promise<Omit<RepairReport, "findings">> {
+    for (let tries = 1;; tries++) {
+      const { findings: [finding], unchecked, repaired } = await this.repair();
+      const isLast = tries === settleTriesMax;
+      if (finding === undefined && (unchecked.length === 0 || isLast)) return { unchecked, repaired };
+      for (const sentence of repaired) this.#unreported.add(sentence);
+      if (isLast) {
+        const silent = unchecked.map(({ group, reason }) => `Group ${group} is unchecked: ${reason}. `).join(
+          "",
+        );
+        throw new CarillonError(
+          "corrupt",
+          `Cannot finish the recovery: the cluster continues without the lost nodes, but is damaged. ${
+            finding!.message
+          }. ${silent}Run: ${finding!.command}`,
+          { outcome: "applied" },
+        );
+      }
+      await this.#pause(tries * betweenPassesMs);
+    }
   }
 
   async #repair(): Promise<RepairReport> {
@@ -94,10 +133,9 @@ export class ClusterCheck {
       if (own.length === 0) continue;
       try {
         const pass = this.#pass(await this.#document(options), options, unchecked);
-        for await (const sentence of invariant.repair(pass, own)) {
-          this.#options.log(`Repair: ${sentence}`);
-          this.#unreported.add(sentence);
-        }
+        await this.#record(invariant.repair(pass, own));
+        // The other violations were found against the outdated configuration.
+        if (invariant === configuration) break;
       } catch (error) {
         if (!(error instanceof CarillonError)) throw error;
         failure ??= error;
@@ -106,8 +144,19 @@ export class ClusterCheck {
     return failure;
   }
 
+  async #record(sentences: AsyncIterable<string>): Promise<void> {
+    for await (const sentence of sentences) {
+      this.#options.log(`Repair: ${sentence}`);
+      this.#unreported.add(sentence);
+    }
+  }
+
+  #pause(ms: number): Promise<void> {
+    return new Promise((resolve) => this.#options.services.context.after(ms, resolve));
+  }
+
   async #inspect(options: CallOptions): Promise<Inspection> {
-    const { services, topology } = this.#options;
+    const { topology } = this.#options;
     const unchecked = new Unchecked();
     let earlier: readonly Found[] = [];
     try {
@@ -125,7 +174,7 @@ export class ClusterCheck {
           return { found: again, unchecked };
         }
         earlier = found;
-        await new Promise<void>((resolve) => services.context.after(betweenPassesMs, resolve));
+        await this.#pause(betweenPassesMs);
       }
       for (const { group } of earlier) unchecked.add(group, "the configuration kept changing");
     } catch (error) {
@@ -143,7 +192,7 @@ export class ClusterCheck {
   }
 
   #pass(document: ClusterDocument, options: CallOptions, unchecked: Unchecked): Pass {
-    const { services, services: { context }, configStore } = this.#options;
+    const { services, services: { context }, configStore, view } = this.#options;
     const ask: Pass["ask"] = async (call, group, args) => {
       if (unchecked.silent.has(group)) return null;
       try {
@@ -159,7 +208,7 @@ export class ClusterCheck {
       const all = await Promise.all(document.groups.map(({ id }) => ask(call, id, null)));
       return new Map(all.flatMap((facts, at) => facts === null ? [] : [[document.groups[at]!.id, facts]]));
     };
-    return { document, services, context, configStore, options, ask, askAll, skip: unchecked.add };
+    return { document, services, context, configStore, view, options, ask, askAll, skip: unchecked.add };
   }
 
   #reportOf({ found, unchecked }: Inspection): CheckReport {
@@ -168,8 +217,9 @@ export class ClusterCheck {
       [...allGroups(topology), ...topology.lostGroups ?? []].map(({ id, name }) => [id, name]),
     );
     const nameOf = (id: GroupId): string => names.get(id) ?? String(id);
+    const distinct = new Map(found.map((one) => [`${one.group} ${one.message}`, one]));
     return {
-      findings: found.map(({ kind, group, message, command = repairCommand }) => (
+      findings: [...distinct.values()].map(({ kind, group, message, command = repairCommand }) => (
         { kind, group: nameOf(group), message, command }
       )),
       unchecked: [...unchecked.reasons].sort(([a], [b]) => a - b).map(([id, reason]) => ({

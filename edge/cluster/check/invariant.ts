@@ -1,5 +1,6 @@
 /** What an invariant of the whole cluster implements, and what it may use. */
 import type { GroupId } from "../../../core/ids.ts";
+import type { NodeView } from "../../../core/view.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import type { Context } from "../../../services/call/context.ts";
 import type { FactsCall } from "../../../services/call/facts.ts";
@@ -21,7 +22,7 @@ export interface Violation {
   /** A name that programs can rely on, such as `unowned-keys`. */
   readonly kind: string;
   readonly group: GroupId;
-  /** A sentence without a full stop. The right `observe` is enough to read it, so it names no key and no value. */
+  /** A sentence without a full stop. The right `observe` is enough to read it, so it names no key, log or value. */
   readonly message: string;
   /** Identifies the violation in another pass. Default: the message. */
   readonly subject?: string;
@@ -37,6 +38,7 @@ export interface Pass {
   readonly context: Context;
   /** Null if the cluster has no configuration group. */
   readonly configStore: ConfigStore | null;
+  readonly view: () => NodeView;
   /** For every call that the invariant makes itself. */
   readonly options: CallOptions;
   /** Null if no replica responds in time, or none knows the call. The group is then reported as unchecked. */

@@ -1,7 +1,10 @@
 /** The invariants of the whole cluster. */
+import { configuration } from "./configuration.ts";
 import type { Invariant } from "./invariant.ts";
+import { keyOwnership } from "./key_ownership.ts";
+import { logOwnership } from "./log_ownership.ts";
 import { parked } from "./parked.ts";
 import { rising } from "./rising.ts";
 
 /** In the order of their repair. A parked command may hold keys that the later ones have to change. */
-export const invariants: readonly Invariant[] = [parked, rising];
+export const invariants: readonly Invariant[] = [configuration, parked, keyOwnership, logOwnership, rising];

@@ -1,5 +1,6 @@
 /** The result of the check of the whole cluster. */
-import { about, list, object, type Static, text, texts } from "../../schema.ts";
+import { about, list, maybe, object, type Static, text, texts } from "../../schema.ts";
+import { ClusterConfig } from "../config_view.ts";
 
 export const repairCommand = "carillon recover --repair";
 
@@ -25,3 +26,10 @@ export const RepairReport = object({
   ...CheckReport.entries,
   repaired: about(texts, "What the repair has changed, and what was lost."),
 }, "The findings are those that remain after the repair.");
+
+export type RecoveryResult = Static<typeof RecoveryResult>;
+export const RecoveryResult = object({
+  ...ClusterConfig.entries,
+  repaired: maybe(RepairReport.entries.repaired),
+  unchecked: maybe(RepairReport.entries.unchecked),
+}, "Nodes before 0.3.0 return only the configuration.");

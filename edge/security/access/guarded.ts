@@ -215,6 +215,7 @@ function guardedAdmin(pipeline: Pipeline): AdminService {
     forceRecovery: guard("forceRecovery", toAdminister),
     finishRecovery: guard("finishRecovery", toAdminister),
     repair: guard("repair", toAdminister),
+    announceRestore: guard("announceRestore", toAdminister),
     whoami: guard("whoami", toIdentify),
     credentials: guard("credentials", toInspectAccess),
     writes: guard("writes", toInspectAccess),

@@ -41,6 +41,8 @@ export interface Calling {
   readonly isRenewal?: boolean | undefined;
   /** It duplicates a request to the nearest replica, and so goes to another one. */
   readonly isStandby?: boolean | undefined;
+  /** Only this node may serve the call. */
+  readonly node?: NodeId;
 }
 
 export interface Opening extends Pick<Calling, "avoidsLag" | "trail" | "isStandby"> {
@@ -250,7 +252,8 @@ export class Peers {
   }
 
   /** A replica that lags still serves what no other node could. */
-  #runsHere(groups: readonly GroupId[], { avoidsLag }: Pick<Calling, "avoidsLag">): boolean {
+  #runsHere(groups: readonly GroupId[], { avoidsLag, node }: Pick<Calling, "avoidsLag" | "node">): boolean {
+    if (node !== undefined) return node === this.#context.orderer.self;
     return groups.every((group) => this.has(group)) &&
       !(avoidsLag && groups.some((group) => this.lags(group)) && this.#replicasOf(groups).length > 0);
   }
@@ -309,12 +312,13 @@ export class Peers {
 
   async #inTurn<T>(
     groups: readonly GroupId[],
-    { what, effect = "read", isStandby }: Calling,
+    { what, effect = "read", isStandby, node: only }: Calling,
     turn: Turn,
     attempt: Attempt<T>,
   ): Promise<T> {
     const { orderer } = this.#context;
-    const nodes = this.#liveness.healthyFirst(this.#transport!.nearestFirst(this.#replicasOf(groups))).slice(
+    const candidates = only === undefined ? this.#replicasOf(groups) : [only];
+    const nodes = this.#liveness.healthyFirst(this.#transport!.nearestFirst(candidates)).slice(
       isStandby ? 1 : 0,
     );
     const names = groups.map((group) => groupName(orderer.topology, group));

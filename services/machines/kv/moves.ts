@@ -219,6 +219,12 @@ export class Moves {
     return this.#state.done;
   }
 
+  /** The highest number of a move that this group has seen. */
+  get last(): number {
+    const { done, away, incoming = [], finished = [] } = this.#state;
+    return [...away, ...incoming, ...finished].reduce((last, { number = 0 }) => Math.max(last, number), done);
+  }
+
   /** Null if the command is malformed. The caller has already read `from`. */
   static read(from: string, reader: Reader): Move | null {
     const hasEnd = reader.u8() === 1;

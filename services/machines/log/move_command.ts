@@ -34,6 +34,8 @@ export const opReclaim = 9;
 export const opDiscard = 10;
 /** `remember` for records that may have a scope. Command level 4. */
 export const opRememberScoped = 11;
+/** Command level 4. */
+export const opAssign = 12;
 
 export const itemKinds = { records: 1, deleted: 2, retention: 3, queue: 4 } as const;
 

@@ -94,6 +94,10 @@ export class LogMoves implements Machine {
     return residence && { data: residence.other === undefined ? "live" : "none", ...residence };
   }
 
+  get state(): Readonly<MoveState> {
+    return this.#state;
+  }
+
   /** The logs that may have a `holding`. */
   get names(): readonly string[] {
     return [...this.#batchOf.keys(), ...this.#state.residences.keys()];
@@ -105,16 +109,18 @@ export class LogMoves implements Machine {
   }
 
   claims(_position: Position, reader: Reader): readonly Claim[] {
-    if (!claiming.includes(reader.u8())) return [];
+    const op = reader.u8();
+    if (!claiming.includes(op) && op !== command.opAssign) return [];
     return command.readStep(reader)?.logs.map(({ name }) => logClaim(name, true)) ?? [];
   }
 
   apply(position: Position, reader: Reader): LogMoveResult {
     const op = reader.u8();
     const step = command.readStep(reader);
-    if (step === null || op < command.opSelect || op > command.opRememberScoped) return badRequest;
+    if (step === null || op < command.opSelect || op > command.opAssign) return badRequest;
     if (!carrying.includes(op) && !reader.done) return badRequest;
     this.#settle(step.settled);
+    if (op === command.opAssign) return this.#assign(step);
     const { number } = step;
     const batch = this.#state.batches.get(number);
     // The claims must cover what the step changes.
@@ -239,8 +245,30 @@ export class LogMoves implements Machine {
     return this.#finish(number, applied);
   }
 
+  /**
+   * A repair after lost history. Declares that the logs have moved `moves` times, and are in `other`, or here if that is 0.
+   * `number` is the cluster's latest move, so that a late duplicate cannot disturb a later one.
+   */
+  #assign({ number: latest, other, logs }: command.Step): LogMoveResult {
+    const { batches, residences } = this.#state;
+    for (const log of logs) {
+      const { name, moves } = log;
+      const [number = 0, batch] = [...batches].find(([, one]) => one === this.#batchOf.get(name)) ?? [];
+      if (number > latest || this.#hasMovedSince(log)) continue;
+      if (other === 0) residences.set(name, { moves });
+      else this.#leave({ logs: [log], other }, 0);
+      if (batch !== undefined) {
+        const rest = batch.logs.filter((one) => one.name !== name);
+        this.#set(number, rest.length === 0 ? null : { ...batch, logs: rest });
+        this.#finish(number, applied);
+      }
+      this.#publish(name);
+    }
+    return applied;
+  }
+
   /** Frees the logs. Without a record of where they are, a node with a stale catalog would take them for empty. */
-  #leave({ logs, other }: Batch, moved: 0 | 1): void {
+  #leave({ logs, other }: Pick<Batch, "logs" | "other">, moved: 0 | 1): void {
     this.departures++;
     const names = new Set(logs.map(({ name }) => name));
     this.#machines.adopted.forget(amongLogs((name) => names.has(name)));

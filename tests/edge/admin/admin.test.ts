@@ -301,6 +301,7 @@ describe("a client whose node misbehaves", () => {
     forceRecovery: [["n"]],
     finishRecovery: [["n"]],
     repair: [],
+    announceRestore: [],
   };
 
   test("a change whose response is unusable has an unknown outcome, and is sent once", async () => {

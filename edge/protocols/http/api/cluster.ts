@@ -80,7 +80,9 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
   "DELETE /v1/recovery": {
     id: "endRecovery",
     summary: "Remove the lost nodes after their groups have recovered",
-    ...changes,
+    details: "It ends with a repair, and fails if a finding remains.",
+    answers: { 200: { description: "The configuration, and what was lost.", body: { json: "Recovery" } } },
+    errors: [...errors, "corrupt"],
     curl: 'curl -X DELETE "localhost:4100/v1/recovery?lost=gone-1,gone-2"',
   },
   "GET /v1/check": {
@@ -100,6 +102,14 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     },
     errors,
     curl: "curl -X POST localhost:4100/v1/repair",
+  },
+  "POST /v1/restores": {
+    id: "announceRestore",
+    summary: "Announce that a backup is about to be restored",
+    details: "Reads and watches from before the cluster's first write then get `compacted`.",
+    answers: { 200: { description: "False until all nodes are upgraded.", body: { json: "Announced" } } },
+    errors,
+    curl: "curl -X POST localhost:4100/v1/restores",
   },
   "POST /v1/regions": {
     id: "addRegion",

@@ -10,7 +10,7 @@ import {
   UsageReport,
   WriteReport,
 } from "../../../admin/results.ts";
-import { CheckReport, RepairReport } from "../../../cluster/check/report.ts";
+import { CheckReport, RecoveryResult, RepairReport } from "../../../cluster/check/report.ts";
 import { ClusterConfig, keyRange } from "../../../cluster/config_view.ts";
 import {
   about,
@@ -85,6 +85,8 @@ export const clusterSchemas = {
   Usage: UsageReport,
   Losses: RecoveryStatus,
   Recovered: object({ groups: texts }),
+  Recovery: RecoveryResult,
+  Announced: object({ announced: flag }),
   Check: CheckReport,
   Repair: RepairReport,
   Invitation: InviteResult,

@@ -172,6 +172,8 @@ export const examples: Readonly<Partial<Record<SchemaName, Readonly<Record<strin
     silent: ["n2", "n3"],
   },
   Recovered: { groups: ["main"] },
+  Recovery: { ...config, repaired: [], unchecked: [] },
+  Announced: { announced: true },
   Check: { findings: [], unchecked: [{ group: "sin", reason: "no replica of group sin responds (sin-1)" }] },
   Repair: { findings: [], unchecked: [], repaired: [] },
   Links: {

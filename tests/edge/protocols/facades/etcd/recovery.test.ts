@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../../../core/topology.ts";
 import { withMeta } from "../../../../../edge/cluster/document.ts";
-import { counterKey, revisionGap } from "../../../../../services/machines/kv/etcd_layout.ts";
+import { counterKey, lossGap } from "../../../../../services/machines/kv/etcd_layout.ts";
 import { Cluster } from "../../../../harness/cluster.ts";
 import { onVirtualTime } from "../../../../harness/virtual_time.ts";
 
@@ -25,6 +25,6 @@ test.each([true, false])("a recovery skips the lost revisions (etcd is used: %p)
   cluster.kill("n2", "n3");
   expect(await cluster.carillon("n1", ["recover", "--lose", "n2,n3"])).toMatchObject({ code: 0 });
   if (!isUsed) return expect(await cluster.node("n1").kv.get(counterKey)).toBeNull();
-  expect(Number((await post("n1", "put")).header.revision)).toBe(lost + revisionGap);
+  expect(Number((await post("n1", "put")).header.revision)).toBe(lost + lossGap);
   expect((await post("n1", "range", { revision: lost })).message).toContain("compacted");
 });

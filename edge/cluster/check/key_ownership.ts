@@ -1,0 +1,175 @@
+/** Every key range is served by its configured owner, and no other group holds its keys outside a move. */
+import type { GroupId } from "../../../core/ids.ts";
+import { groupName } from "../../../core/topology.ts";
+import { overtaken } from "../../../services/call/move_steps.ts";
+import {
+  disownKeys,
+  forgetIncoming,
+  mergeKeys,
+  ownKeys,
+  settleMoves,
+} from "../../../services/kv/holdings.ts";
+import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
+import { binaryText } from "../../../services/memory/text.ts";
+import { type ClusterDocument, type KeyMove, movesOf } from "../document.ts";
+import { advanceMove, cancelMoves, rangeText } from "../keys.ts";
+import type { Invariant, Pass, Violation } from "./invariant.ts";
+import { type Dispute, type KeySurvey, surveyKeys } from "./key_survey.ts";
+
+const missedTexts = {
+  return: "refuses them as handed over",
+  end: "has missed the end of their move to it",
+  move: "has missed their move to it",
+};
+
+const lossTexts = {
+  return: "It had handed them over; writes since then are lost",
+  end: "It had missed the end of their move, so some may be lost or outdated",
+  move: "It had missed their move, so the moved keys are lost",
+};
+
+export const keyOwnership: Invariant = {
+  async inspect(pass) {
+    const { document } = pass;
+    const survey = await surveyKeys(pass);
+    const ahead = [...survey.holdings].filter(([, { lastMove }]) => lastMove > (document.moves ?? 0));
+    return [
+      ...ahead.map(([group]) => ({
+        kind: "forgotten-move",
+        group,
+        message: `Group ${
+          groupName(document, group)
+        } has taken part in a key move that the configuration has lost`,
+      })),
+      ...endedMoves(document, survey).map((move) => ({
+        kind: "forgotten-move",
+        group: move.target,
+        message: `The move of ${rangeText(move)} has ended, but the configuration has lost its end`,
+      })),
+      ...survey.disputes.flatMap((dispute) => violationsOf(document, dispute)),
+    ];
+  },
+
+  async *repair(pass) {
+    const { document, configStore } = pass;
+    if (configStore === null || document.order.merge !== "ts") return;
+    const survey = await surveyKeys(pass);
+    const disputes = survey.disputes.filter(({ isRepairable }) => isRepairable);
+    const last = Math.max(
+      document.moves ?? 0,
+      ...[...survey.holdings.values()].map(({ lastMove }) => lastMove),
+    );
+    // Each dispute gets the number of a move.
+    const moves = last + disputes.length;
+    await configStore.change((current) => {
+      checkNoNewMove(current, document.moves ?? 0);
+      return moves === (current.moves ?? 0) ? current : { ...current, moves };
+    });
+    if (last > (document.moves ?? 0)) {
+      yield "The configuration has lost its latest key moves; check: carillon keys ls";
+    }
+    yield* resolve(pass, survey, disputes, last);
+    for (const move of endedMoves(document, survey)) yield await endAgain(pass, survey, move);
+  },
+};
+
+function violationsOf(document: ClusterDocument, dispute: Dispute): Violation[] {
+  const { owner, missed, strays } = dispute;
+  const keys = keysText(dispute);
+  const whose = owner === undefined ? "no group" : `group ${groupName(document, owner)}`;
+  // Only an edit of the configuration files can have caused that.
+  const cannotMove = owner === undefined || document.order.merge !== "ts";
+  const unowned = strays.map((group): Violation => {
+    const message = `Group ${groupName(document, group)} holds ${keys}, which ${whose} owns`;
+    const manual = {
+      message: `${message}; give it that range again in the configuration files`,
+      command: "carillon keys ls",
+    };
+    return { kind: "unowned-keys", group, message, ...cannotMove && manual };
+  });
+  if (missed === null) return unowned;
+  const message = `Group ${groupName(document, owner!)} owns ${keys}, but ${missedTexts[missed]}`;
+  return [{ kind: "missing-keys", group: owner!, message }, ...unowned];
+}
+
+/** Nothing is deleted before the owners have all that they need, so an interrupted repair can start over. */
+async function* resolve(
+  { context, document, configStore }: Pass,
+  { holdings }: KeySurvey,
+  disputes: readonly Dispute[],
+  last: number,
+): AsyncGenerator<string> {
+  const name = (group: GroupId): string => groupName(document, group);
+  const moves = disputes.map((dispute, at) => ({
+    ...dispute,
+    owner: dispute.owner!,
+    number: last + 1 + at,
+    attempt: 1,
+  }));
+  const taken = moves.filter(({ missed, sources }) => missed !== null || sources.length > 0);
+  for (const move of taken) {
+    const { owner, missed, sources } = move;
+    await mergeKeys(context, owner, move, sources);
+    // Taking ownership would undo the hand-over of a move that has begun meanwhile.
+    await configStore!.change((current) => checkNoNewMove(current, last + moves.length), { dryRun: true });
+    await ownKeys(context, owner, move);
+    yield `Group ${name(owner)} serves ${keysText(move)} again. ${
+      sources.length === 0
+        ? lossTexts[missed!]
+        : `It has taken the entries that group ${sources.map(name).join(" and ")} held, which may be outdated`
+    }`;
+  }
+  const open = movesOf(document);
+  for (const [group, { moving }] of holdings) {
+    const own = moves.filter(({ owner, strays }) => owner === group || strays.includes(group));
+    for (const range of moving.filter(({ isComing }) => isComing)) {
+      const isDriven = open.some(({ number, isOver }) => number === range.number && !isOver);
+      if (!isDriven && own.some((move) => overlap(move, range))) await forgetIncoming(context, group, range);
+    }
+  }
+  for (const move of moves) {
+    for (const group of move.strays) {
+      await disownKeys(context, group, move, move.owner);
+      yield `Group ${name(group)} has deleted its copy of ${keysText(move)}, which group ${
+        name(move.owner)
+      } owns`;
+    }
+  }
+  const settled = Math.min(last, ...open.map(({ number }) => number - 1));
+  for (const group of new Set(taken.map(({ owner }) => owner))) await settleMoves(context, group, settled);
+}
+
+/** A group ends a move only after the configuration has committed or cancelled it. No driver can continue these. */
+function endedMoves(document: ClusterDocument, { holdings }: KeySurvey): readonly KeyMove[] {
+  return movesOf(document).filter(({ number, stage, source, target }) =>
+    stage === "copying" && holdings.has(source) && holdings.has(target) &&
+    [source, target].some((group) => holdings.get(group)!.over.includes(number))
+  );
+}
+
+async function endAgain(
+  { configStore, document }: Pass,
+  { holdings }: KeySurvey,
+  move: KeyMove,
+): Promise<string> {
+  const { number, from, to, source, target } = move;
+  const wasCompleted = holdings.get(target)!.over.includes(number) &&
+    holdings.get(source)!.moving.some((range) => range.number === number && binaryText(range.from) === from);
+  const name = groupName(document, target);
+  await configStore!.change(wasCompleted ? advanceMove(move, "committed") : cancelMoves(from, to, name));
+  return `The move of ${rangeText(move)} to group ${name} is ${
+    wasCompleted ? "committed again" : "cancelled"
+  }`;
+}
+
+function checkNoNewMove(document: ClusterDocument, last: number): ClusterDocument {
+  if ((document.moves ?? 0) !== last) throw overtaken("repair these keys");
+  return document;
+}
+
+function keysText({ from, to }: KeyRange): string {
+  return rangeText({ from: binaryText(from), to: to === null ? null : binaryText(to) }).replace(
+    /^all/,
+    "the",
+  );
+}

@@ -1,0 +1,143 @@
+/** Finds the key ranges about which a group and the configuration disagree. All bounds here are binary strings. */
+import type { GroupId } from "../../../core/ids.ts";
+import { comparePositions, type Position, start } from "../../../core/position.ts";
+import type { GroupSpec } from "../../../core/topology.ts";
+import { holdingsCall, type KeyHoldings, occupiedCall } from "../../../services/kv/holdings.ts";
+import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
+import { textBinary } from "../../../services/memory/text.ts";
+import { type KeyMove, movesOf } from "../document.ts";
+import type { Pass } from "./invariant.ts";
+
+/** A range whose keys are all in the same state, in the configuration and in every group. */
+interface Segment extends KeyRange {
+  owner?: GroupSpec;
+  /** The moves that have brought it to its owner. */
+  readonly arrivals: number[];
+  readonly moves: KeyMove[];
+  /** The groups that have entries, that have handed it over, and that are copying it in. */
+  readonly holders: GroupId[];
+  readonly away: GroupId[];
+  readonly coming: GroupId[];
+}
+
+export interface Dispute extends KeyRange {
+  /** Undefined in a gap between the configured ranges. */
+  readonly owner: GroupId | undefined;
+  /** What the owner has missed: the end of its hand-over, the end of a move to it, or all of one. */
+  readonly missed: "return" | "end" | "move" | null;
+  /** The other groups that hold the range. */
+  readonly strays: readonly GroupId[];
+  /** Those among them that may have the only or the newest copy of some key. */
+  readonly sources: readonly GroupId[];
+  /** False while the range moves, or a group whose state matters is unchecked. */
+  readonly isRepairable: boolean;
+}
+
+export interface KeySurvey {
+  readonly holdings: ReadonlyMap<GroupId, KeyHoldings>;
+  readonly disputes: readonly Dispute[];
+}
+
+export async function surveyKeys(pass: Pass): Promise<KeySurvey> {
+  const groups = pass.document.groups.filter(({ spans }) => spans.length === 0);
+  const moves = movesOf(pass.document).map(binary);
+  const holdings = new Map<GroupId, KeyHoldings>();
+  const answers = await Promise.all(
+    groups.map((group) => pass.ask(holdingsCall, group.id, [...arrivalsOf(group), ...moves])),
+  );
+  answers.forEach((answer, at) => answer && holdings.set(groups[at]!.id, answer));
+
+  const marks: (readonly [KeyRange, (segment: Segment) => unknown])[] = [];
+  for (const move of moves) marks.push([move, (segment) => segment.moves.push(move)]);
+  for (const group of groups) {
+    for (const range of group.keys) marks.push([binary(range), (segment) => segment.owner = group]);
+    for (const arrival of arrivalsOf(group)) {
+      marks.push([arrival, (segment) => segment.owner === group && segment.arrivals.push(arrival.number)]);
+    }
+    const { moving = [], arrivals = [] } = holdings.get(group.id) ?? {};
+    for (const range of moving) {
+      marks.push([range, (segment) => segment[range.isComing ? "coming" : "away"].push(group.id)]);
+    }
+    for (const range of arrivals) marks.push([range, () => {}]);
+  }
+  const bounds = [...new Set(["", ...marks.flatMap(([{ from, to }]) => [from, to ?? ""])])].sort();
+  const indices = new Map<string | null, number>(bounds.map((bound, at) => [bound, at]));
+  const segments = bounds.map((from, at): Segment => (
+    { from, to: bounds[at + 1] ?? null, arrivals: [], moves: [], holders: [], away: [], coming: [] }
+  ));
+  for (const [{ from, to }, mark] of marks) segments.slice(indices.get(from), indices.get(to)).forEach(mark);
+
+  const occupied = await Promise.all(groups.map(({ id }) => pass.ask(occupiedCall, id, bounds)));
+  groups.forEach(({ id }, at) => {
+    if (occupied[at] === null) holdings.delete(id);
+    for (const index of occupied[at] ?? []) segments[index]!.holders.push(id);
+  });
+  const isComplete = holdings.size === groups.length;
+  return {
+    holdings,
+    disputes: segments.flatMap((segment) => disputeOf(segment, holdings, isComplete) ?? []),
+  };
+}
+
+function disputeOf(segment: Segment, holdings: KeySurvey["holdings"], isComplete: boolean): Dispute | null {
+  const { from, to, moves, holders, away, coming } = segment;
+  const owner = segment.owner?.id;
+  const own = holdings.get(owner ?? 0);
+  const busy = moves.flatMap(({ isOver, stage, source, target }) =>
+    isOver ? [] : stage === "reclaimed" ? [target] : [source, target]
+  );
+  const isMoving = busy.includes(owner ?? 0);
+  const missed = own === undefined || isMoving ? null : missedBy(owner!, own, segment);
+  // The source of a completed move deletes its entries itself, provided that both groups remember the hand-over.
+  const clearing = moves.filter(({ isOver, isSourceLost }) => isOver && !isSourceLost).map(({ source }) =>
+    source
+  );
+  const strays = [...new Set([...holders, ...coming, ...clearing])].filter((group) =>
+    group !== owner && holdings.has(group) && !busy.includes(group) &&
+    !(clearing.includes(group) && away.includes(group) && missed === null)
+  );
+  if (missed === null && strays.length === 0) return null;
+  const sources = strays.filter((group) =>
+    holders.includes(group) && (own === undefined || !isSuperseded(segment, group, holdings, missed === null))
+  );
+  const onlyDeletes = missed === null && sources.length === 0;
+  const isRepairable = own !== undefined && (onlyDeletes || isComplete && !isMoving);
+  return { from, to, owner, missed, strays, sources, isRepairable };
+}
+
+function missedBy(
+  owner: GroupId,
+  { over }: KeyHoldings,
+  { arrivals, away, coming }: Segment,
+): Dispute["missed"] {
+  if (coming.includes(owner)) return "end";
+  if (arrivals.some((number) => !over.includes(number))) return "move";
+  return away.includes(owner) ? "return" : null;
+}
+
+/** The configuration alone does not prove that, because it may have lost a move, and so may the owner. */
+function isSuperseded(
+  segment: Segment,
+  group: GroupId,
+  holdings: KeySurvey["holdings"],
+  isOwnerIntact: boolean,
+): boolean {
+  const owner = segment.owner!.id;
+  const hasEntries = segment.holders.includes(owner);
+  if (!isOwnerIntact && !hasEntries) return false;
+  if (segment.coming.includes(group)) return true;
+  const arrivedAt = (id: GroupId): Position | undefined =>
+    holdings.get(id)!.arrivals.findLast((arrival) => overlap(arrival, segment))?.at;
+  const ownedSince = arrivedAt(owner);
+  if (ownedSince !== undefined) return comparePositions(ownedSince, arrivedAt(group) ?? start) > 0;
+  // Releases before 0.2.0 have not recorded when keys arrived.
+  return isOwnerIntact && hasEntries && segment.arrivals.length > 0;
+}
+
+function arrivalsOf({ arrivals = [] }: GroupSpec): (KeyRange & { readonly number: number })[] {
+  return arrivals.map(({ from, to, move }) => binary({ from, to, number: move }));
+}
+
+function binary<Range extends KeyRange>(range: Range): Range {
+  return { ...range, from: textBinary(range.from), to: range.to === null ? null : textBinary(range.to) };
+}

@@ -1,0 +1,129 @@
+/** Finds the logs about which a group and the catalog disagree. */
+import type { GroupId } from "../../../core/ids.ts";
+import { metaId } from "../../../core/topology.ts";
+import type { FactsCall } from "../../../services/call/facts.ts";
+import { catalogGroup } from "../../../services/log/catalog_calls.ts";
+import { catalogCall, type HeldLog, heldLogsCall, logsPerPage } from "../../../services/log/holdings.ts";
+import type { CatalogEntry } from "../../../services/machines/log/catalog_items.ts";
+import { generationOf, plainName, storedName } from "../../../services/machines/log/command.ts";
+import { groupedBy } from "../../../services/memory/grouped.ts";
+import type { ClusterDocument } from "../document.ts";
+import type { Pass } from "./invariant.ts";
+
+export interface LogCopy extends HeldLog {
+  readonly group: GroupId;
+}
+
+export type LogDispute =
+  & { readonly entry: CatalogEntry }
+  & (
+    /** The group has missed a deletion, or the catalog a creation. */
+    | { readonly kind: "deleted" | "unlisted"; readonly copy: LogCopy }
+    /** The catalog lists it in a group that was removed, and no group has it. */
+    | { readonly kind: "homeless" }
+    | Misplaced
+  );
+
+/** A group or the catalog has missed a move, or its cancellation. */
+export interface Misplaced {
+  readonly kind: "misplaced";
+  /** Undefined if the listed group was removed. */
+  readonly home: LogCopy | undefined;
+  readonly isHomeIntact: boolean;
+  readonly strays: readonly LogCopy[];
+  /** The highest count of moves that the catalog or any group has. */
+  readonly moves: number;
+}
+
+export interface LogSurvey {
+  readonly disputes: readonly LogDispute[];
+  /** Whether every group has responded. */
+  readonly isComplete: boolean;
+}
+
+export async function surveyLogs(pass: Pass): Promise<LogSurvey> {
+  const { document, context } = pass;
+  const groups = document.groups.filter(({ spans }) => spans.length === 0).map(({ id }) => id);
+  const readCatalog = async (): Promise<ReadonlyMap<string, CatalogEntry> | null> => {
+    const entries = await allPages(pass, catalogCall, catalogGroup(context) ?? metaId);
+    if (entries === null) {
+      for (const group of groups) {
+        pass.skip(group, "the catalog of logs cannot be read");
+      }
+    }
+    return entries && new Map(entries.map((entry) => [entry.name, entry]));
+  };
+  const before = await readCatalog();
+  if (before === null) return { disputes: [], isComplete: false };
+  const held = await Promise.all(groups.map((group) => allPages(pass, heldLogsCall, group)));
+  const checked = groups.filter((_, at) => held[at] !== null);
+  const copies = groupedBy(
+    groups.flatMap((group, at) => held[at]?.map((log) => ({ ...log, group })) ?? []),
+    ({ name }) => plainName(name),
+  );
+  const disputes = [...new Set([...before.keys(), ...copies.keys()])].flatMap((name) => {
+    const entry = before.get(name) ?? { name, home: 0, retention: null, generations: 0 };
+    return disputesOf(document, checked, entry, copies.get(name) ?? []);
+  });
+  // Clients create and delete logs without a change of the configuration.
+  const after = disputes.length === 0 ? before : await readCatalog();
+  const isUnchanged = ({ entry: { name } }: LogDispute): boolean =>
+    after !== null && JSON.stringify(before.get(name)) === JSON.stringify(after.get(name));
+  return { disputes: disputes.filter(isUnchanged), isComplete: checked.length === groups.length };
+}
+
+function disputesOf(
+  { groups, logMoves = [], lostGroups = [] }: ClusterDocument,
+  checked: readonly GroupId[],
+  entry: CatalogEntry,
+  copies: readonly LogCopy[],
+): LogDispute[] {
+  const moveOf = ({ batch }: LogCopy) => logMoves.find(({ number }) => number === batch);
+  if (copies.some((copy) => moveOf(copy) !== undefined && !moveOf(copy)!.isOver)) return [];
+  // An unchecked group may be the one that knows of the log's move.
+  if (logMoves.some(({ source }) => source === entry.home && !checked.includes(source))) return [];
+  const name = storedName(entry.name, entry.generations);
+  const kept = copies.filter(({ data, batch }) => data !== "none" || batch !== undefined);
+  const [unlisted] = kept.filter((copy) =>
+    generationOf(copy.name) >= entry.generations + Math.sign(entry.home)
+  )
+    .sort((a, b) => generationOf(b.name) - generationOf(a.name) || b.moves - a.moves);
+  if (unlisted !== undefined) return [{ kind: "unlisted", entry, copy: unlisted }];
+  const deleted = kept.filter((copy) => copy.name !== name && !copy.isDeleted && moveOf(copy) === undefined)
+    .map((copy): LogDispute => ({ kind: "deleted", entry, copy }));
+  const exists = groups.some(({ id }) => id === entry.home);
+  const isBeingGivenUp = lostGroups.some(({ id, fenced }) => id === entry.home && fenced !== undefined);
+  if (entry.home === 0 || isBeingGivenUp || exists && !checked.includes(entry.home)) return deleted;
+
+  const current = copies.filter((copy) => copy.name === name);
+  // A group serves a log of which it knows nothing as an empty one.
+  const copyIn = (group: GroupId): LogCopy =>
+    current.find((copy) => copy.group === group) ??
+      { group, name, data: "live", moves: 0, next: 0, isDeleted: false };
+  const { count = 0, origin = 0 } = entry.moved ?? {};
+  const moves = Math.max(count, ...current.map((copy) => copy.moves));
+  const home = exists ? copyIn(entry.home) : undefined;
+  const isHomeIntact = home?.data === "live" && home.moves === count && moves === count &&
+    home.batch === undefined;
+  const strays = [...new Set([...current.map(({ group }) => group), origin])]
+    .filter((group) => group !== entry.home && checked.includes(group)).map(copyIn)
+    .filter(({ data, batch }) => data !== "none" || batch !== undefined)
+    // The source of a completed move deletes its copy itself.
+    .filter((copy) => !isHomeIntact || moveOf(copy) === undefined);
+  if (strays.length === 0 && !exists) return [...deleted, { kind: "homeless", entry }];
+  if (strays.length === 0 && isHomeIntact) return deleted;
+  return [...deleted, { kind: "misplaced", entry, home, isHomeIntact, strays, moves }];
+}
+
+async function allPages<Item extends { readonly name: string }>(
+  pass: Pass,
+  call: FactsCall<string, Item[]>,
+  group: GroupId,
+): Promise<Item[] | null> {
+  for (const all: Item[] = [];;) {
+    const page = await pass.ask(call, group, all.at(-1)?.name ?? "");
+    if (page === null) return null;
+    all.push(...page);
+    if (page.length < logsPerPage) return all;
+  }
+}

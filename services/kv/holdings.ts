@@ -1,0 +1,168 @@
+/** What a group knows about the keys that it holds, and the steps that correct it after a loss of history. */
+import type { GroupId } from "../../core/ids.ts";
+import { start } from "../../core/position.ts";
+import type { Context } from "../call/context.ts";
+import { factsCall } from "../call/facts.ts";
+import { IdempotencyCopier } from "../call/idempotency_copier.ts";
+import { orderStep, overtaken } from "../call/move_steps.ts";
+import { kvService } from "../machines/command.ts";
+import { amongKeys } from "../machines/idempotency/scope.ts";
+import type { KeyRange } from "../machines/keys.ts";
+import type { Arrival } from "../machines/kv/arrivals.ts";
+import {
+  type Copy,
+  encodeAdopt,
+  encodeConcurrentStep,
+  encodeStep,
+  type Move,
+  type MoveResult,
+  type MovingKeys,
+  opBegin,
+  opCancel,
+  opClear,
+  opDiscard,
+  opHandOver,
+  opOpen,
+  opOwn,
+  opRemember,
+  opRememberScoped,
+} from "../machines/kv/moves.ts";
+import { Copies } from "./copies.ts";
+import { orderAfter } from "./step_order.ts";
+
+const what = "repair the owner of keys";
+const page = { reverse: false, keysOnly: false, limit: 500, bytes: 1 << 20 };
+/** A step for this range changes only the record of moves. */
+const noKeys: KeyRange = { from: "", to: "" };
+
+export interface KeyHoldings {
+  readonly moving: readonly MovingKeys[];
+  /** The highest number of a move that the group has seen. */
+  readonly lastMove: number;
+  /** The numbers of the given moves that are over in the group. */
+  readonly over: readonly number[];
+  /** When moves have brought keys here, oldest first. The replica's history may lack some. */
+  readonly arrivals: readonly Arrival[];
+}
+
+export const holdingsCall = factsCall(
+  "check.key-moves",
+  ({ replicas }, group, given: readonly Omit<Move, "attempt">[]): KeyHoldings => {
+    const { moves, history } = replicas.kv(group).machine;
+    return {
+      moving: moves.moving.filter(({ from, to }) => from !== to),
+      lastMove: moves.last,
+      over: given.filter((move) => moves.isOver({ ...move, attempt: 0 })).map(({ number }) => number),
+      arrivals: history.arrivals.after(start, [{ from: "", to: null }]).filter(({ source }) =>
+        source !== null
+      ),
+    };
+  },
+);
+
+/** Each range runs from one bound to the next. Returns the indices of those that have entries, and visits one of each. */
+export const occupiedCall = factsCall(
+  "check.keys",
+  ({ replicas }, group, bounds: readonly string[]): number[] => {
+    const { machine } = replicas.kv(group);
+    return bounds.flatMap((from, at) => machine.sizes({ from, to: bounds[at + 1] ?? null }, 1).map(() => at));
+  },
+);
+
+/** Runs at the group that has the entries, so that they reach no third node. Returns where the next page begins. */
+const copyCall = factsCall(
+  "repair.keys",
+  async (
+    context,
+    group,
+    { target, ...move }: Move & { readonly target: GroupId },
+  ): Promise<string | null> => {
+    const { entries, more } = await context.replicas.kv(group).machine.scan({ ...move, ...page });
+    const send = async (copy: Copy): Promise<void> =>
+      void await step(context, target, encodeAdopt(move, copy));
+    const copies = new Copies(context, send);
+    for (const entry of entries) {
+      await copies.add({
+        key: entry.key,
+        version: entry.version,
+        content: entry,
+        deadline: entry.deadline ?? null,
+      });
+    }
+    await copies.settle();
+    return more ? `${entries.at(-1)!.key}\0` : null;
+  },
+);
+
+const rememberCall = factsCall(
+  "repair.records",
+  async (context, group, move: Move & { readonly target: GroupId }) => {
+    const hasScopes = await context.upgraded.supports(4);
+    const bytes = encodeStep(hasScopes ? opRememberScoped : opRemember, move);
+    const remember = { group: move.target, service: kvService, bytes, what };
+    await new IdempotencyCopier(context, group, remember, { filter: amongKeys(move), hasScopes }).copy();
+  },
+);
+
+/**
+ * Begins a move that deletes nothing: the group keeps its entries, and adds those of `sources` that it lacks or that are
+ * newer. Here and below, `move` has a new number, which fences off late duplicates like that of any move.
+ */
+export async function mergeKeys(
+  context: Context,
+  target: GroupId,
+  move: Move,
+  sources: readonly GroupId[],
+): Promise<void> {
+  await step(context, target, encodeConcurrentStep(opOpen, move, 0));
+  const calling = { what: () => what, effect: "write", isBulk: true } as const;
+  for (const group of sources) {
+    await context.peers.call(rememberCall, [group], { group, args: { ...move, target } }, calling);
+    for (let from: string | null = move.from; from !== null;) {
+      from = await context.peers.call(copyCall, [group], { group, args: { ...move, from, target } }, calling);
+    }
+  }
+}
+
+/** Follows `mergeKeys`. Reads and watches from before it get `compacted`. */
+export async function ownKeys(context: Context, group: GroupId, move: Move): Promise<void> {
+  await step(context, group, encodeStep(opOwn, move));
+}
+
+/** The group deletes its entries, and refuses writes from now on. */
+export async function disownKeys(
+  context: Context,
+  group: GroupId,
+  move: Move,
+  owner: GroupId,
+): Promise<void> {
+  await orderAfter(context, owner, group);
+  await step(context, group, encodeConcurrentStep(opHandOver, move, 0));
+  while (await step(context, group, encodeStep(opClear, move)));
+}
+
+/** Ends an incoming move that nothing drives any more, and keeps its entries. */
+export async function forgetIncoming(
+  context: Context,
+  group: GroupId,
+  { number }: MovingKeys,
+): Promise<void> {
+  const move = { ...noKeys, number: number ?? 0xffff_ffff, attempt: 0 };
+  await step(
+    context,
+    group,
+    number === undefined ? encodeStep(opBegin, move) : encodeConcurrentStep(opDiscard, move, 0),
+  );
+}
+
+/** Tells the group that the moves up to `settled` are over, so that its local reads wait for none of them. */
+export async function settleMoves(context: Context, group: GroupId, settled: number): Promise<void> {
+  await step(context, group, encodeConcurrentStep(opCancel, { ...noKeys, number: 0, attempt: 0 }, settled));
+}
+
+/** Returns whether the step has more to do. */
+async function step(context: Context, group: GroupId, bytes: Uint8Array): Promise<boolean> {
+  const { result } = await orderStep<MoveResult>(context, { service: kvService, group, bytes, what }, false);
+  if (result.kind !== "moving") throw overtaken(what);
+  return result.more;
+}
