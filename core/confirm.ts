@@ -162,6 +162,8 @@ export class Confirmations {
   }
 
   onAsk(from: NodeId, message: Ask): void {
+    // The sender would count its own answer too.
+    if (this.#groups.get(message.group)?.isUnawareAcceptor(from)) return;
     this.#groups.get(message.group)?.acceptor.asked(from);
     const answer = this.answer(message.group, message.request);
     if (answer) this.#context.out.send([from], answer);
@@ -179,6 +181,7 @@ export class Confirmations {
     const round = this.#rounds.get(message.group)?.get(message.request);
     const group = this.#groups.get(message.group);
     if (!round || !group || !group.spec.acceptors.includes(from) || group.history.isForeign(from)) return;
+    if (group.isUnawareAcceptor(from)) return;
     round.answers.add(from);
     // Writes of earlier epochs were acknowledged by other acceptors, which are not asked.
     const { end } = group.epochs;

@@ -29,6 +29,8 @@ export interface Context {
   readonly skippedRounds: number;
   readonly incarnations: Incarnations;
   standing: Standing;
+  /** When an unlisted node last dialled this one: see founding.ts. */
+  dialledAt: Millis;
   /** This node has a journal that survives a restart. */
   readonly isDurable: boolean;
   /** Replaced when the cluster changes. */

@@ -154,6 +154,8 @@ export type Input =
    * may vote.
    */
   | { readonly kind: "rejoined" }
+  /** A node that the topology does not list has dialled this one, and knows its key. */
+  | { readonly kind: "dialled" }
   /** What the cluster knows about an unconfirmed journal. `trusted` must also hold for the next incarnation. */
   | { readonly kind: "standing"; readonly standing: "trusted" | "wiped" }
   /**
@@ -262,6 +264,8 @@ export type JournalRecord =
    * durable.
    */
   | { readonly kind: "ceiling"; readonly stamp: Stamp }
+  /** See group/rejoins.ts. */
+  | { readonly kind: "rejoins"; readonly group: GroupId; readonly node: NodeId; readonly count: number }
   /**
    * The journal has all promises and votes of this incarnation; see incarnations.ts. The kind's
    * name is public.

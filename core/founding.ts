@@ -1,6 +1,6 @@
 /** The nodes without which no new cluster begins (docs/decisions/0089). */
 import type { Context } from "./context.ts";
-import type { NodeId } from "./ids.ts";
+import type { Millis, NodeId } from "./ids.ts";
 import type { Topology } from "./topology.ts";
 
 /** `carillon recover` recognises an empty node by these words. */
@@ -15,8 +15,17 @@ export function remoteWitnesses({ nodes, meta }: Topology): NodeId[] {
   return regions.size === 1 ? nodes.filter(({ region }) => !regions.has(region)).map(({ id }) => id) : [];
 }
 
+/** Longer than the pauses between the attempts of a peer. */
+const dialledMs: Millis = 10_000;
+
+/** Whether unlisted nodes dial this one. They may have joined by invitation, and hold the last copies. */
+export function isDialled({ dialledAt, now }: Context): boolean {
+  return now < dialledAt + dialledMs;
+}
+
 /** A sentence that names the silent ones; null if there are none, or this node knows that the cluster has begun. */
-export function nodesToStart({ standing, isDurable, topology, peers, now }: Context): string | null {
+export function nodesToStart(context: Context): string | null {
+  const { standing, isDurable, topology, peers, now } = context;
   if (standing !== "unconfirmed" || topology.meta === undefined) return null;
   const silent = (ids: readonly NodeId[]): string[] =>
     topology.nodes.filter(({ id }) => ids.includes(id) && peers.suspected(id, now)).map(({ name }) => name);
@@ -24,6 +33,10 @@ export function nodesToStart({ standing, isDurable, topology, peers, now }: Cont
   const remote = isDurable ? remoteWitnesses(topology) : [];
   if (remote.length > 0 && silent(remote).length === remote.length) {
     wanted.push(`a node of another region (${silent(remote).join(" or ")})`);
+  }
+  if (wanted.length === 0 && isDialled(context)) {
+    return `${unconfirmedReason} whether the cluster is new, because nodes that its file does not list dial it; ` +
+      `add them from the output of "carillon config export" on one of them, or stop them to begin an empty cluster`;
   }
   if (wanted.length === 0) return null;
   return `${unconfirmedReason} whether the cluster is new; start or reconnect ${wanted.join(", ")}`;

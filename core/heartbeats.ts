@@ -6,7 +6,7 @@ import type { Contacts } from "./contacts.ts";
 import type { Context } from "./context.ts";
 import type { Group } from "./group/group.ts";
 import type { GroupId, Millis, NodeId } from "./ids.ts";
-import type { Beat, ConsistencyProbe, Heartbeat } from "./message.ts";
+import type { Beat, ConsistencyProbe, Heartbeat, RejoinCount } from "./message.ts";
 import { metaId, type Topology } from "./topology.ts";
 
 /** How long skips stay frequent after a merge has waited. The first wait after that costs a request to the coordinator. */
@@ -149,6 +149,11 @@ export class Heartbeats {
     const isNewIncarnation = peers.incarnationOf(from) !== message.incarnation;
     if (!peers.onHeartbeat(from, message, now)) return;
     if (isNewIncarnation) { for (const group of this.#groups.values()) group.onNewIncarnation(from); }
+    if (message.rejoins) {
+      for (const { rejoins } of this.#groups.values()) {
+        rejoins.onHeartbeat(from, message);
+      }
+    }
     // A node of 3731bca9 that has yet to learn of level 2 hosts groups whose data it must not get.
     const isLate = this.#context.isSparse && (message.mode ?? "dense") === "dense";
     for (const beat of message.beats) {
@@ -228,11 +233,14 @@ export class Heartbeats {
     const { incarnation, now, peers, out, incarnations, timekeeper } = this.#context;
     const beats: Beat[] = [];
     const probes: ConsistencyProbe[] = [];
+    const rejoins: RejoinCount[] = [];
     for (const group of this.#groups.values()) {
       if (!(group.id === metaId ? group.spec.members : group.shape.others).includes(to)) continue;
+      if (group.rejoining.refusesToBegin) continue;
       beats.push(group.beat());
       const probe = group.history.probeFor(to);
       if (probe) probes.push(probe);
+      rejoins.push(...group.rejoins.countsFor(to, probe !== null));
     }
     const echo = peers.echo(to, now);
     const nextInMs = this.#intervalTo(to);
@@ -253,6 +261,7 @@ export class Heartbeats {
       beats,
       probes,
       ...reading !== null && { reading },
+      ...rejoins.length > 0 && { rejoins },
     } as const;
     if (incarnations.isSecret) out.sendAfterPersist([to], message);
     else out.send([to], message);

@@ -113,7 +113,7 @@ export class Hosting {
     return isChanging && log.last > log.trimmed;
   }
 
-  #leave({ id, epochs, log, acceptor, learner, trimmer, restart }: Group): void {
+  #leave({ id, epochs, log, acceptor, learner, trimmer, restart, rejoins }: Group): void {
     const { out, topology } = this.#context;
     if (log.last > 0 || acceptor.promised !== 0) {
       trimmer.cut(learner.learned);
@@ -121,6 +121,7 @@ export class Hosting {
       out.record(base);
       this.orphans.add(base, topology);
     }
+    for (const record of rejoins.records()) this.orphans.add(record, topology);
     this.#leftIn.set(id, epochs.number);
     this.#parts.groups.delete(id);
   }

@@ -232,6 +232,13 @@ export interface ConsistencyProbe {
   readonly acknowledged: Acknowledged;
 }
 
+/** How often an acceptor has rejoined a group: see core/group/rejoins.ts. */
+export interface RejoinCount {
+  readonly group: GroupId;
+  readonly node: NodeId;
+  readonly count: number;
+}
+
 /** The value of `echoHeldMs` if the hold time is unknown. */
 export const heldUnknown: Millis = -1;
 
@@ -262,7 +269,7 @@ export interface Heartbeat {
   readonly sequence: number;
   /** Absent if the sender is older than 3731bca9. The link does not pass such a heartbeat on. */
   readonly mode?: HeartbeatMode;
-  /** The newest command level of the sender's release, from 3 on. Only the link sets and reads it. */
+  /** The newest command level of the sender's release, from 3 on. The link sets it. */
   readonly level?: number;
   /** The sender's monotonic clock. */
   readonly sentAt: Millis;
@@ -282,6 +289,7 @@ export interface Heartbeat {
   readonly probes: readonly ConsistencyProbe[];
   /** Likewise. */
   readonly reading?: ClockReading;
+  readonly rejoins?: readonly RejoinCount[];
 }
 
 /** Linearizable read, first half: how far have you accepted? */

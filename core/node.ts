@@ -104,6 +104,7 @@ export class CoreNode {
       skippedRounds: options.skippedRounds ?? 0,
       incarnations: new Incarnations(incarnation),
       standing: "trusted",
+      dialledAt: -Infinity,
       isDurable: options.durability !== "memory",
       topology,
       limits,
@@ -176,6 +177,7 @@ export class CoreNode {
       watch: (nodes) => this.#contacts.watch(nodes),
       isKnown: (node) => this.#context.isSparse && this.#directory.knows(node),
       reportedCoordinator: (group) => ballotNode(this.#directory.ballotOf(group)),
+      meta: () => this.#groups.get(metaId),
       pendingOutside: (group) => this.#outside.pendingCommands(group),
       forgetting: () => this.#merges.remember(),
       epochBegan: (group) => this.#confirmations.askAgain(group),
@@ -210,7 +212,7 @@ export class CoreNode {
   forget(lost: boolean): void {
     assert(!this.#started, "Cannot forget: the node has been stepped");
     if (lost) this.#context.incarnations.forget();
-    for (const group of this.#groups.values()) group.rejoining.forget(lost ? "gone" : "empty");
+    for (const group of this.#groups.values()) group.rejoining.replaceJournal(lost);
   }
 
   /** Call before `forget` if the journal is unconfirmed: see `Standing`. */
@@ -312,6 +314,8 @@ export class CoreNode {
       case "rejoined":
         for (const group of this.#groups.values()) group.rejoining.begin();
         return;
+      case "dialled":
+        return void (this.#context.dialledAt = now.mono);
       case "standing":
         this.#context.standing = input.standing;
         if (input.standing === "wiped") return;
@@ -400,7 +404,7 @@ export class CoreNode {
     const bases = [...this.#groups.values()].flatMap(({ restart }) => restart.bases());
     if (!this.#durable) return bases;
     bases.push(...this.#hosting.orphans.all);
-    const named = [...this.#groups.values()].flatMap(({ rejoining }) => rejoining.namedIncarnations);
+    const named = [...this.#groups.values()].flatMap(({ rejoining }) => rejoining.keptIncarnations);
     return [
       ...bases,
       { kind: "ceiling", stamp: this.#ceiling.stamp },

@@ -30,6 +30,7 @@ export interface IndirectLiveness {
 class Peer {
   /** It runs the current release. */
   isCurrent = false;
+  level = 0;
   /** Number of measured round trips. */
   samples = 0;
   lastSeenAt: Millis = -Infinity;
@@ -141,6 +142,11 @@ export class Peers {
     return this.#peers.get(node)?.isCurrent === true;
   }
 
+  /** `Heartbeat.level`; 0 if unknown. */
+  levelOf(node: NodeId): number {
+    return this.#peers.get(node)?.level ?? 0;
+  }
+
   /**
    * Applies a heartbeat. Returns false if it is stale or its incarnation is not the current one.
    */
@@ -163,6 +169,7 @@ export class Peers {
     }
     peer.lastSeenAt = now;
     peer.broken = false;
+    peer.level = beat.level ?? 0;
     peer.isCurrent = beat.mode !== undefined;
     peer.nextInMs = Math.min(Math.max(beat.nextInMs, 0), nextInMsMax);
     // A wrong echo, mistaken for a response to this incarnation, could make the peer appear

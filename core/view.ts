@@ -83,6 +83,8 @@ export interface GroupView {
    * only it decided.
    */
   readonly isDiverged: boolean;
+  /** Other members have lost the whole log, and begun a new one. */
+  readonly isBegunAgain?: true;
   /** The decided entries that this node rolled back last. */
   readonly abandoned: Abandoned | null;
   readonly promised: Ballot;

@@ -50,6 +50,8 @@ export interface Disk {
    * could not be.
    */
   protect?(): Promise<readonly string[]>;
+  /** Creates a durable subdirectory with the files as they are at one moment. Absent where there are no subdirectories. */
+  snapshot?(name: string, rule: SnapshotRule): Promise<void>;
   /** Of the file system. Null if it is unknown. Never rejects. */
   space?(): Promise<DiskSpace | null>;
 }
@@ -328,3 +330,6 @@ export interface TrustingOptions {
   /** Call this once all requests have ended. */
   close(): void;
 }
+
+/** How a snapshot takes a file. `copy-later`: it may be deleted, but does not change. `link`: the snapshot may also share it. */
+export type SnapshotRule = (file: string) => "copy" | "copy-later" | "link" | "skip";

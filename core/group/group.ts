@@ -24,6 +24,7 @@ import { Proposer } from "./proposer.ts";
 import { ReadLeases } from "./read_leases/read_leases.ts";
 import { Receipts } from "./receipts.ts";
 import { Rejoining } from "./rejoining.ts";
+import { Rejoins } from "./rejoins.ts";
 import { RepeatedBatches } from "./repeats.ts";
 import { Replay } from "./replay.ts";
 import { Restart } from "./restart.ts";
@@ -45,7 +46,7 @@ export interface GroupNode {
   beatNow(): void;
   /** Called before a group discards its metadata about old entries. */
   forgetting(): void;
-  /** The group has new acceptors, which pending reads must ask. */
+  /** The voting acceptors have changed, so pending reads must ask again. */
   epochBegan(group: GroupId): void;
   /** Other nodes receive the group's log now. */
   membersChanged(): void;
@@ -55,9 +56,14 @@ export interface GroupNode {
   isKnown(node: NodeId): boolean;
   /** 0 if reports name none. */
   reportedCoordinator(group: GroupId): NodeId;
+  /** This node's part in the configuration group, if there is one. */
+  meta(): Group | undefined;
   /** Number of this node's commands that core/outside.ts holds for the group. */
   pendingOutside(group: GroupId): number;
 }
+
+/** The messages with which an acceptor counts towards a quorum. */
+const quorumKinds: readonly Message["kind"][] = ["prepare", "promise", "vote", "grant", "lapsed"];
 
 export class Group {
   /** The current roles: see epochs.ts. */
@@ -71,6 +77,7 @@ export class Group {
   /** The journal of this node survives a restart. */
   readonly isDurable: boolean;
   readonly rejoining: Rejoining;
+  readonly rejoins: Rejoins = new Rejoins(this);
   readonly history: History;
   readonly lag: Lag = new Lag(this);
   readonly replay: Replay;
@@ -178,8 +185,14 @@ export class Group {
     return this.rejoining.voting;
   }
 
+  /** See `Rejoins.isUnaware`. */
+  isUnawareAcceptor(node: NodeId): boolean {
+    return this.rejoins.isUnaware(node) && this.isAcceptor && this.spec.acceptors.includes(node);
+  }
+
   receive(from: NodeId, message: Message): void {
     if (!isValid(from, message, this.spec, this.#coordinators) || this.history.isForeign(from)) return;
+    if (this.isUnawareAcceptor(from) && quorumKinds.includes(message.kind)) return;
     switch (message.kind) {
       case "propose":
         return this.#onPropose(from, message);
@@ -268,6 +281,7 @@ export class Group {
   onNewIncarnation(of: NodeId): void {
     this.frontier.forget(of);
     this.history.onNewIncarnation(of);
+    this.rejoins.onNewIncarnation(of);
   }
 
   onBeat(from: NodeId, beat: Beat): void {
@@ -290,7 +304,7 @@ export class Group {
     if (this.coordinator.ballot !== 0 && beat.promised > this.coordinator.ballot) {
       this.election.onNack(beat.promised);
     }
-    if (beat.voting && isAcceptor) {
+    if (beat.voting && isAcceptor && !this.isUnawareAcceptor(from)) {
       this.frontier.acceptorStates(from, beat.promised, beat.clock);
       this.learner.vote(from, beat.logBallot, beat.voted);
       this.advance();
@@ -329,7 +343,14 @@ export class Group {
   /** The disk has lost the newest records that this node acknowledged. */
   loseEnd(): void {
     this.context.incarnations.forget();
-    this.rejoining.forget("truncated");
+    this.loseVotes("truncated");
+  }
+
+  /** This node has acknowledged more than its journal shows. */
+  loseVotes(memory: "truncated" | "gone"): void {
+    // Pending reads have counted its own answer.
+    if (this.voting) this.node.epochBegan(this.id);
+    this.rejoining.forget(memory);
     this.#stepAside();
   }
 
@@ -425,6 +446,7 @@ export class Group {
     this.acceptor.persisted(upTo);
     this.advance();
     this.election.persisted(upTo);
+    this.rejoins.persisted(upTo);
   }
 
   wake(): void {

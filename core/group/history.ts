@@ -50,6 +50,8 @@ export class History {
    * the group until it has installed one of their checkpoints.
    */
   isDiverged = false;
+  /** A member shows a log that began after the end of this one, and shares no entry with it. */
+  isBegunAgain = false;
   /** The decided entries that this incarnation rolled back last. */
   abandoned: Abandoned | null = null;
 
@@ -112,10 +114,18 @@ export class History {
     // A member that has rolled back reports an empty decided prefix, and no longer differs.
     if (this.#decided.get(from) === 0) this.#divergent.delete(from);
     if (named !== null) {
+      this.isBegunAgain ||= this.#beganLater(named);
       this.#compare(named, (isSame) => isSame ? this.#divergent.delete(from) : this.#differs(from));
     }
     // Once the sender has trimmed its log, probes prove nothing more. The cluster may have removed acceptors since.
     if (this.#divergent.has(from) && this.#deciders() !== this.#group.spec) this.#differs(from);
+  }
+
+  /** A probe shows the beginning of a log only during its first two ballots. */
+  #beganLater({ instance, ballot, stamp, started: [first] }: Named): boolean {
+    const { log, learner, frontier: { started: [own] } } = this.#group;
+    if (first?.instance !== 1 || instance > learner.learned || stamp <= log.topStamp) return false;
+    return ballot === first.ballot || own?.instance === 1 && own.ballot !== first.ballot;
   }
 
   /**
@@ -141,11 +151,12 @@ export class History {
   }
 
   #differs(from: NodeId): void {
-    const { context, id } = this.#group;
+    const { context, id, rejoins } = this.#group;
     const spec = this.#deciders();
     this.#divergent.add(from);
     this.#group.discardStateOf(from);
-    const others = spec.acceptors.filter((node) => this.#divergent.has(node)).length;
+    const others =
+      spec.acceptors.filter((node) => this.#divergent.has(node) && !rejoins.isOutdated(node)).length;
     // The divergent acceptors must form a quorum, and the remaining ones must not.
     if (this.isDiverged || others < Math.max(spec.q2, spec.acceptors.length - spec.q2 + 1)) return;
     this.isDiverged = true;
@@ -163,6 +174,13 @@ export class History {
   #deciders(): Pick<GroupSpec, "acceptors" | "q2"> {
     const { spec, epochs: { wanted, number }, context: { topology } } = this.#group;
     if (wanted === null) return spec;
+    // The old directories of a quorum have returned after a recovery, so the recovered log takes precedence.
+    const { rejoins, context: { self } } = this.#group;
+    const current = spec.acceptors.filter((node) => node !== self && !rejoins.isOutdated(node));
+    if (rejoins.isSuperseded && current.length < Math.max(spec.q1, spec.q2)) {
+      const recovered = this.divergent.find((node) => !rejoins.isOutdated(node));
+      if (recovered !== undefined) return { acceptors: [recovered], q2: 1 };
+    }
     const isMember = (node: NodeId): boolean => topology.nodes.some(({ id }) => id === node);
     if (spec.acceptors.filter(isMember).length >= Math.max(spec.q1, spec.q2)) {
       return number === 0 && this.#isFirstEpochOver ? wanted : spec;
@@ -193,7 +211,7 @@ export class History {
       entries: log.decided - first + 1,
       commands: end.slots - before.slots,
     };
-    this.isDiverged = false;
+    this.isDiverged = this.isBegunAgain = false;
     this.#divergent.clear();
     this.#probed.clear();
     this.#readBack.clear();

@@ -1,7 +1,7 @@
 /**
  * Decides whether this node may vote, and how a node that has lost its promises regains that right.
  */
-import { remoteWitnesses } from "../founding.ts";
+import { isDialled, remoteWitnesses } from "../founding.ts";
 import type { Ballot, Instance, Millis, NodeId } from "../ids.ts";
 import { incarnationIn } from "../incarnations.ts";
 import type { Beat } from "../message.ts";
@@ -18,6 +18,8 @@ type Witness = Pick<Beat, "voting" | "promised" | "last" | "decided" | "coordina
 
 /** Stands in for the incarnation that the first epoch of a group from the configuration file does not name. */
 const founder = 2 ** 32 - 1;
+/** Remembered like an incarnation: the cluster is older than this journal, which has not begun the group. */
+const latecomer = 2 ** 32 - 2;
 /** Outdated beats can make acceptors seem to have lost their votes, but not for this long. */
 const stalledMs: Millis = 1_000;
 
@@ -33,6 +35,10 @@ export class Rejoining {
   #lacksReplica = false;
   /** No acceptor has ever promised anything. This node may vote once its journal records that. */
   isNew = false;
+  /** This incarnation has found the group new. */
+  #wasNew = false;
+  /** This node may have voted on another journal, which may return. */
+  #isReplaced = false;
   /** The newest beat of each other acceptor that has seen this incarnation. */
   readonly #witnesses = new Map<NodeId, Witness>();
   /**
@@ -71,12 +77,38 @@ export class Rejoining {
 
   /**
    * Whether the group must not begin on this node before its journal is trusted. A group whose first acceptors include
-   * those of the configuration group is exempt: if they are all empty, no record of their journals is left.
+   * those of the configuration group is exempt while that is new too: no record of their journals is left then.
    */
   get needsTrust(): boolean {
     const { id, epochs, context: { standing, topology: { meta } } } = this.#group;
     if (standing === "trusted" || id === metaId || meta === undefined) return false;
+    if (this.#group.context.incarnations.has(incarnationIn(id, latecomer))) return true;
     return !(meta.founders ?? meta).acceptors.every((node) => epochs.founders.includes(node));
+  }
+
+  /** Whether the configuration group has a history that began without this incarnation. */
+  get #isClusterOlder(): boolean {
+    const meta = this.#group.node.meta();
+    return meta !== undefined && !meta.rejoining.#wasNew && meta.rejoining.#hasLog;
+  }
+
+  /** Whether this node or a member shows entries of the group. */
+  get #hasLog(): boolean {
+    const { log, spec } = this.#group;
+    return log.last > 0 || spec.members.some((node) => this.#group.beatOf(node)?.last);
+  }
+
+  /** Makes the group need trust, also after a restart. */
+  #endExemption(): void {
+    const { id, isDurable, context: { standing } } = this.#group;
+    if (isDurable && standing !== "trusted" && id !== metaId && !this.needsTrust) this.#remember(latecomer);
+  }
+
+  #remember(named: number): void {
+    const { context, id } = this.#group;
+    const incarnation = incarnationIn(id, named);
+    context.incarnations.remember(incarnation);
+    context.out.record({ kind: "life", incarnation });
   }
 
   get #isDoubted(): boolean {
@@ -99,6 +131,24 @@ export class Rejoining {
     return newcomersOf(spec).includes(node) && !spec.acceptors.includes(node);
   }
 
+  /** The journal is empty, or was adopted or quarantined (`lost`). */
+  replaceJournal(lost: boolean): void {
+    this.#isReplaced = true;
+    this.forget(lost ? "gone" : "empty");
+  }
+
+  /** A member reports that this node has rejoined on another directory. */
+  onSuperseded(): void {
+    if (this.#isNamed && this.#mayVote) return this.#group.rejoins.renew();
+    this.#isReplaced = true;
+    this.#group.loseVotes("gone");
+  }
+
+  /** The current epoch names this very incarnation, so no other has voted in it. */
+  get #isNamed(): boolean {
+    return this.#group.epochs.ownIncarnation === this.#group.context.incarnation;
+  }
+
   /** This node may have acknowledged more than it now has. */
   forget(memory: Exclude<Memory, "whole">): void {
     this.#memory = memory;
@@ -115,6 +165,7 @@ export class Rejoining {
    */
   get #mayContinueAlone(): boolean {
     if (!this.#isAlone || this.#isDoubted && this.#memory !== "truncated") return false;
+    if (this.#group.rejoins.isSuperseded) return false;
     const { epochs, shape, log } = this.#group;
     if (this.#memory === "truncated" || epochs.number === 0 && epochs.wanted === null) return true;
     return shape.others.every((node) => this.#witnesses.has(node)) &&
@@ -129,6 +180,9 @@ export class Rejoining {
     const { epochs: { ownIncarnation }, context: { incarnation, now }, isDurable } = this.#group;
     const isDoubted = isDurable && this.#isDoubted;
     this.#startedAt = now;
+    // The stored configuration may exempt a group that the file did not, or did not give to this node.
+    const { log, acceptor, isAcceptor, context: { topology: { meta } } } = this.#group;
+    if (isAcceptor && meta?.founders && log.last === 0 && acceptor.promised === 0) this.#endExemption();
     if ((this.#mayVote || isDoubted) && !this.#remembersEpoch) {
       this.forget(ownIncarnation === null ? "empty" : "gone");
     }
@@ -136,6 +190,7 @@ export class Rejoining {
     if (ownIncarnation === incarnation) this.#mayVote = true;
     // Such a journal has no gap, so the node need not rejoin again because it has yet to rejoin other groups.
     if (isDoubted && this.namedIncarnations.length > 0 && this.#remembersEpoch) this.#mayVote = true;
+    if (this.#group.rejoins.isSuperseded) this.onSuperseded();
   }
 
   /**
@@ -145,6 +200,12 @@ export class Rejoining {
   enter(): void {
     if (!this.#group.isAcceptor) return;
     if (!this.#remembersEpoch) return this.forget("gone");
+    const { rejoins, context: { standing } } = this.#group;
+    if (rejoins.isSuperseded && !this.#isNamed) return this.forget("gone");
+    const isReplaced = standing === "wiped" || this.#isReplaced && this.#memory === "gone";
+    if (!this.#mayVote && isReplaced) rejoins.renew();
+    else rejoins.complete();
+    this.#isReplaced = false;
     this.#mayVote = true;
     this.isNew = false;
   }
@@ -159,6 +220,11 @@ export class Rejoining {
     return this.needsTrust ? [incarnationIn(id, founder)] : [];
   }
 
+  /** The remembered incarnations that a rebase of the journal must keep. */
+  get keptIncarnations(): readonly number[] {
+    return [...this.namedIncarnations, incarnationIn(this.#group.id, latecomer)];
+  }
+
   get #remembersEpoch(): boolean {
     const { namedIncarnations } = this;
     return namedIncarnations.length === 0 ||
@@ -167,7 +233,10 @@ export class Rejoining {
 
   /** The journal now records that the next incarnation need not rejoin. */
   begin(): void {
+    if (!this.#mayVote && this.isNew && this.#isClusterOlder) this.#endExemption();
     if (this.#mayVote || !this.isNew || this.needsTrust) return;
+    this.#wasNew = true;
+    this.#isReplaced = false;
     this.isNew = false;
     this.#mayVote = true;
     this.#group.node.beatNow();
@@ -193,7 +262,14 @@ export class Rejoining {
       this.#startedAt = context.now;
     }
     // The stored configuration may name members that the file does not, so their beats still count.
-    this.isNew = this.#isFresh || this.isNew && !this.needsTrust;
+    this.isNew = this.#isFresh || this.isNew && !this.needsTrust && !this.#hasEarlierLog;
+    this.#wasNew = this.isNew;
+    if (context.standing === "wiped" || this.isNew && this.#isClusterOlder) this.#endExemption();
+  }
+
+  /** No acceptor votes, so the entries are not from one that has just begun the group. */
+  get #hasEarlierLog(): boolean {
+    return this.#hasLog && [...this.#witnesses.values()].every(({ voting }) => !voting);
   }
 
   get #lacksRemoteWitness(): boolean {
@@ -201,6 +277,13 @@ export class Rejoining {
     if (!isDurable || !this.#isDoubted || this.needsTrust || log.last > 0) return false;
     const remote = remoteWitnesses(topology);
     return remote.length > 0 && remote.every((node) => peers.sawUsAt(node) === -Infinity);
+  }
+
+  /** This node then sends no beat, without which no other acceptor begins the group either. */
+  get refusesToBegin(): boolean {
+    const { context, isAcceptor } = this.#group;
+    return isDialled(context) && isAcceptor && !this.#mayVote && !this.needsTrust && !this.#hasLog &&
+      !this.#isClusterOlder;
   }
 
   /** Whether no acceptor has ever promised anything, as far as this node can tell. */
@@ -216,10 +299,10 @@ export class Rejoining {
    * wait for them is limited, but a node never relies on itself or its own region alone.
    */
   get #isEmptyEverywhere(): boolean {
-    const { id, spec, shape, log, context: { peers, now, limits } } = this.#group;
+    const { id, shape, context: { peers, now, limits } } = this.#group;
     const contacts = [...peers.nodes];
     const isHeard = (node: NodeId): boolean => peers.sawUsAt(node) !== -Infinity;
-    return log.last === 0 && spec.members.every((node) => !this.#group.beatOf(node)?.last) &&
+    return !this.#hasLog && !this.refusesToBegin &&
       contacts.some(isHeard) && !this.#lacksRemoteWitness &&
       ((id === metaId ? contacts : shape.others).every(isHeard) || now >= this.#startedAt + limits.leaseMs);
   }
@@ -277,21 +360,27 @@ export class Rejoining {
     const isFresh = this.#isFresh && !this.needsTrust;
     const { ballot, last } = this.#reference;
     const isCaughtUp = ballot !== 0 && ballot >= promised && log.ballot === ballot && log.last >= last;
+    if (isCaughtUp && !this.#isAnnounced()) return;
     // Before its first vote, the journal must record that the next incarnation need not rejoin.
     // Others may promise meanwhile, which does not give this node a history.
     if (isFresh && this.#group.isDurable) this.isNew = true;
     else if (isFresh || isCaughtUp || this.#mustContinue(witnesses)) this.#regainVote(promised);
   }
 
+  /** Before its first vote, the other acceptors must know that this node's earlier directories are outdated. */
+  #isAnnounced(): boolean {
+    const { isDurable, rejoins } = this.#group;
+    return !isDurable || !this.#isReplaced && this.#remembersEpoch || rejoins.claim();
+  }
+
   #regainVote(promised: Ballot): void {
-    const { context, acceptor, epochs, id } = this.#group;
+    const { acceptor, epochs, rejoins } = this.#group;
+    rejoins.complete();
+    this.#isReplaced = false;
     acceptor.remember(Math.max(promised, this.#group.history.missingBallot));
     this.#mayVote = true;
     this.isNew = false;
-    if (this.#remembersEpoch) return;
-    const incarnation = incarnationIn(id, epochs.ownIncarnation ?? founder);
-    context.incarnations.remember(incarnation);
-    context.out.record({ kind: "life", incarnation });
+    if (!this.#remembersEpoch) this.#remember(epochs.ownIncarnation ?? founder);
   }
 
   /**

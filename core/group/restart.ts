@@ -38,6 +38,8 @@ export class Restart {
         return this.#restoreDecided(record.upTo);
       case "settled":
         return this.#group.node.multiGroup.restore(this.#group, record.upTo, record.missed);
+      case "rejoins":
+        return this.#group.rejoins.restore(record);
       case "base":
         this.#restoreBase(record);
         return acceptor.restore(record.promised);
@@ -145,7 +147,7 @@ export class Restart {
     // recorded them.
     const upTo = Math.min(learner.learned, node.multiGroup.firstNeeded(this.#group) - 1);
     // Later commands may be needed only in this group, so their recorded outcomes are carried over.
-    return [this.base(upTo), ...node.multiGroup.records(this.#group, upTo)];
+    return [this.base(upTo), ...node.multiGroup.records(this.#group, upTo), ...this.#group.rejoins.records()];
   }
 
   /**

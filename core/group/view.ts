@@ -45,6 +45,7 @@ export function viewOf(group: Group): GroupView {
     },
     divergent: history.divergent,
     isDiverged: history.isDiverged,
+    ...history.isBegunAgain && { isBegunAgain: true as const },
     abandoned: history.abandoned,
     promised: acceptor.promised,
     logBallot: log.ballot,

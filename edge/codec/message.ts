@@ -16,6 +16,7 @@ import type {
   TraceOutcome,
 } from "../../core/message.ts";
 import { DecodeError, Reader, type Writer } from "./bytes.ts";
+import { beatOfCount, withCounts } from "./rejoins.ts";
 import { beatOfReading, withReading } from "./clock_reading.ts";
 import { beatOf } from "./probe.ts";
 import { readPosition, writePosition } from "./snapshot_metadata.ts";
@@ -181,9 +182,13 @@ export function encodeMessage(writer: Writer, message: Message): void {
       writer.f64(message.echoHeldMs);
       writer.f64(message.nextInMs);
       writer.bool(message.hurry);
-      writer.u32(message.beats.length + message.probes.length + (message.reading ? 1 : 0));
+      writer.u32(
+        message.beats.length + message.probes.length + (message.rejoins?.length ?? 0) +
+          (message.reading ? 1 : 0),
+      );
       if (message.reading) writeBeat(writer, beatOfReading(message.reading));
       for (const beat of message.beats) writeBeat(writer, beat);
+      for (const count of message.rejoins ?? []) writeBeat(writer, beatOfCount(count));
       for (const probe of message.probes) writeBeat(writer, beatOf(probe));
       return;
     case "ask":
@@ -378,7 +383,7 @@ function readMessage(reader: Reader): Message {
         echoHeldMs: reader.f64(),
         nextInMs: reader.f64(),
         hurry: reader.bool(),
-        ...withReading(readMany(reader, beatBytes, readBeat)),
+        ...withCounts(withReading(readMany(reader, beatBytes, readBeat))),
       };
     case kind.ask:
       return { kind: "ask", group: reader.u16(), request: reader.u53() };

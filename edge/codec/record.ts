@@ -6,6 +6,7 @@ import { unreachable } from "../../core/assert.ts";
 import type { JournalRecord } from "../../core/effects.ts";
 import { DecodeError, type Reader, type Writer } from "./bytes.ts";
 import { readList, readSnapshotMetadata, writeList, writeSnapshotMetadata } from "./snapshot_metadata.ts";
+import { promiseOfCount, promiseOrCount } from "./rejoins.ts";
 import { readEntries, readEntry, writeEntries, writeEntry } from "./entry.ts";
 
 const kind = {
@@ -21,6 +22,7 @@ const kind = {
 } as const;
 
 export function encodeRecord(writer: Writer, record: JournalRecord): void {
+  if (record.kind === "rejoins") return encodeRecord(writer, promiseOfCount(record));
   writer.u8(kind[record.kind]);
   switch (record.kind) {
     case "promise":
@@ -90,7 +92,7 @@ export function decodeRecord(reader: Reader): JournalRecord {
   const tag = reader.u8();
   switch (tag) {
     case kind.promise:
-      return { kind: "promise", group: reader.u16(), ballot: reader.u53() };
+      return promiseOrCount(reader.u16(), reader.u53());
     case kind.accept:
       return { kind: "accept", group: reader.u16(), ballot: reader.u53(), entry: readEntry(reader) };
     case kind.install:

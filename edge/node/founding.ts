@@ -38,6 +38,17 @@ export async function checkMayFound(options: PeerOptions, disk: Disk): Promise<v
   );
 }
 
+/** The error of a node that will not roll back to a cluster that was founded again. */
+export function begunAgain({ root }: Disk): CarillonError {
+  return new CarillonError(
+    "config",
+    `Cannot use "${root}" in this cluster: the other nodes have lost their data and have begun an empty cluster, so ` +
+      `this directory may hold the last copy. Nothing was deleted. To continue from it, stop those nodes, move all ` +
+      `but node.key out of their data directories, start this node before them, and run "carillon recover". To join ` +
+      `the empty cluster instead, move all but node.key out of this directory`,
+  );
+}
+
 /** `history`: a listed peer has one, so this node will rejoin it. */
 async function listen(options: PeerOptions): Promise<"history" | "unlisted" | "nothing"> {
   const { runtime: { clock }, identity, topology: { nodes } } = options;

@@ -32,6 +32,7 @@ export class OwnIdentity implements Identity {
   readonly joins: OwnJoins;
   /** Set once the node runs. */
   time?: () => number;
+  onUnlisted?: (claimed: NodeId) => void;
   readonly #options: KeyOptions;
   readonly #topology: Topology;
   #facts: JoinFacts;

@@ -112,6 +112,7 @@ export async function openNode(
     },
   });
   try {
+    if (own !== null) own.onUnlisted = (claimed) => node.noteUnlisted(claimed);
     more.onRecovered?.(node, topology);
     const local = new LocalNode(
       options,

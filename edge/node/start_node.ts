@@ -22,6 +22,8 @@ import type { Link } from "../network/link/link.ts";
 import type { OnDemandEvents, OnDemandLink } from "../network/link/on_demand.ts";
 import { ReleaseGate } from "../network/link/release_gate.ts";
 import type { Clock } from "../runtime.ts";
+import { Aside } from "./aside.ts";
+import { begunAgain } from "./founding.ts";
 import { FullDisks } from "./full_disks.ts";
 import { Host, type Outlets } from "./host.ts";
 import { HostOrderer } from "./orderer.ts";
@@ -82,6 +84,7 @@ export class RunningNode {
   /** The result of recovery at startup. */
   readonly recovery: Recovery;
   readonly checkpointing: Checkpointing;
+  readonly aside: Aside;
   readonly disks: FullDisks;
   readonly releases: ReleaseGate;
   readonly requests: PeerRequests;
@@ -147,6 +150,13 @@ export class RunningNode {
       },
       contact: (nodes) => this.#host.submit({ kind: "watch", nodes }),
       now: () => runtime.clock.now().mono,
+      log: options.log,
+    });
+    this.aside = new Aside({
+      ...parts,
+      topology,
+      clock: runtime.clock,
+      view: this.wholeView,
       log: options.log,
     });
     this.checkpointing = this.#checkpointing();
@@ -248,6 +258,14 @@ export class RunningNode {
     this.#host.submit({ kind: "standing", standing: "wiped" });
   }
 
+  /** Call when a sender that knows this node's key, but is not listed, has begun a handshake. */
+  noteUnlisted(claimed: NodeId): void {
+    const isStranger = this.#options.topology.nodes.every(({ id }) => id !== claimed);
+    if (isStranger && this.standing === "unconfirmed" && this.#parts.disk) {
+      this.#host.submit({ kind: "dialled" });
+    }
+  }
+
   journalStats(): JournalStats {
     return this.#parts.journal.stats();
   }
@@ -257,6 +275,7 @@ export class RunningNode {
     const { core, journal, membership, recovery } = this.#parts;
     const host = this.#host;
     events.passTo(this.#journalEvents());
+    await this.aside.remind();
     this.#link = await connectPeers(this.#options, this.#linkEvents());
     // The first tick also starts the core's timers.
     host.submit({ kind: "wake" });
@@ -327,6 +346,7 @@ export class RunningNode {
     await this.#link?.close();
     await this.#membersNoted;
     await this.#diskConfirmed;
+    await this.aside.close();
     await this.#parts.journal.close();
   }
 
@@ -339,6 +359,12 @@ export class RunningNode {
   #hasDataBacklog(): boolean {
     return this.#options.backlogBytes !== undefined && !this.orderer.full &&
       this.#checkpoints?.isBacklogged?.() === true;
+  }
+
+  /** With `async`, a power failure in a cluster's first moments looks the same. */
+  #isBegunAgain(): boolean {
+    return this.#options.durability === "sync" &&
+      this.#host.view().groups.some(({ group, isBegunAgain }) => group === metaId && isBegunAgain);
   }
 
   #outlets(): Outlets {
@@ -357,7 +383,10 @@ export class RunningNode {
       confirm: (confirmation) => orderer.onConfirmation(confirmation),
       lose: (lost) => orderer.onLost(lost),
       blocked: (blocked) => orderer.onBlocked(blocked),
-      behind: (group, isInvalid) => this.#checkpoints?.onBehind(group, isInvalid),
+      behind: (group, isInvalid) => {
+        if (isInvalid && this.#isBegunAgain()) this.#host.crash(begunAgain(this.#parts.disk!));
+        else this.#checkpoints?.onBehind(group, isInvalid);
+      },
       proposed: (ticket) => {
         orderer.onProposed(ticket);
         this.#checkpoints?.onProposed();
@@ -457,6 +486,7 @@ export class RunningNode {
       // With `sync`, a quorum has every decided entry on disk.
       syncDecided: () => this.#options.durability === "async" ? host.syncDecided() : Promise.resolve(),
       contradicts: (end) => host.contradicts(end),
+      ...this.#parts.disk?.snapshot && { setAside: (groups) => this.aside.keep(groups) },
       crash: (error) => host.crash(error),
       send: (to, message) => this.#link?.send({ to: [to], message }),
       isReachable: (peer) => host.view().peers.some(({ node, suspected }) => node === peer && !suspected),

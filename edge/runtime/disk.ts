@@ -12,6 +12,7 @@ import { withReservedFiles } from "./files.ts";
 import { lockDirectory } from "./lock.ts";
 import { makeDirectoryDurably, syncDirectory } from "./directories.ts";
 import { closeToOthers, ownerOnly } from "./permissions.ts";
+import { snapshotDirectory } from "./snapshot.ts";
 import { syncData, syncFile } from "./sync.ts";
 import { describeSystemError, fullDisk } from "./system_errors.ts";
 
@@ -117,6 +118,7 @@ export async function openDisk(directory: string, { flags }: { readonly flags: b
       const inodes = await Promise.all([root, path(file)].map((name) => stat(name, { bigint: true })));
       return inodes.map(({ ino }) => ino.toString(16)).join(":");
     },
+    snapshot: (name, rule) => snapshotDirectory(root, name, rule),
     lock: () => lockDirectory(root),
     async protect(): Promise<readonly string[]> {
       const permissions = await closeToOthers(root);

@@ -13,7 +13,7 @@ import { describeSystemError } from "./system_errors.ts";
  * other users out.
  */
 const ownNames =
-  /^((journal|checkpoint|damaged|lock|unconfirmed)-.*|(superblock|identity|members|reserve|learned\.keys|node\.key|join\.token)(\..*)?)$/;
+  /^((journal|checkpoint|damaged|aside|lock|unconfirmed)-.*|(superblock|identity|members|reserve|learned\.keys|node\.key|join\.token)(\..*)?)$/;
 
 /** Files with secrets, which no group may read: a node refuses a key that others can read. */
 const secrets = /^(node\.key|join\.token)(\..*)?$/;

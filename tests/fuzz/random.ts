@@ -322,6 +322,7 @@ export const recordKinds: readonly JournalRecord["kind"][] = [
   "ceiling",
   "life",
   "settled",
+  "rejoins",
   "base",
 ];
 
@@ -332,12 +333,14 @@ export function randomRecord(
   const group = random.number(16);
   const u53 = () => random.number(53);
   switch (kind) {
+    case "rejoins":
+      return { kind, group, node: random.number(16), count: random.number(20) };
     case "settled":
       return { kind, group, upTo: u53(), missed: many(random, 3, u53) };
     case "life":
       return { kind, incarnation: random.number(32) };
     case "promise":
-      return { kind, group, ballot: u53() };
+      return { kind, group: group || 1, ballot: u53() };
     case "accept":
       return { kind, group, ballot: u53(), entry: randomEntry(random) };
     case "install":

@@ -20,6 +20,8 @@ export function describeRecord(record: JournalRecord): string {
       return `settled g${record.group} ≤${record.upTo}${
         record.missed.length === 0 ? "" : ` but ${record.missed.join(", ")}`
       }`;
+    case "rejoins":
+      return `rejoins g${record.group} n${record.node}=${record.count}`;
     case "ceiling":
       return "ceiling";
     case "life":

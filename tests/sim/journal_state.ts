@@ -105,6 +105,7 @@ export class JournalState {
         this.ceiling = Math.max(this.ceiling, record.stamp);
         return;
       case "decided":
+      case "rejoins":
       case "settled":
         return;
       case "promise":

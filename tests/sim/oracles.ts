@@ -73,7 +73,7 @@ export class Oracles {
   persisted(node: NodeId, record: JournalRecord, disk: JournalState): void {
     if (
       record.kind === "ceiling" || record.kind === "life" || record.kind === "decided" ||
-      record.kind === "settled" ||
+      record.kind === "settled" || record.kind === "rejoins" ||
       record.kind === "promise" ||
       record.kind === "base"
     ) return;

@@ -19,6 +19,8 @@ export interface Checkpointing {
   syncDecided(): Promise<void>;
   /** Whether this node has decided other entries than a checkpoint that ends here was made from. */
   contradicts(end: Resume): boolean;
+  /** Call before discarding writes of these groups that peers may lack. Absent if the disk cannot keep a copy. */
+  readonly setAside?: (groups: readonly GroupId[]) => Promise<void>;
   /** Stops the node after an unrecoverable error. */
   crash(error: Error): void;
   /** Sends to one peer; the message is lost if there is no connection. */

@@ -49,6 +49,8 @@ export class Restorer {
   readonly #taking = new Set<Promise<unknown>>();
   /** Functions that end the waits before a retry. */
   readonly #waits = new Set<() => void>();
+  /** The invalidation for which each replica was last set aside, so that retries make no further copies. */
+  readonly #setAsideAt = new WeakMap<TrackedReplica, number>();
   #started = false;
   #closed = false;
 
@@ -64,7 +66,7 @@ export class Restorer {
       for (const stored of store.of(tracked.replica.name)) {
         // It may have been invalidated while the directory or the previous checkpoint was being read.
         if (tracked.isInvalid) {
-          await store.tryToForget(stored);
+          await this.#discard(stored);
           continue;
         }
         // It was being installed from a peer. The installation resumes once this node is running.
@@ -160,6 +162,7 @@ export class Restorer {
   async #tryToTake(tracked: TrackedReplica): Promise<boolean> {
     const { store, exchange } = this.#options;
     const { replica, members } = tracked;
+    if (tracked.isInvalid) await this.#setAside(tracked);
     const divergence = this.#options.quarantine.of(replica);
     if (divergence !== null) return await this.#repair(tracked, divergence);
     const own = store.of(replica.name).find(({ position }) =>
@@ -209,6 +212,8 @@ export class Restorer {
       await store.discard(part);
       return false;
     }
+    // The divergence may have been found during the download, or only show in this checkpoint.
+    if (tracked.isInvalid || head.groups.some(this.#options.node.contradicts)) await this.#setAside(tracked);
     if (replacesOwn) {
       Object.assign(tracked, { head: null, before: null });
       for (const own of store.of(replica.name)) await store.forget(own);
@@ -280,11 +285,13 @@ export class Restorer {
         for (const _ of read.restore.take(tables)) await this.#pause();
       }
       for (const _ of read.restore.takeOwn()) await this.#pause();
+      if (!own && tracked.invalidations !== invalidations) await this.#setAside(tracked);
       if (own && tracked.invalidations !== invalidations || this.#isGivenUp(tracked)) {
         return false;
       }
       // The core runs while checkpoints are read at startup, and a journal may have lost what they cover.
       if (!this.#started && tracked.members.length > 1 && read.head!.groups.some(node.contradicts)) {
+        await this.#setAside(tracked);
         this.#options.log(
           `Checkpoint "${stored.file}" is deleted: it has writes that the journals have lost, and its group has continued without them`,
         );
@@ -414,7 +421,7 @@ export class Restorer {
     if (from.length > 0) this.#options.node.submit({ kind: "resume", from });
   }
 
-  /** Deletes checkpoints from which neither this node nor a peer may resume. */
+  /** Discards checkpoints from which neither this node nor a peer may resume. */
   #invalidate(tracked: TrackedReplica): void {
     const { store } = this.#options;
     Object.assign(tracked, {
@@ -424,7 +431,22 @@ export class Restorer {
       invalidations: tracked.invalidations + 1,
       isInvalid: true,
     });
-    for (const stored of store.of(tracked.replica.name)) void store.tryToForget(stored);
+    for (const stored of store.of(tracked.replica.name)) void this.#discard(stored);
+  }
+
+  /** Where the disk can keep a copy, the file stays until `#setAside`. */
+  #discard(stored: Stored): Promise<void> | void {
+    const { store, node } = this.#options;
+    return node.setAside ? store.withdraw(stored) : store.tryToForget(stored);
+  }
+
+  /** Throws if the copy cannot be made, and the replica must then keep its files. */
+  async #setAside(tracked: TrackedReplica): Promise<void> {
+    const { replica, invalidations, isInvalid } = tracked;
+    const { store, node } = this.#options;
+    if (!isInvalid || this.#setAsideAt.get(tracked) !== invalidations) await node.setAside?.(replica.groups);
+    this.#setAsideAt.set(tracked, invalidations);
+    for (const stored of store.withdrawnOf(replica.name)) await store.tryToForget(stored);
   }
 
   /**
@@ -437,8 +459,10 @@ export class Restorer {
     if (this.#closed || this.#asking.has(group) || !hasGroup(topology, group)) return;
     this.#asking.add(group);
     const { name, learners } = groupById(topology, group);
-    void exchange.head(name, learners).then((head) => {
+    void exchange.head(name, learners).then(async (head) => {
       const resume = head === null ? undefined : resumeOf(head.groups, group);
+      const isDiverged = node.view().groups.some((one) => one.group === group && one.isDiverged);
+      if (resume !== undefined && (isDiverged || node.contradicts(resume))) await node.setAside?.([group]);
       if (resume !== undefined && !this.#closed) node.submit({ kind: "resume", from: [resume] });
     }).catch((error) =>
       log(`Cannot determine how far group "${name}" is decided: ${describeSystemError(error)}; retrying`)

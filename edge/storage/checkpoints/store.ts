@@ -59,6 +59,8 @@ export class CheckpointStore {
   readonly #hash: Hash;
   readonly #log: (message: string) => void;
   #all: Stored[] = [];
+  /** No longer used or offered, but still on disk with their data files. */
+  #withdrawn: Stored[] = [];
   /** The group that each replica name currently denotes. */
   readonly #homes = new Map<string, GroupId>();
   /** At most one per replica. */
@@ -129,7 +131,7 @@ export class CheckpointStore {
 
   /** The data files that any checkpoint refers to. */
   get files(): readonly string[] {
-    return this.#all.flatMap(({ files }) => files);
+    return [...this.#all, ...this.#withdrawn].flatMap(({ files }) => files);
   }
 
   /** Whether a checkpoint may name data files that have yet to be fetched. */
@@ -211,7 +213,17 @@ export class CheckpointStore {
     await part.discard();
   }
 
+  withdraw(stored: Stored): void {
+    this.#all = this.#all.filter((one) => one !== stored);
+    if (!this.#withdrawn.includes(stored)) this.#withdrawn.push(stored);
+  }
+
+  withdrawnOf(replica: string): Stored[] {
+    return this.#withdrawn.filter((one) => one.replica === replica);
+  }
+
   async forget(stored: Stored): Promise<void> {
+    this.#withdrawn = this.#withdrawn.filter((one) => one !== stored);
     this.#all = this.#all.filter((one) => one !== stored);
     await this.#files.remove(stored.file);
   }

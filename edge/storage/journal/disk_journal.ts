@@ -15,7 +15,7 @@ import type { BaseRecord, Payload } from "./payload.ts";
 import { recordOf } from "./payload.ts";
 import { Pipeline } from "./pipeline.ts";
 import { type Location, offsetOf, unitOf } from "./locations.ts";
-import { quarantineName, quarantineSegments } from "./quarantine.ts";
+import { quarantineName, quarantineSegments, removeQuarantined } from "./quarantine.ts";
 import { ReadBack } from "./read_back.ts";
 import { RebaseScheduler } from "./rebase_scheduler.ts";
 import { recover } from "./recovery.ts";
@@ -177,6 +177,8 @@ export class DiskJournal implements Journal {
     const { file, offset, reason } = refused.facts as Partial<Damage>;
     const upTo = Math.max(superblock.state.base, ...segmentNumbers(await disk.list()));
     const seed = entropy();
+    // Until the node has rejoined, an earlier set may hold records that no peer has.
+    if (!superblock.state.rejoining) await removeQuarantined(disk);
     // Update the superblock first: after a crash here, the next process must not vote with a partial journal.
     await superblock.update(({ incarnation }) => ({
       rejoining: true,
@@ -300,6 +302,10 @@ export class DiskJournal implements Journal {
     // Without its next segment, the journal could not record the commands that free space.
     if (space.isLastReserve) await space.unlessWaiting(this.#segments.made(this.#pipeline.end.segment + 1));
     return await space.releaseReserve();
+  }
+
+  get openSegment(): number {
+    return this.#pipeline.written.segment;
   }
 
   get queuedBytes(): number {

@@ -87,6 +87,8 @@ export interface Journal {
   makeRoom(): Promise<boolean>;
   /** Appends are blocked because the disk is full and the reserve is exhausted. */
   readonly isStalled: boolean;
+  /** Nothing more is appended to the segments before this one. */
+  readonly openSegment: number;
   /** Appended records that are not written yet. */
   readonly queuedBytes: number;
   /** Total since the journal was opened. */

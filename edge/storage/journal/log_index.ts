@@ -43,6 +43,7 @@ export class LogIndex {
       case "decided":
       case "ceiling":
       case "life":
+      case "rejoins":
       case "settled":
         return;
     }

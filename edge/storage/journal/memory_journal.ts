@@ -20,6 +20,7 @@ const largeBytes = 16 << 10;
 const readEntriesMax = 4_096;
 
 export class MemoryJournal implements Journal {
+  readonly openSegment = 0;
   readonly #index = new LogIndex();
   /** Ordered by number. Slabs never grow, and all but the last are full. */
   readonly #units = new Map<number, Writer | Entry>();

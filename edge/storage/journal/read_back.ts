@@ -88,6 +88,7 @@ function entryOf(record: JournalRecord, instance: Instance): Entry | undefined {
     case "decided":
     case "ceiling":
     case "life":
+    case "rejoins":
     case "settled":
       return undefined;
   }

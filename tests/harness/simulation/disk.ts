@@ -19,6 +19,7 @@ import {
 import { join, resolve } from "node:path";
 import { CarillonError } from "../../../core/errors.ts";
 import type { Disk, DiskFile } from "../../../edge/runtime.ts";
+import { captureFiles } from "../../../edge/runtime/snapshot.ts";
 import { describeSystemError } from "../../../edge/runtime/system_errors.ts";
 import type { Incarnation } from "../../world/machine.ts";
 
@@ -38,10 +39,13 @@ export class Directories {
       throw new CarillonError("config", message, { cause });
     }
     const path = (file: string): string => join(root, file);
-    const grow = (file: string, bytes: Uint8Array): void => {
+    const checkSpace = (): void => {
       if (process.machine.disk.full) {
         throw Object.assign(new Error("ENOSPC: no space left"), { code: "ENOSPC" });
       }
+    };
+    const grow = (file: string, bytes: Uint8Array): void => {
+      checkSpace();
       writeFileSync(path(file), bytes, ownerOnly);
     };
     return {
@@ -70,6 +74,11 @@ export class Directories {
         }),
       remove: (file) => writing(process, () => rmSync(path(file))),
       rename: (file, name) => writing(process, () => renameSync(path(file), path(name))),
+      snapshot: (name, rule) =>
+        writing(process, () => {
+          checkSpace();
+          captureFiles(root, path(name), (file) => rule(file) === "skip" ? "skip" : "copy");
+        }),
       lock: () =>
         reading(process, () => {
           if (this.#locks.get(root)?.alive) {

@@ -94,7 +94,16 @@ test("quarantine starts an empty, rejoining journal and keeps one set of damaged
   expect((await disk.list()).filter((name) => name.startsWith("damaged-"))).toEqual([
     "damaged-20251125T104100Z-journal-00000002",
   ]);
+  await append(fourth.journal, accept(1, 1, 5));
   await fourth.journal.close();
+  // It has not rejoined, so the earlier set may be the only copy.
+  disk.flip("journal-00000003", 60);
+  await how.clock.pass(60_000);
+  await (await open(disk, how)).journal.close();
+  expect((await disk.list()).filter((name) => name.startsWith("damaged-")).sort()).toEqual([
+    "damaged-20251125T104100Z-journal-00000002",
+    "damaged-20251125T104200Z-journal-00000003",
+  ]);
 });
 
 test("a crash during quarantine never leaves a journal that votes", async () => {
