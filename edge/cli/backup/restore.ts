@@ -16,7 +16,7 @@ import { type BackupSource, type Joined, joinParts } from "../../storage/backup/
 import { Restore, type RestoreOptions, type Selection } from "../../storage/backup/restore.ts";
 import { retriesOn } from "../../storage/backup/retry.ts";
 import { writeEntries, type Written } from "../../storage/backup/write_entries.ts";
-import { checkCluster } from "./restore_check.ts";
+import { announceRestore, checkCluster } from "./restore_check.ts";
 import { type CredentialsMode, hasRevoked, restoreCredentials } from "./restore_credentials.ts";
 import { type LayoutMode, restoreLayout } from "./restore_layout.ts";
 import { noteMissing } from "./save.ts";
@@ -124,6 +124,7 @@ async function restoreInto(
       mayHaveData: existing !== undefined,
       hasData,
     }));
+  if (!call.on("dry-run")) await announceRestore(call, carillon.admin);
   const restoring = call.on("dry-run")
     ? null
     : await restoreData(call, carillon, backup, request, only, layout.homes);

@@ -4,6 +4,16 @@ import type { Admin } from "../../admin/api.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";
 
+/** Makes reads and watches fail that reach back to the cluster of the backup. */
+export async function announceRestore(call: Call, admin: Admin): Promise<void> {
+  const reason = await admin.announceRestore(timeoutOf(call))
+    .then(({ announced }) => announced ? null : "some nodes are not upgraded", reasonOf);
+  if (reason === null) return;
+  await call.output.note(
+    `! The restore was not announced (${reason}), so reads at a time before this cluster began may find it empty`,
+  );
+}
+
 /** Throws if the cluster has findings. */
 export async function checkCluster(call: Call, admin: Admin): Promise<void> {
   const report = await admin.check(timeoutOf(call)).catch(reasonOf);
