@@ -40,7 +40,7 @@ test("only the moving tenant's records leave, and they follow it back and forth"
   ];
   const first = replays(await writeAll());
   await cluster.node(fra).multicast(["fra"], "", { idempotencyKey: "stays-message" });
-  await cluster.running(fra).checkpoints.makeAll();
+  await cluster.node(fra).components.checkpoints.makeAll();
   await cluster.restart([fra]);
   for (const group of ["iad", "fra", "iad"]) {
     expect((await move(cluster, group, "leaves/")).code).toBe(0);
