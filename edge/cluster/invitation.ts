@@ -23,7 +23,7 @@ export interface Invitation {
  * commands cannot read the invitation.
  */
 export function formatInvitation(document: ClusterDocument, self: string, token: string, level = 0): string {
-  const { regions: _, ...rest } = document;
+  const { regions: _, failedMoves: __, ...rest } = document;
   const { meta } = document;
   const nodes = document.nodes.filter(({ id, name }) => name === self || meta.acceptors.includes(id));
   const known = nodes.map(({ id }) => id);

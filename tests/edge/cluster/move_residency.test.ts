@@ -42,6 +42,7 @@ test("only the moving tenant's records leave, and they follow it back and forth"
   await cluster.node(fra).multicast(["fra"], "", { idempotencyKey: "stays-message" });
   await cluster.node(fra).components.checkpoints.makeAll();
   await cluster.restart([fra]);
+  await cluster.settled();
   for (const group of ["iad", "fra", "iad"]) {
     expect((await move(cluster, group, "leaves/")).code).toBe(0);
     expect(recordsOf(cluster, iad)).not.toMatch(/stays|7391846205/);

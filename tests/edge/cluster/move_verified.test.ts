@@ -66,7 +66,8 @@ test("a key that is dropped or altered cancels the move, and the source keeps it
 test("so does a record, a consumer, a delay or a retention limit", async () => {
   await using cluster = await twoSites();
   const jobs = cluster.node(fra).log("jobs");
-  await jobs.create({ group: "fra", retention: { records: 100 } });
+  await jobs.create({ group: "fra" });
+  await jobs.retain({ records: 100 });
   await jobs.appendAll(["a", "b"]);
   await jobs.consumer("worker").take({ limit: 1, leaseMs: hour });
   await jobs.append("c", { delayMs: hour });
