@@ -232,6 +232,7 @@ export class ClusterAgent {
       await keep();
       return onRemoved(removed(nameOf(topology.nodes)(self), disk?.root));
     }
+    if (document.lostGroups !== undefined) await node.aside.keepLost(document);
     replaceTopology(topology, document);
     this.#leftReplicas.adopt();
     node.configure();
