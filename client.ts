@@ -92,6 +92,7 @@ export type {
   CallOptions,
   Carillon,
   Change,
+  CheckOptions,
   ClusterStatus,
   Consistency,
   ConsumeOptions,

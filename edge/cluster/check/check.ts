@@ -9,7 +9,7 @@ import type { NodeView } from "../../../core/view.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import type { Services } from "../../../services/services.ts";
 import type { ConfigStore } from "../config_store.ts";
-import { type ClusterDocument, documentKey, initialDocument, readDocument } from "../document.ts";
+import { type ClusterDocument, documentKey, initialDocument, movesOf, readDocument } from "../document.ts";
 import { configStores, configuration } from "./configuration.ts";
 import type { Invariant, Pass, Violation } from "./invariant.ts";
 import { invariants } from "./invariants.ts";
@@ -22,8 +22,8 @@ const betweenPassesMs = 300;
 const passesMax = 5;
 /** One repair can uncover the need for another. */
 const repairRoundsMax = 4;
-/** After a recovery, groups change their acceptors, and the successors of lost ones have yet to start. */
-const settleTriesMax = 4;
+/** After a recovery, groups change their acceptors, the successors of lost ones start, and interrupted moves end. */
+const settleMs = 6_000;
 
 export interface CheckOptions {
   readonly services: Services;
@@ -84,10 +84,15 @@ export class ClusterCheck {
 
   /** Repairs the cluster. Throws if a finding remains. */
   async afterRecovery(): Promise<Omit<RepairReport, "findings">> {
+    const { configStore, services: { context } } = this.#options;
+    const end = context.mono() + settleMs;
     for (let tries = 1;; tries++) {
+      const unsettled = unsettledIn(configStore?.newest ?? null);
       const { findings: [finding], unchecked, repaired } = await this.repair();
-      const isLast = tries === settleTriesMax;
-      if (finding === undefined && (unchecked.length === 0 || isLast)) return { unchecked, repaired };
+      const isLast = tries > 1 && context.mono() >= end;
+      if (finding === undefined && (unchecked.length + unsettled.length === 0 || isLast)) {
+        return { unchecked: [...unchecked, ...unsettled], repaired };
+      }
       for (const sentence of repaired) this.#unreported.add(sentence);
       if (isLast) {
         const silent = unchecked.map(({ group, reason }) => `Group ${group} is unchecked: ${reason}. `).join(
@@ -228,6 +233,23 @@ export class ClusterCheck {
       })),
     };
   }
+}
+
+/** The check leaves out what these steps will change, and they may leave something to repair. */
+function unsettledIn(document: ClusterDocument | null): CheckReport["unchecked"] {
+  if (document === null) return [];
+  const { groups, logMoves = [], lostGroups = [] } = document;
+  const ending = [...movesOf(document), ...logMoves].filter(({ stage, isOver }) =>
+    stage !== "copying" && !isOver
+  );
+  return groups.flatMap(({ id, name: group }) => {
+    if (lostGroups.some(({ name, fenced }) => name === group && fenced !== undefined)) {
+      return { group, reason: "it is still being given up" };
+    }
+    return ending.some(({ source }) => source === id)
+      ? { group, reason: "one of its moves has yet to end" }
+      : [];
+  });
 }
 
 function identityOf({ kind, group, message, subject = message }: Violation): string {

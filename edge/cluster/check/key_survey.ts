@@ -131,7 +131,8 @@ function isSuperseded(
   const ownedSince = arrivedAt(owner);
   if (ownedSince !== undefined) return comparePositions(ownedSince, arrivedAt(group) ?? start) > 0;
   // Releases before 0.2.0 have not recorded when keys arrived.
-  return isOwnerIntact && hasEntries && segment.arrivals.length > 0;
+  return isOwnerIntact && hasEntries && segment.arrivals.length > 0 &&
+    segment.owner!.forcedEpoch === undefined;
 }
 
 function arrivalsOf({ arrivals = [] }: GroupSpec): (KeyRange & { readonly number: number })[] {

@@ -1,0 +1,227 @@
+/** A recovery brings groups that have missed steps of key moves into line with the cluster. */
+import { expect, test } from "bun:test";
+import { kvService } from "../../../services/machines/command.ts";
+import {
+  clearedPerCommand,
+  opClear,
+  opHandOver,
+  opOwn,
+  opReclaim,
+} from "../../../services/machines/kv/moves.ts";
+import type { Cluster } from "../../harness/cluster.ts";
+import {
+  before,
+  fra,
+  move,
+  moveMissing,
+  movesEnded,
+  recover,
+  recoverWithoutRepair,
+  rememberConfiguration,
+  repair,
+  sin,
+  startLagging,
+  stopCopies,
+  stored,
+  syd,
+} from "./lagging.ts";
+
+const keys = (prefix: string): string => `the keys from "${prefix}" before "${prefix.slice(0, -1)}0"`;
+const deleted = (group: string, prefix: string, owner: string): string =>
+  `Group ${group} has deleted its copy of ${keys(prefix)}, which group ${owner} owns`;
+
+async function fill(cluster: Cluster, ...prefixes: string[]): Promise<void> {
+  for (const prefix of prefixes) {
+    for (const key of "ab") await cluster.node("fra").kv.put(prefix + key, "old");
+  }
+}
+
+async function change(cluster: Cluster, prefix: string): Promise<void> {
+  await cluster.node("fra").kv.put(`${prefix}a`, "new");
+  await cluster.node("fra").kv.delete(`${prefix}b`);
+}
+
+/** Also shows that the range can be written. */
+async function values(cluster: Cluster, prefix: string): Promise<(string | undefined)[]> {
+  const { kv } = cluster.node("fra");
+  await kv.put(`${prefix}c`, "");
+  await kv.delete(`${prefix}c`);
+  return (await kv.getMany([`${prefix}a`, `${prefix}b`])).map((entry) => entry?.text());
+}
+
+test("a copy that missed a move out deletes the keys, even if the owner has none left", async () => {
+  await using cluster = await startLagging();
+  await fill(cluster, "sin/é/", "sin/gone/", "sin/stays/");
+  await stopCopies(cluster);
+  await Promise.all(["sin/é/", "sin/gone/"].map((prefix) => move(cluster, "fra", prefix)));
+  await change(cluster, "sin/é/");
+  await cluster.node("fra").kv.deleteRange({ prefix: "sin/gone/" });
+  expect(await recover(cluster)).toEqual([
+    deleted("sin", "sin/gone/", "fra"),
+    deleted("sin", "sin/é/", "fra"),
+  ]);
+  expect(stored(cluster, sin)).toEqual(["sin/stays/a", "sin/stays/b"]);
+  expect(await values(cluster, "sin/gone/")).toEqual([undefined, undefined]);
+  await move(cluster, "sin", "sin/é/");
+  expect(await values(cluster, "sin/é/")).toEqual(["new", undefined]);
+});
+
+test("a copy that missed a clean-up, a move in and a move back reports the lost keys, and serves their ranges", async () => {
+  await using cluster = await startLagging();
+  await fill(cluster, "in/", "sin/back/", "sin/out/");
+  await move(cluster, "fra", "sin/back/");
+  await moveMissing(cluster, "fra", "sin/out/", kvService, opClear);
+  await Promise.all(["in/", "sin/back/"].map((prefix) => move(cluster, "sin", prefix)));
+  const lost = (prefix: string) =>
+    `Group sin serves ${keys(prefix)} again. It had missed their move, so the moved keys are lost`;
+  expect(await recover(cluster)).toEqual([lost("in/"), lost("sin/back/"), deleted("sin", "sin/out/", "fra")]);
+  for (const prefix of ["in/", "sin/back/"]) {
+    expect(await values(cluster, prefix)).toEqual([undefined, undefined]);
+  }
+  expect(stored(cluster, sin)).toEqual([]);
+});
+
+test("a copy that missed the end of a move in keeps the part that has not moved on", async () => {
+  await using cluster = await startLagging();
+  await fill(cluster, "in/", "in/on/");
+  await moveMissing(cluster, "sin", "in/", kvService, opOwn);
+  await move(cluster, "fra", "in/on/");
+  await change(cluster, "in/on/");
+  expect((await recover(cluster))[0]).toContain("It had missed the end of their move");
+  expect(stored(cluster, sin)).toEqual(["in/a", "in/b"]);
+  expect(await values(cluster, "in/")).toEqual(["old", "old"]);
+  expect(await values(cluster, "in/on/")).toEqual(["new", undefined]);
+});
+
+test("copies that missed a cancel take the keys back, and discard theirs", async () => {
+  await using cluster = await startLagging();
+  const { admin } = cluster.node("fra");
+  await fill(cluster, "sin/t/");
+  const [handOver, reclaim] = [opHandOver, opReclaim].map((op) => before(cluster, kvService, op));
+  await admin.moveKeys("syd", { prefix: "sin/t/" });
+  await handOver;
+  await admin.cancelMoves("syd", { prefix: "sin/t/" });
+  (await handOver!)();
+  await reclaim;
+  await stopCopies(cluster);
+  (await reclaim!)();
+  await movesEnded(cluster);
+  expect(await recover(cluster)).toEqual([
+    expect.stringContaining("It had handed them over"),
+    deleted("syd", "sin/t/", "sin"),
+  ]);
+  expect(await values(cluster, "sin/t/")).toEqual(["old", "old"]);
+  expect(stored(cluster, syd)).toEqual([]);
+});
+
+test("if both groups missed a move, the only copy goes to the owner, whose newer writes stay", async () => {
+  await using cluster = await startLagging();
+  const { kv } = cluster.node("fra");
+  await fill(cluster, "sin/t/");
+  await Promise.all(
+    Array.from(
+      { length: clearedPerCommand },
+      (_, at) => cluster.at("sin").kv.put(`sin/t/${at}`, "", { ttlMs: 3_600_000 }),
+    ),
+  );
+  const first = (await kv.get("sin/t/0"))!;
+  await stopCopies(cluster);
+  await move(cluster, "syd", "sin/t/");
+  await recoverWithoutRepair(cluster);
+  await kv.put("sin/t/a", "new");
+  expect((await repair(cluster)).found).toEqual(["missing-keys syd", "unowned-keys sin"]);
+  expect(await values(cluster, "sin/t/")).toEqual(["new", "old"]);
+  expect(await kv.get("sin/t/0")).toMatchObject({ version: first.version, expiresAtMs: expect.any(Number) });
+  expect([stored(cluster, sin).length, stored(cluster, syd).length]).toEqual([0, clearedPerCommand + 2]);
+});
+
+test("a move ends whose source is lost before its clean-up, and has missed the hand-over", async () => {
+  await using cluster = await startLagging();
+  await fill(cluster, "sin/t/");
+  const clear = before(cluster, kvService, opClear);
+  await stopCopies(cluster);
+  await cluster.node("fra").admin.moveKeys("fra", { prefix: "sin/t/" });
+  await clear;
+  await change(cluster, "sin/t/");
+  (await clear)("lost");
+  expect(await recover(cluster)).toEqual([deleted("sin", "sin/t/", "fra")]);
+  expect(await values(cluster, "sin/t/")).toEqual(["new", undefined]);
+});
+
+test.each(["source", "target"])("a committed move ends after the recovery of its %s", async (side) => {
+  await using cluster = await startLagging();
+  const [prefix, target] = side === "source" ? ["sin/t/", "fra"] : ["in/", "sin"];
+  await fill(cluster, prefix);
+  const own = before(cluster, kvService, opOwn);
+  await stopCopies(cluster);
+  await cluster.node("fra").kv.put(`${prefix}a`, "new");
+  await cluster.node("fra").admin.moveKeys(target, { prefix });
+  (await own)("lost");
+  await recover(cluster);
+  expect(await values(cluster, prefix)).toEqual(["new", "old"]);
+});
+
+test("a source that missed a move which its target has just completed is repaired when the move resumes", async () => {
+  await using cluster = await startLagging();
+  await fill(cluster, "sin/t/");
+  const own = before(cluster, kvService, opOwn);
+  await stopCopies(cluster);
+  await cluster.node("fra").admin.moveKeys("fra", { prefix: "sin/t/" });
+  (await own)();
+  expect(await recover(cluster)).toEqual([deleted("sin", "sin/t/", "fra")]);
+});
+
+test("a target that is lost before the source's clean-up gets the keys again", async () => {
+  await using cluster = await startLagging();
+  await fill(cluster, "in/");
+  const clear = before(cluster, kvService, opClear);
+  await stopCopies(cluster);
+  await cluster.node("fra").admin.moveKeys("sin", { prefix: "in/" });
+  (await clear)("lost");
+  await recover(cluster);
+  expect(await values(cluster, "in/")).toEqual(["old", "old"]);
+  expect(stored(cluster, fra)).toEqual([]);
+});
+
+test("if the configuration lost a move, the newer copy returns to the configured owner", async () => {
+  await using cluster = await startLagging();
+  await fill(cluster, "in/");
+  const goBack = await rememberConfiguration(cluster);
+  await move(cluster, "sin", "in/");
+  await change(cluster, "in/");
+  await goBack();
+  expect((await repair(cluster)).found).toEqual(
+    expect.arrayContaining(["forgotten-move sin", "missing-keys fra", "unowned-keys sin"]),
+  );
+  expect([stored(cluster, fra), stored(cluster, sin)]).toEqual([["in/a"], []]);
+  await move(cluster, "sin", "in/");
+  expect(await values(cluster, "in/")).toEqual(["new", undefined]);
+});
+
+test("if the configuration and the source lost a move, the target's newer values are kept", async () => {
+  await using cluster = await startLagging();
+  await fill(cluster, "in/");
+  await move(cluster, "sin", "in/");
+  const goBack = await rememberConfiguration(cluster);
+  await stopCopies(cluster);
+  await move(cluster, "fra", "in/");
+  await cluster.node("fra").kv.put("in/a", "new");
+  await goBack();
+  await recover(cluster);
+  expect(await values(cluster, "in/")).toEqual(["new", "old"]);
+});
+
+test("a move whose commit the configuration has lost is completed", async () => {
+  await using cluster = await startLagging();
+  await fill(cluster, "in/");
+  await cluster.node("fra").admin.moveKeys("sin", { from: "in/", to: "in0" });
+  const goBack = await rememberConfiguration(cluster);
+  await movesEnded(cluster);
+  await change(cluster, "in/");
+  await goBack();
+  expect(await repair(cluster)).toEqual({
+    found: ["forgotten-move sin"],
+    repaired: [expect.stringContaining("committed again")],
+  });
+  expect(await values(cluster, "in/")).toEqual(["new", undefined]);
+});
