@@ -1,0 +1,271 @@
+/** Readers that reach across a recovery, a give-up or a restore are told that history was lost. */
+import { expect, spyOn, test } from "bun:test";
+import type { CarillonError } from "../../../core/errors.ts";
+import { parseTopology } from "../../../core/topology.ts";
+import { setGroup } from "../../../edge/cluster/changes.ts";
+import { withMeta } from "../../../edge/cluster/document.ts";
+import type { NodeOptions } from "../../../edge/node/options.ts";
+import { open as connect } from "../../../mod.ts";
+import type { Kv } from "../../../services/api.ts";
+import { Upgraded } from "../../../services/call/upgraded.ts";
+import { positionAt } from "../../../services/kv/as_of.ts";
+import { announceRestore } from "../../../services/losses/announce.ts";
+import { counterKey, encodeCounter } from "../../../services/machines/kv/etcd_layout.ts";
+import { EtcdRevisions } from "../../../services/machines/kv/etcd_revisions.ts";
+import { Cluster } from "../../harness/cluster.ts";
+import { failure } from "../../harness/failure.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+
+onVirtualTime();
+
+/** Group `far` has the keys before "m", which include etcd's, and is ordered by n3 alone. */
+async function start(learners: string[] = ["n3"], options: Partial<NodeOptions> = {}): Promise<Cluster> {
+  const topology = withMeta(parseTopology({
+    nodes: ["n1", "n2", "n3"].map((name) => ({ name })),
+    groups: [
+      { name: "far", acceptors: ["n3"], learners, keys: [{ to: "m" }] },
+      { name: "near", acceptors: ["n1", "n2"], learners: ["n1", "n2"], keys: [{ from: "m" }] },
+    ],
+  }));
+  const cluster = await Cluster.start(topology, {
+    durability: "sync",
+    delayMs: () => 1,
+    options: (name) => ({ ...options, etcd: { host: "127.0.0.1", port: 2_370 + Number(name.slice(1)) } }),
+  });
+  await cluster.sleep(3_000);
+  return cluster;
+}
+
+/** Only n3 gets the writes of group `far` from now on. n2 keeps an old copy. */
+async function lag(cluster: Cluster): Promise<void> {
+  await cluster.sleep(500);
+  await cluster.stop("n2");
+  await cluster.sleep(3_000);
+}
+
+async function recover(cluster: Cluster, how: "copy" | "give-up"): Promise<void> {
+  await cluster.sleep(300);
+  cluster.kill("n3");
+  if (how === "copy") await cluster.open("n2");
+  await cluster.sleep(5_000);
+  const args = ["recover", "--lose", "n3", ...how === "copy" ? [] : ["--give-up", "far"]];
+  expect(await cluster.carillon("n1", args)).toMatchObject({ code: 0 });
+}
+
+/** What a time turns into. Unlike the position of a command, it fits any history. */
+function now(cluster: Cluster): string {
+  return positionAt(cluster.at("n1").context, "1ms ago");
+}
+
+/** Reads a stream in the background. */
+function follow<T>(stream: AsyncIterable<T>): { events: T[]; error?: CarillonError } {
+  const seen: { events: T[]; error?: CarillonError } = { events: [] };
+  (async () => {
+    for await (const event of stream) seen.events.push(event);
+  })().catch((error) => seen.error = error);
+  return seen;
+}
+
+async function expectLost(kv: Kv, at: string): Promise<void> {
+  const watched = async () =>
+    void await kv.watch({ prefix: "a" }, { after: at })[Symbol.asyncIterator]().next();
+  const reads = [
+    kv.get("a", { at }),
+    kv.scan({ at }),
+    kv.count({ at }),
+    kv.revert({ prefix: "a" }, at),
+    watched(),
+  ];
+  expect(await Promise.all(reads.map((read) => read.then(() => "served", ({ code }) => code)))).toEqual(
+    reads.map(() => "compacted"),
+  );
+}
+
+function etcd(cluster: Cluster, path: string, body: object): Promise<Response> {
+  return fetch(`${cluster.node("n1").etcdUrl}/v3/${path}`, { method: "POST", body: JSON.stringify(body) });
+}
+
+async function revisionOf(cluster: Cluster, call: "put" | "range"): Promise<number> {
+  return Number((await (await etcd(cluster, `kv/${call}`, { key: btoa("k") })).json()).header.revision);
+}
+
+test("after a give-up, open and resumed readers are told, also after a restart from a checkpoint", async () => {
+  await using cluster = await start(["n3"], { checkpoints: { everyMs: 500, restMs: 0, lookMs: 100 } });
+  const node = cluster.node("n1");
+  await node.kv.put("z", "kept");
+  await node.kv.put("a", "lost");
+  const { position } = await node.kv.read("a");
+  const open = [node.kv.watch({ prefix: "" }), node.deliveries(["far"]), node.kv.watch({ key: "z" })].map(
+    follow<unknown>,
+  );
+  await recover(cluster, "give-up");
+  await expectLost(node.kv, position);
+  const resumed = follow(node.deliveries(["far"], { after: position }));
+  const fresh = [node.kv.watch({ prefix: "" }), node.deliveries(["far", "near"])].map(follow<unknown>);
+  await cluster.sleep(1_000);
+  expect([resumed, ...open].map(({ error }) => error?.code)).toEqual([
+    "compacted",
+    "compacted",
+    "compacted",
+    undefined,
+  ]);
+  expect(fresh.filter(({ error }) => error)).toEqual([]);
+  expect((await node.kv.get("z", { at: position }))?.text()).toBe("kept");
+  expect(await node.kv.get(counterKey)).toBeNull();
+
+  await cluster.restart(["n1"]);
+  await cluster.sleep(3_000);
+  expect(cluster.at("n1").replicas.find(({ name }) => name === "far")!.restoredAt.major).toBeGreaterThan(0);
+  await expectLost(cluster.node("n1").kv, position);
+});
+
+test("after a recovery from a lagging copy, only the lost stretch is unreadable", async () => {
+  await using cluster = await start(["n3", "n2"]);
+  const node = cluster.node("n1");
+  await node.kv.put("a", "kept");
+  const kept = await node.kv.read("a");
+  await node.multicast(["far"], "kept");
+  await lag(cluster);
+  await node.kv.put("a", "lost");
+  await cluster.sleep(100);
+  const time = now(cluster);
+  const open = follow(node.kv.watch({ prefix: "a" }));
+  await recover(cluster, "copy");
+  await expectLost(node.kv, time);
+  expect((await node.kv.get("a", { at: kept.position }))?.text()).toBe("kept");
+
+  await node.multicast(["far"], "new");
+  const before = follow(node.deliveries(["far"], { after: kept.position }));
+  await cluster.sleep(2_000);
+  const after = follow(node.deliveries(["far"], { after: before.error!.facts["oldest"] as string }));
+  await cluster.sleep(500);
+  const texts = [before, after].map(({ events }) =>
+    events.flatMap((one) => one.kind === "message" ? one.text() : [])
+  );
+  expect(texts).toEqual([["kept"], ["new"]]);
+  expect([open, before, after].map(({ error }) => error?.code)).toEqual([
+    "compacted",
+    "compacted",
+    undefined,
+  ]);
+});
+
+test("idle streams at the surviving replica are told", async () => {
+  await using cluster = await start(["n3", "n2"]);
+  const node = cluster.node("n2");
+  await node.kv.put("a", "kept");
+  const open = [node.kv.watch({ key: "a" }), node.deliveries(["far"])].map(follow<unknown>);
+  await cluster.sleep(300);
+  cluster.kill("n3");
+  await cluster.sleep(5_000);
+  await node.admin.forceRecovery(["n3"]);
+  await cluster.sleep(1_000);
+  expect(open.map(({ error }) => error?.facts["lost"])).toEqual(["recovery", "recovery"]);
+});
+
+test("a tail does not continue at an offset that is used again, and a lost job settles no other", async () => {
+  await using cluster = await start(["n3", "n2"]);
+  const log = cluster.node("n1").log("events");
+  await log.create({ group: "far" });
+  await lag(cluster);
+  await log.append("lost");
+  const { jobs: [lost] } = await log.consumer("c").take();
+  await using client = await connect([cluster.url("n3"), cluster.url("n2")]);
+  const tails = [log, client.log("events")].map((one) => one.tail({ from: 0 })[Symbol.asyncIterator]());
+  for (const tail of tails) expect((await tail.next()).value.text()).toBe("lost");
+  await recover(cluster, "copy");
+  await log.appendAll(["first", "second"]);
+  for (const tail of tails) expect((await failure(tail.next())).code).toBe("compacted");
+  await log.consumer("c").take();
+  expect(await log.consumer("c").settle({ done: [lost!.id] })).toMatchObject({ lost: [lost!.id] });
+});
+
+test.each(["copy", "give-up"] as const)(
+  "etcd's revisions rise above a lost import, and its watches end: %s",
+  async (how) => {
+    await using cluster = await start(how === "copy" ? ["n3", "n2"] : ["n3"]);
+    await revisionOf(cluster, "put");
+    if (how === "copy") await lag(cluster);
+    const imported = { revision: 5e12, writtenAt: 0, first: 0, origin: 0, beganAt: 0 };
+    await cluster.node("n1").kv.put(counterKey, encodeCounter(imported));
+    const lost = await revisionOf(cluster, "put");
+    const watch = follow((await etcd(cluster, "watch", { create_request: { key: btoa("k") } })).body!);
+    await recover(cluster, how);
+    const first = await revisionOf(cluster, "range");
+    expect(first).toBeGreaterThan(lost);
+    // Lua clients keep 14 digits, so it must not become a timestamp.
+    expect(first).toBeLessThan(6e12);
+    await cluster.sleep(2_000);
+    expect(Buffer.concat(watch.events).toString()).toContain("compact_revision");
+    await cluster.restart(["n1"]);
+    await cluster.sleep(3_000);
+    expect(await revisionOf(cluster, "put")).toBe(first + 1);
+  },
+);
+
+test.each(["copy", "give-up"] as const)(
+  "a loss before the upgrade is found and repaired after it: %s",
+  async (how) => {
+    await using cluster = await start(how === "copy" ? ["n3", "n2"] : ["n3"]);
+    const { kv, admin } = cluster.node("n1");
+    await revisionOf(cluster, "put");
+    if (how === "copy") await lag(cluster);
+    const lost = await revisionOf(cluster, "put");
+    await kv.put("a", "lost");
+    await cluster.sleep(100);
+    const time = now(cluster);
+    {
+      using _reached = spyOn(Upgraded.prototype, "reached").mockImplementation((level) => level < 4);
+      using _supports = spyOn(Upgraded.prototype, "supports").mockImplementation((level) => level < 4);
+      await recover(cluster, how);
+      expect((await admin.check()).unchecked.map(({ group }) => group)).toContain("far");
+    }
+    expect((await admin.check()).findings).toMatchObject([{ kind: "unannounced-loss", group: "far" }]);
+    // As if a parked command held the counter.
+    using _held = spyOn(EtcdRevisions.prototype, "skipLost").mockImplementation((_, least) => least);
+    expect(await admin.repair()).toMatchObject({ findings: [], unchecked: [] });
+    await expectLost(kv, time);
+    expect(await revisionOf(cluster, "put")).toBeGreaterThan(lost);
+  },
+);
+
+test.each([false, true])(
+  "a restore makes only the time before the first write unreadable (used: %p)",
+  async (isUsed) => {
+    await using cluster = await start();
+    const { kv } = cluster.node("n1");
+    await revisionOf(cluster, "range");
+    await cluster.sleep(100);
+    const time = now(cluster);
+    const open = follow(kv.watch({ prefix: "" }));
+    await cluster.sleep(100);
+    const own = isUsed ? await kv.put("z", "own").then(() => kv.read("z")) : null;
+    expect(await announceRestore(cluster.at("n1").context)).toBe(true);
+    await kv.put("a", "restored");
+    await expectLost(kv, time);
+    if (own !== null) expect(await kv.get("a", { at: own.position })).toBeNull();
+    await cluster.sleep(500);
+    expect(open.events.at(-1)).toMatchObject({ entry: { key: "a" } });
+  },
+);
+
+test("streams that a peer has served continue at the node's own replica", async () => {
+  await using cluster = await start();
+  const node = cluster.node("n1");
+  await node.log("events").create({ group: "far" });
+  const streams = [
+    node.kv.watch({ key: "a" }),
+    node.deliveries(["far"]),
+    node.log("events").tail(),
+    cluster.at("n1").commands(["far"]),
+  ].map(follow<unknown>);
+  await cluster.sleep(300);
+  await cluster.control("n1").change(setGroup("far", { learners: ["n3", "n1"] }), false);
+  await cluster.sleep(2_000);
+  await cluster.restart(["n3"]);
+  await cluster.sleep(3_000);
+  for (const { events } of streams) events.length = 0;
+  await Promise.all([node.kv.put("a", "1"), node.multicast(["far"], "1"), node.log("events").append("1")]);
+  await cluster.sleep(500);
+  expect(streams.map(({ events, error }) => error?.message ?? events.length)).toEqual([1, 1, 1, 3]);
+});
