@@ -5,6 +5,11 @@ import { parseTopology } from "../../../core/topology.ts";
 import { setGroup } from "../../../edge/cluster/changes.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import type { NodeOptions } from "../../../edge/node/options.ts";
+import { storedKey } from "../../../edge/protocols/facades/deno/keys.ts";
+import { Watch } from "../../../edge/protocols/facades/deno/messages.ts";
+import { watch as denoWatch } from "../../../edge/protocols/facades/deno/watch.ts";
+import * as pb from "../../../edge/protocols/facades/protobuf.ts";
+import type { Timers } from "../../../edge/timer.ts";
 import { open as connect } from "../../../mod.ts";
 import type { Kv } from "../../../services/api.ts";
 import { Upgraded } from "../../../services/call/upgraded.ts";
@@ -268,4 +273,17 @@ test("streams that a peer has served continue at the node's own replica", async 
   await Promise.all([node.kv.put("a", "1"), node.multicast(["far"], "1"), node.log("events").append("1")]);
   await cluster.sleep(500);
   expect(streams.map(({ events, error }) => error?.message ?? events.length)).toEqual([1, 1, 1, 3]);
+});
+
+test("a Deno KV watch shows that its key was given up", async () => {
+  await using cluster = await start();
+  const store = cluster.at("n1");
+  const [prefix, key] = [Buffer.from("deno/"), Buffer.from("\x02k\0")];
+  await store.kv.put(storedKey(prefix, key, 23), "lost");
+  const clock = { after: store.context.after } as Timers;
+  const request = pb.encode(Watch, { keys: [{ key }] });
+  const { events } = follow(denoWatch(clock, store, prefix, request, new AbortController().signal));
+  await recover(cluster, "give-up");
+  await cluster.sleep(2_000);
+  expect(events.map((frame) => Buffer.from(frame).includes("lost"))).toEqual([true, false]);
 });

@@ -267,7 +267,7 @@ describe("the group of a region", () => {
     const [last, ...others] = empty.nodes.map((node) => markFenced(id, node.id));
     const waiting = apply(empty, ...others, settleLoss(id));
     expect(pendingLosses(waiting)).toEqual(["giving up group sin waits for fra-1"]);
-    expect(apply(waiting, last!, settleLoss(id)).lostGroups).toEqual([{ id, name: "sin" }]);
+    expect(apply(waiting, last!, settleLoss(id)).lostGroups).toEqual([{ id, name: "sin", successor: 4 }]);
 
     const back = apply(empty, joins("sin-1"), adds("sin"), kept());
     expect([voters(back, "sin"), learners(back, "sin")]).toEqual(["sin-1", "sin-1"]);
