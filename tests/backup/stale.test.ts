@@ -3,10 +3,12 @@ import { expect, spyOn, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { ClusterCheck } from "../../edge/cluster/check/check.ts";
+import { dataGrants } from "../../edge/security/credentials/record.ts";
 import { BlockWriter } from "../../edge/storage/backup/blocks.ts";
 import { type BackupSource, joinParts } from "../../edge/storage/backup/parts.ts";
 import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
 import type { Cluster } from "../harness/cluster.ts";
+import { failure } from "../harness/failure.ts";
 import { startRegional } from "../harness/regional_cluster.ts";
 import { onVirtualTime } from "../harness/virtual_time.ts";
 
@@ -87,7 +89,29 @@ test.each([[[]], [["--existing", "replace"]]])(
   },
 );
 
-test("from a pipe, that restore fails", async () => {
+test("the time before a restore is compacted, and a token that may only write data restores with a warning", async () => {
+  const root = "root-token-of-the-tests";
+  await using cluster = await startRegional({ regions: { eu: 1 }, options: () => ({ token: root }) });
+  const { kv, admin } = cluster.node(1);
+  const at = new Date().toISOString();
+  await cluster.sleep(1_000);
+  const restore = (token: string) =>
+    cluster.carillon(1, ["backup", "restore", fixture, "--existing", "keep"], {
+      env: { CARILLON_TOKEN: token },
+    });
+  const { token } = await admin.createToken("data", {
+    grants: [...dataGrants, { kind: "cluster", rights: ["observe"] }],
+  });
+  expect(await restore(token!)).toMatchObject({
+    code: 0,
+    stderr: expect.stringContaining("was not announced"),
+  });
+  expect(await kv.get("sin/k", { at })).toBeNull();
+  expect(await restore(root)).toMatchObject({ code: 0 });
+  expect((await failure(kv.get("sin/k", { at }))).code).toBe("compacted");
+});
+
+test("a restore from a pipe fails if the backup has a key twice", async () => {
   await using cluster = await startRegional({ regions: { eu: 1 } });
   const { code, stderr } = await cluster.carillon(1, ["backup", "restore", "-"], {
     input: readFileSync(fixture),
