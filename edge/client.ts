@@ -88,6 +88,8 @@ interface Path {
   readonly platform?: Platform;
   /** Whether the program's own code sees the requests now. */
   readonly isObserved?: () => boolean;
+  /** See `TransportOptions`. */
+  readonly waitsForRate?: boolean;
 }
 
 /**
@@ -114,6 +116,7 @@ export function connect(
   return new RemoteCarillon(bases, options, pass ?? passByFetch(), {
     platform: globalPlatform,
     isObserved,
+    waitsForRate: false,
     ...path,
   });
 }
@@ -138,6 +141,7 @@ class RemoteCarillon extends TrackedSession implements CarillonWithAdmin {
       mayShare: () => batch ?? !path.isObserved(),
       nearest,
       backOff,
+      waitsForRate: path.waitsForRate,
     });
     const calls: Calls = {
       callers: transport,

@@ -66,6 +66,7 @@ export async function connectFromHere(
   urls: string | readonly string[],
   given: ClientOptions,
   on: Runtime = runtime,
+  { waitsForRate = false }: { readonly waitsForRate?: boolean } = {},
 ): Promise<CarillonWithAdmin> {
   // `connect` refuses a CA, which is right if the caller's own `send` would ignore it.
   const { ca, ...options } = given;
@@ -83,6 +84,6 @@ export async function connectFromHere(
     urls,
     { send: detectingTlsPorts(on.clock, send, pass, neverSent), ...options, nearest, onClose },
     detectingTlsPorts(on.clock, pass, pass, neverSent),
-    { platform: on, isObserved: () => options.send !== undefined || usesWrappedFetch() },
+    { platform: on, waitsForRate, isObserved: () => options.send !== undefined || usesWrappedFetch() },
   );
 }

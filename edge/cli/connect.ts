@@ -48,6 +48,7 @@ export async function withNode<T>(
     urls,
     { ca, ...token === undefined ? {} : { token } },
     call.runtime,
+    { waitsForRate: true },
   );
   try {
     return await work(carillon);

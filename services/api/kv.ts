@@ -304,7 +304,8 @@ export interface Kv {
   deleteRange(range: DeletedRange, options?: CallOptions): Promise<RangeDeleted>;
   /**
    * Restores the values, content types and TTLs that the keys had at a time or position, and deletes the keys created
-   * since. Equal keys are not written, and concurrent writes are kept. It is atomic up to 1 000 keys and 1 MiB. Throws
+   * since. Equal keys are not written, and concurrent writes are kept. It is atomic up to 1 000 keys and 1 MiB, and
+   * then throws `check-failed` if one of them is written meanwhile. Throws
    * `compacted`, and changes nothing, if the history does not reach back that far.
    */
   revert(range: DeletedRange | { readonly key: Key }, to: Moment, options?: RevertOptions): Promise<Reverted>;

@@ -168,8 +168,8 @@ export const kvCommands: readonly Command[] = [
       'kv revert user/ada --to "1h ago"',
     ],
     notes: [
-      "Restores values, content types and TTLs, and deletes keys created since. Equal keys, locks, etcd keys with leases and\nconcurrent writes are left alone. If the history does not reach back that far, nothing is changed (exit code 4).",
-      "Up to 1 000 keys and 1 MiB are reverted atomically. A larger revert takes several transactions, and is safe to repeat.",
+      "Restores values, content types and TTLs, and deletes keys created since. Equal keys, locks and\nconcurrent writes are left alone. If the history does not reach back that far, nothing is changed (exit code 4).",
+      "Up to 1 000 keys and 1 MiB are reverted atomically, or not at all if one is written meanwhile (exit code 4).\nA larger revert takes several transactions, and is safe to repeat.",
     ],
     ...onNode(async (connected) => await (await import("../data/revert.ts")).revert(connected)),
   },
