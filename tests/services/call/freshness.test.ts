@@ -126,6 +126,19 @@ test.each(["kill", "pause"] as const)(
   },
 );
 
+test("a lease proves the age of a replica only once that has applied the marked writes", () => {
+  const freshness = new Freshness(() => ({ mono: 0, wall: 0 }), () => () => {});
+  let apply = (): void => {};
+  const replica = {
+    underLease: () => ({ major: 1, group: 1, minor: 0 }),
+    confirm: (_: unknown, passed: () => void) => apply = passed,
+  } as unknown as Replica;
+  freshness.onLeasedRead(replica);
+  expect(freshness.ageMs(replica)).toBe(Infinity);
+  apply();
+  expect(freshness.ageMs(replica)).toBe(0);
+});
+
 test("the age counts from when the quorum read began", async () => {
   await using cluster = await start();
   const first = textAt3(cluster);
