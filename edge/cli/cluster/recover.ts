@@ -161,7 +161,7 @@ function repair(call: Call): Promise<number> {
   }
   return withNode(call, async ({ admin }) => {
     const { output } = call;
-    const run = () => retry(call, () => admin.repair(timeoutOf(call)));
+    const run = () => retry(call, () => admin.repair(timeoutOf(call))).catch(explainOldNode);
     const report = await interruptible(call, "the repair", run, `; try: ${at(call, repairCommand)}`);
     const { repaired, findings, unchecked } = report;
     const isFine = findings.length + unchecked.length === 0;
@@ -176,6 +176,14 @@ function repair(call: Call): Promise<number> {
     await noteUnchecked(call, unchecked);
     return isFine ? exits.fine : exits.failed;
   });
+}
+
+function explainOldNode(error: unknown): never {
+  if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
+  throw new CarillonError(
+    "config",
+    "Cannot repair the cluster: upgrade all nodes to 0.3.0 first. Nothing was changed",
+  );
 }
 
 async function noteUnchecked(call: Call, unchecked: CheckReport["unchecked"]): Promise<void> {

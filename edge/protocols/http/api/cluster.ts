@@ -91,7 +91,7 @@ export const clusterOperations: Readonly<Record<string, Operation>> = {
     answers: {
       200: { description: "The findings, and the groups that did not respond.", body: { json: "Check" } },
     },
-    errors: guarded,
+    errors: [...guarded, "closed"],
     curl: "curl localhost:4100/v1/check",
   },
   "POST /v1/repair": {

@@ -237,8 +237,10 @@ test("changes of the cluster that cannot be made now", async () => {
       removeGroup: wait,
       invite: wait,
       change: wait,
-      removeLost: wait,
-      wasForced: () => false,
+      finishRecovery: wait,
+      repair: wait,
+      announceRestore: wait,
+      wasForcedUnannounced: () => false,
       move: wait,
       moveLogs: wait,
       removeRegion: wait,
@@ -265,6 +267,16 @@ test("changes of the cluster that cannot be made now", async () => {
   expect(await dated.clone().json()).toMatchObject({ code: "joining", outcome: "none" });
   expect((await cluster.node.services.log("copy").info()).next).toBe(0);
   seen.add(`appendRecords ${await answerOf(dated)}`);
+});
+
+test("a recovery that leaves damage", async () => {
+  const control = {
+    finishRecovery: () => Promise.reject(new CarillonError("corrupt", "Cannot finish the recovery")),
+    wasForcedUnannounced: () => false,
+    recording: (): object => control,
+  };
+  await using cluster = await start({ cluster: control as unknown as ClusterControl });
+  await askAll(cluster.node, called("endRecovery"));
 });
 
 test("writes that some nodes do not know yet", async () => {
