@@ -304,11 +304,12 @@ test.each([0, 1_500])(
 );
 
 test("keys that expire during the revert do not make it fail", async () => {
-  await using cluster = await started(2, { delayMs: () => 100 });
+  await using cluster = await started(3, { delayMs: () => 100 });
   const node = cluster.node("n2");
   const to = await fill(node, "k", 100, () => "old");
   const before = await state(node.kv);
-  await Promise.all(Object.keys(before).map((key, at) => node.kv.put(key, "bad", { ttlMs: 10 + at * 15 })));
+  await Promise.all(Object.keys(before).map((key, at) => node.kv.put(key, "bad", { ttlMs: 10 + at * 50 })));
+  await cluster.sleep(1_000);
   expect(await node.kv.revert({ prefix: "k" }, to)).toMatchObject({ skipped: 0, transactions: 1 });
   expect(await state(node.kv)).toEqual(before);
 });
