@@ -13,6 +13,7 @@ import { addressOf } from "./network.ts";
 import { groupRemoval, membershipChanges, membershipWithDiskLoss } from "./membership_plans.ts";
 import type { LearnerChange, Plan } from "./plan.ts";
 import { withRelaxedReads } from "./read_plans.ts";
+import { recoveries } from "./recovery_plans.ts";
 import { sparseScans } from "./scan_plans.ts";
 import { skewed, withWrongClocks } from "./clock_plans.ts";
 import { sparse, sparseCalls, sparseCrossing, sparseLarge, sparseWipes } from "./sparse_plans.ts";
@@ -504,6 +505,8 @@ export const aims = {
     ];
     return withLeases(others[plan.seed % others.length]!(plan, prng));
   },
+  /** A region is lost and recovered: in grown clusters, from copies that lag, from old directories, or from a backup. */
+  recoveries,
 } as const;
 
 function withFaults(plan: Plan, prng: Prng, often: readonly FaultKind[]): Plan {

@@ -127,6 +127,15 @@ export class DataLoss {
     this.#world.faults.startLater(machine, downMs);
   }
 
+  /** The machine restarts with the directory that it had before it was wiped. */
+  putBack(machine: Machine): void {
+    this.#world.crash(machine, "power");
+    this.#world.say(() => `n${machine.id} has its old directory again`);
+    machine.disk.putBack();
+    this.#world.promises.lost(machine.id);
+    this.#world.start(machine);
+  }
+
   /** Flips bits in its files, while it is down or `downMs` before it is restarted. */
   flip(machine: Machine, bits: number, running: boolean, downMs: Millis): void {
     if (!running) this.#world.crash(machine, "power");

@@ -205,7 +205,7 @@ export class Disaster {
       }
       await loop.sleep(pollMs);
       if (this.#controlOf(node) !== control || control.losses().length > 0) return;
-      await control.removeLost(names);
+      await this.#world.operator.at(node).admin.finishRecovery(names);
       this.counts.recoveries++;
       this.#world.say(() => `an operator has recovered without ${names}`);
     } catch (error) {

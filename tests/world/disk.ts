@@ -52,7 +52,8 @@ export class SimDisk {
   /** The next sync fails, and half of its sectors are silently marked clean. */
   failSync = false;
   failWrite = false;
-  readonly #files = new Map<string, File>();
+  #files = new Map<string, File>();
+  #replaced = new Map<string, File>();
   readonly #prng: Prng;
   readonly #buggify: Buggify;
   readonly #events: DiskEvents;
@@ -101,7 +102,13 @@ export class SimDisk {
 
   /** Removes everything, as if the disk had been replaced. */
   wipe(): void {
-    this.#files.clear();
+    [this.#replaced, this.#files] = [this.#files, new Map()];
+    this.#young.length = 0;
+  }
+
+  /** Undoes the last `wipe`, and discards what was written since. */
+  putBack(): void {
+    this.#files = this.#replaced;
     this.#young.length = 0;
   }
 

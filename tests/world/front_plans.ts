@@ -31,7 +31,10 @@ export const embeddedOnly: FrontPlan = {
 
 export function withFronts(plan: Plan, prng: Prng): Plan {
   const token = prng.pick(["none", "root", "scoped"] as const);
-  const extra = prng.pick(["tenants", "tenants", "etcd", "deno", "deno", "none"] as const);
+  // The checks of these clients end with a loss.
+  const extra = plan.wipe?.prelude
+    ? "none"
+    : prng.pick(["tenants", "tenants", "etcd", "deno", "deno", "none"] as const);
   const batch = prng.chance(0.5);
   const isEager = plan.work.eagerWriters !== undefined;
   const fronts: FrontPlan = {

@@ -69,12 +69,17 @@ export class Fronts {
     return tokens[this.#world.plan.fronts.token];
   }
 
+  /** What an operator sends. */
+  get rootToken(): string | undefined {
+    return this.token && tokens.root;
+  }
+
   optionsOf(node: NodeId): Pick<NodeOptions, "http" | "etcd" | "token"> {
     const { token, etcd } = this.#world.plan.fronts;
     const host = hostOf(node);
     return {
       http: { host, port: ports.http },
-      ...etcd > 0 && { etcd: { host, port: ports.etcd } },
+      ...(etcd > 0 || this.#world.plan.wipe?.prelude) && { etcd: { host, port: ports.etcd } },
       ...token !== "none" && { token: tokens.root },
     };
   }

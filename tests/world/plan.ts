@@ -18,6 +18,7 @@ import type { Loss } from "./disaster.ts";
 import type { DiskFaults } from "./disk.ts";
 import { drawFaults, type Fault } from "./fault.ts";
 import { embeddedOnly, type FrontPlan, withFronts } from "./front_plans.ts";
+import type { GrowthPlan } from "./growth.ts";
 import type { PolicyChange } from "./lease_plans.ts";
 import type { Membership } from "./members.ts";
 import { addressOf, type NetworkFaults } from "./network.ts";
@@ -143,6 +144,8 @@ export interface Plan {
   readonly loss?: Loss;
   /** A region that loses disks after the other faults. Needs `moves`. */
   readonly wipe?: Wipe;
+  /** The cluster begins as one node, and has grown into `topology` before it loses disks. Needs `wipe`. */
+  readonly growth?: GrowthPlan;
   /** Another cluster that runs first. Its last backup becomes `work.restore`. */
   readonly source?: Plan;
   /** No node may ever have all groups, not even in the end. */

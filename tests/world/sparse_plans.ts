@@ -9,6 +9,7 @@ import type { LogSelection } from "../../services/log/selection.ts";
 import type { Prng } from "../sim/prng.ts";
 import { harmless } from "./datagrams.ts";
 import { drawFaults, type Fault, type FaultKind } from "./fault.ts";
+import { urlOf } from "./fronts.ts";
 import type { Membership } from "./members.ts";
 import { addressOf, type NetworkFaults } from "./network.ts";
 import type { Plan, Work } from "./plan.ts";
@@ -195,7 +196,13 @@ export function sparseWipes(plan: Plan, prng: Prng): Plan {
   const victim = prng.pick(groups);
   const [own, others] = prng.pick([[1, 1], [1, 1], [3, 1], [3, 1], [3, 2], [4, 2]] as const);
   const nodes = groups.flatMap((group) => Array<string>(group === victim ? own : others).fill(group.name))
-    .map((region, index) => ({ id: index + 1, name: `n${index + 1}`, region, link: addressOf(index + 1) }));
+    .map((region, index) => ({
+      id: index + 1,
+      name: `n${index + 1}`,
+      region,
+      link: addressOf(index + 1),
+      http: urlOf(index + 1, "http"),
+    }));
   const nodesIn = (name: string): typeof nodes => nodes.filter(({ region }) => region === name);
   const placed = groups.map((group) => {
     const learners = nodesIn(group.name).map(({ name }) => name);

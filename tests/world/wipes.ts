@@ -1,18 +1,23 @@
 /**
- * An operator changes a region's policy. Then one, most or all of its nodes restart on empty disks with their original
- * file, at first perhaps cut off. No node may deny an acknowledged key before the operator has given up its group, and
+ * An operator changes a region's policy. Then one, most or all of its nodes lose their disks, and usually restart on empty
+ * ones, at first perhaps cut off. No node may deny an acknowledged key before the operator has given up its group, and
  * the operator may be needed only if a quorum was wiped.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
+import { groupName, type Topology } from "../../core/topology.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
-import { uncopiedGroups } from "../../edge/cluster/recovery.ts";
+import type { Components } from "../../edge/node/open.ts";
 import { setRegion } from "../../edge/cluster/regions/changes.ts";
 import type { RegionPolicy } from "../../edge/cluster/regions/policy.ts";
 import type { Consistency } from "../../services/api/common.ts";
 import { hasCatalog } from "../harness/catalog.ts";
 import { demand } from "../sim/oracle/violation.ts";
-import type { Incarnation } from "./machine.ts";
+import { ownerOf } from "./check/residency.ts";
+import { pathsOf } from "./fault.ts";
+import { type Flags, pollMs } from "./operator.ts";
+import { type BackupFile, read, save } from "./work/saved.ts";
+import { Survivals } from "./work/survivals.ts";
 import type { World } from "./world.ts";
 
 export interface Wipe {
@@ -27,9 +32,40 @@ export interface Wipe {
   readonly cutMs: Millis;
   /** They lose power again this long after their start; null if they do not. */
   readonly restartMs: Millis | null;
+  /** `destroyed`: the machines never return. `misplaced`: the operator finds the old directories. Default `wiped`. */
+  readonly fate?: "wiped" | "destroyed" | "misplaced";
+  /** Another region, whose group gets acceptors in all regions. */
+  readonly spread?: string;
+  readonly prelude?: Prelude;
+  /** The node at which the operator recovers loses power this long after the command has begun. */
+  readonly interruptMs?: Millis;
 }
 
-const pollMs: Millis = 100;
+/** What happens between the change of policy and the loss. */
+export interface Prelude {
+  /** One-way delay between regions, so that something is in flight at any moment. */
+  readonly delayMs: Millis;
+  /** The group of etcd's keys. */
+  readonly etcdIn: string;
+  /** All nodes get the output of `config export` as their file. */
+  readonly exportsFile: boolean;
+  /** If the group is given up, the operator restores it from this backup. */
+  readonly takesBackup: boolean;
+  readonly lag: Lag | null;
+  /** Keys and logs that move. It is ordered `leadMs` before the lag begins, or else before the loss. */
+  readonly move: { readonly prefix: string; readonly group: string; readonly leadMs: Millis } | null;
+}
+
+/** A survivor is down or cut off, from `beforeMs` before the loss until `afterMs` after it. */
+export interface Lag {
+  readonly node: NodeId;
+  readonly isDown: boolean;
+  readonly beforeMs: Millis;
+  readonly afterMs: Millis;
+}
+
+/** Long enough for every client to make a few calls. */
+const trafficMs: Millis = 700;
 const callMs: Millis = 500;
 /** How long the operator leaves the nodes to themselves once they are connected. */
 const unattendedMs: Millis = 1_500;
@@ -42,88 +78,207 @@ export class Wipes {
     forcedAfterWipe: 0,
     givenUpAfterWipe: 0,
   };
+  /** The configuration file of all nodes, once the operator has replaced it. */
+  file: Topology | null = null;
+  /** From the first `recover --lose` until one has succeeded. */
+  isRecovering = false;
   readonly #world: World;
   readonly #plan: Wipe;
-  /** What the run waits for; null at its end. */
-  #stage: string | null = "the start";
+  readonly #prepared = Promise.withResolvers<void>();
+  /** The node that the operator addresses. */
+  readonly #survivor: NodeId;
+  #struckAt: Millis = Infinity;
+  /** Whether a key or log was in the region's group, or moving, at the time of the loss. */
+  #wasExposed: (name: string) => boolean = () => false;
+  #backup: BackupFile | null = null;
+  /** The keys that a restore has brought back. */
+  #restored: ReadonlySet<string> = new Set();
   #keepsQuorums = true;
   #keepsCopy = true;
-  #isGivenUp = false;
+  #isGivingUp = false;
+  #isOver = false;
 
   constructor(world: World, plan: Wipe) {
     this.#world = world;
     this.#plan = plan;
+    const away = [...plan.nodes, plan.prelude?.lag?.node];
+    this.#survivor = [...world.machines.keys()].find((node) => !away.includes(node))!;
+  }
+
+  /** Resolves when the cluster has its layout, in plans with a prelude. */
+  get prepared(): Promise<void> {
+    return this.#prepared.promise;
+  }
+
+  get hasStruck(): boolean {
+    return this.#struckAt < Infinity;
+  }
+
+  isGone(node: NodeId): boolean {
+    return this.hasStruck && this.#plan.fate === "destroyed" && this.#plan.nodes.includes(node);
+  }
+
+  /** Whether the operator has accepted the loss of a write to this key or log, which began at `calledAt`. */
+  mayHaveLost(name: string, calledAt: Millis): boolean {
+    return this.#world.faults.dataLoss.mayLoseWrites && this.#plan.fate !== "misplaced" &&
+      calledAt <= this.#struckAt && this.#wasExposed(name);
+  }
+
+  isRestored(key: string): boolean {
+    return this.#restored.has(key);
+  }
+
+  learnersOf(group: string): readonly NodeId[] {
+    return this.#at(this.#survivor).topology.groups.find(({ name }) => name === group)!.learners;
   }
 
   /** Runs the cluster until it has lost the disks and recovered. */
   async complete(withinMs: Millis): Promise<void> {
-    const { loop } = this.#world;
+    const { loop, operator } = this.#world;
     loop.queue.after(0, () => this.#run().catch((error) => loop.fail(error)));
-    await loop.run(loop.queue.now + withinMs, () => this.#stage === null);
-    demand(this.#stage === null, "recovery", () => `still waiting for ${this.#stage}`);
+    await loop.run(loop.queue.now + withinMs, () => this.hasStruck);
+    if (this.hasStruck) await loop.run(loop.queue.now + withinMs, () => this.#isOver);
+    demand(this.#isOver, "recovery", () => `still waiting for ${operator.stage}`);
   }
 
   async #run(): Promise<void> {
-    const { loop, machines } = this.#world;
-    const { region, policy, key, nodes, downMs, cutMs } = this.#plan;
-    const all = [...machines.keys()];
-    const survivor = all.find((node) => !nodes.includes(node))!;
-    await this.#until("the first write", () => this.#at(survivor).services!.kv.put(key, "kept"));
-    await this.#until("the policy", () => this.#control(survivor).change(setRegion(region, policy), false));
-    if (Object.keys(policy).length > 0) this.counts.policyChanges++;
-    await this.#until("the policy to hold", () => all.every((node) => this.#isSettled(node)));
-    // The first group can be given up only once the catalog has left it.
-    await this.#until("the catalog", () => {
-      const services = this.#at(survivor).services!;
-      return hasCatalog(services) && services.logMover.list({ prefix: "" });
-    });
-    for (const node of all) await this.#until(`a read at n${node}`, () => this.#read(node, "linearizable"));
-    this.#strike(survivor);
+    const { loop, operator, growth } = this.#world;
+    const { nodes, downMs, cutMs, prelude, fate } = this.#plan;
+    if (growth !== null) await growth.run();
+    await this.#prepare();
+    if (prelude !== undefined) await this.#play(prelude);
+    this.#strike();
     for (const node of nodes) this.#keepReading(node).catch((error) => loop.fail(error));
     await loop.sleep(downMs + cutMs + unattendedMs);
-    await this.#until("the recovery", async () => {
-      await this.#recover(survivor);
-      return all.every((node) => this.#isSettled(node));
+    if (fate === "misplaced") await this.#returnDirectories();
+    await operator.until("the recovery", async () => {
+      await this.#recover();
+      return this.#areSettled;
     });
     if (!this.#world.faults.dataLoss.mayLoseWrites) this.counts.rejoinedUnaided++;
-    for (const node of all) {
-      await this.#until(`a last read at n${node}`, () => this.#read(node, "linearizable"));
-    }
-    this.#stage = null;
+    if (this.#isGivingUp && this.#backup !== null) await this.#restore(this.#backup);
+    await this.#readEverywhere();
+    this.#isOver = true;
   }
 
-  #strike(survivor: NodeId): void {
-    const world = this.#world;
-    const { loop: { queue }, machines, network, faults } = world;
-    const { nodes, downMs, cutMs, restartMs } = this.#plan;
-    const { groups, meta } = this.#at(survivor).node!.orderer.topology;
+  async #prepare(): Promise<void> {
+    const { operator } = this.#world;
+    const { region, policy, key, spread } = this.#plan;
+    const survivor = this.#survivor;
+    await operator.until("the first write", () => this.#at(survivor).services.kv.put(key, "kept"));
+    await operator.until("the policy", async () => {
+      await this.#control(survivor).change(setRegion(region, policy), false);
+      if (spread !== undefined) await operator.at(survivor).admin.setRegion(spread, { survive: "region" });
+    });
+    if (Object.keys(policy).length > 0) this.counts.policyChanges++;
+    await operator.until("the policy to hold", () => this.#areSettled);
+    // The first group can be given up only once the catalog has left it.
+    await operator.until("the catalog", () => {
+      const { services } = this.#at(survivor);
+      return hasCatalog(services) && services.logMover.list({ prefix: "" });
+    });
+    await this.#readEverywhere();
+  }
+
+  async #play({ delayMs, etcdIn, exportsFile, takesBackup, lag, move }: Prelude): Promise<void> {
+    const { loop, operator, network, coverage, plan: { topology: { nodes } } } = this.#world;
+    const node = operator.at(this.#survivor);
+    await operator.until("the logs", () => Survivals.createLogs(node));
+    await operator.until("the move of etcd's keys", () => node.admin.moveKeys(etcdIn, { prefix: "etcd/" }));
+    await operator.until("etcd's keys", () => this.#areSettled);
+    if (exportsFile) {
+      this.file = await operator.until("the file", () => operator.exportedFile(this.#survivor));
+    }
+    for (const from of nodes) {
+      for (const to of nodes) if (from.region !== to.region) network.slow(from.id, to.id, delayMs);
+    }
+    this.#prepared.resolve();
+    await loop.sleep(trafficMs);
+    if (takesBackup) {
+      this.#backup = await operator.until("a backup", () => save(node.components.services, {}));
+    }
+    if (move !== null) {
+      await operator.until("the move", () => node.admin.moveKeys(move.group, { prefix: move.prefix }));
+      await loop.sleep(move.leadMs);
+    }
+    if (lag === null) return;
+    if (lag.isDown) this.#switchOff(lag.node, lag.beforeMs + lag.afterMs);
+    else this.#cutOff([lag.node], lag.beforeMs + lag.afterMs);
+    coverage.add("recoveries: survivors that lag");
+    await loop.sleep(lag.beforeMs);
+  }
+
+  #strike(): void {
+    const { loop: { queue }, machines, faults, coverage } = this.#world;
+    const { region, nodes, downMs, cutMs, restartMs, prelude } = this.#plan;
+    const topology = { ...this.#at(this.#survivor).topology };
+    const { groups, meta } = topology;
+    const isMoving = this.#control(this.#survivor).config().pending.length > 0;
+    const move = prelude?.move;
+    if (move) coverage.add(`recoveries: losses ${isMoving ? "during" : "after"} a move`);
+    this.#struckAt = queue.now;
+    this.#wasExposed = (name) =>
+      groupName(topology, ownerOf(topology, name)) === region ||
+      isMoving && !!move && name.startsWith(move.prefix);
     const left = (some: readonly NodeId[]): NodeId[] => some.filter((node) => !nodes.includes(node));
     this.#keepsQuorums = [...groups, meta!].every(({ acceptors, q1 }) => left(acceptors).length >= q1);
     this.#keepsCopy = groups.every(({ learners }) => left(learners).length > 0);
     for (const node of nodes) {
-      const machine = machines.get(node)!;
-      const restart = (): void => {
-        if (machine.incarnation !== null) world.crash(machine, "power");
-        world.start(machine);
-      };
-      faults.dataLoss.wipe(machine, downMs);
+      faults.dataLoss.wipe(machines.get(node)!, downMs);
       this.counts.wipedDisks++;
-      queue.after(downMs, restart);
-      if (restartMs !== null) queue.after(downMs + restartMs, restart);
-      for (const other of left([...machines.keys()])) {
-        for (const [from, to] of [[node, other], [other, node]] as const) {
-          network.cut(from, to);
-          queue.after(downMs + cutMs, () => network.mend(from, to));
-        }
-      }
+      queue.after(downMs, () => this.#restart(node));
+      if (restartMs !== null) queue.after(downMs + restartMs, () => this.#restart(node));
+    }
+    this.#cutOff(nodes, downMs + cutMs);
+  }
+
+  /**
+   * The nodes have voted on their empty disks. One survivor misses some writes, and the only other one that has them is
+   * down when the old directories return.
+   */
+  async #returnDirectories(): Promise<void> {
+    const { loop, machines, faults, coverage } = this.#world;
+    const { nodes } = this.#plan;
+    const behind = [...machines.keys()].findLast((node) => !nodes.includes(node))!;
+    await loop.sleep(unattendedMs);
+    this.#switchOff(behind, 2 * unattendedMs);
+    await loop.sleep(2 * unattendedMs);
+    this.#switchOff(this.#survivor, 2 * unattendedMs);
+    for (const node of nodes) faults.dataLoss.putBack(machines.get(node)!);
+    coverage.add("recoveries: old directories that return");
+    await loop.sleep(3 * unattendedMs);
+  }
+
+  #restart(node: NodeId): void {
+    const machine = this.#world.machines.get(node)!;
+    if (machine.incarnation !== null) this.#world.crash(machine, "power");
+    this.#world.start(machine);
+  }
+
+  #switchOff(node: NodeId, forMs: Millis): void {
+    this.#world.crash(this.#world.machines.get(node)!, "power");
+    this.#world.loop.queue.after(forMs, () => this.#restart(node));
+  }
+
+  #cutOff(half: readonly NodeId[], forMs: Millis): void {
+    const { network, machines, loop } = this.#world;
+    for (const [from, to] of pathsOf({ half }, 0, [...machines.keys()])) {
+      network.cut(from, to);
+      loop.queue.after(forMs, () => network.mend(from, to));
+    }
+  }
+
+  async #readEverywhere(): Promise<void> {
+    for (const node of this.#world.reachable()) {
+      await this.#world.operator.until(`a read at n${node}`, () => this.#read(node, "linearizable"));
     }
   }
 
   async #keepReading(node: NodeId): Promise<void> {
     const { loop } = this.#world;
-    while (this.#stage !== null) {
+    while (!this.#isOver) {
       for (const consistency of ["local", "linearizable"] as const) {
-        attempt(() => this.#read(node, consistency)).catch((error) => loop.fail(error));
+        this.#read(node, consistency).catch((error) => error instanceof CarillonError || loop.fail(error));
       }
       await loop.sleep(2 * pollMs);
     }
@@ -131,7 +286,7 @@ export class Wipes {
 
   async #read(node: NodeId, consistency: Consistency): Promise<void> {
     const { key, restartMs } = this.#plan;
-    const entry = await this.#at(node).services!.kv.get(key, { consistency, timeoutMs: callMs });
+    const entry = await this.#at(node).services.kv.get(key, { consistency, timeoutMs: callMs });
     // After a restart, a local read may show the part of the log that the node had fetched until then.
     const mayBeStale = consistency === "local" && restartMs !== null && this.#keepsCopy;
     demand(
@@ -141,44 +296,78 @@ export class Wipes {
     );
   }
 
-  /** The steps of the command that `carillon recover` prints. */
-  async #recover(node: NodeId): Promise<void> {
-    const { loop, faults: { dataLoss }, samples } = this.#world;
-    const control = this.#control(node);
-    await control.surveyLosses();
-    const emptied = control.emptied();
-    const lost = emptied.nodes;
-    const giveUp = uncopiedGroups(control.config(), lost, emptied).map(({ label }) => label);
-    const forced = control.losses().filter(({ missing }) => missing.some((name) => lost.includes(name)));
-    if (forced.length + giveUp.length === 0 || control.silent().length > 0) return;
-    demand(!this.#keepsQuorums, "recovery", () => `${lost} count as lost, although every group has a quorum`);
+  get #isGivenUp(): boolean {
+    return this.#isGivingUp &&
+      [...this.#world.machines.values()].some(({ incarnation }) =>
+        incarnation?.node?.orderer.topology.lostGroups
+      );
+  }
+
+  /** Runs the command that `carillon recover` prints, once all machines that still exist are connected. */
+  async #recover(): Promise<void> {
+    const { loop, operator, faults: { dataLoss }, samples } = this.#world;
+    const { nodes, fate, interruptMs } = this.#plan;
+    const { silent, losses, emptied } = await operator.at(this.#survivor).admin.recoveryStatus();
+    const gone = nodes.filter((node) => this.isGone(node)).map((node) => `n${node}`);
+    if (silent.toSorted().join() !== gone.sort().join() || silent.length === 0 && !emptied?.nodes.length) {
+      return;
+    }
+    const advice = await operator.recover(this.#survivor);
+    const [, lose = "", giveUp] = /carillon recover --lose (\S+)(?: --give-up (\S+))?/.exec(advice) ?? [];
+    if (!lose.split(",").every((name) => nodes.includes(Number(name.slice(1))))) return;
+    demand(!this.#keepsQuorums, "recovery", () => `${lose} count as lost, although every group has a quorum`);
     demand(
-      giveUp.length === 0 || !this.#keepsCopy,
+      giveUp === undefined || !this.#keepsCopy && fate !== "misplaced",
       "recovery",
       () => `${giveUp} has a copy, but is to be given up`,
     );
-    this.#world.say(() => `an operator recovers without the data of ${lost}, and gives up [${giveUp}]`);
-    dataLoss.mayLoseWrites = true;
+    const interruption = interruptMs === undefined || dataLoss.mayLoseWrites
+      ? null
+      : loop.sleep(interruptMs).then(() => this.#restart(this.#survivor));
+    dataLoss.mayLoseWrites = this.isRecovering = true;
     samples.forgetStates();
-    do {
-      for (const by of new Set(control.losses().map(({ by }) => by))) {
-        this.counts.forcedAfterWipe +=
-          (await this.#control(Number(by.slice(1))).recover(lost, giveUp)).length;
-      }
-      await loop.sleep(3 * pollMs);
-    } while (control.losses().length > 0);
-    this.#isGivenUp ||= giveUp.length > 0;
-    await this.#until(
+    this.#isGivingUp ||= giveUp !== undefined;
+    await this.#insist({ lose, ...giveUp !== undefined && { "give-up": giveUp } });
+    this.isRecovering = false;
+    this.counts.forcedAfterWipe += losses.length;
+    if (giveUp !== undefined) this.counts.givenUpAfterWipe++;
+    await interruption;
+  }
+
+  /** Repeats a recovery that fails, or runs the command that its error names, until nothing is left to do. */
+  async #insist(flags: Flags): Promise<void> {
+    const { operator, coverage } = this.#world;
+    await operator.until(
       "the recovery",
-      () => giveUp.length > 0 ? control.giveUp(lost, giveUp) : control.removeLost(lost),
+      () =>
+        operator.recover(this.#survivor, flags).catch((error: Error) => {
+          coverage.add("recoveries: commands that fail");
+          if (error.message.includes("recover --repair")) flags = { repair: true };
+          else if (error.message.includes("nothing is lost")) return;
+          throw error;
+        }),
     );
-    this.counts.givenUpAfterWipe += giveUp.length;
+  }
+
+  async #restore(backup: BackupFile): Promise<void> {
+    const { operator, coverage } = this.#world;
+    const { region } = this.#plan;
+    const flags = { group: region, existing: "keep" };
+    await operator.until("the restore", () => operator.restore(this.#survivor, backup, flags));
+    const { topology } = this.#at(this.#survivor);
+    const keys = [...(await read(backup)).entries.keys()];
+    this.#restored = new Set(keys.filter((key) => groupName(topology, ownerOf(topology, key)) === region));
+    coverage.add("recoveries: restored groups");
+  }
+
+  get #areSettled(): boolean {
+    return this.#world.reachable().every((node) => this.#isSettled(node));
   }
 
   /** Whether the node has the newest configuration, and votes wherever that wants it to. */
   #isSettled(id: NodeId): boolean {
     const { version, pending } = this.#control(id).config();
-    const { wholeView, standing, orderer: { topology } } = this.#at(id).node!;
+    const { wholeView, standing, orderer: { topology } } = this.#at(id).node;
     return pending.length === 0 && standing !== "unconfirmed" &&
       topology.nodes.every((node) => this.#control(node.id).config().version === version) &&
       wholeView().groups.every(({ group, acceptors, voting, coordinator }) =>
@@ -188,30 +377,11 @@ export class Wipes {
       );
   }
 
-  /** Repeats `act` while it fails or returns false. */
-  async #until(stage: string, act: () => unknown): Promise<void> {
-    this.#stage = stage;
-    const onError = ({ message }: Error): void => this.#world.say(() => `an operator is told: ${message}`);
-    while (!await attempt(act, onError)) await this.#world.loop.sleep(pollMs);
-  }
-
   #control(node: NodeId): ClusterControl {
-    return this.#at(node).member!.control;
+    return this.#at(node).agent.control;
   }
 
-  #at(node: NodeId): Incarnation {
-    const { incarnation } = this.#world.machines.get(node)!;
-    if (incarnation?.up && incarnation.member !== null) return incarnation;
-    throw new CarillonError("unreachable", `Cannot reach n${node}: it is down`);
-  }
-}
-
-async function attempt(act: () => unknown, onError: (error: Error) => void = () => {}): Promise<boolean> {
-  try {
-    return await act() !== false;
-  } catch (error) {
-    if (!(error instanceof CarillonError)) throw error;
-    onError(error);
-    return false;
+  #at(node: NodeId): Components {
+    return this.#world.operator.at(node).components;
   }
 }

@@ -6,6 +6,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { Topology } from "../../core/topology.ts";
+import { address, read } from "../../edge/config/read.ts";
 import { openNode } from "../../edge/node/open.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
 import { NodeClock } from "../sim/clocks.ts";
@@ -14,6 +15,7 @@ import { asUnvoted } from "../harness/unvoted.ts";
 import { Violation } from "../sim/oracle/violation.ts";
 import { Buggify } from "./buggify.ts";
 import type { Client } from "./client.ts";
+import { checkBackupMatches } from "./check/cluster.ts";
 import { Acknowledged } from "./check/durable.ts";
 import { Promises } from "./check/promises.ts";
 import { Residency } from "./check/residency.ts";
@@ -24,13 +26,15 @@ import { Disaster } from "./disaster.ts";
 import { SimDisk } from "./disk.ts";
 import { Faults } from "./faults.ts";
 import { Fronts } from "./fronts.ts";
+import { Growth } from "./growth.ts";
 import { beginPolicyChanges } from "./lease_plans.ts";
 import { Loop } from "./loop.ts";
 import { beginLogMoves, checkLogsCleanedUp } from "./log_moves.ts";
 import { beginMoves, checkCleanedUp } from "./moves.ts";
 import { type Incarnation, Machine } from "./machine.ts";
 import { Members } from "./members.ts";
-import { Network } from "./network.ts";
+import { addressOf, Network } from "./network.ts";
+import { Operator } from "./operator.ts";
 import type { Plan } from "./plan.ts";
 import { simulatedRuntime } from "./runtime.ts";
 import { Wipes } from "./wipes.ts";
@@ -68,6 +72,8 @@ export class World {
   readonly members: Members | null;
   readonly disaster: Disaster | null;
   readonly wipes: Wipes | null;
+  readonly growth: Growth | null;
+  readonly operator: Operator;
   readonly counts = {
     moves: 0,
     cancels: 0,
@@ -93,7 +99,7 @@ export class World {
     this.#trace = trace;
     const prng = new Prng(plan.seed);
     this.#buggify = new Buggify(prng.split("buggify"));
-    this.promises = new Promises(plan.membership !== undefined || plan.loss !== undefined);
+    this.promises = new Promises((plan.membership ?? plan.loss ?? plan.wipe?.prelude) !== undefined);
     this.residency = plan.isSparse ? new Residency(plan) : null;
     this.acknowledged = new Acknowledged(plan, this.residency);
     for (const { id } of plan.topology.nodes) {
@@ -125,6 +131,8 @@ export class World {
     this.members = plan.membership === undefined ? null : new Members(this, plan.membership);
     this.disaster = plan.loss === undefined ? null : new Disaster(this, plan.loss);
     this.wipes = plan.wipe === undefined ? null : new Wipes(this, plan.wipe);
+    this.growth = plan.growth === undefined ? null : new Growth(this, plan.growth);
+    this.operator = new Operator(this, prng.split("operator"));
     this.loop.ignores = (error) => this.#ignores(error);
   }
 
@@ -182,7 +190,13 @@ export class World {
       );
     }
     this.disaster?.check();
-    if (this.faults.dataLoss.mayLoseWrites) return;
+    if (!this.faults.dataLoss.mayLoseWrites) await this.#checkResponses();
+    if ((this.wipes ?? this.disaster) !== null) {
+      await this.#cleanedUp(checkBackupMatches(this), "a backup after the recovery");
+    }
+  }
+
+  async #checkResponses(): Promise<void> {
     this.samples.compare();
     this.work.check();
     this.residency?.check();
@@ -193,16 +207,18 @@ export class World {
   }
 
   async #cleanedUp(check: Promise<void>, what: string): Promise<void> {
-    let isClean = false;
-    check.then(() => isClean = true, (error) => this.loop.fail(error));
-    await this.#until(this.loop.queue.now + convergeMsMax, () => isClean);
-    if (!isClean) throw new Violation("liveness", `${what} has not completed`);
+    let hasEnded = false;
+    const end = (): boolean => hasEnded = true;
+    check.then(end, end);
+    await this.#until(this.loop.queue.now + convergeMsMax, () => hasEnded);
+    if (!hasEnded) throw new Violation("liveness", `${what} has not completed`);
+    await check;
   }
 
   // ── For faults, users and checks ─────────────────────────────────────────────────────────────────────────
 
   reachable(): readonly NodeId[] {
-    const all = [...this.machines.keys()].filter((node) => !this.disaster?.isGone(node));
+    const all = [...this.machines.keys()].filter((node) => !(this.disaster ?? this.wipes)?.isGone(node));
     return this.#healed
       ? all.filter((node) => !this.faults.broken.has(node) && !this.members?.departs(node))
       : all;
@@ -210,7 +226,7 @@ export class World {
 
   /** The reachable nodes that must have a replica of the group once all changes are complete. */
   learnersOf(group: string): readonly NodeId[] {
-    return this.residency?.learnersOf(group) ?? this.reachable();
+    return (this.residency ?? this.wipes)?.learnersOf(group) ?? this.reachable();
   }
 
   /** Time until the next burst; 0 during a burst and after healing. */
@@ -222,7 +238,8 @@ export class World {
   }
 
   start(machine: Machine): void {
-    if (this.members?.isAbsent(machine.id) || this.disaster?.isOff(machine.id)) return;
+    if ((this.members ?? this.growth)?.isAbsent(machine.id)) return;
+    if (this.disaster?.isOff(machine.id) || this.wipes?.isGone(machine.id)) return;
     const incarnation = machine.begin();
     this.counts.starts++;
     for (const { network } of [this, this.fronts]) network.restarted(machine.id);
@@ -272,12 +289,15 @@ export class World {
     const { plan } = this;
     const { id } = incarnation.machine;
     const runtime = simulatedRuntime(incarnation, this.network, plan, this.#buggify);
-    const invitation = this.members?.invitationOf(id) ?? null;
+    const file = this.wipes?.file;
+    const invitation = file ? null : (this.members ?? this.growth)?.invitationOf(id) ?? null;
     const local = await openNode(
       {
         self: `n${id}`,
         data: "disk",
         durability: plan.durability,
+        // A single node listens for peers only if it is told to.
+        ...plan.growth && { link: read(address, addressOf(id), "link") },
         links: { driver: plan.link },
         checkpoints: plan.checkpoints,
         readyWithinMs: 0,
@@ -288,7 +308,7 @@ export class World {
       },
       runtime,
       {
-        topology: invitation ?? plan.membership?.founding ?? plan.topology,
+        topology: file ?? invitation ?? (plan.membership ?? plan.growth)?.founding ?? plan.topology,
         ...invitation && { invited: { document: invitation, self: id } },
         advertised: invitation === null ? {} : { keys: ["ck1_simulated"] },
         identity: (topology) => {

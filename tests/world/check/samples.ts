@@ -79,7 +79,7 @@ export class Samples {
     const agree = (some: readonly NodeId[], prefix: string): boolean =>
       new Set(some.map((node) => digests.get(node)!.filter(([name]) => name.startsWith(prefix)).join()))
         .size === 1;
-    if (!this.#world.plan.isSparse) return agree(nodes, "");
+    if (!this.#world.plan.isSparse && this.#world.wipes === null) return agree(nodes, "");
     return agree(nodes, `${this.#world.plan.topology.meta!.name}/`) &&
       groups.every(({ name }) => agree(this.#world.learnersOf(name), `${name}/`));
   }

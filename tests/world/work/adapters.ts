@@ -135,7 +135,7 @@ export class Adapter implements Users {
 
   async #get(client: Client): Promise<Found | null> {
     const calledAt = client.now;
-    const response = await this.#send(client, this.#protocol.read);
+    const response = await this.send(client, this.#protocol.read);
     if (typeof response === "string") return null;
     const found = this.#protocol.found(response);
     const answer = { kind: "value", value: found.value } as const;
@@ -154,7 +154,7 @@ export class Adapter implements Users {
     const request: RegisterRequest = before === null
       ? { kind: "put", value }
       : { kind: "cas", expected: before.value, value };
-    const response = await this.#send(client, this.#protocol.write(value, before));
+    const response = await this.send(client, this.#protocol.write(value, before));
     if (response === "none") return;
     const answer = response === "unknown"
       ? null
@@ -163,7 +163,7 @@ export class Adapter implements Users {
   }
 
   /** Resolves to the body of a successful response, or else to the outcome. */
-  async #send(client: Client, { path, body }: Message): Promise<Uint8Array | "none" | "unknown"> {
+  async send(client: Client, { path, body }: Message): Promise<Uint8Array | "none" | "unknown"> {
     const { world } = this.#kit;
     const { token } = world.fronts;
     const timeout = new AbortController();

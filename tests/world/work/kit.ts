@@ -11,6 +11,8 @@ import type { Keys } from "./keys.ts";
 
 /** Clients of one kind, and the checks of their responses. */
 export interface Users {
+  /** Whether `finish` also runs after acknowledged writes may have been lost. */
+  readonly outlastsLoss?: boolean;
   /** Starts a loop for each client. The loops end when the clients are closing. */
   begin(): Promise<void>[];
   /** After healing, runs the requests that every node must be able to serve, and reads the final state. */

@@ -21,6 +21,7 @@ import type { Kit, Users } from "./kit.ts";
 import { Lists } from "./lists.ts";
 import { Logs } from "./logs.ts";
 import { Messages } from "./messages.ts";
+import { Mirrors } from "./mirrors.ts";
 import { ExpiringEntries } from "./expiry.ts";
 import { Outcomes } from "./outcomes.ts";
 import { Queues } from "./queues.ts";
@@ -30,6 +31,7 @@ import { RelaxedReads } from "./relaxed_reads.ts";
 import { CatalogUsers } from "./catalog.ts";
 import { Restores } from "./restores.ts";
 import { Sequences } from "./sequences.ts";
+import { Survivals } from "./survivals.ts";
 import { Tenants } from "./tenants.ts";
 import { Transfers } from "./transfers.ts";
 import { Watches } from "./watches.ts";
@@ -60,6 +62,8 @@ export type Kind =
   | "queues"
   | "logs that are deleted"
   | "expiring entries"
+  | "survivals"
+  | "mirrors"
   | "tenants"
   | "etcd"
   | "Deno KV";
@@ -90,7 +94,7 @@ export class Workload implements Kit {
   readonly backups: Backups;
   readonly restores: Restores;
   finished = false;
-  /** The users that `Plan.fronts` asks for, whichever kinds the work has. */
+  /** The users that `Plan.fronts` and `Plan.wipe` ask for, whichever kinds the work has. */
   readonly #frontUsers: readonly (readonly [Kind, Users])[];
   readonly #loops: Promise<void>[] = [];
   readonly #waitsFor = new Set<string>();
@@ -124,6 +128,9 @@ export class Workload implements Kit {
       ...tenants > 0 ? [["tenants", new Tenants(this, this.versions)]] as const : [],
       ...etcd > 0 ? [["etcd", new Adapter(this, "etcd")]] as const : [],
       ...deno > 0 ? [["Deno KV", new Adapter(this, "deno")]] as const : [],
+      ...world.plan.wipe?.prelude
+        ? [["survivals", new Survivals(this)], ["mirrors", new Mirrors(this)]] as const
+        : [],
     ];
   }
 
@@ -240,6 +247,8 @@ export class Workload implements Kit {
       return this.#awaited(`n${node} to accept a write and read it back`, this.#visitAnew(client));
     });
     await Promise.all(visits);
+    const lasting = this.#kinds().filter(([, users]) => users.outlastsLoss);
+    await this.#finish(this.prng.split("visitors").pick(world.reachable()), lasting);
     await this.#awaited("all nodes to converge", this.#converge());
     await this.#awaited("no command to be pending", this.#settle());
     this.finished = true;

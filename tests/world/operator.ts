@@ -1,0 +1,104 @@
+/** An operator's machine, which runs the product's commands against the simulated cluster. */
+import { CarillonError } from "../../core/errors.ts";
+import type { Millis, NodeId } from "../../core/ids.ts";
+import type { Topology } from "../../core/topology.ts";
+import { restoreFrom } from "../../edge/cli/backup/restore.ts";
+import { exportConfig } from "../../edge/cli/cluster/export.ts";
+import { recover } from "../../edge/cli/cluster/recover.ts";
+import { Call, type Command } from "../../edge/cli/command.ts";
+import { Output } from "../../edge/cli/io/output.ts";
+import { ownSystem, type System } from "../../edge/cli/system.ts";
+import { withMeta } from "../../edge/cluster/document.ts";
+import { parseCluster } from "../../edge/cluster/regions/input.ts";
+import { readNodes, readRegions } from "../../edge/config/tables.ts";
+import { parseToml } from "../../edge/config/toml.ts";
+import type { LocalNode } from "../../edge/node/node.ts";
+import type { Prng } from "../sim/prng.ts";
+import { urlOf } from "./fronts.ts";
+import { outsideClock } from "./runtime.ts";
+import { type BackupFile, chunksOf } from "./work/saved.ts";
+import type { World } from "./world.ts";
+
+export type Flags = Readonly<Record<string, string | boolean>>;
+
+export const pollMs: Millis = 100;
+
+export class Operator {
+  /** What it waits for, and what it was last told. */
+  stage: string = "the start";
+  readonly #world: World;
+  readonly #prng: Prng;
+
+  constructor(world: World, prng: Prng) {
+    this.#world = world;
+    this.#prng = prng;
+  }
+
+  /** Repeats `act` while it fails or returns false. */
+  async until<T>(stage: string, act: () => Promise<T | false> | T | false): Promise<T> {
+    for (this.stage = stage;; await this.#world.loop.sleep(pollMs)) {
+      try {
+        const result = await act();
+        if (result !== false) return result;
+      } catch (error) {
+        if (!(error instanceof CarillonError)) throw error;
+        this.stage = `${stage}: ${error.message}`;
+        this.#world.say(() => `an operator is told: ${error.message}`);
+      }
+    }
+  }
+
+  at(node: NodeId): LocalNode {
+    const { incarnation } = this.#world.machines.get(node)!;
+    if (incarnation?.up) return incarnation.local!;
+    throw new CarillonError("unreachable", `Cannot reach n${node}: it is down`);
+  }
+
+  /** `carillon recover`. Resolves to what it prints. */
+  recover(node: NodeId, flags: Flags = {}): Promise<string> {
+    return this.#run(node, "recover", flags, recover);
+  }
+
+  restore(node: NodeId, file: BackupFile, flags: Flags = {}): Promise<string> {
+    const source = { name: "the backup", open: () => chunksOf(file) };
+    return this.#run(node, "backup restore", flags, (call) => restoreFrom(call, [source]));
+  }
+
+  /** What a node makes of the output of `carillon config export`, in a cluster whose groups all belong to regions. */
+  async exportedFile(node: NodeId): Promise<Topology> {
+    const text = await this.#run(node, "config export", {}, exportConfig);
+    const { nodes, regions } = parseToml({ path: "carillon.toml", text });
+    const { cluster } = this.#world.plan.topology;
+    return withMeta(parseCluster({ cluster, nodes: readNodes(nodes), regions: readRegions(regions) }));
+  }
+
+  async #run(node: NodeId, name: string, flags: Flags, run: Command["run"]): Promise<string> {
+    const { loop, fronts } = this.#world;
+    let printed = "";
+    const system: System = {
+      ...ownSystem,
+      runtime: {
+        ...ownSystem.runtime,
+        clock: outsideClock(loop),
+        entropy: () => this.#prng.next(),
+        request: fronts.pass(),
+      },
+      write: (_, text) => Promise.resolve(void (printed += text)),
+      isTerminal: () => false,
+      onSignals: () => () => {},
+    };
+    const environment = { CARILLON_URL: urlOf(node, "http"), CARILLON_TOKEN: fronts.rootToken };
+    const call = new Call({
+      command: { words: name.split(" "), summary: "", examples: [], run },
+      operands: [],
+      flags: new Map(Object.entries(flags)),
+      output: new Output("text", "never", environment, system),
+      environment,
+      system,
+    });
+    this.#world.say(() => `an operator runs ${name} ${JSON.stringify(flags)} at n${node}`);
+    const code = await run(call);
+    this.#world.say(() => `${name} exits with ${code}: ${printed.trimEnd()}`);
+    return printed;
+  }
+}
