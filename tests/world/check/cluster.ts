@@ -1,8 +1,32 @@
 /** The checks of the whole cluster at the end of a run. */
+import type { NodeId } from "../../../core/ids.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { retried } from "../moves.ts";
 import { read, save } from "../work/saved.ts";
 import type { World } from "../world.ts";
+
+/** Even after healing, a connection may break or wait for a retransmission. */
+const checksMax = 3;
+
+/** The product's own check must find nothing, and reach every group unless a node stays broken. */
+export async function checkCluster(
+  { plan, faults, operator, coverage, loop }: World,
+  node: NodeId,
+): Promise<void> {
+  const { admin } = operator.at(node);
+  // No recovery follows this kind of loss.
+  if (plan.allowsLostWrites && faults.dataLoss.mayLoseWrites) {
+    await operator.until("a repair", () => admin.repair());
+  }
+  for (let checks = 1;; checks++) {
+    const { findings, unchecked } = await admin.check();
+    demand(findings.length === 0, "cluster-check", () => `n${node} finds ${JSON.stringify(findings)}`);
+    coverage.add(`cluster checks: ${unchecked.length === 0 ? "complete" : "incomplete"}`);
+    if (unchecked.length === 0 || faults.broken.size > 0) return;
+    demand(checks < checksMax, "cluster-check", () => `n${node} cannot check ${JSON.stringify(unchecked)}`);
+    await loop.sleep(500);
+  }
+}
 
 /** A backup reads what the groups store, and a scan what the configuration gives them. After a recovery they must agree. */
 export async function checkBackupMatches(world: World): Promise<void> {

@@ -126,7 +126,9 @@ export class Survivals implements Users {
     } else if (chance < 0.7) {
       const log = `${tenant}log`;
       const reply = await client.ask((api) => api.log(log).append(key, { timeoutMs }));
-      if (reply.ok) this.#appends.push({ log, offset: reply.value.first, text: key, calledAt });
+      if (reply.ok && reply.value.ok) {
+        this.#appends.push({ log, offset: reply.value.first, text: key, calledAt });
+      }
     } else if (chance < 0.8) {
       const put = prng.pick(earlier);
       put.state = "unknown";
@@ -170,9 +172,10 @@ export class Survivals implements Users {
     const texts = await this.#insist(client, `the use of the log ${name}`, async (api) => {
       const log = api.log(name);
       if (this.#wipes.mayHaveLost(name, 0)) await log.create(options);
-      const { first: end } = await log.append("last", options);
+      await log.append("last", options);
+      const { first, next: end } = (await log.info(options))!;
       const texts = new Map<number, string>();
-      for (let from = (await log.info(options))!.first; from < end;) {
+      for (let from = first; from < end;) {
         const { records, next } = await log.read({ from, ...options });
         for (const record of records) texts.set(record.offset, record.text());
         from = next;
