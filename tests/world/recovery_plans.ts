@@ -23,7 +23,9 @@ export function recoveries(plan: Plan, prng: Prng): Plan {
     });
   const nodesIn = (name: string): number[] =>
     nodes.filter(({ region }) => region === name).map(({ id }) => id);
-  const fate = prng.pick(["wiped", "wiped", "destroyed", "destroyed", "misplaced"] as const);
+  const fate = prng.pick(
+    ["wiped", "wiped", isGrown ? "wiped" : "destroyed", "destroyed", "misplaced"] as const,
+  );
   const copied = { replicas: [near!.name] };
   // A group that keeps its quorum without these machines needs no recovery.
   const lasting = fate === "destroyed" ? [] : [{ survive: "region" } as const];
@@ -31,8 +33,9 @@ export function recoveries(plan: Plan, prng: Prng): Plan {
   const lag: Lag = {
     node: nodesIn(near!.name)[0]!,
     isDown: prng.chance(0.6),
+    missesDecision: prng.split("decision").chance(0.7),
     beforeMs: prng.range(200, 3_000),
-    afterMs: prng.pick([0, 0, 2_500]),
+    afterMs: prng.pick([0, isGrown ? 2_500 : 0, 2_500]),
   };
   const wipe: Wipe = {
     region: victim.name,

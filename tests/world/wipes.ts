@@ -4,8 +4,8 @@
  * the operator may be needed only if a quorum was wiped.
  */
 import { CarillonError } from "../../core/errors.ts";
-import type { Millis, NodeId } from "../../core/ids.ts";
-import { groupName, type Topology } from "../../core/topology.ts";
+import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
+import { groupById, groupName, type Topology } from "../../core/topology.ts";
 import type { ClusterControl } from "../../edge/cluster/control.ts";
 import type { Components } from "../../edge/node/open.ts";
 import { setRegion } from "../../edge/cluster/regions/changes.ts";
@@ -60,6 +60,8 @@ export interface Prelude {
 export interface Lag {
   readonly node: NodeId;
   readonly isDown: boolean;
+  /** The lag begins while its copy has an undecided command, if that happens soon. */
+  readonly missesDecision: boolean;
   readonly beforeMs: Millis;
   readonly afterMs: Millis;
 }
@@ -202,10 +204,26 @@ export class Wipes {
       await loop.sleep(move.leadMs);
     }
     if (lag === null) return;
-    if (lag.isDown) this.#switchOff(lag.node, lag.beforeMs + lag.afterMs);
-    else this.#cutOff([lag.node], lag.beforeMs + lag.afterMs);
+    for (let ms = 0; lag.missesDecision && ms < trafficMs && !this.#hasParked(lag.node); ms += 2) {
+      await loop.sleep(2);
+    }
+    this.#cutOff([lag.node], lag.beforeMs + lag.afterMs);
+    if (lag.isDown) {
+      loop.queue.after(pollMs, () => this.#switchOff(lag.node, lag.beforeMs + lag.afterMs - pollMs));
+    }
     coverage.add("recoveries: survivors that lag");
     await loop.sleep(lag.beforeMs);
+  }
+
+  /** Whether the node's copy waits for the decision of a command that does not need this node. */
+  #hasParked(node: NodeId): boolean {
+    const { services, topology } = this.#at(node);
+    const isElsewhere = (id: GroupId): boolean =>
+      groupById(topology, id).acceptors.some((one) => one !== node);
+    return services.replicas.some(({ name, parking }) =>
+      name === this.#plan.region &&
+      [...parking.all].some(({ participants }) => participants?.every(isElsewhere))
+    );
   }
 
   #strike(): void {

@@ -14,6 +14,13 @@ export async function checkCluster(
   node: NodeId,
 ): Promise<void> {
   const { admin } = operator.at(node);
+  // A move verifies its copy, and would otherwise hide a wrong one from the clients.
+  const { failedMoves = [] } = await admin.config();
+  demand(
+    failedMoves.length === 0 || faults.dataLoss.mayLoseWrites,
+    "moves",
+    () => `moves have failed: ${JSON.stringify(failedMoves)}`,
+  );
   // No recovery follows this kind of loss.
   if (plan.allowsLostWrites && faults.dataLoss.mayLoseWrites) {
     await operator.until("a repair", () => admin.repair());

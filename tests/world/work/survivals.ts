@@ -79,7 +79,16 @@ export class Survivals implements Users {
     }
     for (const keys of tallies) {
       const intact = keys.filter((key) => !this.#wipes.mayHaveLost(key, 0));
-      const counts = intact.map((key) => entries.find((entry) => entry.key === key)?.text());
+      const counts = await this.#insist(client, `a read of ${keys}`, async (api) => {
+        const txn = api.txn();
+        for (const key of keys) txn.get(key);
+        const read = await txn.commit(options);
+        return read.ok
+          ? read.results.flatMap((one, at) =>
+            one.kind === "get" && intact.includes(keys[at]!) ? [one.entry?.text()] : []
+          )
+          : [];
+      });
       demand(new Set(counts).size <= 1, "recovery", () => `${intact} have parts of transactions: ${counts}`);
       await this.#insist(client, `a transaction on ${keys}`, (api) => tally(api, keys, client));
     }
