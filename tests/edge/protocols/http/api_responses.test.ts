@@ -139,6 +139,19 @@ test("logs, groups and names that are not there", async () => {
   await askAll(node, called("explainError"), { path: { code: "none" } });
 });
 
+test("a revert whose key is written after it began", async () => {
+  await using cluster = await start();
+  const { kv } = cluster.node.services;
+  const [{ version: to }, { version: from }] = [await kv.increment("n"), await kv.increment("n")];
+  await kv.increment("n");
+  // As after a step that had nothing to write.
+  const cursor = `${to}${from}AW4~`;
+  const response = await cluster.node.request(`/v1/revert?key=n&to=${to}&cursor=${cursor}`, {
+    method: "POST",
+  });
+  seen.add(`revertEntries ${await answerOf(response)}`);
+});
+
 test("transactions that cannot be", async () => {
   await using cluster = await start();
   const commit = ({ nodes: [node] }: TestCluster, body: unknown): Promise<void> =>
