@@ -30,7 +30,7 @@ const replays = (results: readonly object[]): object[] =>
   results.map((result) => ({ ...result, replayed: true }));
 
 test("only the moving tenant's records leave, and they follow it back and forth", async () => {
-  await using cluster = await twoSites();
+  await using cluster = await twoSites({ durability: "sync" });
   const writeAll = async (): Promise<object[]> => [
     ...await write(cluster, "stays", 7391846205),
     ...await write(cluster, "leaves", 5028461937),
@@ -44,7 +44,7 @@ test("only the moving tenant's records leave, and they follow it back and forth"
   await cluster.restart([fra]);
   await cluster.settled();
   for (const group of ["iad", "fra", "iad"]) {
-    expect((await move(cluster, group, "leaves/")).code).toBe(0);
+    expect(await move(cluster, group, "leaves/")).toMatchObject({ code: 0 });
     expect(recordsOf(cluster, iad)).not.toMatch(/stays|7391846205/);
     expect(recordsOf(cluster, group === "iad" ? fra : iad)).not.toMatch(
       group === "iad" ? "leaves/" : /leaves|5028461937/,

@@ -9,6 +9,7 @@ import { Retentions } from "../../../services/machines/log/retentions.ts";
 import { QueueMachine } from "../../../services/machines/queue/machine.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
 import { until } from "../../harness/until.ts";
+import { asia, eu, Moving, textsOf, us } from "../../services/log/moving.ts";
 import { fra, iad, move, twoSites } from "./two_sites.ts";
 
 const hour = 3_600_000;
@@ -67,6 +68,8 @@ test("so does a record, a consumer, a delay or a retention limit", async () => {
   await using cluster = await twoSites();
   const jobs = cluster.node(fra).log("jobs");
   await jobs.create({ group: "fra" });
+  // Until the catalog has left the first group, it stores the retention itself.
+  await cluster.sleep(2_000);
   await jobs.retain({ records: 100 });
   await jobs.appendAll(["a", "b"]);
   await jobs.consumer("worker").take({ limit: 1, leaseMs: hour });
@@ -156,4 +159,20 @@ test("the source keeps its copies while the target lacks the end of the move, as
     expect(stored()).toBe("1 1");
   }
   await until("the copies are deleted", () => stored() === "0 0");
+});
+
+test("a source that has forgotten its batch gives away no logs that were never copied", async () => {
+  await using moving = new Moving();
+  const { log } = moving.a;
+  await log("moved").create({ group: "asia" });
+  await log("other").create({ group: "eu" });
+  await log("other").append("kept");
+  const task = moving.task(asia, us);
+  await moving.finish(task);
+  // Like a recovered source, this group knows nothing of a batch that the target has finished.
+  await moving.within(moving.b.logMover.move({ ...task, source: eu }, new AbortController().signal));
+  expect([(await moving.within(log("other").info())).group, await textsOf(moving.a, "other")]).toEqual([
+    "eu",
+    ["kept"],
+  ]);
 });
