@@ -51,9 +51,11 @@ import {
   giveUpLost,
   keepingCopies,
   lossesOf,
+  recoverCommand,
   removeLost,
   silentMembers,
   type Situation,
+  uncopiedGroups,
   withoutEmptied,
 } from "./recovery.ts";
 import type { ConfigStore } from "./config_store.ts";
@@ -377,10 +379,36 @@ export class ClusterControl {
   /** Removes the lost nodes, and brings the groups into line with the cluster. */
   async finishRecovery(lost: readonly string[], giveUp?: readonly string[]): Promise<RecoveryResult> {
     const { check, effects } = this.#options;
+    if (giveUp !== undefined) await this.surveyLosses();
+    checkSilent(lost, this.#situation);
+    await this.#untilForced(lost, giveUp);
     await check.beforeRecovery();
     const config = await (giveUp === undefined ? this.removeLost(lost) : this.giveUp(lost, giveUp));
     effects?.add();
     return { ...config, ...await check.afterRecovery() };
+  }
+
+  /** A group could not be forced any more once its lost acceptors are removed. News of a force takes a moment. */
+  async #untilForced(lost: readonly string[], giveUp: readonly string[] = []): Promise<void> {
+    const { topology, after } = this.#options;
+    for (let polls = 0;; polls++) {
+      const uncopied = uncopiedGroups(topology, lost, this.emptied()).map(({ name }) => name);
+      const loss = this.losses().find(({ group, missing }) =>
+        !uncopied.includes(group) && missing.some((name) => lost.includes(name))
+      );
+      if (loss === undefined) return;
+      if (polls === announcePollsMax) {
+        throw new CarillonError(
+          "no-quorum",
+          `Cannot finish the recovery: group ${
+            loss.group || topology.meta!.name
+          } has yet to be recovered at ${loss.by}. ` +
+            `Nothing was changed; try: carillon ${recoverCommand(lost, giveUp)}`,
+          { retryable: true },
+        );
+      }
+      await new Promise<void>((resolve) => after(announcePollMs, resolve));
+    }
   }
 
   async announceRestore(): Promise<boolean> {

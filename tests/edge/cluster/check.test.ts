@@ -63,6 +63,14 @@ test("recover lists its repairs, and a backup then has only current values", asy
   expect([backup.includes("current"), backup.includes("before the move")]).toEqual([true, false]);
 });
 
+test("lost nodes are not removed before their groups have been forced", async () => {
+  await using cluster = await withMissedMove();
+  await loseSin(cluster);
+  expect(await failure(cluster.node("fra").admin.finishRecovery(["sin"])))
+    .toMatchObject({ code: "no-quorum", outcome: "none", retryable: true });
+  expect((await cluster.carillon("fra", ["recover", "--lose", "sin"])).code).toBe(0);
+});
+
 test("a recovery fails if a finding remains", async () => {
   await using cluster = await withMissedMove();
   using _ = spyOn(keyOwnership, "repair").mockImplementation(async function* () {});
