@@ -226,7 +226,7 @@ async function differenceOf(
   if (old && current && isSame(old, current, etcd) && hasDeadline(history, pair.current!, deadline)) {
     return null;
   }
-  if (etcd?.hasNewOwner || etcd?.isReleasedLock) return skip("lease");
+  if (etcd?.hasNewOwner || etcd?.isReleased) return skip("lease");
   const version = pair.current ? formatPosition(pair.current.version) : null;
   const checked = { key, version, ...pair.current?.deadline && { expires: pair.current.deadline } };
   const absent = (reason: "expired" | "lease"): Difference =>

@@ -46,11 +46,9 @@ export class EtcdKey {
     return old?.create !== current.create || old.lease !== "" && old.lease !== current.lease;
   }
 
-  /** etcd's locks and elections name a contender after its lease. A released one would block them if it came back. */
-  get isReleasedLock(): boolean {
-    if (this.#current !== null || !this.#old?.lease) return false;
-    const id = BigInt.asIntN(64, BigInt(`0x${this.#old.lease}`));
-    return [16, 10].some((radix) => this.#key.endsWith(`/${id.toString(radix)}`));
+  /** It had a lease, and has been deleted. That may be how a lock was released, which would block if it came back. */
+  get isReleased(): boolean {
+    return this.#current === null && Boolean(this.#old?.lease);
   }
 
   /** The key of the record of the lease that it has lost; null if it has lost none. */

@@ -43,32 +43,33 @@ test("a key gets its old lease while that lives, and ends with it; locks stay as
   await using node = await openWithEtcd();
   using etcd = new Client(node.etcdUrl);
   const [lease, ended, other] = [await etcd.grant(600), await etcd.grant(600), await etcd.grant(600)];
-  const lock = `r/lock/${lease.toString(16)}`;
-  for (const key of ["r/changed", "r/deleted", "r/detached", "r/taken", lock]) {
+  // Some clients name a contender after its lease. Others create one agreed key.
+  const locks = [`r/lock/${lease.toString(16)}`, "r/leader"];
+  for (const key of ["r/changed", "r/detached", "r/loose", "r/taken", ...locks]) {
     await etcd.put(key, "old", { lease });
   }
   for (const key of ["r/ended", "r/outlived"]) await etcd.put(key, "old", { lease: ended });
   await etcd.put("r/attached", "old");
   const { position: to } = await node.kv.count();
   for (const key of ["r/attached", "r/changed"]) await etcd.put(key, "new", { lease });
-  for (const key of ["r/detached", "r/outlived"]) await etcd.put(key, "new");
-  for (const key of ["r/deleted", lock]) await etcd.call("KV/DeleteRange", { key: bytes(key) });
+  for (const key of ["r/detached", "r/loose", "r/outlived"]) await etcd.put(key, "new");
+  for (const key of locks) await etcd.call("KV/DeleteRange", { key: bytes(key) });
   await etcd.put("r/taken", "new", { lease: other });
   await etcd.call("Lease/LeaseRevoke", { ID: ended });
 
   const range = { prefix: "etcd/keys/r/" };
   expect(await node.kv.revert(range, to)).toMatchObject({
-    restored: 3,
-    recreated: 1,
+    restored: 4,
+    recreated: 0,
     deleted: 1,
-    skipped: 3,
+    skipped: 4,
   });
   expect((await node.kv.revert(range, to)).transactions).toBe(0);
   expect(await etcd.list("r/")).toEqual([
     "r/attached=old",
     "r/changed=old",
-    "r/deleted=old",
     "r/detached=old",
+    "r/loose=old",
     "r/taken=new",
   ]);
   await etcd.call("Lease/LeaseRevoke", { ID: lease });
