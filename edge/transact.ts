@@ -248,11 +248,19 @@ class Run implements api.Transaction {
   /** Throws `bad-request` if part of the function is still running, since the commit would lack that part's writes. */
   async #finish(): Promise<void> {
     this.#state = "returned";
-    const reads = [...this.#pending.keys()];
+    const pending = [...this.#pending];
     await continuations();
     // A read that was started in advance, and then not needed, is no mistake.
-    if (!reads.some(({ isAwaited }) => isAwaited)) await Promise.all(this.#pending.values());
-    const isFinished = this.#state === "returned" && !reads.some(({ isAwaited }) => isAwaited);
+    const awaited = pending.filter(([read]) => read.isAwaited).map(([, end]) => end);
+    // Without writes there is no half to commit, so the loser of a race may end. Its code must not use `tx` again.
+    const isReadOnly = this.#writes.length === 0;
+    if (isReadOnly && awaited.length > 0) {
+      warnOnce(
+        "a function of transact has returned while its code waits for a read; that code can no longer use tx",
+      );
+      await Promise.all(awaited).then(continuations);
+    }
+    const isFinished = this.#state === "returned" && (isReadOnly || awaited.length === 0);
     this.#state = isFinished ? "over" : "unfinished";
     if (isFinished) return this.#deadline.checkSignal();
     throw new CarillonError(
@@ -294,6 +302,8 @@ class Run implements api.Transaction {
 
   /** Only a function that depends on an expiry time conflicts with renewals. Others may read a key with a fast heartbeat. */
   #addCheck(check: Check, entries: readonly api.Entry[], position: api.Version): void {
+    // An unused read may end after the commit was sent, and a resend must be the same request.
+    if (this.#state === "over") return;
     this.#checks.push(check);
     for (const entry of entries) {
       const { expiresAtMs } = entry;

@@ -227,14 +227,14 @@ function checkedTransaction(tx: api.Transaction): api.Transaction {
   };
 }
 
-/** The rules of a range deletion, except that a scan may name no range at all. */
+/** For a scan that an unknown option or an undefined bound has left open. It may also name no range at all. */
 function refusalOfScan(args: readonly unknown[]): Error | null {
   const parts = args.filter((one) => typeof one === "object" && !Array.isArray(one));
   const range: api.TransactionScan = Object.assign({}, ...parts.reverse());
   const { prefix, start, end, limit, reverse } = range;
+  if (prefix?.length || start !== undefined && end !== undefined) return null;
   try {
     refuseIgnored(scan.label, range, scanned);
-    if (prefix?.length || start !== undefined && end !== undefined) return null;
     // The first of several pages has no key to continue from.
     refuseUndefined(
       range,

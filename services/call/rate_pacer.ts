@@ -23,8 +23,8 @@ export class RatePacer {
   #requests = 0;
   /** When the last waiting request is due. */
   #lastAt = -Infinity;
-  /** Set once the call has failed, so that its waiting requests use no allowance. */
-  #failure: unknown = null;
+  /** Set once the call is out of time, so that its waiting requests use no allowance. */
+  #failure: CarillonError | null = null;
 
   constructor(pausing: Pausing) {
     this.#pausing = pausing;
@@ -43,7 +43,7 @@ export class RatePacer {
       try {
         return await request(options);
       } catch (error) {
-        if (!isOverQuota(error)) throw this.#failure = error;
+        if (!isOverQuota(error)) throw error;
         this.#lastAt = Math.max(this.#lastAt, clock.mono()) + (error.retryAfterMs ?? 1_000);
         if (this.#lastAt > this.#beganAt + timeoutMs * waitingShare) {
           throw this.#failure ??= this.#outOfTime(error, timeoutMs);

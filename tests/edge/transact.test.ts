@@ -162,6 +162,27 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
     expect(numberOf(await carillon.kv.get("order")), "an unused read is harmless").toBe(1);
   });
 
+  test("a function that only reads may leave a read behind", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    const balance = async (tx: Transaction, key: string): Promise<number> => numberOf(await tx.get(key));
+    using warn = spyOn(warnings, "warnOnce");
+    const racing = (tx: Transaction) => Promise.race([balance(tx, "z"), "no time"]);
+    expect(await carillon.transact(racing)).toBe("no time");
+    expect(warn).toHaveBeenCalledWith(expect.stringContaining("waits for a read"));
+    expect(await carillon.transact((tx) => (balance(tx, "z"), "not needed"))).toBe("not needed");
+    const writing = (tx: Transaction) => void balance(tx, "z").then(() => tx.delete("z"));
+    expect(await failure(carillon.transact(writing))).toMatchObject({ code: "bad-request", outcome: "none" });
+  });
+
+  test("an unused read of an unavailable group does not hold up the commit", async () => {
+    await using cluster = await start();
+    const carillon = await handleOf(cluster);
+    cluster.pause(2);
+    const body = (tx: Transaction): void => (tx.get("z").catch(() => {}), tx.put("a", "1"));
+    expect(await cluster.time(() => carillon.transact(body, { timeoutMs: 1_000 }))).toBeLessThan(200);
+  });
+
   test("a nested call is warned of, and the outer error does not deny its writes", async () => {
     await using cluster = await start();
     const carillon = await handleOf(cluster);
@@ -219,7 +240,7 @@ describe.each(["embedded", "HTTP"])("%s", (kind) => {
       expect(await failure(clear(range))).toMatchObject({ code: "bad-request", outcome: "none" });
     }
     expect(keysOf(await carillon.transact((tx) => tx.scan({ prefix: undefined } as object)))).toBe("a z");
-    await clear({ prefix: "z", start: undefined });
+    await clear({ prefix: "z", start: undefined, pageSize: 10 });
     await clear({ start: undefined, limit: 1 });
     expect((await carillon.kv.count()).count).toBe(0);
   });
@@ -322,9 +343,14 @@ test("a renewal that is ordered just before the commit fails its check", async (
 
 test("a function may read more keys than its credential's rate allows in a second", async () => {
   await using cluster = await started(1, { options: () => ({ token: root }) });
-  const grants = [{ kind: "keys", prefix: "", rights: ["read"] }] as const;
+  const grants = [{ kind: "keys", prefix: "k", rights: ["read"] }] as const;
   const { token } = await cluster.node(1).admin.createToken("app", { grants, rate: 20 });
   const client = await cluster.client(1, token!);
   const keys = Array.from({ length: 25 }, (_, at) => `k${at}`);
   expect(await client.transact((tx) => tx.getMany(keys))).toEqual(keys.map(() => null));
+  const afterFailure = client.transact(async (tx) => {
+    expect((await failure(tx.get("secret"))).code).toBe("forbidden");
+    return await tx.getMany(keys);
+  });
+  expect(await afterFailure).toHaveLength(25);
 });
