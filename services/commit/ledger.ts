@@ -11,6 +11,8 @@ import { absent, hasVoted, isFinal, type VoteStatus } from "./votes.ts";
 /** An entry is kept for one or two periods after its last use. A period ends early when it has this many. */
 const periodMs = 2_000;
 const entriesMax = 32_768;
+/** A recovery waits this long before it forces a group. */
+const oldVoteMs = 1_000;
 
 const noGroups: readonly GroupId[] = [];
 
@@ -30,6 +32,8 @@ export interface Entry extends MultiGroupId {
   isReady: boolean;
   /** The commands that name it, and are not ready. */
   successors: Entry[] | null;
+  /** Its old votes have been dropped: see `dropOldVotes`. */
+  isRefreshed: boolean;
   /** The resolver is about to examine it. */
   isQueued: boolean;
 }
@@ -83,6 +87,18 @@ export class Ledger {
     return status.kind === "yes" && local.lost.includesAny(entry.participants) ? own : status;
   }
 
+  /**
+   * Call when a group reports the command as absent. That group may have voted, and lost its part in a recovery. Another
+   * may then have committed since its own yes, so it must be asked again. Returns whether a vote was dropped.
+   */
+  dropOldVotes(entry: Entry): boolean {
+    if (entry.isRefreshed || entry.participants.length <= 2) return false;
+    entry.isRefreshed = true;
+    const { reports } = entry;
+    const kept = reports.filter(({ status, atMs }) => status.kind !== "yes" || this.nowMs - atMs < oldVoteMs);
+    return reports.splice(0, Infinity, ...kept).length > kept.length;
+  }
+
   tick(ms: Millis): void {
     this.nowMs += ms;
     if (this.nowMs - this.#rotatedMs >= periodMs) this.#rotate();
@@ -100,6 +116,7 @@ export class Ledger {
       reports: [],
       isReady: false,
       successors: null,
+      isRefreshed: false,
       isQueued: false,
     };
     if (this.#current.size >= entriesMax) this.#rotate();

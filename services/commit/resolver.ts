@@ -159,6 +159,7 @@ export class Resolver {
 
   #decide(replica: Replica, parked: Parked, entry: Entry): void {
     const statuses = entry.participants.map((group) => this.#ledger.statusOf(group, entry, replica.home));
+    if (statuses.some(isAbsent) && this.#ledger.dropOldVotes(entry)) return this.#enqueue(entry);
     if (!this.#isReady(entry, statuses)) return;
     const decision = decisionOf(statuses);
     assert(decision !== null, "Cannot decide a command that is ready");

@@ -151,3 +151,20 @@ test("commands that are decided and dropped during a check are no finding", asyn
   isOver = true;
   await load;
 });
+
+test("an intact group follows another's commit, although the recovered group lacks the command", async () => {
+  await using cluster = await start(256);
+  const write = (value: string): Promise<unknown> =>
+    cluster.at("ap1").txn().put("ap/k", value).put("eu/k", value).put("us/k", value).commit();
+  await write("old");
+  await cluster.sleep(500);
+  // eu1 gets the vote of ap, but neither the part nor the vote of us. No detour is tried this early.
+  cluster.cut(["eu1"], ["us1"]);
+  await write("new");
+  cluster.kill("us1");
+  await cluster.sleep(8_000);
+  expect(parkedAt(cluster, "eu1")).toBe(1);
+  await recover(cluster);
+  const entries = await cluster.at("ap1").kv.getMany(["ap/k", "eu/k", "us/k"]);
+  expect(entries.map((entry) => entry!.text())).toEqual(["new", "new", "old"]);
+});
