@@ -24,7 +24,7 @@ function start(): Promise<Cluster> {
 
 async function post(cluster: Cluster, path: string, body: object): Promise<{ kvs: { key: string }[] }> {
   const request = { method: "POST", body: JSON.stringify(body) };
-  return await (await fetch(`${cluster.node("ap1").etcdUrl}/v3/kv/${path}`, request)).json();
+  return await (await fetch(`${cluster.node("ap1").etcdUrl}/v3/${path}`, request)).json();
 }
 
 async function run(cluster: Cluster, command: string): Promise<string> {
@@ -35,7 +35,7 @@ async function run(cluster: Cluster, command: string): Promise<string> {
 
 async function orderIn(cluster: Cluster): Promise<typeof saved> {
   const by = async (sort_target: string): Promise<string> => {
-    const { kvs } = await post(cluster, "range", {
+    const { kvs } = await post(cluster, "kv/range", {
       key: btoa("0"),
       range_end: btoa("a"),
       sort_target,
@@ -49,7 +49,7 @@ async function orderIn(cluster: Cluster): Promise<typeof saved> {
 beforeAll(async () => {
   directory = await mkdtemp(join(tmpdir(), "carillon-etcd-order-"));
   await using source = await start();
-  for (const key of "xxxxxx95175") await post(source, "put", { key: btoa(key) });
+  for (const key of "xxxxxx95175") await post(source, "kv/put", { key: btoa(key) });
   // A move stores the entries in the order of their keys.
   for (const group of ["us", "ap"]) await run(source, `keys move ${group} --prefix etcd/`);
   expect(await orderIn(source)).toEqual(saved);
@@ -68,16 +68,16 @@ test.each([
   "%s keeps both orders (etcd was used: %p)",
   async (command, isUsed) => {
     await using cluster = await start();
-    if (isUsed) await post(cluster, "range", { key: btoa("x") });
+    if (isUsed) await post(cluster, "kv/range", { key: btoa("x") });
     await run(cluster, command);
-    await post(cluster, "put", { key: btoa("0") });
+    await post(cluster, "kv/put", { key: btoa("0") });
     expect(await orderIn(cluster)).toEqual({ CREATE: `${saved.CREATE} 0`, MOD: `${saved.MOD} 0` });
   },
 );
 
 test("a store with only the counter lists it, and keeps the order of creation for the requests of earlier releases", async () => {
   await using cluster = await start();
-  await post(cluster, "range", { key: btoa("x") });
+  await post(cluster, "kv/range", { key: btoa("x") });
   const { entries } = await cluster.at(1).kv.scan({ limit: 1, keysOnly: true });
   expect(entries.map(({ key }) => key)).toEqual([counterKey]);
   const headers = { "content-type": "application/x-ndjson", "if-none-match": "*" };
@@ -93,3 +93,23 @@ test("leases are restored after their keys", () => {
   expect([...order.release(false)]).toEqual([]);
   expect([...order.release(true)].flat().map(({ key }) => binaryString(key))).toEqual(keys.toReversed());
 });
+
+test.each(["keep", "replace"])(
+  "a restore leaves each lock with its holder (--existing %s)",
+  async (existing) => {
+    await using cluster = await start();
+    const join = async (key: string): Promise<void> => {
+      const lease = key.at(-1);
+      await post(cluster, "lease/grant", { ID: lease, TTL: 600 });
+      await post(cluster, "kv/put", { key: btoa(key), lease });
+    };
+    // Lock 1 gets a new holder, lock 2 a waiter, and election 3 is lost after its leader has proclaimed.
+    for (const key of ["1/1", "2/2", "3/3", "3/4", "3/3"]) await join(key);
+    await run(cluster, `backup save ${existing}`);
+    for (const ID of [1, 3, 4]) await post(cluster, "lease/revoke", { ID });
+    for (const key of ["1/5", "2/6"]) await join(key);
+    await run(cluster, `backup restore ${existing} --existing ${existing}`);
+    const queues = (await orderIn(cluster)).CREATE.split(" ").sort((a, b) => parseInt(a) - parseInt(b));
+    expect(queues).toEqual(["1/5", "1/1", "2/2", "2/6", "3/3", "3/4"]);
+  },
+);

@@ -26,7 +26,7 @@ import type { Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
 import { sessionOf } from "../sessions.ts";
 import { writeCondition } from "./conditions.ts";
-import { countAbove } from "./import_etcd.ts";
+import { behindHolders, countAbove } from "./import_etcd.ts";
 
 export const importRoutes: Routes = {
   "POST /v1/kv": route({
@@ -97,13 +97,15 @@ async function afterCounter(call: RouteCall, entries: readonly Listed[], write: 
   const counter = entries.findLast(({ key }) => binaryString(key) === counterKey);
   const result = counter === undefined ? null : write(counter);
   const created = entries.map((entry) => sourceMetadata(entry)?.create ?? 0).filter(Number.isSafeInteger);
+  let types: ReadonlyMap<NewEntry, string> = new Map();
   try {
     await result;
+    types = await behindHolders(call.service, entries, () => call.remaining());
     await countAbove(call.service, Math.max(0, ...created), () => call.remaining());
   } catch (error) {
     write = () => Promise.reject(error);
   }
-  return (entry) => entry === counter ? result : write(entry);
+  return (entry) => entry === counter ? result : write({ ...entry, type: types.get(entry) ?? entry.type });
 }
 
 interface Listed extends NewEntry {
