@@ -142,9 +142,10 @@ export type Input =
   | { readonly kind: "configure"; readonly topology: Topology }
   /**
    * Most acceptors of the group are permanently lost, with their disks. This node continues alone
-   * with what it has; an operator has accepted the loss of everything else.
+   * with what it has; an operator has accepted the loss of everything else. `command` is ordered before
+   * anything that the new epoch serves.
    */
-  | { readonly kind: "force"; readonly group: GroupId }
+  | { readonly kind: "force"; readonly group: GroupId; readonly command?: Uint8Array | undefined }
   /** The node is about to stop. It gives up its read leases, so that no write has to wait for them to expire. */
   | { readonly kind: "stopping" }
   /** Transfers leadership to `to` (0: the best candidate). */

@@ -306,7 +306,7 @@ export class CoreNode {
       case "watch":
         return this.#contacts.watch(input.nodes);
       case "force":
-        return this.#groups.get(input.group)?.readLeases.force();
+        return this.#groups.get(input.group)?.epochs.requestForce(input.command);
       case "stopping":
         return void (this.#context.isStopping = true);
       case "handover":

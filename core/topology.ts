@@ -92,6 +92,8 @@ export interface LostGroup {
   readonly name: string;
   /** The group that took its place. 0.2.0 did not record it. */
   readonly successor?: GroupId;
+  /** The timestamp at which it was given up. Recorded with `successor`. */
+  readonly until?: number;
   /** The nodes that have logged their commits with it, and decide no more. Absent once all have. */
   readonly fenced?: readonly NodeId[];
 }

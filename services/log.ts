@@ -34,7 +34,7 @@ import { type Logs, unexpectedResult } from "./log/logs.ts";
 import { parseFrom, parseOffset, pastTail, resolveOffset, trimmed } from "./log/offsets.ts";
 import { dated, OneRecord } from "./log/record.ts";
 import { listedRetentions, orderRetention } from "./log/retain.ts";
-import { refuseLostRecords } from "./log/tail.ts";
+import { refuseLostRecords, refuseRestoredRecords } from "./log/tail.ts";
 import { parseTimes } from "./log/arguments.ts";
 
 export class OneLog implements Omit<Log, "tail" | "consume" | "consumer"> {
@@ -124,6 +124,9 @@ export class OneLog implements Omit<Log, "tail" | "consume" | "consumer"> {
       options?.consistency === "session" && options.after !== undefined && options.generation !== undefined
     ) {
       refuseLostRecords(context, log.home, this.name, options.after);
+      const checked = typeof options.from === "number" &&
+        refuseRestoredRecords(context, log, options.from, options.after);
+      if (checked) await checked;
     }
 
     const from = resolveOffset(this.name, machine.extent(log.name), wanted, clamp);

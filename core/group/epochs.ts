@@ -2,9 +2,9 @@
  * Tracks the epochs of a group and carries out the change from one to the next. core/epoch.ts has
  * the rules.
  */
-import type { Entry } from "../entry.ts";
+import { type Batch, type Entry, type EntryKind, packCommands } from "../entry.ts";
 import { type BegunEpoch, type Epoch, epochOf, type EpochStart, packEpoch } from "../epoch.ts";
-import { type Ballot, ballot, ballotRound, type Instance, type NodeId } from "../ids.ts";
+import { type Ballot, ballot, ballotRound, type Instance, type NodeId, origin } from "../ids.ts";
 import { endOf, type Position, start as beforeAll } from "../position.ts";
 import type { GroupSpec } from "../topology.ts";
 import type { Group } from "./group.ts";
@@ -16,6 +16,8 @@ const founding: EpochStart = { instance: 0, ballot: 0 };
 
 export class Epochs {
   readonly #group: Group;
+  /** Logged in one record with the next forced epoch, so that no crash can separate them. */
+  #forcedCommand: Uint8Array | undefined;
   /** The group as the topology specifies it. */
   #given: GroupSpec;
   /** The most recent epochs, ascending. Empty during the first epoch. */
@@ -135,28 +137,41 @@ export class Epochs {
     node.epochBegan(this.#group.id);
   }
 
+  /** Forces an epoch once the read leases have run out. */
+  requestForce(command: Uint8Array | undefined): void {
+    this.#forcedCommand = command;
+    this.#group.readLeases.force();
+  }
+
   /**
    * Begins an epoch with this node as the only acceptor. Its whole log becomes decided; anything
    * that a quorum acknowledged and this node lacks is lost.
    */
   force(): void {
-    const { log, acceptor, clock, context } = this.#group;
+    const { log, acceptor, clock, context, proposer } = this.#group;
     const { self, incarnation } = context;
     const number = Math.max(this.number, this.#given.epoch?.number ?? 0) + 1;
     const own = ballot(ballotRound(acceptor.promised) + 1, self);
     const bytes = packEpoch({ number, acceptors: [self], q1: 1, q2: 1, lives: [incarnation] });
-    const entry: Entry = {
-      instance: log.last + 1,
-      ballot: own,
-      stamp: clock.stamp(1),
-      count: 1,
-      slotBase: log.slots,
-      slots: 1,
-      kind: "epoch",
-      batches: [{ origin: 0, sequence: number, count: 1, bytes }],
-    };
+    const added: Entry[] = [];
+    const add = (kind: EntryKind, batch: Omit<Batch, "count">): void =>
+      void added.push({
+        instance: log.last + 1 + added.length,
+        ballot: own,
+        stamp: clock.stamp(1),
+        count: 1,
+        slotBase: log.slots + added.length,
+        slots: 1,
+        kind,
+        batches: [{ ...batch, count: 1 }],
+      });
+    if (this.#forcedCommand !== undefined) {
+      const bytes = packCommands([this.#forcedCommand]);
+      add("batch", { origin: origin(self, incarnation), sequence: proposer.reserve(), bytes });
+    }
+    add("epoch", { origin: 0, sequence: number, bytes });
     const undecided = log.suffix.filter(({ instance }) => instance > log.decided);
-    acceptor.learn(own, log.decided, [...undecided, entry]);
+    acceptor.learn(own, log.decided, [...undecided, ...added]);
   }
 
   /** Records the truncation, because the journal still has the dropped entries. */

@@ -29,6 +29,7 @@ import type {
   MovedLogs,
   MoveRange,
   RecoveryOptions,
+  RestoreOptions,
   RevokeOptions,
   TokenTerms,
 } from "./arguments.ts";
@@ -128,7 +129,7 @@ export interface AdminChanges {
   /** Repairs what `check` finds, and checks again. It continues if the caller times out. */
   repair(options?: AdminOptions): Promise<RepairReport>;
   /** Call before restoring a backup. Reads from before the cluster's first write then get `compacted`. False during an upgrade. */
-  announceRestore(options?: AdminOptions): Promise<{ readonly announced: boolean }>;
+  announceRestore(options?: RestoreOptions): Promise<{ readonly announced: boolean }>;
 }
 
 /** The methods that change credentials. Adding one needs a root token at the node. */

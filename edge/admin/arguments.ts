@@ -109,6 +109,15 @@ export const MovedLogs = object({
   source: optional(nonEmpty, "The group or region that has the logs now.", "main"),
 }, "The logs that match all given fields; without any, all logs.");
 
+export type RestoreOptions = Static<typeof RestoreOptions>;
+export const RestoreOptions = object({
+  ...call,
+  replaces: optional(
+    flag,
+    "This cluster takes the place of the backup's, so all its own history of keys counts as compacted too.",
+  ),
+});
+
 export type RecoveryOptions = Static<typeof RecoveryOptions>;
 export const RecoveryOptions = object({
   ...call,

@@ -29,7 +29,7 @@ const descriptionsAt = (nowMs: () => number): {
     return [name, { region: options?.region, link: options?.link, http }];
   },
   repair: () => ["cluster", {}],
-  announceRestore: () => ["cluster", {}],
+  announceRestore: (options) => ["cluster", { replaces: options?.replaces }],
   splitKeys: (key, group) => [group, { key }],
   // These validate first, because malformed input could have a token in any field.
   createToken: (name, terms) => {

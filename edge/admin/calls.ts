@@ -109,7 +109,7 @@ export const adminCalls: Readonly<Record<AdminMethod, AdminCall>> = {
   finishRecovery: call("DELETE /v1/recovery", { lost }, args.RecoveryOptions),
   check: call("GET /v1/check"),
   repair: call("POST /v1/repair"),
-  announceRestore: call("POST /v1/restores"),
+  announceRestore: call("POST /v1/restores", {}, args.RestoreOptions),
   whoami: call("GET /v1/whoami"),
   credentials: call("GET /v1/credentials", {}, args.ListOptions),
   audit: call("GET /v1/audit", {}, args.AuditOptions),

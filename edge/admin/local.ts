@@ -147,7 +147,9 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
       return config;
     },
     check: async (options) => await control(options).check(),
-    announceRestore: async (options) => ({ announced: await control(options).announceRestore() }),
+    announceRestore: async (options) => ({
+      announced: await control(options).announceRestore(options?.replaces),
+    }),
     repair: async (options) => await control(options).repair(),
 
     links: () => linkReport(sources),

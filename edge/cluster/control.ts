@@ -77,7 +77,7 @@ export interface ControlOptions {
   readonly view: () => NodeView;
   readonly self: NodeId;
   /** Forces this node to become the group's only acceptor. */
-  readonly force: (group: GroupId) => void;
+  readonly force: (group: GroupId) => void | Promise<void>;
   /** Contacts these nodes (default: all), with which this node may exchange no heartbeats otherwise. */
   readonly survey?: (nodes?: readonly NodeId[]) => Promise<void>;
   readonly after: (ms: number, callback: () => void) => unknown;
@@ -85,7 +85,7 @@ export interface ControlOptions {
   readonly logsIn: (group: string) => Promise<readonly string[]>;
   /** The groups that have some of these logs. If absent, there are no logs. */
   readonly homesOf?: (selection: LogSelection) => Promise<readonly GroupId[]>;
-  readonly announceRestore?: (options: CallOptions) => Promise<boolean>;
+  readonly announceRestore?: (options: CallOptions, replaces: boolean) => Promise<boolean>;
   /** Returns a new join token and its listing. */
   readonly newToken: () => { readonly token: string; readonly join: string };
   /** Whether this node has an etcd port, whose keys must not be split over groups. */
@@ -324,7 +324,7 @@ export class ClusterControl {
       );
     }
     const before = forcedGroups(topology, view());
-    for (const group of groups) force(group);
+    await Promise.all(groups.map((group) => force(group)));
     // A group with read leases begins its new epoch only when they have run out.
     const isLeased = (id: GroupId): boolean =>
       groupById(topology, id).leaseHolders !== undefined ||
@@ -370,7 +370,7 @@ export class ClusterControl {
       lost,
       names,
       view(),
-      { self, incarnations: this.#incarnations },
+      { self, now: view().groups[0]!.clock, incarnations: this.#incarnations },
       situation.emptied,
     );
     return this.#configOf(await this.#configStore.change(change, { lost }));
@@ -411,9 +411,9 @@ export class ClusterControl {
     }
   }
 
-  async announceRestore(): Promise<boolean> {
+  async announceRestore(replaces = false): Promise<boolean> {
     const { announceRestore, effects, signal } = this.#options;
-    return await announceRestore?.(carrying({ ...signal && { signal } }, effects)) ?? false;
+    return await announceRestore?.(carrying({ ...signal && { signal } }, effects), replaces) ?? false;
   }
 
   check(): Promise<CheckReport> {

@@ -3,7 +3,7 @@
  * nothing that the lost nodes have stored or sent applies to it. Every node then acknowledges that its commits with the
  * lost group are logged. Only after that are the other commands aborted; see services/commit/lost_groups.ts.
  */
-import type { GroupId, NodeId } from "../../core/ids.ts";
+import type { GroupId, NodeId, Stamp } from "../../core/ids.ts";
 import { type GroupSpec, type LostGroup, nextGroupOf } from "../../core/topology.ts";
 import { isFirst } from "../../services/replica/replicas.ts";
 import type { Change } from "./changes.ts";
@@ -16,6 +16,8 @@ import { unacknowledgedBy } from "./removal.ts";
 /** The node that gives groups up. */
 export interface Survivor {
   readonly self: NodeId;
+  /** Its hybrid clock. */
+  readonly now: Stamp;
   /** The current incarnation of each reachable node. */
   readonly incarnations: ReadonlyMap<NodeId, number>;
 }
@@ -34,7 +36,10 @@ export function giveUpGroups(ids: readonly GroupId[], survivor: Survivor, remove
       firstGroups,
       nextGroup: nextGroupOf(document),
       groups: document.groups.filter((group) => !lost.includes(group)),
-      lostGroups: [...lostGroups, ...lost.map(({ id, name }) => ({ id, name, fenced: [] }))],
+      lostGroups: [
+        ...lostGroups,
+        ...lost.map(({ id, name }) => ({ id, name, until: survivor.now, fenced: [] })),
+      ],
     });
     const next = lost.reduce((before, group) => {
       const added = addGroup(group.name, successorRoles(rest, group, survivor.self), survivor.incarnations)(

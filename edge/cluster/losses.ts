@@ -5,12 +5,12 @@ import { start } from "../../core/position.ts";
 import type { GroupSpec, LostGroup, Topology } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import type { Context } from "../../services/call/context.ts";
-import { announceLoss } from "../../services/losses/announce.ts";
-import { isAnnounced, type LossId } from "../../services/machines/kv/losses.ts";
+import { ownsCounter, revisionAfterLoss } from "../../services/losses/revisions.ts";
+import { kvService, stamp } from "../../services/machines/command.ts";
+import { encodeAnnounce, isAnnounced, type LossId } from "../../services/machines/kv/losses.ts";
 
-const pollMs = 10;
-/** Long enough for read leases to run out, and for an election. */
-const withinMs = 10_000;
+/** The local read waits only if this node has lost the configuration too. */
+const readMs = 200;
 
 export const givenUp: LossId = { cause: "give-up", epoch: 0 };
 
@@ -30,29 +30,28 @@ export function successorOf({ groups }: Topology, { name, successor }: LostGroup
 }
 
 /**
- * Call immediately before this node forces the group, when it still knows how far its log is complete. The group serves
- * clients long before the recovery ends. If this fails, the repair at that end announces the loss.
+ * The command that this node logs as it forces the group, when it still knows how far its log is complete. Without one, the
+ * repair at the end of the recovery announces the loss.
  */
-export async function announceForced(context: Context, id: GroupId, view: () => NodeView): Promise<void> {
-  const { orderer, upgraded, requests, mono, after } = context;
-  const group = orderer.topology.groups.find((one) => one.id === id);
-  const seen = () => view().groups.find((one) => one.group === id);
-  const before = seen();
-  if (group === undefined || before === undefined || group.spans.length > 0 || !upgraded.reached(4)) return;
+export async function announcementOf(
+  context: Context,
+  id: GroupId,
+  view: () => NodeView,
+): Promise<Uint8Array | undefined> {
+  const { orderer: { topology }, upgraded, replicas } = context;
+  const group = topology.groups.find((one) => one.id === id);
+  const seen = view().groups.find((one) => one.group === id);
+  if (group === undefined || seen === undefined || group.spans.length > 0 || !upgraded.reached(4)) return;
   // An earlier recovery whose announcement is missing has lost older history.
-  const announced = context.replicas.kvs.get(id)?.machine.losses.all ?? [];
-  const isOnlyLoss = recordedLosses(orderer.topology, group).every((one) => isAnnounced(announced, one));
-  const wholeStamp = orderer.topology.order.merge === "ts" && { group: 0xffff, minor: 0xff };
-  const since = isOnlyLoss ? { ...before.frontier, ...wholeStamp } : start;
-  for (const end = mono() + withinMs; mono() < end && !requests.closed;) {
-    await new Promise<void>((resolve) => after(pollMs, resolve));
-    const { epoch } = seen() ?? before;
-    try {
-      if (epoch > before.epoch) {
-        return await announceLoss(context, group, { cause: "recovery", epoch, since });
-      }
-    } catch (error) {
-      if (!(error instanceof CarillonError)) return orderer.report(error);
-    }
+  const announced = replicas.kvs.get(id)?.machine.losses.all ?? [];
+  const isOnlyLoss = recordedLosses(topology, group).every((one) => isAnnounced(announced, one));
+  const wholeStamp = topology.order.merge === "ts" && { group: 0xffff, minor: 0xff };
+  const since = isOnlyLoss ? { ...seen.frontier, ...wholeStamp } : start;
+  const epoch = Math.max(seen.epoch, group.epoch?.number ?? 0) + 1;
+  try {
+    const revision = ownsCounter(group) ? await revisionAfterLoss(context, { timeoutMs: readMs }) : 0;
+    return stamp(encodeAnnounce({ cause: "recovery", epoch, since, until: start, revision }), kvService, 0);
+  } catch (error) {
+    if (!(error instanceof CarillonError)) throw error;
   }
 }

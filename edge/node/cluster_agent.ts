@@ -8,7 +8,7 @@ import type { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
 import { ClusterCheck } from "../cluster/check/check.ts";
 import { ClusterControl } from "../cluster/control.ts";
 import { type ClusterDocument, publicKeysOf } from "../cluster/document.ts";
-import { announceForced } from "../cluster/losses.ts";
+import { announcementOf } from "../cluster/losses.ts";
 import { Reconciler } from "../cluster/reconciler.ts";
 import { isListing } from "../cluster/refusals.ts";
 import { withLeaseHolders } from "../cluster/regions/leases.ts";
@@ -119,11 +119,8 @@ export class ClusterAgent {
       view,
       self,
       commandLevel: () => services.commandLevel(),
-      announceRestore: (options) => announceRestore(services.context, options),
-      force: (group) => {
-        void announceForced(services.context, group, view);
-        node.force(group);
-      },
+      announceRestore: (options, replaces) => announceRestore(services.context, options, replaces),
+      force: async (group) => node.force(group, await announcementOf(services.context, group, view)),
       survey: (nodes) => node.survey(nodes),
       after,
       // The node that finally removes the group checks again.

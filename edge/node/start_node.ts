@@ -225,8 +225,8 @@ export class RunningNode {
   }
 
   /** Forces the group to continue with this node alone, without a quorum. See the core's input of the same name. */
-  force(group: GroupId): void {
-    this.#host.submit({ kind: "force", group });
+  force(group: GroupId, command?: Uint8Array): void {
+    this.#host.submit({ kind: "force", group, command });
   }
 
   get standing(): Standing {

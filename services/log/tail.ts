@@ -3,7 +3,7 @@
  * own pace, and gets `trimmed` if the log is trimmed past its offset.
  */
 import type { GroupId } from "../../core/ids.ts";
-import { formatPosition } from "../../core/position.ts";
+import { comparePositions, formatPosition } from "../../core/position.ts";
 import type { LogRecord, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { parseAfter } from "../call/parse.ts";
@@ -21,6 +21,26 @@ export const tailPage = { limit: 64, bytes: 64 << 10 } as const;
 export function refuseLostRecords({ replicas }: Context, home: GroupId, name: string, after: Version): void {
   const loss = replicas.kvs.get(home)?.machine.losses.between(parseAfter(after));
   if (loss?.cause === "recovery") throw lostError(`continue reading log "${name}"`, loss);
+}
+
+/**
+ * The same for a reader that comes from the cluster of a restored backup. A log of this cluster may be older than its first
+ * key, so the position alone does not tell: the reader's last record must also have been written after it.
+ */
+export function refuseRestoredRecords(
+  { replicas }: Context,
+  log: Found,
+  from: number,
+  after: Version,
+): Promise<void> | undefined {
+  const position = parseAfter(after);
+  const loss = replicas.kvs.get(log.home)?.machine.losses.between(position);
+  const { first, next } = log.machine.extent(log.name);
+  if (loss === undefined || from <= first) return;
+  return Promise.resolve(from > next ? [] : log.machine.read(log.name, from - 1, 1, 1)).then(([last]) => {
+    if (last !== undefined && comparePositions(last.position, position) <= 0) return;
+    throw lostError(`continue reading log "${plainName(log.name)}"`, loss);
+  });
 }
 
 export class LocalTail {

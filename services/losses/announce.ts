@@ -11,29 +11,33 @@ import { counterKey } from "../machines/kv/etcd_layout.ts";
 import { encodeAnnounce, type Loss, type LossId } from "../machines/kv/losses.ts";
 import { ownsCounter, revisionAfterLoss } from "./revisions.ts";
 
-/** Idempotent, and needs command level 4. `since`: the group's history is known to be complete up to here. */
+/** Idempotent, and needs command level 4. All earlier history of the group counts as lost. */
 export async function announceLoss(
   context: Context,
   group: GroupSpec,
-  loss: LossId & Partial<Pick<Loss, "since">>,
+  loss: LossId,
   options?: CallOptions,
 ): Promise<void> {
   const revision = ownsCounter(group) ? await revisionAfterLoss(context, options) : 0;
-  await announce(context, group.id, { since: start, ...loss, until: start, revision }, options);
+  await announce(context, group.id, { ...loss, since: start, until: start, revision }, options);
 }
 
 /**
  * Announces that the time before this cluster's first write belongs to another cluster. Its own history stays readable, so a
- * restore beside live data can still be reverted. Returns false below command level 4.
+ * restore beside live data can still be reverted, unless it `replaces` that cluster. Returns false below command level 4.
  */
-export async function announceRestore(context: Context, options?: CallOptions): Promise<boolean> {
+export async function announceRestore(
+  context: Context,
+  options?: CallOptions,
+  replaces = false,
+): Promise<boolean> {
   if (!await context.upgraded.supports(4, options)) return false;
   const { groups, order } = context.orderer.topology;
   // Under `rr`, there are no times, and every history has the same positions.
   if (order.merge !== "ts") return true;
   const ids = groups.filter(({ spans }) => spans.length === 0).map(({ id }) => id);
   const calling = { what: () => "announce the restore", options, avoidsLag: true };
-  const firsts = await Promise.all(
+  const firsts = replaces ? [] : await Promise.all(
     ids.map((group) => context.peers.call(firstWriteCall, [group], { group, args: null }, calling)),
   );
   const [first] = firsts.filter((one) => one !== null).sort(comparePositions);

@@ -321,6 +321,7 @@ export class Replicas {
     const kv = group.spans.length === 0
       ? new KvMachine({ ...this.#limits, historyBytes: this.#historyBytes, isKeyless }, files)
       : null;
+    kv?.losses.succeed(topology.lostGroups?.find(({ successor }) => successor === group.id));
     const log =
       group.id !== metaId && group.spans.length === 0 && reaching.every((id) => this.#replicates(id))
         ? new LogMachine(group.id, logFiles, topology.order.merge === "ts")

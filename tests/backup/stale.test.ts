@@ -65,7 +65,7 @@ test("a backup has only what each group owns", async () => {
   expect([part.logs, part.missing!.logs]).toEqual([[], [{ name: "jobs", group: "ap" }]]);
 });
 
-test("a restore fails if the cluster fails its check", async () => {
+test("a restore fails if one of its groups fails the check", async () => {
   await using cluster = await afterMissedMove();
   const { code, stderr } = await cluster.carillon("ap1", [
     "backup",
@@ -76,6 +76,10 @@ test("a restore fails if the cluster fails its check", async () => {
   ]);
   expect(stderr).toMatch(/is restored, but the cluster fails its check.*carillon recover --repair/s);
   expect(code).toBe(1);
+  for (const only of [["--group", "eu"], ["--prefix", "sin/"]]) {
+    expect(await cluster.carillon("ap1", ["backup", "restore", fixture, "--existing", "keep", ...only]))
+      .toMatchObject({ code: 0, stderr: expect.stringContaining("carillon recover --repair") });
+  }
 });
 
 test.each([[[]], [["--existing", "replace"]]])(

@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import { type Position, start } from "../../core/position.ts";
 import type { Topology } from "../../core/topology.ts";
+import { readDocument } from "../../edge/cluster/document.ts";
 import { givenUp, recordedLosses } from "../../edge/cluster/losses.ts";
 import { headerBytes } from "../../services/machines/command.ts";
 import { lossGap } from "../../services/machines/kv/etcd_layout.ts";
@@ -13,6 +14,7 @@ import { DataFiles } from "../../services/machines/store/data_files.ts";
 import { Reader } from "../../services/memory/bytes.ts";
 import fixture from "../data/losses_1.json" with { type: "json" };
 import lostGroups from "../data/lost_groups_1.json" with { type: "json" };
+import stored from "../data/lost_groups_2.json" with { type: "json" };
 
 const at = (major: number): Position => ({ major, group: 1, minor: 0 });
 const loss: Loss = { cause: "recovery", epoch: 2, since: at(10), until: start, revision: 7 };
@@ -64,4 +66,15 @@ test("the record is bounded, and still covers every loss", () => {
 test("a configuration of an earlier release shows which group was given up", () => {
   const topology = lostGroups as unknown as Topology;
   expect(topology.groups.flatMap((group) => recordedLosses(topology, group))).toEqual([givenUp]);
+});
+
+test("stored configurations keep their record of a recovery and a give-up", () => {
+  const [recovered, replaced] = [readDocument(stored.recovered)!, readDocument(stored.givenUp)!];
+  expect(recordedLosses(recovered, recovered.groups[0]!)).toEqual([{ cause: "recovery", epoch: 1 }]);
+  // The id identifies the successor, whatever its name.
+  const renamed = { ...replaced.groups[0]!, name: "other" };
+  expect(recordedLosses({ ...replaced, groups: [renamed] }, renamed)).toEqual([givenUp]);
+  const [machine, { until }] = [new KvMachine(), stored.givenUp.lostGroups[0]!];
+  machine.losses.succeed(replaced.lostGroups![0]);
+  expect([until - 1, until].map((major) => machine.retains(at(major)))).toEqual([false, true]);
 });

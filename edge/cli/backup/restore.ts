@@ -2,7 +2,7 @@
 import { CarillonError, restated } from "../../../core/errors.ts";
 import type { KeyRange } from "../../../core/topology.ts";
 import type { Carillon } from "../../../services/api.ts";
-import { contains } from "../../../services/machines/keys.ts";
+import { contains, overlap } from "../../../services/machines/keys.ts";
 import { counterKey } from "../../../services/machines/kv/etcd_layout.ts";
 import { binaryBytes, binaryString } from "../../../services/memory/bytes.ts";
 import { textBinary } from "../../../services/memory/text.ts";
@@ -124,7 +124,9 @@ async function restoreInto(
       mayHaveData: existing !== undefined,
       hasData,
     }));
-  if (!call.on("dry-run")) await announceRestore(call, carillon.admin);
+  if (!call.on("dry-run")) {
+    await announceRestore(call, carillon, head, existing === undefined && prefix === undefined);
+  }
   const restoring = call.on("dry-run")
     ? null
     : await restoreData(call, carillon, backup, request, only, layout.homes);
@@ -138,7 +140,9 @@ async function restoreInto(
       { layout: { changes, relocations, differences } },
     ...credentials && { credentials },
   };
-  if (restoring?.problems.size === 0) await checkCluster(call, carillon.admin);
+  if (restoring?.problems.size === 0) {
+    await checkCluster(call, carillon.admin, (group) => isTarget(call, carillon, group));
+  }
   if (restoring !== null) return await report(call, restoring, settings);
   if (call.output.format !== "text") await call.output.json({ dryRun: true, ...settings });
   else await call.output.note("Nothing was changed (dry run)");
@@ -184,6 +188,17 @@ async function restoreData(
     await progress.clear();
   }
   return restoring;
+}
+
+async function isTarget(call: Call, carillon: CarillonWithAdmin, group: string): Promise<boolean> {
+  const prefix = call.text("prefix");
+  if (prefix === undefined) return group === (call.text("group") ?? group);
+  const options = timeoutOf(call);
+  const [{ groups }, logs] = await Promise.all([carillon.admin.config(options), carillon.logs(options)]);
+  return logs.some((log) => log.group === group && log.name.startsWith(prefix)) ||
+    groups.some(({ name, keys }) =>
+      name === group && keys.some((range) => overlap(range, prefixRange(prefix)))
+    );
 }
 
 async function noteStale({ output }: Call, { staleKeys }: Joined): Promise<void> {

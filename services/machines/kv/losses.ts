@@ -6,6 +6,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { comparePositions, formatPosition, latest, type Position, start } from "../../../core/position.ts";
+import type { LostGroup } from "../../../core/topology.ts";
 import { positionBytes, Reader, Writer } from "../../memory/bytes.ts";
 import { headerBytes } from "../command.ts";
 import { corrupt } from "../restore.ts";
@@ -35,14 +36,31 @@ const lossesMax = 64;
 export class Losses {
   /** In ascending order of `until`. */
   #all: readonly Loss[] = [];
+  /** From the configuration, so it is not part of the replicated state. */
+  #givenUp: Loss | undefined;
   readonly #listeners = new Set<() => void>();
 
   get all(): readonly Loss[] {
     return this.#all;
   }
 
+  /** A group that replaces a lost one serves readers before it can order the announcement. */
+  succeed(lost: LostGroup | undefined): void {
+    if (lost?.until === undefined) return;
+    const until = { ...start, major: lost.until };
+    this.#givenUp = { cause: "give-up", epoch: 0, since: start, until, revision: 0 };
+  }
+
+  /** Whether its announcement would add nothing. */
+  has(loss: Loss): boolean {
+    if (loss.cause !== "restore") return isAnnounced(this.#all, loss);
+    return this.#all.some(({ cause, until }) =>
+      cause === "restore" && comparePositions(until, loss.until) >= 0
+    );
+  }
+
   add(loss: Loss): void {
-    let all = [...this.#all, loss];
+    let all = [...this.#all.filter(({ cause }) => cause === "recovery" || cause !== loss.cause), loss];
     if (all.length > lossesMax) {
       const [a, b] = all.filter(({ cause }) => cause === "recovery") as [Loss, Loss];
       const since = comparePositions(a.since, b.since) < 0 ? a.since : b.since;
@@ -54,14 +72,15 @@ export class Losses {
 
   /** The last loss that a reader of the history from `from` to `to` would meet. */
   between(from: Position, to: Position = from): Loss | undefined {
-    return this.#all.findLast(({ since, until }) =>
+    const known = this.#givenUp === undefined ? this.#all : [this.#givenUp, ...this.#all];
+    return known.findLast(({ since, until }) =>
       comparePositions(from, until) < 0 && comparePositions(since, to) < 0
     );
   }
 
   /** The last loss that a stream from this position would cross. */
   after(position: Position): Loss | undefined {
-    const last = this.#all.at(-1);
+    const last = this.#all.at(-1) ?? this.#givenUp;
     return last !== undefined && comparePositions(position, last.until) < 0 ? last : undefined;
   }
 

@@ -39,7 +39,7 @@ import { EtcdRevisions } from "./etcd_revisions.ts";
 import { History } from "./history.ts";
 import { historyItems } from "./history_snapshot.ts";
 import type { KeyRange } from "../keys.ts";
-import { isAnnounced, Losses, lostError, opAnnounce, readAnnounce } from "./losses.ts";
+import { Losses, lostError, opAnnounce, readAnnounce } from "./losses.ts";
 import { MoveSteps } from "./move_steps.ts";
 import { type MoveOp, Moves } from "./moves.ts";
 import { kvOutcomes, type KvResult, type Stored } from "./outcome.ts";
@@ -361,7 +361,7 @@ export class KvMachine implements Machine {
   #announce(position: Position, reader: Reader): KvResult {
     const loss = readAnnounce(position, reader);
     if (loss === null) return badRequest;
-    if (!isAnnounced(this.losses.all, loss)) {
+    if (!this.losses.has(loss)) {
       this.losses.add({
         ...loss,
         revision: loss.revision && this.revisions.skipLost(position, loss.revision),

@@ -95,7 +95,9 @@ test("an EventSource resumes in its own log only, and ids of events stay offsets
   const listen = async (headers: Record<string, string>) => {
     const response = await fetch(`${served.url}/v1/logs/l/records?from=0&limit=1`, { headers });
     const places: string[] = [];
-    const events = await Array.fromAsync(eventsOf(response.body!, (id) => places.push(id)));
+    const events = await Array.fromAsync(
+      eventsOf(response.body!, (id) => places.push(id.replace(/@[0-9a-f]{20}$/, ""))),
+    );
     return { status: response.status, ids: events.map(({ id }) => id), places };
   };
   expect(await listen(eventSource)).toEqual({ status: 200, ids: ["0"], places: ["start@0", "0@0"] });

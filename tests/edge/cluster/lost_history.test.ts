@@ -17,6 +17,8 @@ import { positionAt } from "../../../services/kv/as_of.ts";
 import { announceRestore } from "../../../services/losses/announce.ts";
 import { counterKey, encodeCounter } from "../../../services/machines/kv/etcd_layout.ts";
 import { EtcdRevisions } from "../../../services/machines/kv/etcd_revisions.ts";
+import { Losses } from "../../../services/machines/kv/losses.ts";
+import stored from "../../data/lost_groups_2.json" with { type: "json" };
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -202,6 +204,8 @@ test.each(["copy", "give-up"] as const)(
     expect(first).toBeLessThan(6e12);
     await cluster.sleep(2_000);
     expect(Buffer.concat(watch.events).toString()).toContain("compact_revision");
+    const { key, value } = stored.revision;
+    expect(Number((await cluster.at("n1").cluster!.get(key))!.text())).toBeGreaterThanOrEqual(Number(value));
     await cluster.restart(["n1"]);
     await cluster.sleep(3_000);
     expect(await revisionOf(cluster, "put")).toBe(first + 1);
@@ -286,4 +290,112 @@ test("a Deno KV watch shows that its key was given up", async () => {
   await recover(cluster, "give-up");
   await cluster.sleep(2_000);
   expect(events.map((frame) => Buffer.from(frame).includes("lost"))).toEqual([true, false]);
+});
+
+test.each(["copy", "give-up"] as const)(
+  "busy clients are never served before the announcement: %s",
+  async (how) => {
+    await using cluster = await start(how === "copy" ? ["n3", "n2"] : ["n3"]);
+    const { kv, admin } = cluster.node("n1");
+    await revisionOf(cluster, "put");
+    if (how === "copy") await lag(cluster);
+    await kv.put("a", "lost");
+    const lost = await revisionOf(cluster, "put");
+    await cluster.sleep(100);
+    const at = now(cluster);
+    await cluster.sleep(300);
+    cluster.kill("n3");
+    if (how === "copy") await cluster.open("n2");
+    await cluster.sleep(5_000);
+    const recovered = how === "copy"
+      ? cluster.node("n2").admin.forceRecovery(["n3"])
+      : admin.finishRecovery(["n3"], { giveUp: ["far"] });
+    const reads: Promise<string>[] = [];
+    const revisions: Promise<number>[] = [];
+    if (how === "copy") await recovered;
+    for (let turn = 0; turn < 100; turn++) {
+      reads.push(kv.get("a", { at }).then(() => "served", ({ code }) => code));
+      revisions.push(revisionOf(cluster, "put").catch(() => NaN));
+      await cluster.sleep(turn / 5);
+    }
+    await recovered;
+    expect(await Promise.all(reads)).not.toContain("served");
+    expect(await Promise.all(reads)).toContain("compacted");
+    const given = (await Promise.all(revisions)).filter(Number.isFinite);
+    expect(given).not.toBeEmpty();
+    expect(given.filter((revision) => revision <= lost || revision > 1e12)).toEqual([]);
+  },
+);
+
+test("a group that replaces a lost one refuses its past without the announcement", async () => {
+  await using cluster = await start();
+  const { kv, admin } = cluster.node("n1");
+  const time = now(cluster);
+  cluster.kill("n3");
+  await cluster.sleep(5_000);
+  using _ = spyOn(Losses.prototype, "has").mockReturnValue(true);
+  await cluster.control("n1").giveUp(["n3"], ["far"]);
+  await cluster.sleep(2_000);
+  await expectLost(kv, time);
+  expect(await kv.get("a", { at: now(cluster) })).toBeNull();
+  expect((await admin.check()).findings).toMatchObject([{ kind: "unannounced-loss" }]);
+});
+
+test.each(["copy", "give-up"] as const)(
+  "versions rise above those of a lost node with a fast clock: %s",
+  async (how) => {
+    await using cluster = await start(how === "copy" ? ["n3", "n2"] : ["n3"]);
+    if (how === "copy") await lag(cluster);
+    cluster.at("n3").context.orderer.multiGroup.observe(cluster.at("n3").context.now() + 3_600e6);
+    await cluster.node("n3").kv.put("a", "lost");
+    const lost = (await cluster.node("n3").kv.get("a"))!.version;
+    await recover(cluster, how);
+    await cluster.node("n2").kv.put("a", "new");
+    expect((await cluster.node("n2").kv.get("a"))!.version > lost).toBe(true);
+  },
+);
+
+/** Reads one record as an EventSource. Returns the id with which that would reconnect, or the error's code. */
+async function listen(cluster: Cluster, id?: string): Promise<string> {
+  const headers = {
+    accept: "text/event-stream",
+    "cache-control": "no-cache",
+    ...id && { "last-event-id": id },
+  };
+  const text = await (await fetch(`${cluster.url("n1")}/v1/logs/events/records?from=0&limit=1`, { headers }))
+    .text();
+  return [...text.matchAll(/^id: (.*)|"code":"(.*?)"/gm)].map(([, id, code]) => id ?? code!).at(-1)!;
+}
+
+test("an EventSource does not continue at an offset that a recovery has used again", async () => {
+  await using cluster = await start(["n3", "n2"]);
+  const log = cluster.node("n1").log("events");
+  await log.create({ group: "far" });
+  await log.append("kept");
+  const kept = await listen(cluster);
+  await lag(cluster);
+  await log.append("lost");
+  const lost = await listen(cluster, kept);
+  await recover(cluster, "copy");
+  await log.appendAll(["first", "second"]);
+  expect(await listen(cluster, lost)).toBe("compacted");
+  expect(await listen(cluster, await listen(cluster, kept))).toStartWith("2@0@");
+});
+
+test("a restore ends the log readers of the earlier cluster, and not this one's", async () => {
+  await using cluster = await start();
+  const foreign = `0@0@${now(cluster)}`;
+  await cluster.node("n1").log("events").create();
+  await cluster.node("n1").log("events").appendAll(["first", "second"]);
+  const own = await listen(cluster);
+  await announceRestore(cluster.at("n1").context);
+  expect(await listen(cluster, foreign)).toBe("compacted");
+  expect(await listen(cluster, own)).toStartWith("1@0@");
+});
+
+test("a stored record of etcd's revision keeps its meaning", async () => {
+  await using cluster = await start();
+  await cluster.at("n1").cluster!.put(stored.revision.key, stored.revision.value);
+  await recover(cluster, "give-up");
+  expect(await revisionOf(cluster, "range")).toBe(5_101_000_000_000);
 });

@@ -251,6 +251,7 @@ describe("the group of a region", () => {
   test("continues empty where its region was given up, and returns home with new nodes", () => {
     const giveUp = (...names: string[]): Change =>
       giveUpLost(["sin-1", "sin-2", "sin-3"], names, { groups: [], outside: [] } as unknown as NodeView, {
+        now: 7,
         self: idOf(local, "iad-2"),
         incarnations: new Map(local.nodes.map(({ id }) => [id, 1])),
       });
@@ -267,7 +268,12 @@ describe("the group of a region", () => {
     const [last, ...others] = empty.nodes.map((node) => markFenced(id, node.id));
     const waiting = apply(empty, ...others, settleLoss(id));
     expect(pendingLosses(waiting)).toEqual(["giving up group sin waits for fra-1"]);
-    expect(apply(waiting, last!, settleLoss(id)).lostGroups).toEqual([{ id, name: "sin", successor: 4 }]);
+    expect(apply(waiting, last!, settleLoss(id)).lostGroups).toEqual([{
+      id,
+      name: "sin",
+      successor: 4,
+      until: 7,
+    }]);
 
     const back = apply(empty, joins("sin-1"), adds("sin"), kept());
     expect([voters(back, "sin"), learners(back, "sin")]).toEqual(["sin-1", "sin-1"]);

@@ -28,11 +28,13 @@ export async function readLog(call: RouteCall<LogReadOptions & { readonly follow
   const { server, limits, request, format, streams, given: { follow: _, ...given } } = call;
   const isEndless = follows(call);
   const seen = lastEventId(request, format);
-  const options: Mutable<LogReadOptions> = {
-    ...call.options,
-    ...given,
-    ...seen !== null && resumePoint(seen),
-  };
+  const { after, ...resumed } = seen === null ? {} : resumePoint(seen);
+  const options: Mutable<LogReadOptions> = { ...call.options, ...given, ...resumed };
+  if (after !== undefined) {
+    // This fails if records were lost that the client may have seen. The stream keeps the consistency of its request.
+    const { clamp = false } = options;
+    await call.log.read({ ...call.remaining(), ...resumed, clamp, limit: 1, consistency: "session", after });
+  }
   if (options.waitMs !== undefined) {
     if (streams) {
       throw badRequest('Cannot use "wait" with a stream: use "follow" to wait for further records', {
@@ -90,16 +92,19 @@ export async function readRecord(call: RouteCall<GenerationOptions>): Promise<Re
  */
 const idBeforeAll = "start";
 
-/** Where to continue after an id: `OFFSET`, which fits any generation, or `OFFSET@GENERATION`. */
-function resumePoint(id: string): { readonly from: number; readonly generation?: number } {
-  const [, offset, generation] = /^(start|\d{1,15})(?:@(\d{1,15}))?$/.exec(id) ?? [];
+/** Where to continue after an id: `OFFSET`, which fits any generation, `OFFSET@GENERATION`, or that with `@POSITION`. */
+function resumePoint(id: string): Pick<LogReadOptions, "from" | "generation" | "after"> {
+  const [, offset, generation, after] = /^(start|\d{1,15})(?:@(\d{1,15})(?:@([0-9a-f]{20}))?)?$/.exec(id) ??
+    [];
   if (offset === undefined) {
     throw badRequest(
       `Cannot use Last-Event-ID ${JSON.stringify(id.slice(0, 64))}: it has to be the offset of a record`,
     );
   }
   const from = offset === idBeforeAll ? 0 : Number(offset) + 1;
-  return generation === undefined ? { from } : { from, generation: Number(generation) };
+  return generation === undefined
+    ? { from }
+    : { from, generation: Number(generation), ...after && { after } };
 }
 
 /**
@@ -107,7 +112,7 @@ function resumePoint(id: string): { readonly from: number; readonly generation?:
  * continues after the tail. `seen`: the client's `Last-Event-ID`.
  */
 async function streamLog(
-  { server, request, format, log }: RouteCall,
+  { server, service, request, format, log }: RouteCall,
   options: Mutable<LogReadOptions>,
   isEndless: boolean,
   seen: string | null,
@@ -115,6 +120,9 @@ async function streamLog(
   // Browsers send the last id back as it is, so each event can be followed by an id with the generation. Other clients
   // may do arithmetic on it, as earlier releases of the library do.
   const echoesIds = format === "sse" && (isEventSource(request) || seen?.includes("@") === true);
+  // Nodes of earlier releases refuse an id with a position.
+  const hasPositions = echoesIds && (isEventSource(request) || /@.*@/.test(seen!)) &&
+    await service.supports(4);
   const limit = options.limit ?? Infinity;
   const hasOffset = typeof options.from === "number";
   if (options.from === undefined && isEndless) options.from = "tail-0";
@@ -126,7 +134,9 @@ async function streamLog(
   const begin = first.records[0]?.offset ?? next;
   // Without an offset in the URL, the same request would begin somewhere else the next time.
   const before = begin === 0 ? idBeforeAll : String(begin - 1);
-  const initialId = echoesIds ? `${before}@${generation}` : hasOffset ? null : before;
+  const echoedId = (offset: string | number, position: string): string =>
+    `${offset}@${generation}${hasPositions ? `@${position > after ? position : after}` : ""}`;
+  const initialId = echoesIds ? echoedId(before, after) : hasOffset ? null : before;
   let resumeFrom = begin;
   let left = limit;
   let page: LogPage | null = first;
@@ -178,7 +188,7 @@ async function streamLog(
     return joined(shown.flatMap((record) => {
       const item = streamItem(format, recordData(format, record), "record", String(record.offset));
       // An id without data dispatches no event, so the page still sees the offset as the record's `lastEventId`.
-      return echoesIds ? [item, utf8.encode(`id: ${record.offset}@${generation}\n\n`)] : [item];
+      return echoesIds ? [item, utf8.encode(`id: ${echoedId(record.offset, record.position)}\n\n`)] : [item];
     }));
   }
 }
