@@ -109,7 +109,10 @@ export class Erasure {
     const { limits: { eraseAfterMs }, tracked, data } = this.#options;
     await this.#sleep(eraseAfterMs / 5);
     round.isOpen = false;
-    const dropHistory = this.#leftovers.inHistory();
+    const { clock } = this.#options;
+    const dropHistory = await this.#leftovers.inHistory(() =>
+      new Promise((resolve) => clock.wakeAt(clock.now().mono + 1, resolve))
+    );
     // Watches and listeners that were interrupted by the move can still resume.
     await this.#sleep(eraseAfterMs);
     round.waitsFor = "history";

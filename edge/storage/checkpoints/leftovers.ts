@@ -1,4 +1,6 @@
 /** Finds what the keys and logs that have moved away have left in a node's replicas. See erasure.ts. */
+import type { GroupId } from "../../../core/ids.ts";
+import type { Position } from "../../../core/position.ts";
 import type { Topology } from "../../../core/topology.ts";
 import { partitionsOf } from "../../../services/call/partitions.ts";
 import { kvService, logService } from "../../../services/machines/command.ts";
@@ -14,6 +16,9 @@ import type { DataStore } from "../data/store.ts";
 import type { TrackedReplica } from "./tracked.ts";
 
 export type MovingMachines = Pick<Replicas, "kvs" | "logMoves">;
+
+/** Searching a full history takes about a millisecond for each range, and thousands of tenants may have left. */
+const rangesPerStep = 8;
 
 interface LeftoversOptions {
   readonly topology: Topology;
@@ -48,13 +53,16 @@ export class Leftovers {
   }
 
   /** Returns a function that evicts the changes of the keys that have left by now. It returns false while some must be kept. */
-  inHistory(): () => boolean {
+  async inHistory(pause: () => Promise<void>): Promise<() => boolean> {
     const { kvs } = this.#options.machines;
-    let left = [...kvs].flatMap(([group, { machine }]) =>
-      machine.moves.moving
-        .filter((range) => !range.isComing && machine.keys(range, 1).length === 0)
-        .map((range) => ({ group, machine, through: machine.history.lastChangeOf(range) }))
-    );
+    let left: { group: GroupId; machine: KvMachine; through: Position }[] = [];
+    for (const [group, { machine }] of [...kvs]) {
+      for (const range of machine.moves.moving) {
+        if (range.isComing || machine.keys(range, 1).length > 0) continue;
+        left.push({ group, machine, through: machine.history.lastChangeOf(range) });
+        if (left.length % rangesPerStep === 0) await pause();
+      }
+    }
     return () => {
       // The history of a removed replica no longer ages, and is deleted with its files.
       left = left.filter(({ group, machine, through }) =>
