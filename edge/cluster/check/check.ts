@@ -10,8 +10,8 @@ import type { CallOptions } from "../../../services/api.ts";
 import type { Services } from "../../../services/services.ts";
 import type { ConfigStore } from "../config_store.ts";
 import { type ClusterDocument, documentKey, initialDocument, movesOf, readDocument } from "../document.ts";
-import { configStores, configuration } from "./configuration.ts";
-import type { Invariant, Pass, Violation } from "./invariant.ts";
+import { configuration } from "./configuration.ts";
+import { type Invariant, nodeParts, type Pass, type Violation } from "./invariant.ts";
 import { invariants } from "./invariants.ts";
 import { type CheckReport, repairCommand, type RepairReport } from "./report.ts";
 
@@ -60,7 +60,7 @@ export class ClusterCheck {
 
   constructor(options: CheckOptions) {
     this.#options = options;
-    configStores.set(options.services.context, options.configStore);
+    nodeParts.set(options.services.context, options);
   }
 
   async check(signal?: AbortSignal): Promise<CheckReport> {

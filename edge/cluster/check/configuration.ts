@@ -4,13 +4,11 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import { metaId } from "../../../core/topology.ts";
-import type { Context } from "../../../services/call/context.ts";
 import { peerCall } from "../../../services/call/peers/operations.ts";
-import type { ConfigStore } from "../config_store.ts";
 import { type ClusterDocument, documentKey, hasLeft, readDocument } from "../document.ts";
 import { silentIn } from "../placement.ts";
 import { removeLost } from "../recovery.ts";
-import type { Invariant, Pass } from "./invariant.ts";
+import { type Invariant, nodeParts, type Pass } from "./invariant.ts";
 
 export const configuration: Invariant = {
   async inspect(pass) {
@@ -40,11 +38,8 @@ export const configuration: Invariant = {
   },
 };
 
-/** A peer call gets only the context of the services, which do not know the document. */
-export const configStores: WeakMap<Context, ConfigStore | null> = new WeakMap();
-
 const newerCall = peerCall("check.configuration", (context, version: number) => {
-  const document = configStores.get(context)?.document ?? null;
+  const document = nodeParts.get(context)?.configStore?.document ?? null;
   return Promise.resolve(document !== null && document.version > version ? document : null);
 });
 

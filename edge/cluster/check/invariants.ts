@@ -1,5 +1,6 @@
 /** The invariants of the whole cluster. */
 import { configuration } from "./configuration.ts";
+import { finished } from "./finished.ts";
 import type { Invariant } from "./invariant.ts";
 import { keyOwnership } from "./key_ownership.ts";
 import { logOwnership } from "./log_ownership.ts";
@@ -7,4 +8,11 @@ import { parked } from "./parked.ts";
 import { rising } from "./rising.ts";
 
 /** In the order of their repair. A parked command may hold keys that the later ones have to change. */
-export const invariants: readonly Invariant[] = [configuration, parked, keyOwnership, logOwnership, rising];
+export const invariants: readonly Invariant[] = [
+  configuration,
+  finished,
+  parked,
+  keyOwnership,
+  logOwnership,
+  rising,
+];

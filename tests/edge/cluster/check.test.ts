@@ -1,9 +1,10 @@
 /** The check of the whole cluster: its commands, its cost, and what it does not report. */
 import { expect, spyOn, test } from "bun:test";
-import { documentKey } from "../../../edge/cluster/document.ts";
+import { parseTopology } from "../../../core/topology.ts";
+import { documentKey, withMeta } from "../../../edge/cluster/document.ts";
 import { keyOwnership } from "../../../edge/cluster/check/key_ownership.ts";
 import { KeyIndex } from "../../../services/machines/store/key_index.ts";
-import type { Cluster } from "../../harness/cluster.ts";
+import { Cluster, wipe } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import {
@@ -69,6 +70,34 @@ test("lost nodes are not removed before their groups have been forced", async ()
   expect(await failure(cluster.node("fra").admin.finishRecovery(["sin"])))
     .toMatchObject({ code: "no-quorum", outcome: "none", retryable: true });
   expect((await cluster.carillon("fra", ["recover", "--lose", "sin"])).code).toBe(0);
+});
+
+test("the recovery of a wiped node can be finished at a node that has not seen it empty", async () => {
+  const nodes = ["n1", "n2", "n3"].map((name) => ({ name }));
+  const groups = [{ name: "main", keys: [{ to: "m" }] }, {
+    name: "g",
+    acceptors: ["n1"],
+    keys: [{ from: "m" }],
+  }];
+  await using cluster = await Cluster.start(withMeta(parseTopology({ nodes, groups })), {
+    durability: "sync",
+  });
+  await cluster.settled();
+  await cluster.node("n2").kv.put("m", "kept");
+  await cluster.sleep(3_000);
+  await cluster.restart(["n1"], wipe);
+  await cluster.sleep(4_000);
+  expect(await cluster.control("n2").recover(["n1"])).toEqual(["g"]);
+  await cluster.sleep(2_000);
+  expect((await cluster.carillon("n3", ["recover", "--lose", "n1"])).stderr).toContain("recover --repair");
+  expect(await cluster.carillon("n3", ["recover", "--repair"]))
+    .toMatchObject({
+      code: 0,
+      stdout: expect.stringContaining("Group g returns to its configured acceptors"),
+    });
+  await cluster.sleep(2_000);
+  cluster.kill("n2");
+  expect((await cluster.node("n1").kv.get("m"))?.text()).toBe("kept");
 });
 
 test("a recovery fails if a finding remains", async () => {

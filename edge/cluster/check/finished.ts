@@ -1,0 +1,43 @@
+/** No recovery was interrupted after it had forced a group, which would stay with a single acceptor. */
+import { allGroups, type GroupSpec } from "../../../core/topology.ts";
+import { factsCall } from "../../../services/call/facts.ts";
+import { silentIn } from "../placement.ts";
+import { forcedGroups, recoverCommand } from "../recovery.ts";
+import { namesOf } from "../refusals.ts";
+import { type Invariant, nodeParts, type Pass } from "./invariant.ts";
+
+/** A node without a replica learns of a new epoch only later. */
+const epochCall = factsCall(
+  "check.epoch",
+  (context, id): number =>
+    nodeParts.get(context)?.view().groups.find(({ group }) => group === id)?.epoch ?? 0,
+);
+
+export const finished: Invariant = {
+  async inspect(pass) {
+    const groups = allGroups(pass.document);
+    const epochs = await Promise.all(groups.map(({ id }) => pass.ask(epochCall, id, null)));
+    const forced = groups.filter(({ epoch }, at) => (epochs[at] ?? 0) > (epoch?.number ?? 0));
+    const lost = lostNodes(pass, forced);
+    return forced.map(({ id, name }) => ({
+      kind: "unfinished-recovery",
+      group: id,
+      message: `The recovery of group ${name} is not finished`,
+      ...lost.length > 0 && { command: `carillon ${recoverCommand(lost, [])}` },
+    }));
+  },
+
+  async *repair(pass) {
+    const forced = forcedGroups(pass.document, pass.view());
+    // Only an operator may remove nodes.
+    if (lostNodes(pass, forced).length > 0) return;
+    // Every change restores the acceptors.
+    await pass.configStore?.change((document) => document);
+    for (const { name } of forced) yield `Group ${name} returns to its configured acceptors`;
+  },
+};
+
+function lostNodes({ document, view }: Pass, forced: readonly GroupSpec[]): readonly string[] {
+  const acceptors = forced.flatMap((group) => group.acceptors);
+  return namesOf(document, silentIn(view()).filter((node) => acceptors.includes(node)));
+}
