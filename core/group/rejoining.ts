@@ -235,6 +235,8 @@ export class Rejoining {
   begin(): void {
     if (!this.#mayVote && this.isNew && this.#isClusterOlder) this.#endExemption();
     if (this.#mayVote || !this.isNew || this.needsTrust) return;
+    // It may have begun to rejoin faster acceptors, and the count that it claimed would supersede this very directory.
+    this.#group.rejoins.complete();
     this.#wasNew = true;
     this.#isReplaced = false;
     this.isNew = false;
