@@ -62,7 +62,7 @@ test("a restore warns if versions go back", async () => {
   expect(await run(target, "backup restore ahead")).toContain("fencing tokens go back");
 });
 
-test("a group that is down delays the restore of another only briefly", async () => {
+test("a group that is down does not delay the restore of another", async () => {
   await using cluster = await startRegional({});
   await cluster.node("eu1").kv.put("eu/plan", "pro");
   await run(cluster, "backup save regions");
@@ -72,5 +72,5 @@ test("a group that is down delays the restore of another only briefly", async ()
   expect(await run(cluster, "backup restore regions --group eu --existing replace")).toContain(
     "us was not checked",
   );
-  expect(Date.now() - began).toBeLessThan(8_000);
+  expect(Date.now() - began).toBeLessThan(1_000);
 });

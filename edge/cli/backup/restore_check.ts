@@ -9,9 +9,6 @@ import type { Head } from "../../storage/backup/content.ts";
 import type { Call } from "../command.ts";
 import { timeoutOf } from "../connect.ts";
 
-/** These calls reach groups that the restore may not need, and that may be down. */
-const briefly = { timeoutMs: 3_000 } as const;
-
 /** Makes readers fail that reach back to the cluster of the backup. `isEmpty`: this whole cluster has no data. */
 export async function announceRestore(
   call: Call,
@@ -20,7 +17,7 @@ export async function announceRestore(
   isEmpty: boolean,
 ): Promise<void> {
   const replaces = isEmpty && await isOfAnotherCluster(call, kv, head);
-  const reason = await admin.announceRestore({ ...briefly, ...replaces && { replaces } })
+  const reason = await admin.announceRestore({ ...timeoutOf(call), ...replaces && { replaces } })
     .then(({ announced }) => announced ? null : "some nodes are not upgraded", reasonOf);
   if (reason === null) return;
   await call.output.note(
@@ -29,14 +26,14 @@ export async function announceRestore(
 }
 
 /** False if in doubt: after a deletion by mistake, the history may hold newer values than the cluster's own backup. */
-async function isOfAnotherCluster({ output }: Call, kv: Kv, head: Head): Promise<boolean> {
-  const first = { limit: 2, keysOnly: true, ...briefly };
+async function isOfAnotherCluster(call: Call, kv: Kv, head: Head): Promise<boolean> {
+  const first = { limit: 2, keysOnly: true, ...timeoutOf(call) };
   try {
     // The current position of an idle cluster is that of its last command.
     const { position } = await kv.scan({ ...first, at: "1ms ago" });
     const { major } = parsePosition(head.position) ?? start;
     if (major > parsePosition(position)!.major + nearMicros) {
-      await output.note(
+      await call.output.note(
         "! The backup's positions are ahead of this cluster's, so versions and fencing tokens go back. " +
           "Reset those that other systems have stored",
       );
