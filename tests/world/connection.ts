@@ -83,9 +83,11 @@ export class Connection implements Socket {
   #write(bytes: Uint8Array): boolean {
     if (!this.#open) return false;
     this.#pending += bytes.byteLength;
-    this.#full = this.#pending >= windowBytes || this.#network.buggify.strikes("early-full") !== null;
+    const isFull = this.#pending >= windowBytes || this.#network.buggify.strikes("early-full") !== null;
+    // A keep-alive that is written meanwhile must not cancel the drain that another writer waits for.
+    this.#full ||= isFull;
     this.#out.send(bytes.byteLength, () => this.#arrive(bytes));
-    return !this.#full;
+    return !isFull;
   }
 
   #close(): void {
