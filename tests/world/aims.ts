@@ -13,7 +13,7 @@ import { addressOf } from "./network.ts";
 import { groupRemoval, membershipChanges, membershipWithDiskLoss } from "./membership_plans.ts";
 import type { LearnerChange, Plan } from "./plan.ts";
 import { withRelaxedReads } from "./read_plans.ts";
-import { recoveries } from "./recovery_plans.ts";
+import { recoveredBackups, recoveries } from "./recovery_plans.ts";
 import { sparseScans } from "./scan_plans.ts";
 import { skewed, withWrongClocks } from "./clock_plans.ts";
 import { sparse, sparseCalls, sparseCrossing, sparseLarge, sparseWipes } from "./sparse_plans.ts";
@@ -507,6 +507,7 @@ export const aims = {
   },
   /** A region is lost and recovered: in grown clusters, from copies that lag, from old directories, or from a backup. */
   recoveries,
+  "recovered-backups": recoveredBackups,
 } as const;
 
 function withFaults(plan: Plan, prng: Prng, often: readonly FaultKind[]): Plan {

@@ -31,8 +31,7 @@ export const embeddedOnly: FrontPlan = {
 
 export function withFronts(plan: Plan, prng: Prng): Plan {
   const token = prng.pick(["none", "root", "scoped"] as const);
-  // The checks of these clients end with a loss.
-  const extra = plan.wipe?.prelude
+  const extra = plan.work.callsEtcd
     ? "none"
     : prng.pick(["tenants", "tenants", "etcd", "deno", "deno", "none"] as const);
   const batch = prng.chance(0.5);

@@ -79,7 +79,7 @@ export class Fronts {
     const host = hostOf(node);
     return {
       http: { host, port: ports.http },
-      ...(etcd > 0 || this.#world.plan.wipe?.prelude) && { etcd: { host, port: ports.etcd } },
+      ...(etcd > 0 || this.#world.plan.work.callsEtcd) && { etcd: { host, port: ports.etcd } },
       ...token !== "none" && { token: tokens.root },
     };
   }

@@ -68,6 +68,8 @@ export interface Work {
   readonly savesParts?: boolean;
   /** A backup that an operator restores. */
   readonly restore?: BackupFile;
+  /** These kinds call the etcd port themselves, and `Plan.fronts` adds no clients. */
+  readonly callsEtcd?: boolean;
   /** The only kinds of clients that run, also in the final checks; default all. */
   readonly kinds?: readonly Kind[];
   /** The number of nodes at which the final checks read everything in most runs; default all. */

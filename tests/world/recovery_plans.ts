@@ -77,6 +77,11 @@ export function recoveries(plan: Plan, prng: Prng): Plan {
       everyMs: 3 * checkpoints.everyMs,
       stateCheckMs: 3 * checkpoints.stateCheckMs,
     },
+    // Otherwise no group would drop a commit before the lag ends.
+    serviceLimits: {
+      ...plan.serviceLimits,
+      commitsKept: prng.pick([1, 1, 5, plan.serviceLimits.commitsKept]),
+    },
     tickMs: Math.max(2, plan.tickMs),
     topology: withMeta(parseCluster({ cluster, nodes, regions: placed })),
     ...isGrown && { growth: { founding, regions } },
@@ -87,6 +92,26 @@ export function recoveries(plan: Plan, prng: Prng): Plan {
     faults: [],
     moves: [],
     wipe,
-    work: { ...plan.work, kinds: [], thinkMs: 120, timeoutMs: 1_000, visitors: 1 },
+    work: {
+      ...plan.work,
+      kinds: ["survivals", "mirrors"],
+      callsEtcd: true,
+      thinkMs: 120,
+      timeoutMs: 1_000,
+      visitors: 1,
+    },
+  };
+}
+
+/** An hour later, the last backup of such a cluster is restored into a single node. */
+export function recoveredBackups(plan: Plan, prng: Prng): Plan {
+  const source = recoveries(plan, prng);
+  const { wipe: _wipe, growth: _growth, ...rest } = source;
+  return {
+    ...rest,
+    source,
+    topology: withMeta(parseTopology({ cluster: "world", nodes: [{ name: "n1" }] })),
+    faults: [{ at: 0, kind: "clock-step", target: 1, byMs: 3_600_000 }],
+    work: { ...source.work, kinds: ["a full restore"] },
   };
 }

@@ -212,7 +212,9 @@ export class Wipes {
       loop.queue.after(pollMs, () => this.#switchOff(lag.node, lag.beforeMs + lag.afterMs - pollMs));
     }
     coverage.add("recoveries: survivors that lag");
-    await loop.sleep(lag.beforeMs);
+    await loop.sleep(lag.beforeMs - 1);
+    // Otherwise, everything that it has missed would arrive when the partition ends.
+    for (const { id } of nodes) if (id !== lag.node) network.breakBetween(id, lag.node);
   }
 
   /** Whether the node's copy waits for the decision of a command that does not need this node. */

@@ -39,7 +39,8 @@ export async function checkCluster(
 export async function checkBackupMatches(world: World): Promise<void> {
   const { operator } = world;
   const { services } = operator.at(world.reachable()[0]!).components;
-  const saved = await read(await operator.until("a backup", () => save(services, {})));
+  world.work.backups.file = await operator.until("a backup", () => save(services, {}));
+  const saved = await read(world.work.backups.file);
   const entries = await retried(world, () => Array.fromAsync(services.kv.list({ keysOnly: true })));
   const logs = await retried(world, () => services.logs());
   for (

@@ -207,7 +207,7 @@ export class Survivals implements Users {
   async #putEtcd(client: Client): Promise<boolean> {
     client.moveOn();
     const [before, wasRecovering] = [this.#revision, this.#wipes.isRecovering];
-    const body = JSON.stringify({ key: btoa("fence"), value: "" });
+    const body = JSON.stringify({ key: btoa(`fence-${client.prng.int(8)}`), value: "" });
     const response = await this.#etcd.send(client, { path: "/v3/kv/put", body });
     if (typeof response === "string") return false;
     const revision = BigInt(JSON.parse(textOf(response)).header.revision);

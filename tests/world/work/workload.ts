@@ -14,6 +14,7 @@ import { Backups } from "./backups.ts";
 import { Counts } from "./counts.ts";
 import { Durations } from "./durations.ts";
 import { EagerUsers } from "./eager_users.ts";
+import { FullRestore } from "./full_restore.ts";
 import { History } from "./history.ts";
 import { LogDeletions } from "./log_deletions.ts";
 import { Keys } from "./keys.ts";
@@ -64,6 +65,7 @@ export type Kind =
   | "expiring entries"
   | "survivals"
   | "mirrors"
+  | "a full restore"
   | "tenants"
   | "etcd"
   | "Deno KV";
@@ -94,8 +96,8 @@ export class Workload implements Kit {
   readonly backups: Backups;
   readonly restores: Restores;
   finished = false;
-  /** The users that `Plan.fronts` and `Plan.wipe` ask for, whichever kinds the work has. */
-  readonly #frontUsers: readonly (readonly [Kind, Users])[];
+  /** The users that run only if `Plan.fronts` or `Work.kinds` asks for them. */
+  readonly #optionalUsers: readonly (readonly [Kind, Users])[];
   readonly #loops: Promise<void>[] = [];
   readonly #waitsFor = new Set<string>();
 
@@ -124,13 +126,14 @@ export class Workload implements Kit {
     this.restores = new Restores(this);
     this.outcomes = new Outcomes(this, this.versions);
     const { tenants, etcd, deno } = world.plan.fronts;
-    this.#frontUsers = [
+    const { kinds = [] } = world.plan.work;
+    this.#optionalUsers = [
       ...tenants > 0 ? [["tenants", new Tenants(this, this.versions)]] as const : [],
       ...etcd > 0 ? [["etcd", new Adapter(this, "etcd")]] as const : [],
       ...deno > 0 ? [["Deno KV", new Adapter(this, "deno")]] as const : [],
-      ...world.plan.wipe?.prelude
-        ? [["survivals", new Survivals(this)], ["mirrors", new Mirrors(this)]] as const
-        : [],
+      ...kinds.includes("survivals") ? [["survivals", new Survivals(this)]] as const : [],
+      ...kinds.includes("mirrors") ? [["mirrors", new Mirrors(this)]] as const : [],
+      ...kinds.includes("a full restore") ? [["a full restore", new FullRestore(this)]] as const : [],
     ];
   }
 
@@ -213,7 +216,7 @@ export class Workload implements Kit {
         ] as const
         : [],
     ];
-    return [...all.filter(([kind]) => this.#runs(kind)), ...this.#frontUsers];
+    return [...all.filter(([kind]) => this.#runs(kind)), ...this.#optionalUsers];
   }
 
   async #finish(node: NodeId, kinds: readonly (readonly [string, Users])[]): Promise<void> {
