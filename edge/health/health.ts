@@ -63,6 +63,8 @@ export interface ErasureHealth {
 
 export interface NodeHealth {
   readonly erasure?: () => ErasureHealth | null;
+  /** The names of the copies of the data directory that were set aside. */
+  readonly asideCopies?: () => readonly string[];
   /** Takes time in proportion to the number of parked commands. */
   readonly blocked?: () => readonly Blocked[];
   readonly states?: () => readonly StateHealth[];

@@ -229,7 +229,7 @@ export class ClusterAgent {
       await keep();
       return onRemoved(removed(nameOf(topology.nodes)(self), disk?.root));
     }
-    if (document.lostGroups !== undefined) await node.aside.keepLost(document);
+    if (document.lostGroups !== undefined) await node.aside.keepLost(document, services.replicas);
     replaceTopology(topology, document);
     this.#leftReplicas.adopt();
     node.configure();

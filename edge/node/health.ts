@@ -22,6 +22,7 @@ export function healthOf(
     fileRepairs,
     states: () => checkpoints.states(),
     erasure: () => checkpoints.erasure(),
+    asideCopies: () => node.aside.copies,
     data: () => checkpoints.stats().data,
     checkpoints: () =>
       checkpoints.stats().replicas.map(({ replica, ...rest }) => ({ group: replica, ...rest })),

@@ -6,15 +6,21 @@ import { shellWord } from "../../escape.ts";
 export interface States {
   readonly differing: readonly string[];
   readonly repaired: readonly string[];
+  /** The copies of its directory that it has set aside. */
+  readonly copies: readonly string[];
 }
 
 export function statesIn(metrics: string): States {
-  const groups = (metric: string): string[] =>
+  const labels = (metric: string): string[] =>
     Array.from(
-      metrics.matchAll(new RegExp(`^${metric}\\{group="([^"]*)"\\} [1-9]`, "gm")),
-      ([, group]) => group!,
+      metrics.matchAll(new RegExp(`^${metric}\\{\\w+="([^"]*)"\\} [1-9]`, "gm")),
+      ([, label]) => label!,
     );
-  return { differing: groups("carillon_state_differs"), repaired: groups("carillon_state_repairs_total") };
+  return {
+    differing: labels("carillon_state_differs"),
+    repaired: labels("carillon_state_repairs_total"),
+    copies: labels("carillon_aside_copy"),
+  };
 }
 
 export function ofStates(
@@ -41,5 +47,12 @@ export function ofStates(
       remedy: `carillon events --url ${shellWord(url)}`,
     }))
   );
-  return [...differences, ...repairs];
+  const copies = reports.filter(({ states }) => states?.copies.length).map(({ name, states }): Finding => ({
+    level: "warning",
+    what: `aside ${name}`,
+    text: `its data directory has copies with writes that the cluster has lost: ${states!.copies.join(", ")}`,
+    remedy:
+      "export what you need from them, then delete them: they take space, and keep deleted and moved values",
+  }));
+  return [...differences, ...repairs, ...copies];
 }

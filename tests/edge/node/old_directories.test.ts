@@ -1,6 +1,7 @@
 /** Data directories that return after the cluster has continued without them, and clusters that have lost their first node. */
 import { expect, test } from "bun:test";
 import { cpSync, readdirSync, renameSync } from "node:fs";
+import { basename } from "node:path";
 import { metaId, parseTopology, type Topology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { Cluster, type ClusterOptions, wipe } from "../../harness/cluster.ts";
@@ -114,6 +115,20 @@ test("an old directory serves the group that only it has, and takes part in a re
   expect(await read(cluster, 3, "a")).toBe("old");
 });
 
+test("a node that is slow to begin a new cluster still votes after a restart", async () => {
+  await using cluster = await Cluster.start(layout(), {
+    delayMs: () => 20,
+    durability: "sync",
+    segmentBytes: 1 << 18,
+  });
+  // It starts to rejoin the others' log, and then finds that it may simply begin.
+  cluster.machine(3).disk.slowMs = 30;
+  await cluster.sleep(4_000);
+  cluster.kill(1, 2);
+  await cluster.restart([3]);
+  expect(cluster.running(3).wholeView().groups.map(({ voting }) => voting)).toEqual([true, true, true]);
+});
+
 test("old directories resume if their nodes have not voted on the empty ones", async () => {
   await using cluster = await start();
   await cluster.restart([1, 2], unmount);
@@ -148,6 +163,32 @@ test("a group that was given up is set aside when its directory returns", async 
   await cluster.sleep(5_000);
   await openCopy(cluster);
   expect(await read(cluster, 3, "z")).toBe("old");
+});
+
+test("a group that was given up is not served while its copy waits for space, and doctor shows the copy", async () => {
+  await using cluster = await start();
+  await cluster.restart([3], unmount);
+  await recover(cluster, "--lose", "n3", "--give-up", "own");
+  const heal = cluster.isolate([3]);
+  await cluster.restart([3], swap);
+  const space = { freeBytes: 1_000, totalBytes: 2 ** 30 };
+  cluster.running(3).checkpointing.disk!.space = () => Promise.resolve(space);
+  heal();
+  await cluster.sleep(5_000);
+  expect(copiesOf(cluster, 3)).toEqual([]);
+  expect(await read(cluster, 3, "z")).toBe("unavailable");
+  expect(await cluster.node(3).kv.put("z", "stray", { timeoutMs: 1_000 }).catch(() => "failed")).toBe(
+    "failed",
+  );
+  expect((await cluster.node(3).status()).notReady.join()).toContain("given up");
+  space.freeBytes = space.totalBytes;
+  await cluster.sleep(12_000);
+  expect((await cluster.node(3).status()).notReady.join()).not.toContain("given up");
+  const [copy] = copiesOf(cluster, 3);
+  expect((await cluster.carillon(1, ["doctor"])).stdout).toContain(basename(copy!));
+  wipe(copy!);
+  await cluster.sleep(1_500);
+  expect((await cluster.carillon(1, ["doctor"])).stdout).not.toContain("aside");
 });
 
 test("a node sets its writes aside before a rollback, which waits for disk space", async () => {

@@ -245,6 +245,11 @@ function writeHealth(page: Page, { health }: Telemetry): void {
     "Time since the oldest move whose values are still in this node's files.",
     ({ forMs }) => seconds(forMs),
   );
+  page.each(health?.asideCopies?.(), (directory) => ({ directory })).gauge(
+    "carillon_aside_copy",
+    "1 for each copy of the data directory that was set aside.",
+    () => 1,
+  );
   const states = page.each(health?.states?.(), ({ group }) => ({ group }));
   states.counter("carillon_state_checks_total", "Comparisons with other replicas.", (state) => state.checks);
   states.counter(
