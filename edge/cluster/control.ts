@@ -382,7 +382,7 @@ export class ClusterControl {
     if (giveUp !== undefined) await this.surveyLosses();
     checkSilent(lost, this.#situation);
     await this.#untilForced(lost, giveUp);
-    await check.beforeRecovery();
+    await check.beforeRecovery(lost);
     const config = await (giveUp === undefined ? this.removeLost(lost) : this.giveUp(lost, giveUp));
     effects?.add();
     return { ...config, ...await check.afterRecovery() };

@@ -1,6 +1,6 @@
 /** What a group knows about the keys that it holds, and the steps that correct it after a loss of history. */
 import type { GroupId } from "../../core/ids.ts";
-import { start } from "../../core/position.ts";
+import { comparePositions, type Position, start } from "../../core/position.ts";
 import type { Context } from "../call/context.ts";
 import { factsCall } from "../call/facts.ts";
 import { IdempotencyCopier } from "../call/idempotency_copier.ts";
@@ -32,6 +32,7 @@ import { orderAfter } from "./step_order.ts";
 
 const what = "repair the owner of keys";
 const page = { reverse: false, keysOnly: false, limit: 500, bytes: 1 << 20 };
+const keysPage = { ...page, keysOnly: true, limit: 10_000 };
 /** A step for this range changes only the record of moves. */
 const noKeys: KeyRange = { from: "", to: "" };
 
@@ -53,9 +54,7 @@ export const holdingsCall = factsCall(
       moving: moves.moving.filter(({ from, to }) => from !== to),
       lastMove: moves.last,
       over: given.filter((move) => moves.isOver({ ...move, attempt: 0 })).map(({ number }) => number),
-      arrivals: history.arrivals.after(start, [{ from: "", to: null }]).filter(({ source }) =>
-        source !== null
-      ),
+      arrivals: history.arrivals.after(start, [{ from: "", to: null }]),
     };
   },
 );
@@ -69,19 +68,53 @@ export const occupiedCall = factsCall(
   },
 );
 
+/** A group whose entries with a version after this position are to be merged. */
+export interface KeySource {
+  readonly group: GroupId;
+  readonly after: Position;
+}
+
+/** Returns where the next page begins, unless this one decides it. */
+const laterCall = factsCall(
+  "repair.later",
+  async (
+    { replicas },
+    group,
+    { after, ...range }: KeyRange & Pick<KeySource, "after">,
+  ): Promise<string | boolean> => {
+    const { entries, more } = await replicas.kv(group).machine.scan({ ...range, ...keysPage });
+    return entries.some(({ version }) => comparePositions(version, after) > 0) ||
+      more && `${entries.at(-1)!.key}\0`;
+  },
+);
+
+export async function hasKeysToMerge(
+  context: Context,
+  { group, after }: KeySource,
+  { from, to }: KeyRange,
+): Promise<boolean> {
+  for (;;) {
+    const next = await context.peers.call(laterCall, [group], { group, args: { from, to, after } }, {
+      what: () => what,
+    });
+    if (typeof next === "boolean") return next;
+    from = next;
+  }
+}
+
 /** Runs at the group that has the entries, so that they reach no third node. Returns where the next page begins. */
 const copyCall = factsCall(
   "repair.keys",
   async (
     context,
     group,
-    { target, ...move }: Move & { readonly target: GroupId },
+    { target, after, ...move }: Move & { readonly target: GroupId; readonly after: Position },
   ): Promise<string | null> => {
     const { entries, more } = await context.replicas.kv(group).machine.scan({ ...move, ...page });
     const send = async (copy: Copy): Promise<void> =>
       void await step(context, target, encodeAdopt(move, copy));
     const copies = new Copies(context, send);
-    for (const entry of entries) {
+    for (const entry of entries.filter(({ version }) => comparePositions(version, after) > 0)) {
       await copies.add({
         key: entry.key,
         version: entry.version,
@@ -112,14 +145,19 @@ export async function mergeKeys(
   context: Context,
   target: GroupId,
   move: Move,
-  sources: readonly GroupId[],
+  sources: readonly KeySource[],
 ): Promise<void> {
   await step(context, target, encodeConcurrentStep(opOpen, move, 0));
   const calling = { what: () => what, effect: "write", isBulk: true } as const;
-  for (const group of sources) {
+  for (const { group, after } of sources) {
     await context.peers.call(rememberCall, [group], { group, args: { ...move, target } }, calling);
     for (let from: string | null = move.from; from !== null;) {
-      from = await context.peers.call(copyCall, [group], { group, args: { ...move, from, target } }, calling);
+      from = await context.peers.call(
+        copyCall,
+        [group],
+        { group, args: { ...move, from, target, after } },
+        calling,
+      );
     }
   }
 }

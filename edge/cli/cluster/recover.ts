@@ -128,12 +128,12 @@ export function recover(call: Call): Promise<number> {
         "Transactions, appends and messages among the lost writes stay applied in their other groups.",
       );
     }
-    if (unchecked !== undefined) await noteUnchecked(call, unchecked);
-    else {await output.note(
-        `The groups are unchecked, because the node is older than 0.3.0. After upgrading, run: ${
-          at(call, repairCommand)
-        }`,
-      );}
+    if (unchecked === undefined) {
+      const command = at(call, repairCommand);
+      await output.note(
+        `The groups are unchecked, because the node is older than 0.3.0. After upgrading, run: ${command}`,
+      );
+    } else await noteUnchecked(call, unchecked);
     await warnOfPolicies(call, await admin.config(timeoutOf(call)), config);
     for (const { name } of givenUp) {
       const { acceptors } = (await admin.config(timeoutOf(call))).groups.find((group) =>

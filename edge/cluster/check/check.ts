@@ -11,6 +11,7 @@ import type { Services } from "../../../services/services.ts";
 import type { ConfigStore } from "../config_store.ts";
 import { type ClusterDocument, documentKey, initialDocument, movesOf, readDocument } from "../document.ts";
 import { configuration } from "./configuration.ts";
+import { finished } from "./finished.ts";
 import { type Invariant, nodeParts, type Pass, type Violation } from "./invariant.ts";
 import { invariants } from "./invariants.ts";
 import { type CheckReport, repairCommand, type RepairReport } from "./report.ts";
@@ -73,13 +74,14 @@ export class ClusterCheck {
   }
 
   /** Call before a recovery changes the configuration, so that it builds on the newest version that any node has. */
-  async beforeRecovery(): Promise<void> {
+  async beforeRecovery(lost: readonly string[]): Promise<void> {
     const options = { timeoutMs: askMs };
-    // Without a quorum, the change that follows fails with a better explanation.
-    const document = await this.#document(options).catch(() => null);
-    if (document !== null) {
-      await this.#record(configuration.repair(this.#pass(document, options, new Unchecked()), []));
-    }
+    const document = await this.#document(options).catch(async () => {
+      // This waits longer, and explains a missing quorum.
+      await this.#options.configStore?.change((same) => same, { dryRun: true, lost });
+      return await this.#document(options);
+    });
+    await this.#record(configuration.repair(this.#pass(document, options, new Unchecked()), []));
   }
 
   /** Repairs the cluster. Throws if a finding remains. */
@@ -141,6 +143,8 @@ export class ClusterCheck {
         await this.#record(invariant.repair(pass, own));
         // The other violations were found against the outdated configuration.
         if (invariant === configuration) break;
+        // Any change of the configuration would give a forced group its lost acceptors again.
+        if (invariant === finished && own.some(({ command }) => command !== undefined)) break;
       } catch (error) {
         if (!(error instanceof CarillonError)) throw error;
         failure ??= error;

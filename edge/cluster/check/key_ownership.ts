@@ -5,6 +5,7 @@ import { overtaken } from "../../../services/call/move_steps.ts";
 import {
   disownKeys,
   forgetIncoming,
+  hasKeysToMerge,
   mergeKeys,
   ownKeys,
   settleMoves,
@@ -44,17 +45,18 @@ export const keyOwnership: Invariant = {
       ...endedMoves(document, survey).map((move) => ({
         kind: "forgotten-move",
         group: move.target,
+        subject: `move ${move.number}`,
         message: `The move of ${rangeText(move)} has ended, but the configuration has lost its end`,
       })),
       ...survey.disputes.flatMap((dispute) => violationsOf(document, dispute)),
     ];
   },
 
-  async *repair(pass) {
+  async *repair(pass, violations) {
     const { document, configStore } = pass;
     if (configStore === null || document.order.merge !== "ts") return;
     const survey = await surveyKeys(pass);
-    const disputes = survey.disputes.filter(({ isRepairable }) => isRepairable);
+    const disputes = await repairable(pass, survey);
     const last = Math.max(
       document.moves ?? 0,
       ...[...survey.holdings.values()].map(({ lastMove }) => lastMove),
@@ -69,7 +71,12 @@ export const keyOwnership: Invariant = {
       yield "The configuration has lost its latest key moves; check: carillon keys ls";
     }
     yield* resolve(pass, survey, disputes, last);
-    for (const move of endedMoves(document, survey)) yield await endAgain(pass, survey, move);
+    for (const move of endedMoves(document, survey)) {
+      // Any other has ended since the configuration was read.
+      if (violations.some(({ subject }) => subject === `move ${move.number}`)) {
+        yield await endAgain(pass, survey, move);
+      }
+    }
   },
 };
 
@@ -90,6 +97,21 @@ function violationsOf(document: ClusterDocument, dispute: Dispute): Violation[] 
   if (missed === null) return unowned;
   const message = `Group ${groupName(document, owner!)} owns ${keys}, but ${missedTexts[missed]}`;
   return [{ kind: "missing-keys", group: owner!, message }, ...unowned];
+}
+
+/** Unlike the check, this visits the stray keys: nodes with an outdated configuration may have written some. */
+async function repairable({ context }: Pass, survey: KeySurvey): Promise<readonly Dispute[]> {
+  const disputes: Dispute[] = [];
+  for (const dispute of survey.disputes.filter(({ allows }) => allows !== "nothing")) {
+    const isNeeded = await Promise.all(
+      dispute.sources.map((source) => hasKeysToMerge(context, source, dispute)),
+    );
+    const sources = dispute.sources.filter((_, at) => isNeeded[at]);
+    if (dispute.allows === "merge" || dispute.missed === null && sources.length === 0) {
+      disputes.push({ ...dispute, sources });
+    }
+  }
+  return disputes;
 }
 
 /** Nothing is deleted before the owners have all that they need, so an interrupted repair can start over. */
@@ -116,7 +138,9 @@ async function* resolve(
     yield `Group ${name(owner)} serves ${keysText(move)} again. ${
       sources.length === 0
         ? lossTexts[missed!]
-        : `It has taken the entries that group ${sources.map(name).join(" and ")} held, which may be outdated`
+        : `It has taken the entries that group ${
+          sources.map(({ group }) => name(group)).join(" and ")
+        } held, which may be outdated`
     }`;
   }
   const open = movesOf(document);

@@ -2,8 +2,14 @@
 import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, type Position, start } from "../../../core/position.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
-import { holdingsCall, type KeyHoldings, occupiedCall } from "../../../services/kv/holdings.ts";
+import {
+  holdingsCall,
+  type KeyHoldings,
+  type KeySource,
+  occupiedCall,
+} from "../../../services/kv/holdings.ts";
 import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
+import type { Arrival } from "../../../services/machines/kv/arrivals.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import { type KeyMove, movesOf } from "../document.ts";
 import type { Pass } from "./invariant.ts";
@@ -28,9 +34,9 @@ export interface Dispute extends KeyRange {
   /** The other groups that hold the range. */
   readonly strays: readonly GroupId[];
   /** Those among them that may have the only or the newest copy of some key. */
-  readonly sources: readonly GroupId[];
-  /** False while the range moves, or a group whose state matters is unchecked. */
-  readonly isRepairable: boolean;
+  readonly sources: readonly KeySource[];
+  /** `delete`: the range moves, or some group is unchecked. `nothing`: the owner is unchecked, or there is none. */
+  readonly allows: "merge" | "delete" | "nothing";
 }
 
 export interface KeySurvey {
@@ -97,12 +103,12 @@ function disputeOf(segment: Segment, holdings: KeySurvey["holdings"], isComplete
     !(clearing.includes(group) && away.includes(group) && missed === null)
   );
   if (missed === null && strays.length === 0) return null;
-  const sources = strays.filter((group) =>
-    holders.includes(group) && (own === undefined || !isSuperseded(segment, group, holdings, missed === null))
-  );
-  const onlyDeletes = missed === null && sources.length === 0;
-  const isRepairable = own !== undefined && (onlyDeletes || isComplete && !isMoving);
-  return { from, to, owner, missed, strays, sources, isRepairable };
+  const sources = strays.filter((group) => holders.includes(group)).flatMap((group) => {
+    const after = own === undefined ? start : supersededUpTo(segment, group, holdings, missed);
+    return after === "all" ? [] : { group, after };
+  });
+  const allows = own === undefined ? "nothing" : isComplete && !isMoving ? "merge" : "delete";
+  return { from, to, owner, missed, strays, sources, allows };
 }
 
 function missedBy(
@@ -115,24 +121,37 @@ function missedBy(
   return away.includes(owner) ? "return" : null;
 }
 
-/** The configuration alone does not prove that, because it may have lost a move, and so may the owner. */
-function isSuperseded(
+/**
+ * The version up to which the owner has received the entries of another group. The configuration alone does not prove that,
+ * because it may have lost a move, and so may any group on their way.
+ */
+function supersededUpTo(
   segment: Segment,
-  group: GroupId,
+  stray: GroupId,
   holdings: KeySurvey["holdings"],
-  isOwnerIntact: boolean,
-): boolean {
-  const owner = segment.owner!.id;
-  const hasEntries = segment.holders.includes(owner);
-  if (!isOwnerIntact && !hasEntries) return false;
-  if (segment.coming.includes(group)) return true;
-  const arrivedAt = (id: GroupId): Position | undefined =>
-    holdings.get(id)!.arrivals.findLast((arrival) => overlap(arrival, segment))?.at;
-  const ownedSince = arrivedAt(owner);
-  if (ownedSince !== undefined) return comparePositions(ownedSince, arrivedAt(group) ?? start) > 0;
-  // Releases before 0.2.0 have not recorded when keys arrived.
-  return isOwnerIntact && hasEntries && segment.arrivals.length > 0 &&
-    segment.owner!.forcedEpoch === undefined;
+  missed: Dispute["missed"],
+): Position | "all" {
+  const owner = segment.owner!;
+  const hasEntries = segment.holders.includes(owner.id);
+  if (segment.coming.includes(stray) && (missed === null || missed === "return" && hasEntries)) return "all";
+  if (missed !== null) return start;
+  const arrivalsIn = (group: GroupId): Arrival[] =>
+    holdings.get(group)!.arrivals.filter((arrival) => overlap(arrival, segment));
+  const heldSince = arrivalsIn(stray).at(-1)?.at ?? start;
+  let arrival = arrivalsIn(owner.id).findLast(({ source }) => source !== null);
+  if (arrival === undefined) {
+    // Releases before 0.2.0 have not recorded arrivals. A group in its first epoch has never been recovered.
+    return hasEntries && segment.arrivals.length > 0 && owner.epoch === undefined ? "all" : start;
+  }
+  // Follows the moves back to the stray copy.
+  while (arrival !== undefined && comparePositions(arrival.at, heldSince) > 0) {
+    const { source, at }: Arrival = arrival;
+    if (source === null || !holdings.has(source)) break;
+    // A group that has forgotten its hand-over made it before its loss of history.
+    if (source === stray || source !== owner.id && !segment.away.includes(source)) return at;
+    arrival = arrivalsIn(source).findLast((one) => comparePositions(one.at, at) < 0);
+  }
+  return start;
 }
 
 function arrivalsOf({ arrivals = [] }: GroupSpec): (KeyRange & { readonly number: number })[] {

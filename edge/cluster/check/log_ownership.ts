@@ -38,7 +38,7 @@ export const logOwnership: Invariant = {
     ];
   },
 
-  async *repair(pass) {
+  async *repair(pass, violations) {
     const { document: { logBatches = 0 }, configStore } = pass;
     const [{ disputes, isComplete }, batches] = await Promise.all([
       surveyLogs(pass),
@@ -50,8 +50,10 @@ export const logOwnership: Invariant = {
       return latest === logBatches ? current : { ...current, logBatches: latest };
     });
     if (latest > logBatches) yield "The configuration has lost its latest log moves; check: carillon log ls";
+    // One pass alone can mistake a log that moves, or is in a new group.
+    const confirmed = new Set(violations.map(({ subject }) => subject));
     // An unchecked group may have the best copy.
-    const decided = disputes.filter((one) =>
+    const decided = disputes.filter(({ entry }) => confirmed.has(entry.name)).filter((one) =>
       isComplete || one.kind === "deleted" || one.kind === "misplaced" && one.isHomeIntact
     );
     for (let at = 0; at < decided.length; at += concurrentLogs) {
@@ -144,8 +146,8 @@ async function* place(
   const best = await bestCopy(pass, dispute);
   const others = [home ?? [], strays].flat().filter((copy) => copy !== best);
   for (const copy of others) {
-    const isSuperseded = copy.data === "none" || isHomeIntact && copy.moves < best.moves;
-    if (isSuperseded || copy.next === 0 || copy.isDeleted || await continues(pass, best, copy)) continue;
+    if (copy.data === "none" || copy.next === 0 || copy.isDeleted) continue;
+    if (await continues(pass, best, copy) ?? (isHomeIntact && copy.moves < best.moves)) continue;
     const name = await setAside(pass, entry, copy);
     yield `Group ${nameOf(copy)} had other records of ${log}, which are now in log ${quote(name)}`;
   }
@@ -185,13 +187,20 @@ async function bestCopy(pass: Pass, { home, isHomeIntact, strays }: Misplaced): 
   return home?.data === "live" && home.next > 0 && !await continues(pass, longest, home) ? home : longest;
 }
 
-/** Whether the longer copy is known to have the last record of the shorter one. */
-async function continues(pass: Pass, longer: LogCopy, shorter: LogCopy): Promise<boolean> {
-  const last = { name: shorter.name, offset: shorter.next - 1 };
+/** Whether the first copy has the last record of the second. Null if either has trimmed that offset. */
+async function continues(
+  { context, options }: Pass,
+  first: LogCopy,
+  second: LogCopy,
+): Promise<boolean | null> {
+  if (first.next < second.next) return false;
+  const args = { name: second.name, offset: second.next - 1 };
   const [one, other] = await Promise.all(
-    [longer, shorter].map(({ group }) => pass.ask(recordCall, group, last)),
+    [first, second].map(({ group }) =>
+      context.peers.call(recordCall, [group], { group, args }, { what: () => what, options })
+    ),
   );
-  return one !== null && one === other;
+  return one === null || other === null ? null : one === other;
 }
 
 /** Copies records that cannot be merged into a new log, and returns its name. */

@@ -191,3 +191,14 @@ test.each(["recovery", "repair"])(
     expect(stored(cluster, sin)).toEqual(["in/a"]);
   },
 );
+
+test("a repair gives a forced group no lost acceptors, and names the command that removes them", async () => {
+  await using cluster = await withMissedMove();
+  await loseSin(cluster);
+  await cluster.control("iad").recover(["sin"]);
+  await cluster.sleep(1_000);
+  const { findings } = await cluster.node("iad").admin.repair();
+  expect(findings[0]?.command).toBe("carillon recover --lose sin");
+  expect((await cluster.carillon("fra", ["recover", "--lose", "sin"])).code).toBe(0);
+  await expectFine(cluster);
+});

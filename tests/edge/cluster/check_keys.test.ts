@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { kvService } from "../../../services/machines/command.ts";
 import {
   clearedPerCommand,
+  opAdopt,
   opClear,
   opHandOver,
   opOwn,
@@ -224,4 +225,72 @@ test("a move whose commit the configuration has lost is completed", async () => 
     repaired: [expect.stringContaining("committed again")],
   });
   expect(await values(cluster, "in/")).toEqual(["new", undefined]);
+});
+
+test.each([["stayed", "syd", "other/"], ["moved on", "fra", "sin/t/"]])(
+  "the only copy is kept after later moves of an owner that never got it (the range has %s)",
+  async (_, group, prefix) => {
+    await using cluster = await startLagging();
+    await fill(cluster, "sin/t/");
+    await stopCopies(cluster);
+    await move(cluster, "syd", "sin/t/");
+    await recoverWithoutRepair(cluster);
+    await cluster.node("fra").kv.put("sin/t/a", "new");
+    await move(cluster, group, prefix);
+    await repair(cluster);
+    expect(await values(cluster, "sin/t/")).toEqual(["new", "old"]);
+  },
+);
+
+test("deleted keys do not return from a copy that missed several moves", async () => {
+  await using cluster = await startLagging();
+  await fill(cluster, "sin/lost/", "sin/known/");
+  await stopCopies(cluster);
+  await move(cluster, "syd", "sin/lost/");
+  for (const prefix of ["sin/lost/", "sin/known/"]) {
+    await move(cluster, "fra", prefix);
+    await change(cluster, prefix);
+  }
+  await recoverWithoutRepair(cluster);
+  await move(cluster, "iad", "sin/known/");
+  await repair(cluster);
+  for (const prefix of ["sin/lost/", "sin/known/"]) {
+    expect(await values(cluster, prefix)).toEqual(["new", undefined]);
+  }
+});
+
+test("a former owner's later writes are kept, but not its outdated entries", async () => {
+  await using cluster = await startLagging();
+  await fill(cluster, "sin/t/");
+  const goBack = await rememberConfiguration(cluster, "keys");
+  await stopCopies(cluster);
+  await move(cluster, "fra", "sin/t/");
+  await change(cluster, "sin/t/");
+  await recoverWithoutRepair(cluster);
+  const catchUp = await rememberConfiguration(cluster);
+  await goBack();
+  await cluster.node("iad").kv.put("sin/t/a", "newest");
+  await catchUp();
+  await repair(cluster);
+  expect(await values(cluster, "sin/t/")).toEqual(["newest", undefined]);
+});
+
+test.each(["fra", "sin"])("a move to %s that begins during a merge loses nothing", async (target) => {
+  await using cluster = await startLagging();
+  const { admin, kv } = cluster.node("fra");
+  await fill(cluster, "sin/t/");
+  await stopCopies(cluster);
+  await move(cluster, "syd", "sin/t/");
+  await recoverWithoutRepair(cluster);
+  const adopt = before(cluster, kvService, opAdopt);
+  const first = Promise.allSettled([admin.repair()]);
+  await adopt;
+  await kv.put("sin/t/a", "new");
+  await admin.moveKeys(target, { prefix: "sin/t/" });
+  await cluster.sleep(300);
+  (await adopt)();
+  await first;
+  await movesEnded(cluster);
+  await repair(cluster);
+  expect(await values(cluster, "sin/t/")).toEqual(["new", "old"]);
 });

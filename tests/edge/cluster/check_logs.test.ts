@@ -192,3 +192,15 @@ test("a catalog that went back lists the logs that were created, recreated and m
   expect(await records(cluster, "moved")).toEqual(["old", "new"]);
   for (const name of ["again", "created"]) expect(await records(cluster, name)).toEqual(["old"]);
 });
+
+test("the only copy is set aside although the log has moved on without it", async () => {
+  await using cluster = await startLagging();
+  await create(cluster, "sin", "a");
+  await stopCopies(cluster);
+  await move(cluster, "syd");
+  await recoverWithoutRepair(cluster);
+  await cluster.node("fra").log("a").append("new");
+  await move(cluster, "fra");
+  await repair(cluster);
+  expect([await records(cluster, "a"), await records(cluster, "a.recovered-1")]).toEqual([["new"], ["old"]]);
+});

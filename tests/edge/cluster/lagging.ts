@@ -1,6 +1,7 @@
 /** A cluster in which a group is recovered from a copy that has missed its latest commands. */
 import { expect } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
+import type { Change } from "../../../edge/cluster/changes.ts";
 import { type ClusterDocument, documentKey, withMeta } from "../../../edge/cluster/document.ts";
 import { headerBytes } from "../../../services/machines/command.ts";
 import { Cluster } from "../../harness/cluster.ts";
@@ -73,7 +74,23 @@ export async function recoverWithoutRepair(cluster: Cluster): Promise<void> {
   await cluster.control("iad").recover(["sin"]);
   await cluster.sleep(500);
   await cluster.control("fra").removeLost(["sin"]);
-  await cluster.sleep(500);
+  await rewrite(cluster, (document) => ({
+    ...document,
+    groups: document.groups.map(({ forcedEpoch: _, ...group }) => group),
+  }));
+  await cluster.sleep(300);
+}
+
+async function rewrite(cluster: Cluster, change: Change): Promise<void> {
+  const document = await storedDocument(cluster);
+  await cluster.at("fra").cluster!.put(documentKey, {
+    json: { ...change(document), version: document.version + 1 },
+  });
+  await cluster.sleep(200);
+}
+
+async function storedDocument(cluster: Cluster): Promise<ClusterDocument> {
+  return (await cluster.at("fra").cluster!.get(documentKey))!.json() as ClusterDocument;
 }
 
 export async function expectFine(cluster: Cluster): Promise<void> {
@@ -126,14 +143,13 @@ export async function moveMissing(
 }
 
 /** Returns a function after which the configuration is as it is now, as if its group had lost the changes since. */
-export async function rememberConfiguration(cluster: Cluster): Promise<() => Promise<void>> {
-  const kv = cluster.at("fra").cluster!;
-  const read = async () => (await kv.get(documentKey))!.json() as ClusterDocument;
-  const earlier = await read();
-  return async () => {
-    await kv.put(documentKey, { json: { ...earlier, version: (await read()).version + 1 } });
-    await cluster.sleep(200);
-  };
+export async function rememberConfiguration(cluster: Cluster, only?: "keys"): Promise<() => Promise<void>> {
+  const earlier = await storedDocument(cluster);
+  const withKeys: Change = (now) => ({
+    ...now,
+    groups: now.groups.map((group, at) => ({ ...group, keys: earlier.groups[at]!.keys })),
+  });
+  return () => rewrite(cluster, only === "keys" ? withKeys : () => earlier);
 }
 
 /** Returns the kinds and groups of the findings before, and the sentences of the repair. */
