@@ -118,7 +118,12 @@ class Cluster {
 
   async retain(node: NodeId): Promise<void> {
     const { timekeeping } = this.world.machines.get(node)!.incarnation!.node!.orderer;
-    await this.at(node).applyRetention(timekeeping.now(), () => node);
+    // Another region may be cut off, and trims its own logs.
+    const others = this.world.plan.topology.groups.filter(({ acceptors }) => !acceptors.includes(node));
+    await this.at(node).applyRetention(
+      timekeeping.now(),
+      (group) => others.find(({ id }) => id === group)?.acceptors[0] ?? node,
+    );
   }
 
   /** Begins a duration of each kind in the node's region. Returns a function that lists those that have ended. */
