@@ -50,7 +50,7 @@ async function expectEverything(node: Carillon): Promise<void> {
   expect(Bun.deepEquals(texts, expected), Object.keys(texts).join()).toBeTrue();
 }
 
-test("a data directory of c2bd5cb opens whole, and is in format 5 afterwards", async () => {
+test("a data directory of c2bd5cb opens whole, and is in format 6 afterwards", async () => {
   for (const [name, file] of Object.entries(written.directories.alone)) unpack(name, file);
   expect(await runProgram(["journal", "adopt", data, "--moved"])).toMatchObject({ code: 0, stderr: "" });
   {
@@ -66,7 +66,7 @@ test("a data directory of c2bd5cb opens whole, and is in format 5 afterwards", a
       expect((await node.kv.get(`asia/${when}`))!.text()).toBe("7");
     }
   }
-  expect(JSON.parse((await runProgram(["journal", "inspect", data, "--json"])).stdout).format).toBe(5);
+  expect(JSON.parse((await runProgram(["journal", "inspect", data, "--json"])).stdout).format).toBe(6);
   await using again = await open({ data, http: false });
   expect((await again.kv.get("late/plain"))!.text()).toBe("text");
 }, 60_000);
