@@ -421,8 +421,7 @@ export class ClusterControl {
   }
 
   repair(): Promise<RepairReport> {
-    this.#options.effects?.add();
-    return this.#options.check.repair();
+    return this.#options.check.repair(this.#options.effects);
   }
 
   /** Of the nodes that can be reached. */

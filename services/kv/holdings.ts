@@ -9,6 +9,7 @@ import { kvService } from "../machines/command.ts";
 import { amongKeys } from "../machines/idempotency/scope.ts";
 import type { KeyRange } from "../machines/keys.ts";
 import type { Arrival } from "../machines/kv/arrivals.ts";
+import { counterKey } from "../machines/kv/etcd_layout.ts";
 import {
   type Copy,
   encodeAdopt,
@@ -83,7 +84,9 @@ const laterCall = factsCall(
     { after, ...range }: KeyRange & Pick<KeySource, "after">,
   ): Promise<string | boolean> => {
     const { entries, more } = await replicas.kv(group).machine.scan({ ...range, ...keysPage });
-    return entries.some(({ version }) => comparePositions(version, after) > 0) ||
+    // The announcement of a loss writes etcd's counter.
+    const written = entries.filter(({ key }) => key !== counterKey || comparePositions(after, start) === 0);
+    return written.some(({ version }) => comparePositions(version, after) > 0) ||
       more && `${entries.at(-1)!.key}\0`;
   },
 );

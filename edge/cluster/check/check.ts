@@ -2,11 +2,12 @@
  * Compares the groups with each other, the configuration and the catalog, and repairs what a loss of history has left.
  * Groups are read at different moments, so a violation counts only if two passes find it.
  */
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, restated } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { allGroups, type Topology } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { CallOptions } from "../../../services/api.ts";
+import type { Effects } from "../../../services/call/effects.ts";
 import type { Services } from "../../../services/services.ts";
 import type { ConfigStore } from "../config_store.ts";
 import { type ClusterDocument, documentKey, initialDocument, movesOf, readDocument } from "../document.ts";
@@ -68,8 +69,17 @@ export class ClusterCheck {
     return this.#reportOf(await this.#inspect({ timeoutMs: askMs, ...signal && { signal } }));
   }
 
+  async repair(effects?: Effects): Promise<RepairReport> {
+    await this.#document({ timeoutMs: askMs }).catch((error) => {
+      const why = `its configuration cannot be read: ${reasonOf(error)}`;
+      throw restated(error, `Cannot repair the cluster: ${why}. Nothing was changed; try: carillon doctor`);
+    });
+    effects?.add();
+    return await this.#sharedRepair();
+  }
+
   /** A repair outlasts a caller that times out, whose next call joins it. */
-  repair(): Promise<RepairReport> {
+  #sharedRepair(): Promise<RepairReport> {
     return this.#repairing ??= this.#repair().finally(() => this.#repairing = null);
   }
 
@@ -90,7 +100,7 @@ export class ClusterCheck {
     const end = context.mono() + settleMs;
     for (let tries = 1;; tries++) {
       const unsettled = unsettledIn(configStore?.newest ?? null);
-      const { findings: [finding], unchecked, repaired } = await this.repair();
+      const { findings: [finding], unchecked, repaired } = await this.#sharedRepair();
       const isLast = tries > 1 && context.mono() >= end;
       if (finding === undefined && (unchecked.length + unsettled.length === 0 || isLast)) {
         return { unchecked: [...unchecked, ...unsettled], repaired };

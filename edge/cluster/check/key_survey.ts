@@ -12,11 +12,14 @@ import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
 import type { Arrival } from "../../../services/machines/kv/arrivals.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import { type KeyMove, movesOf } from "../document.ts";
+import { recordedLosses } from "../losses.ts";
 import type { Pass } from "./invariant.ts";
 
 /** A range whose keys are all in the same state, in the configuration and in every group. */
 interface Segment extends KeyRange {
   owner?: GroupSpec;
+  /** The owner began empty, in the place of a group that was given up. */
+  isSuccessor?: boolean;
   /** The moves that have brought it to its owner. */
   readonly arrivals: number[];
   readonly moves: KeyMove[];
@@ -56,7 +59,10 @@ export async function surveyKeys(pass: Pass): Promise<KeySurvey> {
   const marks: (readonly [KeyRange, (segment: Segment) => unknown])[] = [];
   for (const move of moves) marks.push([move, (segment) => segment.moves.push(move)]);
   for (const group of groups) {
-    for (const range of group.keys) marks.push([binary(range), (segment) => segment.owner = group]);
+    const isSuccessor = recordedLosses(pass.document, group).some(({ cause }) => cause === "give-up");
+    for (const range of group.keys) {
+      marks.push([binary(range), (segment) => Object.assign(segment, { owner: group, isSuccessor })]);
+    }
     for (const arrival of arrivalsOf(group)) {
       marks.push([arrival, (segment) => segment.owner === group && segment.arrivals.push(arrival.number)]);
     }
@@ -133,7 +139,8 @@ function supersededUpTo(
 ): Position | "all" {
   const owner = segment.owner!;
   const hasEntries = segment.holders.includes(owner.id);
-  if (segment.coming.includes(stray) && (missed === null || missed === "return" && hasEntries)) return "all";
+  const hasOriginals = missed === null ? !segment.isSuccessor : missed === "return" && hasEntries;
+  if (segment.coming.includes(stray) && hasOriginals) return "all";
   if (missed !== null) return start;
   const arrivalsIn = (group: GroupId): Arrival[] =>
     holdings.get(group)!.arrivals.filter((arrival) => overlap(arrival, segment));

@@ -101,7 +101,14 @@ async function* resolve(pass: Pass, dispute: LogDispute, latest: number): AsyncG
   const log = `log ${quote(entry.name)}`;
   switch (dispute.kind) {
     case "deleted": {
-      const { group, name, moves, batch } = dispute.copy;
+      const { group, name, moves, batch, data, next } = dispute.copy;
+      // Giving up a group deletes its logs from the catalog, although a lost move may have left them here.
+      if (document.lostGroups !== undefined && data !== "none" && next > 0) {
+        const aside = quote(await setAside(pass, entry, dispute.copy));
+        yield `Group ${
+          groupName(document, group)
+        } had records of ${log}, which was deleted or given up. They are now in log ${aside}`;
+      }
       if (batch !== undefined) await assignLog(context, group, { name, moves, home: group }, latest);
       await orderAt(context, {
         service: logService,

@@ -17,6 +17,8 @@ async function write(cluster: Cluster, tenant: string, amount: number): Promise<
   return [
     await kv.put(`${tenant}/key`, "", once("put")),
     await kv.add(`${tenant}/list/`, "", once("add")),
+    await kv.delete(`${tenant}/key`, once("delete")),
+    await kv.increment(`${tenant}/${"é".repeat(200)}`, amount, { ...once("long"), ttlMs: 600_000 }),
     await txn().sum(`${tenant}/sum`, amount).commit(once("sum")),
     await txn().add(`${tenant}/list/`, "").commit(once("txn-add")),
     await txn().append(`${tenant}/log`, "").commit(once("txn-append")),

@@ -1,5 +1,6 @@
 /** A move whose copy differs from its source fails, says why, and loses nothing. Each test plants a bug in the copying. */
 import { expect, spyOn, test } from "bun:test";
+import { documentKey } from "../../../edge/cluster/document.ts";
 import { IdempotencyCopier } from "../../../services/call/idempotency_copier.ts";
 import { Copies } from "../../../services/kv/copies.ts";
 import { type Copy, Moves } from "../../../services/machines/kv/moves.ts";
@@ -12,6 +13,8 @@ import { until } from "../../harness/until.ts";
 import { asia, eu, Moving, textsOf, us } from "../../services/log/moving.ts";
 import { fra, iad, move, twoSites } from "./two_sites.ts";
 
+/** Part of a stored configuration. */
+const fixture = await Bun.file(new URL("../../data/failed_moves_1.json", import.meta.url)).json();
 const hour = 3_600_000;
 const { add } = Copies.prototype;
 
@@ -60,7 +63,8 @@ test("a key that is dropped or altered cancels the move, and the source keeps it
     expect(cluster.at(iad).movingMachines.kvs.get(iad)!.machine.stats().entries).toBe(0);
     expect((await log("t/log").info()).group).toBe("fra");
   }
-  expect((await admin.config()).failedMoves!.map(({ number }) => number)).toEqual([1, 2, 3]);
+  expect((await cluster.at(fra).cluster!.get(documentKey))!.json()).toMatchObject(fixture);
+  expect(await admin.config()).toMatchObject(fixture);
   expect((await move(cluster, "iad", "t/")).code).toBe(0);
 });
 

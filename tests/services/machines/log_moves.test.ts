@@ -132,6 +132,24 @@ test("the stored form of steps and checkpoints stays readable", () => {
   expect(restored[1].find("jobs")).toEqual({ name: "jobs", home: 2, moved: { origin: 1, count: 1 } });
 });
 
+test("the stored form of assign ends a move, and keeps or deletes the copy", () => {
+  for (const [other, data, texts] of [[0, "live", "a"], [3, "none", ""]] as const) {
+    const hex = "00".repeat(headerBytes) + `0c07000000${"00".repeat(8)}0${other}00${"00".repeat(10)}` +
+      "0100046a6f627302000000";
+    const step = { number: 7, other, logs: [{ name: "jobs", moves: 2 }] };
+    expect(Buffer.from(encode(command.opAssign, step)).toString("hex")).toBe(hex);
+    const group = new Group();
+    group.step(command.opOpen);
+    group.step(command.opCopy, {}, [records(0, "a")]);
+    group.apply(Buffer.from(hex, "hex"));
+    expect([group.moves.holding("jobs"), group.texts, group.step(command.opOwn)]).toMatchObject([
+      { data, moves: 2 },
+      texts,
+      "over",
+    ]);
+  }
+});
+
 test("a step that is cut short or damaged never throws", () => {
   const copy = fromText(fixture.steps[1]!);
   for (let index = headerBytes; index < copy.length; index++) {

@@ -6,11 +6,15 @@ import { join } from "node:path";
 const root = join(import.meta.dir, "../../../..");
 
 test("the table of peer calls has every call and stream, and no other", () => {
-  const defined = readdirSync(join(root, "services"), { recursive: true, encoding: "utf8" })
+  const defined = ["services", "edge/cluster"].flatMap((folder) =>
+    readdirSync(join(root, folder), { recursive: true, encoding: "utf8" }).map((file) =>
+      join(root, folder, file)
+    )
+  )
     .filter((file) => file.endsWith(".ts"))
     .flatMap((file) => [
-      ...readFileSync(join(root, "services", file), "utf8").matchAll(
-        /(?:peer|write)(Call|Stream)\(\s*"(.+?)"/g,
+      ...readFileSync(file, "utf8").matchAll(
+        /(?:peer|write|facts)(Call|Stream)\(\s*"(.+?)"/g,
       ),
     ])
     .map(([, kind, name]) => `${kind!.toLowerCase()} ${name}`);

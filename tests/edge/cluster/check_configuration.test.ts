@@ -1,0 +1,101 @@
+/** The configuration group is recovered from a copy that has missed changes which the survivor's own group has applied. */
+import { expect, spyOn, test } from "bun:test";
+import { Group } from "../../../core/group/group.ts";
+import { metaId, parseTopology } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document.ts";
+import { kvService } from "../../../services/machines/command.ts";
+import { opOwn } from "../../../services/machines/kv/moves.ts";
+import { Cluster } from "../../harness/cluster.ts";
+import { onVirtualTime } from "../../harness/virtual_time.ts";
+import { before, expectFine, move } from "./lagging.ts";
+
+onVirtualTime();
+
+/** Node `iad` gets no messages of these groups. */
+function missing(groups: readonly number[]): Disposable {
+  const { receive } = Group.prototype;
+  return spyOn(Group.prototype, "receive").mockImplementation(function (this: Group, from, message) {
+    if (this.context.self !== 3 || !groups.includes(this.id)) receive.call(this, from, message);
+  });
+}
+
+async function start(learners: readonly string[]): Promise<Cluster> {
+  const topology = withMeta(parseTopology({
+    nodes: ["fra", "sin", "iad"].map((name) => ({ name, region: name })),
+    groups: [
+      { name: "fra", acceptors: ["fra"], learners, keys: [{ to: "sin" }] },
+      {
+        name: "sin",
+        acceptors: ["sin"],
+        learners: ["fra", "sin", "iad"],
+        keys: [{ from: "sin", to: "z" }],
+      },
+      { name: "iad", acceptors: ["iad"], learners: ["iad"], keys: [{ from: "z" }] },
+    ],
+  }));
+  const cluster = await Cluster.start(topology, {
+    delayMs: () => 1,
+    durability: "sync",
+    hasPageCache: true,
+  });
+  await cluster.settled();
+  await move(cluster, "sin", "first-change/");
+  await cluster.node("fra").kv.put("a/key", "old");
+  return cluster;
+}
+
+test.each([
+  ["is current", ["fra", "iad"], [metaId], []],
+  ["lags too", ["fra", "iad"], [metaId, 1], []],
+  ["is given up", ["fra"], [metaId], ["--give-up", "fra"]],
+])(
+  "moved keys and logs survive the loss of their move, if its source %s",
+  async (_, learners, lagging, flags) => {
+    await using cluster = await start(learners);
+    const [fra, iad] = [cluster.node("fra"), cluster.node("iad")];
+    await fra.log("a/log").create();
+    await fra.log("a/log").append("old");
+    await cluster.sleep(200);
+    {
+      using _ = missing(lagging);
+      await move(cluster, "sin", "a/");
+      await fra.kv.put("a/key", "new");
+      await fra.log("a/log").append("new");
+      await fra.log("created").create({ group: "sin" });
+      await fra.log("created").append("new");
+      await cluster.sleep(200);
+      cluster.kill("fra", "sin");
+      await cluster.sleep(4_000);
+    }
+    expect(await cluster.carillon("iad", ["recover", "--lose", "fra,sin", ...flags]))
+      .toMatchObject({
+        code: 0,
+        stderr: expect.stringContaining("The configuration has lost its latest key moves"),
+      });
+    await expectFine(cluster);
+    const texts = async (log: string) => (await iad.log(log).read()).records.map((record) => record.text());
+    expect((await cluster.carillon("iad", ["keys", "move", "iad", "--prefix", "a/"])).code).toBe(0);
+    expect([
+      (await iad.kv.get("a/key"))?.text(),
+      await texts(flags.length > 0 ? "a/log.recovered-1" : "a/log"),
+      await texts("created"),
+    ])
+      .toEqual(["new", ["old", "new"], ["new"]]);
+  },
+);
+
+test("the copies of an unfinished move are kept if its source is given up", async () => {
+  await using cluster = await start(["fra"]);
+  {
+    using _ = missing([metaId]);
+    const own = before(cluster, kvService, opOwn);
+    await cluster.node("fra").admin.moveKeys("sin", { prefix: "a/" });
+    await own;
+    await cluster.sleep(200);
+    cluster.kill("fra", "sin");
+    (await own)("lost");
+    await cluster.sleep(4_000);
+  }
+  expect((await cluster.carillon("iad", ["recover", "--lose", "fra,sin", "--give-up", "fra"])).code).toBe(0);
+  expect((await cluster.node("iad").kv.get("a/key"))?.text()).toBe("old");
+});
