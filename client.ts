@@ -75,6 +75,7 @@ export type {
   RegionRemoval,
   RegionUpdate,
   RepairReport,
+  RestoreOptions,
   RevokeOptions,
   TokenCredential,
   TokenTerms,

@@ -208,6 +208,7 @@ export class Checker {
       if (before !== undefined || id.by === self) this.#retry();
       return;
     }
+    const joinedBasis = this.#basis();
     const round: Round = new Round({
       id,
       replica,
@@ -215,7 +216,10 @@ export class Checker {
       crc32,
       waitMs: Math.min(Math.max(everyMs, waitMsMin), waitMsMax),
       onHash: (hash) => {
-        this.#send({ ...id, kind: "hash", basis: this.#basis(), hash });
+        const basis = this.#basis();
+        // A lagging replica may have reached the position through a recovery. Its lost peers must not outvote it.
+        if (basis !== joinedBasis) round.hashes.forEach((_, peer) => round.hashes.set(peer, null));
+        this.#send({ ...id, kind: "hash", basis, hash });
         round.hashes.set(self, hash);
         this.#judge(round, false);
       },

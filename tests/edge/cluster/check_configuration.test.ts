@@ -84,6 +84,7 @@ test.each([
   },
 );
 
+// The lost nodes have also begun a comparison of state hashes, which the survivor completes after its recovery.
 test("the copies of an unfinished move are kept if its source is given up", async () => {
   await using cluster = await start(["fra"]);
   {
@@ -96,6 +97,7 @@ test("the copies of an unfinished move are kept if its source is given up", asyn
     (await own)("lost");
     await cluster.sleep(4_000);
   }
-  expect((await cluster.carillon("iad", ["recover", "--lose", "fra,sin", "--give-up", "fra"])).code).toBe(0);
+  expect(await cluster.carillon("iad", ["recover", "--lose", "fra,sin", "--give-up", "fra"]))
+    .toMatchObject({ code: 0 });
   expect((await cluster.node("iad").kv.get("a/key"))?.text()).toBe("old");
 });
