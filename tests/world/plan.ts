@@ -68,7 +68,9 @@ export interface Work {
   readonly savesParts?: boolean;
   /** A backup that an operator restores. */
   readonly restore?: BackupFile;
-  /** These kinds call the etcd port themselves, and `Plan.fronts` adds no clients. */
+  /** The transactions of `survivals`, each as the first letters of its keys. */
+  readonly tallies?: readonly string[];
+  /** The clients call the etcd port themselves, and `Plan.fronts` adds none. */
   readonly callsEtcd?: boolean;
   /** The only kinds of clients that run, also in the final checks; default all. */
   readonly kinds?: readonly Kind[];

@@ -96,6 +96,8 @@ export function recoveries(plan: Plan, prng: Prng): Plan {
       ...plan.work,
       kinds: ["survivals", "mirrors"],
       callsEtcd: true,
+      // Other transactions of its groups can unblock a command whose decision is lost.
+      tallies: prng.chance(0.5) ? [victim.prefix + far!.prefix] : ["an", "az", "nz", "anz"],
       thinkMs: 120,
       timeoutMs: 1_000,
       visitors: 1,

@@ -193,6 +193,7 @@ export class World {
     if (!this.faults.dataLoss.mayLoseWrites) await this.#checkResponses();
     if ((this.wipes ?? this.disaster) !== null) {
       await this.#cleanedUp(checkBackupMatches(this), "a backup after the recovery");
+      await this.#cleanedUp(checkCleanedUp(this), "a key move");
     }
     await this.#cleanedUp(checkCluster(this, begin.pick(this.reachable())), "the check of the cluster");
   }

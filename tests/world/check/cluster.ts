@@ -35,7 +35,7 @@ export async function checkCluster(
   }
 }
 
-/** A backup reads what the groups store, and a scan what the configuration gives them. After a recovery they must agree. */
+/** After a recovery, a backup must have exactly the keys and logs that clients see. */
 export async function checkBackupMatches(world: World): Promise<void> {
   const { operator } = world;
   const { services } = operator.at(world.reachable()[0]!).components;

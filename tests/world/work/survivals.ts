@@ -17,8 +17,6 @@ export const regions: readonly { readonly name: string; readonly prefix: string 
   { name: "g3", prefix: "z" },
 ];
 const tenantsOf = (prefix: string): string[] => [`${prefix}-staying/`, `${prefix}-moving/`];
-/** The counters that one kind of transaction increments together. */
-const tallies = ["an", "az", "nz", "anz"].map((name) => [...name].map((prefix) => `${prefix}-tally-${name}`));
 const pastReads = 12;
 
 /** An acknowledged put. No key is written twice. */
@@ -42,11 +40,16 @@ export class Survivals implements Users {
   readonly #etcd: Adapter;
   readonly #puts: Put[] = [];
   readonly #appends: Append[] = [];
+  /** For each kind of transaction, the counters that it increments. */
+  readonly #tallies: readonly (readonly string[])[];
   #revision = 0n;
   #written = 0;
 
   constructor(kit: Kit) {
     this.#kit = kit;
+    this.#tallies = kit.world.plan.work.tallies!.map((name) =>
+      [...name].map((prefix) => `${prefix}-tally-${name}`)
+    );
     this.#etcd = new Adapter(kit, "etcd");
   }
 
@@ -56,7 +59,7 @@ export class Survivals implements Users {
       ...regions.map(({ prefix }, index) =>
         this.#repeat(`writer ${index + 1}`, thinkMs, (client) => this.#write(client, prefix))
       ),
-      ...tallies.map((keys, index) =>
+      ...this.#tallies.map((keys, index) =>
         this.#repeat(
           `tallier ${index + 1}`,
           thinkMs,
@@ -77,7 +80,7 @@ export class Survivals implements Users {
     for (const some of [missing, this.#puts]) {
       for (const put of client.prng.shuffle([...some]).slice(0, pastReads)) await this.#readPast(client, put);
     }
-    for (const keys of tallies) {
+    for (const keys of this.#tallies) {
       const intact = keys.filter((key) => !this.#wipes.mayHaveLost(key, 0));
       const counts = await this.#insist(client, `a read of ${keys}`, async (api) => {
         const txn = api.txn();
