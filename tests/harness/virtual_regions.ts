@@ -43,14 +43,14 @@ export function regionalTopology(regions: number): Topology {
   }));
 }
 
-/** Resolves once the cluster has its command level, and is quiet. */
+/** Resolves once the cluster has its command level, and is quiet. The next round of age probes is 9.6 s away. */
 export async function startRegions(regions: number, driver: LinkDriver = "udp"): Promise<Cluster> {
   const delayMs = (from: NodeId, to: NodeId): number => regionOf(from) === regionOf(to) ? nearMs : farMs;
   const cluster = await Cluster.start(regionalTopology(regions), {
     delayMs,
     options: () => ({ links: { driver } }),
   });
-  await cluster.sleep(4_000 + quietMs);
+  await cluster.sleep(4_400 + quietMs);
   return cluster;
 }
 
@@ -102,7 +102,7 @@ export async function measureCosts(regions: number): Promise<Costs> {
     windowMs,
     () => paced(puts, (at) => kv.put(`${prefixOf(0)}${at}`, "value")),
   );
-  await cluster.sleep(1_000);
+  await cluster.sleep(500);
   const crossed = await trafficDuring(
     cluster,
     windowMs,
