@@ -23,6 +23,8 @@ const different: Readonly<Record<string, string>> = {
   "a write that certainly did not happen goes to the next node": "the same: there is one request more",
   "the next node is asked first, and the deadline ends it":
     "after a broken connection, a client probes whether the port expects TLS: one request more",
+  "a stream goes on behind the last event when its connection breaks, at the same node":
+    "the records are the same, but the reconnect has one more parameter, which detects reused offsets",
   "a server that is no node is told apart from one": "the message differs, but not the error code",
   "what cannot be is refused with a sentence": "the same",
   "a node that cannot get ready in time says what it waits for": "the same",
