@@ -121,6 +121,6 @@ function unknownPosition(after: Position): CarillonError {
     "compacted",
     `Cannot continue after ${
       formatPosition(after)
-    }: nothing was ever ordered there; the cluster has been recreated or restored since, so start again without this position`,
+    }: nothing was ever ordered there; the cluster has been recovered, recreated or restored since, so start again without this position`,
   );
 }

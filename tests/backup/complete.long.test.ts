@@ -103,7 +103,9 @@ test("records that are missing at the end are an error", async () => {
 test("so are keys that the cluster has not confirmed", async () => {
   await using target = await serve();
   target.intercept = (request, pass) =>
-    request.method === "POST" ? Promise.resolve(Response.json({ written: 0, existing: 0 })) : pass();
+    request.method === "POST" && !request.url.includes("/v1/restores")
+      ? Promise.resolve(Response.json({ written: 0, existing: 0 }))
+      : pass();
   const { code, stderr } = await target.carillon(restore, await backupOf(({ kv }) => kv.put("a", "1")));
   expect([code, stderr]).toEqual([6, expect.stringContaining("confirmed 0 of 1 keys")]);
 });

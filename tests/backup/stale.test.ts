@@ -42,8 +42,7 @@ async function afterMissedMove(): Promise<Cluster> {
   cluster.kill("us1");
   await cluster.open("eu1");
   await cluster.sleep(5_000);
-  using _ = spyOn(ClusterCheck.prototype, "repair").mockResolvedValue({
-    findings: [],
+  using _ = spyOn(ClusterCheck.prototype, "afterRecovery").mockResolvedValue({
     unchecked: [],
     repaired: [],
   });
@@ -97,7 +96,7 @@ test("the time before a restore is compacted, and a token that may only write da
   const root = "root-token-of-the-tests";
   await using cluster = await startRegional({ regions: { eu: 1 }, options: () => ({ token: root }) });
   const { kv, admin } = cluster.node(1);
-  const at = new Date().toISOString();
+  const at = new Date(Date.now()).toISOString();
   await cluster.sleep(1_000);
   const restore = (token: string) =>
     cluster.carillon(1, ["backup", "restore", fixture, "--existing", "keep"], {
@@ -172,4 +171,24 @@ test.each([
     valid,
     valid.split(" ").length,
   ]);
+});
+
+test("the restore of a group names a log that may have moved there, and restores it once it is there", async () => {
+  await using cluster = await startRegional({ durability: "sync" });
+  const run = (command: string) => cluster.carillon("eu1", command.split(" "));
+  const log = cluster.at("eu1").log("came");
+  await log.create({ group: "eu" });
+  await log.append("saved");
+  const file = `${cluster.directory("eu1")}.carillon`;
+  await run(`backup save ${file}`);
+  await run("log move us came");
+  cluster.kill("us1");
+  await cluster.sleep(5_000);
+  expect(await run("recover --lose us1 --give-up us")).toMatchObject({ code: 0 });
+
+  const restore = `backup restore ${file} --group us --existing keep`;
+  const [, advice] = /Skipping 1 log .*try: carillon (.*)/.exec((await run(restore)).stderr)!;
+  expect([await run(advice!), await run(restore)]).toMatchObject([{ code: 0 }, { code: 0 }]);
+  expect((await log.read({ from: 0 })).records.map((record) => record.text())).toEqual(["saved"]);
+  expect(await log.info()).toMatchObject({ group: "us" });
 });

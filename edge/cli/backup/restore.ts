@@ -6,13 +6,15 @@ import { contains, overlap } from "../../../services/machines/keys.ts";
 import { counterKey } from "../../../services/machines/kv/etcd_layout.ts";
 import { binaryBytes, binaryString } from "../../../services/memory/bytes.ts";
 import { textBinary } from "../../../services/memory/text.ts";
-import type { Admin, CarillonWithAdmin } from "../../admin/api.ts";
+import type { CarillonWithAdmin } from "../../admin/api.ts";
 import { rangeText } from "../../cluster/keys.ts";
 import { prefixRange } from "../../cluster/prefixes.ts";
+import { quoted } from "../../cluster/refusals.ts";
 import type { NewEntry } from "../../protocols/formats/entries.ts";
 import { advancingCounter } from "../../storage/backup/etcd_counter.ts";
 import { refusePartial } from "../../storage/backup/missing.ts";
 import { type BackupSource, type Joined, joinParts } from "../../storage/backup/parts.ts";
+import { some } from "../../storage/backup/plan.ts";
 import { Restore, type RestoreOptions, type Selection } from "../../storage/backup/restore.ts";
 import { retriesOn } from "../../storage/backup/retry.ts";
 import { writeEntries, type Written } from "../../storage/backup/write_entries.ts";
@@ -92,7 +94,7 @@ async function restoreInto(
   const backup = await verified(call, sources);
   const { head } = backup;
   if (!partial) refusePartial(head);
-  const only = await selection(call, carillon.admin);
+  const only = await selection(call, carillon, backup);
   const prefix = call.text("prefix");
   if (prefix !== undefined && backup.logs !== undefined) await refuseAbsent(backup, only!, prefix);
   let found: Promise<string | null> | undefined;
@@ -225,12 +227,13 @@ async function verified(call: Call, sources: readonly BackupSource[]): Promise<J
 /** The rest of the backup would bring back what has been deleted elsewhere since. */
 async function selection(
   call: Call,
-  admin: Admin,
+  carillon: CarillonWithAdmin,
+  backup: Joined,
 ): Promise<Selection & { readonly ranges: readonly KeyRange[] } | undefined> {
   const [group, prefix] = [call.text("group"), call.text("prefix")];
   if (prefix !== undefined) return within([prefixRange(prefix)], ({ name }) => name.startsWith(prefix));
   if (group === undefined) return undefined;
-  const { groups } = await admin.config(timeoutOf(call));
+  const { groups } = await carillon.admin.config(timeoutOf(call));
   const keys = groups.find(({ name }) => name === group)?.keys;
   if (keys === undefined) {
     const names = groups.map(({ name }) => name).join(", ");
@@ -239,7 +242,22 @@ async function selection(
       `Cannot restore group ${JSON.stringify(group)}: the groups are ${names}; nothing was written`,
     );
   }
-  return within(keys, (log) => log.group === group);
+  // A local list does not fail while another group is down.
+  const logs = await carillon.logs({ consistency: "local", ...timeoutOf(call) });
+  const homes = new Map(logs.map((log) => [log.name, log.group]));
+  const absent = backup.logs?.filter((log) => log.group !== group && !homes.has(log.name)) ?? [];
+  if (absent.length > 0) {
+    await call.output.note(
+      `! Skipping ${
+        count(absent.length, "log")
+      } that the backup has in other groups, and the cluster does not list: ${
+        some(absent.map(({ name }) => name))
+      }. If one had moved to group ${group}, create it there and repeat the restore; try: carillon log create ${
+        quoted(absent[0]!.name)
+      } --group ${quoted(group)}`,
+    );
+  }
+  return within(keys, (log) => log.group === group || homes.get(log.name) === group);
 }
 
 /** A mistyped prefix must not look like a restored tenant, or change the layout. */

@@ -18,7 +18,11 @@ export async function announceRestore(
 ): Promise<void> {
   const replaces = isEmpty && await isOfAnotherCluster(call, kv, head);
   const reason = await admin.announceRestore({ ...timeoutOf(call), ...replaces && { replaces } })
-    .then(({ announced }) => announced ? null : "some nodes are not upgraded", reasonOf);
+    .then(({ announced }) => announced ? null : "some nodes are not upgraded", (error) => {
+      // Every group has just responded, so the failure is temporary, and the restore can be repeated as it is.
+      if (isEmpty && error?.code !== "forbidden" && error?.code !== "not-found") throw error;
+      return reasonOf(error);
+    });
   if (reason === null) return;
   await call.output.note(
     `! The restore was not announced (${reason}), so reads at a time before this cluster began may find it empty`,

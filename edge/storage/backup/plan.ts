@@ -489,7 +489,7 @@ function rangesText(ranges: readonly KeyRange[]): string {
   return some(ranges.map((range) => prefixOf(range) ? `keys ${range.from}*` : rangeText(range)));
 }
 
-function some(names: readonly string[]): string {
+export function some(names: readonly string[]): string {
   const more = names.length > namedMax ? ` and ${names.length - namedMax} more` : "";
   return `${names.slice(0, namedMax).join(", ")}${more}`;
 }
