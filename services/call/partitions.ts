@@ -1,7 +1,8 @@
 /** Maps keys to groups, using the sorted key ranges of the current topology. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
-import type { Topology } from "../../core/topology.ts";
+import type { KeyRange, Topology } from "../../core/topology.ts";
+import { overlap } from "../machines/keys.ts";
 import { rangeFrom } from "../machines/sorted_ranges.ts";
 import { binaryText, textBinary } from "../memory/text.ts";
 
@@ -12,8 +13,13 @@ export interface Partition {
   readonly group: GroupId;
 }
 
+/** A stored configuration also lists its moves. */
+interface MovingTopology extends Topology {
+  readonly openMoves?: readonly (KeyRange & { readonly stage?: string; readonly isSourceLost?: true })[];
+}
+
 export class Partitions {
-  readonly #topology: Topology;
+  readonly #topology: MovingTopology;
   /** The groups from which `#known` was built. The array is replaced when the topology changes. */
   #groups: Topology["groups"];
   #known: readonly Partition[];
@@ -46,10 +52,31 @@ export class Partitions {
     }
     const range = this.#ranges[low - 1];
     if (range !== undefined && (range.to === null || key < range.to)) return range.group;
+    this.checkSettled(key, `${key}\0`);
     const shown = binaryText(key);
     throw new CarillonError("no-partition", `Cannot route key ${JSON.stringify(shown)}: no group owns it`, {
       facts: { key: shown },
     });
+  }
+
+  /** Throws `no-quorum` while keys of the range have no owner, because the source of their move was given up. */
+  checkSettled(from: string, to: string | null): void {
+    for (const move of this.#topology.openMoves ?? []) {
+      if (!move.isSourceLost || move.stage !== "committed") continue;
+      const keys = { from: textBinary(move.from), to: move.to === null ? null : textBinary(move.to) };
+      if (!overlap(keys, { from, to }) || this.within(keys.from, keys.to, false).length > 0) continue;
+      throw new CarillonError(
+        "no-quorum",
+        "Cannot use these keys yet: some are still moving from a group that was given up. Nothing was changed; try again",
+        { retryable: true },
+      );
+    }
+  }
+
+  /** Like `within`, for a call that must not overlook any key. See `checkSettled`. */
+  covering(from: string, to: string | null): Partition[] {
+    this.checkSettled(from, to);
+    return this.within(from, to, false);
   }
 
   /** Whether no other group owns keys of the range. */

@@ -8,7 +8,7 @@ import { binaryText } from "../memory/text.ts";
 /** Every key that the position could produce must belong to the group that orders the command. Throws `no-partition`. */
 export function groupOfAdded(partitions: Partitions, prefix: string): GroupId {
   const { from, to } = addedRange(prefix);
-  const [part, ...others] = partitions.within(from, to, false);
+  const [part, ...others] = partitions.covering(from, to);
   if (part?.from === from && part.to === to && others.length === 0) return part.group;
   const why = "the keys with this prefix do not all belong to one group";
   throw new CarillonError(

@@ -58,6 +58,8 @@ const what = "move keys";
 export interface KeyMove extends Move {
   readonly source: GroupId;
   readonly target: GroupId;
+  /** The source was given up after the commit, and `source` is its empty successor. */
+  readonly isSourceLost?: true;
   /** Absent for a move that began below command level 2. */
   readonly concurrent?: Concurrent;
 }
@@ -85,6 +87,8 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     ? [encodeStep(opBegin, move), encodeStep(opYield, move)]
     : [opOpen, opHandOver].map((op) => encodeConcurrentStep(op, move, concurrent.settled, named));
   if ((await step(context, target, open!)).isDone) return;
+  // The target has the only copy.
+  if (move.isSourceLost) return void await step(context, target, encodeStep(opOwn, move));
   // A replica that lags may not have the keys of an earlier move yet. They arrive without a change that `follow` would see.
   await ready(context, context.replicas.kv(source).replica, { signal }, () => what);
   let isCopied = false;

@@ -10,6 +10,7 @@ import {
 } from "../../../services/kv/holdings.ts";
 import { type KeyRange, overlap } from "../../../services/machines/keys.ts";
 import type { Arrival } from "../../../services/machines/kv/arrivals.ts";
+import type { MovingKeys } from "../../../services/machines/kv/moves.ts";
 import { textBinary } from "../../../services/memory/text.ts";
 import { type KeyMove, movesOf } from "../document.ts";
 import { recordedLosses } from "../losses.ts";
@@ -22,6 +23,8 @@ interface Segment extends KeyRange {
   isSuccessor?: boolean;
   /** The moves that have brought it to its owner. */
   readonly arrivals: number[];
+  /** The hand-overs of moves whose targets record the arrival. */
+  readonly handOvers: MovingKeys[];
   readonly moves: KeyMove[];
   /** The groups that have entries, that have handed it over, and that are copying it in. */
   readonly holders: GroupId[];
@@ -69,13 +72,25 @@ export async function surveyKeys(pass: Pass): Promise<KeySurvey> {
     const { moving = [], arrivals = [] } = holdings.get(group.id) ?? {};
     for (const range of moving) {
       marks.push([range, (segment) => segment[range.isComing ? "coming" : "away"].push(group.id)]);
+      if (!range.isComing && range.source !== undefined) {
+        marks.push([range, (segment) => segment.handOvers.push(range)]);
+      }
     }
     for (const range of arrivals) marks.push([range, () => {}]);
   }
   const bounds = [...new Set(["", ...marks.flatMap(([{ from, to }]) => [from, to ?? ""])])].sort();
   const indices = new Map<string | null, number>(bounds.map((bound, at) => [bound, at]));
   const segments = bounds.map((from, at): Segment => (
-    { from, to: bounds[at + 1] ?? null, arrivals: [], moves: [], holders: [], away: [], coming: [] }
+    {
+      from,
+      to: bounds[at + 1] ?? null,
+      arrivals: [],
+      handOvers: [],
+      moves: [],
+      holders: [],
+      away: [],
+      coming: [],
+    }
   ));
   for (const [{ from, to }, mark] of marks) segments.slice(indices.get(from), indices.get(to)).forEach(mark);
 
@@ -119,11 +134,16 @@ function disputeOf(segment: Segment, holdings: KeySurvey["holdings"], isComplete
 
 function missedBy(
   owner: GroupId,
-  { over }: KeyHoldings,
-  { arrivals, away, coming }: Segment,
+  own: KeyHoldings,
+  segment: Segment,
 ): Dispute["missed"] {
+  const { arrivals, handOvers, away, coming } = segment;
   if (coming.includes(owner)) return "end";
-  if (arrivals.some((number) => !over.includes(number))) return "move";
+  if (arrivals.some((number) => !own.over.includes(number))) return "move";
+  // A later move marks all earlier ones as over. A group in its first epoch has never been recovered.
+  const isDue = segment.owner!.epoch !== undefined &&
+    handOvers.some(({ number }) => arrivals.includes(number!));
+  if (isDue && !own.arrivals.some((arrival) => overlap(arrival, segment))) return "move";
   return away.includes(owner) ? "return" : null;
 }
 

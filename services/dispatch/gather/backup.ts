@@ -27,6 +27,7 @@ import {
   type SourceRequest,
   type ViewSummary,
 } from "../../backup/source.ts";
+import { partitionsOf } from "../../call/partitions.ts";
 import { Taken } from "../../backup/taken.ts";
 import type { GroupView, LogSummary } from "../../backup/view.ts";
 
@@ -65,6 +66,7 @@ async function attempt(
   stop: AbortController,
 ): Promise<Backup | string> {
   const { topology } = context.orderer;
+  if (options.partial !== true) partitionsOf(topology).checkSettled("", null);
   const ordinary = (): GroupSpec[] => topology.groups.filter(({ spans }) => spans.length === 0);
   const groups = selected(ordinary(), options.groups);
   const fixed = options.at === undefined ? undefined : positionAt(topology, options.at);

@@ -224,7 +224,7 @@ export async function linearizablePosition(
 /** The partitions of a range. Adjacent ones of the same group count as one, which needs no round for a position. */
 function joined(partitions: Partitions, { from, to }: KeyRange, reverse: boolean): Partition[] {
   const parts: Partition[] = [];
-  for (const part of partitions.within(from, to, false)) {
+  for (const part of partitions.covering(from, to)) {
     const last = parts.at(-1);
     parts.push(last?.group === part.group && last.to === part.from ? { ...parts.pop()!, to: part.to } : part);
   }

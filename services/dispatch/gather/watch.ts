@@ -57,7 +57,7 @@ export function watch(
   const keys = parseRange(range, context.limits);
   const after = options?.after === undefined ? null : parseAfter(options.after);
   if (range.key !== undefined) partitions.groupOf(keys.from);
-  const parts = partitions.within(keys.from, keys.to, false);
+  const parts = partitions.covering(keys.from, keys.to);
   if (parts.length === 0) {
     throw new CarillonError("no-partition", "Cannot watch these keys: no group owns any of them");
   }
@@ -224,7 +224,7 @@ class Watcher {
   }
 
   #partsFrom(key: string): readonly Partition[] {
-    return this.#partitions.within(key, this.#keys.to, false);
+    return this.#partitions.covering(key, this.#keys.to);
   }
 
   #take(): Change | null {

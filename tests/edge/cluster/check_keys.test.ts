@@ -6,10 +6,12 @@ import {
   opAdopt,
   opClear,
   opHandOver,
+  opOpen,
   opOwn,
   opReclaim,
 } from "../../../services/machines/kv/moves.ts";
 import type { Cluster } from "../../harness/cluster.ts";
+import { failure } from "../../harness/failure.ts";
 import {
   before,
   fra,
@@ -293,4 +295,46 @@ test.each(["fra", "sin"])("a move to %s that begins during a merge loses nothing
   await movesEnded(cluster);
   await repair(cluster);
   expect(await values(cluster, "sin/t/")).toEqual(["new", "old"]);
+});
+
+test("a missed move in is still reported after another move to that group", async () => {
+  await using cluster = await startLagging();
+  await fill(cluster, "in/");
+  await stopCopies(cluster);
+  await move(cluster, "sin", "in/");
+  await recoverWithoutRepair(cluster);
+  await move(cluster, "sin", "other/");
+  expect(await repair(cluster)).toEqual({
+    found: ["missing-keys sin"],
+    repaired: [expect.stringContaining("the moved keys are lost")],
+  });
+});
+
+test("a committed move outlasts its given-up source, and no call overlooks its keys meanwhile", async () => {
+  await using cluster = await startLagging();
+  const { admin, kv } = cluster.node("iad");
+  await fill(cluster, "in/");
+  const own = before(cluster, kvService, opOwn);
+  await admin.moveKeys("sin", { from: "in/", to: "in0" });
+  await own;
+  const open = before(cluster, kvService, opOpen);
+  cluster.kill("fra");
+  (await own)("lost");
+  await cluster.sleep(4_000);
+  await cluster.control("iad").giveUp(["fra"], ["fra"]);
+  await open;
+  const range = { prefix: "i" };
+  const calls = [
+    () => kv.get("in/a"),
+    () => kv.scan(range),
+    () => kv.count(range),
+    async () => await kv.watch(range)[Symbol.asyncIterator]().next(),
+    () => Array.fromAsync(admin.backup()),
+  ];
+  for (const call of calls) {
+    expect(await failure(call())).toMatchObject({ retryable: true, outcome: "none" });
+  }
+  (await open)();
+  await movesEnded(cluster, "iad");
+  expect((await kv.scan(range)).entries.map(({ key }) => key)).toEqual(["in/a", "in/b"]);
 });

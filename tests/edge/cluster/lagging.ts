@@ -33,9 +33,9 @@ export async function move(cluster: Cluster, group: string, prefix: string): Pro
   await movesEnded(cluster);
 }
 
-export async function movesEnded(cluster: Cluster): Promise<void> {
+export async function movesEnded(cluster: Cluster, node = "fra"): Promise<void> {
   await until("the moves have ended", () => {
-    const { moves = [], logMoves = [] } = cluster.control("fra").config();
+    const { moves = [], logMoves = [] } = cluster.control(node).config();
     return moves.length + logMoves.length === 0;
   });
 }
