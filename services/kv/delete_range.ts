@@ -53,7 +53,7 @@ async function deleteOnce(
   options: CallOptions | undefined,
   done: { deleted: number; position: Position },
 ): Promise<boolean> {
-  const parts = partitions.within(from, to, false);
+  const parts = partitions.covering(from, to);
   const groups = new Set(parts.map(({ group }) => group));
   const { peers, replicas } = context;
   // Throws before anything is deleted if this node can neither learn the result nor ask another.

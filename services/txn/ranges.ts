@@ -12,7 +12,7 @@ const unknownCount = Number.MAX_SAFE_INTEGER;
 
 /** The parts of a range that belong to a group: at least one, even if it is empty. Throws `no-partition`. */
 export function partsOf(partitions: Partitions, { from, to }: KeyRange): Partition[] {
-  const parts = partitions.within(from, to, false);
+  const parts = partitions.covering(from, to);
   return parts.length > 0 ? parts : [{ from, to: from, group: partitions.groupOf(from) }];
 }
 

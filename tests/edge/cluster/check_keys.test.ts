@@ -328,6 +328,7 @@ test("a committed move outlasts its given-up source, and no call overlooks its k
     () => kv.get("in/a"),
     () => kv.scan(range),
     () => kv.count(range),
+    () => kv.deleteRange(range),
     async () => await kv.watch(range)[Symbol.asyncIterator]().next(),
     () => Array.fromAsync(admin.backup()),
   ];
