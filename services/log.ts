@@ -34,7 +34,7 @@ import { type Logs, unexpectedResult } from "./log/logs.ts";
 import { parseFrom, parseOffset, pastTail, resolveOffset, trimmed } from "./log/offsets.ts";
 import { dated, OneRecord } from "./log/record.ts";
 import { listedRetentions, orderRetention } from "./log/retain.ts";
-import { refuseLostRecords, refuseRestoredRecords } from "./log/tail.ts";
+import { refuseLostRecords, refuseRewrittenRecords } from "./log/reused_offsets.ts";
 import { parseTimes } from "./log/arguments.ts";
 
 export class OneLog implements Omit<Log, "tail" | "consume" | "consumer"> {
@@ -125,7 +125,7 @@ export class OneLog implements Omit<Log, "tail" | "consume" | "consumer"> {
     ) {
       refuseLostRecords(context, log.home, this.name, options.after);
       const checked = typeof options.from === "number" &&
-        refuseRestoredRecords(context, log, options.from, options.after);
+        refuseRewrittenRecords(context, log, options.from, options.after, options);
       if (checked) await checked;
     }
 

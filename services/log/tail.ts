@@ -2,46 +2,19 @@
  * Reads a log at this node's replica as it grows. Nothing is buffered for a slow reader: it reads from the machine at its
  * own pace, and gets `trimmed` if the log is trimmed past its offset.
  */
-import type { GroupId } from "../../core/ids.ts";
-import { comparePositions, formatPosition } from "../../core/position.ts";
+import { formatPosition } from "../../core/position.ts";
 import type { LogRecord, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { parseAfter } from "../call/parse.ts";
-import { lostError } from "../machines/kv/losses.ts";
 import { generationOf, plainName } from "../machines/log/command.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
 import { deleted, type Found, hasArrived, knownLog } from "./find.ts";
 import { trimmed } from "./offsets.ts";
 import { dated, OneRecord } from "./record.ts";
+import { refuseLostRecords } from "./reused_offsets.ts";
 
 /** The size of a page, which is held until the reader has taken it. */
 export const tailPage = { limit: 64, bytes: 64 << 10 } as const;
-
-/** Throws `compacted` if a reader at this position may have seen records whose offsets a recovery has given to others. */
-export function refuseLostRecords({ replicas }: Context, home: GroupId, name: string, after: Version): void {
-  const loss = replicas.kvs.get(home)?.machine.losses.between(parseAfter(after));
-  if (loss?.cause === "recovery") throw lostError(`continue reading log "${name}"`, loss);
-}
-
-/**
- * The same for a reader that comes from the cluster of a restored backup. A log of this cluster may be older than its first
- * key, so the position alone does not tell: the reader's last record must also have been written after it.
- */
-export function refuseRestoredRecords(
-  { replicas }: Context,
-  log: Found,
-  from: number,
-  after: Version,
-): Promise<void> | undefined {
-  const position = parseAfter(after);
-  const loss = replicas.kvs.get(log.home)?.machine.losses.between(position);
-  const { first, next } = log.machine.extent(log.name);
-  if (loss === undefined || from <= first) return;
-  return Promise.resolve(from > next ? [] : log.machine.read(log.name, from - 1, 1, 1)).then(([last]) => {
-    if (last !== undefined && comparePositions(last.position, position) <= 0) return;
-    throw lostError(`continue reading log "${plainName(log.name)}"`, loss);
-  });
-}
 
 export class LocalTail {
   readonly stop: () => void;

@@ -399,3 +399,23 @@ test("a stored record of etcd's revision keeps its meaning", async () => {
   await recover(cluster, "give-up");
   expect(await revisionOf(cluster, "range")).toBe(5_101_000_000_000);
 });
+
+test("a reader of a log is told of reused offsets after the log has moved", async () => {
+  await using cluster = await start(["n3", "n2"]);
+  const log = cluster.node("n1").log("events");
+  await log.create({ group: "far" });
+  await log.append("kept");
+  const kept = await log.read({ from: 0 });
+  await lag(cluster);
+  await log.append("lost");
+  await cluster.sleep(1_000);
+  const lost = await log.read({ from: 0 });
+  await recover(cluster, "copy");
+  expect(await cluster.carillon("n1", ["log", "move", "near", "events"])).toMatchObject({ code: 0 });
+  await log.appendAll(["first", "second"]);
+  const resume = (after: string) =>
+    log.read({ from: lost.next, generation: lost.generation, consistency: "session", after });
+  expect((await failure(resume(lost.position))).code).toBe("compacted");
+  // A position that is merely old is no sign of a loss.
+  expect((await resume(kept.position)).records.map((record) => record.text())).toEqual(["second"]);
+});
