@@ -2,7 +2,7 @@
 import type { GroupId } from "../../core/ids.ts";
 import { formatPosition, type Position } from "../../core/position.ts";
 import { kvService, txnService } from "../machines/command.ts";
-import { encodeScope, type ScopePart } from "../machines/idempotency/scope.ts";
+import { encodeScope, type ScopePart, withFewChecks } from "../machines/idempotency/scope.ts";
 import { opAdd } from "../machines/kv/command.ts";
 import { etcdKeys } from "../machines/kv/etcd_layout.ts";
 import type { Machine } from "../machines/machine.ts";
@@ -21,7 +21,7 @@ export function scopeOf(
 ): string {
   if (machine === null) return "";
   if (service === txnService) {
-    return encodeScope(readTxn(body)?.filter(({ group }) => group === home).map(partOf) ?? []);
+    return encodeScope(withFewChecks(readTxn(body)?.filter(({ group }) => group === home).map(partOf) ?? []));
   }
   const isAdd = service === kvService && body.bytes[body.at] === opAdd;
   const claims = machine.claims?.(position, body, false) ?? [];

@@ -24,6 +24,26 @@ export type ScopeFilter = (part: ScopePart) => ScopePart | null;
 /** A longer name is widened to all that begin like it, which bounds the memory of a record. */
 const nameBytesMax = 255;
 const noResult = 0xffff;
+const checksMax = 8;
+
+/**
+ * Joins many checks into a few ranges, since they would outweigh the rest of the record. The gaps stay where neighbours have
+ * the least in common, which is between tenants.
+ */
+export function withFewChecks(parts: readonly ScopePart[]): readonly ScopePart[] {
+  const isCheck = ({ result, to }: ScopePart): boolean => result === undefined && to === null;
+  const names = parts.filter(isCheck).map(({ from }) => from).sort();
+  if (names.length <= checksMax) return parts;
+  const starts = names.map((name, at) => ({ at, shared: sharedBytes(name, names[at - 1] ?? "") }))
+    .sort((a, b) => a.shared - b.shared).slice(0, checksMax).map(({ at }) => at).sort((a, b) => a - b);
+  return [
+    ...starts.map((at, index) => ({
+      from: names[at]!,
+      to: `${names[(starts[index + 1] ?? names.length) - 1]}\0`,
+    })),
+    ...parts.filter((part) => !isCheck(part)),
+  ];
+}
 
 export function encodeScope(parts: readonly ScopePart[]): string {
   const pieces: string[] = [];
@@ -43,9 +63,14 @@ export function encodeScope(parts: readonly ScopePart[]): string {
   return pieces.join("");
 }
 
-function encodeName(name: string, previous: string): string {
+function sharedBytes(name: string, previous: string): number {
   let shared = 0;
   while (shared < previous.length && name[shared] === previous[shared]) shared++;
+  return shared;
+}
+
+function encodeName(name: string, previous: string): string {
+  const shared = sharedBytes(name, previous);
   return String.fromCharCode(shared, name.length - shared) + name.slice(shared);
 }
 

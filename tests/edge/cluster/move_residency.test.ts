@@ -63,3 +63,18 @@ test("records from the checkpoint of an earlier release name no data, and go wit
   expect((await move(cluster, "iad", "leaves/")).code).toBe(0);
   expect(await write(cluster, "leaves", 1)).toEqual(first);
 });
+
+test("the record of a transaction with many checks is small, and follows only the checked tenants", async () => {
+  await using cluster = await twoSites();
+  const commit = () => {
+    const txn = cluster.node(fra).txn();
+    for (let n = 0; n < 100; n++) txn.check(`${n % 2 === 0 ? "b" : "d"}/${n}-${"x".repeat(36)}`, null);
+    return txn.commit({ idempotencyKey: "checked" });
+  };
+  const first = await commit();
+  expect(recordsOf(cluster, fra).length).toBeLessThan(2_000);
+  expect((await move(cluster, "iad", "c/")).code).toBe(0);
+  expect(recordsOf(cluster, iad)).not.toContain("checked");
+  for (const prefix of ["b/", "d/"]) expect((await move(cluster, "iad", prefix)).code).toBe(0);
+  expect([await commit()]).toEqual(replays([first]));
+});
