@@ -9,11 +9,13 @@ import { reachesLevel, statusAt } from "../upgrade/kit.ts";
 
 type Upgrade = (nodes: readonly RealNode[], progress: () => Promise<unknown>) => Promise<void>;
 
-const nodeByNode: Upgrade = async (nodes, progress) => {
-  for (const node of nodes) await reachesLevel(node, 2);
+const nodeByNode = (level: number): Upgrade => async (nodes, progress) => {
+  for (const node of nodes) await reachesLevel(node, level);
   for (const [index, node] of nodes.entries()) {
     await progress();
-    for (const upgraded of nodes.slice(0, index)) expect((await statusAt(upgraded))!.commandLevel).toBe(2);
+    for (const upgraded of nodes.slice(0, index)) {
+      expect((await statusAt(upgraded))!.commandLevel).toBeLessThanOrEqual(level);
+    }
     await restart(node, builtCommand());
   }
 };
@@ -26,7 +28,12 @@ const allAtOnce: Upgrade = async (nodes, progress) => {
   await Promise.all(nodes.map((node) => node.ready()));
 };
 
-for (const [commit, upgrade] of [["3731bca9", nodeByNode], ["c2bd5cb", allAtOnce]] as const) {
+for (
+  const [commit, upgrade] of [["a419f3e2", nodeByNode(3)], ["3731bca9", nodeByNode(2)], [
+    "c2bd5cb",
+    allAtOnce,
+  ]] as const
+) {
   needsRelease(commit)(
     `commands for two groups stay atomic through an upgrade from ${commit}, and then an outage stays local`,
     async () => {
