@@ -196,7 +196,10 @@ async function isTarget(call: Call, carillon: CarillonWithAdmin, group: string):
   const prefix = call.text("prefix");
   if (prefix === undefined) return group === (call.text("group") ?? group);
   const options = timeoutOf(call);
-  const [{ groups }, logs] = await Promise.all([carillon.admin.config(options), carillon.logs(options)]);
+  const [{ groups }, logs] = await Promise.all([
+    carillon.admin.config(options),
+    carillon.logs({ consistency: "local", ...options }),
+  ]);
   return logs.some((log) => log.group === group && log.name.startsWith(prefix)) ||
     groups.some(({ name, keys }) =>
       name === group && keys.some((range) => overlap(range, prefixRange(prefix)))
