@@ -167,6 +167,7 @@ export class Heartbeats {
     }
     for (const probe of message.probes) {
       if (probe.isDuplicate) peers.reportDuplicate(now);
+      this.#groups.get(probe.group)?.forced.onHeartbeat(from, message);
       this.#groups.get(probe.group)?.onProbe(from, probe);
     }
     // A node that has just started learns its peers' state immediately.
@@ -241,6 +242,7 @@ export class Heartbeats {
       const probe = group.history.probeFor(to);
       if (probe) probes.push(probe);
       rejoins.push(...group.rejoins.countsFor(to, probe !== null));
+      if (probe) rejoins.push(...group.forced.announcement);
     }
     const echo = peers.echo(to, now);
     const nextInMs = this.#intervalTo(to);

@@ -20,6 +20,8 @@ export class Relay {
     const { id, log, catchUp, history, shape, context: { peers, now, limits } } = group;
     // A follower sees no ballots, so only the acceptors can tell which of two histories is the quorum's.
     if (shape.isFollower && history.divergent.length > 0) this.#contacts.watch(group.spec.acceptors);
+    // The lost acceptors must learn of a forced epoch if they return, and need not be neighbours.
+    if (group.forced.isOwn) this.#contacts.watch(group.context.topology.meta!.acceptors);
     const from = (this.#relayed ?? log.decided) + 1;
     this.#relayed = log.decided;
     if (from > log.decided || history.isDiverged) return;

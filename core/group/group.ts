@@ -15,6 +15,7 @@ import { Coordinator } from "./coordinator.ts";
 import { DecidedHint } from "./decided_hint.ts";
 import { Election } from "./election.ts";
 import { Epochs } from "./epochs.ts";
+import { Forced } from "./forced.ts";
 import { History } from "./history.ts";
 import { Lag } from "./lag.ts";
 import { Learner } from "./learner.ts";
@@ -79,6 +80,7 @@ export class Group {
   readonly rejoining: Rejoining;
   readonly rejoins: Rejoins = new Rejoins(this);
   readonly history: History;
+  readonly forced: Forced = new Forced(this);
   readonly lag: Lag = new Lag(this);
   readonly replay: Replay;
   readonly log: Log;
@@ -193,6 +195,8 @@ export class Group {
   receive(from: NodeId, message: Message): void {
     if (!isValid(from, message, this.spec, this.#coordinators) || this.history.isForeign(from)) return;
     if (this.isUnawareAcceptor(from) && quorumKinds.includes(message.kind)) return;
+    // The old history may arrive before the probe that exposes it.
+    if (this.forced.isOwn && (message.kind === "accept" || message.kind === "entries")) return;
     switch (message.kind) {
       case "propose":
         return this.#onPropose(from, message);
@@ -288,6 +292,7 @@ export class Group {
     if (!isValidBeat(from, beat, this.spec, this.#coordinators)) return;
     this.history.onBeat(from, beat);
     if (this.history.isForeign(from)) return;
+    if (this.forced.excludes(beat)) return this.discardStateOf(from);
     this.replay.onBeat(from, beat.decided);
     const isFirst = !this.#beats.has(from);
     this.#beats.set(from, beat);

@@ -168,11 +168,13 @@ export class History {
   /**
    * The acceptors whose log takes precedence. If the cluster has removed a quorum of those that
    * this node knows, it has continued with others, in an epoch that a diverged log will never
-   * reach. The same holds if the first acceptors lost their disks and began the group again, as
-   * they did in earlier releases.
+   * reach. The same holds after a forced epoch, and if the first acceptors lost their disks and began
+   * the group again, as they did in earlier releases.
    */
   #deciders(): Pick<GroupSpec, "acceptors" | "q2"> {
     const { spec, epochs: { wanted, number }, context: { topology } } = this.#group;
+    const survivor = this.divergent.find((node) => this.#group.forced.prevails(node));
+    if (survivor !== undefined) return { acceptors: [survivor], q2: 1 };
     if (wanted === null) return spec;
     // The old directories of a quorum have returned after a recovery, so the recovered log takes precedence.
     const { rejoins, context: { self } } = this.#group;
@@ -182,7 +184,8 @@ export class History {
       if (recovered !== undefined) return { acceptors: [recovered], q2: 1 };
     }
     const isMember = (node: NodeId): boolean => topology.nodes.some(({ id }) => id === node);
-    if (spec.acceptors.filter(isMember).length >= Math.max(spec.q1, spec.q2)) {
+    const isReplaced = number < (spec.forcedEpoch ?? 0);
+    if (!isReplaced && spec.acceptors.filter(isMember).length >= Math.max(spec.q1, spec.q2)) {
       return number === 0 && this.#isFirstEpochOver ? wanted : spec;
     }
     // After a recovery, one survivor votes alone until the wanted acceptors have its log. This node may be one of them.

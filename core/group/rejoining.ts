@@ -165,6 +165,7 @@ export class Rejoining {
    */
   get #mayContinueAlone(): boolean {
     if (!this.#isAlone || this.#isDoubted && this.#memory !== "truncated") return false;
+    if (this.#group.history.isDiverged) return false;
     if (this.#group.rejoins.isSuperseded) return false;
     const { epochs, shape, log } = this.#group;
     if (this.#memory === "truncated" || epochs.number === 0 && epochs.wanted === null) return true;

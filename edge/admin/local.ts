@@ -129,9 +129,13 @@ export function localAdmin(sources: AdminSources, caller: Identity): AdminServic
       const cluster = control();
       await cluster.surveyLosses();
       const emptied = cluster.emptied();
+      const silent = cluster.silent();
+      const { forced, removed } = cluster.earlierSteps();
       return {
         losses: cluster.losses(),
-        silent: cluster.silent(),
+        silent,
+        ...forced.length > 0 && { forced },
+        ...silent.length + emptied.nodes.length > 0 && removed && { removed },
         ...(emptied.nodes.length > 0 || emptied.changing !== undefined) && { emptied },
       };
     },

@@ -80,6 +80,11 @@ export const RecoveryStatus = object({
     Emptied,
     "Absent unless nodes that are up have lost data that a group needs. A recovery names them, but keeps them.",
   ),
+  forced: maybe(texts, "The groups that an unfinished recovery has already continued, if any."),
+  removed: maybe(
+    texts,
+    "The nodes that have left the cluster. Absent if no node is missing, or if not all are known.",
+  ),
 });
 
 export type LinkStatus = Static<typeof LinkStatus>;

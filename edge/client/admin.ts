@@ -80,6 +80,8 @@ export function remoteAdmin(transport: Transport): Admin {
       losses: documentsOf(document, "losses") as unknown as RecoveryStatus["losses"],
       // Earlier releases do not report it.
       silent: document.silent === undefined ? [] : textsOf(document, "silent"),
+      ...document.forced !== undefined && { forced: textsOf(document, "forced") },
+      ...document.removed !== undefined && { removed: textsOf(document, "removed") },
       ...document.emptied !== undefined &&
         { emptied: document.emptied as Required<RecoveryStatus>["emptied"] },
     })),

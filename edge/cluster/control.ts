@@ -46,6 +46,7 @@ import {
   checkSilent,
   checkSurvivors,
   confirmedGroupsToForce,
+  earlierSteps,
   emptiedOf,
   forcedGroups,
   giveUpLost,
@@ -296,6 +297,10 @@ export class ClusterControl {
   /** The members that this node cannot reach. A recovery must name all of them. */
   silent(): readonly string[] {
     return silentMembers(this.#situation);
+  }
+
+  earlierSteps(): ReturnType<typeof earlierSteps> {
+    return earlierSteps(this.#situation, this.#options.configStore?.newest);
   }
 
   emptied(): Emptied {

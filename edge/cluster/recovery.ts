@@ -274,6 +274,19 @@ export function forcedGroups(topology: Topology, view: NodeView): readonly Group
   );
 }
 
+/** The groups that an unfinished recovery has forced, and the nodes that have left, if the document still lists them all. */
+export function earlierSteps(
+  { topology, view }: Situation,
+  document?: ClusterDocument | null,
+): { readonly forced: readonly string[]; readonly removed: readonly string[] | undefined } {
+  const { nodes = [], departures = [], nextNode = 1 } = document ?? {};
+  const left = departures.filter(({ id }) => nodes.every((node) => node.id !== id));
+  return {
+    forced: forcedGroups(topology, view).map(({ name }) => name),
+    removed: nodes.length + left.length < nextNode - 1 ? undefined : left.map(({ name }) => name),
+  };
+}
+
 /**
  * Gives forced groups a newer epoch with their configured acceptors. Their next change would otherwise look complete.
  */

@@ -263,7 +263,7 @@ function lostPromises(sources: StatusSources): string[] {
       ? "stop all its nodes, then start them; the group restarts empty"
       : `restore ${
         recovering.length === 1
-          ? "its data directory"
+          ? "the data directory on which it last voted"
           : `the data directory of ${missing === 1 ? "one" : missing} of them`
       }, or run: carillon recover`;
     const who = `${recovering.map(nodeName).join(", ")} ${

@@ -2,7 +2,9 @@
  * Most acceptors of a group are lost, and a survivor is forced to continue alone. Cases from the
  * simulator's aim `quorum-loss`.
  */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
+import { Forced } from "../../core/group/forced.ts";
+import { History } from "../../core/group/history.ts";
 import { ballot, ballotRound, type NodeId } from "../../core/ids.ts";
 import { parseTopology, type Topology } from "../../core/topology.ts";
 import { CoreEnv } from "../harness/core_env.ts";
@@ -86,6 +88,8 @@ test("a survivor that has fetched decided entries has more than one that lacks t
 test.each([2, 4])(
   "a node with more than the survivor had gives that up, once n%d replaces its acceptors",
   (successor) => {
+    // As with a survivor of 0.2.0, which does not announce its forced epoch.
+    using _ = spyOn(Forced.prototype, "onHeartbeat").mockImplementation(() => {});
     const env = started();
     isolate(env, 2);
     isolate(env, 3);
@@ -114,6 +118,37 @@ test.each([2, 4])(
     expect(env.view(4, 1)).toMatchObject({ isDiverged: false, epoch: 2, coordinator: successor });
   },
 );
+
+test("the survivor takes no entries of a lost acceptor that returns, even before a probe", () => {
+  const env = started();
+  isolate(env, 1);
+  env.tick(3_000);
+  env.input(2, { kind: "force", group: 1 });
+  for (let turn = 0; turn < 40; turn++) {
+    env.propose(1, 1, "stray");
+    env.tick(50);
+  }
+  using probes = spyOn(History.prototype, "onProbe").mockImplementation(() => {});
+  env.mend();
+  env.tick(500);
+  const { suffix, behind } = env.view(2, 1)!;
+  expect([suffix.filter(({ kind }) => kind === "batch").length, behind?.entries]).toEqual([1, 0]);
+  probes.mockRestore();
+  env.tick(3_000);
+  expect([1, 2].map((id) => env.view(id, 1)!.isDiverged)).toEqual([true, false]);
+});
+
+test("of two survivors that force the same epoch, one gives way", () => {
+  const env = started();
+  env.crash(1);
+  isolate(env, 3);
+  env.tick(3_000);
+  for (const id of [2, 3]) env.input(id, { kind: "force", group: 1 });
+  env.tick(1_000);
+  env.mend();
+  env.tick(3_000);
+  expect([2, 3, 4].map((id) => env.view(id, 1)!.isDiverged)).toEqual([false, true, false]);
+});
 
 test("a first acceptor that began the group again on an empty disk gives way to its successors", () => {
   const env = started();

@@ -1,5 +1,5 @@
 /** carillon recover: restores a quorum after most acceptors of a group are permanently lost. */
-import { CarillonError } from "../../../core/errors.ts";
+import { CarillonError, restated } from "../../../core/errors.ts";
 import type { Carillon, ClusterStatus } from "../../../services/api.ts";
 import type { Admin, CheckReport, ClusterConfig, RecoveryResult, RecoveryStatus } from "../../admin/api.ts";
 import { repairCommand } from "../../cluster/check/report.ts";
@@ -14,7 +14,7 @@ import {
   type Uncopied,
   uncopiedGroups,
 } from "../../cluster/recovery.ts";
-import { quoted } from "../../cluster/refusals.ts";
+import { quote, quoted } from "../../cluster/refusals.ts";
 import { unconfirmedReason } from "../../../core/founding.ts";
 import { type Call, exits, UsageError } from "../command.ts";
 import { peerUrl, timeoutOf, urlsOf, withNode } from "../connect.ts";
@@ -27,9 +27,19 @@ const withinMs = 60_000;
 /** How long a silent node gets to respond to this command, and then to connect to the cluster. */
 const askMs = 2_000;
 const connectMs = 3_000;
+const suggestion =
+  /carillon (?:doctor|nodes remove NODE|recover(?: --repair| --(?:lose|give-up) [^\s)]+)*)( --url)?/g;
 
 export function recover(call: Call): Promise<number> {
-  if (call.on("repair")) return repair(call);
+  return (call.on("repair") ? repair(call) : recoverLost(call)).catch((error) => {
+    if (!(error instanceof CarillonError) || call.text("url") === undefined) throw error;
+    // A node does not know the address at which it was reached.
+    const message = error.message.replace(suggestion, (command, url) => url ? command : at(call, command));
+    throw message === error.message ? error : restated(error, message);
+  });
+}
+
+function recoverLost(call: Call): Promise<number> {
   return withNode(call, async (node) => {
     const { admin } = node;
     const { output } = call;
@@ -37,7 +47,8 @@ export function recover(call: Call): Promise<number> {
     const named = call.text("give-up");
     const giveUp = named === undefined ? undefined : namesIn(named);
     const config = await admin.config(timeoutOf(call));
-    const { losses, silent, emptied } = await settledStatus(call, admin, config);
+    const status = await settledStatus(call, admin, config);
+    const { losses, silent, emptied, forced = [] } = status;
     const uncopied = uncopiedGroups(config, [...silent, ...emptied?.nodes ?? []], emptied);
     if (
       losses.length + uncopied.length === 0 && !(lost !== undefined && await isUnfinished(call, admin, lost))
@@ -77,6 +88,13 @@ export function recover(call: Call): Promise<number> {
           `${others.join(", ")} cannot be reached either, and may hold writes that the other nodes lack.`,
         );
       }
+      if (forced.length > 0) {
+        await output.note(
+          `An unfinished recovery has already continued ${forced.join(", ")}. ` +
+            "Nodes that return roll back the writes that only they stored there.",
+        );
+      }
+      const saved = forced.length > 0 ? "nothing more" : "nothing";
       const command = recoverCommand(
         [...new Set([...missing, ...others])],
         uncopied.map(({ label }) => label),
@@ -84,10 +102,10 @@ export function recover(call: Call): Promise<number> {
       await output.note(
         `Nothing was changed. ${
           !emptied?.nodes.length
-            ? "If you can restart these machines, nothing is lost. If they and their disks are permanently lost"
+            ? `If you can restart these machines, ${saved} is lost. If they and their disks are permanently lost`
             : `${
               emptied.nodes.join(", ")
-            } restarted without data, and will stay in the cluster. If the old disks are permanently lost`
+            } restarted without data or on an outdated directory, and will stay in the cluster. If the latest data is permanently lost`
         }, ` +
           `this command continues without the writes that only they stored:\n  carillon ${command} --url ${
             quoted(urlsOf(call)[0])
@@ -95,6 +113,7 @@ export function recover(call: Call): Promise<number> {
       );
       return exits.precondition;
     }
+    checkLost(namesIn(lost), config, status);
     if (uncopied.length > 0) checkNamed(silent, namesIn(lost), giveUp);
     const givenUp = uncopied.length > 0 || giveUp !== undefined
       ? checkSurvivors(config, namesIn(lost), giveUp, emptied)
@@ -128,6 +147,13 @@ export function recover(call: Call): Promise<number> {
         "Transactions, appends and messages among the lost writes stay applied in their other groups.",
       );
     }
+    if (losses.some(({ group }) => group === "") || forced.includes(config.configurationGroup?.name ?? "")) {
+      await output.note(
+        `Tokens that were revoked shortly before the loss may work again. Check: ${
+          at(call, "carillon token ls")
+        }`,
+      );
+    }
     if (unchecked === undefined) {
       const command = at(call, repairCommand);
       await output.note(
@@ -150,6 +176,30 @@ export function recover(call: Call): Promise<number> {
     }
     return exits.fine;
   });
+}
+
+/** Refuses a mistaken name before another refusal can repeat it in its command. */
+function checkLost(lost: readonly string[], { nodes }: ClusterConfig, status: RecoveryStatus): void {
+  const { losses, silent, emptied, forced, removed } = status;
+  const refuse = (reason: string): never => {
+    throw new CarillonError(
+      "bad-request",
+      `Cannot recover: ${reason}. Nothing was changed; try: carillon recover`,
+    );
+  };
+  const unknown = removed &&
+    lost.find((name) => !removed.includes(name) && nodes.every((node) => node.name !== name));
+  if (unknown !== undefined) refuse(`there is no node ${quote(unknown)}`);
+  const missing = [...silent, ...emptied?.nodes ?? [], ...losses.flatMap((loss) => loss.missing)];
+  const live = nodes.find(({ name, state }) =>
+    lost.includes(name) && !missing.includes(name) && state !== "invited"
+  );
+  // A wiped node looks healthy once its groups are forced, which an older node does not report.
+  const mayBeRepeat = (forced !== undefined || removed === undefined) &&
+    silent.every((name) => lost.includes(name));
+  if (live !== undefined && !mayBeRepeat) {
+    refuse(`${live.name} is reachable, so it is not lost; stop it first if it must be removed`);
+  }
 }
 
 function repair(call: Call): Promise<number> {
@@ -182,7 +232,7 @@ function explainOldNode(error: unknown): never {
   if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
   throw new CarillonError(
     "config",
-    "Cannot repair the cluster: upgrade all nodes to 0.3.0 first. Nothing was changed",
+    "Cannot repair the cluster: upgrade all nodes to 0.3.0 first. Nothing was changed; try: carillon rollout up --help",
   );
 }
 

@@ -15,6 +15,7 @@ import { configuration } from "./configuration.ts";
 import { finished } from "./finished.ts";
 import { type Invariant, nodeParts, type Pass, type Violation } from "./invariant.ts";
 import { invariants } from "./invariants.ts";
+import { oneHistory } from "./one_history.ts";
 import { type CheckReport, repairCommand, type RepairReport } from "./report.ts";
 
 /** Short enough that a client with the default timeout learns which group is silent. */
@@ -151,6 +152,8 @@ export class ClusterCheck {
       try {
         const pass = this.#pass(await this.#document(options), options, unchecked);
         await this.#record(invariant.repair(pass, own));
+        // The other violations may be those of the history that is rolled back.
+        if (invariant === oneHistory) break;
         // The other violations were found against the outdated configuration.
         if (invariant === configuration) break;
         // Any change of the configuration would give a forced group its lost acceptors again.

@@ -2,7 +2,7 @@
 import { allGroups, type GroupSpec } from "../../../core/topology.ts";
 import { factsCall } from "../../../services/call/facts.ts";
 import { silentIn } from "../placement.ts";
-import { forcedGroups, recoverCommand } from "../recovery.ts";
+import { emptiedOf, forcedGroups, recoverCommand, type Uncopied, uncopiedGroups } from "../recovery.ts";
 import { namesOf } from "../refusals.ts";
 import { type Invariant, nodeParts, type Pass } from "./invariant.ts";
 
@@ -19,11 +19,17 @@ export const finished: Invariant = {
     const epochs = await Promise.all(groups.map(({ id }) => pass.ask(epochCall, id, null)));
     const forced = groups.filter(({ epoch }, at) => (epochs[at] ?? 0) > (epoch?.number ?? 0));
     const lost = lostNodes(pass, forced);
+    const uncopied = lost.length === 0 ? [] : uncopiedIn(pass);
+    const named = new Set([...uncopied.flatMap(({ holders }) => holders), ...lost]);
+    const giveUp = uncopied.map(({ label }) => label);
+    const warning = giveUp.length === 0
+      ? ""
+      : `. Giving up ${giveUp.join(", ")} loses all keys and logs there`;
     return forced.map(({ id, name }) => ({
       kind: "unfinished-recovery",
       group: id,
-      message: `The recovery of group ${name} is not finished`,
-      ...lost.length > 0 && { command: `carillon ${recoverCommand(lost, [])}` },
+      message: `The recovery of group ${name} is not finished${warning}`,
+      ...lost.length > 0 && { command: `carillon ${recoverCommand([...named], giveUp)}` },
     }));
   },
 
@@ -36,6 +42,11 @@ export const finished: Invariant = {
     for (const { name } of forced) yield `Group ${name} returns to its configured acceptors`;
   },
 };
+
+function uncopiedIn({ document, view }: Pass): readonly Uncopied[] {
+  const emptied = emptiedOf(document, view());
+  return uncopiedGroups(document, [...namesOf(document, silentIn(view())), ...emptied.nodes], emptied);
+}
 
 function lostNodes({ document, view }: Pass, forced: readonly GroupSpec[]): readonly string[] {
   const acceptors = forced.flatMap((group) => group.acceptors);
