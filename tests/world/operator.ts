@@ -5,7 +5,7 @@ import type { Topology } from "../../core/topology.ts";
 import { restoreFrom } from "../../edge/cli/backup/restore.ts";
 import { exportConfig } from "../../edge/cli/cluster/export.ts";
 import { recover } from "../../edge/cli/cluster/recover.ts";
-import { Call, type Command } from "../../edge/cli/command.ts";
+import { Call, type Command, exits } from "../../edge/cli/command.ts";
 import { Output } from "../../edge/cli/io/output.ts";
 import { ownSystem, type System } from "../../edge/cli/system.ts";
 import { withMeta } from "../../edge/cluster/document.ts";
@@ -54,8 +54,12 @@ export class Operator {
     throw new CarillonError("unreachable", `Cannot reach n${node}: it is down`);
   }
 
-  /** `carillon recover`. Resolves to what it prints. */
-  recover(node: NodeId, flags: Flags = {}): Promise<string> {
+  /** What `carillon recover` prints without flags. */
+  advice(node: NodeId): Promise<string> {
+    return this.#run(node, "recover", {}, recover, exits.precondition);
+  }
+
+  recover(node: NodeId, flags: Flags): Promise<string> {
     return this.#run(node, "recover", flags, recover);
   }
 
@@ -72,7 +76,13 @@ export class Operator {
     return withMeta(parseCluster({ cluster, nodes: readNodes(nodes), regions: readRegions(regions) }));
   }
 
-  async #run(node: NodeId, name: string, flags: Flags, run: Command["run"]): Promise<string> {
+  async #run(
+    node: NodeId,
+    name: string,
+    flags: Flags,
+    run: Command["run"],
+    expected: number = exits.fine,
+  ): Promise<string> {
     const { loop, fronts } = this.#world;
     let printed = "";
     const system: System = {
@@ -99,6 +109,7 @@ export class Operator {
     this.#world.say(() => `an operator runs ${name} ${JSON.stringify(flags)} at n${node}`);
     const code = await run(call);
     this.#world.say(() => `${name} exits with ${code}: ${printed.trimEnd()}`);
-    return printed;
+    if (code === expected) return printed;
+    throw new CarillonError("internal", `Cannot run ${name}: it exits with ${code}: ${printed}`);
   }
 }

@@ -13,6 +13,7 @@ import type { RegionPolicy } from "../../edge/cluster/regions/policy.ts";
 import type { Consistency } from "../../services/api/common.ts";
 import { hasCatalog } from "../harness/catalog.ts";
 import { demand } from "../sim/oracle/violation.ts";
+import { checkNoFailedMoves } from "./check/cluster.ts";
 import { ownerOf } from "./check/residency.ts";
 import { pathsOf } from "./fault.ts";
 import { type Flags, pollMs } from "./operator.ts";
@@ -82,8 +83,6 @@ export class Wipes {
   };
   /** The configuration file of all nodes, once the operator has replaced it. */
   file: Topology | null = null;
-  /** From the first `recover --lose` until one has succeeded. */
-  isRecovering = false;
   readonly #world: World;
   readonly #plan: Wipe;
   readonly #prepared = Promise.withResolvers<void>();
@@ -332,23 +331,27 @@ export class Wipes {
     if (silent.toSorted().join() !== gone.sort().join() || silent.length === 0 && !emptied?.nodes.length) {
       return;
     }
-    const advice = await operator.recover(this.#survivor);
+    const advice = await operator.advice(this.#survivor);
     const [, lose = "", giveUp] = /carillon recover --lose (\S+)(?: --give-up (\S+))?/.exec(advice) ?? [];
-    if (!lose.split(",").every((name) => nodes.includes(Number(name.slice(1))))) return;
+    demand(
+      lose.split(",").every((name) => nodes.includes(Number(name.slice(1)))),
+      "recovery",
+      () => `the advice is to lose a healthy node: ${advice}`,
+    );
     demand(!this.#keepsQuorums, "recovery", () => `${lose} count as lost, although every group has a quorum`);
     demand(
       giveUp === undefined || !this.#keepsCopy && fate !== "misplaced",
       "recovery",
       () => `${giveUp} has a copy, but is to be given up`,
     );
+    checkNoFailedMoves(this.#world);
     const interruption = interruptMs === undefined || dataLoss.mayLoseWrites
       ? null
       : loop.sleep(interruptMs).then(() => this.#restart(this.#survivor));
-    dataLoss.mayLoseWrites = this.isRecovering = true;
+    dataLoss.mayLoseWrites = true;
     samples.forgetStates();
     this.#isGivingUp ||= giveUp !== undefined;
     await this.#insist({ lose, ...giveUp !== undefined && { "give-up": giveUp } });
-    this.isRecovering = false;
     this.counts.forcedAfterWipe += losses.length;
     if (giveUp !== undefined) this.counts.givenUpAfterWipe++;
     await interruption;

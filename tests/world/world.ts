@@ -15,7 +15,7 @@ import { asUnvoted } from "../harness/unvoted.ts";
 import { Violation } from "../sim/oracle/violation.ts";
 import { Buggify } from "./buggify.ts";
 import type { Client } from "./client.ts";
-import { checkBackupMatches, checkCluster } from "./check/cluster.ts";
+import { checkBackupMatches, checkCluster, checkNoFailedMoves } from "./check/cluster.ts";
 import { Acknowledged } from "./check/durable.ts";
 import { Promises } from "./check/promises.ts";
 import { Residency } from "./check/residency.ts";
@@ -195,6 +195,7 @@ export class World {
       await this.#cleanedUp(checkBackupMatches(this), "a backup after the recovery");
       await this.#cleanedUp(checkCleanedUp(this), "a key move");
     }
+    checkNoFailedMoves(this);
     await this.#cleanedUp(checkCluster(this, begin.pick(this.reachable())), "the check of the cluster");
   }
 

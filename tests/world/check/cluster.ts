@@ -14,13 +14,6 @@ export async function checkCluster(
   node: NodeId,
 ): Promise<void> {
   const { admin } = operator.at(node);
-  // A move verifies its copy, and would otherwise hide a wrong one from the clients.
-  const { failedMoves = [] } = await admin.config();
-  demand(
-    failedMoves.length === 0 || faults.dataLoss.mayLoseWrites,
-    "moves",
-    () => `moves have failed: ${JSON.stringify(failedMoves)}`,
-  );
   // No recovery follows this kind of loss.
   if (plan.allowsLostWrites && faults.dataLoss.mayLoseWrites) {
     await operator.until("a repair", () => admin.repair());
@@ -32,6 +25,15 @@ export async function checkCluster(
     if (unchecked.length === 0 || faults.broken.size > 0) return;
     demand(checks < checksMax, "cluster-check", () => `n${node} cannot check ${JSON.stringify(unchecked)}`);
     await loop.sleep(500);
+  }
+}
+
+/** A move verifies its copy, and would otherwise hide a wrong one from the clients. Call this also before a forced recovery. */
+export function checkNoFailedMoves({ machines, faults }: World): void {
+  if (faults.dataLoss.mayLoseWrites) return;
+  for (const { incarnation } of machines.values()) {
+    const failed = incarnation?.member?.control.config().failedMoves ?? [];
+    demand(failed.length === 0, "moves", () => `moves have failed: ${JSON.stringify(failed)}`);
   }
 }
 

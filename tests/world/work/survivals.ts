@@ -206,16 +206,15 @@ export class Survivals implements Users {
     }
   }
 
-  /** The revisions jump as a step of the recovery, so they may repeat until that has ended. */
   async #putEtcd(client: Client): Promise<boolean> {
     client.moveOn();
-    const [before, wasRecovering] = [this.#revision, this.#wipes.isRecovering];
+    const before = this.#revision;
     const body = JSON.stringify({ key: btoa(`fence-${client.prng.int(8)}`), value: "" });
     const response = await this.#etcd.send(client, { path: "/v3/kv/put", body });
     if (typeof response === "string") return false;
     const revision = BigInt(JSON.parse(textOf(response)).header.revision);
     demand(
-      revision > before || wasRecovering || this.#wipes.isRecovering,
+      revision > before,
       "recovery",
       () => `n${client.node} hands out etcd's revision ${revision} after ${before}`,
     );
