@@ -123,7 +123,13 @@ function recoverLost(call: Call): Promise<number> {
       const result = await retry(
         call,
         () => admin.finishRecovery(namesIn(lost), { ...timeoutOf(call), giveUp }),
-      );
+      ).catch(async (error) => {
+        if (!(error instanceof CarillonError) || error.code !== "bad-request") throw error;
+        // The refusal may be that of a retry, at a node that has restarted since it applied the request.
+        const now = await admin.config(timeoutOf(call)).catch(() => null);
+        if (losses.length === 0 && now?.version === config.version) throw error;
+        throw partlyApplied(error, "it may have been applied", "; try: carillon doctor");
+      });
       if (givenUp.length > 0) await retry(call, () => checkGivenUp(call, admin));
       return result;
     };
@@ -383,16 +389,19 @@ async function regainQuorums(
       }
     } catch (error) {
       if (!hasBegun || !(error instanceof CarillonError) || error.outcome !== "none") throw error;
-      throw new CarillonError(
-        error.code,
-        `Cannot finish the recovery: some groups were recovered, but then a node refused (${
-          error.message.replace(". Nothing was changed", "")
-        }). Repeat the command`,
-        { outcome: "unknown", facts: error.facts, cause: error },
-      );
+      throw partlyApplied(error, "some groups were recovered", ". Repeat the command");
     }
     await sleep(call.clock, pollMs);
   }
+}
+
+function partlyApplied(refusal: CarillonError, done: string, next: string): CarillonError {
+  const reason = refusal.message.replace(". Nothing was changed", "");
+  return new CarillonError(
+    refusal.code,
+    `Cannot finish the recovery: ${done}, but then a node refused (${reason})${next}`,
+    { outcome: "unknown", facts: refusal.facts, cause: refusal },
+  );
 }
 
 /** Retries, because the configuration group may have only just recovered. */

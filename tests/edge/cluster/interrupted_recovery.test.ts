@@ -1,7 +1,8 @@
 /** Lost nodes that return after a recovery has forced their groups, but before it has removed them. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { readdirSync } from "node:fs";
 import { parseTopology } from "../../../core/topology.ts";
+import { ClusterControl } from "../../../edge/cluster/control.ts";
 import { withMeta } from "../../../edge/cluster/document.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -158,4 +159,17 @@ test("a recovery may name nodes that an earlier one has removed", async () => {
   await cluster.sleep(4_000);
   expect(await cluster.carillon("iad", ["recover", "--lose", "sin,fra", "--give-up", "fra"]))
     .toMatchObject({ code: 0 });
+});
+
+test("a refusal after a group was given up does not say that nothing was changed", async () => {
+  await using cluster = await interrupted(["sin"], ["fra", "sin"]);
+  using _ = spyOn(ClusterControl.prototype, "finishRecovery").mockImplementation(
+    async function (this: ClusterControl, lost, giveUp) {
+      await this.giveUp(lost, giveUp!);
+      return await this.removeLost(["iad"]);
+    },
+  );
+  const { stderr } = await cluster.carillon("iad", ["recover", "--lose", "fra,sin", "--give-up", "fra"]);
+  expect(stderr).toContain("it may have been applied");
+  expect(stderr).not.toContain("Nothing was changed");
 });
