@@ -76,5 +76,5 @@ test("the record of a transaction with many checks is small, and follows only th
   expect((await move(cluster, "iad", "c/")).code).toBe(0);
   expect(recordsOf(cluster, iad)).not.toContain("checked");
   for (const prefix of ["b/", "d/"]) expect((await move(cluster, "iad", prefix)).code).toBe(0);
-  expect([await commit()]).toEqual(replays([first]));
+  expect(await commit()).toEqual({ ...first, replayed: true });
 });
