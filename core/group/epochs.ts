@@ -22,6 +22,8 @@ export class Epochs {
   #given: GroupSpec;
   /** The most recent epochs, ascending. Empty during the first epoch. */
   #begun: BegunEpoch[] = [];
+  /** The number of the restored epoch. Earlier ones are unknown. */
+  #restored = 0;
 
   constructor(group: Group, given: GroupSpec) {
     this.#group = group;
@@ -88,11 +90,18 @@ export class Epochs {
     return this.#begun.findLast((epoch) => epoch.instance <= instance);
   }
 
+  /** Whether this log is known to have no epoch with this number. */
+  lacks(number: number): boolean {
+    const oldest = this.#begun.at(-begunMax)?.number ?? this.#restored;
+    return number > oldest && this.#begun.every((epoch) => epoch.number !== number);
+  }
+
   /** Resumes in the epoch of a checkpoint or a base record. */
   restore(epoch: BegunEpoch | undefined): void {
     const { frontier, rejoining, election, coordinator, node, id, hasStarted } = this.#group;
     const before = this.start.instance;
     this.#begun = epoch === undefined ? [] : [epoch];
+    this.#restored = this.number;
     if (this.start.instance === before) return;
     this.#group.adopt(this.spec);
     frontier.enterEpoch();

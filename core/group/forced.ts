@@ -57,9 +57,11 @@ export class Forced {
 
   /** Whether a divergent member's log takes precedence. Of two recoveries, the later epoch wins, and then the lower id. */
   prevails(node: NodeId): boolean {
-    const { spec, rejoins } = this.#group;
+    const { spec, epochs, rejoins } = this.#group;
     const number = this.#announced.get(node);
     if (number === undefined || number < (spec.forcedEpoch ?? 0) || rejoins.isOutdated(node)) return false;
+    // This log has finished that recovery, so the sender is a second survivor.
+    if (number === spec.forcedEpoch && epochs.number > number && !epochs.lacks(number)) return false;
     const own = this.#epoch;
     return own === undefined || number > own.number || number === own.number && node < own.acceptors[0]!;
   }

@@ -150,6 +150,29 @@ test("of two survivors that force the same epoch, one gives way", () => {
   expect([2, 3, 4].map((id) => env.view(id, 1)!.isDiverged)).toEqual([false, true, false]);
 });
 
+test.each([false, true])("a finished recovery outlasts a second survivor (restart: %p)", (restarts) => {
+  const env = started();
+  env.crash(1);
+  isolate(env, 3);
+  env.tick(3_000);
+  for (const id of [2, 3]) env.input(id, { kind: "force", group: 1 });
+  env.tick(1_000);
+  const after = without1(env.topology, 2);
+  const topology = { ...after, groups: [{ ...after.groups[0]!, forcedEpoch: 1 }] };
+  for (const id of [2, 4]) env.input(id, { kind: "configure", topology });
+  env.tick(2_000);
+  if (restarts) {
+    env.checkpoint(2);
+    env.crash(2);
+    env.start(2);
+    env.input(2, { kind: "configure", topology });
+    env.tick(2_000);
+  }
+  env.mend();
+  env.tick(3_000);
+  for (const id of [2, 4]) expect(env.view(id, 1)).toMatchObject({ epoch: 2, isDiverged: false });
+});
+
 test("a first acceptor that began the group again on an empty disk gives way to its successors", () => {
   const env = started();
   const quorums = { acceptors: [1, 2, 3], q1: 2, q2: 2 };

@@ -101,6 +101,18 @@ test("a lost acceptor follows a recovered group that has other acceptors by now"
   await expectOneHistory(cluster);
 });
 
+test("a lost acceptor gives way although it has entered the next epoch on its old log", async () => {
+  await using cluster = await interrupted(["sin"], ["sin"]);
+  await cluster.node("iad").admin.moveKeys("iad", { prefix: "further-change/" });
+  const heal = cluster.cut(["sin"], ["iad"]);
+  await cluster.open("sin");
+  await cluster.sleep(5_000);
+  expect(cluster.running("sin").view().groups.find(({ group }) => group === 3)?.epoch).toBe(2);
+  heal();
+  await cluster.sleep(10_000);
+  await expectOneHistory(cluster);
+});
+
 test("the check reports a split until the old side has rolled back, and a repair changes nothing meanwhile", async () => {
   await using cluster = await interrupted(["sin"], ["sin"]);
   const heal = cluster.cut(["sin"], ["iad"]);
