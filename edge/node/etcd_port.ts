@@ -8,7 +8,14 @@ import type { ResolvedOptions } from "./resolve.ts";
 
 export type { EtcdServer };
 
-/** Null if the port is off. Throws `config`. */
+let adapter: typeof import("../protocols/facades/etcd/server.ts") | undefined;
+
+/** Call before the node starts. An import takes fewer microtasks in a bundle, which would reorder a running node's work. */
+export async function loadEtcdPort(): Promise<void> {
+  adapter ??= await import("../protocols/facades/etcd/server.ts");
+}
+
+/** Needs `loadEtcdPort`. Null if the port is off. Throws `config`. */
 export async function openEtcdPort(
   { etcd, onNotice = () => {} }: NodeOptions,
   { runtime, topology, self, certificate }: ResolvedOptions & {
@@ -19,8 +26,7 @@ export async function openEtcdPort(
   ownToken: () => string | null,
 ): Promise<EtcdServer | null> {
   if (!etcd) return null;
-  const { EtcdServer } = await import("../protocols/facades/etcd/server.ts");
-  return await EtcdServer.start(
+  return await adapter!.EtcdServer.start(
     runtime,
     { ...etcd, ...certificate && { tls: certificate.current.pair }, clientCa: certificate?.clientCa },
     { access: access(), topology, self, ownToken, log: onNotice },

@@ -8,6 +8,7 @@ import { publicKeysOf } from "../cluster/document.ts";
 import { readSaved, type Saved } from "../cluster/config_file.ts";
 import type { Address } from "../config/read.ts";
 import { checkedTokens, checkRootToken } from "../config/tokens.ts";
+import { loadEtcdPort } from "./etcd_port.ts";
 import { type RunningNode, startNode, type StartNodeOptions } from "./start_node.ts";
 import { prepareBackups } from "./backups.ts";
 import { checkMayFound } from "./founding.ts";
@@ -88,6 +89,7 @@ export async function openNode(
     await checkMayFound(peerOptions, await runtime.openDisk(options.data!));
   }
   const traces = identity === null ? null : await tracesOf(options, runtime, topology, self);
+  if (options.etcd) await loadEtcdPort();
   const crashed: { node: LocalNode | null; error: Error | null } = { node: null, error: null };
   const node = await startNode({
     runtime,
