@@ -194,7 +194,7 @@ function checkLost(lost: readonly string[], { nodes }: ClusterConfig, status: Re
     );
   };
   const unknown = removed &&
-    lost.find((name) => !removed.includes(name) && nodes.every((node) => node.name !== name));
+    lost.find((name) => name !== "" && !removed.includes(name) && nodes.every((node) => node.name !== name));
   if (unknown !== undefined) refuse(`there is no node ${quote(unknown)}`);
   const missing = [...silent, ...emptied?.nodes ?? [], ...losses.flatMap((loss) => loss.missing)];
   const live = nodes.find(({ name, state }) =>

@@ -18,3 +18,18 @@ test("a real beat of the group that carries counts stays a beat", () => {
   const real = { ...beatOfCount(count), clock: 7 };
   expect(withCounts({ beats: [real, beatOfCount(count)] })).toEqual({ beats: [real], rejoins: [count] });
 });
+
+test("a forced epoch is sent as the count of node 65536", () => {
+  const forced = { group: 1, node: 65_536, count: 2 };
+  const zeros = { promised: 0, logBallot: 0, voted: 0, last: 0, decided: 0, coordinates: 0 };
+  const sent = {
+    ...zeros,
+    group: 65_533,
+    voting: false,
+    clock: 2 ** 53 - 1,
+    slots: 1,
+    safe: 65_536,
+    trimmed: 2,
+  };
+  expect([beatOfCount(forced), withCounts({ beats: [sent] }).rejoins]).toEqual([sent, [forced]]);
+});
