@@ -1,5 +1,5 @@
 /** Reports a node's disk, checkpoints and repairs to the observer and the metrics. */
-import { groupById } from "../../core/topology.ts";
+import { groupById, hasGroup } from "../../core/topology.ts";
 import { learns } from "../../services/replica/replicas.ts";
 import type { Services } from "../../services/services.ts";
 import type { Checkpoints } from "../storage/checkpoints/checkpoints.ts";
@@ -36,7 +36,7 @@ export function healthOf(
       const { damages } = node.journalStats();
       const { length } = node.recovery.damage;
       const rejoined = node.view().groups.every(({ group, voting }) =>
-        voting || !groupById(topology, group).acceptors.includes(self)
+        voting || !hasGroup(topology, group) || !groupById(topology, group).acceptors.includes(self)
       );
       const files = fileRepairs();
       // `damages` includes what was found at the start.

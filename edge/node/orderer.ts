@@ -18,7 +18,7 @@ import type {
 } from "../../core/effects.ts";
 import { CarillonError, type ErrorCode, type ErrorDetails } from "../../core/errors.ts";
 import type { GroupId, NodeId, Origin } from "../../core/ids.ts";
-import { groupById, isPartial, metaId, replicates, type Topology } from "../../core/topology.ts";
+import { groupById, hasGroup, isPartial, metaId, replicates, type Topology } from "../../core/topology.ts";
 import type { Undelivered } from "../../core/group/read_leases/holding.ts";
 import { lanesOf } from "../../core/lanes.ts";
 import type { Position } from "../../core/position.ts";
@@ -343,7 +343,9 @@ export class HostOrderer implements Orderer {
   }
 
   leaderless(): readonly string[] {
-    return this.view().groups.filter(({ group, coordinator }) => group !== metaId && coordinator === 0).map((
+    return this.view().groups.filter(({ group, coordinator }) =>
+      group !== metaId && coordinator === 0 && hasGroup(this.topology, group)
+    ).map((
       { group },
     ) => groupById(this.topology, group).name);
   }

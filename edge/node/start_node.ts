@@ -294,7 +294,7 @@ export class RunningNode {
     if (this.#host.stopped) return;
     if (this.#isLeaseHolder()) await this.#releaseLeases();
     const mine = this.wholeView().groups.filter(({ group, coordinates }) =>
-      coordinates !== 0 && groupById(topology, group).members.length > 1
+      coordinates !== 0 && hasGroup(topology, group) && groupById(topology, group).members.length > 1
     );
     for (const { group } of mine) this.orderer.handover(group, 0);
     const groups = new Set(mine.map(({ group }) => group));
