@@ -88,14 +88,17 @@ export class ConfigStore {
   }
 
   /**
-   * Adopts the document that a read finds, if any. Returns false if that does not list this node. Unlike the watch, a
-   * local read needs no quorum, whose members an empty node may know only from the document.
+   * Adopts the document that a read finds, if any. Returns false if that lacks this node, or all its peers. Unlike the
+   * watch, a local read needs no quorum, whose members an empty node may know only from the document.
    */
   async catchUp(self: NodeId, consistency: "local" | "linearizable"): Promise<boolean> {
     const entry = await this.#options.kv.get(documentKey, { consistency, signal: this.#closing.signal });
     if (entry === null) return true;
     const document = readDocument(entry.json());
     if (!document?.nodes.some(({ id }) => id === self)) return false;
+    // The log may be fetched only in part, and an early document would cut this node off from the rest of it.
+    const peers = this.#options.topology.nodes.filter(({ id }) => id !== self).map(({ id }) => id);
+    if (peers.length > 0 && !document.nodes.some(({ id }) => peers.includes(id))) return false;
     await this.#take(document);
     return true;
   }

@@ -66,3 +66,25 @@ test("a node shows a change that was made through it, even before its watch has 
   expect(answered.version).toBe(1);
   expect(control.config()).toEqual(answered);
 });
+
+test("a node that has refetched only the beginning of the log keeps its peers", async () => {
+  await using node = await open({ http: false });
+  const of = (...names: string[]) => withMeta(parseTopology({ nodes: names.map((name) => ({ name })) }));
+  const adopted: number[] = [];
+  const unused = () => expect.unreachable();
+  const configStore = new ConfigStore({
+    kv: node.kv,
+    topology: of("n1", "n2", "n3"),
+    saved: null,
+    keys: unused,
+    view: unused,
+    adopt: ({ version }) => Promise.resolve(void adopted.push(version)),
+    after: unused,
+    log: unused,
+  });
+  for (const [version, topology] of [[1, of("n1")], [2, of("n1", "n2")]] as const) {
+    await node.kv.put(documentKey, { json: { ...initialDocument(topology, {}), version } });
+    await configStore.catchUp(1, "local");
+  }
+  expect(adopted).toEqual([2]);
+});
