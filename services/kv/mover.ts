@@ -110,6 +110,11 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
   // Earlier releases cannot hash a range.
   const verifier = hasLevel4 ? new KeyVerifier(context, move, signal) : null;
   try {
+    // A recovery has undone the hand-over, so the target may have entries that the source's watches have never seen.
+    // They cannot follow a move that names no source.
+    if (concurrent?.isCommitted && !context.replicas.kv(source).machine.moves.hasHandedOver(move)) {
+      await step(context, target, encodeConcurrentStep(opOpen, move, concurrent.settled));
+    }
     const began = await syncRange(context, move, copies, signal);
     let before = await follow(context, move, copies, began, signal);
     for (let pass = 0; pass < preparingPasses && await verifier?.prepare(); pass++) {

@@ -128,13 +128,17 @@ async function* resolve(
     number: last + 1 + at,
     attempt: 1,
   }));
-  const taken = moves.filter(({ missed, sources }) => missed !== null || sources.length > 0);
+  // Taking the keys again also ends the watches that began with outdated entries.
+  const taken = moves.filter(({ missed, sources, wasServedStale, allows }) =>
+    missed !== null || sources.length > 0 || wasServedStale && allows === "merge"
+  );
   for (const move of taken) {
     const { owner, missed, sources } = move;
     await mergeKeys(context, owner, move, sources);
     // Taking ownership would undo the hand-over of a move that has begun meanwhile.
     await configStore!.change((current) => checkNoNewMove(current, last + moves.length), { dryRun: true });
     await ownKeys(context, owner, move);
+    if (missed === null && sources.length === 0) continue;
     yield `Group ${name(owner)} serves ${keysText(move)} again. ${
       sources.length === 0
         ? lossTexts[missed!]

@@ -41,6 +41,8 @@ export interface Dispute extends KeyRange {
   readonly strays: readonly GroupId[];
   /** Those among them that may have the only or the newest copy of some key. */
   readonly sources: readonly KeySource[];
+  /** The source of an open move has forgotten its hand-over, so it may have served its old entries since. */
+  readonly wasServedStale: boolean;
   /** `delete`: the range moves, or some group is unchecked. `nothing`: the owner is unchecked, or there is none. */
   readonly allows: "merge" | "delete" | "nothing";
 }
@@ -129,7 +131,8 @@ function disputeOf(segment: Segment, holdings: KeySurvey["holdings"], isComplete
     return after === "all" ? [] : { group, after };
   });
   const allows = own === undefined ? "nothing" : isComplete && !isMoving ? "merge" : "delete";
-  return { from, to, owner, missed, strays, sources, allows };
+  const wasServedStale = strays.some((group) => clearing.includes(group) && !away.includes(group));
+  return { from, to, owner, missed, strays, sources, wasServedStale, allows };
 }
 
 function missedBy(

@@ -15,6 +15,7 @@ import { failure } from "../../harness/failure.ts";
 import {
   before,
   fra,
+  loseSin,
   move,
   moveMissing,
   movesEnded,
@@ -339,3 +340,28 @@ test("a committed move outlasts its given-up source, and no call overlooks its k
   await movesEnded(cluster, "iad");
   expect((await kv.scan(range)).entries.map(({ key }) => key)).toEqual(["in/a", "in/b"]);
 });
+
+test.each([undefined, "lost"] as const)(
+  "a watch of a recovered source's old entries ends when its move resumes (last step: %s)",
+  async (fate) => {
+    await using cluster = await startLagging();
+    const { kv, admin } = cluster.node("fra");
+    await fill(cluster, "sin/t/");
+    const own = before(cluster, kvService, opOwn);
+    await stopCopies(cluster);
+    await kv.put("sin/t/a", "new");
+    await admin.moveKeys("fra", { prefix: "sin/t/" });
+    (await own)(fate);
+    await loseSin(cluster);
+    const resumed = before(cluster, kvService, opOpen);
+    await cluster.node("iad").admin.forceRecovery(["sin"]);
+    const proceed = await resumed;
+    const { entry, position: after } = await kv.read("sin/t/a");
+    proceed();
+    await admin.finishRecovery(["sin"]);
+    await movesEnded(cluster);
+    expect([entry?.text(), (await kv.get("sin/t/a"))?.text()]).toEqual(["old", "new"]);
+    const watch = kv.watch({ prefix: "sin/t/" }, { after })[Symbol.asyncIterator]();
+    expect((await failure(watch.next())).code).toBe("compacted");
+  },
+);
