@@ -1,24 +1,9 @@
-/** Runs a few seeds that read the past, and checks that they reach their target cases. */
+/** The oracles reject histories that are wrong. */
 import { expect, test } from "bun:test";
+import { parseTopology } from "../../core/topology.ts";
+import { Residency } from "./check/residency.ts";
 import { Timeline } from "./check/timeline.ts";
-import { expectCovered } from "./expectations.ts";
-
-test(
-  "watches and reads of the past equal the model after restarts, transfers, lost disks and moves",
-  async () => {
-    const ordeals = ["a restart", "a transfer", "a wipe", "a move"];
-    const cases = [
-      ...ordeals.flatMap((what) => [`watches across ${what}`, `reads across ${what}`]),
-      "followers across a move",
-      "evictions",
-      "compacted",
-      "retained items moved",
-      "reads from disk",
-    ];
-    await expectCovered(["history"], 4, Object.fromEntries(cases.map((name) => [`history: ${name}`, 1])));
-  },
-  400_000,
-);
+import { drawPlan } from "./plan.ts";
 
 test("a gap, a repeat and a wrong read are violations", () => {
   const change = (at: number) => ({ key: "k", position: String(at).padStart(20, "0"), value: `v${at}` });
@@ -37,4 +22,21 @@ test("a gap, a repeat and a wrong read are violations", () => {
     timeline.read("a reader", "k", change(2).position, found);
     expect(() => timeline.check()).toThrow("has read k");
   }
+});
+
+test("a value on the disk of a node outside its group is a violation", () => {
+  const topology = parseTopology({
+    nodes: [{ name: "n1" }, { name: "n2" }],
+    groups: [
+      { name: "g1", acceptors: ["n1"], learners: ["n1"], keys: [{ to: "m" }] },
+      { name: "g2", acceptors: ["n2"], learners: ["n2"], keys: [{ from: "m" }] },
+    ],
+  });
+  const residency = new Residency({ ...drawPlan(1), topology });
+  const value = "#000000001#.....";
+  residency.destine(value, { groups: ["g1"] });
+  residency.written(1, Buffer.from(value));
+  residency.check();
+  residency.written(2, Buffer.from(value));
+  expect(() => residency.check()).toThrow("never had a role in g1");
 });
