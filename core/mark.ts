@@ -8,7 +8,7 @@
  */
 
 /** `name` is a literal, `SUBJECT: STATE`. Without a condition, reaching the statement counts. */
-export type Mark = (name: string, condition?: boolean) => void;
+export type Mark = (name: string, ...condition: [] | [boolean]) => void;
 
 export let mark: Mark | null = null;
 

@@ -5,6 +5,7 @@
 import { type Batch, type Entry, type EntryKind, packCommands } from "../entry.ts";
 import { type BegunEpoch, type Epoch, epochOf, type EpochStart, packEpoch } from "../epoch.ts";
 import { type Ballot, ballot, ballotRound, type Instance, type NodeId, origin } from "../ids.ts";
+import { mark } from "../mark.ts";
 import { endOf, type Position, start as beforeAll } from "../position.ts";
 import type { GroupSpec } from "../topology.ts";
 import type { Group } from "./group.ts";
@@ -157,6 +158,7 @@ export class Epochs {
    * that a quorum acknowledged and this node lacks is lost.
    */
   force(): void {
+    MARK: mark?.("recovery: an epoch is forced");
     const { log, acceptor, clock, context, proposer } = this.#group;
     const { self, incarnation } = context;
     const number = Math.max(this.number, this.#given.epoch?.number ?? 0) + 1;

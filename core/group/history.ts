@@ -5,6 +5,7 @@
  * decided, and the most that the receiver has ever acknowledged.
  */
 import type { Entry } from "../entry.ts";
+import { mark } from "../mark.ts";
 import type { SnapshotMetadata, Started } from "../snapshot_metadata.ts";
 import type { Ballot, Instance, Millis, NodeId } from "../ids.ts";
 import type { Acknowledged, Beat, ConsistencyProbe, Named } from "../message.ts";
@@ -138,6 +139,7 @@ export class History {
       acknowledged.ballot === this.#missing.ballot && acknowledged.upTo > this.#missing.upTo;
     const held = { promised: acceptor.promised, logBallot: log.ballot, last: log.last, decided: log.decided };
     if (!isAcceptor || !voting || !isNews || !exceeds(acknowledged, held)) return;
+    MARK: mark?.("rejoin: a peer knows of a lost vote");
     this.#missing = acknowledged;
     this.#group.loseEnd();
   }
@@ -159,6 +161,7 @@ export class History {
       spec.acceptors.filter((node) => this.#divergent.has(node) && !rejoins.isOutdated(node)).length;
     // The divergent acceptors must form a quorum, and the remaining ones must not.
     if (this.isDiverged || others < Math.max(spec.q2, spec.acceptors.length - spec.q2 + 1)) return;
+    MARK: mark?.("recovery: a log has diverged from the quorum");
     this.isDiverged = true;
     this.#group.markDiverged();
     context.out.diverged(id);
@@ -174,6 +177,7 @@ export class History {
   #deciders(): Pick<GroupSpec, "acceptors" | "q2"> {
     const { spec, epochs: { wanted, number }, context: { topology } } = this.#group;
     const survivor = this.divergent.find((node) => this.#group.forced.prevails(node));
+    MARK: mark?.("recovery: a forced epoch prevails over the old quorum", survivor !== undefined);
     if (survivor !== undefined) return { acceptors: [survivor], q2: 1 };
     if (wanted === null) return spec;
     // The old directories of a quorum have returned after a recovery, so the recovered log takes precedence.
@@ -199,6 +203,7 @@ export class History {
    * decided is lost.
    */
   giveUp({ instance, started }: SnapshotMetadata): void {
+    MARK: mark?.("recovery: a diverged log is rolled back");
     const { log, frontier, id, context } = this.#group;
     const parting = started.find((start) =>
       start.instance <= log.decided && !frontier.started.some((own) => isSameStart(own, start))

@@ -4,6 +4,7 @@
 import { isDialled, remoteWitnesses } from "../founding.ts";
 import type { Ballot, Instance, Millis, NodeId } from "../ids.ts";
 import { incarnationIn } from "../incarnations.ts";
+import { mark } from "../mark.ts";
 import type { Beat } from "../message.ts";
 import { metaId, newcomersOf } from "../topology.ts";
 import type { Group } from "./group.ts";
@@ -151,6 +152,7 @@ export class Rejoining {
 
   /** This node may have acknowledged more than it now has. */
   forget(memory: Exclude<Memory, "whole">): void {
+    MARK: mark?.("rejoin: an acceptor has lost its state");
     this.#memory = memory;
     this.isNew = false;
     this.#witnesses.clear();
@@ -377,6 +379,7 @@ export class Rejoining {
   }
 
   #regainVote(promised: Ballot): void {
+    MARK: mark?.("rejoin: an acceptor regains its vote");
     const { acceptor, epochs, rejoins } = this.#group;
     rejoins.complete();
     this.#isReplaced = false;

@@ -4,6 +4,7 @@
  */
 import type { JournalRecord } from "../effects.ts";
 import type { Lsn, NodeId } from "../ids.ts";
+import { mark } from "../mark.ts";
 import type { Heartbeat, RejoinCount } from "../message.ts";
 import type { Group } from "./group.ts";
 
@@ -52,6 +53,7 @@ export class Rejoins {
     const witnesses = spec.acceptors.filter((node) => node !== self && this.#keepsCounts(node));
     if (witnesses.length === 0) return true;
     if (this.#claimed === 0 || this.isSuperseded) this.#raise(self, this.#claimed = this.#of(self) + 1);
+    MARK: mark?.("rejoin: an acceptor announces its new directory");
     return witnesses.every((node) => this.#reported.get(node)?.get(self) === this.#claimed);
   }
 
@@ -88,6 +90,7 @@ export class Rejoins {
     const wasSuperseded = this.isSuperseded;
     this.#reported.set(from, new Map(counts.map(({ node, count }) => [node, count])));
     for (const { node, count } of counts) if (spec.members.includes(node)) this.#raise(node, count);
+    MARK: mark?.("rejoin: an old directory is superseded", this.isSuperseded && !wasSuperseded);
     if (this.isSuperseded && !wasSuperseded) rejoining.onSuperseded();
   }
 

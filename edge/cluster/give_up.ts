@@ -4,6 +4,7 @@
  * lost group are logged. Only after that are the other commands aborted; see services/commit/lost_groups.ts.
  */
 import type { GroupId, NodeId, Stamp } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import { type GroupSpec, type LostGroup, nextGroupOf } from "../../core/topology.ts";
 import { isFirst } from "../../services/replica/replicas.ts";
 import type { Change } from "./changes.ts";
@@ -30,6 +31,7 @@ export function giveUpGroups(ids: readonly GroupId[], survivor: Survivor, remove
   return (document) => {
     const lost = document.groups.filter(({ id }) => ids.includes(id));
     for (const group of lost) checkReplaceable(document, group);
+    MARK: mark?.("give-up: an empty group replaces the lost one");
     const { firstGroups = document.groups.filter(isFirst).length, lostGroups = [] } = document;
     const rest = removeNodes({
       ...document,
@@ -137,6 +139,7 @@ export function markFenced(id: GroupId, node: NodeId): Change {
   return (document) => {
     const lost = document.lostGroups?.find((one) => one.id === id);
     if (lost?.fenced === undefined || lost.fenced.includes(node)) return document;
+    MARK: mark?.("give-up: a node is fenced");
     return replaced(document, { ...lost, fenced: [...lost.fenced, node] });
   };
 }
@@ -146,6 +149,7 @@ export function settleLoss(id: GroupId): Change {
   return (document) => {
     const lost = document.lostGroups?.find((one) => one.id === id);
     if (lost?.fenced === undefined || unacknowledgedBy(document, lost.fenced).length > 0) return document;
+    MARK: mark?.("give-up: all nodes are fenced");
     const { fenced: _, ...settled } = lost;
     return replaced(document, settled);
   };

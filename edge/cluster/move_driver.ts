@@ -8,6 +8,7 @@
  * A move is cancelled by an operator, or because its copy differs from the source.
  */
 import type { GroupId, NodeId } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import { metaId } from "../../core/topology.ts";
 import type { NodeView } from "../../core/view.ts";
 import { MoveMismatch } from "../../services/call/move_steps.ts";
@@ -116,6 +117,7 @@ export class MoveDriver {
     const { configStore } = this.#options;
     const move = steps.find(document)!;
     if (move.stage === "cancelled") {
+      MARK: mark?.("move: cancelled");
       // The source goes first: a backup finds handed-over data through the target's record of the move.
       await steps.reclaim();
       await configStore.change(steps.advance("reclaimed"));
@@ -126,11 +128,13 @@ export class MoveDriver {
       if (outcome === "cancelled") return;
       if (outcome === "moved") {
         document = await configStore.change(steps.advance("moved"));
+        MARK: mark?.("move: the configuration names the new owner");
         if (!steps.find(document)?.isOver) return;
       }
     }
     if (move.stage === "reclaimed") await steps.discard();
     else if (steps.find(document)!.isOver) await steps.clear(document);
+    MARK: mark?.("move: about to end");
     await configStore.change(await steps.end(document));
   }
 
@@ -143,6 +147,7 @@ export class MoveDriver {
       return await steps.copy(copying.signal);
     } catch (error) {
       if (!(error instanceof MoveMismatch)) throw error;
+      MARK: mark?.("move: the copy differs from the source");
       const { configStore, log } = this.#options;
       let isRecorded = false;
       const changed = await configStore.change((document) => {

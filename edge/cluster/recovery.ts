@@ -5,6 +5,7 @@
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, NodeId } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import { formatPosition } from "../../core/position.ts";
 import {
   allGroups,
@@ -161,6 +162,7 @@ export async function confirmedGroupsToForce(
 ): Promise<readonly GroupId[]> {
   const first = groupsToForce(self, lost, situation());
   if (first.length === 0) return first;
+  MARK: mark?.("recovery: a survivor is about to force an epoch");
   await pause(settleMs);
   return groupsToForce(self, lost, situation()).filter((group) => first.includes(group));
 }
@@ -293,6 +295,7 @@ export function earlierSteps(
 export function withAcceptorsRestored(document: ClusterDocument, view: NodeView): ClusterDocument {
   const alone = forcedGroups(document, view);
   if (alone.length === 0) return document;
+  MARK: mark?.("recovery: forced groups get their acceptors back");
   const again = (group: GroupSpec): GroupSpec => {
     if (!alone.includes(group)) return group;
     const { acceptors, q1, q2, founders = { acceptors, q1, q2 } } = group;
@@ -344,6 +347,7 @@ export function removeLost(lost: readonly string[], view: NodeView): Change {
     const gone = document.nodes.filter(({ name }) => lost.includes(name)).map(({ id }) => id);
     if (gone.length === 0) return document;
     checkSurvivors(document, lost, [], { ...noneEmptied, changing: changingGroups(document, view) });
+    MARK: mark?.("recovery: the lost nodes are being removed");
     const survivors = (group: GroupSpec): GroupSpec => {
       const present = begun.get(group.id);
       const left = group.acceptors.filter((id) => !gone.includes(id));

@@ -3,6 +3,7 @@
  * The copy is a data directory itself. Only an operator deletes it.
  */
 import type { GroupId } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import { groupName, hasGroup, type Topology } from "../../core/topology.ts";
 import type { GroupView, NodeView } from "../../core/view.ts";
 import type { Replica } from "../../services/replica/replica.ts";
@@ -121,6 +122,7 @@ export class Aside {
       this.#failure = { error, until: clock.now().mono + retryMs };
       throw error;
     }
+    MARK: mark?.("recovery: the data directory is set aside");
     this.#held = logs.map(markOf);
     await this.#list(disk);
     log(

@@ -1,5 +1,6 @@
 /** Makes a read wait until this node's replica satisfies the requested consistency. */
 import { CarillonError } from "../../core/errors.ts";
+import { mark } from "../../core/mark.ts";
 import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
 import type { CallOptions, ReadOptions } from "../api.ts";
 import type { Context } from "./context.ts";
@@ -98,6 +99,7 @@ async function confirmed(
         const settle = (): void => context.requests.settle(request, undefined);
         cancel = context.freshness.confirm(replica, settle);
         if (marked === undefined) return;
+        MARK: mark?.("read lease: a read waits for an undelivered write");
         context.requests.enterPhase(request, "conflict");
         cancelMarked = replica.confirm([], settle, marked);
       },

@@ -6,6 +6,7 @@ import { assert } from "../../core/assert.ts";
 import type { Miss } from "../../core/effects.ts";
 import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Origin, Stamp } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import { comparePositions } from "../../core/position.ts";
 import { groupById, hasGroup } from "../../core/topology.ts";
 import { multicastService } from "../machines/command.ts";
@@ -97,6 +98,7 @@ export class Delegate {
     // The entry node sends a part once, to one incarnation. But the network may duplicate it, and then a refusal would
     // say nothing about the other copy.
     const isFirst = results.every((result) => !result.isProposedHere && this.#results.isMissed(result));
+    MARK: mark?.("commit: a part arrives twice or after its result", !isFirst);
     if (!isFirst) return this.#awaitPosition(results);
     for (const result of results) {
       Object.assign(result, { isProposedHere: true, late: Math.max(0, (timing?.earliest ?? 0) - at) });
@@ -115,6 +117,7 @@ export class Delegate {
       delegatedBy: from,
       payloads: new Map([[group, payloads]]),
     };
+    MARK: mark?.("commit: a delegate proposes its part");
     orderer.multiGroup.propose(attempt, (error) => {
       // These are about this node, so another delegate may succeed.
       const isOwn = error.code === "closed" || error.code === "joining";
@@ -181,6 +184,7 @@ export class Delegate {
     const { replica: { home: group }, command, asker, late } = result;
     if (asker === null) return;
     assert(result.vote === null, "Cannot report a miss: the group has cast its commit vote");
+    MARK: mark?.("commit: a delegate reports a miss");
     result.asker = null;
     const failure = error && { failure: failureOf(error) };
     this.#options.courier.send(asker, {
@@ -201,6 +205,7 @@ export class Delegate {
     result.asker = null;
     const { group, position: { major: stamp }, isYes, reply, reads, error, conflictMs } = result.vote!;
     assert(!isYes || reply !== undefined, "Cannot send a commit vote: a yes has no result");
+    MARK: mark?.("commit: a delegate sends its vote");
     const vote = { kind: "vote", group, stamp, isYes, reads, conflictMs } as const;
     if (reply === undefined) return courier.send(asker, { ...vote, failure: failureOf(error!) });
     if (reads === undefined || asker === orderer.origin) return courier.send(asker, { ...vote, reply });

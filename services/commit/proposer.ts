@@ -21,6 +21,7 @@ import {
   type Stamp,
 } from "../../core/ids.ts";
 import { defaultLimits } from "../../core/limits.ts";
+import { mark } from "../../core/mark.ts";
 import { tickMicros } from "../../core/multi_group.ts";
 import { groupName, isOpen } from "../../core/topology.ts";
 import type { Requests } from "../replica/requests.ts";
@@ -210,6 +211,7 @@ export class Proposer {
     }
     const { isYes, reply, reads, conflictMs, failure } = response;
     const { request, route, attempt } = command;
+    MARK: mark?.("commit: a delegate's vote has arrived");
     attempt!.open.delete(group);
     this.#options.orderer.session.follow(stamp);
     const result = failure === undefined ? { reply: reply! } : { error: errorOf(failure) };
@@ -233,6 +235,7 @@ export class Proposer {
 
   /** The group has missed the command's attempt. */
   #retry(command: Command, group: GroupId, late: Micros): void {
+    MARK: mark?.("commit: a group has missed the timestamp");
     const { route, extra } = command;
     const { batch } = command.attempt!;
     if (!batch.isMissed) {
@@ -443,11 +446,13 @@ export class Proposer {
     });
     const payloads = new Map(groups.map((group) => [group, commands.map(({ parts }) => parts.get(group)!)]));
     if (isDirect) {
+      MARK: mark?.("commit: a direct attempt begins");
       return orderer.multiGroup.propose(
         { groups, at, hasCommitVotes: true, payloads },
         (error) => this.#onRefused(commands.filter(({ attempt }) => attempt?.batch === batch), error),
       );
     }
+    MARK: mark?.("commit: a delegated attempt begins");
     groups.forEach((group, index) => {
       const part = {
         kind: "part",
@@ -477,6 +482,7 @@ export class Proposer {
         const round = Math.floor(open.queries / nodes.length);
         open.dueMs = now + rttMs + Math.min(reviewMs * 2 ** round, queryMsMax);
         const query = { kind: "query", group, service: route.service, groups: route.groups, stamp } as const;
+        MARK: mark?.("commit: an overdue group is queried");
         this.#options.courier.send(anyIncarnation(nodes[open.queries++ % nodes.length]!), query);
       }
     }

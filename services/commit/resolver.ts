@@ -7,6 +7,7 @@
  */
 import { assert } from "../../core/assert.ts";
 import type { GroupId, Millis } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import { groupById, hasGroup } from "../../core/topology.ts";
 import { multicastService, parkingService, stamp } from "../machines/command.ts";
 import { encodeResolve } from "../machines/parking/command.ts";
@@ -163,6 +164,7 @@ export class Resolver {
     if (!this.#isReady(entry, statuses)) return;
     const decision = decisionOf(statuses);
     assert(decision !== null, "Cannot decide a command that is ready");
+    MARK: mark?.("commit: a replica finds the decision");
     replica.parking.decide(parked, decision, statuses.some(isAbsent));
     if (this.#speaksFor(replica.home)) this.#plan(replica, parked);
   }
@@ -186,6 +188,7 @@ export class Resolver {
       for (const predecessor of predecessors) {
         const earlier = this.#ledger.of(predecessor);
         if (earlier.isReady) continue;
+        MARK: mark?.("commit: a decision waits for a predecessor");
         isReady = false;
         if (earlier.successors === null) this.#enqueue(earlier);
         if (!(earlier.successors ??= []).includes(entry)) earlier.successors.push(entry);
@@ -238,6 +241,7 @@ export class Resolver {
           decisions: all.slice(from, from + itemsMax),
           progress: this.#exchange.progress.for(replica),
         });
+        MARK: mark?.("commit: a decision is proposed");
         // A decision that is refused is proposed again when it is due.
         orderer.propose(home, stamp(bytes, parkingService, 0), () => {}, blockedMs, true);
       }
@@ -307,6 +311,8 @@ export class Resolver {
   #pursue(replica: Replica, parked: Parked, { ageMs, isDue, lagging, queries }: Pursuit): void {
     const local = this.#local;
     if (parked.decision !== null || isReadLock(parked) && ageMs >= readLockMs) {
+      MARK: mark?.("commit: an overdue decision is proposed again", isDue && parked.decision !== null);
+      MARK: mark?.("commit: a read lock is given up", isDue && parked.decision === null);
       if (isDue && !local.isLeaderless(replica.home)) this.#plan(replica, parked);
       return;
     }

@@ -2,6 +2,7 @@
  * Guards reads of keys that have just moved to a group. The topology may show the move before this node's
  * replica has the keys, and until then the replica would report them as missing.
  */
+import { mark } from "../../core/mark.ts";
 import { groupById } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
@@ -23,6 +24,7 @@ export function arrived(
   what: () => string,
 ): Promise<void> | null {
   if (!mayLack(context, hosted, keys)) return null;
+  MARK: mark?.("move: a read waits for the keys to arrive");
   return ready(context, hosted.replica, { ...options, consistency: "linearizable" }, what);
 }
 

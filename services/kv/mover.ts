@@ -6,6 +6,7 @@
 import { assert } from "../../core/assert.ts";
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import { comparePositions, parsePosition, type Position } from "../../core/position.ts";
 import type { Context } from "../call/context.ts";
 import { binaryString } from "../memory/bytes.ts";
@@ -17,6 +18,7 @@ import { contains, type KeyRange, overlap, within } from "../machines/keys.ts";
 import { amongKeys } from "../machines/idempotency/scope.ts";
 import { rangeClaim } from "../machines/parking/claims.ts";
 import { kvService } from "../machines/command.ts";
+import { mayLack } from "./arrived.ts";
 import { Copies } from "./copies.ts";
 import type { Deadlines, DeadlinesView } from "../machines/kv/deadlines.ts";
 import { KvEntry } from "./entry.ts";
@@ -86,9 +88,14 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
   const [open, handOver] = concurrent === undefined
     ? [encodeStep(opBegin, move), encodeStep(opYield, move)]
     : [opOpen, opHandOver].map((op) => encodeConcurrentStep(op, move, concurrent.settled, named));
+  MARK: mark?.("move: an attempt begins");
   if ((await step(context, target, open!)).isDone) return;
+  MARK: mark?.("move: the target has opened the range");
+  MARK: mark?.("move: resumed after its commit", concurrent?.isCommitted === true);
+  MARK: mark?.("move: its source was given up", move.isSourceLost === true);
   // The target has the only copy.
   if (move.isSourceLost) return void await step(context, target, encodeStep(opOwn, move));
+  MARK: mark?.("move: driven from a lagging replica", mayLack(context, context.replicas.kv(source), move));
   // A replica that lags may not have the keys of an earlier move yet. They arrive without a change that `follow` would see.
   await ready(context, context.replicas.kv(source).replica, { signal }, () => what);
   let isCopied = false;
@@ -113,11 +120,14 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     // A recovery has undone the hand-over, so the target may have entries that the source's watches have never seen.
     // They cannot follow a move that names no source.
     if (concurrent?.isCommitted && !context.replicas.kv(source).machine.moves.hasHandedOver(move)) {
+      MARK: mark?.("move: a recovery has undone the hand-over");
       await step(context, target, encodeConcurrentStep(opOpen, move, concurrent.settled));
     }
     const began = await syncRange(context, move, copies, signal);
+    MARK: mark?.("move: the entries are copied");
     let before = await follow(context, move, copies, began, signal);
     for (let pass = 0; pass < preparingPasses && await verifier?.prepare(); pass++) {
+      MARK: mark?.("move: a large range is hashed while in use");
       await renewed.copy();
       await idempotency.copy();
       before = await follow(context, move, copies, before, signal);
@@ -126,12 +136,14 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     await renewed.copy();
     await idempotency.copy();
     await orderAfter(context, target, source);
+    MARK: mark?.("move: about to hand over");
     const handedOver = await step(context, source, handOver!);
     if (handedOver.isDone) return;
     assert(
       comparePositions(began, handedOver.position) < 0,
       "Cannot move keys: their hand-over precedes the state that was copied",
     );
+    MARK: mark?.("move: the source has handed over");
     // Another replica may have ordered it, and the last idempotency records are read from this one.
     await executedHere(context, source, handedOver.position, [rangeClaim(move)], what);
     // From here on, writers wait.
@@ -143,14 +155,18 @@ export async function moveKeys(context: Context, move: KeyMove, signal: AbortSig
     await syncKeepAlives(context, move, copies, before, signal);
     await renewed.copy();
     isCopied = true;
+    MARK: mark?.("move: the last changes are copied");
     (await verifier?.compare())?.raise(concurrent === undefined || concurrent.isCommitted === true);
   } finally {
     verifier?.close();
     renewed.close();
   }
+  MARK: mark?.("move: about to commit");
   // After `own` the target accepts writes, so a cancel must be ruled out before it is even proposed.
   if (concurrent !== undefined && !await concurrent.commit()) return;
+  MARK: mark?.("move: committed");
   await step(context, target, encodeStep(opOwn, move));
+  MARK: mark?.("move: the target owns the keys");
 }
 
 /** Ends a cancelled move in its source, which serves the keys again if it had handed them over. */
@@ -208,6 +224,7 @@ async function syncRange(
       ) await copyNow(machine, entry.key, copies);
     }
     for (const key of copied.keys()) {
+      MARK: mark?.("move: the target has a copy of a deleted key");
       await copies.add({ key, version: applied, content: null, deadline: null });
     }
     from = end ?? from;
@@ -311,6 +328,7 @@ class RenewalCopier {
     const keys = this.#view.renewed(this.#keys.from, this.#keys.to);
     this.#view.close();
     this.#view = view;
+    MARK: mark?.("move: the driver has installed a checkpoint", deadlines !== this.#deadlines);
     // The replica has installed a checkpoint from another node in the meantime.
     if (deadlines !== this.#deadlines) await this.#copyAll();
     else for (const [key] of keys) await copyNow(this.#machine, key, this.#copies);
@@ -369,6 +387,7 @@ async function follow(
     // The changes have been evicted from the history.
     if (!(error instanceof CarillonError) || error.code !== "compacted") throw error;
   }
+  MARK: mark?.("move: the changes to copy have been evicted");
   // With an empty range, nothing else here waits for I/O, and a repeated error would block the event loop.
   await beforeRetry(context);
   return await follow(context, move, copies, await syncRange(context, move, copies, signal), signal);
@@ -398,6 +417,7 @@ async function step(context: Context, group: GroupId, bytes: Uint8Array): Promis
     bytes,
     what,
   }, false);
+  MARK: mark?.("move: overtaken by another attempt", result.kind === "overtaken" && !result.isDone);
   if (result.kind === "overtaken" && !result.isDone) throw overtaken(what);
   return { position, more: result.kind === "moving" && result.more, isDone: result.kind === "overtaken" };
 }

@@ -4,6 +4,7 @@
  * new catalog. Every step is idempotent, so any node can finish a move that another one started.
  */
 import { CarillonError } from "../../core/errors.ts";
+import { mark } from "../../core/mark.ts";
 import { groupById, type GroupSpec, metaId, type NodeSpec, type Topology } from "../../core/topology.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
@@ -77,6 +78,7 @@ export class CatalogMove {
       const group = first.replica.home;
       await order(context, { service: catalogService, group, bytes: encodeSeal(), what, options });
     }
+    MARK: mark?.("catalog move: the old catalog is sealed");
     await copyCatalog(context, options);
   }
 }

@@ -5,6 +5,7 @@
  */
 import { assert } from "../../core/assert.ts";
 import type { GroupId } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import { comparePositions, type Position, start } from "../../core/position.ts";
 import type { Context } from "../call/context.ts";
 import { IdempotencyCopier } from "../call/idempotency_copier.ts";
@@ -65,13 +66,17 @@ export class LogMover {
     const wanted = listed.map(({ name, moved }) => ({ name, moves: moved?.count ?? 0 }));
     const { result } = await step(context, task, "source", command.opSelect, { logs: wanted });
     if (result.kind !== "batch") return "over";
+    MARK: mark?.("log move: the source has selected a batch");
+    MARK: mark?.("log move: resumed after its commit", task.isCommitted === true);
     const { logs } = result;
     const hasLevel4 = await context.upgraded.supports(4, { signal });
     const copier = new Copier(context, task, logs, signal, hasLevel4);
     let after = start;
     if (await copier.open() && await copier.copyWhileInUse()) {
+      MARK: mark?.("log move: about to hand over");
       const handedOver = await step(context, task, "source", command.opHandOver, { logs });
       if (handedOver.result.kind === "over") return "over";
+      MARK: mark?.("log move: the source has handed over");
       // Another replica may have ordered it, and the rest is read from this one.
       await executedHere(
         context,
@@ -84,9 +89,12 @@ export class LogMover {
       after = context.replicas.kv(task.source).replica.applied;
       await copier.copyRest();
     }
+    MARK: mark?.("log move: about to commit");
     // After `own` the target accepts writes, so a cancel must be ruled out before it is even proposed.
     if (!await task.commit()) return "cancelled";
+    MARK: mark?.("log move: committed");
     const { position, result: owned } = await step(context, task, "target", command.opOwn, { logs, after });
+    MARK: mark?.("log move: the target owns the logs");
     // A source that was recovered from before `select` may have chosen other logs than those that have moved.
     const missing = owned.kind === "over" ? await notArrived(context, task.target, logs) : [];
     await orderInCatalog(context, {
@@ -94,7 +102,9 @@ export class LogMover {
       what: () => what,
       options: undefined,
     });
+    MARK: mark?.("log move: the catalog names the new owner");
     if (missing.length > 0) {
+      MARK: mark?.("log move: a recovered source has selected other logs");
       await this.reclaim(task);
       return "over";
     }
@@ -112,6 +122,7 @@ export class LogMover {
       const listed = await this.list({ name: plainName(name) }, { group: task.target });
       if (listed.some((log) => log.name === name)) throw overtaken(what);
     }
+    MARK: mark?.("log move: the source clears its copies");
     await step(this.#context, task, "source", command.opClear, result);
   }
 
@@ -119,11 +130,13 @@ export class LogMover {
   async reclaim(task: LogMoveTask): Promise<void> {
     const { result } = await step(this.#context, task, "source", command.opCancel);
     if (result.kind !== "batch" || result.logs.length === 0) return;
+    MARK: mark?.("log move: the source takes back its logs");
     await step(this.#context, task, "source", command.opReclaim, result);
   }
 
   /** Deletes the target's copies of a cancelled move. */
   async discard(task: LogMoveTask): Promise<void> {
+    MARK: mark?.("log move: the target discards its copies");
     await step(this.#context, task, "target", command.opDiscard);
   }
 
@@ -132,6 +145,7 @@ export class LogMover {
     for (;;) {
       const logs = await this.list({ prefix: "" }, { group, limit: logsPerBatch });
       if (logs.length === 0) return;
+      MARK: mark?.("give-up: lost logs leave the catalog");
       await Promise.all(
         logs.map((log) => removeFromCatalog(this.#context, log, () => "delete lost logs", undefined)),
       );
@@ -200,6 +214,7 @@ class Copier {
   /** This and the next method return false if the move is over in the target. */
   async open(): Promise<boolean> {
     await this.#send(command.opOpen, { logs: this.#logs });
+    MARK: mark?.("log move: the target has opened the batch", this.#copied !== null);
     return this.#copied !== null;
   }
 
@@ -239,6 +254,7 @@ class Copier {
       const retention = replicas.retentions.get(source)!.machine.all.get(name);
       if (retention !== undefined) await this.#addInOrder(command.retentionItem(name, retention));
       for (const piece of replicas.queue(source).machine.pieces(name)) {
+        MARK: mark?.("log move: a queue is copied");
         await this.#addInOrder(command.queueItem(name, piece));
       }
     }
@@ -259,6 +275,7 @@ class Copier {
       await this.#addUntilGap();
       await this.#pipeline.settle();
       if (!this.#hasGap) return;
+      MARK: mark?.("log move: a copy has overtaken an earlier one");
       this.#hasGap = false;
       this.#take();
       this.#pipeline.window.reset();
@@ -272,6 +289,7 @@ class Copier {
       for (let copy = this.#copied?.[index]; copy !== undefined && copy.first !== tombstoneOffset;) {
         if (this.#hasGap) return;
         if (machine.isDeleted(name)) {
+          MARK: mark?.("log move: a log is deleted during the copy");
           await this.#add(command.deletedItem(name));
           break;
         }

@@ -4,6 +4,7 @@
  */
 import { assert } from "../../assert.ts";
 import { type Instance, type Millis, type NodeId, type Origin, origin, originNode } from "../../ids.ts";
+import { mark } from "../../mark.ts";
 import type { Enrol } from "../../message.ts";
 import type { Holder, Roster } from "../../roster.ts";
 import type { Group } from "../group.ts";
@@ -54,6 +55,7 @@ export class Enrolment {
       const isNamed = newest.some((holder) => originNode(holder.origin) === node);
       const isBanned = now < (this.#bans.get(node)?.until ?? -Infinity);
       if (joins && !isNamed && !isBanned && this.#isWanted(node) && this.#isAlive(origin, 0)) {
+        MARK: mark?.("read lease: a holder is enrolled");
         roster.push({ origin, since: log.last + 1 });
       }
     }
@@ -97,6 +99,7 @@ export class Enrolment {
   }
 
   #ban(node: NodeId): void {
+    MARK: mark?.("read lease: a holder is expelled");
     const { now } = this.#group.context;
     const last = this.#bans.get(node);
     const ms = last !== undefined && now < last.until + banMsMax ? Math.min(2 * last.ms, banMsMax) : banMs;

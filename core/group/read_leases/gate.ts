@@ -4,6 +4,7 @@
  */
 import { assert } from "../../assert.ts";
 import type { Ballot, Instance, NodeId, Origin } from "../../ids.ts";
+import { mark } from "../../mark.ts";
 import type { Acknowledged, Decided, Lapsed, Marked, Promise1 } from "../../message.ts";
 import { reachedByQuorum } from "../../quorum.ts";
 import { type Holder, names } from "../../roster.ts";
@@ -42,6 +43,7 @@ export class Gate {
     const { log, acceptor } = this.#group;
     if (!granted || preVote || decided <= log.decided || log.rosters.areEmptyFrom(log.decided)) return;
     if (logBallot === 0 || logBallot !== log.ballot) return;
+    MARK: mark?.("read lease: a candidate learns decisions from a promise");
     acceptor.conclude(promised);
     this.#group.advance(decided);
   }
@@ -79,6 +81,7 @@ export class Gate {
       for (const holder of roster) {
         const hasLapsed = holder.since <= lapsed && !names(rosters.at(lapsed), holder);
         const marked = this.markedBy(holder);
+        MARK: mark?.("read lease: a write passes a lapsed holder", marked < end && hasLapsed);
         if (marked < end && !hasLapsed) limit = Math.min(limit, Math.max(marked, instance));
       }
     });

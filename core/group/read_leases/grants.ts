@@ -4,6 +4,7 @@
  */
 import { assert } from "../../assert.ts";
 import { ballotNode, type Instance, type Millis, type NodeId, type Origin } from "../../ids.ts";
+import { mark } from "../../mark.ts";
 import type { Renew } from "../../message.ts";
 import { lapsesMs, names } from "../../roster.ts";
 import type { Group } from "../group.ts";
@@ -36,6 +37,7 @@ export class Grants {
     const { log, isAcceptor, voting, readLeases, context: { now } } = this.#group;
     if (!isAcceptor || !voting || this.isForcing) return;
     if (!names(log.rosters.newest, { origin: holder, since })) return;
+    MARK: mark?.("read lease: an acceptor grants it");
     this.#grantedAt.set(holder, now);
     readLeases.tell([from], { kind: "grant", group, holder, since, request });
   }
@@ -58,6 +60,7 @@ export class Grants {
         [...this.#grantedAt.values()].every((at) => now >= at + lapsesMs),
         "Cannot force an epoch: a read lease that this node granted is still running",
       );
+      MARK: mark?.("read lease: a forced epoch has outwaited the holders");
       this.#forceAt = Infinity;
       epochs.force();
     }
@@ -89,6 +92,7 @@ export class Grants {
       "Cannot report a lapse: the log has no such undecided removal",
     );
     if (now >= this.#reportedAt + repeatMs) {
+      MARK: mark?.("read lease: an acceptor reports a lapse");
       this.#reportedAt = now;
       readLeases.tell([ballotNode(log.ballot)], { kind: "lapsed", group, ballot: log.ballot, upTo });
     }

@@ -15,6 +15,7 @@ import {
   origin,
   originNode,
 } from "../../ids.ts";
+import { mark } from "../../mark.ts";
 import type { Grant } from "../../message.ts";
 import { type Holder, renewMs, servesMs } from "../../roster.ts";
 import type { Group } from "../group.ts";
@@ -78,6 +79,7 @@ export class Holding {
   holds(now: Now): boolean {
     const lease = this.#lease;
     if (lease === null || lease.since !== this.#term?.since || this.#group.history.isDiverged) return false;
+    MARK: mark?.("read lease: expired at its holder", now.mono >= lease.askedAt.mono + servesMs);
     // The monotonic clock of a suspended machine may stop.
     return now.mono < lease.askedAt.mono + servesMs && now.wall < lease.askedAt.wall + servesMs * 1_000;
   }
@@ -98,6 +100,8 @@ export class Holding {
       this.#lease === null || renewal.askedAt.mono >= this.#lease.askedAt.mono,
       "Cannot renew a read lease: the renewal is older than the lease",
     );
+    MARK: mark?.("read lease: a term begins", this.#lease?.since !== since);
+    MARK: mark?.("read lease: renewed", this.#lease?.since === since);
     this.#lease = renewal;
     for (const earlier of this.#renewals.keys()) if (earlier <= request) this.#renewals.delete(earlier);
   }
@@ -154,6 +158,7 @@ export class Holding {
     const { id: group, log, lease, readLeases } = this.#group;
     if (lease.holder === 0 || joins && this.#lacksEntriesOf(lease.holder)) return;
     const message = { holder: this.#origin, joins, ballot: log.ballot, upTo: log.last };
+    MARK: mark?.("read lease: a holder asks to leave", !joins);
     readLeases.tell([lease.holder], { kind: "enrol", group, ...message });
   }
 

@@ -1,5 +1,6 @@
 /** Requests files from peers, and fetches them in concurrent, rate-limited pieces. */
 import type { Millis, NodeId } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
 import type { Offer, Piece, Pull, Seek } from "../../../core/message.ts";
 import type { Position } from "../../../core/position.ts";
 import { TransferWindow } from "../../../services/call/transfer_window.ts";
@@ -103,6 +104,7 @@ export class Puller {
       const { piece, askedAt } = coming.shift()!;
       const bytes = await piece;
       if (bytes === null || this.#closed) {
+        MARK: mark?.("checkpoint transfer: a download is interrupted");
         await part.leave();
         return false;
       }

@@ -4,6 +4,7 @@
  */
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
 import { comparePositions, formatPosition, type Position, start } from "../../../core/position.ts";
 import { groupById, hasGroup, type Topology } from "../../../core/topology.ts";
 import type { ReplicaRestore, Table } from "../../../services/machines/checkpoint.ts";
@@ -71,6 +72,7 @@ export class Restorer {
         }
         // It was being installed from a peer. The installation resumes once this node is running.
         const isPartial = tracked.members.length > 1 && stored.files.some((id) => data.sizeOf(id) === 0);
+        MARK: mark?.("checkpoint transfer: interrupted by a restart", isPartial);
         if (tracked.head !== null) tracked.before ??= await store.head(stored).catch(() => null);
         else if (!isPartial) {
           await this.#restore(tracked, stored).catch((error) => lacking.set(stored, error));
@@ -120,6 +122,7 @@ export class Restorer {
       tracked.isDamaged = false;
       return;
     }
+    MARK: mark?.("repair: no peer has a damaged data file");
     log(`Replica "${replica.name}" is damaged, and will be restored from another node`);
     replica.lose();
   }
@@ -195,6 +198,7 @@ export class Restorer {
     const from = comparePositions(position, replica.reached) > 0 ? position : replica.reached;
     const best = (await exchange.find(replica.name, left, justBefore(from)))?.best ?? null;
     if (best === null || !await this.#install(tracked, best, true)) return false;
+    MARK: mark?.("repair: a diverged replica is replaced");
     await quarantine.leave(replica, true);
     return true;
   }
@@ -203,8 +207,10 @@ export class Restorer {
   async #install(tracked: TrackedReplica, found: Found, replacesOwn: boolean): Promise<boolean> {
     const { store, exchange, log } = this.#options;
     const { replica } = tracked;
+    MARK: mark?.("checkpoint transfer: a peer has made an offer");
     const part = await exchange.download(replica.name, found);
     if (part === null || this.#isOver(tracked)) return false;
+    MARK: mark?.("checkpoint transfer: downloaded");
     const head = await store.headOfFile(part.name);
     // The peer has another group of this name: one of the two nodes has not learned of a removal.
     if (resumeOf(head.groups, replica.home) === undefined) {
@@ -219,10 +225,12 @@ export class Restorer {
       for (const own of store.of(replica.name)) await store.forget(own);
     }
     const stored = await store.adopt(part, head);
+    MARK: mark?.("checkpoint transfer: adopted");
     if (!await this.#restore(tracked, stored, false)) {
       if (!store.of(replica.name).includes(stored)) exchange.distrust(replica.name, found);
       return false;
     }
+    MARK: mark?.("checkpoint transfer: installed");
     tracked.installed++;
     log(
       `Replica "${replica.name}" resumes from a checkpoint of another node, at ${
@@ -385,6 +393,7 @@ export class Restorer {
       try {
         return await data.table(id);
       } catch (error) {
+        MARK: mark?.("checkpoint transfer: a data file is fetched", tries === 0);
         if (tries > 0 || !await exchange.obtain(id, members)) {
           throw new CarillonError(
             "corrupt",
@@ -463,6 +472,7 @@ export class Restorer {
       const resume = head === null ? undefined : resumeOf(head.groups, group);
       const isDiverged = node.view().groups.some((one) => one.group === group && one.isDiverged);
       if (resume !== undefined && (isDiverged || node.contradicts(resume))) await node.setAside?.([group]);
+      MARK: mark?.("checkpoint transfer: an acceptor without a replica resumes", resume !== undefined);
       if (resume !== undefined && !this.#closed) node.submit({ kind: "resume", from: [resume] });
     }).catch((error) =>
       log(`Cannot determine how far group "${name}" is decided: ${describeSystemError(error)}; retrying`)

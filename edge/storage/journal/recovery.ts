@@ -4,6 +4,7 @@
  * Later frames tell the two apart, because each records how much was durable when it was written.
  */
 import { CarillonError } from "../../../core/errors.ts";
+import { mark } from "../../../core/mark.ts";
 import type { Disk } from "../../runtime.ts";
 import { damageAt, missing, startupError } from "./damage.ts";
 import { alignSector, type Crc32, headerBytes, sectorBytes } from "./frame.ts";
@@ -112,6 +113,7 @@ export async function recover(recovering: Recovering): Promise<Tail | null> {
   const { segment, end, chain, marked, unproven, dirtyEnd, torn } = await readAll(recovering);
   for (const number of numbers) if (number > segment) await disk.remove(segmentName(number));
   if (segment === 0) return null;
+  MARK: mark?.("repair: the journal has a torn tail", torn !== null);
   const name = segmentName(segment);
   const offset = alignSector(end);
   await rewriteTail(disk, name, wholeSectors(unproven), end, dirtyEnd, state.seed, crc32);

@@ -1,5 +1,6 @@
 /** Applies the steps of a move (see moves.ts) to one group's KV machine. Watches see none of them as a change. */
 import type { GroupId } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
 import { comparePositions, type Position, start } from "../../../core/position.ts";
 import { Reader, Writer } from "../../memory/bytes.ts";
 import { skipType } from "../../memory/content.ts";
@@ -81,12 +82,14 @@ export class MoveSteps {
     if (op === opCancel) return this.#cancel(move);
     if (op === opReclaim) return this.#reclaim(move, position);
     if (op === opDiscard) return this.#discard(move, entries);
+    MARK: mark?.("move: a step arrives after the end", moves.isOver(move));
     // A duplicate of a step may arrive long after another node performed it, even after the keys have moved back.
     if (moves.isOver(move)) return { kind: "overtaken", isDone: true };
     switch (op) {
       case opBegin:
         return moves.begin(move);
       case opOpen:
+        MARK: mark?.("move: keys return to a former owner", moves.hasLeft(move.from));
         return moves.open(move, source);
       case opClear:
         return this.#clear(move, entries);
@@ -123,6 +126,7 @@ export class MoveSteps {
 
   #reclaim(move: Move, position: Position): KvResult {
     if (!this.#moves.hasHandedOver(move)) return taken;
+    MARK: mark?.("move: the source takes back its keys");
     const mayHaveExpired = this.#moves.sourceOf(move) === null;
     this.#moves.reclaim(move);
     // Entries that expired while they were handed over were deleted without a change in the history.
@@ -136,6 +140,7 @@ export class MoveSteps {
     const moves = this.#moves;
     moves.finish(move);
     if (!moves.hasCopies(move)) return taken;
+    MARK: mark?.("move: the target discards its copies");
     const more = this.#deleteSome(move, entries);
     if (!more) moves.dropCopies(move);
     if (!more) this.#adopted.forget(amongKeys(move));
@@ -152,6 +157,7 @@ export class MoveSteps {
     const hasLeft = moves.hasLeft(move.from) && !moves.areComing(move);
     const overtaken = hasLeft ? null : moves.check(move);
     if (overtaken !== null) return overtaken;
+    MARK: mark?.("move: the source clears its copies", hasLeft);
     if (hasLeft) this.departures++;
     const more = this.#deleteSome(move, entries);
     if (hasLeft && !more) this.#adopted.forget(amongKeys(move));

@@ -8,6 +8,7 @@
 import { assert } from "../../../core/assert.ts";
 import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Origin } from "../../../core/ids.ts";
+import { mark } from "../../../core/mark.ts";
 import { before, comparePositions, type Position, start } from "../../../core/position.ts";
 import { Reader } from "../../memory/bytes.ts";
 import { Hash } from "../../memory/hash.ts";
@@ -193,6 +194,7 @@ export class Parking implements Machine {
     if (!isShared && (load.commands >= limits.parkedCommands || load.bytes >= limits.parkedBytes)) {
       return this.#refuse(parked, tooMany(load.commands));
     }
+    MARK: mark?.("commit: a command is parked behind another", waitsFor.size > 0);
     parked.bytes = parked.bytes.slice();
     this.#add(parked, waitsFor);
     machines[kvService]?.hold?.(position, parked.claims, false);
@@ -231,6 +233,7 @@ export class Parking implements Machine {
       // A contradiction is possible only after a group has lost part of its log.
       isMispredicted ||= parked.decision === !decision.commits && !isReadLock(parked);
       parked.outcome = decision.commits ? "commit" : decision.isVoid ? "void" : "abort";
+      MARK: mark?.("commit: a decision is logged");
       decided.push(parked);
       this.events.changed(parked);
     }
@@ -320,6 +323,7 @@ export class Parking implements Machine {
   #supersede({ origin, request }: Parked): Parked | null {
     const earlier = this.#byRequest.get(origin)?.get(request);
     if (earlier === undefined || earlier.outcome === "commit") return null;
+    MARK: mark?.("commit: a retry supersedes a parked attempt");
     earlier.outcome = "superseded";
     this.#forgetRequest(earlier);
     this.events.changed(earlier);
@@ -554,6 +558,7 @@ export class Parking implements Machine {
     for (const one of taken) {
       const parked = this.#read(one, one.outcome);
       assert(parked !== null && !!this.#host.machines[parked.service], "Cannot restore a parked command");
+      MARK: mark?.("commit: a parked command is restored from a checkpoint");
       this.#add(parked, this.#claims.conflicts(parked.claims));
     }
     for (const { position, claims } of this.all) {
@@ -569,6 +574,7 @@ export class Parking implements Machine {
   /** Marks the command as blocked by these groups, or as no longer blocked (null). */
   block(parked: Parked, groups: readonly GroupId[] | null): void {
     const isNew = parked.blockedBy === null && groups !== null;
+    MARK: mark?.("commit: blocked by an unreachable group", isNew);
     parked.blockedBy = groups;
     if (isNew) this.#wake(parked, "blocked");
   }
