@@ -12,7 +12,7 @@ export class CommandLine {
   readonly #act: string;
   readonly #values: Readonly<Record<string, string | boolean | readonly (string | boolean)[] | undefined>>;
 
-  /** `act` finishes "Cannot …". Options in `lists` may be given several times. */
+  /** `act` finishes "Cannot …". Options in `lists` may be given several times, or with commas. */
   constructor(
     act: string,
     names: {
@@ -20,6 +20,7 @@ export class CommandLine {
       readonly lists?: readonly string[];
       readonly flags: readonly string[];
     },
+    args: readonly string[] = typeof Deno === "undefined" ? process.argv.slice(2) : Deno.args,
   ) {
     this.#act = act;
     const { values, lists = [], flags } = names;
@@ -30,7 +31,7 @@ export class CommandLine {
     ]);
     try {
       const parsed = parseArgs({
-        args: typeof Deno === "undefined" ? process.argv.slice(2) : Deno.args,
+        args: [...args],
         options,
         allowPositionals: true,
       });
@@ -71,11 +72,14 @@ export class CommandLine {
 
   someOf<T extends string>(name: string, known: readonly T[]): T[] {
     const values = this.#values[name] ?? [];
-    return (values as readonly string[]).map((text) => this.#known(name, text, known));
+    return (values as readonly string[]).flatMap((text) => text.split(",")).map((text) =>
+      this.#known(name, text.trim(), known)
+    );
   }
 
   #known<T extends string>(name: string, text: string, known: readonly T[]): T {
-    return known.find((one) => one === text) ?? this.complain(`--${name} needs one of: ${known.join(", ")}`);
+    return known.find((one) => one === text) ??
+      this.complain(`--${name} needs one of these, not ${JSON.stringify(text)}: ${known.join(", ")}`);
   }
 }
 

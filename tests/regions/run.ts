@@ -36,14 +36,11 @@ export interface Outcome {
   readonly counts: Readonly<Record<string, number>>;
 }
 
-/**
- * `isApart`: no node has all groups. By default that holds for half of the seeds, and two of five are crossing
- * seeds, both from 1 000 on.
- */
+/** `isApart`: no node has all groups. */
 export function runSeed(
   seed: number,
-  isApart: boolean = seed >= 1_000 && (seed % 5 < 2 || seed % 10 === 4),
-  isCrossing: boolean = seed >= 1_000 && [1, 4].includes(seed % 5),
+  isApart: boolean = new Prng(seed).split("apart").chance(0.5),
+  isCrossing: boolean = new Prng(seed).split("crossing").chance(0.4),
 ): Promise<Outcome> {
   return outcomeOf(seed, new Run(seed, isApart, isCrossing));
 }
@@ -139,10 +136,9 @@ class Run implements Stage {
 
   constructor(seed: number, isApart: boolean, isCrossing: boolean) {
     this.isHot = isCrossing;
-    // Planted bugs and regression tests name other seeds.
-    this.isRelaxed = seed >= 20_000 && seed % 3 !== 2;
-    this.#isRoomy = seed % 3 === 0;
     const prng = this.#prng = new Prng(seed).split("regions");
+    this.isRelaxed = prng.split("relaxed").chance(2 / 3);
+    this.#isRoomy = prng.split("roomy").chance(1 / 3);
     const groups = this.#groups = Array.from(
       { length: prng.pick([isCrossing ? 3 : 2, 3, 3, 4]) },
       (_, index) => index + 1,

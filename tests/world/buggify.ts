@@ -33,13 +33,15 @@ const points = {
 
 export type Point = keyof typeof points;
 
-const strikes = new Map<Point, number>((Object.keys(points) as Point[]).map((name) => [name, 0]));
+export const pointNames = Object.keys(points) as readonly Point[];
+
+const strikes = new Map<Point, number>(pointNames.map((name) => [name, 0]));
 
 export class Buggify {
   readonly #on = new Map<Point, Prng>();
 
   constructor(prng: Prng) {
-    for (const name of Object.keys(points) as Point[]) {
+    for (const name of pointNames) {
       const own = prng.split(name);
       if (own.chance(0.5)) this.#on.set(name, own);
     }
@@ -61,20 +63,4 @@ export function takeStrikes(): Strikes {
   const taken = Object.fromEntries(strikes);
   for (const name of strikes.keys()) strikes.set(name, 0);
   return taken;
-}
-
-/** Adds the hits of another process. */
-export function addStrikes(others: Strikes): void {
-  for (const [name, count] of Object.entries(others) as [Point, number][]) {
-    strikes.set(name, strikes.get(name)! + count);
-  }
-}
-
-/** A table of the hits in this process and its workers. */
-export function coverageLines(): string[] {
-  return [...strikes].map(([name, count]) => `${count === 0 ? "NEVER" : String(count).padStart(8)} ${name}`);
-}
-
-export function neverStruck(): Point[] {
-  return [...strikes].filter(([, count]) => count === 0).map(([name]) => name);
 }

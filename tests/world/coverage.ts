@@ -1,10 +1,8 @@
-/** Counts what the clients of a run have exercised, and reports that for a search. A name `TOPIC: WHAT` has a topic. */
+/** Counts what the clients of a run have exercised. A name `TOPIC: WHAT` has a topic. */
 import type { Topology } from "../../core/topology.ts";
 import type { RunningNode } from "../../edge/node/start_node.ts";
 import { ownerOf } from "./check/residency.ts";
 import type { World } from "./world.ts";
-
-type Counts = Readonly<Record<string, number>>;
 
 export class Coverage {
   readonly counts: Record<string, number> = { peerRequests: 0, crossGroupCommits: 0 };
@@ -56,16 +54,4 @@ export class Coverage {
     }
     return this.#world.plan.topology;
   }
-}
-
-/** One line for each topic. `seeds`: for each name, the number of seeds in which it has occurred. */
-export function coverageReport(totals: Counts, seeds: Counts = {}): string[] {
-  const topics = Map.groupBy(Object.keys(totals), (name) => /^(.*): /.exec(name)?.[1] ?? "totals");
-  return [...topics].map(([topic, names]) => {
-    const sorted = topic === "totals" ? names : names.sort((a, b) => totals[b]! - totals[a]!);
-    const cells = sorted.map((name) =>
-      `${totals[name]} ${name.replace(`${topic}: `, "")}${name in seeds ? ` (${seeds[name]})` : ""}`
-    );
-    return `${topic}: ${cells.join(", ")}`;
-  });
 }

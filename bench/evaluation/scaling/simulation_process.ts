@@ -1,7 +1,7 @@
 /** Runs simulations in processes of their own, one for each core. */
 import { availableParallelism } from "node:os";
 import process from "node:process";
-import { withCompiled } from "../../../tests/harness/compile.ts";
+import { compiled } from "../../../tests/harness/compile.ts";
 import type { Simulated } from "./capacity.ts";
 import type { Job } from "./simulator.ts";
 
@@ -11,9 +11,12 @@ export type Simulator = (jobs: readonly Job[]) => Promise<Simulated[][]>;
 const script = `${import.meta.dir}/simulator.ts`;
 
 /** Compiling the simulator first pays only in a long run. */
-export function withSimulator<T>(isCompiled: boolean, act: (simulator: Simulator) => Promise<T>): Promise<T> {
-  const run = (command: readonly string[]): Promise<T> => act((jobs) => runAll(command, jobs));
-  return isCompiled ? withCompiled(script, run) : run([process.execPath, script]);
+export async function withSimulator<T>(
+  isCompiled: boolean,
+  act: (simulator: Simulator) => Promise<T>,
+): Promise<T> {
+  const command = isCompiled ? await compiled(script) : [process.execPath, script];
+  return await act((jobs) => runAll(command, jobs));
 }
 
 async function runAll(command: readonly string[], jobs: readonly Job[]): Promise<Simulated[][]> {

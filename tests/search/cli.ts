@@ -1,0 +1,79 @@
+/** Searches with one simulator, or replays one seed. */
+import process from "node:process";
+import { anySeed, CommandLine, exit } from "../harness/arguments.ts";
+import { compiled } from "../harness/compile.ts";
+import { allRules } from "../planted/bugs.ts";
+import { rerunPlanted } from "../planted/copy.ts";
+import { Report, reportMarks } from "./report.ts";
+import { commandOf, readTarget, targetFlags } from "./target.ts";
+import { fromSource, runTasks, tasksOf, workerScript } from "./workers.ts";
+
+const usage = `npm run world|sim|regions|leases -- [OPTIONS]
+
+  --seeds N         number of seeds (default: 100)
+  --from N          first seed (default: random, printed)
+  --seed N          one seed
+  --trace           prints the events of a run of world or sim
+  --keep-going      continues after a violation
+  --workers N       number of processes (default: 1)
+  --compiled        compiles the simulators first, which pays from about twenty seeds on
+  --planted RULE    switches on this bug of tests/planted
+
+world:
+  --with A,B        always draws these layouts, features or faults
+  --only A,B        draws only these, and what they need
+  --without A,B     never draws these
+  --seconds S       virtual seconds with faults (default: drawn)
+  --long            two minutes (or --seconds) of bursts and idle periods
+  --link DRIVER     h2, udp or auto (default: drawn)
+  --shrink          reduces a failing seed to the faults that it needs
+sim:
+  --aim NAME        targets one kind of fault (default: drawn)
+regions:
+  --apart           no node has all groups (default: drawn)
+  --crossing        hot keys, partial partitions and the checks of independence (default: drawn)
+
+Ctrl-C finishes the seeds in progress, and prints the command that resumes.
+Exit code: 0 if all seeds ran without a violation, 2 for a usage error, and otherwise 1.`;
+
+const commandLine = new CommandLine("simulate", {
+  lists: targetFlags.lists,
+  values: [...targetFlags.values, "seed", "seeds", "from", "workers", "planted"],
+  flags: [...targetFlags.flags, "trace", "shrink", "keep-going", "compiled", "help"],
+});
+if (commandLine.has("help")) {
+  console.log(usage);
+  exit(0);
+}
+const target = readTarget(commandLine);
+const planted = commandLine.oneOf("planted", allRules);
+const seed = commandLine.whole("seed");
+const from = seed ?? commandLine.whole("from") ?? anySeed();
+const seeds = seed === null ? commandLine.whole("seeds") ?? 100 : 1;
+const workers = commandLine.whole("workers") ?? 1;
+if (seeds === 0 || workers === 0) commandLine.complain("--seeds and --workers must be at least 1");
+exit(await rerunPlanted(planted, "tests/search/cli.ts") ?? await search());
+
+async function search(): Promise<number> {
+  const command = commandLine.has("compiled") ? await compiled(workerScript) : fromSource;
+  const plantedFlags = planted === null ? [] : [`--planted ${planted}`];
+  const report = new Report(target.simulator, plantedFlags);
+  const [trace, shrink] = [commandLine.has("trace"), commandLine.has("shrink")];
+  const tasks = tasksOf(target, from, seeds).map((task) => ({ ...task, trace, shrink }));
+  let isInterrupted = false;
+  for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => isInterrupted = true);
+  if (seeds > 1) console.log(`seeds ${from} to ${from + seeds - 1}`);
+  await runTasks({ command, workers }, tasks, (result) => {
+    report.add(result);
+    if (seeds === 1 && result.digest !== undefined) console.log(`digest: ${result.digest}`);
+    return !isInterrupted && (result.failure === null || commandLine.has("keep-going"));
+  });
+  report.printCoverage();
+  if (seeds > 1) reportMarks([report]);
+  console.log(report.summary());
+  if (report.seeds < seeds) {
+    const rest = `--from ${from + report.seeds} --seeds ${seeds - report.seeds}`;
+    console.log(`to resume: ${commandOf(target, ...plantedFlags, rest)}`);
+  }
+  return report.failedSeeds.length === 0 && report.seeds === seeds ? 0 : 1;
+}

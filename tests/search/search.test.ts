@@ -1,0 +1,83 @@
+/** The search fails when it should. A scripted worker stands in for the simulators. */
+import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import process from "node:process";
+import { reaching } from "../harness/marks.ts";
+import { contentHash } from "./content.ts";
+import { conclude, judge } from "./verdict.ts";
+import { type Pool, runTasks, tasksOf } from "./workers.ts";
+
+const folder = mkdtempSync(join(tmpdir(), "carillon-search-"));
+let log: { mockRestore(): void };
+beforeAll(() => void (log = spyOn(console, "log").mockImplementation(() => {})));
+afterAll(() => {
+  log.mockRestore();
+  rmSync(folder, { recursive: true });
+});
+
+/** `change` is code that may alter `result`, given `seed`. */
+function scripted(change = ""): Pool {
+  const code = `process.on("message", (task) => {
+    const { seed } = task;
+    const result = { task, failure: null, digest: "0", counts: { calls: 1, "marks: a: b": 1 }, cpuMs: 1 };
+    ${change};
+    process.send(result);
+  })`;
+  return { command: [process.execPath, "--eval", code], workers: 2 };
+}
+
+const lostWrite =
+  `result.failure = { check: "durable", message: "an acknowledged write is lost", stack: "" }`;
+
+test.each([
+  ["nothing is wrong", "", "", []],
+  ["every seed loses a write, also from source", lostWrite, lostWrite, ["world finds no violation"]],
+  ["the last seed loses a write", `if (seed === 4) ${lostWrite}`, "", ["world finds no violation"]],
+  ["a worker exits with 0", "if (seed === 3) process.exit(0)", "", ["world finds no violation"]],
+  ["a digest differs", "", `if (seed === 2) result.digest = "1"`, ["world runs the same from source"]],
+  ["nothing happens", "if (seed > 2) result.counts = {}", "", ["world covers enough"]],
+  ["a mark is missed", "result.counts = { calls: 1 }", "result.counts = { calls: 1 }", [
+    "a seed or scenario reaches every mark",
+  ]],
+])("the verdict when %s", async (_, compiled, source, failed) => {
+  const verdict = await judge({
+    quotas: [{ simulator: "world", seeds: 4, repeated: 2, least: { calls: 3 } }],
+    from: 1,
+    compiled: scripted(compiled),
+    source: scripted(source),
+    marks: ["a: b"],
+  });
+  expect([...verdict].filter(([, problems]) => problems.length > 0).map(([check]) => check)).toEqual([
+    ...failed,
+  ]);
+  expect(conclude(verdict)).toBe(failed.length);
+});
+
+test("seeds that hang fail, and a search that stops has run a prefix of its seeds", async () => {
+  const taken: string[] = [];
+  await runTasks({ ...scripted("return"), timeoutMs: 10 }, tasksOf({ simulator: "sim" }, 1, 9), (result) => {
+    taken.push(`${result.task.seed} ${result.failure?.check}`);
+    return false;
+  });
+  expect(taken.sort()).toEqual(["1 hang", "2 hang"]);
+});
+
+test("the content is the imported code, wherever it lies and whatever its comments say", () => {
+  const hashOf = (name: string, imported: string): string => {
+    mkdirSync(join(folder, name));
+    writeFileSync(join(folder, name, "main.ts"), `export { a } from "./a.ts";`);
+    writeFileSync(join(folder, name, "a.ts"), `export const a = () => import("./b.ts");`);
+    writeFileSync(join(folder, name, "b.ts"), imported);
+    return contentHash(join(folder, name, "main.ts"));
+  };
+  const first = hashOf("first", "export const b = 1;\n");
+  expect(hashOf("commented", "// Why.\r\nexport const b: number = 1;\r\n")).toBe(first);
+  expect(hashOf("changed", "export const b = 2;\n")).not.toBe(first);
+});
+
+test("a scenario fails unless it reaches its mark", async () => {
+  const names = ["test: nowhere"];
+  await expect(reaching(names, () => {})()).rejects.toThrow('did not reach "test: nowhere"');
+});

@@ -1,0 +1,68 @@
+/** What a search runs: a simulator, and the flags that narrow its plans. */
+import type { CommandLine } from "../harness/arguments.ts";
+import { aims } from "../sim/aims.ts";
+import { aims as worldAims } from "../world/aims.ts";
+
+export const simulators = ["world", "sim", "regions", "leases"] as const;
+export type Simulator = typeof simulators[number];
+
+/** Plain data, for worker processes. Each optional field is the flag of its name. */
+export interface Target {
+  readonly simulator: Simulator;
+  readonly with?: readonly string[];
+  readonly only?: readonly string[];
+  readonly without?: readonly string[];
+  readonly seconds?: number;
+  readonly long?: true;
+  readonly link?: "h2" | "udp" | "auto";
+  readonly aim?: string;
+  readonly apart?: true;
+  readonly crossing?: true;
+}
+
+export const targetFlags = {
+  lists: ["with", "only", "without"],
+  values: ["seconds", "link", "aim"],
+  flags: ["long", "apart", "crossing"],
+} as const;
+
+const flagsBySimulator: Readonly<Record<Simulator, readonly string[]>> = {
+  world: ["aim", "with", "only", "without", "seconds", "long", "link"],
+  sim: ["aim"],
+  regions: ["apart", "crossing"],
+  leases: [],
+};
+
+export function readTarget(commandLine: CommandLine): Target {
+  const [name, extra] = commandLine.words;
+  const simulator = simulators.find((one) => one === name) ??
+    commandLine.complain(`name a simulator first: ${simulators.join(", ")}`);
+  if (extra !== undefined) {
+    commandLine.complain(
+      `${JSON.stringify(extra)} is not an option. With npm run, put -- before the options`,
+    );
+  }
+  const features = (flag: string): string[] | null => {
+    const names = commandLine.someOf(flag, [] as string[]);
+    return names.length === 0 ? null : names;
+  };
+  const given = [
+    ...targetFlags.lists.map((flag) => [flag, features(flag)] as const),
+    ...targetFlags.flags.map((flag) => [flag, commandLine.has(flag) || null] as const),
+    ["seconds", commandLine.whole("seconds")] as const,
+    ["link", commandLine.oneOf("link", ["h2", "udp", "auto"])] as const,
+    ["aim", commandLine.oneOf("aim", Object.keys(simulator === "world" ? worldAims : aims))] as const,
+  ].filter(([, value]) => value !== null);
+  for (const [flag] of given) {
+    if (!flagsBySimulator[simulator].includes(flag)) commandLine.complain(`${simulator} has no --${flag}`);
+  }
+  return { simulator, ...Object.fromEntries(given) };
+}
+
+/** The command that runs the target, with these further arguments. */
+export function commandOf({ simulator, ...options }: Target, ...more: readonly string[]): string {
+  const flags = Object.entries(options).map(([flag, value]) =>
+    value === true ? `--${flag}` : `--${flag} ${value}`
+  );
+  return ["npm run", simulator, "--", ...flags, ...more].join(" ");
+}

@@ -1,0 +1,81 @@
+/** Runs a search with several simulators, and decides whether it passes. */
+import { isDeepStrictEqual } from "node:util";
+import { Report, reportMarks } from "./report.ts";
+import { commandOf, type Simulator } from "./target.ts";
+import { type Pool, type Result, runTasks, tasksOf } from "./workers.ts";
+
+export interface Quota {
+  readonly simulator: Simulator;
+  readonly seeds: number;
+  /** So many of them run again from source, which checks both determinism and the compiler. */
+  readonly repeated: number;
+  /** The least total of each count, so that seeds cannot pass because nothing happens in them. */
+  readonly least: Readonly<Record<string, number>>;
+}
+
+export interface Search {
+  readonly quotas: readonly Quota[];
+  readonly from: number;
+  readonly compiled: Pool;
+  readonly source: Pool;
+  /** A seed or a scenario must reach each of these. */
+  readonly marks: readonly string[];
+}
+
+/** For the name of each check, its problems. */
+export type Verdict = ReadonlyMap<string, readonly string[]>;
+
+export async function judge({ quotas, from, compiled, source, marks }: Search): Promise<Verdict> {
+  const verdict = new Map<string, readonly string[]>();
+  const reports: Report[] = [];
+  for (const { simulator, seeds, repeated, least } of quotas) {
+    console.log(`\n${commandOf({ simulator }, `--from ${from} --seeds ${seeds} --compiled`)}`);
+    const report = new Report(simulator);
+    const toRepeat: Result[] = [];
+    await runTasks(compiled, tasksOf({ simulator }, from, seeds), (result) => {
+      report.add(result);
+      if (result.task.seed < from + repeated) toRepeat.push(result);
+      return true;
+    });
+    report.printCoverage();
+    console.log(report.summary());
+    reports.push(report);
+    verdict.set(
+      `${simulator} finds no violation`,
+      report.failedSeeds.map((seed) => commandOf({ simulator }, `--seed ${seed}`)),
+    );
+    verdict.set(
+      `${simulator} covers enough`,
+      Object.entries(least).filter(([name, count]) => report.total(name) < count)
+        .map(([name, count]) => `"${name}" was counted ${report.total(name)} times, but needs ${count}`),
+    );
+    verdict.set(`${simulator} runs the same from source`, await differences(source, toRepeat));
+  }
+  return verdict.set("a seed or scenario reaches every mark", reportMarks(reports, marks));
+}
+
+async function differences(pool: Pool, earlier: readonly Result[]): Promise<string[]> {
+  const essence = ({ digest, counts, failure }: Result): unknown => [digest, counts, failure?.check];
+  const expected = new Map(earlier.map((result) => [result.task.seed, essence(result)]));
+  const problems: string[] = [];
+  // In another order, to reveal state that one run leaves for the next.
+  await runTasks(pool, earlier.map(({ task }) => task).reverse(), (result) => {
+    const { target, seed } = result.task;
+    if (!isDeepStrictEqual(essence(result), expected.get(seed))) {
+      problems.push(`compare with and without --compiled: ${commandOf(target, `--seed ${seed} --trace`)}`);
+    }
+    return true;
+  });
+  return problems;
+}
+
+/** Prints the verdict as a test runner would, and returns the exit code. */
+export function conclude(verdict: Verdict): number {
+  console.log();
+  for (const [check, problems] of verdict) {
+    console.log([...problems, `(${problems.length === 0 ? "pass" : "fail"}) ${check}`].join("\n"));
+  }
+  const failed = [...verdict.values()].filter((problems) => problems.length > 0).length;
+  console.log(`\n${verdict.size - failed} passed, ${failed} failed`);
+  return failed === 0 ? 0 : 1;
+}

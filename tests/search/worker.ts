@@ -1,0 +1,15 @@
+/** A worker process: it receives tasks, and returns their outcomes. This is the program that is compiled. */
+import process from "node:process";
+import { runTask, type Task } from "./simulators.ts";
+import type { Result } from "./workers.ts";
+
+// A signal may reach the whole process group, but the parent decides when to stop.
+for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => {});
+process.on("disconnect", () => process.exit(0));
+process.on("message", async (message) => {
+  const task = message as Task;
+  const before = process.cpuUsage();
+  const outcome = await runTask(task);
+  const { user, system } = process.cpuUsage(before);
+  process.send!({ task, ...outcome, cpuMs: (user + system) / 1_000 } satisfies Result);
+});

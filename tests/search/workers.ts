@@ -1,0 +1,89 @@
+/** Distributes tasks to worker processes. A seed that crashes or hangs its process is a failure like any other. */
+import { type ChildProcess, spawn } from "node:child_process";
+import { once } from "node:events";
+import { join } from "node:path";
+import process from "node:process";
+import type { Outcome, Task } from "./simulators.ts";
+import type { Target } from "./target.ts";
+
+export const workerScript: string = join(import.meta.dir, "worker.ts");
+export const fromSource: readonly string[] = [process.execPath, workerScript];
+
+export interface Result extends Outcome {
+  readonly task: Task;
+  readonly cpuMs: number;
+}
+
+export interface Pool {
+  /** Starts worker.ts, compiled or from source. */
+  readonly command: readonly string[];
+  readonly workers: number;
+  readonly env?: Readonly<Record<string, string>>;
+  /** Real time after which a seed counts as hung. Default: five minutes. */
+  readonly timeoutMs?: number;
+}
+
+export function* tasksOf(target: Target, from: number, seeds: number): Generator<Task> {
+  for (let seed = from; seed < from + seeds; seed++) yield { target, seed };
+}
+
+/**
+ * Passes results to `take` until it returns false. Tasks in progress are then finished and passed too, so that those
+ * which have run are always a prefix.
+ */
+export async function runTasks(
+  pool: Pool,
+  tasks: Iterable<Task>,
+  take: (result: Result) => boolean,
+): Promise<void> {
+  const waiting = tasks[Symbol.iterator]();
+  let isStopped = false;
+  const lane = async (): Promise<void> => {
+    await using worker = new Worker(pool);
+    for (let next = waiting.next(); !next.done && !isStopped; next = waiting.next()) {
+      if (!take(await worker.run(next.value))) isStopped = true;
+    }
+  };
+  await Promise.all(Array.from({ length: pool.workers }, lane));
+}
+
+class Worker {
+  readonly #pool: Pool;
+  #child: ChildProcess | null = null;
+
+  constructor(pool: Pool) {
+    this.#pool = pool;
+  }
+
+  run(task: Task): Promise<Result> {
+    const { command: [program, ...args], env, timeoutMs = 300_000 } = this.#pool;
+    const child = this.#child ??= spawn(program!, args, {
+      stdio: ["ignore", "inherit", "inherit", "ipc"],
+      env: { ...process.env, ...env },
+    });
+    return new Promise((resolve) => {
+      const finish = (result: Result): void => {
+        clearTimeout(timer);
+        child.off("exit", onExit).off("message", finish);
+        // A failed run may leave work behind, which must not disturb the next.
+        resolve(result.failure === null ? result : this[Symbol.asyncDispose]().then(() => result));
+      };
+      const fail = (check: string, message: string): void =>
+        finish({ task, failure: { check, message, stack: "" }, counts: {}, cpuMs: 0 });
+      const onExit = (code: number | null, signal: string | null): void =>
+        fail("crash", `its process ended with ${code ?? signal}`);
+      const timer = setTimeout(() => fail("hang", `no result after ${timeoutMs / 1_000} s`), timeoutMs);
+      // A trace may wait for a pager, and shrinking makes many runs.
+      if (task.trace || task.shrink) clearTimeout(timer);
+      child.on("exit", onExit).on("message", finish).send(task);
+    });
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    const child = this.#child;
+    this.#child = null;
+    if (child === null || child.exitCode !== null || child.signalCode !== null) return;
+    child.kill("SIGKILL");
+    await once(child, "exit");
+  }
+}
