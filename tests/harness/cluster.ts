@@ -18,7 +18,8 @@ import { sleep } from "../../edge/timer.ts";
 import { type CarillonWithAdmin, type NodeOptions, open } from "../../mod.ts";
 import type { PeerTransport } from "../../services/call/peers/transport.ts";
 import type { Services } from "../../services/services.ts";
-import type { Machine } from "../world/machine.ts";
+import { type Machine, runningProcess } from "../world/machine.ts";
+import { onMark } from "./marks.ts";
 import { newKeyRing, type NodeKeyRing } from "./node_keys.ts";
 import type { PeerNetwork } from "./peer_network.ts";
 import { freePorts } from "./ports.ts";
@@ -28,6 +29,14 @@ import { until } from "./until.ts";
 
 export type Node = NodeId | string;
 type Send = PeerTransport["send"];
+
+export interface Paused {
+  readonly node: NodeId;
+  resume(): void;
+}
+
+/** In virtual time. */
+const markTimeoutMs: Millis = 60_000;
 
 export interface ClusterOptions extends Pick<Internals, "limits" | "serviceLimits" | "segmentBytes"> {
   /** One way. With it, only distances take time in the cluster's own simulation: CPUs and disks are infinitely fast. */
@@ -57,6 +66,7 @@ export class Cluster implements AsyncDisposable {
   readonly #machines = new Map<NodeId, Machine>();
   readonly #senders = new Map<NodeId, Send>();
   readonly #clients: CarillonWithAdmin[] = [];
+  readonly #markListeners: (() => void)[] = [];
   readonly #simulation: Simulation | null = Simulation.current;
   readonly #ownsSimulation: boolean;
 
@@ -188,8 +198,34 @@ export class Cluster implements AsyncDisposable {
 
   /** Like SIGSTOP, until the returned function is called. */
   pause(node: Node): () => void {
-    this.machine(node).paused = true;
+    this.machine(node).pause();
     return () => this.machine(node).resume();
+  }
+
+  /**
+   * Pauses the first of these nodes (default: all) that reaches the mark, at the end of its current event. The caller can
+   * then kill it, or cut or slow its network or disk, before it does anything else.
+   */
+  pauseAt(mark: string, nodes: readonly Node[] = this.ids): Promise<Paused> {
+    const { loop, loop: { queue } } = this.#simulation!.time;
+    return new Promise((resolve, reject) => {
+      const timeout = queue.after(markTimeoutMs, () => {
+        stop();
+        reject(new Error(`No node has reached "${mark}" within ${markTimeoutMs} ms`));
+      });
+      const unlisten = onMark((name) => {
+        const node = nodes.find((one) => this.machine(one) === runningProcess(loop)?.machine);
+        if (name !== mark || node === undefined) return;
+        stop();
+        const resume = this.pause(node);
+        queue.after(0, () => resolve({ node: this.#spec(node).id, resume }));
+      });
+      const stop = (): void => {
+        unlisten();
+        queue.cancel(timeout);
+      };
+      this.#markListeners.push(stop);
+    });
   }
 
   /** A real directory. */
@@ -224,6 +260,19 @@ export class Cluster implements AsyncDisposable {
     return () => paths.forEach(([from, to]) => network.mend(from, to));
   }
 
+  /** Delays what `senders` send to `receivers`, until the returned function is called. */
+  delay(senders: readonly Node[], receivers: readonly Node[], byMs: Millis): () => void {
+    const add = (ms: Millis): void => {
+      for (const from of senders) {
+        for (const to of receivers) {
+          this.#simulation!.network.slow(this.machine(from).id, this.machine(to).id, ms);
+        }
+      }
+    };
+    add(byMs);
+    return () => add(-byMs);
+  }
+
   /** From now on, calls back for every packet, or part of a stream, that one node receives from another. */
   onArrival(callback: (from: NodeId, to: NodeId, bytes: number) => void): void {
     const nodes = new Map([...this.#machines].map(([node, { id }]) => [id, node]));
@@ -255,6 +304,7 @@ export class Cluster implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    for (const stop of this.#markListeners) stop();
     await Promise.all(this.#clients.map((client) => client.close()));
     if (this.#simulation === null) await this.stop(...this.ids);
     else this.kill(...this.ids);

@@ -10,6 +10,7 @@ import type { RunningNode } from "../../edge/node/start_node.ts";
 import type { Services } from "../../services/services.ts";
 import type { NodeClock } from "../sim/clocks.ts";
 import type { Prng } from "../sim/prng.ts";
+import type { Event } from "../sim/queue.ts";
 import type { SimDisk } from "./disk.ts";
 import type { Loop } from "./loop.ts";
 import type { Port } from "./port.ts";
@@ -17,6 +18,21 @@ import type { Port } from "./port.ts";
 /** A scheduled callback. It does not run if it is cancelled or its incarnation ends first. */
 export interface Timer {
   cancel(): void;
+}
+
+/** The process that handled the last event of any process, and when. */
+let last: Incarnation | null = null;
+let lastAt: Millis = 0;
+
+/** The process whose event, with the microtasks that it has caused, is running. A client's embedded call begins in none. */
+export function runningProcess(loop: Loop): Incarnation | null {
+  return last?.machine.loop === loop && lastAt === loop.queue.now && last.alive ? last : null;
+}
+
+function runIn(process: Incarnation, act: () => void): void {
+  last = process;
+  lastAt = process.machine.loop.queue.now;
+  act();
 }
 
 export class Incarnation {
@@ -57,9 +73,9 @@ export class Incarnation {
     let wanted = true;
     const run = (): void => {
       if (!wanted || !this.alive) return;
-      if (!machine.paused) return act();
+      if (!machine.paused) return runIn(this, act);
       machine.postpone(() => {
-        if (wanted && this.alive) act();
+        if (wanted && this.alive) runIn(this, act);
       });
     };
     const event = machine.loop.queue.at(time, run);
@@ -74,9 +90,9 @@ export class Incarnation {
   /** Runs `act` immediately, or when the machine resumes if it is paused. */
   now(act: () => void): void {
     if (!this.alive) return;
-    if (!this.machine.paused) return act();
+    if (!this.machine.paused) return runIn(this, act);
     this.machine.postpone(() => {
-      if (this.alive) act();
+      if (this.alive) runIn(this, act);
     });
   }
 
@@ -105,7 +121,8 @@ export class Machine {
   paused = false;
   /** False between a power loss and the next start. */
   powered = true;
-  #resuming = false;
+  /** The event that runs the next deferred one. */
+  #resuming: Event | null = null;
   readonly #postponed: (() => void)[] = [];
   readonly #prng: Prng;
 
@@ -153,20 +170,26 @@ export class Machine {
     this.#postponed.push(act);
   }
 
+  /** This also interrupts a `resume`. */
+  pause(): void {
+    this.paused = true;
+    this.loop.queue.cancel(this.#resuming);
+    this.#resuming = null;
+  }
+
   /** Runs the deferred events in order, then resumes. */
   resume(): void {
-    if (!this.paused || this.#resuming) return;
-    this.#resuming = true;
+    if (!this.paused || this.#resuming !== null) return;
     const next = (): void => {
       const act = this.#postponed.shift();
       if (act === undefined) {
         this.paused = false;
-        this.#resuming = false;
+        this.#resuming = null;
         return;
       }
       act();
-      this.loop.queue.after(0, next);
+      if (this.#resuming !== null) this.#resuming = this.loop.queue.after(0, next);
     };
-    this.loop.queue.after(0, next);
+    this.#resuming = this.loop.queue.after(0, next);
   }
 }
