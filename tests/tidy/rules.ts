@@ -1,4 +1,5 @@
 /** The invariants of ARCHITECTURE.md about the source, as functions from the tree to violations. */
+import { marks } from "./marks.ts";
 import { eachSource, lineAt, resolve, type Source, type Tree, type Violation } from "./sources.ts";
 import { importCycles, mutualFolders } from "./structure.ts";
 import { ports, sleeps, suites } from "./testing.ts";
@@ -351,6 +352,7 @@ export const rules: Readonly<Record<string, (tree: Tree) => Violation[]>> = {
   "every link leads somewhere": links,
   "no modules import each other at run time": importCycles,
   "no two folders import each other": mutualFolders,
+  "every mark has the one form, and its own name": marks,
   "tests wait for conditions instead of sleeping": sleeps,
   "every test is in one suite, and none is skipped silently": suites,
   "tests take their ports from the harness": ports,

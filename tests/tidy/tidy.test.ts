@@ -79,6 +79,23 @@ describe("tidy finds", () => {
     ]);
   });
 
+  test("a mark that a build would keep, or a search would overlook", () => {
+    const lines = [
+      "/** A. */",
+      'MARK: mark?.("move: begun", isNew);',
+      'mark?.("move: without a label");',
+      "MARK: mark?.(name);",
+      'MARK: mark?.("no subject");',
+      "MARK: count++;",
+      'if (isNew) MARK: mark?.("move: inside a line");',
+      'MARK: mark?.("move: begun");',
+    ];
+    expect(found({ "core/a.ts": `${lines.join("\n")}\n` })).toEqual([
+      ...[3, 4, 5, 6, 7].map((line) => expect.stringContaining(`core/a.ts:${line}: Cannot read this mark`)),
+      'core/a.ts:8: Cannot name two marks "move: begun": either would hide that the other is never reached',
+    ]);
+  });
+
   test("an import that goes up", () => {
     expect(found({ "core/a.ts": '/** A. */\nimport { b } from "../services/b.ts";\n' })).toEqual([
       'core/a.ts:2: Cannot import "../services/b.ts" in core/: it may only import core/',
