@@ -17,7 +17,7 @@ import {
   writeText,
 } from "./edge/runtime/system.ts";
 import { version } from "./edge/version.ts";
-import { compilerFlags } from "./tools/compiler.ts";
+import { compilerFlags, withoutMarksFlag } from "./tools/compiler.ts";
 import { buildPackage } from "./tools/package.ts";
 
 interface Product {
@@ -67,7 +67,11 @@ function forWindows(target: string | undefined): boolean {
 }
 
 async function bundle(entry: string, file: string, flags: readonly string[]): Promise<number> {
-  const code = await runProgram(executable, ["build", entry, ...flags, `--outfile=${file}`], root);
+  const code = await runProgram(
+    executable,
+    ["build", entry, ...flags, withoutMarksFlag, `--outfile=${file}`],
+    root,
+  );
   if (code !== 0) throw new Error(`Cannot bundle ${entry}: the bundler exited with ${code}`);
   return await fileBytes(file);
 }

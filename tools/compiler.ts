@@ -14,6 +14,10 @@ export function isAheadOfTime({ target = "bun-linux-x64", jit = false }: Wanted 
     Bun.semver.satisfies(Bun.version, ">=1.5");
 }
 
+/** For `Bun.build`, whose types lack this option. Releases drop the marks (core/mark.ts); compiled simulators keep them. */
+export const withoutMarks = { dropLabels: ["MARK"] } as const;
+export const withoutMarksFlag = `--drop-labels=${withoutMarks.dropLabels}`;
+
 /** The flags of `bun build`. */
 export function compilerFlags(wanted: Wanted = {}): string[] {
   const code = isAheadOfTime(wanted)

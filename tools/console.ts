@@ -3,6 +3,7 @@
  * file is committed, so that the executable, Deno and a bundle for Node carry the page alike.
  */
 import { createHash } from "node:crypto";
+import { withoutMarks } from "./compiler.ts";
 
 const root: string = decodeURIComponent(new URL("..", import.meta.url).pathname);
 const target = `${root}edge/protocols/http/routes/console_page.ts`;
@@ -79,6 +80,7 @@ async function bundle(entry: string): Promise<string> {
     entrypoints: [root + entry],
     target: "browser",
     minify: true,
+    ...withoutMarks,
     plugins: [coarseMap],
     define: { "process.env.NODE_ENV": '"production"' },
   });

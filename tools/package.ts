@@ -14,6 +14,7 @@ import {
   temporaryDirectory,
   writeText,
 } from "../edge/runtime/system.ts";
+import { withoutMarks } from "./compiler.ts";
 import { withoutSchemas } from "./declarations.ts";
 
 /** What users import. Each has types. */
@@ -75,6 +76,7 @@ async function bundle(
     target: "node",
     conditions: ["node"],
     naming: { entry: "[name].js" },
+    ...withoutMarks,
     ...more,
   });
   // The bundler adds a number to the names of what entry points export, and stack traces show a class by its name.
